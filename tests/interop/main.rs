@@ -14,7 +14,10 @@ mod others;
 mod rust;
 #[cfg(feature = "postgres")]
 mod sqlx;
+#[path = "../support/mod.rs"]
+mod support;
 
+use crate::support::ms;
 use quorumlock::{Redlock, Verdict};
 use quorumlock_masters::{Fleet, Server};
 use std::time::Duration;
@@ -24,10 +27,6 @@ const SOON: Duration = Duration::from_secs(20);
 const TTL: Duration = Duration::from_secs(10);
 /// What a lock is extended to, which shows in its keys.
 const LONGER: Duration = Duration::from_secs(50);
-
-fn ms(ms: u64) -> Duration {
-    Duration::from_millis(ms)
-}
 
 /// A client of ours that waits for its masters, however busy the machine is.
 async fn connect(fleet: &Fleet, prefix: &str) -> Redlock {

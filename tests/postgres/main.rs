@@ -8,10 +8,13 @@
     reason = "a helper that cannot do its work fails its test"
 )]
 
+mod barriers;
 mod cut;
 mod loss;
 mod refused;
 mod restarts;
+#[path = "../support/mod.rs"]
+mod support;
 #[cfg(feature = "tracing")]
 mod telling;
 #[cfg(feature = "tls")]
@@ -19,10 +22,10 @@ mod tls;
 mod verbs;
 mod waiting;
 
+use crate::support::ms;
 use quorumlock::postgres::Locks;
 use quorumlock::postgres::tokio_postgres::{self, Client, NoTls};
 use quorumlock_masters::{Database, Postgres};
-use std::time::Duration;
 
 /// A fresh database, and a handle on its locks.
 async fn locks() -> (Database, Locks) {
@@ -49,7 +52,3 @@ fn signal(kind: &str, pid: &str) {
 /// What a bound allows for a busy machine, in times by which it wakes a thread too late: between a
 /// cause and what is seen of it some ten processes and threads have to be woken.
 const SLOWER: u32 = 10;
-
-const fn ms(millis: u64) -> Duration {
-    Duration::from_millis(millis)
-}

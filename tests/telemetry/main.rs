@@ -16,7 +16,10 @@ mod recorder;
 mod secrets;
 mod shares;
 mod subscriber;
+#[path = "../support/mod.rs"]
+mod support;
 
+use crate::support::{ms, secs};
 use quorumlock::Redlock;
 use quorumlock_masters::Fleet;
 use recorder::Figures;
@@ -27,14 +30,6 @@ use tokio::sync::{Mutex, MutexGuard};
 
 /// Within this time, on a loaded machine, what is due is done.
 pub(crate) const SOON: Duration = secs(5);
-
-pub(crate) const fn ms(count: u64) -> Duration {
-    Duration::from_millis(count)
-}
-
-pub(crate) const fn secs(count: u64) -> Duration {
-    Duration::from_secs(count)
-}
 
 /// What one test hears, from its beginning on.
 pub(crate) struct Watch {

@@ -1,36 +1,77 @@
-//! Finds free ports on loopback, below the range from which the system takes ports for outgoing connections.
+//! Allocates loopback ports below the ephemeral range.
 //!
-//! A port is not reserved: whoever starts a listener on it must be ready to lose the race and to ask again. Ports of
-//! the outgoing range are avoided because one could be taken while a killed server waits for its restart.
+//! A killed server's port must stay unused until the server restarts, even while other test processes start servers.
+//! Each process therefore reserves blocks of TCP ports by binding the block's first port for UDP. Unrelated programs
+//! ignore that convention, so callers must still handle "address in use".
 
-use std::net::{Ipv4Addr, TcpListener};
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::collections::VecDeque;
+use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+use std::ops::Range;
+use std::sync::Mutex;
 
-const LOWEST: u32 = 12_000;
-const COUNT: u32 = 20_000;
+const LOWEST: u16 = 12_000;
+const BLOCK_SIZE: u16 = 50;
+const BLOCKS: u16 = 400;
+/// A long-running process gives up its oldest blocks, so that it cannot exhaust the range.
+const MAX_RESERVED: usize = 16;
 
-static NEXT: AtomicU32 = AtomicU32::new(0);
+static ALLOCATOR: Mutex<Allocator> = Mutex::new(Allocator::new());
 
-/// A port that was free a moment ago, and that this process has not been given before (until all were given).
+/// A port that was free a moment ago.
 pub(crate) fn free_port() -> Option<u16> {
-    (0..COUNT).find_map(|_| listener_on(next_candidate()).map(|(_, port)| port))
+    free_listener().map(|(_, port)| port)
 }
 
-/// A listener on a port of its own, from the same range.
+/// A listener on a free port.
 pub(crate) fn free_listener() -> Option<(TcpListener, u16)> {
-    (0..COUNT).find_map(|_| listener_on(next_candidate()))
+    crate::lock(&ALLOCATOR).listener()
 }
 
-fn listener_on(port: u16) -> Option<(TcpListener, u16)> {
-    TcpListener::bind((Ipv4Addr::LOCALHOST, port))
-        .ok()
-        .map(|listener| (listener, port))
+struct Allocator {
+    blocks_tried: u32,
+    unused: Range<u16>,
+    reserved: VecDeque<UdpSocket>,
 }
 
-/// Each process walks the range from a place of its own, so that parallel test processes seldom meet.
-fn next_candidate() -> u16 {
-    let step = NEXT.fetch_add(1, Ordering::Relaxed);
-    let start = std::process::id().wrapping_mul(131);
-    let port = LOWEST + start.wrapping_add(step) % COUNT;
-    u16::try_from(port).unwrap_or(u16::MAX)
+impl Allocator {
+    const fn new() -> Self {
+        Self {
+            blocks_tried: 0,
+            unused: 0..0,
+            reserved: VecDeque::new(),
+        }
+    }
+
+    fn listener(&mut self) -> Option<(TcpListener, u16)> {
+        let bind = |port| Some((TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok()?, port));
+        for _ in 0..=BLOCKS {
+            if let Some(found) = self.unused.find_map(bind) {
+                return Some(found);
+            }
+            let block = std::process::id().wrapping_add(self.blocks_tried) % u32::from(BLOCKS);
+            self.blocks_tried = self.blocks_tried.wrapping_add(1);
+            let first = LOWEST + u16::try_from(block).ok()? * BLOCK_SIZE;
+            if let Ok(reservation) = UdpSocket::bind((Ipv4Addr::LOCALHOST, first)) {
+                self.reserved.push_front(reservation);
+                self.reserved.truncate(MAX_RESERVED);
+                self.unused = first..first + BLOCK_SIZE;
+            }
+        }
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::BTreeSet;
+
+    #[test]
+    fn allocators_never_share_a_port_even_after_its_listener_closed() {
+        let mut allocators = [Allocator::new(), Allocator::new()];
+        let ports: BTreeSet<u16> = (0..240)
+            .map(|turn| allocators[turn % 2].listener().unwrap().1)
+            .collect();
+        assert_eq!(ports.len(), 240);
+    }
 }

@@ -20,11 +20,27 @@ fn main() -> ExitCode {
         return status;
     }
     let words = arguments.iter().skip(1).filter_map(|word| word.to_str());
-    let words: Vec<&str> = words.filter(|word| !word.starts_with('-')).collect();
-    let is_wanted = |scenario: &&Scenario| {
-        words.is_empty() || words.iter().any(|word| scenario.name.contains(word))
+    let words: Vec<&str> = words
+        .filter(|word| !word.starts_with('-') && *word != "terse")
+        .collect();
+    let has_flag = |flag: &str| arguments.iter().any(|argument| argument == flag);
+    let exact = has_flag("--exact");
+    let is_wanted = |name: &str| {
+        let matches = |word: &&str| name == *word || (!exact && name.contains(word));
+        !has_flag("--ignored") && (words.is_empty() || words.iter().any(matches))
     };
-    let scenarios: Vec<&Scenario> = real::all().filter(is_wanted).collect();
+    if has_flag("--list") {
+        let names = real::all()
+            .map(|scenario| scenario.name)
+            .chain(["a_short_soak"]);
+        for name in names.filter(|name| is_wanted(name)) {
+            println!("{name}: test");
+        }
+        return ExitCode::SUCCESS;
+    }
+    let scenarios: Vec<&Scenario> = real::all()
+        .filter(|scenario| is_wanted(scenario.name))
+        .collect();
     let failed = AtomicUsize::new(0);
     real::run_each(&scenarios, |scenario, staged| {
         match compare(scenario, staged) {
@@ -37,7 +53,7 @@ fn main() -> ExitCode {
     });
     let mut failed = failed.into_inner();
     let mut all = scenarios.len();
-    if words.is_empty() || words.contains(&"soak") {
+    if is_wanted("a_short_soak") {
         all += 1;
         match a_short_soak() {
             Ok(()) => println!("test a_short_soak ... ok"),

@@ -1,0 +1,96 @@
+//! The README and the pages under `docs/`, as their readers use them: what they say to type works, and prints what
+//! they quote; where a block cannot be run, what can be read of it is read; links lead somewhere.
+//!
+//! Blocks have marks, in comments that readers do not see (`page.rs`). Rust blocks are compiled as doctests, through
+//! `src/pages.rs`; the lab's tour has a test of its own, `studying.rs`.
+#![cfg(unix)]
+
+mod links;
+mod numbers;
+mod page;
+mod session;
+mod syntax;
+mod words;
+
+use page::{Block, Mark, Page, pages};
+use std::io::Write as _;
+use std::path::PathBuf;
+
+fn root() -> PathBuf {
+    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../..")
+}
+
+/// Fails with all that was found, not with the first.
+fn report(faults: &[String]) {
+    assert!(faults.is_empty(), "\n{}\n", faults.join("\n\n"));
+}
+
+/// Says what did not run, past the test runner, which keeps what a passing test prints to itself.
+fn note(text: &str) {
+    let line = format!("documents: {text}\n");
+    std::io::stderr().write_all(line.as_bytes()).unwrap();
+}
+
+/// Each page in a shell of its own, from top to bottom, on masters that only it can see.
+#[test]
+fn every_shell_block_runs_and_prints_what_is_quoted() {
+    let pages: Vec<Page> = pages().into_iter().filter(Page::is_run_here).collect();
+    let faults: Vec<String> = std::thread::scope(|scope| {
+        let running: Vec<_> = pages
+            .iter()
+            .map(|page| scope.spawn(|| session::run(page)))
+            .collect();
+        let done = running.into_iter().map(|page| page.join().unwrap());
+        done.flatten().collect()
+    });
+    report(&faults);
+    let blocks = |page: &Page| page.blocks.iter().filter(|block| block.is_run()).count();
+    let run: usize = pages.iter().map(blocks).sum();
+    assert!(run > 15, "only {run} blocks: was their form changed?");
+}
+
+/// What only readers can run: the command's lines are read by its own parser, the rest by its language's.
+#[test]
+fn every_other_block_can_be_read() {
+    let mut faults = Vec::new();
+    for page in pages() {
+        for block in &page.blocks {
+            if let Err(why) = check(&page, block) {
+                faults.push(format!("{}:{}: {why}", page.path, block.line));
+            }
+        }
+        faults.extend(syntax::inline_commands(&page));
+    }
+    report(&faults);
+}
+
+fn check(page: &Page, block: &Block) -> Result<(), String> {
+    if let Mark::SameAs(file) = &block.mark {
+        return syntax::stands_in(&block.text, file);
+    }
+    if let Mark::File(name) = &block.mark {
+        let label = format!("`{name}`");
+        if !page.prose.iter().any(|(_, line)| line.contains(&label)) {
+            return Err(format!("nothing tells the reader to save it as {name}"));
+        }
+    }
+    match block.language.as_str() {
+        "sh" if block.is_run() => Ok(()),
+        "sh" => syntax::shell(&block.text).and_then(|()| syntax::commands(&block.text)),
+        "crontab" | "ini" => syntax::commands(&block.text),
+        "python" | "js" | "go" if matches!(block.mark, Mark::None) && page.is_run_here() => {
+            Err("it is neither saved as a file nor marked as not run".to_owned())
+        }
+        "python" | "js" | "go" => syntax::of_language(block),
+        // Its compiler wants the libraries.
+        "java" if matches!(block.mark, Mark::NotRun) => Ok(()),
+        "json" => syntax::json(&block.text),
+        "rust" | "rust,no_run" => syntax::is_a_doctest(page),
+        // Quotations stand behind what prints them, and are compared there; the others are drawings.
+        "text" => Ok(()),
+        // Dependencies are compared with the manifest by `tests/repository`, the others by the
+        // tests of what they are about.
+        "toml" | "yaml" | "sql" | "dockerfile" => Ok(()),
+        other => Err(format!("no test knows blocks of '{other}'")),
+    }
+}

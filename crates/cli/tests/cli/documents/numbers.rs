@@ -1,0 +1,83 @@
+//! The tables of `docs/choosing.md`, computed again by the machines that ship, and by the binomial law.
+
+use super::root;
+use quorumlock::quorum::{Drift, Hold, HoldAction, LONGEST_TTL, Lease, Moment, Terms, quorum_of};
+use std::fs;
+use std::time::Duration;
+
+/// How much of the time a master is down, in the second table.
+const DOWN: f64 = 0.001;
+const YEAR_IN_HOURS: f64 = 8766.0;
+
+/// The rows of the table with this first cell in its head.
+fn rows(head: &str) -> Vec<String> {
+    let page = fs::read_to_string(root().join("docs/choosing.md")).unwrap();
+    let mut lines = page.lines().skip_while(|line| !line.starts_with(head));
+    assert!(lines.next().is_some(), "no table begins with {head}");
+    let rows = lines.skip(1).take_while(|line| line.starts_with('|'));
+    rows.map(str::to_owned).collect()
+}
+
+#[test]
+fn what_a_ttl_means_is_what_the_machines_make_of_it() {
+    let expected: Vec<String> = [5, 10, 30, 60]
+        .map(|ttl| row_of_ttl(Duration::from_secs(ttl)))
+        .into();
+    // What the command makes of it stands in the last column, and is compared in `src/run`.
+    let rows = rows("| TTL |");
+    let of_the_library = rows.iter().filter_map(|row| row.rsplitn(3, '|').nth(2));
+    assert_eq!(of_the_library.collect::<Vec<_>>(), expected);
+}
+
+fn row_of_ttl(ttl: Duration) -> String {
+    let lease = Lease::new(ttl, Drift::default(), LONGEST_TTL).unwrap();
+    let began = Moment::ZERO;
+    let mut hold = Hold::begin(lease, lease.valid_until(began), true, None, began);
+    let HoldAction::WaitUntil(due) = hold.poll(began) else {
+        panic!("nothing to wait for under {ttl:?}")
+    };
+    let terms = Terms {
+        masters: 5,
+        timeout: None,
+    };
+    let seconds = |span: Duration| format!("{:.1} s", span.as_secs_f64());
+    format!(
+        "| {} s | {} | {} | {} | {} ",
+        ttl.as_secs(),
+        seconds(lease.most_validity()),
+        seconds(due.since(began)),
+        seconds(terms.timeout_for(ttl)),
+        seconds(hold.lose_at().since(due)),
+    )
+}
+
+#[test]
+fn how_often_there_is_no_quorum_is_counted_right() {
+    let expected: Vec<String> = (1..=5).map(row_of_masters).collect();
+    assert_eq!(rows("| masters |"), expected);
+}
+
+fn row_of_masters(masters: u32) -> String {
+    let count = usize::try_from(masters).unwrap();
+    let needed = u32::try_from(quorum_of(count)).unwrap();
+    let may_be_down = masters - needed;
+    let hours = YEAR_IN_HOURS
+        * (may_be_down + 1..=masters)
+            .map(|down| chance(masters, down))
+            .sum::<f64>();
+    let time = match hours * 3600.0 {
+        seconds if seconds < 60.0 => format!("{seconds:.1} seconds"),
+        seconds if seconds < 3600.0 => format!("{:.1} minutes", seconds / 60.0),
+        _ => format!("{hours:.1} hours"),
+    };
+    format!("| {masters} | {needed} | {may_be_down} | {time} |")
+}
+
+/// How likely it is that just so many of the masters are down at a moment.
+fn chance(masters: u32, down: u32) -> f64 {
+    let choices = (0..down).fold(1.0, |ways, place| {
+        ways * f64::from(masters - place) / f64::from(place + 1)
+    });
+    let exponent = |count: u32| i32::try_from(count).unwrap();
+    choices * DOWN.powi(exponent(down)) * (1.0 - DOWN).powi(exponent(masters - down))
+}

@@ -1,0 +1,178 @@
+//! A reader's shell session: a page's blocks one after the other, in a folder of its own, with the command in the path.
+//!
+//! It stops at the first block that fails. What blocks leave in the background is the page's fault, and found by
+//! `./check`; the masters are stopped here in any case.
+
+use super::page::{Block, Mark, Page, pages};
+use super::{note, root};
+use crate::support;
+use std::fs;
+use std::path::Path;
+use std::process::{Command, Output, Stdio};
+
+/// Stands alone on the line before what a block prints.
+const BEGIN: &str = "@@ block ";
+
+/// Runs a page; says what did not go as it tells.
+pub(crate) fn run(page: &Page) -> Vec<String> {
+    let folder = tempfile::tempdir().unwrap();
+    let mut script = String::from("set -e\nexec 2>&1\n");
+    for (place, block) in page.blocks.iter().enumerate() {
+        if let Mark::File(name) = &block.mark {
+            fs::write(folder.path().join(name), format!("{}\n", block.text)).unwrap();
+        } else if block.is_run() && has_what_it_needs(page, block, folder.path()) {
+            script.push_str(&format!("echo '{BEGIN}{place}'\n{}\n", block.text));
+        }
+    }
+    if !script.contains(BEGIN) {
+        return Vec::new();
+    }
+    let output = shell(folder.path(), &script);
+    shell(folder.path(), "quorumlock masters stop");
+    let said = String::from_utf8_lossy(&output.stdout).into_owned();
+    let mut parts = said.split(BEGIN).skip(1).peekable();
+    let mut faults = Vec::new();
+    while let Some(part) = parts.next() {
+        let (place, said) = part.split_once('\n').unwrap_or((part, ""));
+        let place: usize = place.trim().parse().unwrap();
+        let place_of = |block: &Block| format!("{}:{}", page.path, block.line);
+        let block = &page.blocks[place];
+        if parts.peek().is_none() && !output.status.success() {
+            let (at, status) = (place_of(block), output.status);
+            faults.push(format!(
+                "{at}: failed with {status}\n{}\n{said}",
+                block.text
+            ));
+        }
+        let quoted = page.blocks[place + 1..].iter();
+        for quoted in quoted.take_while(|next| next.follows && next.language == "text") {
+            if let Err(line) = quotes(said, &quoted.text) {
+                let at = place_of(quoted);
+                faults.push(format!("{at}: never printed is\n{line}\nbut\n{said}"));
+            }
+        }
+    }
+    faults
+}
+
+fn has_what_it_needs(page: &Page, block: &Block, folder: &Path) -> bool {
+    let Mark::Needs(condition) = &block.mark else {
+        return true;
+    };
+    let there = shell(folder, condition).status.success();
+    if !there {
+        let (path, line) = (&page.path, block.line);
+        note(&format!("{path}:{line} did not run: no `{condition}` here"));
+    }
+    there
+}
+
+/// Whether this program can be run.
+pub(crate) fn is_there(program: &str) -> bool {
+    let paths = std::env::var_os("PATH").unwrap_or_default();
+    std::env::split_paths(&paths).any(|folder| folder.join(program).is_file())
+}
+
+/// Runs a script in bash, with the command as its readers have it.
+pub(crate) fn shell(folder: &Path, script: &str) -> Output {
+    let command = Path::new(env!("CARGO_BIN_EXE_quorumlock"));
+    let path = std::env::var("PATH").unwrap_or_default();
+    let programs = command.parent().unwrap().display();
+    // Without the variables that would change what the command does.
+    let mut bash = Command::new("bash");
+    for (name, _) in support::bare().get_envs() {
+        bash.env_remove(name);
+    }
+    bash.args(["-c", script])
+        .current_dir(folder)
+        // Debian's own python comes first: `./check` installs its packages.
+        .env("PATH", format!("{programs}:/usr/bin:{path}"))
+        .env("XDG_RUNTIME_DIR", folder)
+        .env("TMPDIR", folder)
+        .stdin(Stdio::null())
+        .output()
+        .unwrap()
+}
+
+/// Whether these lines were printed, in their order; `…` stands for anything within a line.
+fn quotes(said: &str, quoted: &str) -> Result<(), String> {
+    let mut said = said.lines();
+    let mut missing = quoted
+        .lines()
+        .filter(|line| !line.trim().is_empty() && line.trim() != "…")
+        .filter(|line| !said.any(|said| is_like(said, line)));
+    missing.next().map_or(Ok(()), |line| Err(line.to_owned()))
+}
+
+/// Whether a text is this one, but for what `…` stands for.
+pub(crate) fn is_like(said: &str, pattern: &str) -> bool {
+    let mut rest = said.trim();
+    let mut parts = pattern.trim().split('…').peekable();
+    if let Some(begin) = parts.next() {
+        let Some(behind) = rest.strip_prefix(begin) else {
+            return false;
+        };
+        rest = behind;
+        if parts.peek().is_none() {
+            return rest.is_empty();
+        }
+    }
+    while let Some(part) = parts.next() {
+        if parts.peek().is_none() {
+            return rest.ends_with(part);
+        }
+        let Some(at) = rest.find(part) else {
+            return false;
+        };
+        rest = &rest[at + part.len()..];
+    }
+    true
+}
+
+/// The first thing that a reader sees, up to its numbers.
+#[test]
+fn the_quickstart_prints_what_the_readme_quotes() {
+    let readme = pages().into_iter().find(|page| page.path == "README.md");
+    let blocks = readme.unwrap().blocks;
+    let at = blocks.iter().position(|block| block.text == "./quickstart");
+    let quoted = &blocks[at.unwrap() + 1];
+    assert!(quoted.follows && quoted.language == "text");
+    let script = root().join("quickstart");
+    let command = env!("CARGO_BIN_EXE_quorumlock");
+    let script = format!("exec 2>&1; '{}' '{command}'", script.display());
+    let output = shell(tempfile::tempdir().unwrap().path(), &script);
+    let said = String::from_utf8(output.stdout).unwrap();
+    assert!(output.status.success(), "{said}");
+    let without_numbers = |text: &str| text.replace(|c: char| c.is_ascii_digit(), "");
+    let spaced = |text: &str| {
+        let lines = without_numbers(text);
+        let lines = lines
+            .lines()
+            .map(|line| line.split_whitespace().collect::<Vec<_>>().join(" "));
+        lines.collect::<Vec<_>>().join("\n")
+    };
+    assert_eq!(
+        quotes(&spaced(&said), &spaced(&quoted.text)),
+        Ok(()),
+        "{said}"
+    );
+}
+
+#[test]
+fn an_ellipsis_stands_for_anything() {
+    let check = |said, pattern, expected| assert_eq!(is_like(said, pattern), expected, "{pattern}");
+    check(
+        "demo: held by 1f on 5 of 5",
+        "demo: held by … on 5 of 5",
+        true,
+    );
+    check(
+        "demo: held by 1f on 4 of 5",
+        "demo: held by … on 5 of 5",
+        false,
+    );
+    check("  demo: free", "demo: free", true);
+    check("demo: free", "demo", false);
+    check("demo: free", "demo…", true);
+    check("a b c", "… b …", true);
+}

@@ -1,0 +1,173 @@
+//! What can be known of a block without running it: its language's grammar, and the command's own.
+
+use super::page::{Block, Page};
+use super::session::is_there;
+use super::{note, root};
+use crate::support;
+use std::fs;
+use std::io::{self, Write as _};
+use std::process::{Command, Output, Stdio};
+
+/// Each line of the command is understood by its parser, which does not act on it.
+pub(crate) fn commands(text: &str) -> Result<(), String> {
+    // A line that ends with a backslash goes on in the next.
+    let text = text.replace("\\\n", " ");
+    let lines = text
+        .lines()
+        .filter(|line| !line.trim_start().starts_with('#'));
+    lines.filter_map(command_in).try_for_each(understood)
+}
+
+/// The command line in a line of a shell, of a crontab or of a unit: from the command's name on.
+fn command_in(line: &str) -> Option<&str> {
+    let at = line.find("quorumlock ")?;
+    let before = &line[..at];
+    // To cargo it is the crate of that name.
+    let is_command = before.is_empty() || before.ends_with([' ', '/', '(', '=']);
+    (is_command && !before.contains("cargo ")).then_some(&line[at..])
+}
+
+fn understood(line: &str) -> Result<(), String> {
+    let (own, _) = line.split_once(" -- ").unwrap_or((line, ""));
+    let own = own.split(['|', ')', ';', '&', '>']).next().unwrap_or(own);
+    let words: Vec<String> = support::words(own)
+        .into_iter()
+        .skip(1)
+        .map(|word| word.trim_matches(['"', '\'']).to_owned())
+        .filter(|word| !["…", "\\"].contains(&word.as_str()))
+        .collect();
+    // `help` is help itself; to all else it can be added.
+    let help = words.first().is_none_or(|word| word != "help");
+    let words = words
+        .iter()
+        .map(String::as_str)
+        .chain(help.then_some("--help"));
+    let said = support::output(support::bare(), words);
+    if said.status.success() {
+        return Ok(());
+    }
+    Err(format!(
+        "`{}` is not understood:\n{}",
+        line.trim(),
+        said.err
+    ))
+}
+
+/// Commands that stand in sentences.
+pub(crate) fn inline_commands(page: &Page) -> Vec<String> {
+    let prose = page.prose.iter();
+    let inline = prose.flat_map(|(line, text)| {
+        let spans = text.split('`').skip(1).step_by(2);
+        spans.map(move |span| (line, span))
+    });
+    // What follows is a verb or an option; else it is somebody's name for something.
+    let is_command = |span: &str| {
+        let rest = span.strip_prefix("quorumlock ");
+        rest.is_some_and(|rest| rest.starts_with(|c: char| c == '-' || c.is_ascii_lowercase()))
+    };
+    inline
+        .filter(|(_, span)| is_command(span))
+        .filter_map(|(line, span)| Some((line, understood(span).err()?)))
+        .map(|(line, why)| format!("{}:{line}: {why}", page.path))
+        .collect()
+}
+
+/// The shell can read it, and scripts that it starts from the root of the repository are there.
+pub(crate) fn shell(text: &str) -> Result<(), String> {
+    // From another folder, only the reader knows.
+    let at_the_root = !text.contains("cd ");
+    let scripts = text
+        .lines()
+        .filter(|line| at_the_root && line.starts_with("./"));
+    for script in scripts.filter_map(|line| line.split_whitespace().next()) {
+        if !root().join(script).exists() {
+            return Err(format!("there is no {script}"));
+        }
+    }
+    parsed(Command::new("bash").arg("-n"), text)
+}
+
+/// Python, JavaScript or Go, where its interpreter or formatter is here; parts of programs, too.
+pub(crate) fn of_language(block: &Block) -> Result<(), String> {
+    let (program, options): (_, &[&str]) = match block.language.as_str() {
+        "python" => (
+            "python3",
+            &["-c", "import ast, sys; ast.parse(sys.stdin.read())"],
+        ),
+        "js" => ("node", &["--input-type=module", "--check"]),
+        _ => ("gofmt", &["-e"]),
+    };
+    if !is_there(program) {
+        let language = &block.language;
+        note(&format!("{language} was not read: no {program} here"));
+        return Ok(());
+    }
+    parsed(Command::new(program).args(options), &block.text)
+}
+
+/// Whether a program takes this text.
+fn parsed(command: &mut Command, text: &str) -> Result<(), String> {
+    let output = fed(command, text).map_err(|error| error.to_string())?;
+    if output.status.success() {
+        return Ok(());
+    }
+    Err(String::from_utf8_lossy(&output.stderr).into_owned())
+}
+
+fn fed(command: &mut Command, text: &str) -> io::Result<Output> {
+    let pipe = Stdio::piped;
+    let running = command.stdin(pipe()).stdout(pipe()).stderr(pipe());
+    let mut running = running.spawn()?;
+    if let Some(mut input) = running.stdin.take() {
+        // A program that has seen enough does not read the rest.
+        drop(input.write_all(text.as_bytes()));
+    }
+    running.wait_with_output()
+}
+
+pub(crate) fn json(text: &str) -> Result<(), String> {
+    serde_json::from_str::<serde_json::Value>(text)
+        .map(drop)
+        .map_err(|error| error.to_string())
+}
+
+/// A page with Rust in it is compiled.
+pub(crate) fn is_a_doctest(page: &Page) -> Result<(), String> {
+    let name = page.path.rsplit('/').next().unwrap_or_default();
+    // With an optional part of the library stands the page about it.
+    let compiled = ["src/pages.rs", "src/postgres/mod.rs"]
+        .map(|file| fs::read_to_string(root().join(file)).unwrap_or_default())
+        .concat();
+    if compiled.contains(name) {
+        return Ok(());
+    }
+    Err(format!(
+        "its Rust is not compiled: src/pages.rs lacks {name}"
+    ))
+}
+
+/// The same lines, whatever they are indented by.
+pub(crate) fn stands_in(text: &str, file: &str) -> Result<(), String> {
+    let there =
+        fs::read_to_string(root().join(file)).map_err(|error| format!("{file}: {error}"))?;
+    let trimmed = |text: &str| -> Vec<String> {
+        let lines = text.lines().map(|line| line.trim().to_owned());
+        lines.filter(|line| !line.is_empty()).collect()
+    };
+    let (there, quoted) = (trimmed(&there), trimmed(text));
+    if there.windows(quoted.len()).any(|lines| lines == quoted) {
+        return Ok(());
+    }
+    Err(format!("it does not stand in {file} like that"))
+}
+
+#[test]
+fn commands_are_found_where_they_stand() {
+    let check = |line, expected| assert_eq!(command_in(line), expected, "{line}");
+    let plain = Some("quorumlock run k -- x");
+    check("0 3 * * * quorumlock run k -- x", plain);
+    check("ExecStart=/usr/bin/quorumlock run k -- x", plain);
+    check("my-quorumlock run", None);
+    assert!(understood("quorumlock run k --ttl 5s -- x").is_ok());
+    assert!(understood("quorumlock run k --nonsense -- x").is_err());
+}

@@ -1,0 +1,167 @@
+//! What needs no master: help, version, completions, an output that is closed.
+
+use std::process::Stdio;
+
+use crate::support::{bare, output, words};
+
+const VERBS: [&str; 11] = [
+    "run",
+    "acquire",
+    "extend",
+    "release",
+    "status",
+    "raise-fence",
+    "doctor",
+    "bench",
+    "masters",
+    "study",
+    "completions",
+];
+
+#[test]
+fn help_has_an_example_for_every_verb() {
+    let top = output(bare(), words("--help"));
+    assert!(top.expect(0).out.contains("Exit status:"), "{top:?}");
+    for verb in VERBS {
+        assert!(
+            top.out.contains(&format!("\n  {verb} ")),
+            "{verb} is not in the list"
+        );
+        for flag in ["-h", "--help"] {
+            let help = output(bare(), [verb, flag]);
+            let example = format!("\n  quorumlock {verb} ");
+            let evaluated = format!("$(quorumlock {verb} ");
+            assert!(
+                help.expect(0).out.contains(&example) || help.out.contains(&evaluated),
+                "{verb} {flag}: {help:?}"
+            );
+            assert_eq!(help.err, "");
+            let longest = help.out.lines().map(|line| line.chars().count()).max();
+            assert!(longest <= Some(100), "{verb} {flag}: {longest:?}");
+        }
+    }
+}
+
+#[test]
+fn the_word_help_is_the_same() {
+    let top = output(bare(), words("help"));
+    assert_eq!(top.expect(0).out, output(bare(), words("--help")).out);
+    for verb in VERBS {
+        let long = output(bare(), [verb, "--help"]).out;
+        assert_eq!(output(bare(), ["help", verb]).expect(0).out, long, "{verb}");
+    }
+    output(bare(), words("help masters start")).expect(0);
+    output(bare(), words("help nonsense")).expect(2);
+}
+
+const ABOUT_MASTERS: [&str; 7] = [
+    "--masters ",
+    "--masters-file",
+    "--prefix",
+    "--max-ttl",
+    "--restarts",
+    "--timeout",
+    "--tls-ca",
+];
+
+#[test]
+fn verbs_that_ask_no_master_show_no_option_about_masters() {
+    for line in ["masters", "masters start", "masters stop", "completions"] {
+        let help = output(bare(), words(&format!("{line} --help")));
+        for option in ABOUT_MASTERS {
+            assert!(!help.expect(0).out.contains(option), "{line}: {option}");
+        }
+        assert!(help.out.contains("--json"), "{line}");
+    }
+    let help = output(bare(), words("masters admit --help"));
+    for option in ABOUT_MASTERS {
+        let shown = help.expect(0).out.contains(option);
+        assert!(shown, "admit asks the masters: {option}");
+    }
+    // They are read all the same: who sets them for every call is not told that he errs.
+    output(bare(), words("--prefix p: completions bash --timeout 1s")).expect(0);
+}
+
+#[test]
+fn help_says_what_is_out_of_reach() {
+    let help = output(bare(), words("run --help"));
+    for part in [
+        "What is out of reach",
+        "sudo",
+        "QUORUMLOCK_TOKEN",
+        "QUORUMLOCK_FENCE",
+        "Ctrl-Z",
+        "What it left running",
+    ] {
+        assert!(help.expect(0).out.contains(part), "{part}");
+    }
+}
+
+#[test]
+fn help_names_every_sweep() {
+    let help = output(bare(), words("study sweep --help"))
+        .expect(0)
+        .out
+        .clone();
+    let help: Vec<&str> = help.split_whitespace().collect();
+    let sweeps = quorumlock_lab::sweep::all().iter();
+    let names: Vec<&str> = sweeps.map(|sweep| sweep.name).collect();
+    let named = format!("all unless said: {} Options:", names.join(", "));
+    assert!(help.join(" ").contains(&named), "{named}: {help:?}");
+}
+
+#[test]
+fn the_version_is_that_of_the_package() {
+    assert_eq!(
+        output(bare(), words("--version")).expect(0).out,
+        format!("quorumlock {}\n", env!("CARGO_PKG_VERSION"))
+    );
+}
+
+#[test]
+fn completions_are_there_for_every_shell() {
+    for shell in ["bash", "elvish", "fish", "powershell", "zsh"] {
+        let said = output(bare(), ["completions", shell]);
+        for verb in VERBS {
+            assert!(said.expect(0).out.contains(verb), "{shell}: {verb}");
+        }
+        assert!(
+            !said.out.contains("@warden"),
+            "the hidden modes stay hidden"
+        );
+    }
+    output(bare(), words("completions tcsh")).expect(2);
+    // The script for bash is one that bash reads.
+    let script = output(bare(), words("completions bash")).out;
+    let check = std::process::Command::new("bash")
+        .args(["-n", "-c", &script])
+        .output()
+        .unwrap();
+    assert!(check.status.success(), "{check:?}");
+}
+
+#[test]
+fn a_reader_that_went_away_is_no_panic() {
+    let mut child = bare()
+        .arg("--help")
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    drop(child.stdout.take());
+    let ended = child.wait_with_output().unwrap();
+    assert_eq!(String::from_utf8(ended.stderr).unwrap(), "");
+    assert_eq!(ended.status.code(), Some(0));
+}
+
+#[test]
+fn the_hidden_modes_do_nothing_by_hand() {
+    for mode in ["@warden", "@stage"] {
+        output(bare(), [mode]).expect(1);
+        output(bare(), [mode, "1", "2", "/bin/echo", "echo", "no"]).expect(if mode == "@warden" {
+            1
+        } else {
+            76
+        });
+    }
+}

@@ -1,0 +1,25 @@
+//! The `quorumlock` command, run as a subprocess against real servers.
+#![expect(
+    clippy::unwrap_used,
+    clippy::panic,
+    reason = "test helpers fail by panicking"
+)]
+
+mod documents;
+mod help;
+mod masters;
+mod messages;
+mod operating;
+mod postgres;
+mod published;
+mod restarts;
+mod run;
+mod steps;
+mod studying;
+mod support;
+mod telling;
+mod terminal;
+mod thefts;
+mod tls;
+mod waiting;
+mod warden;

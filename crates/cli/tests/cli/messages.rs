@@ -1,0 +1,151 @@
+//! What is said when something is wrong names that, and the way out.
+
+use std::io::Write as _;
+use std::time::Duration;
+
+use crate::support::{PATIENCE, bare, on, on_urls, output, run, steal, words};
+use quorumlock_masters::{Fleet, Server, eventually};
+
+#[test]
+fn a_url_that_cannot_be_read_is_told_by_its_part_and_line() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("masters");
+    std::fs::write(
+        &file,
+        "# ours\nredis://127.0.0.1:1\n\nredis://127.0.0.1:99999\n",
+    )
+    .unwrap();
+    let file = file.to_str().unwrap();
+    let said = output(bare(), ["status", "k", "--masters-file", file]);
+    assert!(
+        said.expect(2).err.contains("its port is no number"),
+        "{said:?}"
+    );
+    let place = format!("(master 2 is line 4 of {file})");
+    assert!(said.err.contains(&place), "{said:?}");
+    let twice = folder.path().join("twice");
+    std::fs::write(&twice, "redis://127.0.0.1:1\nredis://127.0.0.1:1/2\n").unwrap();
+    let said = output(
+        bare(),
+        ["status", "k", "--masters-file", twice.to_str().unwrap()],
+    );
+    assert!(
+        said.expect(2).err.contains("master 1 is line 1 of"),
+        "{said:?}"
+    );
+    assert!(said.err.contains("master 2 is line 2 of"), "{said:?}");
+}
+
+#[cfg(not(feature = "tls"))]
+#[test]
+fn without_tls_a_tls_url_is_told_as_that() {
+    let said = output(
+        on_urls(&["rediss://127.0.0.1:1".to_owned()]),
+        words("status k"),
+    );
+    assert!(
+        said.expect(2).err.contains("without its feature 'tls'"),
+        "{said:?}"
+    );
+    assert!(!said.err.contains("no URL"), "{said:?}");
+}
+
+#[test]
+fn a_missing_password_and_a_missing_right_are_told_as_what_they_are() {
+    let server = Server::builder().password("s3cret").start().unwrap();
+    let port = server.port();
+    let said = output(
+        on_urls(&[server.url().replace(":s3cret@", "")]),
+        words("acquire k --ttl 9s --wait 9s"),
+    );
+    assert!(
+        said.expect(69).err.contains("no password was given"),
+        "{said:?}"
+    );
+    let rights = [
+        "ACL", "SETUSER", "u", "on", ">pw", "~*", "&*", "+@all", "-select",
+    ];
+    server.command(&rights).unwrap();
+    let url = format!("redis://u:pw@127.0.0.1:{port}/2");
+    let said = output(on_urls(&[url]), words("acquire k --ttl 9s --wait 9s"));
+    assert!(
+        said.expect(69).err.contains("no right to this command"),
+        "{said:?}"
+    );
+    assert!(said.err.contains("'select'"), "{said:?}");
+    assert!(!said.err.contains("no password was given"), "{said:?}");
+}
+
+#[test]
+fn a_key_that_is_no_lock_is_the_verdict() {
+    let fleet = Fleet::start(3);
+    let verdict = || {
+        let said = output(on(&fleet), words("status k"));
+        said.expect(0).out.lines().next().unwrap().to_owned()
+    };
+    fleet[0].command(&["SET", "k", "for ever"]).unwrap();
+    assert_eq!(verdict(), "k: free");
+    fleet[1].command(&["SET", "k", "for ever"]).unwrap();
+    assert!(verdict().starts_with("k: not a lock"), "{}", verdict());
+    let json = output(on(&fleet), words("status k --json")).json();
+    assert_eq!(json["resources"][0]["verdict"], "not_a_lock");
+}
+
+/// A log collector that hangs leaves a pipe that is full.
+#[test]
+fn a_wait_ends_in_time_where_nobody_reads_what_is_said_of_it() {
+    let fleet = Fleet::start(3);
+    steal(&fleet, "k", Duration::from_secs(50));
+    let (reader, writer) = std::io::pipe().unwrap();
+    let mut full = writer.try_clone().unwrap();
+    let filling = std::thread::spawn(move || full.write_all(&[b'x'; 1 << 20]));
+    let mut command = on(&fleet);
+    command.args(run("k --wait 6s", &["true"]));
+    let mut child = command.stderr(writer).spawn().unwrap();
+    let mut status = None;
+    let ended = eventually(PATIENCE, || {
+        status = child.try_wait().unwrap();
+        status.is_some()
+    });
+    if !ended {
+        child.kill().unwrap();
+        child.wait().unwrap();
+    }
+    drop(reader);
+    assert!(filling.join().unwrap().is_err());
+    assert_eq!(status.and_then(|status| status.code()), Some(75));
+}
+
+#[test]
+fn whoever_forgets_the_dashes_before_command_is_told_of_them() {
+    let fleet = Fleet::start(1);
+    for line in ["run nightly ./backup.sh --all", "run nightly"] {
+        let said = output(on(&fleet), words(line));
+        assert!(
+            said.expect(2).err.contains("COMMAND stands behind --"),
+            "{said:?}"
+        );
+    }
+}
+
+#[test]
+fn a_forced_release_says_whether_there_was_a_lock() {
+    let fleet = Fleet::start(3);
+    let said = output(on(&fleet), words("release k --force"));
+    assert!(said.expect(0).err.contains("nobody held"), "{said:?}");
+    let json = output(on(&fleet), words("release k --force --json"));
+    assert_eq!(json.expect(0).json()["released"], false);
+    steal(&fleet, "k", Duration::from_secs(60));
+    let json = output(on(&fleet), words("release k --force --json"));
+    assert_eq!(json.expect(0).json()["released"], true);
+}
+
+#[test]
+fn the_counts_of_a_refused_extension_agree() {
+    let fleet = Fleet::start(1);
+    let said = output(on(&fleet), words("extend k --token t --ttl 9s"));
+    let all = &said.expect(76).err;
+    assert!(all.contains("1 had no key and 0 somebody else's"), "{all}");
+    assert!(all.contains("of 1 master 1 had no lock of ours"), "{all}");
+    assert!(!all.contains("denied"), "{all}");
+}

@@ -1,0 +1,229 @@
+//! `quorumlock run` and `status` with a PostgreSQL server instead of masters.
+#![cfg(feature = "postgres")]
+
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
+use std::time::Duration;
+
+use crate::support::{PATIENCE, Running, SOON, Witness, bare, on_urls, output, run, words};
+use quorumlock_masters::{Database, Postgres};
+use rustix::process::Signal;
+
+fn on(database: &Database) -> Command {
+    quorumlock_masters::lateness();
+    on_urls(&[database.url().to_owned()])
+}
+
+#[test]
+fn command_runs_under_the_lock_and_the_status_is_its_own() {
+    let database = Postgres::shared().database();
+    let script = "test -n \"$QUORUMLOCK_TOKEN\" && test \"$QUORUMLOCK_FENCE\" -gt 0 && exit 7";
+    let said = output(
+        on(&database),
+        run("job --fenced --report -", &["sh", "-c", script]),
+    );
+    let report = said.expect(7).report();
+    assert_eq!(report["released"], true, "{report}");
+    assert_eq!(report["outcome"], "exited", "{report}");
+
+    let folder = tempfile::tempdir().unwrap();
+    let witness = Witness::new(folder.path(), "first");
+    let first = Running::start(
+        on(&database),
+        run("job", &witness.script("echo up; sleep 100")),
+    );
+    witness.expect("up");
+    let refused = output(on(&database), run("job --no-wait", &["true"]));
+    assert!(
+        refused.expect(75).err.contains("quorumlock \"job\""),
+        "{refused:?}"
+    );
+    output(on(&database), run("job --wait 100ms", &["true"])).expect(75);
+    let status = output(on(&database), ["status", "job", "other", "--json"]);
+    let status = status.expect(0).json();
+    assert_eq!(status["resources"][0]["verdict"], "held", "{status}");
+    assert_eq!(status["resources"][1]["verdict"], "free", "{status}");
+    first.signal(Signal::TERM);
+    first.end().expect(143);
+    output(on(&database), run("job --no-wait", &["true"])).expect(0);
+}
+
+/// What the server makes of the TTL is less than what was asked for, and the grace goes with it.
+#[test]
+fn a_command_outlives_the_extensions_that_a_short_ttl_needs() {
+    let server = Postgres::builder().setting("quorumlock.longest_ttl", "2s");
+    let server = server.start().unwrap();
+    let on_server = || on_urls(&[server.url()]);
+    quorumlock_masters::lateness();
+    output(on_server(), run("job", &["sleep", "1.5"])).expect(0);
+    let line = "job --ttl 60s --grace 20s";
+    let refused = output(on_server(), run(line, &["true"]));
+    let refused = &refused.expect(2).err;
+    assert!(refused.contains("longest_ttl"), "{refused}");
+}
+
+#[test]
+fn a_session_that_ends_ends_command() {
+    let (database, folder) = (Postgres::shared().database(), tempfile::tempdir().unwrap());
+    let witness = Witness::new(folder.path(), "w");
+    let running = Running::start(
+        on(&database),
+        run("job", &witness.script("echo up; sleep 100")),
+    );
+    witness.expect("up");
+    let end = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
+               WHERE application_name = 'quorumlock \"job\"' AND datname = current_database()";
+    assert_eq!(database.sql(end).unwrap(), "t");
+    witness.ended(PATIENCE);
+    let said = running.end();
+    assert!(
+        said.expect(76).err.contains("the database session"),
+        "{said:?}"
+    );
+}
+
+/// The session ends with the last copy of its socket, which the warden has.
+#[test]
+fn nobody_else_begins_before_the_command_of_a_killed_run_has_ended() {
+    let (database, folder) = (Postgres::shared().database(), tempfile::tempdir().unwrap());
+    let witness = Witness::new(folder.path(), "w");
+    let said = folder.path().join("said");
+    let say = |word: &str| format!("echo {word} >>{}", said.display());
+    // It takes its time to end.
+    let slow = format!(
+        "trap 'sleep 1; {}; exit' TERM; echo up; while :; do sleep 0.1; done",
+        say("done")
+    );
+    let running = Running::start(on(&database), run("job --ttl 20s", &witness.script(&slow)));
+    witness.expect("up");
+    running.signal(Signal::KILL);
+    output(on(&database), run("job", &["sh", "-c", &say("next")])).expect(0);
+    assert_eq!(std::fs::read_to_string(&said).unwrap(), "done\nnext\n");
+}
+
+/// It has a copy of the socket, which would keep the lock for as long as it is stopped.
+#[test]
+fn a_run_that_is_stopped_keeps_the_lock_no_longer_than_its_command() {
+    let (database, folder) = (Postgres::shared().database(), tempfile::tempdir().unwrap());
+    let witness = Witness::new(folder.path(), "w");
+    let running = Running::start(
+        on(&database),
+        run(
+            "job --ttl 2s --report -",
+            &witness.script("echo up; sleep 100"),
+        ),
+    );
+    witness.expect("up");
+    running.signal(Signal::STOP);
+    output(on(&database), run("job --wait 20s", &["true"])).expect(0);
+    witness.ended(SOON);
+    running.signal(Signal::CONT);
+    assert_eq!(running.end().expect(76).report()["outcome"], "lost");
+}
+
+/// The commands of docs/postgres.md, with another server.
+#[test]
+fn the_page_about_it_works_as_it_stands() {
+    let (database, folder) = (Postgres::shared().database(), tempfile::tempdir().unwrap());
+    let page = include_str!("../../../../docs/postgres.md");
+    let block = page
+        .split("```sh\n")
+        .nth(1)
+        .unwrap()
+        .split("```")
+        .next()
+        .unwrap();
+    let (export, commands) = block.split_once('\n').unwrap();
+    assert!(export.starts_with("export QUORUMLOCK_MASTERS=postgres://"));
+    let script = folder.path().join("backup.sh");
+    std::fs::write(&script, "#!/bin/sh\necho saved\n").unwrap();
+    let mode = std::fs::Permissions::from_mode(0o755);
+    std::fs::set_permissions(&script, mode).unwrap();
+    let binary = std::path::Path::new(env!("CARGO_BIN_EXE_quorumlock"));
+    let path = format!(
+        "{}:{}",
+        binary.parent().unwrap().display(),
+        std::env::var("PATH").unwrap()
+    );
+    let mut shell = Command::new("sh");
+    shell
+        .env("QUORUMLOCK_MASTERS", database.url())
+        .env("PATH", path);
+    let said = output(
+        shell,
+        [
+            "-ec",
+            &format!("cd {}; {commands}", folder.path().display()),
+        ],
+    );
+    assert_eq!(said.expect(0).out, "saved\nnightly: free\n");
+}
+
+#[test]
+fn verbs_that_leave_locks_behind_say_why_not() {
+    let database = Postgres::shared().database();
+    for line in [
+        "acquire job --ttl 10s",
+        "extend job --token t --ttl 10s",
+        "release job --token t",
+        "release job --force",
+        "masters admit",
+    ] {
+        let said = output(on(&database), words(line));
+        assert!(
+            said.expect(2).err.contains("with postgres:// there are"),
+            "{said:?}"
+        );
+    }
+    for (option, value) in [
+        ("--timeout", "1s"),
+        ("--max-ttl", "10s"),
+        ("--restarts", "off"),
+    ] {
+        let mut command = on(&database);
+        command.args([option, value]);
+        let said = output(command, run("job", &["true"]));
+        assert!(said.expect(2).err.contains(option), "{said:?}");
+    }
+    let two = format!("{0},{0}", database.url());
+    let mut command = bare();
+    command.args(["--masters", &two]);
+    output(command, run("job", &["true"])).expect(2);
+    let mut command = bare();
+    command.args(["--masters", "postgres://u:s3cret@127.0.0.1:1/db"]);
+    let said = output(command, run("job --no-wait", &["true"]));
+    assert!(!said.expect(69).err.contains("s3cret"), "{said:?}");
+}
+
+/// However long a lock is waited for, the time that a connection may take is the URL's to say.
+#[test]
+fn a_server_that_is_slow_to_connect_is_waited_for() {
+    let (server, listener) = (
+        Postgres::shared(),
+        TcpListener::bind("127.0.0.1:0").unwrap(),
+    );
+    let port = listener.local_addr().unwrap().port();
+    std::thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            quorumlock_masters::pause(Duration::from_millis(1_500));
+            let Ok(server) = TcpStream::connect(server.address()) else {
+                return;
+            };
+            let ends = [(&client, &server), (&server, &client)];
+            for (from, to) in ends.map(|(a, b)| (a.try_clone().unwrap(), b.try_clone().unwrap())) {
+                std::thread::spawn(move || carry(from, to));
+            }
+        }
+    });
+    let own = format!(":{}/", server.port());
+    let url = server.database().url().replace(&own, &format!(":{port}/"));
+    assert!(url.contains(&port.to_string()), "{url}");
+    quorumlock_masters::lateness();
+    output(on_urls(&[url]), run("slow --wait 30s", &["true"])).expect(0);
+}
+
+fn carry(mut from: TcpStream, mut to: TcpStream) {
+    drop(std::io::copy(&mut from, &mut to));
+    drop(to.shutdown(Shutdown::Write));
+}

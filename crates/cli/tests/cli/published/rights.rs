@@ -1,0 +1,353 @@
+//! The least rights that we publish: with them everything works, and each of them is needed for
+//! something that has a name.
+
+use crate::support::{PATIENCE, bare, on_urls, output, run, words};
+use quorumlock::{Membership, Redlock, Verdict, WakeUps};
+use quorumlock_masters::{Flavour, Fleet, Reply, Server, Stopwatch, Wire, eventually};
+use std::collections::BTreeSet;
+use std::io::Write as _;
+use std::time::Duration;
+
+/// The file that operators include in their servers' configuration.
+const PUBLISHED: &str = include_str!("../../../../../docker/masters/users.conf");
+const PASSWORD: &str = "change-me";
+const PREFIX: &str = "locks:";
+
+/// What a client does; each can be tried by itself.
+#[derive(Clone, Copy, Debug)]
+enum Thing {
+    Acquire,
+    ReadStatus,
+    Extend,
+    Release,
+    Count,
+    NoticeRestarts,
+    NoteWhatWasRestored,
+    Tell,
+    Listen,
+    StopListening,
+}
+use Thing::{
+    Acquire, Count, Extend, Listen, NoteWhatWasRestored, NoticeRestarts, ReadStatus, Release,
+    StopListening, Tell,
+};
+
+const THINGS: [Thing; 10] = [
+    Acquire,
+    ReadStatus,
+    Extend,
+    Release,
+    Count,
+    NoticeRestarts,
+    NoteWhatWasRestored,
+    Tell,
+    Listen,
+    StopListening,
+];
+
+/// Every right, and what does not work without it.
+const NEEDED_FOR: [(&str, Thing); 18] = [
+    ("+set", Acquire),
+    ("+get", ReadStatus),
+    ("+del", Release),
+    ("+pttl", ReadStatus),
+    ("+pexpire", Extend),
+    ("+eval", Release),
+    ("+incr", Count),
+    ("+info", NoticeRestarts),
+    ("+time", NoticeRestarts),
+    ("+publish", Tell),
+    ("+subscribe", Listen),
+    ("+unsubscribe", StopListening),
+    ("~locks:*", Acquire),
+    ("~quorumlock:member", NoticeRestarts),
+    ("~quorumlock:fence:locks:*", Count),
+    ("~quorumlock:fence:quorumlock:locks:*", NoteWhatWasRestored),
+    ("&quorumlock:free:locks:*", Listen),
+    ("&quorumlock:free:locks:*", Tell),
+];
+
+/// The words behind the name of a published user.
+pub(crate) fn published(name: &str) -> Vec<&'static str> {
+    let users = PUBLISHED
+        .lines()
+        .filter_map(|line| line.strip_prefix("user "));
+    let mut line = users.filter_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+    line.next().unwrap().split(' ').collect()
+}
+
+/// Gives a server the published user of services under this name, without one right; says how it logs in.
+fn user(server: &Server, name: &str, without: &str) -> String {
+    log_in(server, name, &published("quorumlock"), without)
+}
+
+/// Gives a server a user with all of these rights but one; says how it logs in.
+pub(crate) fn log_in(server: &Server, name: &str, rights: &[&str], without: &str) -> String {
+    let rights = rights.iter().copied().filter(|right| *right != without);
+    let words: Vec<_> = ["ACL", "SETUSER", name, "reset"]
+        .into_iter()
+        .chain(rights)
+        .collect();
+    server.command(&words).unwrap();
+    format!("redis://{name}:{PASSWORD}@{}", server.address())
+}
+
+/// A client that lacks this right everywhere.
+async fn client(fleet: &Fleet, without: &str, longest_ttl: Duration) -> Redlock {
+    let urls = fleet.iter().map(|server| user(server, "tried", without));
+    let builder = Redlock::builder().masters(urls.collect::<Vec<_>>());
+    // What is refused is refused at once; only a slow machine is waited for.
+    let builder = builder.attempt_timeout(Duration::from_secs(10));
+    let builder = builder.prefix(PREFIX).longest_ttl(longest_ttl);
+    builder.connect().await.unwrap()
+}
+
+/// Waits, without stopping the runtime, until this says something.
+async fn told<T>(mut ask: impl FnMut() -> Option<T>) -> T {
+    let watch = Stopwatch::start();
+    loop {
+        if let Some(told) = ask() {
+            return told;
+        }
+        assert!(watch.elapsed() < PATIENCE, "nothing happens");
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+}
+
+/// Whether a client without this right can do it; the lock is one that no other trial uses.
+async fn can(thing: Thing, fleet: &Fleet, without: &str) -> bool {
+    let client = client(fleet, without, Duration::from_secs(60)).await;
+    let name = format!("{thing:?}{without}");
+    let key = format!("{PREFIX}{name}");
+    let holders = || fleet.holders(&key).len();
+    let on_all = |words: &[&str]| {
+        for server in fleet.iter() {
+            server.command(words).unwrap();
+        }
+    };
+    let lock = client.lock(&name).without_watchdog().wait(PATIENCE);
+    match thing {
+        Acquire => lock.acquire().await.is_ok(),
+        Count => lock.fenced().acquire().await.is_ok(),
+        ReadStatus => {
+            on_all(&["SET", &key, "somebody", "PX", "60000"]);
+            let seen = client.status(&name).await.unwrap();
+            matches!(seen.verdict(), Verdict::Held { .. })
+        }
+        Release | Extend | Tell => {
+            let guard = lock.acquire().await.unwrap();
+            told(|| (holders() == fleet.len()).then_some(())).await;
+            match thing {
+                Release => guard.release().await.is_ok(),
+                Extend => {
+                    on_all(&["PEXPIRE", &key, "9000"]);
+                    guard.extend(Duration::from_secs(30)).await.is_ok()
+                }
+                _ => {
+                    let mut ear = ear(&fleet[0], &name);
+                    guard.release().await.unwrap();
+                    told(|| (holders() == 0).then_some(())).await;
+                    // Whatever was told stands before the answer to this.
+                    ear.send(b"PING\r\n").unwrap();
+                    first_word(&ear.receive().unwrap()) == "message"
+                }
+            }
+        }
+        NoticeRestarts => {
+            let open =
+                |of: &Membership| matches!(of, Membership::Unknown | Membership::Undecided { .. });
+            let settled = || Some(client.memberships()).filter(|all| !all.iter().any(open));
+            told(settled).await == vec![Membership::Member; fleet.len()]
+        }
+        Listen | StopListening => listens(thing, fleet, &client, &name).await,
+        NoteWhatWasRestored => notes(without).await,
+    }
+}
+
+/// A connection that hears of releases of this lock.
+fn ear(server: &Server, name: &str) -> Wire {
+    let mut wire = Wire::connect(server.address(), PATIENCE).unwrap();
+    let channel = format!("quorumlock:free:{PREFIX}{name}");
+    let confirmed = wire.call(&["SUBSCRIBE", &channel]).unwrap();
+    assert_eq!(first_word(&confirmed), "subscribe");
+    wire
+}
+
+fn first_word(reply: &Reply) -> String {
+    match reply {
+        Reply::Array(words) => words[0].text(),
+        other => other.text(),
+    }
+}
+
+/// Whether a waiter is told of releases; or whether one that gave up is told no more, while another
+/// of the same client still waits.
+async fn listens(thing: Thing, fleet: &Fleet, client: &Redlock, name: &str) -> bool {
+    let (stays, goes) = (format!("{name} stays"), format!("{name} goes"));
+    let holder = Redlock::builder().masters(fleet.urls()).prefix(PREFIX);
+    let holder = holder.connect().await.unwrap();
+    let _first = holder.lock(&stays).acquire().await.unwrap();
+    let _second = holder.lock(&goes).acquire().await.unwrap();
+    let waits = tokio::spawn(client.lock(&stays).acquire());
+    let gives_up = tokio::spawn(client.lock(&goes).acquire());
+    let allowed = told(|| match client.wake_ups()[0] {
+        WakeUps::On => Some(true),
+        WakeUps::Off(_) => Some(false),
+        _ => None,
+    });
+    let mut works = allowed.await;
+    if let StopListening = thing {
+        let listeners = || {
+            let channel = format!("quorumlock:free:{PREFIX}{goes}");
+            let told = fleet[0].command(&["PUBSUB", "NUMSUB", &channel]).unwrap();
+            let Reply::Array(told) = told else {
+                unreachable!("a list of channels and counts")
+            };
+            told[1].as_int().unwrap()
+        };
+        told(|| (listeners() == 1).then_some(())).await;
+        fleet[0].command(&["ACL", "LOG", "RESET"]).unwrap();
+        gives_up.abort();
+        let refused = || refusals(&fleet[0]).contains(&"unsubscribe".to_owned());
+        works = told(|| {
+            (listeners() == 0)
+                .then_some(true)
+                .or(refused().then_some(false))
+        })
+        .await;
+    }
+    waits.abort();
+    works
+}
+
+/// The commands, keys and channels that users of this server were refused.
+fn refusals(server: &Server) -> Vec<String> {
+    let list = |reply| match reply {
+        Reply::Array(items) => items,
+        other => unreachable!("{other:?} is no list"),
+    };
+    let entries = list(server.command(&["ACL", "LOG"]).unwrap());
+    let object = |entry| {
+        let entry = list(entry);
+        let at = entry.iter().position(|field| field.text() == "object");
+        entry[at.unwrap() + 1].text()
+    };
+    entries.into_iter().map(object).collect()
+}
+
+/// Whether it is noted on a master that its lost counter was restored, so that others need not.
+async fn notes(without: &str) -> bool {
+    let longest = Duration::from_secs(1);
+    let fleet = Fleet::start(3);
+    let lock = |client: &Redlock| client.lock("a").ttl(longest).wait(PATIENCE).fenced();
+    let before = client(&fleet, "", longest).await;
+    drop(lock(&before).acquire().await.unwrap());
+    fleet[0].restart();
+    let after = client(&fleet, without, longest).await;
+    told(|| (after.memberships()[0] == Membership::Member).then_some(())).await;
+    let note = format!("quorumlock:fence:quorumlock:{PREFIX}a");
+    let refused = || refusals(&fleet[0]).contains(&note);
+    loop {
+        drop(lock(&after).acquire().await.unwrap());
+        if fleet[0].exists(&note) || refused() {
+            return fleet[0].exists(&note);
+        }
+    }
+}
+
+#[tokio::test]
+async fn each_published_right_is_needed_for_something_that_has_a_name() {
+    let fleet = Fleet::start(3);
+    let of_the_account = ["on", "resetchannels", "-@all"];
+    let is_right = |word: &&str| !of_the_account.contains(word) && !word.starts_with('#');
+    let rights: BTreeSet<_> = published("quorumlock")
+        .into_iter()
+        .filter(is_right)
+        .collect();
+    assert_eq!(rights, NEEDED_FOR.iter().map(|(right, _)| *right).collect());
+    for thing in THINGS {
+        assert!(can(thing, &fleet, "").await, "{thing:?} needs more");
+    }
+    for (right, thing) in NEEDED_FOR {
+        assert!(
+            !can(thing, &fleet, right).await,
+            "{thing:?} needs no {right}"
+        );
+    }
+}
+
+/// Each verb that talks to masters, with a command line that must end with 0.
+const VERBS: [(&str, &str); 7] = [
+    ("run", "k --fenced --no-wait"),
+    ("acquire", "acquire k --ttl 30s --fenced"),
+    ("status", "status k"),
+    ("release", "release k --force"),
+    ("raise-fence", "raise-fence k --seen 7"),
+    ("masters", "masters admit"),
+    ("bench", "bench"),
+];
+/// Those that are tried otherwise, or talk to no master. What `doctor` finds depends on the server.
+const OTHERS: [&str; 5] = ["extend", "doctor", "study", "completions", "help"];
+
+#[test]
+fn every_verb_works_with_the_published_rights() {
+    let fleet = Fleet::start(3);
+    let urls: Vec<_> = fleet.iter().map(|of| user(of, "quorumlock", "")).collect();
+    let command = || {
+        let mut command = on_urls(&urls);
+        command.env("QUORUMLOCK_PREFIX", PREFIX);
+        command
+    };
+    let help = output(bare(), ["--help"]).out;
+    let (_, verbs) = help.split_once("Commands:\n").unwrap();
+    let verbs = verbs.lines().take_while(|line| !line.is_empty());
+    let verbs: Vec<_> = verbs
+        .filter_map(|line| line.split_whitespace().next())
+        .collect();
+    for verb in &verbs {
+        let tried = VERBS.iter().find(|(name, _)| name == verb);
+        match tried {
+            Some(("run", options)) => drop(output(command(), run(options, &["true"])).expect(0)),
+            Some((_, line)) => drop(output(command(), words(line)).expect(0)),
+            None => assert!(
+                OTHERS.contains(verb),
+                "nobody knows which rights {verb} needs"
+            ),
+        }
+    }
+    let token = output(command(), words("acquire k --ttl 20s --json")).json();
+    let token = token["token"].as_str().unwrap().to_owned();
+    output(
+        command(),
+        words(&format!("extend k --ttl 30s --token {token}")),
+    )
+    .expect(0);
+    output(command(), words(&format!("release k --token {token}"))).expect(0);
+    assert!(eventually(PATIENCE, || fleet.holders("locks:k").is_empty()));
+    // It says the library's name at each connection, which may be refused without harm.
+    let refused = refusals(&fleet[0]).into_iter();
+    let refused: Vec<_> = refused.filter(|what| !what.starts_with("client")).collect();
+    assert!(refused.is_empty(), "{refused:?}");
+}
+
+/// Where a server can compare and delete by itself, and the user may let it, no script is needed.
+#[test]
+fn a_release_is_one_command_once_that_is_allowed() {
+    if Flavour::Valkey9.available().is_none() {
+        let note = "NOTE: the right to DELIFEQ was not tried: no Valkey 9 here\n";
+        std::io::stdout().write_all(note.as_bytes()).unwrap();
+        return;
+    }
+    let fleet = Fleet::with(1, |_| Server::builder().flavour(Flavour::Valkey9)).unwrap();
+    let rights = [published("quorumlock"), vec!["+delifeq"]].concat();
+    let url = log_in(&fleet[0], "tried", &rights, "");
+    let monitor = fleet[0].monitor().unwrap();
+    let mut command = on_urls(&[url]);
+    command.env("QUORUMLOCK_PREFIX", PREFIX);
+    output(command, run("k", &["true"])).expect(0);
+    let of_the_lock = |line: &String| line.contains("\"locks:k\"");
+    assert!(monitor.lines_of("DELIFEQ").iter().any(of_the_lock));
+    let refused = refusals(&fleet[0]).into_iter();
+    let refused: Vec<_> = refused.filter(|what| !what.starts_with("client")).collect();
+    assert!(refused.is_empty(), "{refused:?}");
+}

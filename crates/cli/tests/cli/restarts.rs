@@ -1,0 +1,145 @@
+//! Masters that restarted, as commands see them, each a client that lives for one lock; and fencing numbers for scripts.
+
+use crate::support::{PATIENCE, on, output, run, words};
+use quorumlock_masters::{Fleet, eventually};
+
+fn memberships(fleet: &Fleet, options: &str) -> Vec<String> {
+    let said = output(on(fleet), words(&format!("status k --json {options}")));
+    let status = said.json();
+    let masters = status["resources"][0]["masters"].as_array().unwrap();
+    let of = |master: &serde_json::Value| master["membership"].as_str().unwrap().to_owned();
+    masters.iter().map(of).collect()
+}
+
+/// One-shot commands respect a quarantine that another one began, and its end.
+#[test]
+fn r25_commands_keep_a_master_out_that_restarted() {
+    let fleet = Fleet::start(3);
+    let t = "--max-ttl 3s --ttl 3s";
+    output(on(&fleet), run(&format!("k {t}"), &["true"])).expect(0);
+    fleet[0].restart();
+    output(on(&fleet), run(&format!("k {t}"), &["true"])).expect(0);
+    fleet[1].pause();
+    let said = output(on(&fleet), run(&format!("k --no-wait {t}"), &["true"]));
+    let told = &said.expect(69).err;
+    assert!(told.contains("kept out after a restart"), "{told}");
+    let said = output(on(&fleet), words("status k --max-ttl 3s"));
+    assert!(said.out.contains("kept out after a restart"), "{said:?}");
+    let verdict = said.out.lines().next().unwrap_or_default();
+    assert!(
+        verdict.starts_with("k: free, but nobody can lock it for "),
+        "{said:?}"
+    );
+    output(on(&fleet), run(&format!("k --wait 30s {t}"), &["true"])).expect(0);
+    fleet[1].resume();
+    let all = || memberships(&fleet, "--max-ttl 3s") == ["member"; 3];
+    assert!(eventually(PATIENCE, all));
+}
+
+#[test]
+fn r25_masters_are_admitted_by_hand() {
+    let fleet = Fleet::start(3);
+    let strict = || {
+        let mut command = on(&fleet);
+        command.env("QUORUMLOCK_RESTARTS", "strict");
+        command
+    };
+    let said = output(strict(), run("k --no-wait", &["true"]));
+    assert!(said.expect(69).err.contains("not admitted"), "{said:?}");
+    let said = output(strict(), words("masters admit 1 3"));
+    let lines: Vec<_> = said.expect(0).out.lines().collect();
+    assert_eq!(lines.len(), 2, "{said:?}");
+    assert!(
+        lines.iter().all(|line| line.ends_with("admitted")),
+        "{said:?}"
+    );
+    output(strict(), run("k --no-wait", &["true"])).expect(0);
+    let told = output(on(&fleet), words("masters admit --json")).json();
+    assert_eq!(told["masters"].as_array().unwrap().len(), 3, "{told}");
+    assert_eq!(memberships(&fleet, ""), ["member"; 3]);
+    output(on(&fleet), words("masters admit 4")).expect(2);
+    output(on(&fleet), words("masters admit 0")).expect(2);
+}
+
+#[test]
+fn r25_another_longest_ttl_is_told_and_mended_by_hand() {
+    let fleet = Fleet::start(3);
+    output(on(&fleet), run("k", &["true"])).expect(0);
+    let line = "k --max-ttl 40s --no-wait";
+    let said = output(on(&fleet), run(line, &["true"]));
+    let told = &said.expect(2).err;
+    assert!(told.contains("60s") && told.contains("40s"), "{told}");
+    output(on(&fleet), words("masters admit --max-ttl 40s")).expect(0);
+    output(on(&fleet), run(line, &["true"])).expect(0);
+}
+
+/// Who only looks, extends or releases leaves a new deployment new: the first lock sets its longest TTL.
+#[test]
+fn r25_verbs_that_acquire_nothing_fix_no_longest_ttl() {
+    let fleet = Fleet::start(3);
+    assert_eq!(memberships(&fleet, ""), ["undecided"; 3]);
+    output(on(&fleet), words("release k --token t")).expect(76);
+    output(on(&fleet), words("extend k --token t --ttl 9s")).expect(76);
+    assert!(
+        fleet
+            .iter()
+            .all(|server| !server.exists("quorumlock:member"))
+    );
+    // Shorter than the usual TTL, which gives way.
+    output(on(&fleet), run("k --max-ttl 20s --no-wait", &["true"])).expect(0);
+    assert_eq!(memberships(&fleet, "--max-ttl 20s"), ["member"; 3]);
+}
+
+#[test]
+fn the_restarts_setting_is_checked() {
+    let fleet = Fleet::start(1);
+    let said = output(on(&fleet), words("status k --restarts sometimes"));
+    assert!(said.expect(2).err.contains("watchful"), "{said:?}");
+    let mut command = on(&fleet);
+    command.env("QUORUMLOCK_RESTARTS", "sometimes");
+    let said = output(command, words("status k"));
+    assert!(said.expect(2).err.contains("watchful"), "{said:?}");
+    assert_eq!(memberships(&fleet, "--restarts off"), ["unwatched"]);
+    output(on(&fleet), run("k", &["true"])).expect(0);
+    for restarts in ["default", "watchful"] {
+        assert_eq!(
+            memberships(&fleet, &format!("--restarts {restarts}")),
+            ["member"]
+        );
+    }
+}
+
+/// Numbers grow from command to command, whichever verb asks.
+#[test]
+fn r23_a_fenced_command_gets_its_number() {
+    let fleet = Fleet::start(3);
+    let mut last = 0;
+    for _ in 0..3 {
+        let script = r#"printf %s "$QUORUMLOCK_FENCE""#;
+        let said = output(
+            on(&fleet),
+            run("k --fenced --report -", &["sh", "-c", script]),
+        );
+        let number: u64 = said.expect(0).out.parse().unwrap();
+        assert_eq!(said.report()["fence"], number);
+        assert_eq!(said.report()["fence_may_repeat"], false);
+        assert!(number > last, "{number} after {last}");
+        let acquired = output(on(&fleet), words("acquire k --fenced --ttl 10s --json"));
+        last = acquired.expect(0).json()["fence"].as_u64().unwrap();
+        assert!(last > number, "{last} after {number}");
+        let token = acquired.json()["token"].as_str().unwrap().to_owned();
+        output(on(&fleet), words(&format!("release k --token {token}"))).expect(0);
+    }
+    let said = output(on(&fleet), words("acquire k --fenced --ttl 10s"));
+    let number = said
+        .expect(0)
+        .out
+        .lines()
+        .find_map(|line| line.strip_prefix("fence="));
+    assert!(number.unwrap().parse::<u64>().unwrap() > last, "{said:?}");
+    let said = output(
+        on(&fleet),
+        run("other", &["sh", "-c", "echo ${QUORUMLOCK_FENCE-none}"]),
+    );
+    assert_eq!(said.expect(0).out, "none\n");
+}

@@ -1,0 +1,253 @@
+//! docs/studying.md, as a reader follows it: every command works, and prints what the page quotes.
+//!
+//! Text blocks directly behind a shell block are quotations: the lines of each stand one after the other in what the
+//! shell block printed. Text blocks elsewhere are drawings. A command may stand in the middle of a sentence, too.
+//! And what that page promises of its runs: the same histories everywhere, and nothing left behind on real servers.
+
+use std::fs;
+use std::os::unix::process::ExitStatusExt;
+use std::path::{Path, PathBuf};
+
+use crate::support::{PATIENCE, Running, bare, output, words};
+use quorumlock_masters::eventually;
+use rustix::process::Signal;
+
+const COMMAND: &str = "quorumlock study ";
+
+#[test]
+fn every_command_of_the_tour_works_and_prints_what_is_quoted() {
+    let folder = tempfile::tempdir().unwrap();
+    let (mut commands, mut quotations, mut faults) = (0, 0, Vec::new());
+    for part in parts(&read("docs/studying.md")) {
+        commands += part.commands.len();
+        quotations += part.quoted.len();
+        let said: String = part
+            .commands
+            .iter()
+            .map(|command| said(command, folder.path()))
+            .collect();
+        for quoted in part.quoted.iter().filter(|quoted| !has(&said, quoted)) {
+            faults.push(format!(
+                "{:?} no longer prints\n{quoted}\nbut\n{said}",
+                part.commands
+            ));
+        }
+    }
+    assert!(faults.is_empty(), "{}", faults.join("\n\n"));
+    // Were the page written in another way, nothing would be looked at.
+    assert!(
+        commands > 30 && quotations > 12,
+        "{commands} commands, {quotations} quotations"
+    );
+}
+
+#[test]
+fn the_readme_takes_its_commands_from_the_tour() {
+    let commands = |page: &str| -> Vec<String> {
+        let parts = parts(&read(page)).into_iter();
+        parts.flat_map(|part| part.commands).collect()
+    };
+    let (readme, tour) = (commands("README.md"), commands("docs/studying.md"));
+    assert!(
+        !readme.is_empty(),
+        "the README does not show the laboratory"
+    );
+    for command in readme {
+        let known = tour.iter().any(|longer| longer.starts_with(&command));
+        assert!(known, "not in the tour: {command}");
+    }
+}
+
+/// Nothing may break where everything is assumed and no rule is missing; elsewhere something must.
+#[test]
+fn a_search_succeeds_if_it_comes_out_as_it_must() {
+    for (line, status) in [
+        ("study search --seeds 10", 0),
+        ("study search --seeds 10 --faults 12 --count", 0),
+        ("study search --world careless --seeds 1", 1),
+        ("study search --world careless --seeds 1000", 0),
+        ("study search --without fence-lock --seeds 1", 1),
+        ("study ablate fence-lock", 0),
+        ("study ablate healing", 0),
+        ("study ablate drift --seeds 1", 1),
+    ] {
+        let said = output(bare(), words(line));
+        said.expect(status);
+    }
+}
+
+#[test]
+fn a_misspelt_name_is_answered_with_the_one_that_was_meant() {
+    for (line, meant) in [
+        ("study run payment-fence", "payment-fenced"),
+        (
+            "study real restart-with-quarantene",
+            "restart-with-quarantine",
+        ),
+        ("study ablate quarantene", "quarantine"),
+        ("study sweep crash", "crashes"),
+    ] {
+        let said = output(bare(), words(line));
+        let err = said.expect(2).err.trim_end();
+        assert!(err.ends_with(&format!("Did you mean '{meant}'?")), "{err}");
+        assert!(err.len() < 700, "too long to be read: {err}");
+    }
+    let said = output(bare(), words("study run zzz"));
+    assert!(!said.expect(2).err.contains("mean"), "{said:?}");
+}
+
+/// What was found may have taken hours, and on real servers it never comes again.
+#[test]
+fn a_page_that_cannot_be_written_costs_nothing_but_the_page() {
+    let folder = tempfile::tempdir().unwrap();
+    let page = folder.path().join("missing").join("page.html");
+    for line in [
+        "study run payment-no-lock",
+        "study search --world careless --seeds 1000",
+        "study sweep pause --each 1",
+    ] {
+        let told = output(bare(), words(line));
+        let with_page = || {
+            words(line)
+                .into_iter()
+                .map(Into::into)
+                .chain(["--page".into(), page.clone().into_os_string()])
+        };
+        let said = output(bare(), with_page());
+        assert_eq!(said.expect(1).out, told.expect(0).out, "{line}");
+        assert!(
+            said.err.contains("the page cannot be written"),
+            "{line}: {}",
+            said.err
+        );
+        let said = output(bare(), with_page().chain(["--json".into()]));
+        let json: serde_json::Value = serde_json::from_str(&said.expect(1).out).unwrap();
+        assert_eq!(json["error"]["kind"], "system", "{line}");
+        assert!(json.as_object().unwrap().len() > 1, "{line}: {json}");
+    }
+}
+
+/// What runs are known by: their JSON, a line each.
+const RUNS: &str = "crates/cli/tests/histories.txt";
+
+/// One seed gives one history, byte for byte, on every machine and from every clone.
+///
+/// Whoever changes what the laboratory draws or how its clients behave changes histories, and writes the file anew:
+/// `QUORUMLOCK_RENEW=1 cargo test -p quorumlock-cli --test cli histories`.
+#[test]
+fn histories_are_the_same_on_every_machine() {
+    let folder = tempfile::tempdir().unwrap();
+    let runs = [
+        ("payment-paused-holder", 1),
+        ("payment-fenced", 7),
+        ("antirez-6-clock", 42),
+        ("restart-with-quarantine", 18_446_744_073_709_551_615),
+        ("drift-beyond", 3),
+        ("split-votes", 11),
+        ("list-swapped", 0),
+    ];
+    let run = |(name, seed): (&str, u64)| {
+        let command = format!("{COMMAND}run {name} --seed {seed} --json");
+        said(&command, folder.path())
+    };
+    let said: String = runs.into_iter().map(run).collect();
+    if std::env::var_os("QUORUMLOCK_RENEW").is_some() {
+        fs::write(in_the_repository(RUNS), &said).unwrap();
+    }
+    assert_eq!(said, read(RUNS), "the same seeds gave other histories");
+}
+
+/// Ctrl-C in the middle of a play: its servers, its clients and their folders are gone soon.
+#[test]
+fn a_play_that_is_interrupted_leaves_nothing_behind() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut command = bare();
+    command
+        .current_dir(folder.path())
+        .env("TMPDIR", folder.path());
+    let play = Running::start(command, words("study real payment-no-ttl"));
+    let clients = || {
+        let entries = fs::read_dir(folder.path()).unwrap();
+        let has_client = |entry: &fs::DirEntry| entry.path().join("client-1").exists();
+        entries.flatten().any(|entry| has_client(&entry))
+    };
+    assert!(eventually(PATIENCE, clients), "no client was started");
+    assert!(living_in(folder.path()) > 2);
+    play.signal(Signal::INT);
+    assert_eq!(play.end().status.signal(), Some(2));
+    let is_empty = || fs::read_dir(folder.path()).unwrap().next().is_none();
+    assert!(eventually(PATIENCE, || living_in(folder.path()) == 0 && is_empty()));
+}
+
+/// How many processes have their working directory there.
+fn living_in(folder: &Path) -> usize {
+    let processes = fs::read_dir("/proc").unwrap().flatten();
+    let places = processes.filter_map(|process| fs::read_link(process.path().join("cwd")).ok());
+    places.filter(|place| place.starts_with(folder)).count()
+}
+
+/// Commands that stand together, and what is quoted of their output.
+struct Part {
+    commands: Vec<String>,
+    quoted: Vec<String>,
+}
+
+/// A page in parts: one for each shell block with its quotations, one for each line of prose.
+fn parts(page: &str) -> Vec<Part> {
+    let mut parts: Vec<Part> = Vec::new();
+    let mut can_quote = false;
+    let mut lines = page.lines();
+    while let Some(line) = lines.next() {
+        if let Some(kind) = line.strip_prefix("```") {
+            let block: Vec<&str> = lines.by_ref().take_while(|line| *line != "```").collect();
+            match parts.last_mut() {
+                Some(part) if can_quote && kind == "text" => part.quoted.push(block.join("\n")),
+                _ => {
+                    can_quote = kind == "sh";
+                    parts.extend(can_quote.then(|| with(block)));
+                }
+            }
+        } else if !line.is_empty() {
+            can_quote = false;
+            parts.push(with(line.split('`').skip(1).step_by(2)));
+        }
+    }
+    parts
+}
+
+/// Those of these texts that are commands of the laboratory; `…` stands for one that the reader chooses.
+fn with<'a>(texts: impl IntoIterator<Item = &'a str>) -> Part {
+    let is_command = |text: &&str| text.starts_with(COMMAND) && !text.contains('…');
+    let commands = texts.into_iter().filter(is_command);
+    Part {
+        commands: commands.map(str::to_owned).collect(),
+        quoted: Vec::new(),
+    }
+}
+
+/// What a command prints, run in this folder.
+fn said(command: &str, folder: &Path) -> String {
+    let mut run = bare();
+    run.current_dir(folder);
+    let own = words(command).into_iter().skip(1);
+    output(run, own).expect(0).out.clone()
+}
+
+/// Whether these lines stand in the output one after the other, whatever is around them.
+fn has(said: &str, quoted: &str) -> bool {
+    let trimmed = |text: &str| -> Vec<String> {
+        let lines = text.lines().map(|line| line.trim().to_owned());
+        lines.collect()
+    };
+    let (said, quoted) = (trimmed(said), trimmed(quoted));
+    said.windows(quoted.len()).any(|lines| lines == quoted)
+}
+
+fn read(path: &str) -> String {
+    fs::read_to_string(in_the_repository(path)).unwrap()
+}
+
+fn in_the_repository(path: &str) -> PathBuf {
+    let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
+    Path::new(root).join(path)
+}

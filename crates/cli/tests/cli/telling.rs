@@ -1,0 +1,157 @@
+//! What is told, and to whom: answers that nobody got, reports of runs that never began, failures by their kind.
+
+use std::process::Stdio;
+
+use crate::support::{SOON, Said, bare, on, output, words};
+use quorumlock_masters::{Fleet, eventually};
+
+/// The command with nothing to write to: a full disk, or a pipe that nobody reads.
+fn unheard(fleet: &Fleet, line: &str) -> [(&'static str, Said); 2] {
+    let full = std::fs::File::options().write(true).open("/dev/full");
+    let (reader, writer) = std::io::pipe().unwrap();
+    drop(reader);
+    [
+        ("full", Stdio::from(full.unwrap())),
+        ("gone", writer.into()),
+    ]
+    .map(|(name, stdout)| {
+        let mut command = on(fleet);
+        command
+            .args(words(line))
+            .stdout(stdout)
+            .stderr(Stdio::piped());
+        let child = command.spawn().unwrap();
+        (name, Said::from(child.wait_with_output().unwrap()))
+    })
+}
+
+#[test]
+fn a_lock_whose_token_nobody_got_is_released_again() {
+    let fleet = Fleet::start(3);
+    for line in ["acquire k --ttl 50s", "acquire k --ttl 50s --json"] {
+        for (name, said) in unheard(&fleet, line) {
+            assert!(
+                said.expect(1).err.contains("released again"),
+                "{line}, {name}: {said:?}"
+            );
+            fleet.assert_no_key("k", SOON);
+        }
+    }
+}
+
+#[test]
+fn an_answer_that_nobody_got_is_no_success() {
+    let (fleet, folder) = (Fleet::start(1), tempfile::tempdir().unwrap());
+    let masters = format!("masters status --dir {}", folder.path().display());
+    for line in [
+        "status k",
+        "status k --json",
+        "release k --force --json",
+        &masters,
+        "completions bash",
+    ] {
+        for (name, said) in unheard(&fleet, line) {
+            assert_eq!(
+                said.expect(1).err.contains("standard output"),
+                name == "full",
+                "{line}, {name}: {said:?}"
+            );
+        }
+    }
+    for line in ["--help", "run --help", "--version"] {
+        let [(_, full), (_, gone)] = unheard(&fleet, line);
+        assert!(full.expect(1).err.contains("standard output"), "{full:?}");
+        assert_eq!(gone.expect(0).err, "", "{line}");
+    }
+}
+
+#[test]
+fn masters_that_are_away_are_told_as_that_whatever_the_others_say() {
+    let fleet = Fleet::start(3);
+    fleet[0].pause();
+    fleet[1].pause();
+    for line in [
+        "release k --token mine --json",
+        "release k --force --json",
+        "extend k --token mine --ttl 1s --json",
+    ] {
+        let error = &output(on(&fleet), words(line)).expect(69).json()["error"];
+        assert_eq!(error["kind"], "unreachable", "{line}");
+        // An extension does not wait for the third master's answer, which could change nothing.
+        let third = &error["masters"][2]["answer"];
+        assert!(third == "denied" || line.starts_with("extend"), "{error}");
+    }
+}
+
+#[test]
+fn a_run_that_never_began_is_reported_where_the_report_was_wanted() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("report");
+    let check = |options: &str, variable: Option<&str>, kind: &str| {
+        let line = format!("run k {options} --report {} -- true", file.display());
+        for (line, in_file) in [
+            (line.replacen("run", "--json run", 1), true),
+            (format!("--json run k {options} -- true"), false),
+        ] {
+            let mut command = bare();
+            command.env("QUORUMLOCK_MASTERS", "redis://127.0.0.1:1");
+            command.envs(variable.map(|value| ("QUORUMLOCK_MAX_TTL", value)));
+            let said = output(command, words(&line));
+            assert_eq!(said.expect(2).out, "", "standard output is COMMAND's");
+            let report = if in_file {
+                serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap()
+            } else {
+                said.report()
+            };
+            assert_eq!(report["error"]["kind"], kind, "{line}: {said:?}");
+            assert_eq!(report["error"]["exit"], 2, "{line}");
+        }
+        std::fs::remove_file(&file).unwrap();
+    };
+    check("", Some("foo"), "bad_input");
+    check("--ttl nonsense", None, "usage");
+    check("--no-such-option", None, "usage");
+    check("--ttl 10s --grace 9s", None, "bad_input");
+}
+
+/// A FIFO that nobody reads: the run has ended all the same.
+#[test]
+fn a_report_that_nobody_reads_keeps_no_run_from_ending() {
+    let (fleet, folder) = (Fleet::start(1), tempfile::tempdir().unwrap());
+    let fifo = folder.path().join("fifo");
+    let made = std::process::Command::new("mkfifo").arg(&fifo).status();
+    assert!(made.unwrap().success());
+    let line = format!("run k --report {} -- true", fifo.display());
+    let mut run = on(&fleet);
+    run.args(words(&line)).stderr(Stdio::piped());
+    let mut child = run.spawn().unwrap();
+    let ended = eventually(5 * SOON, || child.try_wait().unwrap().is_some());
+    if !ended {
+        child.kill().unwrap();
+    }
+    assert!(ended, "it waits for a reader");
+    let said = Said::from(child.wait_with_output().unwrap());
+    assert!(said.expect(0).err.contains("nobody reads it"), "{said:?}");
+    fleet.assert_no_key("k", SOON);
+}
+
+#[test]
+fn a_system_that_refuses_is_no_bad_configuration() {
+    let fleet = Fleet::start(1);
+    let (mut refused, mut answered) = (0, 0);
+    // From too few open files for anything to enough for all that the command opens.
+    for files in 5..=40 {
+        let mut command = std::process::Command::new("sh");
+        command.args(["-c", "ulimit -n \"$0\" && exec \"$@\"", &files.to_string()]);
+        command.arg(env!("CARGO_BIN_EXE_quorumlock"));
+        command.env("QUORUMLOCK_MASTERS", fleet.urls().join(","));
+        let said = output(command, words("status k"));
+        assert_ne!(said.code(), 2, "{files}: {said:?}");
+        if said.err.contains("watchdog") {
+            said.expect(1);
+            refused += 1;
+        }
+        answered += u32::from(said.code() == 0);
+    }
+    assert!(refused > 0 && answered > 0, "{refused} {answered}");
+}

@@ -1,0 +1,178 @@
+//! What is said of a wait while it lasts and when it is ended, and how long it takes in all.
+
+use std::io::{BufRead, BufReader};
+use std::process::Stdio;
+use std::time::Duration;
+
+use crate::support::{
+    PATIENCE, Running, Said, bare, on, on_urls, output, run, seen_late, steal, words,
+};
+use quorumlock_masters::{Fleet, Network, Rule, Stopwatch, eventually};
+use rustix::process::{Pid, Signal, kill_process};
+
+/// What is still on its way when a verb has decided gets this long.
+const CLOSE: Duration = Duration::from_millis(100);
+
+#[test]
+fn a_bounded_wait_is_bounded_in_all_also_when_a_majority_hangs() {
+    let fleet = Fleet::start(3);
+    fleet[1].pause();
+    fleet[2].pause();
+    for (line, code) in [
+        ("acquire k --ttl 10s --wait 500ms", 69),
+        ("run k --wait 500ms -- true", 69),
+    ] {
+        // The first start of a program reads it from the disk.
+        output(bare(), words("--version")).expect(0);
+        let command = on(&fleet);
+        let watch = Stopwatch::start();
+        let said = output(command, line.split(' '));
+        let elapsed = watch.elapsed();
+        let bound = Duration::from_millis(500) + CLOSE + seen_late();
+        assert!(elapsed < bound, "{line} took {elapsed:?}: {said:?}");
+        let told = told_wait(&said.expect(code).err);
+        // It is told in tenths of a second from one second on.
+        let range = Duration::from_millis(500)..=elapsed + Duration::from_millis(50);
+        assert!(range.contains(&told), "{elapsed:?} were told as {told:?}");
+    }
+    fleet[1].resume();
+    fleet[2].resume();
+    fleet.assert_no_key("k", crate::support::SOON);
+}
+
+/// How long a wait took that was given up, as the user is told.
+fn told_wait(message: &str) -> Duration {
+    let (_, after) = message
+        .split_once("gave up waiting for \"k\" after ")
+        .unwrap();
+    let (told, _) = after.split_once(' ').unwrap();
+    let millis = told.strip_suffix("ms").map(|ms| ms.parse::<f64>().unwrap());
+    let secs = millis.map_or_else(
+        || told.trim_end_matches('s').parse().unwrap(),
+        |ms| ms / 1000.0,
+    );
+    Duration::from_secs_f64(secs)
+}
+
+#[test]
+fn a_short_wait_gets_a_free_lock_while_a_minority_hangs() {
+    let network = Network::start(3);
+    let run_within =
+        |options: &str| output(on_urls(&network.relay_urls()), run(options, &["true"]));
+    // Masters that were never all there could not be told from some that have forgotten.
+    run_within("k").expect(0);
+    network.answers(Rule::Delay(Duration::from_millis(4)));
+    network[2].pause();
+    // A busy machine may need as long for connecting alone, but not always.
+    let gets_it = || run_within("k --wait 100ms").code() == 0;
+    assert!(eventually(PATIENCE, gets_it), "no such wait is enough");
+    network[2].resume();
+}
+
+#[test]
+fn a_bounded_wait_that_finds_the_lock_held_says_so() {
+    let fleet = Fleet::start(3);
+    steal(&fleet, "k", Duration::from_secs(60));
+    let said = output(on(&fleet), words("acquire k --ttl 1s --wait 500ms --json"));
+    assert_eq!(said.expect(75).json()["error"]["kind"], "gave_up");
+}
+
+#[test]
+fn a_signal_that_ends_a_wait_is_told_with_what_was_in_the_way() {
+    let fleet = Fleet::start(1);
+    steal(&fleet, "k", Duration::from_secs(60));
+    for line in ["acquire k --ttl 30s --json", "run k --json -- true"] {
+        let monitor = fleet[0].monitor().unwrap();
+        let running = Running::start(on(&fleet), line.split(' '));
+        // The second attempt comes after the first one's refusal was told.
+        let attempts = || {
+            let lines = monitor.lines_of("SET");
+            lines.iter().filter(|line| line.contains("\"k\"")).count()
+        };
+        assert!(
+            eventually(PATIENCE, || attempts() >= 2),
+            "{line}: no second attempt was seen"
+        );
+        running.signal(Signal::INT);
+        let said = running.end();
+        let json = if line.starts_with("run") {
+            said.expect(130).report()
+        } else {
+            said.expect(130).json()
+        };
+        let error = &json["error"];
+        assert_eq!(
+            (&error["kind"], &error["exit"]),
+            (&"signal".into(), &130.into())
+        );
+        assert_eq!(error["masters"][0]["answer"], "denied", "{error}");
+        assert!(
+            said.err.contains("\"k\" is held by somebody else"),
+            "{said:?}"
+        );
+    }
+}
+
+/// A program that dies while it waits for a lock leaves nobody who waits on.
+#[test]
+fn a_wait_ends_with_standard_input_if_that_is_asked_for() {
+    let fleet = Fleet::start(1);
+    steal(&fleet, "k", Duration::from_secs(60));
+    let monitor = fleet[0].monitor().unwrap();
+    let mut command = on(&fleet);
+    command.args(run("k --until-eof", &["cat"]));
+    let streams = command.stdin(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = streams.spawn().unwrap();
+    let mut input = child.stdin.take().unwrap();
+    // What is for COMMAND ends nothing.
+    std::io::Write::write_all(&mut input, b"a line\n").unwrap();
+    let tries = || {
+        let lines = monitor.lines_of("SET");
+        lines.iter().filter(|line| line.contains("\"k\"")).count()
+    };
+    assert!(eventually(PATIENCE, || tries() >= 2), "it does not wait");
+    drop(input);
+    let said = Said::from(child.wait_with_output().unwrap());
+    let told = &said.expect(75).err;
+    assert!(told.contains("standard input has ended"), "{told}");
+}
+
+#[test]
+fn a_long_wait_says_what_for() {
+    // Nobody listens on port 1.
+    let urls = [
+        "redis://127.0.0.1:1",
+        "redis://127.0.0.1:2",
+        "redis://127.0.0.1:3",
+    ];
+    let mut command = on_urls(&urls.map(str::to_owned));
+    command.args(run("k --wait 60s", &["true"]));
+    let mut child = command
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut stderr = BufReader::new(child.stderr.take().unwrap());
+    let mut line = String::new();
+    stderr.read_line(&mut line).unwrap();
+    // Ended before anything is judged: nothing is left behind by a failure.
+    kill_process(Pid::from_child(&child), Signal::TERM).unwrap();
+    let status = child.wait().unwrap();
+    assert!(
+        line.starts_with("quorumlock: waiting for 5.0s now; "),
+        "{line}"
+    );
+    assert!(
+        line.contains("no quorum of masters could be reached"),
+        "{line}"
+    );
+    assert!(line.contains("127.0.0.1:2"), "each master's answer: {line}");
+    assert_eq!(status.code(), Some(143));
+    let mut rest = String::new();
+    std::io::Read::read_to_string(&mut stderr, &mut rest).unwrap();
+    assert!(
+        rest.contains("ended by signal 15; nothing is held"),
+        "{rest}"
+    );
+}

@@ -1,0 +1,393 @@
+//! The warden: COMMAND ends in time also when `quorumlock`, or the warden itself, is killed or stopped.
+//! COMMAND ignores TERM where that makes it harder, and leaves its process group and session.
+
+use std::time::Duration;
+
+use crate::support::{PATIENCE, Running, SOON, Witness, on, output, run, seen_late, steal};
+use quorumlock_masters::{Fleet, Stopwatch, eventually};
+use rustix::process::{Pid, Signal, kill_process};
+
+/// Three processes that ignore TERM, one of them in a session of its own.
+const STUBBORN: &str = r#"trap "" TERM; sleep 100 & setsid sleep 100 & echo ready; sleep 100"#;
+/// The same, but TERM ends them.
+const MEEK: &str = "sleep 100 & setsid sleep 100 & echo ready; sleep 100";
+
+/// A run of a script under a lock of its own, started.
+struct Case {
+    fleet: Fleet,
+    witness: Witness,
+    running: Running,
+    _folder: tempfile::TempDir,
+}
+
+fn start(options: &str, script: &str) -> Case {
+    let (fleet, folder) = (Fleet::start(3), tempfile::tempdir().unwrap());
+    let witness = Witness::new(folder.path(), "w");
+    let running = Running::start(
+        on(&fleet),
+        run(&format!("k {options}"), &witness.script(script)),
+    );
+    witness.expect("ready");
+    Case {
+        fleet,
+        witness,
+        running,
+        _folder: folder,
+    }
+}
+
+impl Case {
+    /// The process between `quorumlock` and COMMAND.
+    fn warden(&self) -> Pid {
+        children(self.running.pid())[0]
+    }
+
+    /// KILL for whoever `pkill -9 quorumlock` finds.
+    fn kill_by_name(&self) {
+        for pid in [self.running.pid(), self.warden()] {
+            let name = std::fs::read_to_string(format!("/proc/{}/comm", pid.as_raw_nonzero()));
+            if name.unwrap().contains("quorumlock") {
+                kill_process(pid, Signal::KILL).unwrap();
+            }
+        }
+    }
+}
+
+/// Everything must be gone before the validity ends: less than a TTL after the last extension.
+fn check_gone_in_time(ttl: Duration, script: &str, harm: impl Fn(&Case)) {
+    let case = start(&format!("--ttl {}ms", ttl.as_millis()), script);
+    harm(&case);
+    let since = Stopwatch::start();
+    case.witness.ended(PATIENCE);
+    assert!(
+        since.elapsed() < ttl + seen_late(),
+        "gone only after {:?}",
+        since.elapsed()
+    );
+}
+
+#[test]
+fn case_39_quorumlock_is_killed_and_command_with_it() {
+    let ttl = Duration::from_secs(20);
+    let case = start("--ttl 20s", MEEK);
+    case.kill_by_name();
+    let since = Stopwatch::start();
+    case.witness.ended(PATIENCE);
+    // At once by TERM, long before the deadline or the grace of 5 s.
+    assert!(
+        since.elapsed() < Duration::from_secs(5),
+        "gone only after {:?}",
+        since.elapsed()
+    );
+    assert!(
+        case.fleet.total_keys() > 0,
+        "nobody was there to release; the TTL of {ttl:?} does"
+    );
+}
+
+#[test]
+fn quorumlock_is_killed_and_command_ignores_term() {
+    check_gone_in_time(Duration::from_secs(4), STUBBORN, |case| {
+        case.running.signal(Signal::KILL)
+    });
+}
+
+#[test]
+fn quorumlock_is_stopped_and_the_warden_acts_alone() {
+    check_gone_in_time(Duration::from_secs(4), STUBBORN, |case| {
+        case.running.signal(Signal::STOP)
+    });
+}
+
+#[test]
+fn quorumlock_that_was_stopped_too_long_says_so_when_it_goes_on() {
+    let case = start("--ttl 2s --report -", MEEK);
+    case.running.signal(Signal::STOP);
+    case.witness.ended(PATIENCE);
+    case.running.signal(Signal::CONT);
+    let said = case.running.end();
+    assert_eq!(said.expect(76).report()["outcome"], "lost");
+}
+
+/// Ends by USR1, with 5.
+const WAITS: &str = "trap 'exit 5' USR1; echo ready; while :; do sleep 0.05; done";
+
+#[test]
+fn command_that_ended_in_time_keeps_its_status_whatever_quorumlock_slept_through() {
+    let case = start("--ttl 3s --grace 100ms --report -", WAITS);
+    case.running.signal(Signal::STOP);
+    let since = Stopwatch::start();
+    kill_process(children(case.warden())[0], Signal::USR1).unwrap();
+    case.witness.ended(PATIENCE);
+    // The validity that was left ends, and the keys expire.
+    assert!(eventually(PATIENCE, || since.elapsed() > Duration::from_secs(3)));
+    case.running.signal(Signal::CONT);
+    let said = case.running.end();
+    let report = said.expect(5).report();
+    assert_eq!(report["outcome"], "exited", "{report}");
+}
+
+#[test]
+fn a_lock_that_was_taken_away_is_found_lost_by_its_release() {
+    let case = start("--report -", WAITS);
+    // Long before the next extension.
+    steal(&case.fleet, "k", Duration::from_secs(60));
+    kill_process(children(case.warden())[0], Signal::USR1).unwrap();
+    let said = case.running.end();
+    let report = said.expect(76).report();
+    assert_eq!(report["status"], 5, "{report}");
+    assert!(said.err.contains("no longer ours"), "{said:?}");
+}
+
+#[test]
+fn the_warden_is_killed_and_command_with_it() {
+    let case = start("--ttl 20s", STUBBORN);
+    kill_process(case.warden(), Signal::KILL).unwrap();
+    let since = Stopwatch::start();
+    case.witness.ended(PATIENCE);
+    assert!(
+        since.elapsed() < Duration::from_secs(5),
+        "gone only after {:?}",
+        since.elapsed()
+    );
+    let said = case.running.end();
+    assert!(
+        said.expect(137).err.contains("warden was killed"),
+        "{said:?}"
+    );
+    case.fleet.assert_no_key("k", SOON);
+}
+
+#[test]
+fn the_warden_is_stopped_and_quorumlock_does_its_work() {
+    let ttl = Duration::from_secs(4);
+    let case = start("--ttl 4s", STUBBORN);
+    kill_process(case.warden(), Signal::STOP).unwrap();
+    steal(&case.fleet, "k", ttl);
+    let since = Stopwatch::start();
+    case.witness.ended(PATIENCE);
+    assert!(
+        since.elapsed() < ttl + seen_late(),
+        "gone only after {:?}",
+        since.elapsed()
+    );
+    case.running.end().expect(76);
+}
+
+#[test]
+fn term_sent_to_all_at_once_lets_command_end_in_its_own_time() {
+    // As a service manager does: every process of the service gets TERM.
+    let script = "trap 'echo rotated' USR1; trap 'echo asked; sleep 2; echo done; exit 5' TERM; echo ready; while :; do sleep 0.1; done";
+    let case = start("--ttl 20s --grace 100ms", script);
+    kill_process(case.warden(), Signal::USR1).unwrap();
+    case.witness.expect("rotated");
+    kill_process(case.warden(), Signal::TERM).unwrap();
+    case.running.signal(Signal::TERM);
+    let lines = case.witness.ended(PATIENCE);
+    assert_eq!(lines.last().map(String::as_str), Some("done"), "{lines:?}");
+    case.running.end().expect(5);
+    case.fleet.assert_no_key("k", SOON);
+}
+
+#[test]
+fn the_masters_are_gone_and_command_is_ended_in_time() {
+    let ttl = Duration::from_secs(4);
+    let case = start("--ttl 4s", STUBBORN);
+    case.fleet[0].pause();
+    case.fleet[1].pause();
+    let since = Stopwatch::start();
+    case.witness.ended(PATIENCE);
+    assert!(
+        since.elapsed() < ttl + seen_late(),
+        "gone only after {:?}",
+        since.elapsed()
+    );
+    case.running.end().expect(76);
+}
+
+#[test]
+fn a_warden_that_was_held_up_judges_by_the_newest_deadline() {
+    let ttl = Duration::from_secs(2);
+    let case = start("--ttl 2s", "echo ready; sleep 5; exit 5");
+    let since = Stopwatch::start();
+    kill_process(case.warden(), Signal::STOP).unwrap();
+    // The deadline that it knows has passed; later ones wait in its socket.
+    assert!(eventually(PATIENCE, || since.elapsed() > ttl));
+    kill_process(case.warden(), Signal::CONT).unwrap();
+    case.running.end().expect(5);
+    case.fleet.assert_no_key("k", SOON);
+}
+
+/// Starts runs of a COMMAND that returns 5 until one is caught, and stopped, before it has become COMMAND.
+fn caught_before_it_starts(fleet: &Fleet, options: &str) -> (Running, Pid) {
+    for _ in 0..500 {
+        let mut running = Running::start(on(fleet), run(options, &["sh", "-c", "exit 5"]));
+        let mut caught = None;
+        while caught.is_none() && running.is_running() {
+            let stages = children(running.pid()).into_iter().flat_map(children);
+            caught = stages.into_iter().find(|stage| is_stage(*stage));
+        }
+        // What was seen may be gone, or COMMAND, before it is stopped.
+        if let Some(stage) = caught
+            && kill_process(stage, Signal::STOP).is_ok()
+        {
+            if is_stage(stage) {
+                return (running, stage);
+            }
+            let _ = kill_process(stage, Signal::CONT);
+        }
+        running.end().expect(5);
+    }
+    panic!("none was caught");
+}
+
+fn children(of: Pid) -> Vec<Pid> {
+    let raw = of.as_raw_nonzero();
+    let listed = std::fs::read_to_string(format!("/proc/{raw}/task/{raw}/children"));
+    let numbers = listed.unwrap_or_default();
+    let numbers = numbers.split_whitespace();
+    numbers
+        .filter_map(|number| Pid::from_raw(number.parse().ok()?))
+        .collect()
+}
+
+fn is_stage(pid: Pid) -> bool {
+    let line = std::fs::read(format!("/proc/{}/cmdline", pid.as_raw_nonzero()));
+    line.is_ok_and(|line| line.starts_with(b"quorumlock\0@stage\0"))
+}
+
+#[test]
+fn command_that_is_held_up_before_it_starts_does_so_while_the_lock_is_held() {
+    let fleet = Fleet::start(3);
+    let (running, stage) = caught_before_it_starts(&fleet, "k --ttl 1s --report -");
+    let since = Stopwatch::start();
+    // The first deadline has passed, and the lock was extended.
+    assert!(eventually(PATIENCE, || since.elapsed() > Duration::from_secs(2)));
+    assert!(fleet[0].exists("k"), "the lock is still held");
+    kill_process(stage, Signal::CONT).unwrap();
+    let said = running.end();
+    let report = said.expect(5).report();
+    assert_eq!(
+        (report["outcome"].as_str(), report["status"].as_u64()),
+        (Some("exited"), Some(5)),
+        "{report}"
+    );
+    fleet.assert_no_key("k", SOON);
+}
+
+#[test]
+fn a_lock_that_is_lost_before_command_starts_is_told_as_that() {
+    let (fleet, ttl) = (Fleet::start(3), Duration::from_secs(2));
+    let (running, stage) = caught_before_it_starts(&fleet, "k --ttl 2s --report -");
+    steal(&fleet, "k", ttl * 10);
+    let said = running.end();
+    assert!(!is_stage(stage), "what was to become COMMAND is gone");
+    let report = said.expect(76).report();
+    assert_eq!(
+        (
+            report["outcome"].as_str(),
+            &report["status"],
+            &report["signal"]
+        ),
+        (
+            Some("lost"),
+            &serde_json::Value::Null,
+            &serde_json::Value::Null
+        ),
+        "COMMAND has not run: {report}"
+    );
+    assert!(report["lost"].is_string(), "{report}");
+    assert!(
+        said.err.contains("lost before COMMAND was started"),
+        "{said:?}"
+    );
+}
+
+#[test]
+fn what_goes_on_forking_is_ended_all_the_same() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("again");
+    // Each starts the next in a session of its own, and ends. It ends for good when this file is gone.
+    std::fs::write(&file, "trap '' TERM; setsid sh \"$0\" & exit").unwrap();
+    let script = format!(
+        "for i in 1 2 3 4 5 6 7 8 9; do sh {} & done; echo ready",
+        file.display()
+    );
+    let case = start("--grace 100ms", &script);
+    case.witness.ended(Duration::from_secs(10));
+    case.running.end().expect(0);
+    case.fleet.assert_no_key("k", SOON);
+}
+
+#[test]
+fn a_deleted_binary_still_finds_its_warden() {
+    let (fleet, folder) = (Fleet::start(1), tempfile::tempdir().unwrap());
+    let copy = folder.path().join("quorumlock");
+    std::fs::copy(env!("CARGO_BIN_EXE_quorumlock"), &copy).unwrap();
+    let held = output(on(&fleet), ["acquire", "k", "--ttl", "30s", "--json"])
+        .expect(0)
+        .json();
+    let mut command = std::process::Command::new(&copy);
+    command.env("QUORUMLOCK_MASTERS", fleet.urls().join(","));
+    let monitor = fleet[0].monitor().unwrap();
+    let running = Running::start(command, run("k", &["sh", "-c", "exit 6"]));
+    assert!(
+        eventually(PATIENCE, || !monitor.lines_of("SET").is_empty()),
+        "no attempt was seen"
+    );
+    // An upgrade while we wait for the lock.
+    std::fs::remove_file(&copy).unwrap();
+    output(
+        on(&fleet),
+        ["release", "k", "--token", held["token"].as_str().unwrap()],
+    )
+    .expect(0);
+    running.end().expect(6);
+}
+
+#[test]
+fn ignored_ends_of_children_do_not_hide_the_status() {
+    let fleet = Fleet::start(1);
+    let mut command = std::process::Command::new("env");
+    command.args(["--ignore-signal=CHLD", env!("CARGO_BIN_EXE_quorumlock")]);
+    command.env("QUORUMLOCK_MASTERS", fleet.urls().join(","));
+    output(command, run("k", &["sh", "-c", "exit 8"])).expect(8);
+}
+
+#[test]
+fn what_was_ignored_stays_ignored_as_nohup_wants() {
+    let (fleet, folder) = (Fleet::start(1), tempfile::tempdir().unwrap());
+    let witness = Witness::new(folder.path(), "w");
+    let mut command = std::process::Command::new("env");
+    command.args(["--ignore-signal=HUP", env!("CARGO_BIN_EXE_quorumlock")]);
+    command.env("QUORUMLOCK_MASTERS", fleet.urls().join(","));
+    // A shell that gets HUP although it was not to be told would say so by its status.
+    let script = witness.script("kill -HUP $$; echo ready; read line; echo $line; exit 3");
+    command
+        .args(run("k", &script))
+        .stdin(std::process::Stdio::piped());
+    let mut child = command.spawn().unwrap();
+    witness.expect("ready");
+    kill_process(Pid::from_child(&child), Signal::HUP).unwrap();
+    std::io::Write::write_all(&mut child.stdin.take().unwrap(), b"on\n").unwrap();
+    assert_eq!(witness.ended(PATIENCE), ["on"]);
+    assert_eq!(child.wait().unwrap().code(), Some(3));
+}
+
+#[test]
+fn a_run_inside_a_run_has_a_warden_and_a_fence_of_its_own() {
+    let fleet = Fleet::start(3);
+    // Without --fenced there is no number, and above all not that of the outer lock.
+    let tell = "echo $QUORUMLOCK_RESOURCE ${QUORUMLOCK_FENCE-none}";
+    let inner = format!("\"$0\" run inner -- sh -c '{tell}; exit 4'; echo $?; {tell}");
+    let said = output(
+        on(&fleet),
+        run(
+            "outer --fenced",
+            &["sh", "-c", &inner, env!("CARGO_BIN_EXE_quorumlock")],
+        ),
+    );
+    assert_eq!(said.expect(0).out, "inner none\n4\nouter 1\n");
+    fleet.assert_no_key("inner", SOON);
+    fleet.assert_no_key("outer", SOON);
+}

@@ -1,0 +1,10 @@
+//! The test harness itself: servers, relays and scripted masters.
+#![expect(clippy::unwrap_used, reason = "test helpers fail by panicking")]
+
+mod client;
+mod local;
+mod postgres;
+mod relay;
+mod scripted;
+mod servers;
+mod wallclock;

@@ -1,0 +1,106 @@
+//! What `docs/once.md` tells people to copy does what the page says, from psql, a shell and Python.
+
+use super::books::Books;
+use quorumlock::postgres::barriers;
+use quorumlock_masters::Postgres;
+use std::process::{Command, Output};
+
+/// The blocks of the page in this language, in order.
+fn blocks(language: &str) -> Vec<String> {
+    let page = include_str!("../../../docs/once.md");
+    let begin = format!("\n```{language}\n");
+    let blocks = page.split(&begin).skip(1);
+    let ended = |block: &str| block.split_once("\n```").unwrap().0.to_owned();
+    blocks.map(ended).collect()
+}
+
+/// Runs it as somebody would who has copied it: in the repository, with the programs at hand.
+fn run(program: &str, text: &str, books: &Books, holder: (&str, &str)) -> Output {
+    let programs = Postgres::shared().programs().display();
+    let path = std::env::var("PATH").unwrap();
+    Command::new(program)
+        .args(["-c", text])
+        .current_dir(env!("CARGO_MANIFEST_DIR"))
+        .env("PATH", format!("{programs}:{path}"))
+        .env("DATABASE_URL", books.database.url())
+        .env("QUORUMLOCK_RESOURCE", "account:7")
+        .env("QUORUMLOCK_FENCE", holder.0)
+        .env("QUORUMLOCK_TOKEN", holder.1)
+        .output()
+        .unwrap()
+}
+
+fn said(output: &Output) -> String {
+    let errors = String::from_utf8_lossy(&output.stderr);
+    format!("{}{errors}", String::from_utf8_lossy(&output.stdout))
+}
+
+#[tokio::test]
+async fn what_the_page_says_can_be_copied() {
+    let books = Books::without_barriers();
+    let shell = blocks("sh");
+    let [install, fence] = &shell[..] else {
+        panic!("another number of shell blocks: {shell:#?}");
+    };
+    for _ in 0..2 {
+        let installed = run("bash", install, &books, ("", ""));
+        assert!(installed.status.success(), "{}", said(&installed));
+    }
+
+    let sql = blocks("sql");
+    let mut answers = Vec::new();
+    for block in &sql {
+        answers.push(books.database.sql(block).unwrap());
+    }
+    let told = [
+        "t|\nreceipt 12",
+        "f|receipt 12",
+        "f|receipt 12",
+        "t\n850",
+        "0",
+    ];
+    assert_eq!(answers, told);
+    assert_eq!(books.state().0, 850);
+
+    for block in blocks("python") {
+        let paid = run("/usr/bin/python3", &block, &books, ("", ""));
+        assert_eq!(said(&paid), "receipt of payment:4823\n".repeat(2));
+    }
+    assert_eq!(books.state().0, 750);
+
+    for (holder, passes) in [
+        (("33", "a"), true),
+        (("34", "b"), true),
+        (("33", "a"), false),
+    ] {
+        let debited = run("bash", fence, &books, holder);
+        assert_eq!(debited.status.success(), passes, "{}", said(&debited));
+        let refused = said(&debited).contains("it has the fencing number 33, and 34 was seen");
+        assert_eq!(refused, !passes, "{}", said(&debited));
+    }
+    assert_eq!(books.state().0, 550);
+}
+
+/// Each of the two has what the file gives it, and no more.
+#[tokio::test]
+async fn the_rights_that_the_file_names_are_enough() {
+    let books = Books::open().await;
+    let rights = barriers::SQL.lines().filter_map(|line| {
+        let right = line.strip_prefix("--     ")?;
+        right.starts_with("GRANT").then_some(right)
+    });
+    let rights: String = rights.collect();
+    let create = format!("CREATE ROLE app; CREATE ROLE janitor; {rights}");
+    books.database.sql(&create).unwrap();
+    for (role, does) in [
+        ("app", "SELECT quorumlock.fence('account:7', 1, 't')"),
+        ("app", "SELECT first FROM quorumlock.once('k', 'p')"),
+        ("app", "SELECT quorumlock.store('k', 'r')"),
+        ("janitor", "SELECT quorumlock.forget('0 s')"),
+    ] {
+        let done = books.database.sql(&format!("SET ROLE {role}; {does}"));
+        assert!(done.is_ok(), "{role}: {does}: {done:?}");
+    }
+    let left = "SELECT count(*) FROM quorumlock.keys, quorumlock.fences";
+    assert_eq!(books.database.sql(left).unwrap(), "0");
+}

@@ -1,0 +1,192 @@
+//! Holders that were overtaken are refused, whatever the order and the isolation level.
+
+use super::books::{Books, LEVELS};
+use quorumlock::Fence;
+use quorumlock::guarded::Proof;
+use quorumlock::postgres::barriers::{self, Once, Refused};
+use quorumlock::postgres::tokio_postgres::{Client, IsolationLevel};
+use quorumlock_masters::{PgBouncer, Postgres};
+use std::time::Duration;
+
+fn proof(fence: u64, token: &str) -> Proof {
+    Proof::of("account:7", Fence::new(fence).unwrap(), token)
+}
+
+/// Writes the number into the books, behind the fence.
+async fn write(client: &mut Client, level: IsolationLevel, proof: &Proof) -> Result<(), Refused> {
+    let build = client.build_transaction().isolation_level(level);
+    let writing = build.start().await?;
+    barriers::fence(&writing, "account:7", proof).await?;
+    let number = i32::try_from(proof.fence().number()).unwrap();
+    writing
+        .execute("INSERT INTO debits (amount) VALUES ($1)", &[&number])
+        .await?;
+    Ok(writing.commit().await?)
+}
+
+/// The same, from its beginning for as long as others get in the way.
+async fn write_in_the_end(
+    client: &mut Client,
+    level: IsolationLevel,
+    proof: &Proof,
+) -> Result<(), Refused> {
+    loop {
+        match write(client, level, proof).await {
+            Err(Refused::TryAgain(_)) => {}
+            done => return done,
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_older_holder_is_refused_with_the_number_seen() {
+    for level in LEVELS {
+        let books = Books::open().await;
+        let mut client = books.client().await;
+        for (fence, token, seen) in [
+            (5, "a", None),
+            (5, "a", None),
+            (5, "b", Some(5)),
+            (4, "a", Some(5)),
+            (9, "b", None),
+            (5, "a", Some(9)),
+            (9, "b", None),
+        ] {
+            let written = write(&mut client, level, &proof(fence, token)).await;
+            let refused = written.err().map(|error| error.seen().unwrap().number());
+            assert_eq!(refused, seen, "{fence} of {token}");
+        }
+        assert_eq!(books.state().1, 4, "what is refused leaves nothing");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_second_writer_waits_for_the_first_and_is_judged_by_it() {
+    for level in LEVELS {
+        for (first, second, passes) in [(33, 34, true), (34, 33, false)] {
+            let books = Books::open().await;
+            let (mut one, mut other) = (books.client().await, books.client().await);
+            let writing = one.transaction().await.unwrap();
+            let first = proof(first, "first");
+            let fenced = barriers::fence(&writing, "account:7", &first).await;
+            fenced.unwrap();
+            let second = proof(second, "second");
+            let waiting = tokio::spawn(async move {
+                let at_first = write(&mut other, level, &second).await;
+                (at_first, write_in_the_end(&mut other, level, &second).await)
+            });
+            books.until_waiting(1);
+            writing.commit().await.unwrap();
+            let (at_first, in_the_end) = waiting.await.unwrap();
+            match level {
+                IsolationLevel::ReadCommitted => assert_eq!(at_first.is_ok(), passes),
+                _ => assert!(
+                    matches!(at_first, Err(Refused::TryAgain(_))),
+                    "{at_first:?}"
+                ),
+            }
+            assert_eq!(in_the_end.is_ok(), passes, "{in_the_end:?}");
+            assert_eq!(in_the_end.is_err_and(|error| error.is_stale()), !passes);
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_write_follows_a_newer_holders() {
+    for level in LEVELS {
+        let books = Books::open().await;
+        let mut writers = Vec::new();
+        for writer in 0..8 {
+            let mut client = books.client().await;
+            writers.push(tokio::spawn(async move {
+                let mut refused = 0;
+                for round in 0..20 {
+                    // Nearly in order, and each number once.
+                    let fence = 1 + round * 8 + (writer + round * 3) % 8;
+                    let written = write_in_the_end(&mut client, level, &proof(fence, "t")).await;
+                    assert!(
+                        written.as_ref().err().is_none_or(Refused::is_stale),
+                        "{written:?}"
+                    );
+                    refused += usize::from(written.is_err());
+                }
+                refused
+            }));
+        }
+        let mut refused = 0;
+        for writer in writers {
+            refused += writer.await.unwrap();
+        }
+        // The serial number is drawn behind the fence, so it has the order of the writes.
+        let rows = books
+            .database
+            .sql("SELECT amount FROM debits ORDER BY id")
+            .unwrap();
+        let written: Vec<u32> = rows.lines().map(|row| row.parse().unwrap()).collect();
+        assert!(written.is_sorted(), "{written:?}");
+        assert_eq!(written.len() + refused, 160);
+        assert!(refused > 0, "nobody was late: this run shows nothing");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_resource_has_numbers_of_its_own_whatever_its_name() {
+    let books = Books::open().await;
+    let mut client = books.client().await;
+    let shown = client.transaction().await.unwrap();
+    for name in [&b"a"[..], b"\xff\x00", b"\\xff00", "\u{fc}'; --".as_bytes()] {
+        let proof = Proof::of(name, Fence::FIRST, "t");
+        barriers::fence(&shown, name, &proof).await.unwrap();
+    }
+    let proof = Proof::of("a", Fence::FIRST, "t");
+    let other = barriers::fence(&shown, "b", &proof).await.unwrap_err();
+    assert!(matches!(other, Refused::OtherResource { .. }), "{other}");
+    shown.commit().await.unwrap();
+    let known = books.database.sql("SELECT count(*) FROM quorumlock.fences");
+    assert_eq!(known.unwrap(), "4");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pooler_between_does_no_harm() {
+    let books = Books::open().await;
+    let pooler = PgBouncer::start(Postgres::shared(), "transaction");
+    let mut clients = [
+        books.client_through(&pooler).await,
+        books.client_through(&pooler).await,
+    ];
+    for (client, fence, passes) in [(0, 33, true), (1, 34, true), (0, 33, false)] {
+        let writing = clients[client].transaction().await.unwrap();
+        let fenced = barriers::fence(&writing, "account:7", &proof(fence, "t")).await;
+        assert_eq!(fenced.is_ok(), passes, "{fenced:?}");
+        let key = fence.to_string();
+        if passes {
+            let first = barriers::once(&writing, &key, "").await.unwrap();
+            assert_eq!(first, Once::First);
+            writing.commit().await.unwrap();
+        }
+    }
+}
+
+/// Others would wait for both.
+#[tokio::test(flavor = "multi_thread")]
+async fn cleaning_up_waits_for_no_holder_that_is_at_work() {
+    let books = Books::open().await;
+    let (mut holder, janitor) = (books.client().await, books.client().await);
+    let written = write(&mut holder, LEVELS[0], &proof(33, "t")).await;
+    written.unwrap();
+    let old = "INSERT INTO quorumlock.fences VALUES ('old', 1, 't', now()); \
+               UPDATE quorumlock.fences SET shown = now() - interval '40 days'";
+    books.database.sql(old).unwrap();
+    let writing = holder.transaction().await.unwrap();
+    let fenced = barriers::fence(&writing, "account:7", &proof(34, "t")).await;
+    fenced.unwrap();
+    janitor
+        .batch_execute("SET lock_timeout = '1s'")
+        .await
+        .unwrap();
+    let month = Duration::from_secs(30 * 86_400);
+    assert_eq!(barriers::forget(&janitor, month).await.unwrap(), 1);
+    writing.commit().await.unwrap();
+    let late = write(&mut holder, LEVELS[0], &proof(33, "t")).await;
+    assert!(late.unwrap_err().is_stale(), "nothing of it was forgotten");
+}

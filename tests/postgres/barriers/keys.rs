@@ -1,0 +1,280 @@
+//! What has a key is done once: under duplicates, crashes, rollbacks, and wrong use.
+
+use super::books::{Books, LEVELS};
+use quorumlock::Fence;
+use quorumlock::guarded::Proof;
+use quorumlock::postgres::barriers::{self, Once, Refused};
+use quorumlock::postgres::tokio_postgres::{Client, IsolationLevel};
+use quorumlock_masters::Postgres;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Barrier;
+
+/// Debits the account once, however often and by however many it is called; gives the receipt.
+async fn pay(client: &mut Client, level: IsolationLevel, key: &str) -> Result<String, Refused> {
+    loop {
+        match pay_or_fail(client, level, key).await {
+            Err(Refused::TryAgain(_)) => {}
+            done => return done,
+        }
+    }
+}
+
+async fn pay_or_fail(
+    client: &mut Client,
+    level: IsolationLevel,
+    key: &str,
+) -> Result<String, Refused> {
+    let build = client.build_transaction().isolation_level(level);
+    let payment = build.start().await?;
+    if let Once::Again(receipt) = barriers::once(&payment, key, "7 pays 100").await? {
+        return Ok(receipt.unwrap());
+    }
+    payment
+        .execute(
+            "UPDATE accounts SET balance = balance - 100 WHERE id = 7",
+            &[],
+        )
+        .await?;
+    let debit = "INSERT INTO debits (amount) VALUES (100) RETURNING id::text";
+    let receipt: String = payment.query_one(debit, &[]).await?.get(0);
+    barriers::store(&payment, key, &receipt).await?;
+    payment.commit().await?;
+    Ok(receipt)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn thirty_two_duplicates_at_once_have_one_effect() {
+    let books = Books::open().await;
+    let start = Arc::new(Barrier::new(32));
+    let mut duplicates = Vec::new();
+    for number in 0..32 {
+        let (mut client, start) = (books.client().await, Arc::clone(&start));
+        duplicates.push(tokio::spawn(async move {
+            start.wait().await;
+            pay(&mut client, LEVELS[number % 3], "payment:4821")
+                .await
+                .unwrap()
+        }));
+    }
+    for duplicate in duplicates {
+        assert_eq!(duplicate.await.unwrap(), "1", "all have the same receipt");
+    }
+    assert_eq!(books.state(), (900, 1));
+}
+
+/// The same with the key at the end, where it costs one statement.
+#[tokio::test(flavor = "multi_thread")]
+async fn of_those_who_ask_at_the_end_one_is_committed() {
+    let books = Books::open().await;
+    let mut duplicates = Vec::new();
+    for _ in 0..32 {
+        let mut client = books.client().await;
+        duplicates.push(tokio::spawn(async move {
+            let payment = client.transaction().await.unwrap();
+            let debit = "UPDATE accounts SET balance = balance - 100 WHERE id = 7";
+            payment.execute(debit, &[]).await.unwrap();
+            let paid = barriers::commit_once(payment, "payment:4821", "7 pays 100", "of mine");
+            paid.await.unwrap()
+        }));
+    }
+    let mut first = 0;
+    for duplicate in duplicates {
+        match duplicate.await.unwrap() {
+            Once::First => first += 1,
+            Once::Again(receipt) => assert_eq!(receipt.as_deref(), Some("of mine")),
+        }
+    }
+    assert_eq!((first, books.state().0), (1, 900));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_barrier_costs_the_statements_that_the_page_says() {
+    let books = Books::open().await;
+    let mut client = books.client().await;
+    client
+        .batch_execute("SET log_statement = 'all'")
+        .await
+        .unwrap();
+    let pid = client.query_one("SELECT pg_backend_pid()", &[]).await;
+    let mine = format!("[{}] LOG:", pid.unwrap().get::<_, i32>(0));
+    let statements = || {
+        let log = Postgres::shared().log();
+        let mine = log.lines().filter(|line| line.contains(&mine));
+        mine.filter(|line| line.contains("quorumlock.")).count()
+    };
+    let proof = Proof::of("account:7", Fence::FIRST, "t");
+    let payment = client.transaction().await.unwrap();
+    barriers::fence(&payment, "account:7", &proof)
+        .await
+        .unwrap();
+    assert_eq!(statements(), 1);
+    let once = barriers::commit_once(payment, "k", "p", "r").await.unwrap();
+    assert_eq!((once, statements()), (Once::First, 2));
+    let payment = client.transaction().await.unwrap();
+    let again = barriers::once(&payment, "k", "p").await.unwrap();
+    assert_eq!((again, statements()), (Once::Again(Some("r".into())), 3));
+    let once = barriers::once(&payment, "new", "p").await.unwrap();
+    barriers::store(&payment, "new", "r").await.unwrap();
+    assert_eq!((once, statements()), (Once::First, 5));
+}
+
+/// The same payment, statement by statement.
+const STEPS: [&str; 6] = [
+    "BEGIN",
+    "SELECT quorumlock.once('KEY', '7 pays 100')",
+    "UPDATE accounts SET balance = balance - 100 WHERE id = 7",
+    "INSERT INTO debits (amount) VALUES (100)",
+    "SELECT quorumlock.store('KEY', 'of the one that crashed')",
+    "COMMIT",
+];
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_crash_between_any_two_statements_leaves_one_effect() {
+    let books = Books::open().await;
+    for (crashes, level) in (0..=STEPS.len()).flat_map(|steps| LEVELS.map(|level| (steps, level))) {
+        let key = format!("after {crashes} steps, {level:?}");
+        let (balance, debits) = books.state();
+        let (client, connection) = books.session().await;
+        for step in &STEPS[..crashes] {
+            client
+                .batch_execute(&step.replace("KEY", &key))
+                .await
+                .unwrap();
+        }
+        let mut other = books.client().await;
+        let again = key.clone();
+        let duplicate = tokio::spawn(async move { pay(&mut other, level, &again).await.unwrap() });
+        let claimed = (2..STEPS.len()).contains(&crashes);
+        if claimed {
+            books.until_waiting(1);
+        }
+        connection.abort();
+        drop(client);
+        let receipt = duplicate.await.unwrap();
+        let was_done = crashes == STEPS.len();
+        assert_eq!(
+            receipt == "of the one that crashed",
+            was_done,
+            "{key}: {receipt}"
+        );
+        assert_eq!(books.state(), (balance - 100, debits + 1), "{key}");
+        books
+            .database
+            .sql("UPDATE accounts SET balance = 1000")
+            .unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn wrong_use_is_told_and_leaves_nothing() {
+    let books = Books::without_barriers();
+    let mut client = books.client().await;
+    let refused = pay_or_fail(&mut client, LEVELS[0], "k").await.unwrap_err();
+    assert!(matches!(refused, Refused::NotInstalled), "{refused}");
+    let own = client.execute("UPDATE nowhere SET x = 1", &[]).await;
+    let own = Refused::from(own.unwrap_err());
+    assert!(matches!(own, Refused::Server(_)), "{own}");
+    barriers::install(&mut client).await.unwrap();
+
+    let early = client.transaction().await.unwrap();
+    let refused = barriers::store(&early, "k", "r").await.unwrap_err();
+    assert!(matches!(refused, Refused::NotClaimed), "{refused}");
+    let refused = barriers::once(&early, "k", "p").await.unwrap_err();
+    assert!(
+        refused
+            .to_string()
+            .ends_with("an earlier statement of the transaction has failed")
+    );
+    early.rollback().await.unwrap();
+
+    pay(&mut client, LEVELS[0], "k").await.unwrap();
+    let other = client.transaction().await.unwrap();
+    let refused = barriers::once(&other, "k", "7 pays 200").await.unwrap_err();
+    assert!(matches!(refused, Refused::OtherPayload), "{refused}");
+    other.rollback().await.unwrap();
+    let twice = client.transaction().await.unwrap();
+    let refused = barriers::store(&twice, "k", "another").await.unwrap_err();
+    assert!(matches!(refused, Refused::NotClaimed), "{refused}");
+    twice.rollback().await.unwrap();
+
+    let odd = client.transaction().await.unwrap();
+    let refused = barriers::once(&odd, "a\0b", "p").await.unwrap_err();
+    let told = refused.to_string();
+    assert!(told.contains("invalid byte sequence"), "{told}");
+    odd.rollback().await.unwrap();
+
+    for (makes, says) in [
+        (["SET default_transaction_read_only = on", ""], "standby"),
+        (
+            [
+                "SET default_transaction_read_only = off",
+                "CREATE ROLE stranger; SET ROLE stranger",
+            ],
+            "rights",
+        ),
+    ] {
+        for statements in makes {
+            client.batch_execute(statements).await.unwrap();
+        }
+        let refused = pay_or_fail(&mut client, LEVELS[0], "new")
+            .await
+            .unwrap_err();
+        assert!(refused.to_string().contains(says), "{refused}");
+    }
+    assert_eq!(books.state(), (900, 1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_is_forgotten_is_new_again() {
+    let books = Books::open().await;
+    let mut client = books.client().await;
+    let day = Duration::from_secs(86_400);
+    for (age, forgotten, balance) in [(day, 0, 900), (Duration::ZERO, 1, 800)] {
+        pay(&mut client, LEVELS[0], "k").await.unwrap();
+        assert_eq!(barriers::forget(&client, age).await.unwrap(), forgotten);
+        pay(&mut client, LEVELS[0], "k").await.unwrap();
+        assert_eq!(books.state().0, balance);
+    }
+}
+
+/// Or it would be forgotten as soon as a long transaction is committed.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_is_as_old_as_its_claim_and_not_as_its_transaction() {
+    let books = Books::open().await;
+    let mut client = books.client().await;
+    let payment = client.transaction().await.unwrap();
+    let proof = Proof::of("account:7", Fence::FIRST, "t");
+    barriers::fence(&payment, "account:7", &proof)
+        .await
+        .unwrap();
+    let first = barriers::once(&payment, "k", "p").await.unwrap();
+    assert_eq!(first, Once::First);
+    // There, `now()` is when the transaction began.
+    let later = "SELECT claimed > now() AND shown > now() FROM quorumlock.keys, quorumlock.fences";
+    assert!(
+        payment
+            .query_one(later, &[])
+            .await
+            .unwrap()
+            .get::<_, bool>(0)
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn installations_at_the_same_time_do_not_meet() {
+    let books = Books::without_barriers();
+    let mut installing = Vec::new();
+    for _ in 0..8 {
+        let mut client = books.client().await;
+        installing.push(tokio::spawn(
+            async move { barriers::install(&mut client).await },
+        ));
+    }
+    for installed in installing {
+        installed.await.unwrap().unwrap();
+    }
+    pay(&mut books.client().await, LEVELS[0], "k")
+        .await
+        .unwrap();
+}

@@ -1,0 +1,51 @@
+//! Acquiring, against masters that are dead, slow, foreign or broken: cases from the field, each named by its number.
+//!
+//! Every test starts servers of its own and ends with no key left, or with the key another owner's.
+
+mod duplicates;
+mod elapsed;
+mod input;
+mod matrix;
+mod odd_settings;
+mod quorum;
+mod restarts;
+mod rights;
+mod secrets;
+mod spoilt;
+mod strangers;
+mod unsteady;
+
+use crate::support::{ms, secs};
+use quorumlock::{Answer, Error, Fault, FaultKind, Redlock, Restarts};
+use std::time::Duration;
+
+/// Within this time, on a loaded machine, a rollback has arrived everywhere.
+pub(crate) const SOON: Duration = Duration::from_secs(2);
+
+pub(crate) async fn connect<A: AsRef<str>>(urls: &[A]) -> Redlock {
+    Redlock::connect(urls.iter().map(AsRef::as_ref))
+        .await
+        .unwrap()
+}
+
+/// As [`connect`], for a deployment that is not whole from its birth: it could not be told from one
+/// that has forgotten, and would be used only after its longest TTL.
+pub(crate) async fn connect_to_some<A: AsRef<str>>(urls: &[A]) -> Redlock {
+    let builder = Redlock::builder().masters(urls.iter().map(AsRef::as_ref));
+    builder.restarts(Restarts::Off).connect().await.unwrap()
+}
+
+/// The fault of one master, if that is what it answered.
+pub(crate) fn fault(error: &Error, master: usize) -> Option<&Fault> {
+    match error.masters().get(master)?.answer() {
+        Answer::Failed(fault) => Some(fault),
+        _ => None,
+    }
+}
+
+/// Every master's fault, in the order of the list.
+pub(crate) fn faults(error: &Error) -> Vec<Option<FaultKind>> {
+    (0..error.masters().len())
+        .map(|master| fault(error, master).map(Fault::kind))
+        .collect()
+}

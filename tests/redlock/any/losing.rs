@@ -1,0 +1,98 @@
+//! Steps: long holds, loss, waits that are dropped, closed handles.
+
+use super::site::{SOON, Site, ms, within};
+use quorumlock::any::Guard;
+use quorumlock::{Released, RunError};
+use std::future::pending;
+use tokio::time::timeout;
+
+pub(crate) async fn outlives_its_ttl(site: &Site) {
+    let (one, other) = (site.client().await, site.client().await);
+    let guard = one.lock("long").ttl(ms(600)).acquire().await.unwrap();
+    let lost = timeout(ms(1_500), guard.lost()).await;
+    assert!(lost.is_err() && guard.is_held(), "{lost:?}");
+    let refused = other.lock("long").try_acquire().await.unwrap_err();
+    assert!(refused.is_held(), "{refused}");
+    // By hand only where a lock has a time of its own.
+    if let Guard::Redlock(guard) = &guard {
+        guard.extend(ms(5_000)).await.unwrap();
+        assert!(guard.remaining() > ms(4_000));
+    }
+    assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
+}
+
+pub(crate) async fn tells_a_loss_and_cancels_work(site: &Site) {
+    let (one, other) = (site.client().await, site.client().await);
+    let guard = one.lock("lost").ttl(ms(900)).acquire().await.unwrap();
+    site.take_away("lost");
+    let loss = within("the news of a loss", guard.lost()).await;
+    assert_eq!(guard.loss(), Some(loss));
+    assert!(!guard.is_held() && guard.remaining().is_zero());
+    let next = within("the next holder", other.lock("lost").acquire()).await;
+    let next = next.unwrap();
+    assert_eq!(guard.release().await.unwrap(), Released::NoLongerOurs);
+    drop(guard);
+    assert!(next.is_held());
+    assert_eq!(next.release().await.unwrap(), Released::WasOurs);
+
+    let work = one.lock("lost").ttl(ms(900)).run(|held| async move {
+        assert!(held.is_held());
+        site.take_away("lost");
+        pending::<()>().await;
+    });
+    match within("work whose lock is lost", work).await.unwrap_err() {
+        RunError::Lost { output: None, loss } => assert!(loss.is_some()),
+        other => panic!("{other}"),
+    }
+}
+
+/// Whoever lets go late, by hand or by dropping, lets go of nothing that is somebody else's.
+pub(crate) async fn spares_the_successor(site: &Site) {
+    let (one, other) = (site.client().await, site.client().await);
+    for by_hand in [true, false] {
+        let late = one.lock("passed on").ttl(ms(900)).acquire().await.unwrap();
+        site.take_away("passed on");
+        let next = within("the next holder", other.lock("passed on").acquire()).await;
+        let next = next.unwrap();
+        if by_hand {
+            assert_eq!(late.release().await.unwrap(), Released::NoLongerOurs);
+        }
+        drop(late);
+        // Behind whatever the late one sends.
+        drop(one.lock("another").acquire().await.unwrap());
+        let refused = one.lock("passed on").try_acquire().await.unwrap_err();
+        assert!(refused.is_held() && next.is_held(), "{refused}");
+        assert_eq!(next.release().await.unwrap(), Released::WasOurs);
+    }
+}
+
+/// Whenever it is dropped, early or late: what it had or would have had is free.
+pub(crate) async fn takes_nothing_after_a_wait_was_dropped(site: &Site) {
+    let (one, other) = (site.client().await, site.client().await);
+    for round in 0..30 {
+        let guard = one.lock("dropped wait").acquire().await.unwrap();
+        let waits = other.lock("dropped wait").acquire();
+        let cut_short = timeout(ms(round % 10), waits).await;
+        assert!(cut_short.is_err(), "two holders");
+        assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
+        // Dropped while it is being granted.
+        let at_once = std::time::Duration::from_micros(50 * round);
+        drop(timeout(at_once, other.lock("dropped wait").acquire()).await);
+    }
+    let next = one.lock("dropped wait").wait(SOON).acquire().await.unwrap();
+    assert_eq!(next.release().await.unwrap(), Released::WasOurs);
+}
+
+pub(crate) async fn closes(site: &Site) {
+    let (one, other) = (site.client().await, site.client().await);
+    let kept = one.lock("kept").acquire().await.unwrap();
+    drop(one.lock("closed").acquire().await.unwrap());
+    let left = one.close(SOON).await;
+    assert!(left.is_empty(), "{left:?}");
+    let refused = one.lock("closed").try_acquire().await.unwrap_err();
+    assert!(refused.is_closed(), "{refused}");
+    let next = other.lock("closed").try_acquire().await.unwrap();
+    assert_eq!(next.release().await.unwrap(), Released::WasOurs);
+    assert!(kept.is_held(), "a guard outlives the closing");
+    assert_eq!(kept.release().await.unwrap(), Released::WasOurs);
+}

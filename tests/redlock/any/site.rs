@@ -1,0 +1,85 @@
+//! A place for locks of one kind, and what a test does there behind the clients' backs.
+
+pub(crate) use crate::support::ms;
+use quorumlock::Redlock;
+use quorumlock::any::Locks;
+use quorumlock_masters::Fleet;
+use std::time::Duration;
+
+/// How long something that is under way may take on a busy machine.
+pub(crate) const SOON: Duration = Duration::from_secs(10);
+
+pub(crate) enum Site {
+    Masters(Fleet),
+    #[cfg(feature = "postgres")]
+    Postgres(quorumlock_masters::Database),
+}
+
+impl Site {
+    pub(crate) fn masters(count: usize) -> Self {
+        Self::Masters(Fleet::start(count))
+    }
+
+    #[cfg(feature = "postgres")]
+    pub(crate) fn postgres() -> Self {
+        Self::Postgres(quorumlock_masters::Postgres::shared().database())
+    }
+
+    /// A client with connections of its own, of the kind that its URLs tell.
+    pub(crate) async fn by_url(&self) -> Locks {
+        let urls = match self {
+            Self::Masters(fleet) => fleet.urls(),
+            #[cfg(feature = "postgres")]
+            Self::Postgres(database) => vec![database.url().to_owned()],
+        };
+        Locks::connect(urls).await.unwrap()
+    }
+
+    /// The same for short locks, whose time to answer would be too short for a busy machine.
+    pub(crate) async fn client(&self) -> Locks {
+        match self {
+            Self::Masters(fleet) => {
+                let builder = Redlock::builder().masters(fleet.urls());
+                let redlock = builder.attempt_timeout(SOON).connect().await;
+                redlock.unwrap().into()
+            }
+            #[cfg(feature = "postgres")]
+            Self::Postgres(_) => self.by_url().await,
+        }
+    }
+
+    /// The URL of a server of this kind that is not there.
+    pub(crate) fn nowhere(&self) -> &'static str {
+        match self {
+            Self::Masters(_) => "redis://127.0.0.1:1",
+            #[cfg(feature = "postgres")]
+            Self::Postgres(_) => "postgres://u@127.0.0.1:1/db",
+        }
+    }
+
+    /// Takes the only lock that is held away from its holder.
+    pub(crate) fn take_away(&self, resource: &str) {
+        match self {
+            Self::Masters(fleet) => {
+                for server in fleet.iter() {
+                    server.command(&["DEL", resource]).unwrap();
+                }
+            }
+            #[cfg(feature = "postgres")]
+            Self::Postgres(database) => {
+                let end = "SELECT pg_terminate_backend(pid) FROM pg_locks WHERE granted AND \
+                           locktype = 'advisory' AND database = (SELECT oid FROM pg_database \
+                           WHERE datname = current_database())";
+                assert_eq!(database.sql(end).unwrap(), "t");
+            }
+        }
+    }
+}
+
+/// Fails, and says for what, what should have ended by itself.
+pub(crate) async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
+    let Ok(value) = tokio::time::timeout(SOON, future).await else {
+        panic!("{what} took longer than {SOON:?}");
+    };
+    value
+}

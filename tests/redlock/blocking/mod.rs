@@ -1,0 +1,42 @@
+//! The same verbs without async, on real servers: from plain threads, and inside runtimes.
+//!
+//! `verbs.rs`: each verb does what its async twin does. `places.rs`: where they may be called from,
+//! and what is left afterwards.
+
+mod places;
+mod verbs;
+
+use crate::support::ms;
+use quorumlock::blocking::Redlock;
+use quorumlock_masters::{Fleet, eventually};
+use std::time::Duration;
+
+/// Within this time what nothing hinders is done, on a busy machine too.
+const SOON: Duration = ms(3_000);
+
+fn connect(fleet: &Fleet) -> Redlock {
+    let redlock = Redlock::connect(fleet.urls()).unwrap();
+    let status = redlock.status("warm").unwrap();
+    assert_eq!(status.answered(), fleet.iter().count());
+    redlock
+}
+
+/// Waits until no master has any key.
+#[track_caller]
+fn assert_no_keys(fleet: &Fleet) {
+    assert!(
+        eventually(SOON, || fleet.total_keys() == 0),
+        "keys are left"
+    );
+}
+
+/// Gives the resource to somebody else on every master.
+fn steal(fleet: &Fleet, resource: &str) {
+    for master in fleet.iter() {
+        drop(
+            master
+                .command(&["SET", resource, "thief", "PX", "60000"])
+                .unwrap(),
+        );
+    }
+}

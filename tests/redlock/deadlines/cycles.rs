@@ -1,0 +1,23 @@
+//! A client is never refused by its own past: one resource acquired and released back to back.
+
+use super::{SOON, alone};
+use quorumlock::{Redlock, Released};
+use quorumlock_masters::Fleet;
+
+const CYCLES: usize = 20_000;
+
+/// A release answers at the quorum, so that the next SET meets two masters on which the delete
+/// may still be on its way: it has to come behind it on each of them, every time (R21).
+#[test]
+fn back_to_back_cycles_are_never_refused_and_leave_no_key() {
+    alone(async {
+        let fleet = Fleet::start(5);
+        let redlock = Redlock::connect(fleet.urls()).await.unwrap();
+        for cycle in 0..CYCLES {
+            let guard = redlock.lock("one").try_acquire().await;
+            let guard = guard.unwrap_or_else(|error| panic!("cycle {cycle}: {error}"));
+            assert_eq!(guard.release().await.unwrap(), Released::WasOurs, "{cycle}");
+        }
+        fleet.assert_no_key("one", SOON);
+    });
+}

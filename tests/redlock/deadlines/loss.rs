@@ -1,0 +1,112 @@
+//! When a loss is told: before the validity ends, and soon after the process was stopped (R15).
+
+use super::{SOON, alone, late, ms};
+use quorumlock::{Loss, Redlock};
+use quorumlock_masters::{ClientProcess, Fleet, Stopwatch, eventually, hear, pause, say};
+use std::env;
+
+/// The signal is aimed before the end of the validity: most of many holders hear it by then.
+#[test]
+fn lost_is_told_before_the_validity_ends() {
+    alone(async {
+        let fleet = Fleet::start(3);
+        let redlock = Redlock::connect(fleet.urls()).await.unwrap();
+        let holders: Vec<_> = (0..20)
+            .map(|number| {
+                let lock = redlock
+                    .lock(format!("a{number}"))
+                    .ttl(ms(300 + 20 * number));
+                tokio::spawn(async move {
+                    let guard = lock.without_watchdog().acquire().await.unwrap();
+                    // Read after the watch was started: the validity ends no earlier than this.
+                    let watch = Stopwatch::start();
+                    let left = guard.remaining();
+                    let loss = guard.lost().await;
+                    let took = watch.elapsed();
+                    assert_eq!(loss, Loss::Expired);
+                    assert!(!guard.is_held());
+                    (took, left)
+                })
+            })
+            .collect();
+        let mut in_time = 0;
+        for holder in holders {
+            let (took, left) = holder.await.unwrap();
+            assert!(
+                took <= left + late(),
+                "told {:?} late",
+                took.saturating_sub(left)
+            );
+            assert!(
+                took + ms(20) >= left,
+                "told {:?} early",
+                left.saturating_sub(took)
+            );
+            in_time += usize::from(took <= left);
+        }
+        // A busy machine is late for some; a signal without a lead would be late for all.
+        assert!(in_time >= 3, "only {in_time} of 20 were told in time");
+        for number in 0..20 {
+            fleet.assert_no_key(format!("a{number}"), SOON);
+        }
+    });
+}
+
+const ME: &str = "deadlines::loss::a_stopped_process_hears_of_its_loss_soon_after_it_goes_on";
+/// Where the masters are, for the process that is to be stopped: this test, started by itself.
+const MASTERS: &str = "QUORUMLOCK_TEST_STOPPED_WITH";
+
+#[test]
+fn a_stopped_process_hears_of_its_loss_soon_after_it_goes_on() {
+    match env::var(MASTERS) {
+        Ok(masters) => holds_until_lost(&masters),
+        Err(_) => alone(async { stops_and_continues() }),
+    }
+}
+
+fn stops_and_continues() {
+    let fleet = Fleet::start(3);
+    let mut child = ClientProcess::start(ME, &[(MASTERS, &fleet.urls().join(","))]);
+    assert_eq!(child.line().unwrap(), "held");
+    let everywhere = || fleet.holders("a").len() == 3;
+    assert!(eventually(SOON, everywhere));
+    pause(ms(1_000));
+    assert!(everywhere(), "its watchdog does not extend");
+    child.pause();
+    fleet.assert_no_key("a", ms(2_000));
+    let other = fleet[0].command(&["SET", "a", "other", "PX", "30000"]);
+    other.unwrap();
+    pause(ms(300));
+    child.tell("go on");
+    child.resume();
+    let watch = Stopwatch::start();
+    let mut said = [child.line().unwrap(), child.line().unwrap()];
+    let took = watch.elapsed();
+    said.sort();
+    assert_eq!(said, ["lost: Expired", "went on: is_held false"]);
+    assert!(took < ms(250) + late(), "told {took:?} after it went on");
+    assert_eq!(child.line().unwrap(), "dropped");
+    assert_eq!(fleet[0].get("a").unwrap(), b"other");
+    assert_eq!(fleet.holders("a"), [0]);
+}
+
+/// What the stopped process does: it holds a lock, and says what it hears.
+fn holds_until_lost(masters: &str) {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    runtime.block_on(async {
+        let redlock = Redlock::connect(masters.split(',')).await.unwrap();
+        let guard = redlock.lock("a").ttl(ms(900)).acquire().await.unwrap();
+        say("held");
+        let held = guard.held();
+        let notices = std::thread::spawn(move || {
+            assert_eq!(hear().unwrap(), "go on");
+            say(&format!("went on: is_held {}", held.is_held()));
+        });
+        let loss = guard.lost().await;
+        say(&format!("lost: {loss:?}"));
+        notices.join().unwrap();
+        drop(guard);
+        drop(redlock);
+        say("dropped");
+    });
+}

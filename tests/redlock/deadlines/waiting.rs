@@ -1,0 +1,218 @@
+//! Waits end when they were told to, say who was in the way, and load nobody (cases 25, 27).
+
+use super::{SOON, alone, ms};
+use quorumlock::{ErrorKind, Redlock};
+use quorumlock_masters::{Fleet, Server, Stopwatch, eventually, lateness, pause};
+use std::time::Duration;
+
+const PATIENCE: Duration = ms(300);
+
+/// A handle that pauses for a second between attempts, far beyond the patience.
+async fn connect(urls: Vec<String>) -> Redlock {
+    let builder = Redlock::builder().masters(urls).retry(ms(1_000), ms(1_000));
+    builder.connect().await.unwrap()
+}
+
+/// Waits several times, and checks when it was back: never early, and on time.
+async fn gives_up_in_time(redlock: &Redlock) -> quorumlock::Error {
+    let mut last = None;
+    let mut times = Vec::new();
+    for _ in 0..5 {
+        let watch = Stopwatch::start();
+        let error = redlock.lock("a").wait(PATIENCE).acquire().await;
+        times.push(watch.elapsed());
+        last = Some(error.unwrap_err());
+    }
+    times.sort();
+    let late = 4 * lateness();
+    assert!(times[0] + late >= ms(280), "back too early: {times:?}");
+    assert!(times[2] <= ms(320) + late, "back too late: {times:?}");
+    assert!(times[4] < ms(1_000), "it paused to the end: {times:?}");
+    last.unwrap()
+}
+
+#[test]
+fn case_25_a_wait_ends_at_its_deadline_and_says_who_was_in_the_way() {
+    alone(async {
+        let fleet = Fleet::start(3);
+        let holder = Redlock::connect(fleet.urls()).await.unwrap();
+        let guard = holder.lock("a").acquire().await.unwrap();
+        let redlock = connect(fleet.urls()).await;
+        let error = gives_up_in_time(&redlock).await;
+        assert_eq!(error.kind(), ErrorKind::GaveUp, "{error}");
+        assert!(error.is_gave_up() && error.is_held() && !error.is_unreachable());
+        assert!(error.denied() >= 2, "{error}");
+        assert!(error.to_string().contains("gave up"), "{error}");
+        guard.release().await.unwrap();
+        fleet.assert_no_key("a", SOON);
+    });
+}
+
+/// The same where nobody answers, and where nobody is there: told apart from a holder.
+#[test]
+fn case_25_a_wait_for_masters_that_are_away() {
+    alone(async {
+        let fleet = Fleet::start(3);
+        let redlock = connect(fleet.urls()).await;
+        for server in &fleet[1..] {
+            server.kill();
+        }
+        let error = gives_up_in_time(&redlock).await;
+        assert_eq!(error.kind(), ErrorKind::GaveUp, "{error}");
+        assert!(error.is_unreachable() && !error.is_held(), "{error}");
+        assert_eq!(error.failed(), 2, "{error}");
+        for server in &fleet[1..] {
+            server.restart();
+            server.pause();
+        }
+        let error = gives_up_in_time(&redlock).await;
+        assert_eq!(error.kind(), ErrorKind::GaveUp, "{error}");
+        assert!(error.is_unreachable() && !error.is_held(), "{error}");
+        fleet[1..].iter().for_each(Server::resume);
+        fleet.assert_no_key("a", SOON);
+    });
+}
+
+/// The last try is made shortly before the deadline, and wins what became free meanwhile.
+#[test]
+fn case_25_the_last_try_wins_what_became_free() {
+    alone(async {
+        let fleet = Fleet::start(3);
+        let holder = Redlock::connect(fleet.urls()).await.unwrap();
+        let redlock = connect(fleet.urls()).await;
+        let mut won = 0;
+        for _ in 0..5 {
+            let guard = holder.lock("a").acquire().await.unwrap();
+            let watch = Stopwatch::start();
+            let waiter = tokio::spawn(redlock.lock("a").wait(PATIENCE).acquire());
+            tokio::time::sleep(ms(100)).await;
+            drop(guard);
+            // A busy machine may be late for a last try of 10 ms.
+            won += u32::from(waiter.await.unwrap().is_ok());
+            assert!(watch.elapsed() < ms(1_000), "it paused to the end");
+            fleet.assert_no_key("a", SOON);
+        }
+        assert!(won > 0, "no last try won");
+    });
+}
+
+/// A cancelled wait is no error of any kind, and leaves nothing behind that could win later.
+#[test]
+fn case_25_a_cancelled_wait_wins_nothing_later() {
+    alone(async {
+        let fleet = Fleet::start(3);
+        let holder = Redlock::connect(fleet.urls()).await.unwrap();
+        let guard = holder.lock("a").acquire().await.unwrap();
+        let waiter = Redlock::connect(fleet.urls()).await.unwrap();
+        let cancelled = tokio::time::timeout(ms(100), waiter.lock("a").acquire()).await;
+        assert!(cancelled.is_err());
+        guard.release().await.unwrap();
+        fleet.assert_no_key("a", SOON);
+        let watch = Stopwatch::start();
+        while watch.elapsed() < ms(700) {
+            assert!(fleet.holders("a").is_empty(), "the cancelled wait went on");
+            pause(ms(5));
+        }
+    });
+}
+
+/// How often a server was sent this command.
+fn calls(server: &Server, command: &str) -> u64 {
+    let info = server.command(&["INFO", "commandstats"]).unwrap().text();
+    let field = format!("cmdstat_{command}:calls=");
+    let line = info.lines().find_map(|line| line.strip_prefix(&field));
+    line.map_or(0, |line| line.split(',').next().unwrap().parse().unwrap())
+}
+
+/// Only the head of the queue tries, and only until it is subscribed on a quorum often: its pauses
+/// grow to five seconds. What it asks beside its SETs is one look at the holder.
+#[test]
+fn case_27_fifty_waiters_of_one_process_try_as_often_as_one() {
+    alone(async {
+        const WAITERS: u64 = 50;
+        const SECONDS: u64 = 5;
+        let fleet = Fleet::start(3);
+        let holder = Redlock::connect(fleet.urls()).await.unwrap();
+        let guard = holder.lock("a").acquire().await.unwrap();
+        let redlock = Redlock::connect(fleet.urls()).await.unwrap();
+        let waiters: Vec<_> = (0..WAITERS)
+            .map(|_| tokio::spawn(redlock.lock("a").acquire()))
+            .collect();
+        tokio::time::sleep(Duration::from_secs(SECONDS)).await;
+        for server in fleet.iter() {
+            let sets = calls(server, "set");
+            assert!(sets < 40, "{sets} tries");
+            assert!(sets > 2, "nobody waits: {sets} tries");
+            // One delete a try at most; and each new connection asks for the master's marker.
+            let scripts = calls(server, "eval");
+            let looks = 3 * calls(server, "hello");
+            assert!(
+                scripts <= sets + looks,
+                "{scripts} scripts for {sets} tries"
+            );
+            let looks = calls(server, "pttl");
+            assert!(looks <= 4, "{looks} looks at the holder");
+        }
+        guard.release().await.unwrap();
+        // A master that deletes late denies the next one, whose quorum does without it.
+        let next = || fleet.holders("a").len() >= 2;
+        assert!(eventually(SOON, next), "nobody took what became free");
+        for waiter in &waiters {
+            waiter.abort();
+        }
+        for waiter in waiters {
+            drop(waiter.await);
+        }
+        fleet.assert_no_key("a", SOON);
+    });
+}
+
+/// Clients of their own do not queue behind each other; once their pauses have grown, fifty of
+/// them load a master with less than fifty commands a second.
+#[test]
+fn case_27_fifty_clients_that_wait_cost_less_than_fifty_commands_a_second() {
+    alone(async {
+        const SECONDS: u64 = 8;
+        let fleet = Fleet::start(3);
+        let holder = Redlock::connect(fleet.urls()).await.unwrap();
+        let guard = holder.lock("a").acquire().await.unwrap();
+        let mut clients = Vec::new();
+        for _ in 0..50 {
+            clients.push(Redlock::connect(fleet.urls()).await.unwrap());
+        }
+        let waiters: Vec<_> = clients
+            .iter()
+            .map(|client| tokio::spawn(client.lock("a").acquire()))
+            .collect();
+        tokio::time::sleep(Duration::from_secs(6)).await;
+        let before: Vec<_> = fleet.iter().map(all_calls).collect();
+        tokio::time::sleep(Duration::from_secs(SECONDS)).await;
+        for (server, before) in fleet.iter().zip(before) {
+            let commands = all_calls(server) - before;
+            assert!(commands / SECONDS < 50, "{commands} in {SECONDS} s");
+            assert!(commands > 2 * SECONDS, "nobody waits: {commands}");
+        }
+        let watch = Stopwatch::start();
+        guard.release().await.unwrap();
+        // A master that deletes late denies the next one, whose quorum does without it.
+        let next = || fleet.holders("a").len() >= 2;
+        assert!(eventually(ms(500), next), "{:?}", watch.elapsed());
+        for waiter in &waiters {
+            waiter.abort();
+        }
+        for waiter in waiters {
+            drop(waiter.await);
+        }
+        fleet.assert_no_key("a", SOON);
+    });
+}
+
+/// How many commands a server has carried out, those of scripts included.
+fn all_calls(server: &Server) -> u64 {
+    let info = server.command(&["INFO", "commandstats"]).unwrap().text();
+    let calls = info.lines().filter_map(|line| {
+        let (_, rest) = line.split_once(":calls=")?;
+        rest.split(',').next()?.parse::<u64>().ok()
+    });
+    calls.sum()
+}

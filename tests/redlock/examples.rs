@@ -1,0 +1,278 @@
+//! The examples run, and say what they are there to show.
+
+use quorumlock_masters::Fleet;
+use std::path::PathBuf;
+use std::process::Command;
+
+/// The example beside the tests, where `cargo test` without `--test` has built it; else builds it.
+///
+/// One that needs features is built in any case: what lies there may be an older one.
+fn example(name: &str, features: &[&str]) -> PathBuf {
+    let test = std::env::current_exe().expect("the test knows where it is");
+    let profile = test
+        .parent()
+        .and_then(|deps| deps.parent())
+        .expect("tests lie in deps/");
+    let beside = profile.join("examples").join(name);
+    if beside.exists() && features.is_empty() {
+        return beside;
+    }
+    let target = profile
+        .parent()
+        .expect("a profile lies in the target folder");
+    let built = Command::new(env!("CARGO"))
+        .args(["build", "--quiet", "--example", name, "--manifest-path"])
+        .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml"))
+        .args(features)
+        .env("CARGO_TARGET_DIR", target)
+        .status()
+        .expect("cargo runs");
+    assert!(built.success(), "the example {name} does not build");
+    target.join("debug/examples").join(name)
+}
+
+/// What an example prints that leaves counters or data of its own on the masters, but no lock.
+fn said(name: &str) -> String {
+    let fleet = Fleet::start(3);
+    let output = Command::new(example(name, &[]))
+        .env("QUORUMLOCK_MASTERS", fleet.urls().join(","))
+        .output()
+        .expect("the example is built by `cargo test`");
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{errors}");
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
+fn check(name: &str, expected: &str) {
+    let fleet = Fleet::start(3);
+    let output = Command::new(example(name, &[]))
+        .env("QUORUMLOCK_MASTERS", fleet.urls().join(","))
+        .output()
+        .expect("the example is built by `cargo test`");
+    let said = String::from_utf8_lossy(&output.stdout);
+    assert!(
+        output.status.success(),
+        "{said}{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+    assert_eq!(said, expected);
+    assert_eq!(fleet.total_keys(), 0, "an example leaves no key");
+}
+
+#[test]
+fn run() {
+    check("run", "charged once: receipt 4821\n0 deletes left\n");
+}
+
+#[test]
+fn blocking() {
+    check(
+        "blocking",
+        "counted 55\ndeposited, for account:7\nstill held: true\n0 deletes left\n",
+    );
+}
+
+#[test]
+fn by_hand() {
+    check(
+        "by_hand",
+        "somebody else would wait\nthe work is done\nreleased\n",
+    );
+}
+
+#[test]
+fn tutorial() {
+    let said = said("tutorial");
+    let rest = said.strip_prefix("1 of 2 hosts made the report\nsent 4821, 4822, 4823\n");
+    let leader = |line: &str| -> Option<u64> { line.strip_prefix("leader, number ")?.parse().ok() };
+    let numbers: Option<Vec<_>> = rest.and_then(|rest| rest.lines().map(leader).collect());
+    // An attempt that a minority granted has counted as well: numbers grow, not by one each.
+    let [first, second] = numbers.as_deref().unwrap_or_default() else {
+        panic!("{said}");
+    };
+    assert!(first < second, "{said}");
+}
+
+#[test]
+fn fenced() {
+    let said = said("fenced");
+    let lines: Vec<&str> = said.lines().collect();
+    let [first, second, third] = lines[..] else {
+        panic!("{said}");
+    };
+    let number = |line: &str, rest: &str| -> Option<u64> {
+        let number = line.strip_prefix("number ")?.strip_suffix(rest)?;
+        number.parse().ok()
+    };
+    // An attempt that was too slow to win has counted as well.
+    let paused = number(first, " is paused: its validity ran out");
+    let newer = number(second, " writes 90");
+    assert!(paused.is_some() && paused < newer, "{said}");
+    let refused = "it wakes up and writes 100: a stale holder was refused: ";
+    assert!(third.starts_with(refused), "{said}");
+}
+
+/// Whoever gets the program's own words for an error can read them.
+#[test]
+fn an_error_that_main_returns_is_a_sentence() {
+    let output = Command::new(example("run", &[]))
+        .env("QUORUMLOCK_MASTERS", "redis://127.0.0.1:1/no-number")
+        .output()
+        .expect("the example is built by `cargo test`");
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(said.starts_with("Error: bad configuration: "), "{said}");
+}
+
+#[cfg(feature = "metrics")]
+#[test]
+fn prometheus() {
+    use std::io::{BufRead, BufReader, Read, Write};
+    use std::net::TcpStream;
+    use std::process::Stdio;
+
+    let fleet = Fleet::start(3);
+    let mut serving = Command::new(example(
+        "prometheus",
+        &["--package", "quorumlock", "--all-features"],
+    ))
+    .env("QUORUMLOCK_MASTERS", fleet.urls().join(","))
+    .stdout(Stdio::piped())
+    .spawn()
+    .expect("the example was built");
+    let mut line = String::new();
+    let said = serving.stdout.as_mut().expect("it is piped");
+    BufReader::new(said)
+        .read_line(&mut line)
+        .expect("it says where it serves");
+    let address = line
+        .trim()
+        .strip_prefix("http://")
+        .and_then(|rest| rest.strip_suffix("/metrics"))
+        .expect("a URL of its figures");
+    let mut scrape = TcpStream::connect(address).expect("it serves");
+    scrape
+        .write_all(b"GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n")
+        .expect("it reads");
+    let mut page = String::new();
+    scrape.read_to_string(&mut page).expect("it answers");
+    assert!(serving.wait().expect("it ends").success());
+    for line in [
+        "# HELP quorumlock_acquisitions_total Acquisitions that are over, by outcome.",
+        "quorumlock_acquisitions_total{outcome=\"acquired\"} 3",
+        "quorumlock_releases_total{answer=\"was_ours\"} 3",
+        "quorumlock_held_ttl_ratio_count 3",
+        "quorumlock_held_seconds_bucket{le=\"60\"} 3",
+    ] {
+        assert!(
+            page.lines().any(|told| told == line),
+            "no `{line}` in {page}"
+        );
+    }
+    assert_eq!(fleet.total_keys(), 0, "an example leaves no key");
+}
+
+#[cfg(feature = "postgres")]
+mod payment {
+    use super::{Command, example};
+    use quorumlock_masters::eventually;
+    use std::fs::{self, Permissions};
+    use std::os::unix::fs::PermissionsExt;
+    use std::process::Stdio;
+    use std::time::Duration;
+
+    const FEATURES: [&str; 3] = ["--package", "quorumlock", "--all-features"];
+
+    /// Each way with what came of it under each fault; every row lacks something of the one above it.
+    const TABLE: [(&str, [&str; 7]); 7] = [
+        ("no lock", [TWICE, ONCE, TWICE, TWICE, TWICE, TWICE, TWICE]),
+        (
+            "SETNX without a TTL",
+            [ONCE, NEVER, ONCE, ONCE, TWICE, ONCE, ONCE],
+        ),
+        (
+            "SET NX PX, then DEL",
+            [ONCE, ONCE, TWICE, TWICE, TWICE, TWICE, TWICE],
+        ),
+        (
+            "the same, a token each",
+            [ONCE, ONCE, ONCE, TWICE, TWICE, TWICE, TWICE],
+        ),
+        ("Redlock", [ONCE, ONCE, ONCE, ONCE, ONCE, TWICE, TWICE]),
+        (
+            "Redlock, fence",
+            [ONCE, ONCE, ONCE, ONCE, ONCE, ONCE, TWICE],
+        ),
+        ("Redlock, fence, key", [ONCE; 7]),
+    ];
+    const ONCE: &str = "-";
+    const TWICE: &str = "1 twice";
+    const NEVER: &str = "1 never";
+
+    #[test]
+    fn each_way_stops_the_faults_that_it_must_and_no_other() {
+        let output = Command::new(example("payment", &FEATURES))
+            .args(["--rounds", "1"])
+            .output()
+            .expect("the example was built");
+        let said = String::from_utf8_lossy(&output.stdout);
+        let errors = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{said}{errors}");
+        let rows = said.lines().filter(|line| line.ends_with(" ms"));
+        let cells = |row: &str| -> Vec<String> {
+            let cells = row.split("  ").map(str::trim);
+            cells
+                .filter(|cell| !cell.is_empty())
+                .map(str::to_owned)
+                .collect()
+        };
+        let table: Vec<Vec<String>> = rows.map(cells).collect();
+        assert_eq!(table.len(), TABLE.len(), "{said}");
+        for (row, (way, told)) in table.iter().zip(TABLE) {
+            assert_eq!(row[0], way);
+            assert_eq!(row[1..8], told, "{said}{errors}");
+        }
+        assert!(
+            said.contains("customers paid 1900 too much, and 100 was never paid"),
+            "{said}"
+        );
+    }
+
+    /// The processes that were told of this folder, or were started in it.
+    fn processes_of(folder: &str) -> usize {
+        let processes = fs::read_dir("/proc").expect("Linux").flatten();
+        let knows = |file: &str, process: &fs::DirEntry| {
+            let text = fs::read(process.path().join(file)).unwrap_or_default();
+            String::from_utf8_lossy(&text).contains(folder)
+        };
+        let known =
+            processes.filter(|process| knows("environ", process) || knows("cmdline", process));
+        known.count()
+    }
+
+    #[test]
+    fn an_interrupt_leaves_nothing() {
+        let folder = tempfile::tempdir().expect("a folder");
+        fs::set_permissions(folder.path(), Permissions::from_mode(0o755)).expect("it is ours");
+        let name = folder.path().display().to_string();
+        let mut shown = Command::new(example("payment", &FEATURES))
+            .env("TMPDIR", folder.path())
+            .stdout(Stdio::null())
+            .spawn()
+            .expect("the example was built");
+        // Servers, their watchers, and a good number of workers.
+        let soon = Duration::from_secs(60);
+        assert!(eventually(soon, || processes_of(&name) > 30));
+        let interrupt = Command::new("kill")
+            .args(["-INT", &shown.id().to_string()])
+            .status();
+        assert!(interrupt.expect("kill runs").success());
+        shown.wait().expect("it ends");
+        let is_empty = || {
+            fs::read_dir(folder.path())
+                .expect("it is there")
+                .next()
+                .is_none()
+        };
+        assert!(eventually(soon, || processes_of(&name) == 0 && is_empty()));
+    }
+}

@@ -1,0 +1,182 @@
+//! What a number survives, and how masters that were late are raised behind everybody's back.
+
+use super::{SOON, assert_no_locks, connect, counter, counters, ms, number, set_counter, soon};
+use quorumlock::{Redlock, Released};
+use quorumlock_masters::{Fleet, Network, Rule, Stopwatch};
+
+/// Holders + quorum − N − 1.
+#[tokio::test]
+async fn durability_counts_the_masters_that_hold_the_number() {
+    for (masters, down, expected) in [
+        (1, 0, 0),
+        (3, 0, 1),
+        (3, 1, 0),
+        (5, 0, 2),
+        (5, 1, 1),
+        (5, 2, 0),
+    ] {
+        let fleet = Fleet::start(masters);
+        let redlock = Redlock::connect(fleet.urls()).await.unwrap();
+        redlock.status("warm").await.unwrap();
+        fleet
+            .iter()
+            .take(down)
+            .for_each(quorumlock_masters::Server::kill);
+        let guard = redlock
+            .lock("a")
+            .fenced()
+            .wait(SOON)
+            .acquire()
+            .await
+            .unwrap();
+        let at = || guard.fence_durability();
+        assert!(
+            soon(|| at() == Some(expected)).await,
+            "{masters} {down}: {:?}",
+            at()
+        );
+        tokio::time::sleep(ms(60)).await;
+        assert_eq!(guard.held().fence_durability(), Some(expected));
+        guard.release().await.unwrap();
+    }
+}
+
+/// A master that denied has somebody else's key; its counter is raised all the same, and counts.
+#[tokio::test]
+async fn a_master_that_denied_is_raised_in_the_background() {
+    let network = Network::start(3);
+    let redlock = connect(&network).await;
+    let theirs = ["SET", "a", "theirs", "PX", "60000"];
+    drop(network[2].command(&theirs).unwrap());
+    for server in network.iter().take(2) {
+        set_counter(server, "a", 6);
+    }
+    let guard = redlock
+        .lock("a")
+        .fenced()
+        .wait(SOON)
+        .acquire()
+        .await
+        .unwrap();
+    assert_eq!(number(&guard), 7);
+    assert!(
+        soon(|| counter(&network[2], "a") == 7).await,
+        "never raised"
+    );
+    assert!(soon(|| guard.fence_durability() == Some(1)).await);
+    assert_eq!(network[2].get("a").unwrap(), b"theirs");
+    assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
+    drop(network[2].command(&["DEL", "a"]).unwrap());
+    assert_no_locks(&network, SOON);
+}
+
+/// A grant that is late brings its own number, and needs no raise unless it is behind.
+#[tokio::test]
+async fn a_late_grant_that_is_behind_is_raised() {
+    let network = Network::start(3);
+    let redlock = connect(&network).await;
+    for (server, number) in network.iter().zip([6, 6, 2]) {
+        set_counter(server, "a", number);
+    }
+    network.relays[2].answers(Rule::Hold);
+    let guard = redlock
+        .lock("a")
+        .fenced()
+        .wait(SOON)
+        .acquire()
+        .await
+        .unwrap();
+    assert_eq!((number(&guard), guard.fence_durability()), (7, Some(0)));
+    assert!(soon(|| counter(&network[2], "a") == 3).await);
+    network.relays[2].heal();
+    assert!(
+        soon(|| counter(&network[2], "a") == 7).await,
+        "never raised"
+    );
+    assert!(soon(|| guard.fence_durability() == Some(1)).await);
+    assert_eq!(guard.grants(), 3);
+    drop(guard);
+    assert_no_locks(&network, SOON);
+}
+
+/// A fenced SET that is late is followed by its delete, wherever the guard was dropped.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn case_16_a_late_fenced_set_does_not_survive_the_guard() {
+    let network = Network::start(3);
+    let redlock = connect(&network).await;
+    // A watched lock wants the second lanes, by which a thread outside any runtime lets go.
+    drop(redlock.lock("warm").wait(SOON).acquire().await.unwrap());
+    assert_no_locks(&network, SOON);
+    for turn in 1..=3 {
+        network.relays[2].requests(Rule::Delay(ms(300)));
+        let guard = redlock
+            .lock("a")
+            .fenced()
+            .wait(SOON)
+            .acquire()
+            .await
+            .unwrap();
+        network.relays[2].heal();
+        std::thread::spawn(move || drop(guard)).join().unwrap();
+        assert!(soon(|| counter(&network[2], "a") >= turn).await);
+        assert_no_locks(&network, ms(1_500));
+    }
+}
+
+/// The number outlives the lock: who was silent is raised after the release, too, and `close`
+/// waits for it and says what is left.
+#[tokio::test]
+async fn close_drains_raises_and_says_what_is_left() {
+    let network = Network::start(3);
+    let redlock = connect(&network).await;
+    let theirs = ["SET", "a", "theirs", "PX", "60000"];
+    drop(network[2].command(&theirs).unwrap());
+    set_counter(&network[0], "a", 8);
+    let relay = &network.relays[2];
+    let guard = redlock
+        .lock("a")
+        .fenced()
+        .wait(SOON)
+        .acquire()
+        .await
+        .unwrap();
+    relay.requests(Rule::Hold);
+    assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
+    let watch = Stopwatch::start();
+    let left = redlock.close(ms(150)).await;
+    assert!(watch.elapsed() >= ms(150));
+    assert!(!left.is_empty() && left.deletes() == 1, "{left:?}");
+    let raised = counter(&network[2], "a") > 0;
+    assert_eq!(left.raises(), usize::from(!raised), "{left:?}");
+    relay.heal();
+    let left = redlock.close(SOON).await;
+    assert!(left.is_empty() && left.raises() == 0, "{left:?}");
+    assert!(counter(&network[2], "a") >= 1);
+    drop(network[2].command(&["DEL", "a"]).unwrap());
+    assert_no_locks(&network, SOON);
+}
+
+/// Many quick locks on one resource leave no queue of raises: the latest number stands for all.
+#[tokio::test]
+async fn the_latest_number_stands_for_those_before_it() {
+    let network = Network::start(3);
+    let redlock = connect(&network).await;
+    network.relays[2].answers(Rule::Delay(ms(8)));
+    for _ in 0..60 {
+        drop(
+            redlock
+                .lock("a")
+                .fenced()
+                .wait(SOON)
+                .acquire()
+                .await
+                .unwrap(),
+        );
+    }
+    network.relays[2].heal();
+    let left = redlock.close(SOON).await;
+    assert!(left.is_empty(), "{left:?}");
+    let all = counters(&network, "a");
+    assert!(all[2] >= all[0].min(all[1]), "{all:?}");
+    assert_no_locks(&network, SOON);
+}

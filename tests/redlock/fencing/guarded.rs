@@ -1,0 +1,198 @@
+//! The resource's side: a paused holder writes after its time, and is refused.
+
+use super::{SOON, fence, ms, number};
+use quorumlock::guarded::{self, Proof, Refused};
+use quorumlock::{Fence, Redlock};
+use quorumlock_masters::{Fleet, Server};
+use redis::Value;
+use redis::aio::MultiplexedConnection;
+
+async fn data(server: &Server) -> MultiplexedConnection {
+    let client = redis::Client::open(server.url()).unwrap();
+    client.get_multiplexed_async_connection().await.unwrap()
+}
+
+fn proof(number: u64, token: &str) -> Proof {
+    Proof::of("account", fence(number), token)
+}
+
+/// The story that fencing is for: the lock has passed on while its holder was away.
+#[tokio::test]
+async fn a_holder_that_was_overtaken_is_refused() {
+    let (masters, server) = (Fleet::start(3), Server::start());
+    let redlock = Redlock::connect(masters.urls()).await.unwrap();
+    let mut store = data(&server).await;
+    let asked = redlock.lock("account").ttl(ms(150)).without_watchdog();
+    let paused = asked.fenced().wait(SOON).acquire().await.unwrap();
+    let stale = paused.proof().unwrap();
+    guarded::set(&mut store, &stale, "balance", "1")
+        .await
+        .unwrap();
+    paused.lost().await;
+    let asked = redlock.lock("account").wait(SOON).fenced();
+    let next = asked.acquire().await.unwrap();
+    assert!(number(&next) > number(&paused));
+    // Until the next holder was there, nobody can know: the old one still passes.
+    guarded::set(&mut store, &stale, "balance", "2")
+        .await
+        .unwrap();
+    let fresh = next.proof().unwrap();
+    guarded::set(&mut store, &fresh, "balance", "3")
+        .await
+        .unwrap();
+    let refused = guarded::set(&mut store, &stale, "balance", "4").await;
+    let refused = refused.unwrap_err();
+    assert!(refused.is_stale(), "{refused}");
+    assert_eq!(refused.seen(), next.fence());
+    assert_eq!(server.get("balance").unwrap(), b"3");
+    let record = guarded::record_of("balance");
+    let seen = guarded::seen(&mut store, record).await.unwrap();
+    assert_eq!(seen, next.fence());
+    guarded::set(&mut store, &fresh, "balance", "5")
+        .await
+        .unwrap();
+    assert_eq!(server.get("balance").unwrap(), b"5");
+}
+
+/// Every pair of what was shown before and what is shown now.
+#[tokio::test]
+async fn the_pair_of_number_and_token_is_compared() {
+    let server = Server::start();
+    let mut store = data(&server).await;
+    let large = Fence::LARGEST.number();
+    for (round, (before, now, passes)) in [
+        ((5, "a"), (6, "b"), true),
+        ((5, "a"), (5, "a"), true),
+        ((5, "a"), (5, "b"), false),
+        ((5, "a"), (4, "a"), false),
+        ((9, "a"), (10, "b"), true),
+        ((10, "a"), (9, "b"), false),
+        ((large - 1, "a"), (large, "b"), true),
+        ((large, "a"), (large - 1, "b"), false),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let key = format!("key {round}");
+        let shown = proof(before.0, before.1);
+        guarded::set(&mut store, &shown, &key, "before")
+            .await
+            .unwrap();
+        let shown = proof(now.0, now.1);
+        let outcome = guarded::set(&mut store, &shown, &key, "now").await;
+        assert_eq!(outcome.is_ok(), passes, "{before:?} {now:?} {outcome:?}");
+        let expected: &[u8] = if passes { b"now" } else { b"before" };
+        assert_eq!(server.get(&key).unwrap(), expected);
+        if let Err(refused) = outcome {
+            assert_eq!(refused.seen(), Some(fence(before.0)));
+        }
+    }
+}
+
+#[tokio::test]
+async fn any_command_of_the_caller_is_guarded() {
+    let server = Server::start();
+    let mut store = data(&server).await;
+    let incr = redis::cmd("INCRBY").arg("total").arg(7).clone();
+    let reply = guarded::apply(&mut store, &proof(3, "a"), "record", &incr).await;
+    assert_eq!(reply.unwrap(), Value::Int(7));
+    let stale = guarded::apply(&mut store, &proof(2, "b"), "record", &incr).await;
+    assert_eq!(stale.unwrap_err().seen(), Some(fence(3)));
+    let nothing = redis::cmd("GET").arg("missing").clone();
+    let reply = guarded::apply(&mut store, &proof(3, "a"), "record", &nothing).await;
+    assert_eq!(reply.unwrap(), Value::Nil);
+    let bytes: &[u8] = b"\x00\xff\r\n";
+    let odd = redis::cmd("SET").arg(bytes).arg(bytes).clone();
+    let reply = guarded::apply(&mut store, &proof(3, "a"), "record", &odd).await;
+    assert_eq!(reply.unwrap(), Value::Okay);
+    assert_eq!(server.get(bytes).unwrap(), bytes);
+
+    // A command that fails changes no data, and has fenced off those before it all the same.
+    let wrong = redis::cmd("LPUSH").arg("total").arg("x").clone();
+    let failed = guarded::apply(&mut store, &proof(4, "c"), "record", &wrong).await;
+    assert!(matches!(failed, Err(Refused::Server(_))), "{failed:?}");
+    let stale = guarded::apply(&mut store, &proof(3, "a"), "record", &incr).await;
+    assert_eq!(stale.unwrap_err().seen(), Some(fence(4)));
+    assert_eq!(server.get("total").unwrap(), b"7");
+
+    let empty = guarded::apply(&mut store, &proof(4, "c"), "record", &redis::Cmd::new()).await;
+    assert!(matches!(empty, Err(Refused::BadCommand)), "{empty:?}");
+}
+
+/// A fence of another resource is no older or newer: it is a mistake, and told as one.
+#[tokio::test]
+async fn a_number_of_another_resource_is_refused() {
+    let server = Server::start();
+    let mut store = data(&server).await;
+    guarded::set(&mut store, &proof(3, "a"), "key", "1")
+        .await
+        .unwrap();
+    let other = Proof::of("another", fence(9), "b");
+    let refused = guarded::set(&mut store, &other, "key", "2")
+        .await
+        .unwrap_err();
+    let Refused::OtherResource { resource } = &refused else {
+        unreachable!("{refused}");
+    };
+    assert_eq!(resource, b"account");
+    assert_eq!((refused.seen(), refused.is_stale()), (None, false));
+    assert_eq!(server.get("key").unwrap(), b"1");
+}
+
+/// Counters were lost: new holders are refused, not harmed, until the fence is raised.
+#[tokio::test]
+async fn after_counters_were_lost_raising_lets_new_holders_in() {
+    let (masters, server) = (Fleet::start(3), Server::start());
+    let redlock = Redlock::connect(masters.urls()).await.unwrap();
+    let mut store = data(&server).await;
+    let mut last = None;
+    for _ in 0..3 {
+        let guard = redlock
+            .lock("account")
+            .fenced()
+            .wait(SOON)
+            .acquire()
+            .await
+            .unwrap();
+        let shown = guard.proof().unwrap();
+        guarded::set(&mut store, &shown, "key", "old")
+            .await
+            .unwrap();
+        last = guard.fence();
+        guard.release().await.unwrap();
+    }
+    masters.assert_no_key("account", SOON);
+    for master in masters.iter() {
+        drop(master.command(&["FLUSHALL"]).unwrap());
+    }
+    let guard = redlock
+        .lock("account")
+        .fenced()
+        .wait(SOON)
+        .acquire()
+        .await
+        .unwrap();
+    let shown = guard.proof().unwrap();
+    let refused = guarded::set(&mut store, &shown, "key", "new")
+        .await
+        .unwrap_err();
+    assert_eq!(refused.seen(), last);
+    guard.release().await.unwrap();
+    redlock
+        .raise_fence("account", refused.seen().unwrap())
+        .await
+        .unwrap();
+    let guard = redlock
+        .lock("account")
+        .fenced()
+        .wait(SOON)
+        .acquire()
+        .await
+        .unwrap();
+    assert!(guard.fence() > last);
+    let shown = guard.proof().unwrap();
+    guarded::set(&mut store, &shown, "key", "new")
+        .await
+        .unwrap();
+    assert_eq!(server.get("key").unwrap(), b"new");
+}

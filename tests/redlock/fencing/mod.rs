@@ -1,0 +1,88 @@
+//! Fencing numbers on real servers (R23, R24): one round where the counters agree, a second where
+//! not; what each check prevents; what a number survives; and the resource that refuses.
+//!
+//! `counting.rs`: numbers grow. `rounds.rs`: what is sent, and what refuses. `background.rs`:
+//! durability, late grants, raises, `close`. `handing.rs`: sets, parts, raising by hand.
+//! `guarded.rs` and `paused.rs`: the resource's side.
+
+mod background;
+mod counting;
+mod guarded;
+mod handing;
+mod paused;
+mod rounds;
+
+use crate::support::ms;
+use quorumlock::{Fence, Guard, Redlock};
+use quorumlock_masters::{Fleet, Network, Request, Server, eventually};
+use std::time::Duration;
+
+/// Within this time what nothing hinders is done, on a busy machine too.
+const SOON: Duration = ms(3_000);
+
+/// A handle that is connected to every master through its relay.
+async fn connect(network: &Network) -> Redlock {
+    let redlock = Redlock::connect(network.relay_urls()).await.unwrap();
+    let status = redlock.status("warm").await.unwrap();
+    assert_eq!(status.answered(), network.relays.len());
+    redlock
+}
+
+/// Whether a request takes keys and counts them.
+fn counts(request: &Request) -> bool {
+    request.mentions("'INCR'")
+}
+
+/// Whether a request is a second round's.
+fn raises(request: &Request) -> bool {
+    request.mentions("~=ARGV[1] then return 0") && !request.mentions("PEXPIRE")
+}
+
+/// Whether a request raises in the background.
+fn spreads(request: &Request) -> bool {
+    request.mentions("local a=1")
+}
+
+fn counter(server: &Server, resource: &str) -> u64 {
+    let key = format!("quorumlock:fence:{resource}");
+    let value = server.get(key).unwrap_or_else(|| b"0".to_vec());
+    String::from_utf8(value).unwrap().parse().unwrap()
+}
+
+fn set_counter(server: &Server, resource: &str, number: u64) {
+    let key = format!("quorumlock:fence:{resource}");
+    drop(server.command(&["SET", &key, &number.to_string()]).unwrap());
+}
+
+fn counters(fleet: &Fleet, resource: &str) -> Vec<u64> {
+    let own = |server: &Server| counter(server, resource);
+    fleet.iter().map(own).collect()
+}
+
+/// Waits until no master has a key that is no counter.
+#[track_caller]
+fn assert_no_locks(fleet: &Fleet, within: Duration) {
+    let lock = |key: &Vec<u8>| !key.starts_with(b"quorumlock:fence:");
+    let locks = |server: &Server| server.keys().into_iter().filter(lock).count();
+    let none = || fleet.iter().map(locks).sum::<usize>() == 0;
+    assert!(eventually(within, none), "keys are left");
+}
+
+fn fence(number: u64) -> Fence {
+    Fence::new(number).unwrap()
+}
+
+fn number(guard: &Guard) -> u64 {
+    guard.fence().unwrap().number()
+}
+
+/// Waits, without stopping the runtime, until the condition holds.
+async fn soon(mut condition: impl FnMut() -> bool) -> bool {
+    for _ in 0..1_500 {
+        if condition() {
+            return true;
+        }
+        tokio::time::sleep(ms(2)).await;
+    }
+    false
+}

@@ -1,0 +1,69 @@
+//! A holder that is stopped past its TTL and writes when it goes on, as a process of its own.
+
+use super::{SOON, ms};
+use quorumlock::guarded::{self, Refused};
+use quorumlock::{Fence, Redlock};
+use quorumlock_masters::{ClientProcess, Fleet, Server, hear, say};
+use std::env;
+
+const ME: &str = "fencing::paused::a_stopped_holder_writes_too_late_and_is_refused";
+/// Where masters and data are, for the process that is to be stopped: this test, by itself.
+const PLACES: &str = "QUORUMLOCK_TEST_STOPPED_WRITER";
+const ROUNDS: usize = 4;
+
+#[test]
+fn a_stopped_holder_writes_too_late_and_is_refused() {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    match env::var(PLACES) {
+        Ok(places) => runtime.block_on(writes_late(&places)),
+        Err(_) => runtime.block_on(overtakes()),
+    }
+}
+
+async fn overtakes() {
+    let (masters, server) = (Fleet::start(3), Server::start());
+    let redlock = Redlock::connect(masters.urls()).await.unwrap();
+    let client = redis::Client::open(server.url()).unwrap();
+    let mut store = client.get_multiplexed_async_connection().await.unwrap();
+    let places = format!("{} {}", masters.urls().join(","), server.url());
+    for round in 0..ROUNDS {
+        let mut child = ClientProcess::start(ME, &[(PLACES, &places)]);
+        let held = child.line().unwrap();
+        let held: u64 = held.strip_prefix("held ").unwrap().parse().unwrap();
+        assert_eq!(server.get("balance").unwrap(), b"theirs");
+        child.pause();
+        let asked = redlock.lock("account").wait(SOON).fenced();
+        let guard = asked.acquire().await.unwrap();
+        assert!(guard.fence() > Fence::new(held), "{round}");
+        let proof = guard.proof().unwrap();
+        let written = guarded::set(&mut store, &proof, "balance", "ours").await;
+        written.unwrap();
+        child.tell("go on");
+        child.resume();
+        let seen = guard.fence().unwrap();
+        let said = child.line().unwrap();
+        assert_eq!(said, format!("stale, seen {seen}"), "{round}");
+        assert_eq!(server.get("balance").unwrap(), b"ours", "{round}");
+        guard.release().await.unwrap();
+    }
+}
+
+/// What the stopped process does: it writes as soon as it goes on, and looks at nothing before.
+async fn writes_late(places: &str) {
+    let (masters, data) = places.split_once(' ').unwrap();
+    let redlock = Redlock::connect(masters.split(',')).await.unwrap();
+    let client = redis::Client::open(data).unwrap();
+    let mut store = client.get_multiplexed_async_connection().await.unwrap();
+    let asked = redlock.lock("account").ttl(ms(500)).wait(SOON).fenced();
+    let guard = asked.acquire().await.unwrap();
+    let proof = guard.proof().unwrap();
+    let written = guarded::set(&mut store, &proof, "balance", "theirs").await;
+    written.unwrap();
+    say(&format!("held {}", proof.fence()));
+    assert_eq!(hear().unwrap(), "go on");
+    match guarded::set(&mut store, &proof, "balance", "theirs").await {
+        Ok(()) => say("written"),
+        Err(Refused::Stale(stale)) => say(&format!("stale, seen {}", stale.seen)),
+        Err(other) => say(&format!("failed: {other}")),
+    }
+}

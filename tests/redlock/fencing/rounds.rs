@@ -1,0 +1,201 @@
+//! What a fenced acquisition sends, and what its second round refuses.
+
+use super::{
+    SOON, assert_no_locks, connect, counter, counters, counts, ms, number, raises, set_counter,
+    soon, spreads,
+};
+use quorumlock::{Answer, ErrorKind, Released};
+use quorumlock_masters::{MARKER, Network, Request, Rule};
+use std::future::{Future, poll_fn};
+use std::pin::pin;
+use std::task::Poll;
+
+/// In the common case one command to each master, and nothing later.
+#[tokio::test]
+async fn where_counters_agree_it_is_one_command_a_master() {
+    let network = Network::start(5);
+    let redlock = connect(&network).await;
+    network.clear_logs();
+    let guard = redlock
+        .lock("a")
+        .fenced()
+        .wait(SOON)
+        .acquire()
+        .await
+        .unwrap();
+    assert!(soon(|| guard.fence_durability() == Some(2)).await);
+    // Longer than the sweeper and the round's own time.
+    tokio::time::sleep(ms(1_200)).await;
+    let others = |request: &Request| request.mentions("PEXPIRE") || request.mentions(MARKER);
+    let evals = |request: &Request| request.name() == "EVAL" && !others(request);
+    assert_eq!(network.counts(evals), [1; 5]);
+    assert_eq!(network.counts(counts), [1; 5]);
+    assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
+    assert_no_locks(&network, SOON);
+}
+
+/// The second round goes to those whose grants were used and are behind, each once.
+#[tokio::test]
+async fn only_used_grants_are_raised() {
+    let network = Network::start(5);
+    let redlock = connect(&network).await;
+    for (server, number) in network.iter().zip([4, 0, 2, 9, 9]) {
+        set_counter(server, "a", number);
+    }
+    // The last two grant after the decision: their numbers take no part.
+    for relay in &network.relays[3..] {
+        relay.answers(Rule::Hold);
+    }
+    network.clear_logs();
+    let guard = redlock
+        .lock("a")
+        .fenced()
+        .wait(SOON)
+        .acquire()
+        .await
+        .unwrap();
+    assert_eq!(number(&guard), 5);
+    assert_eq!(network.counts(raises), [0, 1, 1, 0, 0]);
+    assert_eq!(counters(&network, "a"), [5, 5, 5, 10, 10]);
+    assert_eq!(guard.fence_durability(), Some(0));
+    network
+        .relays
+        .iter()
+        .for_each(quorumlock_masters::Relay::heal);
+    assert!(soon(|| guard.grants() == 5).await);
+    // They stand above the number already; nobody lowers them, and they do not count.
+    tokio::time::sleep(ms(1_200)).await;
+    assert_eq!(counters(&network, "a"), [5, 5, 5, 10, 10]);
+    assert_eq!(guard.fence_durability(), Some(0));
+    assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
+    assert_no_locks(&network, SOON);
+}
+
+/// An attempt whose second round is on its way, and held before the masters that are behind.
+async fn in_second_round(network: &Network, meanwhile: impl FnOnce()) -> quorumlock::Error {
+    let redlock = connect(network).await;
+    for (server, number) in network.iter().zip([4, 0, 0]) {
+        set_counter(server, "a", number);
+    }
+    network.answers(Rule::Hold);
+    network.clear_logs();
+    let asked = redlock.lock("a").ttl(ms(10_000)).fenced();
+    let attempt = tokio::spawn(asked.try_acquire());
+    assert!(soon(|| network.counts(counts) == [1; 3]).await);
+    assert!(soon(|| counters(network, "a") == [5, 1, 1]).await);
+    network.requests(Rule::Hold);
+    // The first and the second make the quorum.
+    network.relays[0].answers(Rule::Pass);
+    network.relays[1].answers(Rule::Pass);
+    assert!(soon(|| network.counts(raises)[1] == 1).await);
+    meanwhile();
+    network
+        .relays
+        .iter()
+        .for_each(quorumlock_masters::Relay::heal);
+    attempt.await.unwrap().unwrap_err()
+}
+
+fn check_refused(network: &Network, error: &quorumlock::Error) {
+    assert_eq!(error.kind(), ErrorKind::Held, "{error}");
+    assert!(
+        matches!(error.masters()[1].answer(), Answer::Denied),
+        "{error}"
+    );
+    assert_eq!(counter(&network[0], "a"), 5);
+}
+
+/// The lock check: whoever's key has passed to another does not raise the counter there.
+#[tokio::test]
+async fn a_raise_is_refused_where_the_lock_has_passed_on() {
+    let network = Network::start(3);
+    let error = in_second_round(&network, || {
+        let steal = ["SET", "a", "thief", "PX", "60000"];
+        drop(network[1].command(&steal).unwrap());
+    });
+    let error = error.await;
+    check_refused(&network, &error);
+    assert_eq!(counter(&network[1], "a"), 1, "raised for a stale client");
+    assert_eq!(network[1].get("a").unwrap(), b"thief");
+    drop(network[1].command(&["DEL", "a"]).unwrap());
+    assert_no_locks(&network, SOON);
+}
+
+/// The counter check: a number that has been passed meanwhile is not valid, and nothing is lowered.
+#[tokio::test]
+async fn a_raise_is_refused_where_the_counter_has_passed() {
+    for number in [5, 8] {
+        let network = Network::start(3);
+        let error = in_second_round(&network, || set_counter(&network[1], "a", number)).await;
+        check_refused(&network, &error);
+        assert_eq!(counter(&network[1], "a"), number);
+        assert_no_locks(&network, SOON);
+    }
+}
+
+/// Silence in the second round is no number: told as unreachable in time, and undone.
+#[tokio::test]
+async fn a_second_round_that_is_not_answered_is_no_lock() {
+    let network = Network::start(3);
+    let redlock = connect(&network).await;
+    for (server, number) in network.iter().zip([4, 0, 0]) {
+        set_counter(server, "a", number);
+    }
+    network.answers(Rule::Hold);
+    network.clear_logs();
+    let asked = redlock.lock("a").ttl(ms(5_000)).fenced();
+    let attempt = tokio::spawn(asked.try_acquire());
+    assert!(soon(|| counters(&network, "a") == [5, 1, 1]).await);
+    network.requests(Rule::Hold);
+    network.relays[0].answers(Rule::Pass);
+    network.relays[1].answers(Rule::Pass);
+    assert!(soon(|| network.counts(raises)[1] == 1).await);
+    let error = attempt.await.unwrap().unwrap_err();
+    assert!(error.is_unreachable(), "{error}");
+    assert!(
+        matches!(error.masters()[1].answer(), Answer::Failed(_)),
+        "{error}"
+    );
+    network
+        .relays
+        .iter()
+        .for_each(quorumlock_masters::Relay::heal);
+    assert_no_locks(&network, SOON);
+}
+
+/// Dropped after any number of polls, also between the rounds: no key is left, and the next
+/// number is greater than any that was counted.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn case_09_a_dropped_fenced_acquisition_leaves_no_key() {
+    let network = Network::start(3);
+    let redlock = connect(&network).await;
+    let (mut dropped, mut won, mut last) = (0, 0, 0);
+    for polls in 1..=60_u64 {
+        let delay = if polls % 3 == 0 { ms(3) } else { ms(0) };
+        network.answers(Rule::Delay(delay));
+        let ahead = usize::try_from(polls % 3).unwrap();
+        set_counter(&network[ahead], "a", last + 5 + polls % 2);
+        let mut acquiring = pin!(redlock.lock("a").fenced().wait(SOON).acquire());
+        let mut left = polls % 7 + 1;
+        let guard = poll_fn(|cx| {
+            left -= 1;
+            match acquiring.as_mut().poll(cx) {
+                Poll::Ready(guard) => Poll::Ready(Some(guard.unwrap())),
+                Poll::Pending if left == 0 => Poll::Ready(None),
+                Poll::Pending => Poll::Pending,
+            }
+        });
+        match guard.await {
+            Some(guard) => {
+                won += 1;
+                assert!(number(&guard) > last);
+                last = number(&guard);
+            }
+            None => dropped += 1,
+        }
+    }
+    assert!(dropped > 5 && won > 5, "{dropped} dropped, {won} won");
+    assert_no_locks(&network, SOON);
+    assert!(network.counts(raises).iter().sum::<usize>() > 0);
+    assert_eq!(network.counts(spreads).len(), 3);
+}

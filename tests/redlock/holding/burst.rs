@@ -1,0 +1,61 @@
+//! More at once than a handle's own connections take: what finds no room waits for it.
+
+use super::support::{SOON, ms};
+use quorumlock::{Guard, Redlock, Verdict};
+use quorumlock_masters::{Fleet, eventually};
+use std::future::{Future, poll_fn};
+use std::task::Poll;
+use std::time::Duration;
+
+/// More than are sent to a master before it has answered any.
+const MANY: usize = 5_000;
+/// Long enough for any machine to answer them.
+const LONG: Duration = ms(60_000);
+
+/// Begins them all before any answer is read, and waits for each.
+async fn at_once<F>(calls: impl Iterator<Item = F>) -> Vec<F::Output>
+where
+    F: Future<Output: Send> + Send + 'static,
+{
+    let mut begun: Vec<_> = calls.map(Box::pin).collect();
+    poll_fn(|cx| {
+        for call in &mut begun {
+            assert!(
+                call.as_mut().poll(cx).is_pending(),
+                "decided before anything was answered"
+            );
+        }
+        Poll::Ready(())
+    })
+    .await;
+    let tasks: Vec<_> = begun.into_iter().map(tokio::spawn).collect();
+    let mut outputs = Vec::new();
+    for task in tasks {
+        outputs.push(task.await.unwrap());
+    }
+    outputs
+}
+
+/// One master, since it is the handle that has no room.
+#[tokio::test]
+async fn a_burst_is_held_against_no_master() {
+    let fleet = Fleet::start(1);
+    let builder = Redlock::builder().masters(fleet.urls());
+    let redlock = builder.attempt_timeout(LONG).connect().await.unwrap();
+    let names = || (0..MANY).map(|number| format!("a{number}"));
+    let lock = |name| redlock.lock(name).ttl(LONG).without_watchdog();
+    let acquired = at_once(names().map(|name| lock(name).try_acquire())).await;
+    let guards: Result<Vec<Guard>, _> = acquired.into_iter().collect();
+    let guards = guards.unwrap();
+    let extend = |guard: Guard| async move { guard.extend(LONG / 2).await.map(|_| guard) };
+    let extended = at_once(guards.into_iter().map(extend)).await;
+    let guards: Result<Vec<Guard>, _> = extended.into_iter().collect();
+
+    // None of the deletes is answered when the next lock is asked for.
+    drop(guards.unwrap());
+    let next = lock("b".to_owned()).try_acquire().await.unwrap();
+    drop(next);
+    assert!(eventually(SOON, || fleet.total_keys() == 0));
+    let found = redlock.status_all(names()).await.unwrap();
+    assert!(found.iter().all(|one| one.verdict() == Verdict::Free));
+}

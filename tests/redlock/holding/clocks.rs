@@ -1,0 +1,117 @@
+//! A server's wall clock is set while a lock is held (case 7): what assumption A3 is about.
+
+use super::support::{Network, SOON, is_set, late, let_go, ms};
+use quorumlock::{Guard, KeyState, Loss, Redlock, Verdict};
+use quorumlock_masters::{Shift, Stopwatch, eventually, pause};
+use std::time::Duration;
+
+const TTL: Duration = ms(2_400);
+const PERIOD: Duration = ms(800);
+const HOUR: Duration = Duration::from_secs(3_600);
+
+/// A holder of `a` on all of three masters, and somebody who wants it, too.
+async fn held_and_wanted() -> (Network, Redlock, Guard, Redlock) {
+    let network = Network::with_clocks(3);
+    let (ours, others) = (network.connect().await, network.connect().await);
+    let guard = ours.lock("a").ttl(TTL).acquire().await.unwrap();
+    network.await_everywhere("a");
+    network.clear_logs();
+    (network, ours, guard, others)
+}
+
+async fn assert_refused(others: &Redlock) {
+    let refused = others.lock("a").ttl(TTL).try_acquire().await.unwrap_err();
+    assert!(refused.is_held(), "{refused}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn case_07_a_servers_clock_jumps() {
+    let (network, ours, guard, others) = held_and_wanted().await;
+    network[0].shift_clock(Shift::Ahead(HOUR));
+    let status = ours.status("a").await.unwrap();
+    let first = status.masters()[0].state();
+    assert!(matches!(first, KeyState::Free), "{first:?}");
+    let on_two = Verdict::Held {
+        token: guard.token().into(),
+        masters: 2,
+    };
+    assert_eq!(status.verdict(), on_two);
+    assert_refused(&others).await;
+
+    // The next extension finds the first master without the key, and gives it back there.
+    let healed = eventually(PERIOD * 3, || network.holders("a") == [0, 1, 2]);
+    assert!(healed, "only on {:?}", network.holders("a"));
+    pause(TTL);
+    for (index, relay) in network.relays.iter().enumerate() {
+        let heals = relay.log_of("SET").into_iter();
+        let ours = heals.filter(|request| request.mentions(guard.token()));
+        assert_eq!(ours.count() > 0, index == 0, "master {index}");
+    }
+    assert!(guard.is_held(), "lost: {:?}", guard.loss());
+    for server in network.iter() {
+        assert_eq!(server.get("a").unwrap(), guard.token().as_bytes());
+        assert!(server.pttl("a").unwrap() <= TTL);
+    }
+    assert_refused(&others).await;
+
+    let_go(&guard).await;
+    network.assert_no_key("a", SOON);
+    let next = others.lock("a").ttl(TTL).try_acquire().await.unwrap();
+    let_go(&next).await;
+    network.assert_no_key("a", SOON);
+}
+
+/// A key that would last for an hour by its server's clock is deleted like any other.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn case_07_a_servers_clock_jumps_back() {
+    let (network, _ours, guard, others) = held_and_wanted().await;
+    network[0].shift_clock(Shift::Behind(HOUR));
+    pause(TTL);
+    assert!(guard.is_held(), "lost: {:?}", guard.loss());
+    assert!(network[0].pttl("a").unwrap() + TTL >= HOUR);
+    assert_refused(&others).await;
+    let_go(&guard).await;
+    network.assert_no_key("a", SOON);
+}
+
+/// Where nobody is left to delete such a key, the other masters outvote it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn case_07_a_key_that_outlasts_its_lock_is_outvoted() {
+    let (network, _ours, guard, others) = held_and_wanted().await;
+    network[0].shift_clock(Shift::Behind(HOUR));
+    let left = guard.into_parts();
+    let gone = eventually(TTL + late(), || network.holders("a") == [0]);
+    assert!(gone, "still on {:?}", network.holders("a"));
+    let next = others.lock("a").ttl(TTL).try_acquire().await.unwrap();
+    assert_eq!(next.grants(), 2);
+    let_go(&next).await;
+    assert!(eventually(SOON, || network.holders("a") == [0]));
+    assert_eq!(network[0].get("a").unwrap(), left.token().as_bytes());
+    network[0].shift_clock(Shift::None);
+    network.assert_no_key("a", Duration::ZERO);
+}
+
+/// A quorum's worth of jumps ends the lock; its holder is told by the next extension.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn case_07_two_servers_clocks_jump_and_the_holder_is_told() {
+    let (network, _ours, guard, others) = held_and_wanted().await;
+    for server in &network[..2] {
+        server.shift_clock(Shift::Ahead(HOUR));
+    }
+    let watch = Stopwatch::start();
+    let loss = tokio::time::timeout(TTL, guard.lost()).await.unwrap();
+    let took = watch.elapsed();
+    let proved = Loss::NotOurs {
+        missing: 2,
+        foreign: 0,
+    };
+    assert_eq!(loss, proved);
+    assert!(took <= PERIOD + late(), "told only after {took:?}");
+    let heals = network.sent(is_set);
+    assert!(heals.is_empty(), "once lost, still sent: {heals:?}");
+    drop(guard);
+    network.assert_no_key("a", SOON);
+    let next = others.lock("a").ttl(TTL).try_acquire().await.unwrap();
+    let_go(&next).await;
+    network.assert_no_key("a", SOON);
+}

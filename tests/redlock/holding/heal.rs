@@ -1,0 +1,196 @@
+//! What an extension gives back, and what it leaves alone (R16).
+
+use super::support::{Network, SOON, is_extension, is_set, late, let_go, ms};
+use quorumlock::{Redlock, Released};
+use quorumlock_masters::{Fault, Fleet, Rule, ScriptedMaster, Stopwatch, eventually, pause};
+use std::time::Duration;
+
+const TTL: Duration = ms(1_500);
+
+/// A master that came back empty is given the key again, once, and after an extension proved it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_extension_gives_the_key_to_a_master_that_came_back_empty() {
+    let network = Network::start(3);
+    let redlock = network.connect().await;
+    let guard = redlock.lock("a").ttl(TTL).acquire().await.unwrap();
+    network.all_were_sent(SOON, is_set);
+    network.clear_logs();
+    network[2].kill();
+    network[2].restart();
+    assert!(!network[2].exists("a"), "it did not forget");
+    assert!(
+        eventually(TTL * 2, || network[2].exists("a")),
+        "never healed"
+    );
+    assert_eq!(network[2].get("a").unwrap(), guard.token().as_bytes());
+    let left = network[2].pttl("a").unwrap();
+    assert!(left <= TTL, "given for longer than asked: {left:?}");
+    pause(TTL);
+    assert!(guard.is_held());
+    assert_eq!(network.holders("a"), [0, 1, 2]);
+
+    let log = network.relays[2].log();
+    let heals: Vec<_> = log.iter().filter(|request| is_set(request)).collect();
+    assert_eq!(heals.len(), 1, "{heals:?}");
+    let heal = heals[0];
+    let words: Vec<_> = heal.args.iter().map(Vec::as_slice).collect();
+    assert_eq!(words[1..4], [b"a", guard.token().as_bytes(), b"NX"]);
+    let proof = log
+        .iter()
+        .rfind(|request| request.seq < heal.seq && is_extension(request))
+        .expect("an extension before the heal");
+    assert!(heal.at < proof.at + ms(150) + late(), "healed off a round");
+    for index in 0..2 {
+        let sets = network.relays[index].log_of("SET");
+        assert!(
+            sets.is_empty(),
+            "a master that has the key was sent {sets:?}"
+        );
+    }
+    let_go(&guard).await;
+    network.assert_no_key("a", SOON);
+}
+
+/// A key that somebody else put on a minority is neither taken nor extended, and is left behind.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_foreign_key_on_a_minority_is_not_touched() {
+    let network = Network::start(3);
+    let redlock = network.connect().await;
+    let guard = redlock.lock("a").ttl(TTL).acquire().await.unwrap();
+    let steal = ["SET", "a", "thief", "PX", "60000"];
+    network[2].command(&steal).unwrap();
+    let watch = Stopwatch::start();
+    network.clear_logs();
+    let early = tokio::time::timeout(TTL * 2, guard.lost()).await;
+    assert!(early.is_err(), "lost with a quorum: {early:?}");
+    let left = network[2].pttl("a").unwrap();
+    assert!(
+        left + watch.elapsed() <= ms(60_000) + late(),
+        "extended to {left:?}"
+    );
+    assert!(network.sent(is_set).is_empty(), "healed over a foreign key");
+    assert!(network.sent(is_extension).len() >= 9, "it was not extended");
+    let_go(&guard).await;
+    assert!(eventually(SOON, || network.holders("a") == [2]));
+    assert_eq!(network[2].get("a").unwrap(), b"thief");
+}
+
+/// Only where less is left is more given: neither keys nor the validity come nearer.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_extension_never_brings_an_expiry_nearer() {
+    let network = Network::start(3);
+    let redlock = network.connect().await;
+    let lock = redlock.lock("a").ttl(ms(20_000)).without_watchdog();
+    let guard = lock.acquire().await.unwrap();
+    network.await_everywhere("a");
+    network[2].command(&["PEXPIRE", "a", "2000"]).unwrap();
+    let (watch, before) = (Stopwatch::start(), guard.remaining());
+    let answer = guard.extend(ms(4_000)).await.unwrap();
+    let after = guard.remaining() + watch.elapsed();
+    assert!(answer > ms(19_000), "the caller was told {answer:?}");
+    assert!(after + ms(1) >= before, "{before:?} became {after:?}");
+    for server in &network[..2] {
+        let left = server.pttl("a").unwrap() + watch.elapsed();
+        assert!(left > ms(19_500), "brought down to {left:?}");
+    }
+    let third = network[2].pttl("a").unwrap() + watch.elapsed();
+    assert!(third >= ms(4_000) && third < ms(6_000), "left at {third:?}");
+    let_go(&guard).await;
+    network.assert_no_key("a", SOON);
+}
+
+/// A heal that is held on its way does not outlive the lock: its undo follows it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_heal_that_is_under_way_does_not_survive_the_release() {
+    let network = Network::start(3);
+    let redlock = network.connect().await;
+    let guard = redlock.lock("a").ttl(ms(20_000)).acquire().await.unwrap();
+    network.await_everywhere("a");
+    network[2].command(&["DEL", "a"]).unwrap();
+    let monitor = network[2].monitor().unwrap();
+    let third = &network.relays[2];
+    third.clear_log();
+    // Its answer, that the key is missing, comes when what follows it is held.
+    third.answers(Rule::Delay(ms(60)));
+    guard.extend(ms(20_000)).await.unwrap();
+    assert!(third.wait_for(SOON, is_extension).is_some());
+    third.requests(Rule::Hold);
+    assert!(third.wait_for(SOON, is_set).is_some(), "nothing was healed");
+    let_go(&guard).await;
+    pause(ms(100));
+    assert!(monitor.lines_of("SET").is_empty(), "it was not held");
+    third.heal();
+    assert!(eventually(SOON, || !monitor.lines_of("SET").is_empty()));
+    network.assert_no_key("a", ms(150));
+    pause(ms(300));
+    network.assert_no_key("a", Duration::ZERO);
+}
+
+/// A heal that is unanswered is followed by a delete on its own connection, and what that deletes
+/// counts: from another runtime as well, whose releases take the same one.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_release_that_meets_a_heal_counts_what_was_deleted() {
+    let network = Network::start(3);
+    let redlock = network.connect().await;
+    let guard = redlock.lock("a").ttl(ms(20_000)).acquire().await.unwrap();
+    network.await_everywhere("a");
+    network[2].command(&["DEL", "a"]).unwrap();
+    let third = &network.relays[2];
+    third.clear_log();
+    third.answers(Rule::Delay(ms(100)));
+    guard.extend(ms(20_000)).await.unwrap();
+    assert!(third.wait_for(SOON, is_set).is_some(), "nothing was healed");
+    // The key is on the first and the third: still a quorum.
+    network[1].command(&["DEL", "a"]).unwrap();
+    let elsewhere = std::thread::spawn(move || {
+        let runtime = tokio::runtime::Runtime::new().unwrap();
+        runtime.block_on(async { let_go(&guard).await })
+    });
+    let released = tokio::task::block_in_place(|| elsewhere.join()).unwrap();
+    assert_eq!(released, Released::WasOurs);
+    network.assert_no_key("a", SOON);
+}
+
+/// Two heals are under way to one master, and the first answer says nothing of the second.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_second_heal_does_not_survive_the_release() {
+    let (fleet, third) = (Fleet::start(2), ScriptedMaster::start());
+    let urls = fleet.urls().into_iter().chain([third.url()]);
+    let redlock = Redlock::connect(urls).await.unwrap();
+    let guard = redlock.lock("a").ttl(ms(20_000)).acquire().await.unwrap();
+    assert!(eventually(SOON, || third.exists("a")));
+    third.clear_log();
+    // Each waits so long before it is done, and the second behind the first.
+    third.reply_to("SET", Fault::Delay(ms(200)));
+    third.with_store(|store| store.del(b"a"));
+    guard.extend(ms(20_000)).await.unwrap();
+    guard.extend(ms(20_000)).await.unwrap();
+    assert!(eventually(SOON, || third.exists("a")), "nothing was healed");
+    let_go(&guard).await;
+    pause(ms(400));
+    assert_eq!(third.commands_of("SET").len(), 2);
+    assert!(eventually(SOON, || !third.exists("a")), "it is left");
+}
+
+/// Somebody makes a held key persistent: it must not outlive its holder for ever.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_extension_gives_a_persistent_key_of_ours_its_expiry_again() {
+    let network = Network::start(3);
+    let redlock = network.connect().await;
+    let one = redlock.lock("a").ttl(ms(60_000)).acquire().await.unwrap();
+    let set = redlock.lock_all(["b", "c"]).ttl(ms(60_000));
+    let set = set.acquire().await.unwrap();
+    network.all_were_sent(SOON, is_set);
+    for key in ["a", "c"] {
+        assert!(eventually(SOON, || network.holders(key).len() == 3));
+        drop(network[1].command(&["PERSIST", key]).unwrap());
+        assert_eq!(network[1].pttl(key), None);
+    }
+    one.extend(ms(30_000)).await.unwrap();
+    set.extend(ms(30_000)).await.unwrap();
+    for key in ["a", "c"] {
+        assert!(eventually(SOON, || network[1].pttl(key).is_some()), "{key}");
+    }
+    let_go(&one).await;
+    let_go(&set).await;
+}

@@ -1,0 +1,22 @@
+//! A held lock under faults: extension, loss, cancelled work, release, rollback, hand-over.
+//!
+//! Each test starts masters of its own, most of them behind relays that delay, hold, lose or cut
+//! one direction. What is bounded in time is bounded with room for a slow and busy machine; the
+//! tests that need quiet are in `tests/redlock/deadlines`.
+
+mod adopt;
+mod burst;
+mod cancel;
+mod clocks;
+mod close;
+mod dropping;
+mod heal;
+mod loss;
+mod mixed;
+mod race;
+mod release;
+mod rollback;
+mod stolen;
+mod support;
+mod watchdog;
+mod work;

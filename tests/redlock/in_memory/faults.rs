@@ -1,0 +1,172 @@
+//! Masters that fail and hang, a minority and a majority of them.
+
+use super::{eventually, is_empty, within};
+use quorumlock::{Answer, ErrorKind, FaultKind, Membership, Redlock, Released};
+use quorumlock_masters::Stopwatch;
+use std::time::Duration;
+
+const TTL: Duration = Duration::from_secs(2);
+
+#[tokio::test]
+async fn a_minority_that_fails_is_in_nobodys_way() {
+    let masters = Redlock::in_memory(5).await.unwrap();
+    let before = masters.lock("before").acquire().await.unwrap();
+    masters.fail(1);
+    masters.fail(4);
+    let guard = masters.lock("a").ttl(TTL).try_acquire().await.unwrap();
+    guard.extend(TTL).await.unwrap();
+    before.extend(TTL).await.unwrap();
+    assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
+    assert_eq!(before.release().await.unwrap(), Released::WasOurs);
+    // What was set there is undone when they are back.
+    masters.mend(1);
+    masters.mend(4);
+    assert!(is_empty(&masters).await, "{:?}", masters.keys());
+}
+
+#[tokio::test]
+async fn a_majority_that_fails_is_told_and_mended() {
+    let masters = Redlock::in_memory(3).await.unwrap();
+    masters.fail(0);
+    masters.fail(1);
+    let error = masters.lock("a").try_acquire().await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Unreachable, "{error}");
+    let faults = error
+        .masters()
+        .iter()
+        .filter_map(|master| match master.answer() {
+            Answer::Failed(fault) => Some(fault.kind()),
+            _ => None,
+        });
+    let down = [FaultKind::Unreachable, FaultKind::ConnectionLost];
+    let faults: Vec<_> = faults.collect();
+    assert!(
+        faults.len() >= 2 && faults.iter().all(|it| down.contains(it)),
+        "{error}"
+    );
+    masters.mend(1);
+    let guard = within("the wait", masters.lock("a").acquire())
+        .await
+        .unwrap();
+    assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
+}
+
+/// The holder is told in time: no later than its validity ends.
+#[tokio::test]
+async fn a_lock_whose_majority_fails_is_lost_when_its_validity_ends() {
+    let masters = Redlock::in_memory(3).await.unwrap();
+    let asked = masters.lock("a").ttl(Duration::from_millis(500));
+    let guard = asked.acquire().await.unwrap();
+    masters.fail(0);
+    masters.fail(1);
+    within("the loss", guard.lost()).await;
+    assert!(!guard.is_held());
+}
+
+#[tokio::test]
+async fn a_minority_that_hangs_delays_nobody() {
+    let masters = Redlock::in_memory(3).await.unwrap();
+    masters.hang(2);
+    let watch = Stopwatch::start();
+    let guard = masters.lock("a").ttl(TTL).try_acquire().await.unwrap();
+    assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
+    // The per-master timeout of this TTL is 200 ms.
+    assert!(
+        watch.elapsed() < Duration::from_millis(180),
+        "{:?}",
+        watch.elapsed()
+    );
+    masters.mend(2);
+    assert!(is_empty(&masters).await, "{:?}", masters.keys());
+}
+
+/// What was sent meanwhile is carried out when they go on: the SETs, and the deletes behind them.
+#[tokio::test]
+async fn a_majority_that_hangs_is_told_as_silent_and_leaves_nothing() {
+    let masters = Redlock::in_memory(3).await.unwrap();
+    masters.hang(0);
+    masters.hang(2);
+    let error = masters.lock("a").ttl(TTL).try_acquire().await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Unreachable, "{error}");
+    masters.mend(0);
+    masters.mend(2);
+    assert!(is_empty(&masters).await, "{:?}", masters.keys());
+    let guard = within("the wait", masters.lock("a").acquire())
+        .await
+        .unwrap();
+    drop(guard);
+    assert!(is_empty(&masters).await, "{:?}", masters.keys());
+}
+
+/// A master that fails while it hangs ends the connections that wait for it.
+#[tokio::test]
+async fn a_hung_master_can_fail_and_be_mended() {
+    let masters = Redlock::in_memory(1).await.unwrap();
+    masters.hang(0);
+    let pending = masters.lock("a").ttl(Duration::from_secs(10));
+    let failing = async {
+        masters.fail(0);
+        masters.mend(0);
+    };
+    let (tried, ()) = tokio::join!(pending.try_acquire(), failing);
+    let error = tried.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Unreachable, "{error}");
+    let guard = within("the wait", masters.lock("a").acquire())
+        .await
+        .unwrap();
+    assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
+}
+
+/// A failure is the network's: the process behind it goes on, and votes as soon as it is reached.
+#[tokio::test]
+async fn a_mended_master_is_a_member_as_before() {
+    let masters = Redlock::in_memory(3).await.unwrap();
+    let members = || {
+        let is_member = |standing: &Membership| *standing == Membership::Member;
+        masters.memberships().iter().all(is_member)
+    };
+    assert!(members(), "{:?}", masters.memberships());
+    masters.fail(0);
+    assert!(eventually(|| !members()).await, "it is away");
+    masters.mend(0);
+    assert!(eventually(members).await, "{:?}", masters.memberships());
+    let guard = masters.lock("a").acquire().await.unwrap();
+    assert!(eventually(|| guard.grants() == 3).await, "{guard:?}");
+}
+
+/// What was flushed and reached anew is kept out, as a server that restarted without its data.
+#[tokio::test]
+async fn a_master_that_forgot_is_kept_out() {
+    let masters = Redlock::in_memory(3).await.unwrap();
+    let held = masters.lock("a").acquire().await.unwrap();
+    masters.command(1, &["FLUSHDB"]).unwrap();
+    masters.fail(1);
+    masters.mend(1);
+    let kept_out = || matches!(masters.memberships()[1], Membership::Quarantined { .. });
+    assert!(eventually(kept_out).await, "{:?}", masters.memberships());
+    let guard = masters.lock("b").acquire().await.unwrap();
+    let marker = masters.command(1, &["KEYS", "*"]).unwrap();
+    assert!(format!("{marker:?}").contains("member"), "{marker:?}");
+    assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
+    assert_eq!(held.release().await.unwrap(), Released::WasOurs);
+    assert!(is_empty(&masters).await, "{:?}", masters.keys());
+}
+
+/// A new handle waits for those that answer, not for those that do not.
+#[tokio::test]
+async fn a_handle_is_made_while_a_minority_is_gone() {
+    let masters = Redlock::in_memory(5).await.unwrap();
+    masters.fail(0);
+    masters.hang(1);
+    let another = within("the new handle", masters.another()).await.unwrap();
+    let guard = another.lock("a").try_acquire().await.unwrap();
+    assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
+    for gone in [2, 3] {
+        masters.fail(gone);
+    }
+    let lonely = within("the lonely handle", masters.another())
+        .await
+        .unwrap();
+    let error = lonely.lock("a").try_acquire().await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Unreachable, "{error}");
+}

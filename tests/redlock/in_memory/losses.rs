@@ -1,0 +1,108 @@
+//! Locks that are stolen or lost: guards and work learn of it at once, by the shipped path.
+
+use super::is_empty;
+use quorumlock::{Loss, Redlock, Released, RunError};
+use std::future::Future;
+use std::time::Duration;
+
+/// Below a twentieth of the default TTL, after which an extension that proved nothing is tried again.
+const AT_ONCE: Duration = Duration::from_millis(1_200);
+
+async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
+    match tokio::time::timeout(AT_ONCE, future).await {
+        Ok(value) => value,
+        Err(_) => panic!("{what} took longer than {AT_ONCE:?}"),
+    }
+}
+
+/// With the default TTL the watchdog would extend, and so find out, after ten seconds.
+#[tokio::test]
+async fn a_stolen_lock_is_lost_at_once_and_is_the_thiefs() {
+    let masters = Redlock::in_memory(3).await.unwrap();
+    let guard = masters.lock("a").acquire().await.unwrap();
+    let token = masters.steal("a").unwrap();
+    let loss = within("the loss", guard.lost()).await;
+    assert!(
+        matches!(loss, Loss::NotOurs { foreign: 2.., .. }),
+        "{loss:?}"
+    );
+    assert!(!guard.is_held());
+    assert_eq!(guard.release().await.unwrap(), Released::NoLongerOurs);
+    let error = masters.lock("a").try_acquire().await.unwrap_err();
+    assert!(error.is_held(), "{error}");
+    assert_eq!(
+        masters.release("a", &token).await.unwrap(),
+        Released::WasOurs
+    );
+    assert!(masters.lock("a").try_acquire().await.is_ok());
+}
+
+#[tokio::test]
+async fn work_under_a_stolen_lock_is_cancelled() {
+    let masters = Redlock::in_memory(5).await.unwrap();
+    let work = masters.lock("a").run(|_held| async {
+        masters.steal("a").unwrap();
+        std::future::pending::<()>().await;
+    });
+    let error = within("the work", work).await.unwrap_err();
+    let RunError::Lost { loss, output: None } = error else {
+        panic!("{error:?}");
+    };
+    assert!(matches!(loss, Some(Loss::NotOurs { .. })), "{loss:?}");
+}
+
+/// Nobody extends it early; the theft is found by its own extension.
+#[tokio::test]
+async fn a_guard_without_a_watchdog_is_told_by_its_own_extension() {
+    let masters = Redlock::in_memory(3).await.unwrap();
+    let asked = masters.lock("a").without_watchdog();
+    let guard = asked.acquire().await.unwrap();
+    masters.steal("a").unwrap();
+    let early = tokio::time::timeout(Duration::from_millis(100), guard.lost()).await;
+    assert!(early.is_err(), "{early:?}");
+    let error = guard.extend(Duration::from_secs(1)).await.unwrap_err();
+    assert!(error.is_lost(), "{error}");
+}
+
+/// A theft of one resource is no loss of another.
+#[tokio::test]
+async fn only_the_stolen_lock_is_lost() {
+    let masters = Redlock::in_memory(3).await.unwrap();
+    let kept = masters.lock("kept").acquire().await.unwrap();
+    let set = masters.lock_all(["b", "c"]).acquire().await.unwrap();
+    masters.steal("c").unwrap();
+    within("the loss", set.lost()).await;
+    assert!(kept.is_held());
+    kept.extend(Duration::from_secs(30)).await.unwrap();
+    assert_eq!(kept.release().await.unwrap(), Released::WasOurs);
+}
+
+#[tokio::test]
+async fn a_lost_guard_is_told_so() {
+    let masters = Redlock::in_memory(3).await.unwrap();
+    for asked in [
+        masters.lock("a"),
+        masters.lock("a").without_watchdog(),
+        masters.lock_all(["a", "b"]),
+    ] {
+        let guard = asked.acquire().await.unwrap();
+        let loss = within("the loss", masters.lose(&guard)).await.unwrap();
+        assert!(
+            matches!(
+                loss,
+                Loss::NotOurs {
+                    foreign: 0,
+                    missing: 2..
+                }
+            ),
+            "{loss:?}"
+        );
+        assert!(!guard.is_held() && masters.keys().is_empty());
+        // It is free for the next.
+        let next = masters.lock("a").try_acquire().await.unwrap();
+        assert_eq!(next.release().await.unwrap(), Released::WasOurs);
+        let error = masters.lose(&next).await.unwrap_err();
+        assert!(error.is_lost(), "a guard that was let go: {error}");
+        assert!(is_empty(&masters).await);
+    }
+}

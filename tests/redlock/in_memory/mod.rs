@@ -1,0 +1,41 @@
+//! Masters in the process, as tests of other people's code use them:
+//! `cargo test --features testing in_memory`.
+//!
+//! That they answer as servers do is shown by the conformance suite, and in
+//! `src/master/memory/tests.rs`.
+#![cfg(feature = "testing")]
+
+mod faults;
+mod losses;
+mod sharing;
+
+use quorumlock::InMemory;
+use std::future::Future;
+use std::time::Duration;
+
+/// How long something that is under way may take on a busy machine.
+const SOON: Duration = Duration::from_secs(3);
+
+/// Fails, and says for what, what should have ended by itself.
+async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
+    match tokio::time::timeout(SOON, future).await {
+        Ok(value) => value,
+        Err(_) => panic!("{what} took longer than {SOON:?}"),
+    }
+}
+
+/// Waits until no master has any key.
+async fn is_empty(masters: &InMemory) -> bool {
+    eventually(|| masters.keys().is_empty()).await
+}
+
+async fn eventually(mut condition: impl FnMut() -> bool) -> bool {
+    let watch = quorumlock_masters::Stopwatch::start();
+    while !condition() {
+        if watch.elapsed() > SOON {
+            return false;
+        }
+        tokio::time::sleep(Duration::from_millis(2)).await;
+    }
+    true
+}

@@ -1,0 +1,44 @@
+//! Masters in the process end with the last handle: no thread and no task stays behind.
+#![cfg(all(feature = "testing", target_os = "linux"))]
+
+use quorumlock::Redlock;
+use quorumlock_masters::eventually;
+use std::time::Duration;
+
+fn threads() -> usize {
+    std::fs::read_dir("/proc/self/task").map_or(0, Iterator::count)
+}
+
+#[tokio::test]
+async fn nothing_of_them_stays_behind() {
+    if crate::support::passed_in_subprocess() {
+        return;
+    }
+    let before = threads();
+    let runtime = tokio::runtime::Handle::current();
+    let tasks = || runtime.metrics().num_alive_tasks();
+    let began = tasks();
+    for spoilt in [false, true] {
+        let masters = Redlock::in_memory(5).await.unwrap();
+        let other = masters.another().await.unwrap();
+        if spoilt {
+            masters.hang(0);
+        }
+        let guard = masters.lock("a").acquire().await.unwrap();
+        assert!(threads() > before && tasks() > began);
+        if spoilt {
+            masters.fail(1);
+        }
+        drop((guard, masters, other));
+        let gone = tokio::task::spawn_blocking(move || {
+            // The thread that waits here is one, and stays in the runtime's pool. A handle's own
+            // goes on for three seconds where deletes are unanswered.
+            eventually(Duration::from_secs(6), || threads() <= before + 1)
+        });
+        assert!(gone.await.unwrap(), "{} threads", threads() - before);
+        for _ in 0..1_000 {
+            tokio::task::yield_now().await;
+        }
+        assert_eq!(tasks(), began, "tasks are left in the runtime");
+    }
+}

@@ -1,0 +1,33 @@
+//! The Redlock client against real servers, one module per subject.
+#![cfg(feature = "client")]
+#![expect(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    reason = "test helpers fail by panicking"
+)]
+
+mod acquire;
+mod admission_script;
+mod any;
+mod api;
+mod blocking;
+mod commands;
+mod conformance;
+mod deadlines;
+mod examples;
+mod fencing;
+mod fork;
+mod holding;
+mod in_memory;
+mod in_memory_shutdown;
+mod lifecycle;
+mod owner;
+mod restarts;
+mod runtimes;
+mod sets;
+mod stats;
+#[path = "../support/mod.rs"]
+mod support;
+mod tls;
+mod waiting;

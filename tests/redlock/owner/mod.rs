@@ -1,0 +1,58 @@
+//! Reentrancy by an owner (R19), on real servers: nesting and counting, terms, loss, many tasks.
+//!
+//! `nesting.rs`: what is granted, on which terms, and when it is let go. `losing.rs`: loss reaches
+//! all guards, and bars the owner until they are gone. `tasks.rs`: several tasks of one owner,
+//! dropped futures, closing. `without.rs`: who asks without an owner is told that it waits for its
+//! own handle.
+//!
+//! The runtimes have two workers, since a look at the servers blocks the one it is made on.
+
+mod losing;
+mod nesting;
+mod tasks;
+mod without;
+
+use crate::support::ms;
+use quorumlock::{Error, ErrorKind, Guard, Redlock};
+use quorumlock_masters::{Fleet, eventually};
+use std::time::Duration;
+
+/// Within this time what nothing hinders is done, on a busy machine too.
+const SOON: Duration = ms(3_000);
+
+async fn connect(fleet: &Fleet) -> Redlock {
+    let redlock = Redlock::connect(fleet.urls()).await.unwrap();
+    let status = redlock.status("warm").await.unwrap();
+    assert_eq!(status.answered(), fleet.iter().count());
+    redlock
+}
+
+/// Whether a quorum has the key: one master may still have been busy with its last delete.
+fn is_there(fleet: &Fleet, key: &str) -> bool {
+    fleet.holders(key).len() > fleet.iter().count() / 2
+}
+
+/// Waits until no master has any key.
+#[track_caller]
+fn assert_no_keys(fleet: &Fleet) {
+    assert!(
+        eventually(SOON, || fleet.total_keys() == 0),
+        "keys are left"
+    );
+}
+
+/// The resource is free for anybody: a handle of its own gets it.
+async fn assert_free(fleet: &Fleet, resource: &str) {
+    let other = connect(fleet).await;
+    let guard = other.lock(resource).wait(SOON).acquire().await.unwrap();
+    guard.release().await.unwrap();
+}
+
+#[track_caller]
+fn kind<T: std::fmt::Debug>(outcome: Result<T, Error>) -> ErrorKind {
+    outcome.unwrap_err().kind()
+}
+
+fn names(guard: &Guard) -> Vec<&[u8]> {
+    guard.resources().collect()
+}

@@ -1,0 +1,106 @@
+//! Without an owner a second acquisition is an ordinary waiter, which is told whose lock it is.
+
+use super::{SOON, assert_no_keys, connect, ms};
+use quorumlock::{ErrorKind, Redlock};
+use quorumlock_masters::Fleet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+const TTL: Duration = ms(300);
+
+/// What a wait of this long ends with.
+async fn wait(redlock: &Redlock, at_most: Duration) -> quorumlock::Error {
+    let asked = redlock.lock("a").ttl(TTL).wait(at_most);
+    asked.acquire().await.unwrap_err()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_error_says_that_the_holder_is_this_handle() {
+    let fleet = Fleet::start(3);
+    let (redlock, stranger) = (connect(&fleet).await, connect(&fleet).await);
+    let guard = redlock.lock("a").acquire().await.unwrap();
+
+    let tried = wait(&redlock, Duration::ZERO).await;
+    assert_eq!(tried.kind(), ErrorKind::Held);
+    assert!(tried.held_by_this_handle());
+    assert!(tried.to_string().contains("this very handle"), "{tried}");
+    let waited = wait(&redlock, ms(100)).await;
+    assert_eq!(waited.kind(), ErrorKind::GaveUp);
+    assert!(waited.held_by_this_handle() && waited.is_held());
+    assert!(waited.to_string().contains("this very handle"), "{waited}");
+
+    // To anybody else it is somebody else's.
+    for at_most in [Duration::ZERO, ms(100)] {
+        let error = wait(&stranger, at_most).await;
+        assert!(error.is_held() && !error.held_by_this_handle(), "{error}");
+        assert!(!error.to_string().contains("this very handle"), "{error}");
+    }
+    // Nor is it this handle's for other resources, or once it was let go.
+    guard.release().await.unwrap();
+    let rival = stranger.lock("a").acquire().await.unwrap();
+    let error = wait(&redlock, Duration::ZERO).await;
+    assert!(error.is_held() && !error.held_by_this_handle(), "{error}");
+    drop(rival);
+    assert_no_keys(&fleet);
+}
+
+/// After a TTL, and once a wait.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_wait_behind_its_own_handle_is_noticed_after_a_ttl() {
+    let fleet = Fleet::start(3);
+    let (redlock, stranger) = (connect(&fleet).await, connect(&fleet).await);
+    let guard = redlock.lock("a").acquire().await.unwrap();
+    drop(wait(&redlock, TTL / 3).await);
+    assert_eq!(redlock.attempts().behind_own, 0, "not before a TTL");
+    drop(wait(&redlock, TTL * 4).await);
+    assert_eq!(redlock.attempts().behind_own, 1);
+    // All who wait notice it, whoever of them asks the masters.
+    let (one, two) = tokio::join!(wait(&redlock, TTL * 2), wait(&redlock, TTL * 2));
+    assert!(one.held_by_this_handle() && two.held_by_this_handle());
+    assert_eq!(redlock.attempts().behind_own, 3);
+    drop(wait(&stranger, TTL * 2).await);
+    assert_eq!(stranger.attempts().behind_own, 0);
+    guard.release().await.unwrap();
+    assert_no_keys(&fleet);
+}
+
+/// An owner's nested acquisition waits for nobody, so there is nothing to notice.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_owner_never_waits_for_itself() {
+    let fleet = Fleet::start(3);
+    let redlock = connect(&fleet).await;
+    let owner = redlock.owner();
+    let outer = owner.lock("a").ttl(TTL).acquire().await.unwrap();
+    let nested = tokio::time::timeout(SOON, owner.lock("a").acquire());
+    drop(nested.await.unwrap().unwrap());
+    let attempts = redlock.attempts();
+    assert_eq!((attempts.made, attempts.behind_own), (1, 0));
+    drop(outer);
+    assert_no_keys(&fleet);
+}
+
+/// It holds one resource of the set, and another is in the way.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_is_in_the_way_of_a_set_is_not_what_we_hold_of_it() {
+    let fleet = Fleet::start(3);
+    let (redlock, stranger) = (connect(&fleet).await, connect(&fleet).await);
+    let ours = redlock.lock("b").acquire().await.unwrap();
+    let theirs = stranger.lock("a").acquire().await.unwrap();
+    let both = redlock.lock_all(["a", "b"]);
+    let error = both.clone().try_acquire().await.unwrap_err();
+    assert_eq!(error.in_the_way(), Some(&b"a"[..]));
+    assert!(error.is_held() && !error.held_by_this_handle(), "{error}");
+    theirs.release().await.unwrap();
+    // Whoever listens hears the same as the caller.
+    let told = Arc::new(AtomicBool::new(false));
+    let heard = Arc::clone(&told);
+    let both = both.on_refusal(move |error| {
+        heard.store(error.held_by_this_handle(), Ordering::Relaxed);
+    });
+    let error = both.try_acquire().await.unwrap_err();
+    assert!(error.held_by_this_handle(), "{error}");
+    assert!(told.load(Ordering::Relaxed), "told of somebody else");
+    ours.release().await.unwrap();
+    assert_no_keys(&fleet);
+}

@@ -1,0 +1,295 @@
+//! Counters of fenced locks that a master has lost (R25): its grants wait until they are raised.
+//!
+//! Locks are let go by dropping their guards: whether a slow machine confirms a release within a tenth
+//! of so short a TTL is not what this is about.
+
+use super::{SOON, T, connect, is_quarantined, ms, secs, until};
+use quorumlock::{Answer, Error, Guard, Membership, Redlock, Restarts};
+use quorumlock_masters::{Close, Fleet, Network, Server, Stopwatch, eventually};
+
+fn counter(server: &Server) -> u64 {
+    let value = server.get("quorumlock:fence:a");
+    let text = value.map(|value| String::from_utf8(value).unwrap());
+    text.map_or(0, |text| text.parse().unwrap())
+}
+
+fn set_counter(server: &Server, number: &str) {
+    server
+        .command(&["SET", "quorumlock:fence:a", number])
+        .unwrap();
+}
+
+async fn fenced(redlock: &Redlock) -> Guard {
+    let lock = redlock.lock("a").ttl(T).wait(SOON).fenced();
+    lock.acquire().await.unwrap()
+}
+
+/// Restarts these masters, and waits until their votes count again.
+async fn restart(fleet: &Fleet, redlock: &Redlock, masters: &[usize]) {
+    for master in masters {
+        fleet[*master].restart();
+        until(redlock, *master, is_quarantined).await;
+    }
+    for master in masters {
+        until(redlock, *master, |is| is == Membership::Member).await;
+    }
+}
+
+/// The same, where no counter is on its way to them.
+async fn forget(fleet: &Fleet, redlock: &Redlock, masters: &[usize]) {
+    restart(fleet, redlock, masters).await;
+    for master in masters {
+        assert_eq!(counter(&fleet[*master]), 0);
+    }
+}
+
+/// Why the first master's grant did not count, as the error tells it.
+fn first_fault(refused: &Error) -> String {
+    let Answer::Failed(fault) = refused.masters()[0].answer() else {
+        return refused.to_string();
+    };
+    fault.to_string()
+}
+
+/// The number 5 stands on M1 and M2; M1 forgets it, and M2 cannot be asked: no number is given, and
+/// why is told.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn r25_a_lost_counter_gives_no_number_twice() {
+    let fleet = Network::start(3);
+    let redlock = connect(&fleet.relay_urls(), Restarts::Guarded, T).await;
+    set_counter(&fleet[0], "5");
+    set_counter(&fleet[1], "5");
+    forget(&fleet, &redlock, &[0]).await;
+    fleet[1].pause();
+    let lock = redlock.lock("a").ttl(T).wait(ms(500));
+    let refused = lock.clone().fenced().acquire().await.unwrap_err();
+    assert!(first_fault(&refused).contains("counter"), "{refused}");
+    // Without a number the same two masters are enough.
+    let plain = lock.clone().acquire().await.unwrap();
+    drop(plain);
+    fleet[1].resume();
+    fleet.assert_no_key("a", SOON);
+
+    // Where it is known before that no quorum can count, nobody is sent anything to count.
+    fleet.relays[1].refuse(true);
+    fleet.relays[1].cut(Close::Reset);
+    until(&redlock, 1, |is| is == Membership::Unknown).await;
+    fleet.clear_logs();
+    let refused = lock.fenced().try_acquire().await.unwrap_err();
+    assert!(first_fault(&refused).contains("counter"), "{refused}");
+    assert!(refused.is_unreachable(), "{refused}");
+    let counted = fleet.sent(|request| request.mentions("INCR"));
+    assert!(counted.is_empty(), "{counted:?}");
+    fleet.heal();
+    let guard = fenced(&redlock).await;
+    let number = guard.fence().unwrap();
+    // Those that were refused have counted, too.
+    assert!(number.number() > 5, "{number}");
+    assert!(!guard.fence_may_repeat());
+    drop(guard);
+    assert!(eventually(SOON, || counter(&fleet[0]) >= 5));
+    // It is whole from now on.
+    let guard = fenced(&redlock).await;
+    assert!(guard.fence().unwrap() > number);
+    drop(guard);
+}
+
+/// Where a quorum forgot they are raised from one another, and the guard says what that is worth.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn r25_where_a_quorum_forgot_a_number_may_repeat_and_is_told_so() {
+    let fleet = Fleet::start(3);
+    let redlock = connect(&fleet.urls(), Restarts::Guarded, T).await;
+    fleet.iter().for_each(|server| set_counter(server, "5"));
+    let guard = fenced(&redlock).await;
+    assert_eq!(guard.fence().unwrap().number(), 6);
+    assert!(!guard.fence_may_repeat());
+    // On all three: no raise is under way that could reach one that has forgotten.
+    assert!(eventually(SOON, || guard.fence_durability() == Some(1)));
+    drop(guard);
+    forget(&fleet, &redlock, &[0, 1]).await;
+    let another = connect(&fleet.urls(), Restarts::Guarded, T).await;
+    for redlock in [redlock, another] {
+        let guard = fenced(&redlock).await;
+        assert!(guard.fence().unwrap().number() > 6);
+        assert!(guard.fence_may_repeat());
+        drop(guard);
+    }
+}
+
+/// A master that votes again while counters are being restored has none itself: it waits its turn.
+///
+/// The number 7 stands on M1 to M3. M1 forgot it, M3 is about to be let in again without it, and M2
+/// cannot be asked.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn r25_who_is_let_in_during_a_restoration_counts_only_after_its_own() {
+    let fleet = Fleet::start(5);
+    let builder = Redlock::builder().masters(fleet.urls()).longest_ttl(T);
+    let redlock = builder.attempt_timeout(ms(800)).connect().await.unwrap();
+    for (server, number) in fleet.iter().zip(["7", "7", "7", "6", "6"]) {
+        set_counter(server, number);
+    }
+    forget(&fleet, &redlock, &[0]).await;
+    fleet[2].restart();
+    until(&redlock, 2, is_quarantined).await;
+    let soon = |is| !matches!(is, Membership::Quarantined { left } if left > ms(400));
+    until(&redlock, 2, soon).await;
+    fleet[1].pause();
+    let lock = redlock.lock("a").ttl(T).wait(ms(1_500)).fenced();
+    let given = lock.acquire().await.map(|guard| guard.fence());
+    assert!(given.is_err(), "{given:?} was given before");
+    fleet[1].resume();
+    assert!(fenced(&redlock).await.fence().unwrap().number() > 7);
+}
+
+/// A counter that was restored is whole for everybody: the next restart finds enough that are. Who
+/// may not note that on the master restores it all the same.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn r25_restarts_one_after_the_other_do_not_make_numbers_repeat() {
+    let fleet = Fleet::start(3);
+    let mut last = None;
+    for round in 0..3 {
+        let redlock = connect(&fleet.urls(), Restarts::Guarded, T).await;
+        let guard = fenced(&redlock).await;
+        assert!(!guard.fence_may_repeat(), "after {round} restarts");
+        assert!(guard.fence() > last, "after {round} restarts");
+        last = guard.fence();
+        drop(guard);
+        restart(&fleet, &redlock, &[round]).await;
+    }
+    let no_notes = [
+        "resetkeys",
+        "~a",
+        "~quorumlock:member",
+        "~quorumlock:fence:a",
+    ];
+    let user = [&["ACL", "SETUSER", "default"][..], &no_notes].concat();
+    fleet[2].command(&user).unwrap();
+    let redlock = connect(&fleet.urls(), Restarts::Guarded, T).await;
+    drop(fenced(&redlock).await);
+    fleet[0].pause();
+    let guard = fenced(&redlock).await;
+    assert!(guard.fence() > last && !guard.fence_may_repeat());
+}
+
+/// A master that restarted once and then hangs holds up no fenced lock.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn r25_a_hung_master_that_is_to_be_restored_is_not_waited_for() {
+    let fleet = Fleet::start(3);
+    let builder = Redlock::builder().masters(fleet.urls()).longest_ttl(T);
+    let redlock = builder.attempt_timeout(SOON).connect().await.unwrap();
+    fleet.iter().for_each(|server| set_counter(server, "5"));
+    forget(&fleet, &redlock, &[0]).await;
+    fleet[0].pause();
+    let watch = Stopwatch::start();
+    let guard = fenced(&redlock).await;
+    assert!(watch.elapsed() < SOON / 2, "{:?}", watch.elapsed());
+    drop(guard);
+}
+
+/// Two of three servers were replaced and admitted by hand, while nobody locked: the one that is left
+/// may not know the last number, and that is told. A new deployment is not suspected.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn r25_who_is_admitted_by_hand_may_lack_counters() {
+    let fleet = Fleet::start(5);
+    let of = |masters: &[usize]| {
+        masters
+            .iter()
+            .map(|of| fleet[*of].url())
+            .collect::<Vec<_>>()
+    };
+    let by_hand = connect(&of(&[0, 1, 2]), Restarts::Off, secs(60)).await;
+    by_hand.admit_masters(&[]).await.unwrap();
+    let redlock = connect(&of(&[0, 1, 2]), Restarts::Strict, secs(60)).await;
+    let guard = redlock.lock("a").fenced().try_acquire().await.unwrap();
+    assert!(!guard.fence_may_repeat());
+    guard.release().await.unwrap();
+    assert!(redlock.close(SOON).await.is_empty());
+    for (server, number) in fleet.iter().zip(["5", "5", "3"]) {
+        set_counter(server, number);
+    }
+    for list in [[0, 1, 2, 3], [1, 2, 3, 4]] {
+        let longer = connect(&of(&list), Restarts::Guarded, secs(60)).await;
+        longer.admit_masters(&[3]).await.unwrap();
+    }
+    let builder = Redlock::builder().masters(of(&[2, 3, 4]));
+    let redlock = builder.attempt_timeout(SOON).connect().await.unwrap();
+    assert_eq!(redlock.memberships(), [Membership::Member; 3]);
+    let guard = redlock.lock("a").fenced().try_acquire().await.unwrap();
+    assert!(guard.fence_may_repeat(), "{:?}", guard.fence());
+    // From the greatest that is left.
+    assert_eq!(guard.fence().unwrap().number(), 4);
+}
+
+/// One master after the other is emptied and restarted, drawn with a fixed seed, as soon as the
+/// one before votes again: the numbers grow strictly all the while (R23, R25).
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_thousand_numbers_grow_while_minorities_are_wiped() {
+    const WIPES: usize = 6;
+    const NUMBERS: usize = 1_000;
+    let fleet = Fleet::start(3);
+    let redlock = connect(&fleet.urls(), Restarts::Guarded, T).await;
+    let mut last = None;
+    let (mut given, mut seed) = (0, 20_261_201_u64);
+    for wipe in 0..WIPES {
+        // A linear congruential draw: only its variety matters.
+        seed = seed
+            .wrapping_mul(6_364_136_223_846_793_005)
+            .wrapping_add(1_442_695_040_888_963_407);
+        let victim = usize::try_from(seed >> 33).unwrap() % 3;
+        fleet[victim].restart();
+        let watch = Stopwatch::start();
+        let mut kept_out = false;
+        // At least its share, for as long as the wiped one is kept out, and then a few more, with
+        // which it learns the number again: before that, a second wipe could lose it.
+        let share = NUMBERS / WIPES + 1;
+        let (mut own, mut back) = (0, 0);
+        while own < share || back < 3 {
+            let standing = redlock.memberships()[victim];
+            assert!(watch.elapsed() < SOON, "{standing:?}");
+            kept_out |= is_quarantined(standing);
+            back += usize::from(kept_out && standing == Membership::Member);
+            let asked = redlock.lock("a").ttl(ms(900)).fenced().wait(SOON);
+            let guard = asked.acquire().await.unwrap();
+            let fence = guard.fence();
+            assert!(fence > last, "{fence:?} after {last:?}, wipe {wipe}");
+            assert!(!guard.fence_may_repeat(), "wipe {wipe}");
+            last = fence;
+            own += 1;
+            drop(guard);
+        }
+        given += own;
+    }
+    assert!(given >= NUMBERS);
+    fleet.assert_no_key("a", SOON);
+}
+
+/// A master is emptied and vouched for twice: the second time, too, its counters are restored first.
+///
+/// The number 9 stands on M1 and M2; M1 forgets it, and M2 cannot be asked.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn r25_who_vouches_for_locks_a_second_time_does_not_vouch_for_counters() {
+    let fleet = Fleet::start(3);
+    let redlock = connect(&fleet.urls(), Restarts::Watchful, T).await;
+    let operator = connect(&fleet.urls(), Restarts::Off, T).await;
+    let empty_and_admit = async || {
+        fleet[0].command(&["FLUSHALL"]).unwrap();
+        operator.admit_masters(&[0]).await.unwrap();
+    };
+    drop(fenced(&redlock).await);
+    empty_and_admit().await;
+    // The handle notices that it was emptied, restores the counter, and knows it to be whole.
+    while !fleet[0].exists("quorumlock:fence:quorumlock:a") {
+        drop(fenced(&redlock).await);
+    }
+    drop(fenced(&redlock).await);
+    fleet.assert_no_key("a", SOON);
+    for (server, number) in fleet.iter().zip(["9", "9", "8"]) {
+        set_counter(server, number);
+    }
+    empty_and_admit().await;
+    fleet[1].pause();
+    let lock = redlock.lock("a").ttl(T).wait(ms(500)).fenced();
+    let given = lock.acquire().await.map(|guard| guard.fence());
+    fleet[1].resume();
+    assert!(given.is_err(), "{given:?} was given before");
+}

@@ -1,0 +1,117 @@
+//! A master that restarted gives no vote before the longest TTL has passed.
+
+use super::{SOON, T, connect, faults, hold, is_quarantined, ms, secs, until};
+use quorumlock::{FaultKind, Membership, Released, Restarts};
+use quorumlock_masters::{Fleet, Relay, Rule, Stopwatch, eventually};
+
+/// A's key on M1–M3 alone, M1 emptied: what B gets with this setting.
+async fn emptied_under_a_holder(restarts: Restarts) -> (Fleet, Result<(), quorumlock::Error>) {
+    let fleet = Fleet::start(5);
+    let redlock = connect(&fleet.urls(), restarts, secs(60)).await;
+    let guard = redlock.lock("b").try_acquire().await.unwrap();
+    assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
+    hold(&fleet, &[0, 1, 2], "another", secs(50));
+    fleet[0].restart();
+    if restarts != Restarts::Off {
+        until(&redlock, 0, is_quarantined).await;
+    }
+    let one_shot = connect(&fleet.urls(), restarts, secs(60)).await;
+    let outcome = match one_shot.lock("a").wait(ms(500)).acquire().await {
+        Ok(guard) => {
+            assert_eq!(fleet.holders("a"), [0, 1, 2, 3, 4]);
+            assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
+            Ok(())
+        }
+        Err(error) => Err(error),
+    };
+    (fleet, outcome)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn case_02_a_master_that_restarted_empty_gives_no_second_vote() {
+    let (fleet, outcome) = emptied_under_a_holder(Restarts::Guarded).await;
+    let error = outcome.unwrap_err();
+    assert!(error.is_held(), "{error}");
+    assert_eq!(faults(&error)[0], Some(FaultKind::Quarantined), "{error}");
+    assert!(error.to_string().contains("kept out"), "{error}");
+    assert!(eventually(SOON, || fleet.holders("a") == [1, 2]));
+}
+
+/// What the protection is for: without it, the master that forgot lets a second holder in.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn case_02_without_the_protection_a_second_holder_wins() {
+    let (_fleet, outcome) = emptied_under_a_holder(Restarts::Off).await;
+    outcome.unwrap();
+}
+
+/// Case 2 as it was reported: the quorum's own SETs arrive late elsewhere, and one master forgets.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn case_02_a_holder_of_exactly_a_quorum_stays_alone() {
+    let fleet = Fleet::start(5);
+    let relays: Vec<Relay> = fleet[3..]
+        .iter()
+        .map(|of| Relay::to(of.address()))
+        .collect();
+    let mut urls = fleet.urls();
+    urls[3] = relays[0].url();
+    urls[4] = relays[1].url();
+    let holder = connect(&urls, Restarts::Guarded, secs(60)).await;
+    relays.iter().for_each(|relay| relay.answers(Rule::Hold));
+    let guard = holder.lock("a").acquire().await.unwrap();
+    relays.iter().for_each(Relay::heal);
+    assert!(eventually(SOON, || fleet.holders("a") == [0, 1, 2, 3, 4]));
+    fleet[0].restart();
+    let other = connect(&fleet.urls(), Restarts::Guarded, secs(60)).await;
+    let error = other.lock("a").wait(ms(500)).acquire().await.unwrap_err();
+    assert!(error.is_held(), "{error}");
+    assert!(guard.is_held());
+    assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
+    fleet.assert_no_key("a", SOON);
+}
+
+/// Kept out it is for new locks alone: what it holds is extended there, healed and released.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn r25_a_master_that_is_kept_out_serves_the_locks_that_are_held() {
+    let fleet = Fleet::start(3);
+    let redlock = connect(&fleet.urls(), Restarts::Guarded, secs(60)).await;
+    let guard = redlock.lock("a").acquire().await.unwrap();
+    fleet[0].restart();
+    until(&redlock, 0, is_quarantined).await;
+    // The other connection may come a little later.
+    let watch = Stopwatch::start();
+    while redlock.status("a").await.unwrap().answered() < 3 {
+        assert!(watch.elapsed() < SOON, "it does not join again");
+    }
+    // A heal takes the connection of our own thread, which may come later still.
+    while fleet.holders("a") != [0, 1, 2] {
+        assert!(watch.elapsed() < SOON, "it is not healed");
+        guard.extend(secs(40)).await.unwrap();
+    }
+    fleet[1].pause();
+    guard.extend(secs(50)).await.unwrap();
+    fleet[1].resume();
+    let status = redlock.status("a").await.unwrap();
+    assert!(is_quarantined(status.masters()[0].membership()));
+    assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
+    fleet.assert_no_key("a", SOON);
+}
+
+/// After T it votes again, by itself, for handles that were there and for those that come.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn r25_a_master_votes_again_after_t() {
+    let fleet = Fleet::start(3);
+    let redlock = connect(&fleet.urls(), Restarts::Guarded, T).await;
+    let watch = Stopwatch::start();
+    fleet[0].restart();
+    let early = watch.elapsed();
+    until(&redlock, 0, is_quarantined).await;
+    until(&redlock, 0, |is| is == Membership::Member).await;
+    assert!(watch.elapsed() >= early + T, "{:?}", watch.elapsed());
+    let late = connect(&fleet.urls(), Restarts::Guarded, T).await;
+    fleet[2].pause();
+    for redlock in [redlock, late] {
+        let guard = redlock.lock("a").ttl(T).wait(SOON).acquire().await.unwrap();
+        assert_eq!(guard.grants(), 2);
+        assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
+    }
+}

@@ -1,0 +1,144 @@
+//! Restarts without persistence, master after master, while four processes take turns.
+//!
+//! Each process says from when until when it surely held, by the machine's clock. Who held at the same moment, and
+//! which restart met a holder, is found afterwards.
+
+use super::{T, connect, ms};
+use quorumlock::{Guard, Restarts};
+use quorumlock_masters::{ClientProcess, Fleet, pause, say, since_boot};
+use std::env;
+use std::iter::from_fn;
+use std::time::Duration;
+
+const CLIENTS: usize = 4;
+/// Restarts of two masters, after each of which everybody has time to go on.
+const ROUNDS: usize = 5;
+/// How long a client holds; its lock stands for T.
+const HOLD: Duration = ms(600);
+/// Where the masters are, for a process that is a client: this test, started by itself.
+const MASTERS: &str = "QUORUMLOCK_TEST_TAKES_TURNS_ON";
+
+/// What happened, as times since the machine was started.
+#[derive(Debug, Default)]
+struct Seen {
+    /// From when until when somebody held.
+    turns: Vec<(Duration, Duration)>,
+    /// When a master was killed.
+    kills: Vec<Duration>,
+}
+
+impl Seen {
+    /// How often somebody began to hold while another process held.
+    fn overlaps(&self) -> usize {
+        let mut turns = self.turns.clone();
+        turns.sort_unstable();
+        let mut held_until = Duration::ZERO;
+        let mut overlaps = 0;
+        for (from, until) in turns {
+            overlaps += usize::from(from < held_until);
+            held_until = held_until.max(until);
+        }
+        overlaps
+    }
+
+    /// How many masters were killed while somebody held.
+    fn struck(&self) -> usize {
+        let met = |kill: &&Duration| {
+            self.turns
+                .iter()
+                .any(|(from, to)| from < *kill && *kill < to)
+        };
+        self.kills.iter().filter(met).count()
+    }
+}
+
+/// What a client does, until it is killed.
+#[tokio::main(worker_threads = 1)]
+async fn take_turns(masters: &str, restarts: Restarts) {
+    let urls: Vec<String> = masters.split(',').map(str::to_owned).collect();
+    let redlock = connect(&urls, restarts, T).await;
+    say("ready");
+    loop {
+        // Nothing is given back to a master that lost it: the lock stands where it stood.
+        let lock = redlock.lock("a").ttl(T).without_watchdog().wait(ms(300));
+        let Ok(guard) = lock.acquire().await else {
+            continue;
+        };
+        let from = since_boot();
+        if let Some(until) = hold(&guard, from).await {
+            say(&format!("{} {}", from.as_micros(), until.as_micros()));
+        }
+        // What is lost or unanswered by then is not what this is about.
+        drop(guard.release().await);
+    }
+}
+
+/// The last moment at which the lock was surely held; `None` if it never was.
+async fn hold(guard: &Guard, from: Duration) -> Option<Duration> {
+    let mut until = None;
+    while until.is_none_or(|until| until < from + HOLD) {
+        // Read before the guard is asked, which then speaks of a later moment.
+        let now = since_boot();
+        if !guard.is_held() {
+            break;
+        }
+        until = Some(now);
+        tokio::time::sleep(ms(5)).await;
+    }
+    until
+}
+
+/// The same clients, restarts and times, with the protection or without; nothing in a process that is a client.
+fn restart_under_load(test: &str, restarts: Restarts) -> Option<Seen> {
+    if let Ok(masters) = env::var(MASTERS) {
+        take_turns(&masters, restarts);
+        return None;
+    }
+    let fleet = Fleet::start(3);
+    let masters = fleet.urls().join(",");
+    let client = |_| ClientProcess::start(test, &[(MASTERS, &masters)]);
+    let mut clients: Vec<_> = (0..CLIENTS).map(client).collect();
+    for client in &mut clients {
+        assert_eq!(client.line().as_deref(), Some("ready"));
+    }
+    let mut seen = Seen::default();
+    for round in 0..ROUNDS {
+        pause(ms(1_900));
+        for step in [0, 1] {
+            seen.kills.push(since_boot());
+            fleet[(round + step) % 3].restart();
+        }
+    }
+    pause(ms(1_500));
+    for client in &mut clients {
+        client.kill();
+        seen.turns.extend(from_fn(|| client.line()).map(|said| {
+            let (from, until) = said.split_once(' ').unwrap();
+            let time = |text: &str| Duration::from_micros(text.parse().unwrap());
+            (time(from), time(until))
+        }));
+    }
+    Some(seen)
+}
+
+#[test]
+fn r25_restarts_under_load_make_no_second_holder() {
+    let own = "restarts::load::r25_restarts_under_load_make_no_second_holder";
+    let Some(seen) = restart_under_load(own, Restarts::Guarded) else {
+        return;
+    };
+    assert_eq!(seen.overlaps(), 0, "{seen:?}");
+    // It would hold for want of trying otherwise.
+    assert!(seen.turns.len() > ROUNDS, "{seen:?}");
+    assert!(seen.struck() > 0, "{seen:?}");
+}
+
+/// The same harness finds the second holder where nobody looks at restarts.
+#[test]
+fn r25_restarts_under_load_make_a_second_holder_without_the_protection() {
+    let own = "restarts::load::r25_restarts_under_load_make_a_second_holder_without_the_protection";
+    let Some(seen) = restart_under_load(own, Restarts::Off) else {
+        return;
+    };
+    assert!(seen.overlaps() > 0, "{seen:?}");
+}

@@ -1,0 +1,158 @@
+//! What stands in the markers, and what becomes of a master whose marker is lost, foreign or hidden.
+
+use super::{SOON, T, connect, faults, is_quarantined, marker, ms, secs, until};
+use quorumlock::{ErrorKind, FaultKind, Membership, Restarts};
+use quorumlock_masters::{Fleet, Server, eventually};
+
+/// A flush under standing connections: seen at the next connection, and at once if watchful.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn r25_a_watchful_handle_sees_a_flush_without_a_broken_connection() {
+    let fleet = Fleet::start(3);
+    let watchful = connect(&fleet.urls(), Restarts::Watchful, secs(60)).await;
+    let guard = watchful.lock("a").try_acquire().await.unwrap();
+    guard.release().await.unwrap();
+    fleet[0].command(&["FLUSHALL"]).unwrap();
+    let guard = watchful.lock("a").try_acquire().await.unwrap();
+    assert_eq!(
+        guard.grants(),
+        2,
+        "the grant of the one that was flushed is void"
+    );
+    guard.release().await.unwrap();
+    until(&watchful, 0, is_quarantined).await;
+    assert_eq!(marker(&fleet[0])[0], "member");
+    // Two that are flushed at once are no quorum, and nothing is left of what they granted.
+    fleet[1].command(&["FLUSHALL"]).unwrap();
+    let error = watchful.lock("a").try_acquire().await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Unreachable, "{error}");
+    let told = faults(&error);
+    assert_eq!(told[0], Some(FaultKind::Quarantined), "{error}");
+    assert_eq!(told[1], Some(FaultKind::NotAdmitted), "{error}");
+    fleet.assert_no_key("a", SOON);
+}
+
+/// A flushed master answers a fenced lock with a number as it answers a refusal for several: its
+/// grant is void all the same, and no number is given twice.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn r25_a_watchful_handle_voids_the_count_of_a_flushed_master() {
+    for resources in [&["a"][..], &["a", "b"]] {
+        let fleet = Fleet::start(3);
+        let watchful = connect(&fleet.urls(), Restarts::Watchful, secs(60)).await;
+        // No second connection is made that would see the flush by itself.
+        let lock = watchful.lock_all(resources).fenced().without_watchdog();
+        let guard = lock.clone().try_acquire().await.unwrap();
+        guard.release().await.unwrap();
+        for server in &fleet[..2] {
+            server.command(&["FLUSHALL"]).unwrap();
+        }
+        fleet[2].pause();
+        let given = lock.wait(ms(300)).acquire().await.map(|of| of.fence());
+        assert!(given.is_err(), "{given:?} was given before: {resources:?}");
+        fleet[2].resume();
+    }
+}
+
+/// Without a look at every lock the flush is seen by whoever connects next, for all.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn r25_a_flush_is_seen_at_the_next_connection() {
+    let fleet = Fleet::start(3);
+    let first = connect(&fleet.urls(), Restarts::Guarded, secs(60)).await;
+    fleet[0].command(&["FLUSHALL"]).unwrap();
+    assert_eq!(first.memberships(), [Membership::Member; 3]);
+    let next = connect(&fleet.urls(), Restarts::Guarded, secs(60)).await;
+    assert!(is_quarantined(next.memberships()[0]), "{next:?}");
+    assert_eq!(next.memberships()[1..], [Membership::Member; 2]);
+}
+
+/// Many try the cluster that they have. Told only that it is not admitted yet, they would wait for ever.
+#[tokio::test]
+async fn a_node_of_a_cluster_says_why_it_is_not_admitted() {
+    let fleet = Fleet::with(1, |_| Server::builder().args(["--cluster-enabled", "yes"])).unwrap();
+    let redlock = connect(&fleet.urls(), Restarts::Guarded, secs(60)).await;
+    let error = redlock.lock("a").try_acquire().await.unwrap_err();
+    assert_eq!(faults(&error), [Some(FaultKind::NotAdmitted)], "{error}");
+    assert!(error.to_string().contains("node of a cluster"), "{error}");
+}
+
+/// A promoted replica has the marker of another process, and may lack what was not replicated.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn r25_a_promoted_replica_is_kept_out() {
+    let fleet = Fleet::start(3);
+    let first = connect(&fleet.urls(), Restarts::Guarded, secs(60)).await;
+    assert!(first.close(SOON).await.is_empty());
+    let to = fleet[0].address();
+    let (host, port) = (to.ip().to_string(), to.port().to_string());
+    fleet[1].command(&["REPLICAOF", &host, &port]).unwrap();
+    assert!(eventually(SOON, || marker(&fleet[1]) == marker(&fleet[0])));
+    fleet[1].command(&["REPLICAOF", "NO", "ONE"]).unwrap();
+    let redlock = connect(&fleet.urls(), Restarts::Guarded, secs(60)).await;
+    assert!(is_quarantined(redlock.memberships()[1]), "{redlock:?}");
+}
+
+/// Where the user may not ask, it is off for that master, and that can be seen.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn r25_a_master_that_forbids_to_look_counts_and_is_shown_unwatched() {
+    let fleet = Fleet::start(3);
+    let forbid = ["ACL", "SETUSER", "default", "-info"];
+    fleet[2].command(&forbid).unwrap();
+    let restarts = Restarts::Guarded;
+    // Two of three that can be asked are too few to be sure that all is new.
+    let redlock = connect(&fleet.urls(), restarts, T).await;
+    let lock = redlock.lock("a").ttl(T).wait(SOON);
+    let guard = lock.acquire().await.unwrap();
+    assert_eq!(redlock.memberships()[2], Membership::Unwatched);
+    assert!(format!("{redlock:?}").contains("Unwatched"), "{redlock:?}");
+    // Its answer may come after the decision.
+    assert!(eventually(SOON, || fleet.holders("a").contains(&2)));
+    guard.release().await.unwrap();
+    assert_eq!(marker(&fleet[2]), [""]);
+}
+
+/// Another longest TTL is a bad configuration, and says which; so is what is no marker.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn r25_another_longest_ttl_is_a_bad_configuration() {
+    let fleet = Fleet::start(3);
+    let first = connect(&fleet.urls(), Restarts::Guarded, secs(60)).await;
+    first
+        .lock("a")
+        .try_acquire()
+        .await
+        .unwrap()
+        .release()
+        .await
+        .unwrap();
+    let other = connect(&fleet.urls(), Restarts::Guarded, secs(30)).await;
+    let lock = other.lock("a").ttl(secs(1)).wait(secs(20));
+    let error = lock.acquire().await.unwrap_err();
+    assert!(error.is_bad_configuration(), "{error}");
+    assert_eq!(faults(&error), [Some(FaultKind::BadMarker); 3], "{error}");
+    let text = error.to_string();
+    assert!(text.contains("60s") && text.contains("30s"), "{text}");
+    assert!(eventually(SOON, || fleet.total_keys() == 0));
+    // Mended by hand, it is used by the handle that complained.
+    let by_hand = connect(&fleet.urls(), Restarts::Off, secs(30)).await;
+    by_hand.admit_masters(&[]).await.unwrap();
+    until(&other, 0, |is| is == Membership::Member).await;
+    until(&other, 1, |is| is == Membership::Member).await;
+    let guard = other.lock("a").ttl(secs(1)).wait(SOON).acquire().await;
+    guard.unwrap().release().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn r25_what_is_no_marker_gives_no_vote() {
+    let fleet = Fleet::start(3);
+    let first = connect(&fleet.urls(), Restarts::Guarded, secs(60)).await;
+    assert!(first.close(SOON).await.is_empty());
+    fleet[0]
+        .command(&["SET", "quorumlock:member", "nonsense"])
+        .unwrap();
+    fleet[1].command(&["DEL", "quorumlock:member"]).unwrap();
+    fleet[1]
+        .command(&["RPUSH", "quorumlock:member", "x"])
+        .unwrap();
+    let redlock = connect(&fleet.urls(), Restarts::Guarded, secs(60)).await;
+    assert_eq!(redlock.memberships()[..2], [Membership::BadMarker; 2]);
+    let error = redlock.lock("a").wait(ms(300)).acquire().await.unwrap_err();
+    assert!(error.is_bad_configuration(), "{error}");
+    assert!(error.to_string().contains("quorumlock:member"), "{error}");
+}

@@ -1,0 +1,118 @@
+//! New deployments: usable at once by all who meet them, unless one is down or that is not wanted.
+
+use super::{SOON, T, connect, faults, is_quarantined, marker, secs, until};
+use quorumlock::{Answer, ErrorKind, FaultKind, MasterAnswer, Membership, Released, Restarts};
+use quorumlock_masters::{Fleet, Stopwatch, eventually};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn r25_a_new_deployment_is_used_at_once() {
+    for count in [1, 3, 5] {
+        let fleet = Fleet::start(count);
+        let redlock = connect(&fleet.urls(), Restarts::Guarded, secs(60)).await;
+        let guard = redlock.lock("a").try_acquire().await.unwrap();
+        assert!(eventually(SOON, || fleet.holders("a").len() == count));
+        assert_eq!(redlock.memberships(), vec![Membership::Member; count]);
+        for server in fleet.iter() {
+            let words = marker(server);
+            assert_eq!(
+                (&*words[0], &*words[2], &*words[3]),
+                ("member", "0", "60000")
+            );
+        }
+        assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
+    }
+}
+
+/// Clients that meet a new deployment at the same moment, each with a resource of its own.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn r25_a_new_deployment_is_used_at_once_by_all_who_meet_it() {
+    let fleet = Fleet::start(3);
+    let urls = fleet.urls();
+    let watch = Stopwatch::start();
+    let clients = (0..8).map(|client| {
+        let urls = urls.clone();
+        tokio::spawn(async move {
+            let redlock = connect(&urls, Restarts::Guarded, secs(60)).await;
+            let lock = redlock.lock(format!("a{client}")).wait(secs(20));
+            let guard = lock.acquire().await.unwrap();
+            guard.release().await.unwrap()
+        })
+    });
+    for client in clients.collect::<Vec<_>>() {
+        assert_eq!(client.await.unwrap(), Released::WasOurs);
+    }
+    assert!(watch.elapsed() < secs(20), "{:?}", watch.elapsed());
+    let redlock = connect(&urls, Restarts::Guarded, secs(60)).await;
+    assert_eq!(redlock.memberships(), [Membership::Member; 3]);
+}
+
+/// With a master down it cannot be told from one that has forgotten: it waits T, and no longer.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn r25_a_new_deployment_with_a_master_down_is_used_after_t() {
+    let fleet = Fleet::start(3);
+    fleet[2].kill();
+    let redlock = connect(&fleet.urls(), Restarts::Guarded, T).await;
+    let waiting = |is| matches!(is, Membership::Undecided { left: Some(_) });
+    if !waiting(redlock.memberships()[0]) {
+        // The machine was so slow that T has passed already.
+        until(&redlock, 0, |is| is == Membership::Member).await;
+    }
+    let lock = redlock.lock("a").ttl(T).wait(SOON);
+    let guard = lock.clone().acquire().await.unwrap();
+    assert_eq!(fleet.holders("a"), [0, 1]);
+    guard.release().await.unwrap();
+    // The third was never there: it is new to them, and kept out for T.
+    fleet[2].restart();
+    until(&redlock, 2, is_quarantined).await;
+    until(&redlock, 2, |is| is == Membership::Member).await;
+    let guard = lock.acquire().await.unwrap();
+    assert!(eventually(SOON, || fleet.holders("a") == [0, 1, 2]));
+    guard.release().await.unwrap();
+}
+
+/// Strict takes no deployment for a new one: it waits for T, or for somebody who knows.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn r25_strict_waits_for_t_or_for_an_admission_by_hand() {
+    let fleet = Fleet::start(3);
+    let redlock = connect(&fleet.urls(), Restarts::Strict, secs(60)).await;
+    let error = redlock.lock("a").try_acquire().await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Unreachable, "{error}");
+    assert_eq!(faults(&error), [Some(FaultKind::NotAdmitted); 3], "{error}");
+    assert_eq!(fleet.total_keys(), 0, "a SET that cannot win is not sent");
+    let waiting = tokio::spawn(redlock.lock("a").wait(SOON).acquire());
+    let by_hand = connect(&fleet.urls(), Restarts::Off, secs(60)).await;
+    for answer in by_hand.admit_masters(&[]).await.unwrap() {
+        assert!(matches!(answer.answer(), Answer::Granted), "{answer:?}");
+    }
+    // A handle that has looked already looks again when it connects; a new one sees it at once.
+    waiting.abort();
+    let redlock = connect(&fleet.urls(), Restarts::Strict, secs(60)).await;
+    let guard = redlock.lock("a").try_acquire().await.unwrap();
+    guard.release().await.unwrap();
+
+    let fleet = Fleet::start(3);
+    let redlock = connect(&fleet.urls(), Restarts::Strict, T).await;
+    let guard = redlock.lock("a").ttl(T).wait(SOON).acquire().await;
+    guard.unwrap().release().await.unwrap();
+}
+
+/// One that was added by hand votes at once, the others that were not named do not.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn r25_masters_are_admitted_by_hand_one_by_one() {
+    let fleet = Fleet::start(3);
+    let by_hand = connect(&fleet.urls(), Restarts::Off, secs(60)).await;
+    let answers = by_hand.admit_masters(&[0, 2]).await.unwrap();
+    let granted = |of: &MasterAnswer| matches!(of.answer(), Answer::Granted);
+    let granted: Vec<bool> = answers.iter().map(granted).collect();
+    assert_eq!(granted, [true, false, true]);
+    assert_eq!(marker(&fleet[1]), [""]);
+    let redlock = connect(&fleet.urls(), Restarts::Guarded, secs(60)).await;
+    let told = redlock.memberships();
+    assert_eq!((told[0], told[2]), (Membership::Member, Membership::Member));
+    assert!(is_quarantined(told[1]), "{told:?}");
+    let error = by_hand.admit_masters(&[3]).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::BadConfiguration, "{error}");
+    fleet[1].kill();
+    let error = by_hand.admit_masters(&[1]).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Unreachable, "{error}");
+}

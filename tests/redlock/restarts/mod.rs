@@ -1,0 +1,68 @@
+//! Masters that restart and may have forgotten locks, on real servers (R25).
+//!
+//! `keeping_out.rs`: case 2, quarantine and its end, and the settings. `meeting.rs`: new deployments
+//! and those who meet them. `markers.rs`: what stands in the markers. `load.rs`: restarts under load,
+//! with the protection and without. `fences.rs`: counters that were lost.
+
+mod fences;
+mod keeping_out;
+mod load;
+mod markers;
+mod meeting;
+
+use crate::support::{ms, secs};
+use quorumlock::{Answer, Error, Fault, FaultKind, Membership, Redlock, Restarts};
+use quorumlock_masters::{Fleet, Server, Stopwatch};
+use std::time::Duration;
+
+/// Within this time, on a loaded machine, what is not timed has happened.
+pub(crate) const SOON: Duration = Duration::from_secs(10);
+/// A longest TTL that a test can wait for.
+pub(crate) const T: Duration = Duration::from_secs(1);
+
+pub(crate) async fn connect(urls: &[String], restarts: Restarts, longest: Duration) -> Redlock {
+    let builder = Redlock::builder().masters(urls.iter().map(String::as_str));
+    let builder = builder.restarts(restarts).longest_ttl(longest);
+    builder.connect().await.unwrap()
+}
+
+/// The fault of each master, where it is one.
+pub(crate) fn faults(error: &Error) -> Vec<Option<FaultKind>> {
+    let kind = |answer: &Answer| match answer {
+        Answer::Failed(fault) => Some(Fault::kind(fault)),
+        _ => None,
+    };
+    error.masters().iter().map(|of| kind(of.answer())).collect()
+}
+
+/// The words of a master's marker: state, `run_id`, since, longest TTL.
+pub(crate) fn marker(server: &Server) -> Vec<String> {
+    let text = server.get("quorumlock:member").unwrap_or_default();
+    let text = String::from_utf8(text).unwrap();
+    text.split(' ').map(str::to_owned).collect()
+}
+
+/// Waits until the handle says this of one of its masters.
+pub(crate) async fn until(redlock: &Redlock, master: usize, is: impl Fn(Membership) -> bool) {
+    let watch = Stopwatch::start();
+    while !is(redlock.memberships()[master]) {
+        let told = redlock.memberships();
+        assert!(watch.elapsed() < SOON, "{told:?}");
+        tokio::time::sleep(ms(2)).await;
+    }
+}
+
+pub(crate) fn is_quarantined(membership: Membership) -> bool {
+    matches!(membership, Membership::Quarantined { .. })
+}
+
+/// Puts a holder's key on these masters, and on no other.
+pub(crate) fn hold(fleet: &Fleet, masters: &[usize], token: &str, left: Duration) {
+    let left = left.as_millis().to_string();
+    for (index, server) in fleet.iter().enumerate() {
+        server.command(&["DEL", "a"]).unwrap();
+        if masters.contains(&index) {
+            server.command(&["SET", "a", token, "PX", &left]).unwrap();
+        }
+    }
+}

@@ -1,0 +1,267 @@
+//! A held set: extended, healed and lost as a whole (cases 3, 8, 12, 13 with several resources).
+
+use super::{
+    SOON, assert_no_keys, await_everywhere, connect, creates, extends, late, lost_within, ms,
+};
+use quorumlock::{Answer, ErrorKind, Lock, Loss, Redlock, Released, RunError};
+use quorumlock_masters::{Network, Rule, Stopwatch, eventually, pause};
+use std::time::Duration;
+
+const SET: [&str; 3] = ["c", "a", "b"];
+const TTL: Duration = ms(1_500);
+const PERIOD: Duration = ms(500);
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_watchdog_extends_the_whole_set() {
+    let network = Network::start(3);
+    let redlock = connect(&network).await;
+    let guard = redlock.lock_all(SET).ttl(TTL).acquire().await.unwrap();
+    await_everywhere(&network, &SET);
+    tokio::time::sleep(TTL * 2).await;
+    assert!(guard.is_held(), "{:?}", guard.loss());
+    for server in network.iter() {
+        for key in SET {
+            let left = server.pttl(key).unwrap();
+            assert!(left > TTL / 3, "{key} has {left:?} left");
+        }
+    }
+    assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
+    assert_no_keys(&network, SOON);
+}
+
+/// The set, with numbers or without: fencing changes nothing about holding.
+fn ask(redlock: &Redlock, fenced: bool) -> Lock {
+    let asked = redlock.lock_all(SET);
+    if fenced { asked.fenced() } else { asked }
+}
+
+/// One resource that is somebody else's on a quorum loses the whole, and nothing is extended.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn case_13_one_stolen_resource_loses_the_whole() {
+    for fenced in [false, true] {
+        case_13(fenced).await;
+    }
+}
+
+async fn case_13(fenced: bool) {
+    let network = Network::start(3);
+    let redlock = connect(&network).await;
+    let asked = ask(&redlock, fenced).ttl(TTL).wait(SOON);
+    let outcome = asked.run(|held| {
+        let network = &network;
+        async move {
+            await_everywhere(network, &SET);
+            for master in [0, 2] {
+                let steal = ["SET", "b", "thief", "PX", "60000"];
+                drop(network[master].command(&steal).unwrap());
+            }
+            tokio::time::sleep(SOON).await;
+            panic!("lost work goes on: {:?}", held.loss());
+        }
+    });
+    let watch = Stopwatch::start();
+    let outcome: Result<(), _> = outcome.await;
+    assert!(watch.elapsed() < PERIOD + late() * 2);
+    let Err(RunError::Lost {
+        loss: Some(Loss::NotOurs { missing, foreign }),
+        output: None,
+    }) = outcome
+    else {
+        panic!("{outcome:?}");
+    };
+    assert_eq!((missing, foreign), (0, 2));
+    // What was ours is let go, what was stolen stands.
+    let ours = || network.holders("a").len() + network.holders("c").len();
+    assert!(eventually(SOON, || ours() == 0));
+    assert!(eventually(SOON, || network.holders("b") == [0, 2]));
+}
+
+/// A master that lacks one of the set says missing, and extends none of the others.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn case_03_an_extension_of_a_set_creates_nothing_that_was_lost() {
+    for fenced in [false, true] {
+        case_03(fenced).await;
+    }
+}
+
+async fn case_03(fenced: bool) {
+    let network = Network::start(3);
+    let redlock = connect(&network).await;
+    let asked = ask(&redlock, fenced).ttl(TTL).without_watchdog();
+    let guard = asked.acquire().await.unwrap();
+    await_everywhere(&network, &SET);
+    network.clear_logs();
+    for master in 0..2 {
+        drop(network[master].command(&["DEL", "a"]).unwrap());
+    }
+    let error = guard.extend(ms(20_000)).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Lost, "{error}");
+    assert!(
+        matches!(
+            error.loss(),
+            Some(Loss::NotOurs {
+                missing: 2,
+                foreign: 0
+            })
+        ),
+        "{error}"
+    );
+    for master in 0..2 {
+        for key in ["b", "c"] {
+            let left = network[master].pttl(key);
+            assert!(left.is_none_or(|left| left <= TTL), "{key}: {left:?}");
+        }
+    }
+    let others = connect(&network).await;
+    drop(network[2].command(&["DEL", "a"]).unwrap());
+    let winner = others.lock("a").try_acquire().await.unwrap();
+    assert!(guard.extend(TTL).await.unwrap_err().is_lost());
+    assert_eq!(guard.release().await.unwrap(), Released::NoLongerOurs);
+    pause(ms(100));
+    assert_eq!(network.holders("a").len(), 3);
+    let created = network.sent(|sent| creates(sent) && sent.mentions(guard.token()));
+    assert!(created.is_empty(), "the loser sent {created:?}");
+    winner.release().await.unwrap();
+    assert_no_keys(&network, SOON);
+}
+
+/// A master that forgot all of the set, or one of it, is given what it lacks by one script.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_heal_gives_back_what_is_missing() {
+    const LONG: Duration = ms(6_000);
+    let network = Network::start(5);
+    let redlock = connect(&network).await;
+    let guard = redlock.lock_all(SET).ttl(LONG).acquire().await.unwrap();
+    await_everywhere(&network, &SET);
+    network.clear_logs();
+    network[3].kill();
+    network[3].restart();
+    drop(network[4].command(&["DEL", "a"]).unwrap());
+    let whole = |master: usize| SET.iter().all(|key| network[master].exists(key));
+    // Earlier than what is left of the set on the fifth master would expire by itself.
+    let healed = || whole(3) && whole(4);
+    assert!(eventually(ms(4_500), healed), "never healed");
+    for master in 3..5 {
+        for key in SET {
+            assert_eq!(network[master].get(key).unwrap(), guard.token().as_bytes());
+            let left = network[master].pttl(key).unwrap();
+            assert!(left <= LONG && left > ms(4_500), "{key}: {left:?} left");
+        }
+    }
+    assert!(guard.is_held(), "{:?}", guard.loss());
+    assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
+    assert_no_keys(&network, SOON);
+}
+
+/// What somebody else took before the heal arrived bars all of it there.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_heal_beside_a_stranger_gives_back_nothing() {
+    let network = Network::start(3);
+    let redlock = connect(&network).await;
+    let asked = redlock.lock_all(SET).ttl(ms(10_000)).without_watchdog();
+    let guard = asked.acquire().await.unwrap();
+    await_everywhere(&network, &SET);
+    network.clear_logs();
+    let forgets = &network[2];
+    drop(forgets.command(&["DEL", "a"]).unwrap());
+    network.relays[2].answers(Rule::Hold);
+    guard.extend(ms(10_000)).await.unwrap();
+    assert!(network.relays[2].wait_for(SOON, extends).is_some());
+    // It has said that one is missing, and nobody has heard it yet.
+    let stranger = ["SET", "b", "stranger", "PX", "60000"];
+    pause(ms(50));
+    drop(forgets.command(&stranger).unwrap());
+    network.relays[2].heal();
+    assert!(
+        network.relays[2].wait_for(SOON, creates).is_some(),
+        "no heal"
+    );
+    assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
+    assert!(redlock.close(SOON).await.is_empty());
+    assert!(!forgets.exists("a") && !forgets.exists("c"));
+    assert_eq!(forgets.get("b").unwrap(), b"stranger");
+    let sets = forgets.command(&["INFO", "commandstats"]).unwrap().text();
+    let sets = sets.lines().find(|line| line.starts_with("cmdstat_set:"));
+    // Two of the master's own marker, three of the acquisition, one of the stranger.
+    assert!(sets.unwrap().contains("calls=6,"), "{sets:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn case_08_release_of_a_set_while_its_extension_is_answered_late() {
+    for fenced in [false, true] {
+        case_08(fenced).await;
+    }
+}
+
+async fn case_08(fenced: bool) {
+    let network = Network::start(3);
+    let redlock = connect(&network).await;
+    let guard = ask(&redlock, fenced).ttl(TTL).acquire().await.unwrap();
+    network.all_were_sent(SOON, extends);
+    network.clear_logs();
+    network.answers(Rule::Hold);
+    network.all_were_sent(SOON, extends);
+    let ended: Vec<_> = network.relays.iter().map(|relay| relay.elapsed()).collect();
+    guard.release().await.unwrap_err();
+    assert_no_keys(&network, late());
+    network
+        .relays
+        .iter()
+        .for_each(quorumlock_masters::Relay::heal);
+    assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
+    drop(guard);
+    pause(PERIOD * 5);
+    for (relay, ended) in network.relays.iter().zip(ended) {
+        let late = |sent: &quorumlock_masters::Request| {
+            sent.at > ended + late() && (creates(sent) || extends(sent))
+        };
+        let late: Vec<_> = relay.log().into_iter().filter(late).collect();
+        assert!(late.is_empty(), "after the release: {late:?}");
+    }
+    assert_no_keys(&network, Duration::ZERO);
+}
+
+/// Masters that are stopped or black-holed: told in time, whatever the network does.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn case_12_a_set_is_lost_in_time() {
+    for fenced in [false, true] {
+        case_12(fenced).await;
+    }
+}
+
+async fn case_12(fenced: bool) {
+    let network = Network::start(3);
+    let redlock = connect(&network).await;
+    let guard = ask(&redlock, fenced).ttl(TTL).acquire().await.unwrap();
+    await_everywhere(&network, &SET);
+    for relay in &network.relays[..2] {
+        relay.requests(Rule::Drop);
+    }
+    let loss = lost_within(&guard, TTL).await;
+    assert_eq!(loss, Loss::Expired);
+    drop(guard);
+    assert_no_keys(&network, SOON);
+}
+
+/// A busy server is no loss: the extension is tried again, and none of the set is touched.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn case_11_a_failed_extension_of_a_set_changes_nothing() {
+    let network = Network::start(3);
+    let redlock = connect(&network).await;
+    let asked = redlock.lock_all(SET).ttl(ms(10_000)).without_watchdog();
+    let guard = asked.acquire().await.unwrap();
+    await_everywhere(&network, &SET);
+    network.answers(Rule::Hold);
+    let error = guard.extend(ms(10_000)).await.unwrap_err();
+    assert!(error.is_unreachable(), "{error}");
+    let silent = |answer: &quorumlock::MasterAnswer| matches!(answer.answer(), Answer::Failed(_));
+    assert!(error.masters().iter().all(silent), "{error}");
+    network
+        .relays
+        .iter()
+        .for_each(quorumlock_masters::Relay::heal);
+    assert!(guard.is_held());
+    guard.extend(ms(10_000)).await.unwrap();
+    assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
+    assert_no_keys(&network, SOON);
+}

@@ -1,0 +1,156 @@
+//! A set's release, its hand-over, and what is left where some of it was not ours any more.
+
+use super::{SOON, assert_no_keys, await_everywhere, connect, ms};
+use quorumlock::{Parts, Redlock, Released, Verdict};
+use quorumlock_masters::{Fleet, Network, Rule, eventually};
+
+const SET: [&str; 3] = ["c", "a", "b"];
+
+/// A master deleted the set when all of its keys were ours: some of them are not enough.
+#[tokio::test]
+async fn was_ours_means_all_of_it_on_a_quorum() {
+    let fleet = Fleet::start(3);
+    let redlock = Redlock::connect(fleet.urls()).await.unwrap();
+    redlock.status("warm").await.unwrap();
+    let check = async |thefts: &[(usize, &str)], expected| {
+        let guard = redlock.lock_all(SET).acquire().await.unwrap();
+        await_everywhere(&fleet, &SET);
+        for (master, key) in thefts {
+            let steal = ["SET", key, "thief", "PX", "60000"];
+            drop(fleet[*master].command(&steal).unwrap());
+        }
+        assert_eq!(guard.release().await.unwrap(), expected, "{thefts:?}");
+        // What was ours is gone everywhere, and what was stolen is nobody else's to delete.
+        let stolen = || fleet.total_keys() == thefts.len();
+        assert!(eventually(SOON, stolen), "{thefts:?}");
+        for (master, key) in thefts {
+            assert_eq!(fleet[*master].get(key).unwrap(), b"thief");
+            drop(fleet[*master].command(&["DEL", key]).unwrap());
+        }
+    };
+    check(&[], Released::WasOurs).await;
+    check(&[(0, "a")], Released::WasOurs).await;
+    check(&[(0, "a"), (1, "b")], Released::NoLongerOurs).await;
+    check(&[(0, "a"), (1, "a"), (2, "c")], Released::NoLongerOurs).await;
+}
+
+/// A key of another type among them is not ours, and hinders no other one's deletion.
+#[tokio::test]
+async fn another_type_hinders_no_deletion() {
+    let fleet = Fleet::start(1);
+    let redlock = Redlock::connect(fleet.urls()).await.unwrap();
+    let guard = redlock.lock_all(SET).acquire().await.unwrap();
+    drop(fleet[0].command(&["DEL", "a"]).unwrap());
+    drop(fleet[0].command(&["RPUSH", "a", "x"]).unwrap());
+    assert!(guard.extend(ms(20_000)).await.unwrap_err().is_lost());
+    assert_eq!(guard.release().await.unwrap(), Released::NoLongerOurs);
+    assert_eq!(fleet[0].keys(), [b"a"]);
+}
+
+#[tokio::test]
+async fn a_set_is_handed_over_and_adopted() {
+    let fleet = Fleet::start(3);
+    let one = Redlock::connect(fleet.urls()).await.unwrap();
+    let other = Redlock::connect(fleet.urls()).await.unwrap();
+    let guard = one.lock_all(SET).acquire().await.unwrap();
+    await_everywhere(&fleet, &SET);
+    let parts = guard.into_parts();
+    let named = SET.map(str::as_bytes);
+    assert_eq!(parts.resources().collect::<Vec<_>>(), named);
+    assert_eq!(parts.resource(), b"c");
+    // Rebuilt from what travels, in another order.
+    let rebuilt = Parts::of_all(["a", "b", "c"], parts.token());
+    let adopted = other.adopt(rebuilt).await.unwrap();
+    assert!(adopted.is_held());
+    let held = Verdict::Held {
+        token: adopted.token().as_bytes().to_vec(),
+        masters: 3,
+    };
+    for status in other.status_all(SET).await.unwrap() {
+        assert_eq!(status.verdict(), held);
+    }
+    // A part of it is not it: what the others lack is not extended, and nothing is deleted.
+    let more = Parts::of_all(["a", "b", "c", "d"], parts.token());
+    assert!(one.adopt(more).await.unwrap_err().is_lost());
+    assert_eq!(fleet.total_keys(), 9);
+    drop(adopted.into_parts());
+    let released = one.release_all(SET, parts.token()).await.unwrap();
+    assert_eq!(released, Released::WasOurs);
+    assert_no_keys(&fleet, SOON);
+    let again = one.release_all(SET, parts.token()).await.unwrap();
+    assert_eq!(again, Released::NoLongerOurs);
+}
+
+/// Dropped guards, and releases whose answers never come: no key is left.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn case_14_a_cut_release_of_a_set_is_finished() {
+    let network = Network::start(3);
+    let redlock = connect(&network).await;
+    drop(redlock.lock_all(SET).acquire().await.unwrap());
+    assert_no_keys(&network, SOON);
+
+    let guard = redlock.lock_all(SET).acquire().await.unwrap();
+    await_everywhere(&network, &SET);
+    network.answers(Rule::Hold);
+    let released = tokio::time::timeout(ms(20), guard.release()).await;
+    assert!(released.is_err(), "{released:?}");
+    network
+        .relays
+        .iter()
+        .for_each(quorumlock_masters::Relay::heal);
+    assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
+    assert_no_keys(&network, SOON);
+
+    let guard = redlock.lock_all(SET).acquire().await.unwrap();
+    await_everywhere(&network, &SET);
+    network
+        .relays
+        .iter()
+        .for_each(|relay| relay.requests(Rule::Hold));
+    let released = tokio::time::timeout(ms(20), guard.release()).await;
+    assert!(released.is_err(), "{released:?}");
+    for relay in &network.relays {
+        relay.cut(quorumlock_masters::Close::Reset);
+        relay.heal();
+    }
+    assert_no_keys(&network, SOON);
+    drop(guard);
+    assert!(redlock.close(SOON).await.is_empty());
+}
+
+/// R21 for sets: who takes turns between two runtimes is never refused by its own past, whichever
+/// resource the sets share.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn r21_sets_that_share_a_resource_keep_its_order() {
+    let fleet = Fleet::start(3);
+    let redlock = Redlock::connect(fleet.urls()).await.unwrap();
+    redlock.status("warm").await.unwrap();
+    let elsewhere = redlock.clone();
+    let (ask, asked) = std::sync::mpsc::channel::<tokio::sync::oneshot::Sender<()>>();
+    let thread = std::thread::spawn(move || {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .unwrap();
+        for done in asked {
+            let set = elsewhere.lock_all(["b", "x"]);
+            runtime.block_on(async { drop(set.try_acquire().await.unwrap()) });
+            done.send(()).unwrap();
+        }
+    });
+    for turn in 0..300 {
+        // What they share is the last key of one and the first of the other, or the reverse.
+        let set = if turn % 2 == 0 {
+            ["a", "b"]
+        } else {
+            ["x", "z"]
+        };
+        drop(redlock.lock_all(set).try_acquire().await.unwrap());
+        let (done, turn) = tokio::sync::oneshot::channel();
+        ask.send(done).unwrap();
+        turn.await.unwrap();
+    }
+    drop(ask);
+    thread.join().unwrap();
+    assert_no_keys(&fleet, SOON);
+}

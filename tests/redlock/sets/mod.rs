@@ -1,0 +1,73 @@
+//! Several resources as one lock (R20), on real servers: all or none, one command a master, in any
+//! order, with the same extension, loss and release as for one, fenced or not.
+//!
+//! `naming.rs`: what is asked for, and what is told. `all_or_none.rs`: acquiring. `holding.rs`:
+//! extending, healing, losing. `letting_go.rs`: release, rollback, handing over.
+
+mod all_or_none;
+mod holding;
+mod letting_go;
+mod naming;
+
+use crate::support::ms;
+use quorumlock::{Guard, Redlock};
+use quorumlock_masters::{Fleet, Network, Request, Server, Stopwatch, eventually, lateness};
+use std::time::Duration;
+
+/// Within this time what nothing hinders is done, on a busy machine too.
+const SOON: Duration = ms(3_000);
+/// How late a wake-up may be: what a quiet machine needs, and more while this one is busy.
+fn late() -> Duration {
+    ms(50) + 4 * lateness()
+}
+
+/// A handle that is connected to every master through its relay.
+async fn connect(network: &Network) -> Redlock {
+    let redlock = Redlock::connect(network.relay_urls()).await.unwrap();
+    let status = redlock.status("warm").await.unwrap();
+    assert_eq!(status.answered(), network.relays.len());
+    redlock
+}
+
+/// Whether a request can create keys.
+fn creates(request: &Request) -> bool {
+    request.name() == "SET" || request.mentions("'NX'")
+}
+
+/// Whether a request compares and pushes expiries.
+fn extends(request: &Request) -> bool {
+    request.mentions("PEXPIRE") && !creates(request)
+}
+
+/// Waits until each of the keys is on every master.
+#[track_caller]
+fn await_everywhere(fleet: &Fleet, keys: &[&str]) {
+    for key in keys {
+        let everywhere = || fleet.holders(key).len() == fleet.iter().count();
+        assert!(eventually(SOON, everywhere), "{key} is not everywhere");
+    }
+}
+
+/// Waits until no master has any key that is no counter.
+#[track_caller]
+fn assert_no_keys(fleet: &Fleet, within: Duration) {
+    let lock = |key: &Vec<u8>| !key.starts_with(b"quorumlock:fence:");
+    let locks = |server: &Server| server.keys().into_iter().filter(lock).count();
+    let none = || fleet.iter().map(locks).sum::<usize>() == 0;
+    assert!(eventually(within, none), "keys are left");
+}
+
+fn names(guard: &Guard) -> Vec<&[u8]> {
+    guard.resources().collect()
+}
+
+/// Waits for the loss, no longer than this.
+async fn lost_within(guard: &Guard, at_most: Duration) -> quorumlock::Loss {
+    let watch = Stopwatch::start();
+    let loss = tokio::time::timeout(at_most + late() * 4, guard.lost()).await;
+    let loss = loss.unwrap();
+    let took = watch.elapsed();
+    assert!(took <= at_most + late(), "told only after {took:?}");
+    assert!(!guard.is_held() && guard.loss() == Some(loss));
+    loss
+}

@@ -1,0 +1,178 @@
+//! Which sets can be asked for, in which order they come back, and what an error names (case 31).
+
+use super::{SOON, assert_no_keys, await_everywhere, creates, ms, names};
+use quorumlock::{Answer, BadInput, Error, ErrorKind, Parts, Redlock, Released, Verdict};
+use quorumlock_masters::{Fleet, ScriptedMaster, Stopwatch};
+use std::error::Error as _;
+
+fn bad_input(error: &Error) -> &BadInput {
+    assert_eq!(error.kind(), ErrorKind::BadInput, "{error}");
+    assert!(error.masters().is_empty(), "{error}");
+    error.source().unwrap().downcast_ref().unwrap()
+}
+
+#[tokio::test]
+async fn case_31_impossible_sets_are_refused_before_a_byte_is_sent() {
+    let masters: Vec<_> = (0..3).map(|_| ScriptedMaster::start()).collect();
+    let redlock = Redlock::builder()
+        .masters(masters.iter().map(ScriptedMaster::url))
+        .prefix("quorum")
+        .connect()
+        .await
+        .unwrap();
+    redlock.status("settled").await.unwrap();
+    masters.iter().for_each(ScriptedMaster::clear_log);
+    let twice = BadInput::SameResourceTwice {
+        key: b"quoruma".to_vec(),
+    };
+    let check = async |set: &[&str], expected: &BadInput| {
+        let asked = redlock.lock_all(set);
+        for error in [
+            asked.clone().acquire().await.unwrap_err(),
+            asked.try_acquire().await.unwrap_err(),
+            redlock.adopt(Parts::of_all(set, "t")).await.unwrap_err(),
+            redlock.release_all(set, "t").await.unwrap_err(),
+            redlock.status_all(set).await.unwrap_err(),
+        ] {
+            assert_eq!(bad_input(&error), expected, "{set:?}");
+        }
+    };
+    check(&[], &BadInput::EmptySet).await;
+    check(&["a", "b", "a"], &twice).await;
+    check(&["a", "a"], &twice).await;
+    check(&["a", ""], &BadInput::EmptyResource).await;
+    check(&[""], &BadInput::EmptyResource).await;
+    check(&["a", "lock:a"], &BadInput::ReservedResource).await;
+    for master in &masters {
+        let sent = master.commands();
+        assert!(sent.is_empty(), "{sent:?}");
+    }
+}
+
+#[tokio::test]
+async fn case_31_sets_of_any_bytes_in_the_callers_order() {
+    let fleet = Fleet::start(3);
+    let redlock = Redlock::connect(fleet.urls()).await.unwrap();
+    let long = vec![b'z'; 1024 * 1024];
+    let set: [&[u8]; 6] = [
+        b"\x00\xff\x0a\x0d ",
+        b"b with spaces",
+        b"{tag}b",
+        &long,
+        b"{tag}a",
+        b"\xff",
+    ];
+    let guard = redlock.lock_all(set).acquire().await.unwrap();
+    assert_eq!(names(&guard), set);
+    assert_eq!(guard.held().resources().collect::<Vec<_>>(), set);
+    assert_eq!(guard.resource(), set[0]);
+    let watch = Stopwatch::start();
+    while guard.grants() < 3 {
+        assert!(watch.elapsed() < SOON, "{} granted", guard.grants());
+        tokio::task::yield_now().await;
+    }
+    let held = Verdict::Held {
+        token: guard.token().as_bytes().to_vec(),
+        masters: 3,
+    };
+    for status in redlock.status_all(set).await.unwrap() {
+        assert_eq!(status.verdict(), held);
+    }
+    // In another order, and one at a time, they are the same resources.
+    let mut turned = set;
+    turned.reverse();
+    for asked in [redlock.lock_all(turned), redlock.lock(&long)] {
+        let error = asked.try_acquire().await.unwrap_err();
+        assert!(error.is_held(), "{error}");
+    }
+    assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
+    assert_no_keys(&fleet, SOON);
+}
+
+/// A set of one is sent as that resource's ordinary lock.
+#[tokio::test]
+async fn a_set_of_one_is_the_plain_command() {
+    let master = ScriptedMaster::start();
+    let redlock = Redlock::connect([master.url()]).await.unwrap();
+    let guard = redlock.lock_all(["a"]).acquire().await.unwrap();
+    let sent = master.commands();
+    let sent: Vec<_> = sent.iter().filter(|request| creates(request)).collect();
+    assert_eq!(sent.len(), 1, "{sent:?}");
+    let expected = format!("SET a {} NX PX 30000", guard.token());
+    assert_eq!(sent[0].args.join(&b' '), expected.as_bytes());
+    guard.release().await.unwrap();
+}
+
+/// R20: a denial names the resource, on each master and in all.
+#[tokio::test]
+async fn a_denial_names_the_resource() {
+    let fleet = Fleet::start(3);
+    let redlock = Redlock::builder()
+        .masters(fleet.urls())
+        .prefix("p:")
+        .connect()
+        .await
+        .unwrap();
+    redlock.status("warm").await.unwrap();
+    let holder = redlock.lock("b").acquire().await.unwrap();
+    await_everywhere(&fleet, &["p:b"]);
+    for (set, fenced) in [(["a", "b", "c"], false), (["c", "b", "a"], true)] {
+        let asked = redlock.lock_all(set).wait(ms(500));
+        let asked = if fenced { asked.fenced() } else { asked };
+        let error = asked.clone().try_acquire().await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Held, "{error}");
+        assert_eq!(error.in_the_way(), Some(b"b".as_slice()), "{error}");
+        let denied = |answer: &&quorumlock::MasterAnswer| matches!(answer.answer(), Answer::Denied);
+        for answer in error.masters().iter().filter(denied) {
+            assert_eq!(answer.in_the_way(), Some(b"b".as_slice()), "{error}");
+        }
+        let text = error.to_string();
+        assert!(text.starts_with("\"b\", of the set of "), "{text}");
+        let error = asked.acquire().await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::GaveUp, "{error}");
+        let text = error.to_string();
+        assert!(text.contains("with \"b\" in the way"), "{text}");
+    }
+    // Where masters name different ones, the one that most of them name stands for all.
+    let other = ["SET", "p:a", "x", "PX", "60000"];
+    drop(fleet[2].command(&other).unwrap());
+    let asked = redlock.lock_all(["c", "b", "a"]);
+    let mut outvoted = 0;
+    // Two denials decide; which of the three come first differs.
+    for _ in 0..100 {
+        let error = asked.clone().try_acquire().await.unwrap_err();
+        let named = |name: &[u8]| {
+            let names = error.masters().iter().filter_map(|of| of.in_the_way());
+            names.filter(|named| *named == name).count()
+        };
+        let third = error.masters()[2].in_the_way();
+        assert!(third.is_none_or(|name| name == b"a"), "{error}");
+        let most = named(b"a").max(named(b"b"));
+        assert_eq!(named(error.in_the_way().unwrap()), most, "{error}");
+        outvoted += u32::from(named(b"a") < named(b"b"));
+    }
+    assert!(outvoted > 0);
+    holder.release().await.unwrap();
+    drop(fleet[2].command(&["DEL", "p:a"]).unwrap());
+    assert_no_keys(&fleet, SOON);
+}
+
+/// A key that is no lock of anybody is named, apart from 'held', and never overwritten.
+#[tokio::test]
+async fn a_key_that_is_no_lock_is_named() {
+    let fleet = Fleet::start(3);
+    let redlock = Redlock::connect(fleet.urls()).await.unwrap();
+    for strange in [["RPUSH", "b", "x"], ["SET", "b", "for ever"]] {
+        for server in fleet.iter() {
+            drop(server.command(&strange).unwrap());
+        }
+        let asked = redlock.lock_all(["a", "b", "c"]);
+        let error = asked.acquire().await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::NotALock, "{error}");
+        assert_eq!(error.in_the_way(), Some(b"b".as_slice()));
+        for server in fleet.iter() {
+            assert!(server.exists("b") && !server.exists("a") && !server.exists("c"));
+            drop(server.command(&["DEL", "b"]).unwrap());
+        }
+    }
+}

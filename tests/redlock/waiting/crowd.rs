@@ -1,0 +1,54 @@
+//! Many processes that want one lock do not split its votes: it keeps changing hands (R13).
+
+use super::{SOON, alone, calls};
+use quorumlock::Redlock;
+use quorumlock_masters::Fleet;
+
+/// Each handle stands for a process.
+const HANDLES: usize = 16;
+const TURNS: usize = 5;
+
+/// Hands a lock on among many handles; says how many SETs that took of a master that is not asked
+/// first.
+async fn sets(one_first: bool) -> u64 {
+    let fleet = Fleet::start(3);
+    let mut handles = Vec::new();
+    for _ in 0..HANDLES {
+        let builder = Redlock::builder().masters(fleet.urls());
+        let builder = if one_first {
+            builder
+        } else {
+            builder.without_one_first()
+        };
+        handles.push(builder.connect().await.unwrap());
+    }
+    let take_turns = |redlock: Redlock| async move {
+        for _ in 0..TURNS {
+            let guard = redlock.lock("a").acquire().await.unwrap();
+            guard.release().await.unwrap();
+        }
+    };
+    let tasks: Vec<_> = handles
+        .into_iter()
+        .map(|redlock| tokio::spawn(take_turns(redlock)))
+        .collect();
+    for task in tasks {
+        task.await.unwrap();
+    }
+    fleet.assert_no_key("a", SOON);
+    let mut sets: Vec<u64> = fleet.iter().map(|server| calls(server, "set")).collect();
+    sets.sort_unstable();
+    sets[1]
+}
+
+#[test]
+fn many_processes_keep_handing_a_lock_on_without_splitting_its_votes() {
+    alone(async {
+        // Most who are woken are refused by one master, and leave the others' votes to the next holder.
+        let (with, without) = (sets(true).await, sets(false).await);
+        assert!(
+            with * 2 < without,
+            "{with} SETs, and {without} without the rule"
+        );
+    });
+}

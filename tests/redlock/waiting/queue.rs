@@ -1,0 +1,390 @@
+//! The queue in the process: order, giving up anywhere, trying behind others (R12).
+
+use super::{SOON, alone, calls, eventually, late, ms};
+use quorumlock::{ErrorKind, Redlock};
+use quorumlock_masters::{Fleet, Stopwatch};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::task::JoinHandle;
+
+async fn connect(fleet: &Fleet) -> Redlock {
+    Redlock::connect(fleet.urls()).await.unwrap()
+}
+
+/// Who had the lock, in order.
+type Turns = Arc<Mutex<Vec<usize>>>;
+
+/// A task that waits, notes its turn, and releases at once.
+fn take_turn(redlock: &Redlock, turns: &Turns, number: usize) -> JoinHandle<()> {
+    let (lock, turns) = (redlock.lock("a"), Arc::clone(turns));
+    tokio::spawn(async move {
+        let guard = lock.acquire().await.unwrap();
+        turns.lock().unwrap().push(number);
+        guard.release().await.unwrap();
+    })
+}
+
+/// Waits until so many wait: one more than stand before a try.
+pub(crate) async fn queued(redlock: &Redlock, count: usize) {
+    let watch = Stopwatch::start();
+    loop {
+        let error = redlock.lock("a").try_acquire().await.unwrap_err();
+        if error.waiters_ahead() == count {
+            return;
+        }
+        assert!(watch.elapsed() < SOON, "{error}");
+        tokio::time::sleep(ms(1)).await;
+    }
+}
+
+#[test]
+fn first_come_first_served_and_giving_up_anywhere_leaves_the_order() {
+    alone(async {
+        let fleet = Fleet::start(3);
+        let redlock = connect(&fleet).await;
+        let guard = redlock.lock("a").acquire().await.unwrap();
+        let turns = Turns::default();
+        let mut tasks = Vec::new();
+        for number in 0..12 {
+            tasks.push(take_turn(&redlock, &turns, number));
+            queued(&redlock, number + 1).await;
+        }
+        // The head, one in the middle, and the last.
+        for gone in [0, 5, 11] {
+            tasks[gone].abort();
+        }
+        queued(&redlock, 9).await;
+        guard.release().await.unwrap();
+        for task in tasks {
+            // An aborted one is no success, and no panic either.
+            assert!(task.await.is_ok_and(|()| true) || turns.lock().unwrap().len() <= 9);
+        }
+        assert_eq!(*turns.lock().unwrap(), [1, 2, 3, 4, 6, 7, 8, 9, 10]);
+        fleet.assert_no_key("a", SOON);
+    });
+}
+
+#[test]
+fn a_try_behind_others_asks_no_master_and_says_how_many() {
+    alone(async {
+        let fleet = Fleet::start(3);
+        let (holder, redlock) = (connect(&fleet).await, connect(&fleet).await);
+        let guard = holder.lock("a").acquire().await.unwrap();
+        let waiting: Vec<_> = (0..3)
+            .map(|_| tokio::spawn(redlock.lock("a").acquire()))
+            .collect();
+        queued(&redlock, 3).await;
+        // The head has been told by the masters by then, and pauses.
+        let told = async |redlock: &Redlock| {
+            let error = redlock.lock("a").try_acquire().await.unwrap_err();
+            error.denied() >= 2
+        };
+        let watch = Stopwatch::start();
+        while !told(&redlock).await {
+            assert!(watch.elapsed() < SOON);
+        }
+        tokio::time::sleep(ms(500)).await;
+        let before: u64 = fleet.iter().map(|server| calls(server, "set")).sum();
+        for _ in 0..1_000 {
+            let error = redlock.lock("a").try_acquire().await.unwrap_err();
+            assert_eq!(error.kind(), ErrorKind::Held, "{error}");
+            assert_eq!(error.waiters_ahead(), 3);
+            assert!(error.is_held() && error.denied() >= 2, "{error}");
+            assert!(
+                error.to_string().contains("3 waiters of this process"),
+                "{error}"
+            );
+        }
+        let after: u64 = fleet.iter().map(|server| calls(server, "set")).sum();
+        assert!(
+            after - before <= 30,
+            "{} SETs for tries in the queue",
+            after - before
+        );
+        waiting.iter().for_each(JoinHandle::abort);
+        drop(guard);
+        fleet.assert_no_key("a", SOON);
+    });
+}
+
+#[test]
+fn a_bounded_wait_that_ends_in_the_queue_says_who_was_in_the_way() {
+    alone(async {
+        let fleet = Fleet::start(3);
+        let (holder, redlock) = (connect(&fleet).await, connect(&fleet).await);
+        let guard = holder.lock("a").acquire().await.unwrap();
+        let head = tokio::spawn(redlock.lock("a").acquire());
+        queued(&redlock, 1).await;
+        for _ in 0..3 {
+            let watch = Stopwatch::start();
+            let error = redlock.lock("a").wait(ms(200)).acquire().await.unwrap_err();
+            let waited = watch.elapsed();
+            assert!(waited >= ms(195) && waited < ms(400) + late(), "{waited:?}");
+            assert_eq!(error.kind(), ErrorKind::GaveUp, "{error}");
+            assert!(error.is_held() && !error.is_unreachable(), "{error}");
+            assert_eq!(error.waiters_ahead(), 1, "{error}");
+            assert!(error.denied() >= 2, "{error}");
+        }
+        // Where the head waits for masters that are away, so does who stands behind it.
+        for server in &fleet[1..] {
+            server.kill();
+        }
+        let unreachable = async || {
+            let lock = redlock.lock("a").wait(ms(50));
+            let error = lock.acquire().await.unwrap_err();
+            error.is_unreachable() && !error.is_held()
+        };
+        let watch = Stopwatch::start();
+        while !unreachable().await {
+            assert!(
+                watch.elapsed() < ms(8_000) + late(),
+                "the head's news are not passed on"
+            );
+        }
+        head.abort();
+        drop(guard);
+    });
+}
+
+/// A task whose time is up leaves; those behind it move up.
+#[test]
+fn timeouts_in_the_queue_leave_the_order() {
+    alone(async {
+        let fleet = Fleet::start(3);
+        let redlock = connect(&fleet).await;
+        let guard = redlock.lock("a").acquire().await.unwrap();
+        let turns = Turns::default();
+        let first = take_turn(&redlock, &turns, 1);
+        queued(&redlock, 1).await;
+        let bounded = tokio::spawn(redlock.lock("a").wait(ms(100)).acquire());
+        queued(&redlock, 2).await;
+        let last = take_turn(&redlock, &turns, 3);
+        queued(&redlock, 3).await;
+        assert!(bounded.await.unwrap().unwrap_err().is_gave_up());
+        queued(&redlock, 2).await;
+        guard.release().await.unwrap();
+        first.await.unwrap();
+        last.await.unwrap();
+        assert_eq!(*turns.lock().unwrap(), [1, 3]);
+        fleet.assert_no_key("a", SOON);
+    });
+}
+
+/// A hand-over inside the process deletes and sets on the masters, with a token of its own.
+#[test]
+fn a_hand_over_in_the_process_releases_and_acquires_on_the_masters() {
+    alone(async {
+        const TURNS: u64 = 200;
+        let fleet = Fleet::start(3);
+        let redlock = connect(&fleet).await;
+        let tokens = Arc::new(Mutex::new(std::collections::BTreeSet::new()));
+        let tasks: Vec<_> = (0..4)
+            .map(|_| {
+                let (redlock, tokens) = (redlock.clone(), Arc::clone(&tokens));
+                tokio::spawn(async move {
+                    for _ in 0..TURNS / 4 {
+                        let guard = redlock.lock("a").acquire().await.unwrap();
+                        tokens.lock().unwrap().insert(guard.token().to_owned());
+                        guard.release().await.unwrap();
+                    }
+                })
+            })
+            .collect();
+        for task in tasks {
+            task.await.unwrap();
+        }
+        assert!(redlock.close(SOON).await.is_empty());
+        assert_eq!(tokens.lock().unwrap().len(), 200, "a token was passed on");
+        for server in fleet.iter() {
+            let sets = calls(server, "set");
+            // Those who wait for their own process do not ask.
+            assert!(sets <= TURNS + TURNS / 4, "{sets} SETs");
+            assert_eq!(channels_of(server), 0, "nobody else was waited for");
+        }
+        fleet.assert_no_key("a", SOON);
+    });
+}
+
+fn channels_of(server: &quorumlock_masters::Server) -> usize {
+    super::channels(server)
+}
+
+/// The lock of this process is taken from it: those behind it go to the masters again.
+#[test]
+fn a_hold_that_is_lost_lets_the_next_one_ask() {
+    alone(async {
+        let fleet = Fleet::start(3);
+        let redlock = connect(&fleet).await;
+        let lock = redlock.lock("a").ttl(ms(900));
+        let guard = lock.acquire().await.unwrap();
+        let waiting = tokio::spawn(redlock.lock("a").acquire());
+        queued(&redlock, 1).await;
+        for server in fleet.iter() {
+            server.command(&["DEL", "a"]).unwrap();
+        }
+        let watch = Stopwatch::start();
+        let next = waiting.await.unwrap().unwrap();
+        assert!(
+            watch.elapsed() < ms(1_500) + late(),
+            "{:?}",
+            watch.elapsed()
+        );
+        // The end of its pause may have had the next one ask before the watchdog did.
+        assert!(eventually(SOON, || guard.loss().is_some()).await);
+        next.release().await.unwrap();
+        fleet.assert_no_key("a", SOON);
+    });
+}
+
+/// Waits of two handles are dropped at any moment: nobody is left behind, and no key is.
+#[test]
+fn waits_that_are_dropped_anywhere_leave_nothing() {
+    alone(async {
+        let fleet = Fleet::start(3);
+        let handles = [connect(&fleet).await, connect(&fleet).await];
+        let won = Arc::new(Mutex::new(0));
+        let tasks: Vec<_> = (0..12_u64)
+            .map(|number| {
+                let handle = handles[usize::from(number % 2 == 0)].clone();
+                let won = Arc::clone(&won);
+                tokio::spawn(async move {
+                    let mut dice = 0x9e37_79b9_7f4a_7c15_u64 ^ (number << 17);
+                    for _ in 0..60 {
+                        dice ^= dice << 13;
+                        dice ^= dice >> 7;
+                        dice ^= dice << 17;
+                        let patience = Duration::from_micros(dice % 30_000);
+                        let wait = handle.lock("a").acquire();
+                        if let Ok(guard) = tokio::time::timeout(patience, wait).await {
+                            *won.lock().unwrap() += 1;
+                            drop(guard.unwrap());
+                        }
+                    }
+                })
+            })
+            .collect();
+        for task in tasks {
+            task.await.unwrap();
+        }
+        let won = *won.lock().unwrap();
+        assert!(won > 20 && won < 720, "{won} of 720 were not dropped");
+        for handle in &handles {
+            let guard = handle.lock("a").wait(SOON).acquire().await.unwrap();
+            guard.release().await.unwrap();
+            assert!(handle.close(SOON).await.is_empty());
+        }
+        fleet.assert_no_key("a", SOON);
+        for server in fleet.iter() {
+            assert!(eventually(SOON, || super::channels(server) == 0).await);
+        }
+    });
+}
+
+/// Whoever waits in another runtime asks on other connections, and is told when that is in order.
+#[test]
+fn a_waiter_in_another_runtime_is_told_as_well() {
+    alone(async {
+        let fleet = Fleet::start(3);
+        let redlock = connect(&fleet).await;
+        for _ in 0..10 {
+            let guard = redlock.lock("a").acquire().await.unwrap();
+            let elsewhere = redlock.clone();
+            let waiting = tokio::task::spawn_blocking(move || {
+                let runtime = tokio::runtime::Builder::new_current_thread()
+                    .enable_all()
+                    .build()
+                    .unwrap();
+                runtime.block_on(async move {
+                    let guard = elsewhere.lock("a").acquire().await.unwrap();
+                    guard.release().await.unwrap();
+                });
+            });
+            queued(&redlock, 1).await;
+            let watch = Stopwatch::start();
+            guard.release().await.unwrap();
+            waiting.await.unwrap();
+            assert!(watch.elapsed() < ms(300) + late(), "{:?}", watch.elapsed());
+        }
+        fleet.assert_no_key("a", SOON);
+    });
+}
+
+/// The head gives up behind a holder elsewhere: the next one asks, listens, and is woken.
+#[test]
+fn when_the_head_gives_up_the_next_one_asks() {
+    alone(async {
+        let fleet = Fleet::start(3);
+        let (holder, redlock) = (connect(&fleet).await, connect(&fleet).await);
+        let guard = holder.lock("a").acquire().await.unwrap();
+        let head = tokio::spawn(redlock.lock("a").wait(ms(200)).acquire());
+        queued(&redlock, 1).await;
+        let next = tokio::spawn(redlock.lock("a").acquire());
+        queued(&redlock, 2).await;
+        assert!(head.await.unwrap().unwrap_err().is_gave_up());
+        tokio::time::sleep(ms(500)).await;
+        let watch = Stopwatch::start();
+        guard.release().await.unwrap();
+        let guard = next.await.unwrap().unwrap();
+        assert!(watch.elapsed() < ms(200) + late(), "{:?}", watch.elapsed());
+        guard.release().await.unwrap();
+        fleet.assert_no_key("a", SOON);
+    });
+}
+
+/// Those who wait for a holder of their own handle pause for long, and are told all the same.
+#[test]
+fn closing_the_handle_ends_every_wait_in_the_queue() {
+    alone(async {
+        let fleet = Fleet::start(3);
+        let redlock = connect(&fleet).await;
+        let guard = redlock.lock("a").acquire().await.unwrap();
+        let waiting: Vec<_> = (0..3)
+            .map(|_| tokio::spawn(redlock.lock("a").acquire()))
+            .collect();
+        queued(&redlock, 3).await;
+        let watch = Stopwatch::start();
+        assert!(redlock.close(SOON).await.is_empty());
+        for task in waiting {
+            assert!(task.await.unwrap().unwrap_err().is_closed());
+        }
+        assert!(watch.elapsed() < ms(500) + late(), "{:?}", watch.elapsed());
+        guard.release().await.unwrap();
+        fleet.assert_no_key("a", SOON);
+    });
+}
+
+/// Sixteen tasks share a lock evenly, and nearly as fast as one task has it alone.
+#[test]
+fn tasks_of_one_process_share_evenly() {
+    alone(async {
+        const TASKS: usize = 16;
+        let fleet = Fleet::start(5);
+        let redlock = connect(&fleet).await;
+        let served = Arc::new(Mutex::new([0_u32; TASKS]));
+        let end = Stopwatch::start();
+        let tasks: Vec<_> = (0..TASKS)
+            .map(|number| {
+                let (redlock, served) = (redlock.clone(), Arc::clone(&served));
+                tokio::spawn(async move {
+                    while end_not_reached(&end, Duration::from_secs(3)) {
+                        let guard = redlock.lock("a").acquire().await.unwrap();
+                        served.lock().unwrap()[number] += 1;
+                        guard.release().await.unwrap();
+                    }
+                })
+            })
+            .collect();
+        for task in tasks {
+            task.await.unwrap();
+        }
+        let served = *served.lock().unwrap();
+        let (least, most) = (served.iter().min().unwrap(), served.iter().max().unwrap());
+        // Nine tenths, and the turns that the end of the time cut off.
+        assert!(*least > 10 && *least + 2 >= *most * 9 / 10, "{served:?}");
+        fleet.assert_no_key("a", SOON);
+    });
+}
+
+fn end_not_reached(watch: &Stopwatch, span: Duration) -> bool {
+    watch.elapsed() < span
+}

@@ -1,0 +1,91 @@
+//! What a waiter's caller hears while it waits: each refusal, and at its end who was in the way (R14).
+
+use super::queue::queued;
+use super::{SOON, alone, eventually, ms};
+use quorumlock::{ErrorKind, Redlock};
+use quorumlock_masters::{Fleet, Network, Rule};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+#[test]
+fn a_wait_tells_its_caller_each_refusal() {
+    alone(async {
+        let fleet = Fleet::start(3);
+        let holder = Redlock::connect(fleet.urls()).await.unwrap();
+        let waiter = Redlock::connect(fleet.urls()).await.unwrap();
+        let guard = holder.lock("a").acquire().await.unwrap();
+        let told = Arc::new(Mutex::new(Vec::new()));
+        let heard = Arc::clone(&told);
+        let lock = waiter.lock("a").wait(SOON);
+        let lock = lock.on_refusal(move |error| heard.lock().unwrap().push(error.clone()));
+        let waiting = tokio::spawn(lock.acquire());
+        assert!(eventually(ms(5_000), || !told.lock().unwrap().is_empty()).await);
+        assert!(guard.release().await.is_ok());
+        assert!(waiting.await.unwrap().is_ok());
+        for error in told.lock().unwrap().iter() {
+            assert_eq!(error.kind(), ErrorKind::Held, "{error}");
+            assert_eq!(error.masters().len(), 3, "{error}");
+        }
+    });
+}
+
+/// Who waits first behind its own handle's hold asks no master, and has no answer to pass on.
+#[test]
+fn a_wait_that_ends_behind_our_own_hold_says_that_it_is_held() {
+    alone(async {
+        let fleet = Fleet::start(3);
+        let long = Duration::from_secs(600);
+        let builder = Redlock::builder().masters(fleet.urls()).retry(long, long);
+        let redlock = builder.connect().await.unwrap();
+        let guard = redlock.lock("a").acquire().await.unwrap();
+        let head = tokio::spawn(redlock.lock("a").acquire());
+        queued(&redlock, 1).await;
+        let error = redlock.lock("a").wait(ms(50)).acquire().await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::GaveUp, "{error}");
+        assert!(error.is_held() && !error.is_unreachable(), "{error}");
+        assert!(error.held_by_this_handle(), "{error}");
+        assert!(guard.release().await.is_ok());
+        assert!(head.await.unwrap().is_ok());
+    });
+}
+
+/// Far from its masters a waiter still hears one of them out before it asks the others.
+#[test]
+fn on_a_slow_network_one_denial_is_enough_too() {
+    alone(async {
+        let fleet = Fleet::start(3);
+        let direct = fleet.urls();
+        let network = Network::around(fleet);
+        let holder = Redlock::connect(direct).await.unwrap();
+        let guard = holder.lock("a").acquire().await.unwrap();
+        let builder = Redlock::builder().masters(network.relay_urls());
+        let waiter = builder.retry(ms(5), ms(20)).without_wake_ups();
+        let waiter = waiter.connect().await.unwrap();
+        network.answers(Rule::Delay(ms(40)));
+        let waiting = tokio::spawn(waiter.lock("a").acquire());
+        let heard = eventually(SOON, || waiter.attempts().refused_by_one > 0).await;
+        assert!(heard, "{:?}", waiter.attempts());
+        assert!(guard.release().await.is_ok());
+        assert!(waiting.await.unwrap().is_ok());
+    });
+}
+
+/// What loses its expiry while somebody waits is nobody's lock any more, and no wait mends that.
+#[test]
+fn a_key_that_stops_expiring_ends_the_wait() {
+    alone(async {
+        let fleet = Fleet::start(3);
+        let redlock = Redlock::connect(fleet.urls()).await.unwrap();
+        for server in fleet.iter() {
+            let set = ["SET", "a", "another", "PX", "700"];
+            server.command(&set).unwrap();
+        }
+        let waiting = tokio::spawn(redlock.lock("a").wait(SOON * 5).acquire());
+        tokio::time::sleep(ms(100)).await;
+        for server in fleet.iter() {
+            server.command(&["PERSIST", "a"]).unwrap();
+        }
+        let error = waiting.await.unwrap().unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::NotALock, "{error}");
+    });
+}

@@ -1,0 +1,169 @@
+//! Users that may not listen or not tell: wake-ups are off, visibly, and nothing else is (R11).
+
+use super::{SOON, alone, eventually, late, listening, ms};
+use quorumlock::{FaultKind, Redlock, Released, WakeUps};
+use quorumlock_masters::{Fleet, Server, Stopwatch};
+
+/// What a lock needs everywhere.
+const LEAST: [&str; 6] = ["+set", "+get", "+pttl", "+pexpire", "+del", "+eval"];
+
+/// Makes a user with these rights beyond the least ones; says by which URL it logs in.
+fn user(server: &Server, more: &[&str]) -> String {
+    let base = ["ACL", "SETUSER", "u", "reset", "on", ">pw", "~*", "-@all"];
+    let words: Vec<&str> = base.iter().chain(&LEAST).chain(more).copied().collect();
+    server.command(&words).unwrap();
+    format!("redis://u:pw@{}", server.address())
+}
+
+async fn connect(fleet: &Fleet, more: &[&str]) -> Redlock {
+    let urls: Vec<_> = fleet.iter().map(|server| user(server, more)).collect();
+    Redlock::connect(urls).await.unwrap()
+}
+
+/// How many connections a server was ever asked for.
+fn connected(server: &Server) -> u64 {
+    let info = server.command(&["INFO", "stats"]).unwrap().text();
+    let line = info
+        .lines()
+        .find_map(|line| line.strip_prefix("total_connections_received:"));
+    line.unwrap().trim().parse().unwrap()
+}
+
+#[test]
+fn without_the_right_to_listen_waiters_pause_and_it_is_told() {
+    alone(async {
+        for more in [&[][..], &["+subscribe"], &["+subscribe", "&other:*"]] {
+            let fleet = Fleet::start(3);
+            let holder = Redlock::connect(fleet.urls()).await.unwrap();
+            let redlock = connect(&fleet, more).await;
+            let guard = holder.lock("a").acquire().await.unwrap();
+            let waiting = tokio::spawn(redlock.lock("a").acquire());
+            let forbidden = |one: &WakeUps| matches!(one, WakeUps::Off(fault) if fault.kind() == FaultKind::NoPermission);
+            let told = eventually(SOON, || redlock.wake_ups().iter().all(forbidden)).await;
+            assert!(told, "{more:?}: {:?}", redlock.wake_ups());
+            // What is forbidden is not tried again and again.
+            let before: Vec<_> = fleet.iter().map(connected).collect();
+            tokio::time::sleep(ms(500)).await;
+            for (server, before) in fleet.iter().zip(before) {
+                let tries = connected(server) - before;
+                assert!(tries <= 2, "{tries} connections");
+            }
+            let watch = Stopwatch::start();
+            guard.release().await.unwrap();
+            let guard = waiting.await.unwrap().unwrap();
+            assert!(watch.elapsed() < ms(600) + late(), "{:?}", watch.elapsed());
+            assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
+            fleet.assert_no_key("a", SOON);
+        }
+    });
+}
+
+#[test]
+fn one_master_that_forbids_it_leaves_the_others_to_wake() {
+    alone(async {
+        let fleet = Fleet::start(3);
+        let holder = Redlock::connect(fleet.urls()).await.unwrap();
+        let rights: &[&str] = &["+subscribe", "+unsubscribe", "&quorumlock:free:*"];
+        let urls = [
+            user(&fleet[0], rights),
+            user(&fleet[1], &[]),
+            user(&fleet[2], rights),
+        ];
+        let redlock = Redlock::connect(urls).await.unwrap();
+        let guard = holder.lock("a").acquire().await.unwrap();
+        let waiting = tokio::spawn(redlock.lock("a").acquire());
+        let as_expected = || {
+            let standings = redlock.wake_ups();
+            matches!(standings[..], [WakeUps::On, WakeUps::Off(_), WakeUps::On])
+        };
+        assert!(
+            eventually(SOON, as_expected).await,
+            "{:?}",
+            redlock.wake_ups()
+        );
+        tokio::time::sleep(ms(1_500)).await;
+        let watch = Stopwatch::start();
+        guard.release().await.unwrap();
+        let guard = waiting.await.unwrap().unwrap();
+        assert!(watch.elapsed() < ms(100) + late(), "{:?}", watch.elapsed());
+        guard.release().await.unwrap();
+        fleet.assert_no_key("a", SOON);
+    });
+}
+
+/// A publish that is refused changes no release's answer; who waits finds out by pausing.
+#[test]
+fn without_the_right_to_tell_a_release_is_a_release() {
+    alone(async {
+        for more in [&[][..], &["+publish"], &["+publish", "&other:*"]] {
+            let fleet = Fleet::start(3);
+            let holder = connect(&fleet, more).await;
+            let builder = Redlock::builder().masters(fleet.urls());
+            let redlock = builder.long_pause(ms(300)).connect().await.unwrap();
+            let guard = holder.lock("a").acquire().await.unwrap();
+            let waiting = tokio::spawn(redlock.lock("a").acquire());
+            listening(&redlock).await;
+            let watch = Stopwatch::start();
+            assert_eq!(
+                guard.release().await.unwrap(),
+                Released::WasOurs,
+                "{more:?}"
+            );
+            let guard = waiting.await.unwrap().unwrap();
+            assert!(watch.elapsed() < ms(700) + late(), "{:?}", watch.elapsed());
+            guard.release().await.unwrap();
+            fleet.assert_no_key("a", SOON);
+        }
+    });
+}
+
+/// With the rights that the documents name, both work.
+#[test]
+fn with_the_rights_that_are_named_waiters_are_woken() {
+    alone(async {
+        let fleet = Fleet::start(3);
+        let rights = ["+publish", "+subscribe", "&quorumlock:free:*"];
+        let (one, other) = (
+            connect(&fleet, &rights).await,
+            connect(&fleet, &rights).await,
+        );
+        for _ in 0..3 {
+            let guard = one.lock("a").acquire().await.unwrap();
+            let waiting = tokio::spawn(other.lock("a").acquire());
+            listening(&other).await;
+            tokio::time::sleep(ms(700)).await;
+            let watch = Stopwatch::start();
+            guard.release().await.unwrap();
+            let guard = waiting.await.unwrap().unwrap();
+            assert!(watch.elapsed() < ms(100) + late(), "{:?}", watch.elapsed());
+            guard.release().await.unwrap();
+        }
+        fleet.assert_no_key("a", SOON);
+    });
+}
+
+/// A server that is full for a moment is listened to when it has room again.
+#[test]
+fn a_server_that_is_full_is_asked_again_soon() {
+    alone(async {
+        let fleet = Fleet::start(1);
+        let redlock = Redlock::connect(fleet.urls()).await.unwrap();
+        let set = ["SET", "a", "another", "PX", "60000"];
+        fleet[0].command(&set).unwrap();
+        fleet[0]
+            .command(&["CONFIG", "SET", "maxclients", "2"])
+            .unwrap();
+        let crowd: Vec<_> = (0..3)
+            .map(|_| std::net::TcpStream::connect(fleet[0].address()).unwrap())
+            .collect();
+        let waiting = tokio::spawn(redlock.lock("a").wait(SOON * 5).acquire());
+        let off = |one: &WakeUps| matches!(one, WakeUps::Off(_));
+        let told = eventually(SOON, || redlock.wake_ups().iter().all(off)).await;
+        assert!(told, "{:?}", redlock.wake_ups());
+        drop(crowd);
+        let on = |one: &WakeUps| matches!(one, WakeUps::On);
+        let again = eventually(SOON, || redlock.wake_ups().iter().all(on)).await;
+        assert!(again, "{:?}", redlock.wake_ups());
+        waiting.abort();
+    });
+}

@@ -1,0 +1,41 @@
+//! Beside another library, whose clients keep the lock busy and tell nobody when they let go.
+
+use super::{alone, eventually, ms};
+use quorumlock::Redlock;
+use quorumlock_masters::{Fleet, pause};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+
+/// Whoever waits for such a lock asks for it as often as the others do, and not every few seconds.
+#[test]
+fn a_lock_that_others_keep_busy_without_a_word_is_asked_for_often() {
+    alone(async {
+        let fleet = Arc::new(Fleet::start(3));
+        let redlock = Redlock::connect(fleet.urls()).await.unwrap();
+        let stop = Arc::new(AtomicBool::new(false));
+        let (masters, ended) = (Arc::clone(&fleet), Arc::clone(&stop));
+        let hands_over = move |number: u32| {
+            for server in masters.iter() {
+                let holder = format!("stranger-{number}");
+                server
+                    .command(&["SET", "a", &holder, "PX", "60000"])
+                    .unwrap();
+            }
+            pause(ms(20));
+        };
+        hands_over(0);
+        let strangers = thread::spawn(move || {
+            (1..)
+                .take_while(|_| !ended.load(Ordering::SeqCst))
+                .for_each(hands_over);
+        });
+        let waiter = tokio::spawn(redlock.lock("a").acquire());
+        // With pauses that grow to 5 s it takes a minute and more to make so many.
+        let often = eventually(ms(20_000), || redlock.attempts().made >= 40).await;
+        stop.store(true, Ordering::SeqCst);
+        strangers.join().unwrap();
+        waiter.abort();
+        assert!(often, "{:?}", redlock.attempts());
+    });
+}

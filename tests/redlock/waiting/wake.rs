@@ -1,0 +1,332 @@
+//! Wake-ups: fast hand-overs, and what a message that does not come costs (case 26).
+
+use super::{SOON, alone, calls, channels, connections, eventually, late, listening, ms};
+use quorumlock::{Guard, Redlock, WakeUps};
+use quorumlock_masters::{Flavour, Fleet, Network, Rule, Server, Stopwatch};
+use std::time::Duration;
+
+async fn connect(fleet: &Fleet) -> Redlock {
+    Redlock::connect(fleet.urls()).await.unwrap()
+}
+
+/// Nothing is subscribed, and every connection beyond the two of a handle is closed.
+async fn nothing_listens(fleet: &Fleet, handles: usize) {
+    for server in fleet.iter() {
+        let silent = eventually(SOON, || channels(server) == 0).await;
+        assert!(silent, "something stays subscribed");
+        let closed = eventually(SOON, || connections(server) <= 2 * handles).await;
+        assert!(closed, "{} connections", connections(server));
+    }
+}
+
+/// Hands the lock over so many times between two clients; says how long each took.
+async fn hand_over(clients: [&Redlock; 2], times: usize) -> Vec<Duration> {
+    let mut guard = clients[0].lock("a").acquire().await.unwrap();
+    let mut waits = Vec::with_capacity(times);
+    for turn in 1..=times {
+        let waiter = tokio::spawn(clients[turn % 2].lock("a").acquire());
+        // Time enough to be refused; it need not be, a release may come at any moment.
+        tokio::time::sleep(ms(2)).await;
+        let watch = Stopwatch::start();
+        guard.release().await.unwrap();
+        guard = waiter.await.unwrap().unwrap();
+        waits.push(watch.elapsed());
+    }
+    guard.release().await.unwrap();
+    waits
+}
+
+#[test]
+fn case_26_a_thousand_hand_overs_and_nothing_stays_subscribed() {
+    alone(async {
+        let fleet = Fleet::start(3);
+        let (one, other) = (connect(&fleet).await, connect(&fleet).await);
+        let mut waits = hand_over([&one, &other], 1_000).await;
+        waits.sort();
+        assert!(
+            waits[990] < ms(20) + late(),
+            "p50 {:?}, p99 {:?}",
+            waits[500],
+            waits[990]
+        );
+        fleet.assert_no_key("a", SOON);
+        nothing_listens(&fleet, 2).await;
+        let idle = |one: &WakeUps| matches!(one, WakeUps::Idle);
+        assert!(eventually(SOON, || one.wake_ups().iter().all(idle)).await);
+    });
+}
+
+/// A waiter that is subscribed on every master, behind a holder of another handle.
+async fn waiter(
+    holder: &Redlock,
+    waiter: &Redlock,
+) -> (
+    Guard,
+    tokio::task::JoinHandle<Result<Guard, quorumlock::Error>>,
+) {
+    let guard = holder.lock("a").acquire().await.unwrap();
+    let waiting = tokio::spawn(waiter.lock("a").acquire());
+    listening(waiter).await;
+    (guard, waiting)
+}
+
+#[test]
+fn case_26_killed_subscribers_wake_within_the_short_pause() {
+    alone(async {
+        let fleet = Fleet::start(3);
+        let (one, other) = (connect(&fleet).await, connect(&fleet).await);
+        for _ in 0..5 {
+            let (guard, waiting) = waiter(&one, &other).await;
+            // Pauses have grown far beyond what is asserted.
+            tokio::time::sleep(ms(700)).await;
+            for server in fleet.iter() {
+                server
+                    .command(&["CLIENT", "KILL", "TYPE", "pubsub"])
+                    .unwrap();
+            }
+            let watch = Stopwatch::start();
+            guard.release().await.unwrap();
+            let guard = waiting.await.unwrap().unwrap();
+            assert!(watch.elapsed() < ms(600) + late(), "{:?}", watch.elapsed());
+            guard.release().await.unwrap();
+        }
+        fleet.assert_no_key("a", SOON);
+        nothing_listens(&fleet, 2).await;
+    });
+}
+
+/// Native deletes and scripts, each kind of server tells; a guard that is dropped tells too.
+#[test]
+fn every_kind_of_server_wakes() {
+    alone(async {
+        for flavour in Flavour::all_available() {
+            let fleet = Fleet::with(3, |_| Server::builder().flavour(flavour.clone())).unwrap();
+            let (one, other) = (connect(&fleet).await, connect(&fleet).await);
+            for dropped in [false, true, false, true] {
+                let (guard, waiting) = waiter(&one, &other).await;
+                // Pauses have grown far beyond what is asserted.
+                tokio::time::sleep(ms(900)).await;
+                let watch = Stopwatch::start();
+                if dropped {
+                    drop(guard);
+                } else {
+                    guard.release().await.unwrap();
+                }
+                let guard = waiting.await.unwrap().unwrap();
+                let waited = watch.elapsed();
+                assert!(
+                    waited < ms(100) + late(),
+                    "{flavour:?}, dropped {dropped}: {waited:?}"
+                );
+                guard.release().await.unwrap();
+            }
+            fleet.assert_no_key("a", SOON);
+            nothing_listens(&fleet, 2).await;
+        }
+    });
+}
+
+/// The third connection is there while somebody waits, and only then.
+#[test]
+fn a_third_connection_only_while_somebody_waits() {
+    alone(async {
+        let fleet = Fleet::start(3);
+        let (one, other) = (connect(&fleet).await, connect(&fleet).await);
+        let (guard, waiting) = waiter(&one, &other).await;
+        // Others that wait for the same or another resource share it.
+        let second = one.lock("b").acquire().await.unwrap();
+        let more: Vec<_> = ["a", "b", "b"]
+            .map(|name| tokio::spawn(other.lock(name).acquire()))
+            .into_iter()
+            .collect();
+        for server in fleet.iter() {
+            assert!(eventually(SOON, || channels(server) == 2).await);
+            assert!(connections(server) <= 2 + 3, "{}", connections(server));
+        }
+        waiting.abort();
+        more.iter().for_each(tokio::task::JoinHandle::abort);
+        nothing_listens(&fleet, 2).await;
+        drop((guard, second));
+        for key in ["a", "b"] {
+            fleet.assert_no_key(key, SOON);
+        }
+    });
+}
+
+/// Sets the key on every master, as another Redlock client would.
+fn set_by_hand(fleet: &Fleet, key: &str, ttl: Duration) {
+    let ttl = ttl.as_millis().to_string();
+    for server in fleet.iter() {
+        let set = ["SET", key, "somebody", "NX", "PX", &ttl];
+        server.command(&set).unwrap();
+    }
+}
+
+/// A holder of another library deletes, and tells nobody: it costs at most the pause.
+#[test]
+fn a_holder_that_tells_nobody_costs_at_most_the_pause() {
+    alone(async {
+        let fleet = Fleet::start(3);
+        let builder = Redlock::builder().masters(fleet.urls());
+        let redlock = builder.long_pause(ms(300)).connect().await.unwrap();
+        for _ in 0..5 {
+            set_by_hand(&fleet, "a", Duration::from_secs(30));
+            let waiting = tokio::spawn(redlock.lock("a").acquire());
+            listening(&redlock).await;
+            tokio::time::sleep(ms(400)).await;
+            let watch = Stopwatch::start();
+            for server in fleet.iter() {
+                server.command(&["DEL", "a"]).unwrap();
+            }
+            let guard = waiting.await.unwrap().unwrap();
+            assert!(watch.elapsed() < ms(600) + late(), "{:?}", watch.elapsed());
+            guard.release().await.unwrap();
+        }
+        fleet.assert_no_key("a", SOON);
+    });
+}
+
+/// Whoever releases by force tells in the holder's place, and only if there was one.
+#[test]
+fn a_forced_release_wakes_those_who_wait() {
+    alone(async {
+        let fleet = Fleet::start(3);
+        let (redlock, operator) = (connect(&fleet).await, connect(&fleet).await);
+        let told = || fleet.iter().map(|server| calls(server, "publish"));
+        operator.force_release("a").await.unwrap();
+        assert!(told().all(|count| count == 0));
+        set_by_hand(&fleet, "a", Duration::from_secs(30));
+        let waiting = tokio::spawn(redlock.lock("a").acquire());
+        listening(&redlock).await;
+        operator.force_release("a").await.unwrap();
+        // Whoever waits has told nobody yet: it holds what it has got.
+        let guard = waiting.await.unwrap().unwrap();
+        assert!(told().all(|count| count == 1));
+        guard.release().await.unwrap();
+        fleet.assert_no_key("a", SOON);
+    });
+}
+
+/// A holder that crashed tells nobody either; the time that its keys have left is known.
+#[test]
+fn a_crashed_holder_is_followed_as_soon_as_its_keys_have_expired() {
+    alone(async {
+        let fleet = Fleet::start(3);
+        let redlock = connect(&fleet).await;
+        let ttl = ms(2_500);
+        let names: Vec<_> = (0..8).map(|number| format!("a{number}")).collect();
+        for name in &names {
+            set_by_hand(&fleet, name, ttl);
+        }
+        let watch = Stopwatch::start();
+        let waiting: Vec<_> = names
+            .iter()
+            .map(|name| tokio::spawn(redlock.lock(name).acquire()))
+            .collect();
+        for task in waiting {
+            let guard = task.await.unwrap().unwrap();
+            assert!(watch.elapsed() < ttl + ms(300), "{:?}", watch.elapsed());
+            guard.release().await.unwrap();
+        }
+        for name in &names {
+            fleet.assert_no_key(name, SOON);
+        }
+    });
+}
+
+/// A key on the one master that is asked first, behind which no quorum stands, bars nobody.
+#[test]
+fn a_stale_key_on_one_master_does_not_bar_those_who_are_woken() {
+    alone(async {
+        let fleet = Fleet::start(3);
+        let (one, other) = (connect(&fleet).await, connect(&fleet).await);
+        for (index, server) in fleet.iter().enumerate() {
+            let key = "a";
+            let set = ["SET", key, "somebody", "NX", "PX", "60000"];
+            server.command(&set).unwrap();
+            let guard = one.lock(key).acquire().await.unwrap();
+            let waiting = tokio::spawn(other.lock(key).acquire());
+            listening(&other).await;
+            tokio::time::sleep(ms(20)).await;
+            let watch = Stopwatch::start();
+            guard.release().await.unwrap();
+            let guard = waiting.await.unwrap().unwrap();
+            assert!(
+                watch.elapsed() < ms(300) + late(),
+                "{index}: {:?}",
+                watch.elapsed()
+            );
+            guard.release().await.unwrap();
+            server.command(&["DEL", key]).unwrap();
+            fleet.assert_no_key(key, SOON);
+        }
+    });
+}
+
+/// The master that is asked first hangs or is down: the others are asked all the same.
+#[test]
+fn one_silent_master_does_not_delay_a_hand_over_by_much() {
+    alone(async {
+        let fleet = Fleet::start(3);
+        let (one, other) = (connect(&fleet).await, connect(&fleet).await);
+        for server in fleet.iter() {
+            server.pause();
+            let mut waits = hand_over([&one, &other], 20).await;
+            waits.sort();
+            server.resume();
+            assert!(waits[10] < ms(40) + late(), "{waits:?}");
+            // One that meets a release half-way is undecided until the timeout.
+            assert!(waits[19] < ms(1_500) + late(), "{waits:?}");
+            fleet.assert_no_key("a", SOON);
+        }
+    });
+}
+
+/// Without wake-ups nothing listens, and the short pauses find what became free.
+#[test]
+fn wake_ups_can_be_switched_off() {
+    alone(async {
+        let fleet = Fleet::start(3);
+        let builder = Redlock::builder().masters(fleet.urls());
+        let other = builder.without_wake_ups().connect().await.unwrap();
+        let one = connect(&fleet).await;
+        let guard = one.lock("a").acquire().await.unwrap();
+        let waiting = tokio::spawn(other.lock("a").acquire());
+        tokio::time::sleep(ms(500)).await;
+        for server in fleet.iter() {
+            assert_eq!(channels(server), 0);
+        }
+        let disabled = |one: &WakeUps| matches!(one, WakeUps::Disabled);
+        assert!(other.wake_ups().iter().all(disabled));
+        let watch = Stopwatch::start();
+        guard.release().await.unwrap();
+        let guard = waiting.await.unwrap().unwrap();
+        assert!(watch.elapsed() < ms(600) + late(), "{:?}", watch.elapsed());
+        guard.release().await.unwrap();
+        fleet.assert_no_key("a", SOON);
+    });
+}
+
+/// Of many resources that are waited for, none is subscribed to only after all others.
+#[test]
+fn many_channels_cost_no_round_trip_each() {
+    const ALL: usize = 60;
+    alone(async {
+        let fleet = Fleet::start(1);
+        for number in 0..ALL {
+            let set = ["SET", &format!("a{number}"), "another", "PX", "60000"];
+            fleet[0].command(&set).unwrap();
+        }
+        let network = Network::around(fleet);
+        let redlock = Redlock::connect(network.relay_urls()).await.unwrap();
+        network.answers(Rule::Delay(ms(100)));
+        let watch = Stopwatch::start();
+        let waiting: Vec<_> = (0..ALL)
+            .map(|number| tokio::spawn(redlock.lock(format!("a{number}")).acquire()))
+            .collect();
+        // One after the other they would take six seconds.
+        assert!(eventually(SOON, || channels(&network[0]) == ALL).await);
+        assert!(watch.elapsed() < SOON, "{:?}", watch.elapsed());
+        waiting.iter().for_each(tokio::task::JoinHandle::abort);
+    });
+}
