@@ -3,7 +3,6 @@
 use super::queue::Queue;
 use super::telemetry::Telemetry;
 use super::watchdog::{Command, Registry};
-use crate::answer::MasterAnswer;
 use crate::driver::{Pool, clock};
 use crate::error::{Error, ErrorKind};
 use crate::master::{Key, Keys};
@@ -122,11 +121,11 @@ impl Core {
             ErrorKind::Held | ErrorKind::GaveUp => self.queue.held(keys),
             _ => return error,
         };
-        let in_the_way = error.masters().iter().filter_map(MasterAnswer::in_the_way);
-        let in_the_way: Vec<&[u8]> = in_the_way.collect();
-        let named = |key: &Key| in_the_way.contains(&&*self.resource_of(key));
-        // Where no master was asked, it is what is held here.
-        if held.iter().any(|key| in_the_way.is_empty() || named(key)) {
+        // Masters may name different keys; only the one that the error reports counts. If no master
+        // was asked, the conflict is with whatever this handle holds.
+        let reported = error.in_the_way();
+        let conflicts = |key: &Key| reported.is_none_or(|name| *name == *self.resource_of(key));
+        if held.iter().any(conflicts) {
             error.by_this_handle()
         } else {
             error

@@ -104,3 +104,29 @@ async fn what_is_in_the_way_of_a_set_is_not_what_we_hold_of_it() {
     ours.release().await.unwrap();
     assert_no_keys(&fleet);
 }
+
+/// Another client holds one key on a bare quorum, so the third master reports the key that we hold.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn holder_matches_the_reported_key_when_masters_name_different_keys() {
+    let network = quorumlock_masters::Network::start(3);
+    let redlock = Redlock::connect(network.relay_urls()).await.unwrap();
+    let _ours = redlock.lock("b").acquire().await.unwrap();
+    assert!(quorumlock_masters::eventually(SOON, || network
+        .holders("b")
+        .len()
+        == 3));
+    for server in &network[..2] {
+        server
+            .command(&["SET", "a", "other", "PX", "60000"])
+            .unwrap();
+    }
+    network.relays[0].answers(quorumlock_masters::Rule::Hold);
+    let error = redlock
+        .lock_all(["a", "b"])
+        .try_acquire()
+        .await
+        .unwrap_err();
+    assert_eq!(error.masters()[2].in_the_way(), Some(&b"b"[..]));
+    assert_eq!(error.in_the_way(), Some(&b"a"[..]));
+    assert!(!error.held_by_this_handle(), "{error}");
+}
