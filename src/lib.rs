@@ -82,6 +82,8 @@ mod master;
 pub mod postgres;
 #[cfg(all(feature = "client", any(test, fuzzing)))]
 mod strange;
+#[cfg(feature = "client")]
+mod telemetry;
 #[cfg(feature = "testing")]
 mod testing;
 

@@ -4,6 +4,7 @@
 
 use crate::master::{Fault, FaultKind};
 use crate::quorum::Tally;
+use crate::telemetry::Votes;
 
 /// One master's answer as it is reported.
 #[derive(Clone, Debug)]
@@ -17,6 +18,21 @@ pub(crate) enum Answer {
 
 /// Every master's answer, in the order of the list.
 pub(crate) type Answers = Vec<Answer>;
+
+impl Votes {
+    pub(crate) fn of(answers: &[Answer]) -> Self {
+        let mut votes = Self::default();
+        for (index, answer) in answers.iter().enumerate() {
+            match answer {
+                Answer::Granted => votes.granted.insert(index),
+                Answer::Denied => votes.denied.insert(index),
+                Answer::Failed(fault) => votes.faults.push((index, fault.clone())),
+                Answer::Unanswered => {}
+            }
+        }
+        votes
+    }
+}
 
 /// What a round reports of every master; where time is up, who is silent has failed.
 pub(crate) fn answers(tally: &Tally, faults: &[(usize, Fault)], timed_out: bool) -> Answers {

@@ -8,10 +8,11 @@ mod late;
 mod told;
 
 use super::core::{Core, fork_loss};
-use super::telemetry::Tale;
 use crate::driver::{self, AFTERLIFE, Extending, Fencing, Granted, Route, clock};
 use crate::master::{Heard, Keys, Lane, Reply, Tell, Undo};
 use crate::quorum::{ExtendOutcome, Fence, Hold, HoldAction, Lease, Loss, Members, Moment, Token};
+pub(crate) use crate::telemetry::By;
+use crate::telemetry::HoldTrace;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -31,7 +32,7 @@ pub(crate) struct Cell {
     /// What became of its counters, and its unanswered SETs; none if it was adopted.
     pub(crate) fencing: Option<Arc<Fencing>>,
     /// What is told of it.
-    pub(crate) tale: Tale,
+    pub(crate) trace: HoldTrace,
     /// The lanes on which its SETs were sent.
     route: Route,
     state: Mutex<State>,
@@ -58,13 +59,6 @@ struct State {
     slot: Option<(Moment, u64)>,
     /// The watchdog's next extension is due and not sent yet: the hold counts it as begun.
     extension_due: bool,
-}
-
-/// Who asked for an extension.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum By {
-    Watchdog,
-    Hand,
 }
 
 /// What a hold is begun with.
@@ -101,7 +95,7 @@ impl Cell {
         };
         Arc::new(Self {
             core: Arc::clone(core),
-            tale: core.telemetry.tale(now),
+            trace: HoldTrace::new(&core.telemetry, resources.clone(), now),
             resources,
             keys,
             token: granted.token,
@@ -222,7 +216,7 @@ impl Cell {
         drop(state);
         if let HoldAction::Lose(loss) = action {
             self.withdraw_fenced();
-            self.core.telemetry.lost(self, loss, Some(aimed));
+            self.trace.lost(loss, Some(aimed));
         }
         action
     }
@@ -230,7 +224,7 @@ impl Cell {
     /// Makes the lock lost for a reason outside the protocol.
     pub(crate) fn lose(&self, loss: Loss) {
         self.lock().hold.lose(loss);
-        self.core.telemetry.lost(self, loss, None);
+        self.trace.lost(loss, None);
         self.tell();
     }
 
@@ -299,7 +293,8 @@ impl Cell {
             By::Watchdog => self.lock().hold.handle_extension(outcome, now),
             By::Hand => self.lock().hold.handle_extension_by_hand(outcome, now),
         }
-        self.core.telemetry.extended(self, outcome, by, now);
+        self.trace
+            .extended(outcome, by, now.until(self.valid_until()));
         self.core.registry.reschedule(self, now);
         self.tell();
     }

@@ -1,12 +1,12 @@
 //! What all handles and guards of one deployment share, and what ends with the last of them.
 
 use super::queue::Queue;
-use super::telemetry::Telemetry;
 use super::watchdog::{Command, Registry};
 use crate::driver::{Pool, clock};
 use crate::error::{Error, ErrorKind};
 use crate::master::{Key, Keys};
 use crate::quorum::{BadInput, Drift, Fence, Lease, Loss, Retry, check_key, sort_keys};
+use crate::telemetry::Telemetry;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -34,7 +34,7 @@ pub(crate) struct Core {
     pub(crate) registry: Registry,
     /// Who waits for what in this process.
     pub(crate) queue: Queue,
-    pub(crate) telemetry: Telemetry,
+    pub(crate) telemetry: Arc<Telemetry>,
     /// The process that built the handle; a fork of it sends nothing (R30).
     process: u32,
     closed: AtomicBool,
@@ -49,7 +49,7 @@ impl Core {
         retry: Retry,
     ) -> Self {
         Self {
-            telemetry: Telemetry::new(&pool),
+            telemetry: Telemetry::new(pool.masters.iter().map(|m| Arc::clone(&m.address))),
             pool,
             prefix,
             drift,

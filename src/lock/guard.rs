@@ -273,7 +273,7 @@ impl Guard {
             return Err(self.lost_error(Vec::new()));
         };
         let outcome = releasing.decide().await;
-        self.cell.core.telemetry.released(&self.cell, Some(outcome));
+        self.cell.trace.released(Some(outcome));
         let released = match outcome {
             ReleaseOutcome::WasOurs => Released::WasOurs,
             ReleaseOutcome::NoLongerOurs => Released::NoLongerOurs,
@@ -375,7 +375,7 @@ impl Drop for Guard {
         }
         driver::in_background(&self.cell.core.pool, self.cell.end());
         self.cell.leave_queue(None);
-        self.cell.core.telemetry.released(&self.cell, None);
+        self.cell.trace.released(None);
     }
 }
 

@@ -13,6 +13,7 @@ use crate::driver::{self, Granted, clock};
 use crate::error::{Error, ErrorKind};
 use crate::master::{FaultKind, Key, Keys, MasterAddress, Tell, Undo};
 use crate::quorum::{BadInput, Members, ReleaseOutcome, Token};
+use crate::telemetry::Stats;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -241,6 +242,11 @@ impl Redlock {
         Err(Error::of_masters(kind, &Keys::One(resource), answers))
     }
 
+    /// Returns the counters of this handle and its clones.
+    pub fn stats(&self) -> Stats {
+        self.core().telemetry.stats()
+    }
+
     /// Refuses new acquisitions, and waits until nothing is unanswered: releases, rollbacks, raises
     /// of the counters of fenced locks, and what acquired locks that were given up as parts.
     ///
@@ -334,7 +340,7 @@ impl Adopting {
             return Err(Error::closed("the guard was given up"));
         };
         guard.register(clock::now());
-        guard.cell().core.telemetry.held(guard.cell());
+        guard.cell().trace.held(guard.cell().fence_may_repeat());
         Ok(guard)
     }
 }

@@ -23,11 +23,11 @@ mod request;
 mod restarts;
 mod run;
 mod status;
-mod telemetry;
 mod wait;
 mod wakeups;
 mod watchdog;
 
+pub use crate::telemetry::Stats;
 pub use attempts::Attempts;
 pub use builder::Builder;
 pub use guard::{Guard, Released};
@@ -40,9 +40,8 @@ pub use request::Lock;
 pub use restarts::Restarts;
 pub use run::RunError;
 #[cfg(feature = "postgres")]
-pub(crate) use run::under;
+pub(crate) use run::{RunGuard, run_under};
 pub use status::{KeyState, MasterStatus, Status, Verdict};
-pub use telemetry::Stats;
 #[cfg(feature = "postgres")]
 pub(crate) use wait::OnRefusal;
 pub use wakeups::WakeUps;

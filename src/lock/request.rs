@@ -4,13 +4,13 @@ use super::cell::{Beginning, Cell};
 use super::core::{Core, Life};
 use super::guard::Guard;
 use super::nesting::{Asked, Nesting};
-use super::telemetry::Story;
 use super::wait::{OnRefusal, Turn, Wait};
 use crate::answer::{MasterAnswer, master_answers};
 use crate::driver::{Attempt, Order, Refusal, clock, look};
 use crate::error::{Error, ErrorKind};
 use crate::master::Keys;
 use crate::quorum::{AcquireOutcome, Approach, BadInput, Lease, Patience};
+use crate::telemetry::{AcquireTrace, Votes};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -171,13 +171,28 @@ impl Lock {
     /// Acquires as anybody does who holds nothing.
     pub(super) async fn acquire_plain(self, patience: Patience) -> Result<Guard, Error> {
         let core = self.life.core();
-        let mut story = Story::begin(core, &self.resources, core.ttl(self.ttl), self.fenced);
-        let acquired = self.acquire_told(patience, &mut story).await;
-        story.end(&acquired);
+        let mut trace = AcquireTrace::begin(
+            &core.telemetry,
+            &self.resources,
+            core.ttl(self.ttl),
+            self.fenced,
+        );
+        let acquired = self.acquire_told(patience, &mut trace).await;
+        match acquired.as_ref().map(Guard::cell) {
+            Ok(cell) => {
+                cell.trace.held(cell.fence_may_repeat());
+                trace.acquired(&cell.trace, cell.valid_until());
+            }
+            Err(error) => trace.failed(error.kind()),
+        }
         acquired
     }
 
-    async fn acquire_told(&self, patience: Patience, story: &mut Story) -> Result<Guard, Error> {
+    async fn acquire_told(
+        &self,
+        patience: Patience,
+        trace: &mut AcquireTrace,
+    ) -> Result<Guard, Error> {
         let core = self.life.core();
         core.check_open()?;
         let order = Order {
@@ -189,7 +204,7 @@ impl Lock {
             approach: Approach::Together,
         };
         let keys = order.keys.clone();
-        let acquired = self.attempts(core, order, patience, story).await;
+        let acquired = self.attempts(core, order, patience, trace).await;
         acquired.map_err(|error| core.told_whose(error, &keys))
     }
 
@@ -214,16 +229,16 @@ impl Lock {
         core: &Arc<Core>,
         mut order: Order,
         patience: Patience,
-        story: &mut Story,
+        trace: &mut AcquireTrace,
     ) -> Result<Guard, Error> {
         let mut wait = Wait::begin(core, order.keys.clone(), patience, order.lease.ttl())
             .map_err(|ahead| Error::held_behind(&self.resources, ahead.waiters, ahead.refused))?;
         let mut last_decided = None;
-        let mut turn = wait.turn(story).await?;
+        let mut turn = wait.turn(trace).await?;
         while let Turn::Try(approach) = turn {
             order.approach = approach;
             order.give_up_at = wait.deadline();
-            let refusal = match self.attempt(core, &order, story).await {
+            let refusal = match self.attempt(core, &order, trace).await {
                 Ok(guard) => return Ok(guard),
                 Err(refusal) => refusal,
             };
@@ -253,7 +268,7 @@ impl Lock {
                 }
                 last_decided = Some(error);
             }
-            turn = wait.after_refusal(story).await?;
+            turn = wait.after_refusal(trace).await?;
         }
         Err(match last_decided {
             Some(error) if patience == Patience::Once => error,
@@ -271,21 +286,28 @@ impl Lock {
         &self,
         core: &Arc<Core>,
         order: &Order,
-        story: &mut Story,
+        trace: &mut AcquireTrace,
     ) -> Result<Guard, Refusal> {
         let mut granted = Attempt::run(&core.pool, order)
             .await
-            .inspect_err(|refusal| story.refused(refusal))?;
-        story.hear(&mut granted);
+            .inspect_err(|refusal| {
+                trace.attempt(refusal.outcome, || Votes::of(&refusal.answers))
+            })?;
+        let votes = Votes {
+            granted: granted.grants,
+            denied: granted.denied,
+            faults: std::mem::take(&mut granted.faults),
+        };
         let grants = granted.grants;
         let guard = self.guard(core, order, granted);
         // Checked again before the hand-over (R8); dropping the guard rolls back.
         if guard.has_more_than(self.least) {
-            story.granted(&guard);
+            let valid_until = guard.cell().valid_until();
+            trace.attempt(AcquireOutcome::Granted { valid_until }, || votes);
             return Ok(guard);
         }
         let late = Refusal::too_slow(&core.pool, grants);
-        story.refused(&late);
+        trace.attempt(late.outcome, || Votes::of(&late.answers));
         Err(late)
     }
 

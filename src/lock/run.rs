@@ -7,9 +7,6 @@ use crate::error::Error;
 use crate::quorum::Loss;
 use std::error::Error as StdError;
 use std::fmt;
-use std::future::{Future, poll_fn};
-use std::pin::pin;
-use std::task::Poll;
 
 /// Why work under a lock has no plain result.
 #[derive(Clone)]
@@ -67,32 +64,11 @@ impl<T> RunError<T> {
     {
         match outcome {
             Ok(result) => result,
-            Err(RunError::Lost {
-                output: Some(Err(error)),
-                ..
-            }) => Err(error),
-            Err(lost) => {
-                // An output that is an error has been returned above.
-                let mut value = None;
-                let plain = lost.map(|result| value = result.ok());
-                Err(E::from(match plain {
-                    RunError::NotAcquired(error) => Self::NotAcquired(error),
-                    RunError::Lost { loss, .. } => Self::Lost {
-                        loss,
-                        output: value,
-                    },
-                }))
+            Err(RunError::NotAcquired(error)) => Err(Self::NotAcquired(error).into()),
+            Err(RunError::Lost { loss, output }) => {
+                let output = output.transpose()?;
+                Err(Self::Lost { loss, output }.into())
             }
-        }
-    }
-
-    fn map<U>(self, change: impl FnOnce(T) -> U) -> RunError<U> {
-        match self {
-            Self::NotAcquired(error) => RunError::NotAcquired(error),
-            Self::Lost { loss, output } => RunError::Lost {
-                loss,
-                output: output.map(change),
-            },
         }
     }
 }
@@ -176,22 +152,7 @@ impl Lock {
         Fut: Future<Output = T>,
     {
         let guard = self.acquire().await.map_err(RunError::NotAcquired)?;
-        let held = guard.held();
-        // Checked again before the hand-over to the work (R8).
-        if let Some(loss) = held.loss() {
-            return Err(RunError::Lost {
-                loss: Some(loss),
-                output: None,
-            });
-        }
-        match under(guard.lost(), work(held)).await {
-            Ok(output) => finish(guard, output).await,
-            // The work is dropped; dropping the guard sends nothing but deletes.
-            Err(loss) => Err(RunError::Lost {
-                loss: Some(loss),
-                output: None,
-            }),
-        }
+        run_under(&guard, || work(guard.held())).await
     }
 
     /// As [`run`](Self::run), for work that can fail: one `?` tells both kinds of errors apart.
@@ -213,29 +174,47 @@ impl Lock {
     }
 }
 
-/// Runs the work until it is complete or the lock is lost.
-pub(crate) async fn under<T>(
-    lost: impl Future<Output = Loss>,
-    work: impl Future<Output = T>,
-) -> Result<T, Loss> {
-    let mut work = pin!(work);
-    let mut lost = pin!(lost);
-    poll_fn(|cx| {
-        // Lost work is not given another step.
-        if let Poll::Ready(loss) = lost.as_mut().poll(cx) {
-            return Poll::Ready(Err(loss));
-        }
-        work.as_mut().poll(cx).map(Ok)
-    })
-    .await
+/// What [`run_under`] needs from a guard; the methods are those of [`Guard`].
+pub(crate) trait RunGuard {
+    fn loss(&self) -> Option<Loss>;
+    fn lost(&self) -> impl Future<Output = Loss> + Send;
+    fn release(&self) -> impl Future<Output = Result<Released, Error>> + Send;
 }
 
-async fn finish<T>(guard: Guard, output: T) -> Result<T, RunError<T>> {
-    if let Some(loss) = guard.loss() {
-        return Err(RunError::Lost {
-            loss: Some(loss),
-            output: Some(output),
-        });
+impl RunGuard for Guard {
+    fn loss(&self) -> Option<Loss> {
+        self.loss()
     }
-    RunError::judge(guard.release().await, output)
+
+    fn lost(&self) -> impl Future<Output = Loss> + Send {
+        self.lost()
+    }
+
+    fn release(&self) -> impl Future<Output = Result<Released, Error>> + Send {
+        self.release()
+    }
+}
+
+/// Runs the work while the lock is held, then releases. A loss drops the work.
+pub(crate) async fn run_under<T, Fut: Future<Output = T>>(
+    guard: &impl RunGuard,
+    work: impl FnOnce() -> Fut,
+) -> Result<T, RunError<T>> {
+    let lost = |loss, output| RunError::Lost {
+        loss: Some(loss),
+        output,
+    };
+    if let Some(loss) = guard.loss() {
+        return Err(lost(loss, None));
+    }
+    let output = tokio::select! {
+        // The work must not be polled again after a loss.
+        biased;
+        loss = guard.lost() => return Err(lost(loss, None)),
+        output = work() => output,
+    };
+    match guard.loss() {
+        Some(loss) => Err(lost(loss, Some(output))),
+        None => RunError::judge(guard.release().await, output),
+    }
 }

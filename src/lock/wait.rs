@@ -4,11 +4,11 @@
 
 use super::core::Core;
 use super::queue::{Ahead, Place};
-use super::telemetry::Story;
 use crate::driver::{KeyFound, Listening, News, clock, hear, random};
 use crate::error::Error;
 use crate::master::{Key, Keys};
 use crate::quorum::{Approach, Members, Moment, Next, Patience, Waiting, expected_free, number_of};
+use crate::telemetry::AcquireTrace;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -96,7 +96,7 @@ impl<'a> Wait<'a> {
     ///
     /// # Errors
     /// The handle was closed meanwhile.
-    pub(crate) async fn turn(&mut self, story: &Story) -> Result<Turn, Error> {
+    pub(crate) async fn turn(&mut self, trace: &AcquireTrace) -> Result<Turn, Error> {
         let Some(place) = &self.place else {
             return Ok(self.attempt());
         };
@@ -106,14 +106,14 @@ impl<'a> Wait<'a> {
             }
             rest(place, sooner(self.waiting.deadline(), self.ask_whose_at)).await;
             self.core.check_open()?;
-            ask_whose(self.core, &self.keys, story, &mut self.ask_whose_at);
+            ask_whose(self.core, &self.keys, trace, &mut self.ask_whose_at);
             // What was told to somebody who asks nobody is of no use.
             drop(place.mailbox.take());
         }
         if place.is_behind_own() {
             self.behind_own = true;
             let next = self.waiting.handle_held_here(clock::now(), random::draw());
-            return self.pause(next, story).await;
+            return self.pause(next, trace).await;
         }
         Ok(self.attempt())
     }
@@ -122,7 +122,7 @@ impl<'a> Wait<'a> {
     ///
     /// # Errors
     /// The handle was closed meanwhile.
-    pub(crate) async fn after_refusal(&mut self, story: &Story) -> Result<Turn, Error> {
+    pub(crate) async fn after_refusal(&mut self, trace: &AcquireTrace) -> Result<Turn, Error> {
         if let Some(from) = self.core.pool.admitting.votes_from() {
             self.waiting.handle_barred_until(from, random::draw());
         }
@@ -140,7 +140,7 @@ impl<'a> Wait<'a> {
             self.read_mail();
             self.waiting.handle_deaf();
         }
-        self.pause(next, story).await
+        self.pause(next, trace).await
     }
 
     /// Begins to listen for releases, unless it does so already.
@@ -266,7 +266,7 @@ impl<'a> Wait<'a> {
         Turn::Try(self.waiting.begin_try(clock::now()))
     }
 
-    async fn pause(&mut self, first: Next, story: &Story) -> Result<Turn, Error> {
+    async fn pause(&mut self, first: Next, trace: &AcquireTrace) -> Result<Turn, Error> {
         if first == Next::GiveUp {
             return Ok(Turn::Over);
         }
@@ -283,7 +283,7 @@ impl<'a> Wait<'a> {
             };
             rest(place, sooner(Some(wake), self.ask_whose_at)).await;
             self.core.check_open()?;
-            ask_whose(self.core, &self.keys, story, &mut self.ask_whose_at);
+            ask_whose(self.core, &self.keys, trace, &mut self.ask_whose_at);
         }
     }
 
@@ -310,11 +310,12 @@ impl<'a> Wait<'a> {
 }
 
 /// After a TTL of waiting, once: is the holder this very handle, and the task perhaps its own?
-fn ask_whose(core: &Core, keys: &Keys, story: &Story, at: &mut Option<Moment>) {
+fn ask_whose(core: &Core, keys: &Keys, trace: &AcquireTrace, at: &mut Option<Moment>) {
     if at.is_some_and(|at| clock::now() >= at) {
         *at = None;
         if core.queue.is_held(keys) {
-            story.behind_own();
+            core.pool.counts.note_behind_own();
+            trace.behind_own();
         }
     }
 }

@@ -1,8 +1,23 @@
 //! Work under a lock in PostgreSQL: acquire, run, cancel on loss, release (R18).
 
-use super::guard::Held;
+use super::guard::{Guard, Held};
 use super::request::Lock;
-use crate::lock::{RunError, under};
+use crate::lock::{Released, RunError, RunGuard, run_under};
+use crate::{Error, Loss};
+
+impl RunGuard for Guard {
+    fn loss(&self) -> Option<Loss> {
+        self.loss()
+    }
+
+    fn lost(&self) -> impl Future<Output = Loss> + Send {
+        self.lost()
+    }
+
+    fn release(&self) -> impl Future<Output = Result<Released, Error>> + Send {
+        self.release()
+    }
+}
 
 impl Lock {
     /// Acquires the lock, runs the work under it, and releases.
@@ -22,19 +37,7 @@ impl Lock {
         Fut: Future<Output = T>,
     {
         let guard = self.acquire().await.map_err(RunError::NotAcquired)?;
-        let lost = |loss, output| RunError::Lost {
-            loss: Some(loss),
-            output,
-        };
-        if let Some(loss) = guard.loss() {
-            return Err(lost(loss, None));
-        }
-        let output = under(guard.lost(), work(guard.held())).await;
-        let output = output.map_err(|loss| lost(loss, None))?;
-        match guard.loss() {
-            Some(loss) => Err(lost(loss, Some(output))),
-            None => RunError::judge(guard.release().await, output),
-        }
+        run_under(&guard, || work(guard.held())).await
     }
 
     /// As [`run`](Self::run), for work that can fail: one `?` tells both kinds of errors apart.

@@ -40,7 +40,7 @@ impl Cell {
     /// When to hear again, if an answer is missing: after `least`, and ever later.
     pub(crate) fn hears_at(&self, now: Moment, least: Duration) -> Option<Moment> {
         let missing = !self.lock().stragglers.is_empty();
-        missing.then(|| now.plus(self.tale.age(now).max(least)))
+        missing.then(|| now.plus(self.trace.age(now).max(least)))
     }
 }
 

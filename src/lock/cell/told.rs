@@ -25,6 +25,6 @@ impl Cell {
         let (ttl, loss) = (state.hold.lease().ttl(), state.hold.loss());
         state.hold.end();
         drop(state);
-        self.core.telemetry.let_go(self, ttl, loss);
+        self.trace.ended(ttl, loss);
     }
 }

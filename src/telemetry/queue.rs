@@ -8,8 +8,7 @@
 //! 2. What finds no room is dropped and counted; but for the ends of spans, which are no more than
 //!    there was room for when they were opened.
 
-use super::event::{Event, Loudness};
-use crate::driver::Pool;
+use super::event::{Event, Level};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -28,13 +27,13 @@ const REST: Duration = Duration::from_millis(5);
 const KEPT: usize = 256;
 
 /// Whether anybody may want such an event; asks atomics, and calls nobody.
-pub(super) fn is_wanted(loudness: Loudness) -> bool {
-    if cfg!(feature = "metrics") || loudness == Loudness::Span {
+pub(super) fn is_wanted(level: Level) -> bool {
+    if cfg!(feature = "metrics") || level == Level::Span {
         // Whether a recorder is installed cannot be asked.
         return true;
     }
     #[cfg(feature = "tracing")]
-    return super::trace::is_wanted(loudness);
+    return super::trace::is_wanted(level);
     #[cfg(not(feature = "tracing"))]
     false
 }
@@ -68,17 +67,13 @@ struct State {
 }
 
 impl Queue {
-    pub(super) fn new(pool: &Pool) -> Self {
-        let addresses = pool
-            .masters
-            .iter()
-            .map(|master| Arc::clone(&master.address));
+    pub(super) fn new(addresses: Box<[Arc<str>]>) -> Self {
         Self(Arc::new(Shared {
             state: Mutex::default(),
             wake: Condvar::new(),
             quiet: Notify::new(),
             dropped: AtomicU64::new(0),
-            addresses: addresses.collect(),
+            addresses,
         }))
     }
 
@@ -97,6 +92,11 @@ impl Queue {
         if std::mem::take(&mut state.asleep) {
             self.0.wake.notify_one();
         }
+    }
+
+    #[cfg(feature = "tracing")]
+    pub(super) fn masters(&self) -> usize {
+        self.0.addresses.len()
     }
 
     /// Whether a span may be opened.
@@ -261,7 +261,7 @@ impl Emitter {
 /// Whether a span would be closed by dropping this event: by whoever sends it.
 fn closes_span(event: &Event) -> bool {
     #[cfg(feature = "tracing")]
-    return matches!(event, Event::Over { span, .. } if span.loudness() == Loudness::Span);
+    return matches!(event, Event::Over { span, .. } if span.level() == Level::Span);
     #[cfg(not(feature = "tracing"))]
     {
         let _: &Event = event;

@@ -2,10 +2,10 @@
 //!
 //! Only [`Open::acquire`] runs in the caller's task; all else is called where events are emitted.
 
-use super::event::{Event, Loudness, Over, Votes, answer_label, attempt_label, by_label};
+use super::event::{Event, Level, Over, Votes, answer_label, attempt_label, by_label};
 use crate::error::names::Names;
 use crate::master::Keys;
-use crate::quorum::{ExtendOutcome, Terms};
+use crate::quorum::{ExtendOutcome, quorum_of};
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -21,12 +21,12 @@ const TARGET: &str = "quorumlock";
 const ROOT: Option<Id> = None;
 
 /// Whether a subscriber may want such an event; asks an atomic, and calls nobody.
-pub(super) fn is_wanted(loudness: Loudness) -> bool {
+pub(super) fn is_wanted(level: Level) -> bool {
     LevelFilter::current()
-        >= match loudness {
-            Loudness::Quiet => LevelFilter::DEBUG,
-            Loudness::Warning => LevelFilter::WARN,
-            Loudness::Span => LevelFilter::OFF,
+        >= match level {
+            Level::Debug => LevelFilter::DEBUG,
+            Level::Warning => LevelFilter::WARN,
+            Level::Span => LevelFilter::OFF,
         }
 }
 
@@ -44,14 +44,14 @@ impl Open {
     }
 
     /// Opens a span below the caller's own; nothing has been sent yet.
-    pub(super) fn acquire(names: &Keys, ttl: Duration, fenced: bool, terms: &Terms) -> Self {
+    pub(super) fn acquire(names: &Keys, ttl: Duration, fenced: bool, masters: usize) -> Self {
         let open = || {
             info_span!(
                 target: TARGET,
                 "acquire",
                 resource = %Names(Some(names)),
-                masters = terms.masters,
-                quorum = terms.quorum(),
+                masters,
+                quorum = quorum_of(masters),
                 ttl_ms = millis(ttl),
                 fenced,
                 attempts = Empty,
@@ -70,11 +70,11 @@ impl Open {
     }
 
     /// The end of an open span is told whoever listens.
-    pub(super) fn loudness(&self) -> Loudness {
+    pub(super) fn level(&self) -> Level {
         if self.0.is_some() {
-            Loudness::Span
+            Level::Span
         } else {
-            Loudness::Quiet
+            Level::Debug
         }
     }
 

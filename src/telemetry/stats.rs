@@ -1,8 +1,5 @@
 //! A handle's own figures, for users who have no recorder or subscriber.
 
-use super::super::handle::Redlock;
-use std::sync::atomic::Ordering;
-
 /// Figures of one handle and its clones, since it was built.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -20,18 +17,4 @@ pub struct Stats {
     pub held_percent_p99: Option<u32>,
     /// Events for `tracing` and `metrics` that found no room, and were dropped.
     pub events_dropped: u64,
-}
-
-impl Redlock {
-    /// What this handle and its clones have done so far.
-    pub fn stats(&self) -> Stats {
-        let telemetry = &self.core().telemetry;
-        Stats {
-            acquired: telemetry.acquired.load(Ordering::Relaxed),
-            not_acquired: telemetry.not_acquired.load(Ordering::Relaxed),
-            lost: telemetry.lost.load(Ordering::Relaxed),
-            held_percent_p99: telemetry.shares().p99_percent(),
-            events_dropped: telemetry.dropped(),
-        }
-    }
 }

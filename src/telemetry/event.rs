@@ -1,62 +1,42 @@
 //! What is told, as plain values: no code of the application runs until they are emitted.
 
-use super::super::cell::{By, Cell};
 use crate::ErrorKind;
-use crate::driver::Answer;
 use crate::master::{Fault, Keys};
 use crate::quorum::{AcquireOutcome, ExtendOutcome, Loss, Members, ReleaseOutcome};
 #[cfg(any(feature = "tracing", feature = "metrics"))]
 use std::borrow::Cow;
 use std::time::Duration;
 
-/// Who an event is built for.
+/// Decides whether an event is worth building.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Loudness {
-    /// Whoever looks closely.
-    Quiet,
-    /// Whoever looks at all.
+pub(super) enum Level {
+    Debug,
     Warning,
-    /// Nobody in particular: it closes a span, and is never dropped.
+    /// Closes a span, so it is never dropped.
     Span,
 }
 
-/// Which lock an event is about.
-#[derive(Debug)]
-pub(super) struct Of {
+/// Who asked for an extension.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum By {
+    Watchdog,
+    Hand,
+}
+
+/// The held lock that an event is about.
+#[derive(Clone, Debug)]
+pub(super) struct Subject {
     pub(super) names: Keys,
+    /// Correlates the events of one lock.
     pub(super) lock: u64,
 }
 
-impl Of {
-    pub(super) fn cell(cell: &Cell) -> Self {
-        Self {
-            names: cell.resources.clone(),
-            lock: cell.tale.lock,
-        }
-    }
-}
-
-/// The votes of one attempt, as far as they had come when it was decided.
+/// The votes that had arrived when an attempt was decided.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Votes {
-    pub(super) granted: Members,
-    pub(super) denied: Members,
-    pub(super) faults: Vec<(usize, Fault)>,
-}
-
-impl Votes {
-    pub(super) fn of(answers: &[Answer]) -> Self {
-        let mut votes = Self::default();
-        for (index, answer) in answers.iter().enumerate() {
-            match answer {
-                Answer::Granted => votes.granted.insert(index),
-                Answer::Denied => votes.denied.insert(index),
-                Answer::Failed(fault) => votes.faults.push((index, fault.clone())),
-                Answer::Unanswered => {}
-            }
-        }
-        votes
-    }
+pub(crate) struct Votes {
+    pub(crate) granted: Members,
+    pub(crate) denied: Members,
+    pub(crate) faults: Vec<(usize, Fault)>,
 }
 
 /// How an acquisition ended.
@@ -162,15 +142,15 @@ pub(super) enum Event {
         within: super::trace::Within,
     },
     /// A lock was handed over whose fencing numbers may have been given before.
-    MayRepeat { of: Of },
+    MayRepeat { of: Subject },
     Extended {
-        of: Of,
+        of: Subject,
         outcome: ExtendOutcome,
         by: By,
         validity: Duration,
     },
     Lost {
-        of: Of,
+        of: Subject,
         loss: Loss,
         /// After the moment it was aimed at; none of a loss that was proved.
         late: Option<Duration>,
@@ -178,12 +158,12 @@ pub(super) enum Event {
     },
     /// The holder let go of a lock that was not lost.
     LetGo {
-        of: Of,
+        of: Subject,
         held: Duration,
         ttl: Duration,
     },
     Released {
-        of: Of,
+        of: Subject,
         /// None where nobody waits for it.
         answer: Option<ReleaseOutcome>,
     },

@@ -18,14 +18,14 @@ const WARN_EVERY: Duration = Duration::from_secs(60);
 
 /// How long locks were held, as shares of their TTL.
 #[derive(Debug)]
-pub(super) struct Shares {
+pub(super) struct TtlUsageHistogram {
     counts: [u32; BUCKETS],
     total: u32,
     /// When a warning was due last.
     warned: Option<Moment>,
 }
 
-impl Shares {
+impl TtlUsageHistogram {
     pub(super) fn new() -> Self {
         Self {
             counts: [0; BUCKETS],
@@ -122,8 +122,8 @@ mod tests {
         Moment::ZERO.plus(Duration::from_secs(secs))
     }
 
-    fn noted(holds: impl IntoIterator<Item = u64>) -> Shares {
-        let mut shares = Shares::new();
+    fn noted(holds: impl IntoIterator<Item = u64>) -> TtlUsageHistogram {
+        let mut shares = TtlUsageHistogram::new();
         for ms in holds {
             shares.note(Duration::from_millis(ms), TTL, 0, at(0));
         }

@@ -1,0 +1,128 @@
+//! Telemetry of one acquisition: its span, its attempts and its result.
+
+use super::event::{Event, Level, Over, Votes};
+#[cfg(feature = "tracing")]
+use super::trace::Open;
+use super::{HoldTrace, Telemetry};
+use crate::ErrorKind;
+use crate::driver::clock;
+use crate::master::Keys;
+use crate::quorum::{AcquireOutcome, Moment};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// An acquisition in progress. Dropping it without a result reports a cancelled acquisition.
+pub(crate) struct AcquireTrace {
+    telemetry: Arc<Telemetry>,
+    names: Keys,
+    began: Moment,
+    attempts: u32,
+    over: Over,
+    /// Set in a forked child, where a thread that no longer exists may hold the queue's mutex.
+    muted: bool,
+    #[cfg(feature = "tracing")]
+    span: Open,
+}
+
+impl AcquireTrace {
+    /// Call this in the caller's task before sending anything: opening the span may block.
+    #[cfg_attr(
+        not(feature = "tracing"),
+        expect(unused_variables, reason = "only the span records them")
+    )]
+    pub(crate) fn begin(
+        telemetry: &Arc<Telemetry>,
+        names: &Keys,
+        ttl: Duration,
+        fenced: bool,
+    ) -> Self {
+        // Reading the process id is a system call; skip it when there are no events.
+        let muted = cfg!(any(feature = "tracing", feature = "metrics"))
+            && std::process::id() != telemetry.process;
+        Self {
+            #[cfg(feature = "tracing")]
+            span: if muted || !telemetry.queue.has_room_for_spans() {
+                Open::none()
+            } else {
+                Open::acquire(names, ttl, fenced, telemetry.queue.masters())
+            },
+            telemetry: Arc::clone(telemetry),
+            names: names.clone(),
+            began: clock::now(),
+            attempts: 0,
+            over: Over::Dropped,
+            muted,
+        }
+    }
+
+    /// One attempt was decided.
+    pub(crate) fn attempt(&mut self, outcome: AcquireOutcome, votes: impl FnOnce() -> Votes) {
+        self.attempts = self.attempts.saturating_add(1);
+        self.record(Level::Debug, |now| Event::Attempt {
+            names: self.names.clone(),
+            number: self.attempts,
+            outcome,
+            votes: votes(),
+            validity: match outcome {
+                AcquireOutcome::Granted { valid_until } => Some(now.until(valid_until)),
+                _ => None,
+            },
+            waited: now.since(self.began),
+            #[cfg(feature = "tracing")]
+            within: self.span.within(),
+        });
+    }
+
+    /// The wait has lasted a TTL, and the holder is the same handle.
+    pub(crate) fn behind_own(&self) {
+        self.record(Level::Warning, |now| Event::BehindOwn {
+            names: self.names.clone(),
+            waited: now.since(self.began),
+            #[cfg(feature = "tracing")]
+            within: self.span.within(),
+        });
+    }
+
+    /// The acquisition produced a guard.
+    pub(crate) fn acquired(mut self, hold: &HoldTrace, valid_until: Moment) {
+        self.over = Over::Acquired {
+            lock: hold.subject.lock,
+            validity: clock::now().until(valid_until),
+        };
+    }
+
+    /// The acquisition ended with an error.
+    pub(crate) fn failed(mut self, kind: ErrorKind) {
+        self.over = Over::Refused(kind);
+    }
+
+    fn record(&self, level: Level, event: impl FnOnce(Moment) -> Event) {
+        if !self.muted {
+            self.telemetry.record(level, || event(clock::now()));
+        }
+    }
+}
+
+impl Drop for AcquireTrace {
+    fn drop(&mut self) {
+        if !matches!(self.over, Over::Acquired { .. }) {
+            self.telemetry.not_acquired.fetch_add(1, Ordering::Relaxed);
+        }
+        // Closing a span calls its subscriber, so the span travels to the event thread.
+        #[cfg(feature = "tracing")]
+        let span = std::mem::replace(&mut self.span, Open::none());
+        #[cfg(feature = "tracing")]
+        let level = span.level();
+        #[cfg(not(feature = "tracing"))]
+        let level = Level::Debug;
+        self.record(level, |now| Event::Over {
+            names: self.names.clone(),
+            over: self.over,
+            attempts: self.attempts,
+            waited: now.since(self.began),
+            #[cfg(feature = "tracing")]
+            span,
+        });
+    }
+}

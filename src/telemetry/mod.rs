@@ -1,0 +1,121 @@
+//! Counters, spans, events and metrics of a handle, for Redis and PostgreSQL alike.
+//!
+//! Clients report plain values through [`AcquireTrace`] and [`HoldTrace`]. The counters are always
+//! kept; events are queued only with feature `tracing` or `metrics`.
+//!
+//! Invariants:
+//! 1. Reporting calls no application code. The one exception is an acquisition's span, opened in
+//!    the caller's task before anything is sent, because only there is its parent known.
+//! 2. Reporting never blocks: when the queue is full, the event is dropped and counted.
+
+mod acquire;
+#[cfg_attr(
+    not(feature = "tracing"),
+    expect(dead_code, reason = "only that feature reads every field")
+)]
+mod event;
+mod hold;
+#[cfg(feature = "metrics")]
+mod meter;
+#[cfg(any(feature = "tracing", feature = "metrics"))]
+mod queue;
+mod stats;
+#[cfg(feature = "tracing")]
+mod trace;
+mod ttl_usage;
+
+pub(crate) use acquire::AcquireTrace;
+pub(crate) use event::{By, Votes};
+pub(crate) use hold::HoldTrace;
+pub use stats::Stats;
+
+use event::{Event, Level};
+use std::fmt;
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use ttl_usage::TtlUsageHistogram;
+
+/// One handle's counters and event queue.
+pub(crate) struct Telemetry {
+    ttl_usage: Mutex<TtlUsageHistogram>,
+    /// Warn when the p99 hold time exceeds this percentage of the TTL; zero never warns.
+    warn_percent: AtomicU32,
+    acquired: AtomicU64,
+    not_acquired: AtomicU64,
+    lost: AtomicU64,
+    next_lock_id: AtomicU64,
+    process: u32,
+    #[cfg(any(feature = "tracing", feature = "metrics"))]
+    queue: queue::Queue,
+}
+
+impl Telemetry {
+    /// `addresses` label the servers in events, and must contain no credentials.
+    #[cfg_attr(
+        not(any(feature = "tracing", feature = "metrics")),
+        expect(unused_variables, reason = "only events name servers")
+    )]
+    pub(crate) fn new(addresses: impl IntoIterator<Item = Arc<str>>) -> Arc<Self> {
+        Arc::new(Self {
+            ttl_usage: Mutex::new(TtlUsageHistogram::new()),
+            warn_percent: AtomicU32::new(0),
+            acquired: AtomicU64::new(0),
+            not_acquired: AtomicU64::new(0),
+            lost: AtomicU64::new(0),
+            next_lock_id: AtomicU64::new(0),
+            process: std::process::id(),
+            #[cfg(any(feature = "tracing", feature = "metrics"))]
+            queue: queue::Queue::new(addresses.into_iter().collect()),
+        })
+    }
+
+    pub(crate) fn warn_above(&self, percent: u32) {
+        self.warn_percent.store(percent, Ordering::Relaxed);
+    }
+
+    pub(crate) fn stats(&self) -> Stats {
+        Stats {
+            acquired: self.acquired.load(Ordering::Relaxed),
+            not_acquired: self.not_acquired.load(Ordering::Relaxed),
+            lost: self.lost.load(Ordering::Relaxed),
+            held_percent_p99: self.ttl_usage().p99_percent(),
+            #[cfg(any(feature = "tracing", feature = "metrics"))]
+            events_dropped: self.queue.dropped(),
+            #[cfg(not(any(feature = "tracing", feature = "metrics")))]
+            events_dropped: 0,
+        }
+    }
+
+    /// Waits up to `at_most` until all queued events have been emitted.
+    pub(crate) async fn emitted(&self, at_most: Duration) {
+        #[cfg(any(feature = "tracing", feature = "metrics"))]
+        self.queue.emitted(at_most).await;
+        #[cfg(not(any(feature = "tracing", feature = "metrics")))]
+        let _: Duration = at_most;
+    }
+
+    /// Builds and queues an event if its level is enabled.
+    #[cfg(any(feature = "tracing", feature = "metrics"))]
+    fn record(&self, level: Level, event: impl FnOnce() -> Event) {
+        if queue::is_wanted(level) {
+            self.queue.push(event());
+        }
+    }
+
+    #[cfg(not(any(feature = "tracing", feature = "metrics")))]
+    #[expect(clippy::unused_self, reason = "same signature as with the features")]
+    fn record(&self, _: Level, _: impl FnOnce() -> Event) {}
+
+    fn ttl_usage(&self) -> MutexGuard<'_, TtlUsageHistogram> {
+        self.ttl_usage
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl fmt::Debug for Telemetry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Telemetry").finish_non_exhaustive()
+    }
+}
