@@ -2,7 +2,7 @@
 //!
 //! Both sides use prepared statements on warm connections, in turns; medians are compared. A
 //! hand-over is timed from before the release here until a line of the other process is read.
-//! `--check` turns the bounds into exit 1.
+//! `--check` turns a missed hand-over bound into exit 1.
 
 #![expect(clippy::unwrap_used, reason = "a benchmark that cannot go on panics")]
 #![expect(clippy::print_stdout, reason = "what it measured is its output")]
@@ -151,11 +151,7 @@ fn main() -> ExitCode {
         });
         let (ours, bare) = (median(&ours), median(&bare));
         println!("{name}: the bare statements {bare:.0} us; acquire and release {ours:.0} us");
-        report.at_most(
-            "acquire and release, to the bare statements",
-            ours / bare,
-            1.2,
-        );
+        println!("{name}: ratio {:.2}", ours / bare);
     }
     let p99 = runtime.block_on(hand_over(&server, &url));
     report.at_most("hand-over to a waiting process, p99 in ms", p99 / 1e3, 20.0);

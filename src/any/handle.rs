@@ -2,7 +2,7 @@
 
 use super::request::Lock;
 use crate::error::Error;
-use crate::{Redlock, Remaining};
+use crate::{Redlock, Remaining, Stats};
 use std::time::Duration;
 
 /// A handle on locks of either kind; cheap to clone.
@@ -21,7 +21,7 @@ impl Locks {
     pub fn is_postgres(url: &str) -> bool {
         ["postgres://", "postgresql://"]
             .iter()
-            .any(|scheme| url.starts_with(scheme))
+            .any(|scheme| url.trim_start().to_lowercase().starts_with(scheme))
     }
 
     /// Connects by URL, with default settings.
@@ -71,6 +71,11 @@ impl Locks {
             #[cfg(feature = "postgres")]
             Self::Postgres(locks) => Lock::Postgres(locks.lock(resource.as_ref())),
         }
+    }
+
+    /// Returns the counters of this handle and its clones.
+    pub fn stats(&self) -> Stats {
+        either!(self, locks => locks.stats())
     }
 
     /// Refuses new locks, and waits until nothing is unanswered; see [`Redlock::close`].

@@ -1,10 +1,9 @@
-//! Barriers at a PostgreSQL database: fences (R24), and keys of what is to be done once.
+//! Fencing checks and idempotency keys, enforced in the transaction of a PostgreSQL write.
 //!
-//! A lock that expires cannot stop a holder that pauses between its last look at the lock and its
-//! write, and no lock remembers that the work was done already. The database can do both, in the
-//! transaction of the write itself: [`fence`] refuses a holder that was overtaken, [`once`] finds
-//! what was done before. Each is one statement; the result that [`once`] finds is [stored](store) by
-//! another, unless [`commit_once`] does both at the end.
+//! A lock cannot stop a holder that is paused just before its write, and does not record that work
+//! was already done. The database can do both: [`fence`] rejects a stale holder, and [`once`]
+//! detects a repeat. Each is one statement. [`store`] saves the result that repeats receive;
+//! [`commit_once`] claims the key, stores the result and commits.
 //!
 //! ```no_run
 //! use quorumlock::guarded::Proof;
@@ -24,16 +23,16 @@
 //! }
 //! ```
 //!
-//! The work is done by functions in the database, which [`install`] puts there. [`SQL`] is their
-//! text, so that other languages and `psql` call the same ones; `docs/once.md` shows how.
+//! These wrap SQL functions created by [`install`]. Other languages and `psql` can call the same
+//! functions, defined in [`SQL`].
 //!
 //! Invariants:
-//! 1. A write behind a fence is committed only if no newer holder's was before it.
-//! 2. Of all transactions that claim one key, one that stored its effect is committed.
+//! 1. A fenced write never commits after a newer holder's fenced write.
+//! 2. Of all transactions that claim one key, at most one commits as the first.
 //!
-//! What it does not do: undo what left the database, such as a letter or a call to somebody else.
+//! Effects outside the database, such as sending an email, are not covered.
 
-use super::fault::words_of;
+use super::fault::describe;
 use crate::guarded::Proof;
 use crate::quorum::{Fence, Stale};
 use std::borrow::Cow;
@@ -46,50 +45,47 @@ use tokio_postgres::{Client, Error, Transaction};
 /// The tables and functions, as text for `psql` or a migration.
 pub const SQL: &str = include_str!("barriers.sql");
 
-/// Keeps two installations at the same time from tripping over each other; a number of no meaning.
-const INSTALLING: &str = "SET LOCAL client_min_messages = warning; \
+/// Serializes concurrent installations; the lock number is arbitrary.
+const INSTALL_LOCK: &str = "SET LOCAL client_min_messages = warning; \
     SELECT pg_advisory_xact_lock(7166402847317920529)";
 
-/// Whether a thing is to be done now, or was done before.
+/// Whether an operation is new or a repeat.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
 pub enum Once {
-    /// Nobody has done it: this transaction is to do it.
+    /// This transaction should perform the operation.
     First,
-    /// It is done; this is what was stored then, if anything was.
+    /// The operation was already performed; contains its stored result, if any.
     Again(Option<String>),
 }
 
-/// Why a barrier let nothing pass, or is not known to have.
-///
-/// The transaction has failed with it and can only be rolled back.
+/// Why a barrier rejected a transaction, or failed. Roll the transaction back.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Refused {
-    /// A newer holder has been there: it says the number seen.
+    /// A newer holder has passed the fence.
     Stale(Stale),
-    /// The proof is of another resource, whose numbers this one's cannot be compared with.
+    /// The proof belongs to another resource, so its token is not comparable.
     OtherResource {
         /// The resource that was locked.
         resource: Vec<u8>,
     },
-    /// The key was used for another payload: two different things have one name.
+    /// The key was already used with a different payload.
     OtherPayload,
-    /// A result was given for a key that was not claimed, or has its result.
+    /// The key was not claimed, or already has a result.
     NotClaimed,
-    /// The database has not got the functions: [`install`] puts them there.
+    /// The SQL functions are missing; see [`install`].
     NotInstalled,
-    /// Another transaction was in the way; the same again, from its beginning, may pass.
+    /// A conflict with another transaction. Retrying the whole transaction may succeed.
     TryAgain(Error),
-    /// The server refused for another reason, or no answer came.
+    /// Any other server or connection error.
     Server(Error),
 }
 
 impl Refused {
-    /// The number that the resource has seen, if it was that which refused.
+    /// The latest fencing token that the resource has seen, if the holder was stale.
     ///
-    /// After the masters' counters were lost, [`raise_fence`](crate::Redlock::raise_fence) to it
-    /// lets new holders in again.
+    /// If the masters lost their counters, pass it to [`raise_fence`](crate::Redlock::raise_fence).
     pub fn seen(&self) -> Option<Fence> {
         match self {
             Self::Stale(stale) => Some(stale.seen),
@@ -97,7 +93,7 @@ impl Refused {
         }
     }
 
-    /// Whether a newer holder has been there.
+    /// Whether a newer holder has passed the fence.
     pub fn is_stale(&self) -> bool {
         self.seen().is_some()
     }
@@ -109,24 +105,23 @@ impl fmt::Display for Refused {
             Self::Stale(stale) => write!(f, "a stale holder was refused: {stale}"),
             Self::OtherResource { resource } => write!(
                 f,
-                "the fencing number is of another resource, \"{}\": lock the one that is written to",
+                "the fencing token belongs to another resource, \"{}\": lock the one that is written to",
                 resource.escape_ascii()
             ),
-            Self::OtherPayload => f.write_str(
-                "the key was used for another payload: give each thing that is to be done once a \
-                 key of its own",
-            ),
+            Self::OtherPayload => {
+                f.write_str("the key was used for another payload: give each operation its own key")
+            }
             Self::NotClaimed => f.write_str(
-                "the key was not claimed, or has its result: ask `once` first, and store one \
-                 result if it says that this is the first time",
+                "the key was not claimed, or already has a result: call `store` once, after \
+                 `once` returned `First`",
             ),
             Self::NotInstalled => f.write_str(
                 "this database has no barriers yet: call `barriers::install`, or run barriers.sql",
             ),
             Self::TryAgain(error) => write!(
                 f,
-                "another transaction was in the way, try again from the beginning: {}",
-                words_of(error)
+                "conflict with another transaction, retry from the beginning: {}",
+                describe(error)
             ),
             Self::Server(error) => write!(f, "the barrier failed: {}", explained(error)),
         }
@@ -148,12 +143,12 @@ impl std::error::Error for Refused {
 
 impl From<Error> for Refused {
     fn from(error: Error) -> Self {
-        let Some(told) = error.as_db_error() else {
+        let Some(db_error) = error.as_db_error() else {
             return Self::Server(error);
         };
-        match told.code().code() {
+        match db_error.code().code() {
             "QL001" => {
-                seen_in(told).map_or(Self::Server(error), |seen| Self::Stale(Stale { seen }))
+                seen_in(db_error).map_or(Self::Server(error), |seen| Self::Stale(Stale { seen }))
             }
             "QL002" => Self::OtherPayload,
             "QL003" => Self::NotClaimed,
@@ -164,8 +159,8 @@ impl From<Error> for Refused {
     }
 }
 
-/// What a call of a barrier failed with, beside which the caller's own statements are not.
-fn of_call(error: Error) -> Refused {
+/// Classifies an error of a barrier's own statement, as opposed to one of the caller's.
+fn call_failed(error: Error) -> Refused {
     match error.code().map(SqlState::code) {
         // No such schema, function or table.
         Some("3F000" | "42883" | "42P01") => Refused::NotInstalled,
@@ -173,11 +168,11 @@ fn of_call(error: Error) -> Refused {
     }
 }
 
-fn seen_in(told: &DbError) -> Option<Fence> {
-    told.detail()?.parse().ok().and_then(Fence::new)
+fn seen_in(db_error: &DbError) -> Option<Fence> {
+    db_error.detail()?.parse().ok().and_then(Fence::new)
 }
 
-/// What the server said, and what to do about some of it.
+/// The server's message, with a remedy where one is known.
 fn explained(error: &Error) -> String {
     let advice = match error.code().map(SqlState::code) {
         Some("42501") => "; barriers.sql says which rights a user needs",
@@ -185,41 +180,38 @@ fn explained(error: &Error) -> String {
         Some("25P02") => "; an earlier statement of the transaction has failed",
         _ => "",
     };
-    words_of(error) + advice
+    describe(error) + advice
 }
 
-/// Puts the tables and functions into the database, in a schema `quorumlock`.
+/// Creates the tables and functions in the schema `quorumlock`. Idempotent.
 ///
-/// Harmless where they are already. It needs the right to create a schema; applications without it
-/// leave this to whoever migrates the database, with [`SQL`].
+/// Requires the privilege to create a schema. Without it, run [`SQL`] in a migration.
 ///
 /// # Errors
-/// [`Refused::Server`]: no right to do so, or no answer.
+/// [`Refused::Server`]: a missing privilege, or no response.
 ///
 /// # Cancel safety
-/// A dropped future may have installed all of it, or nothing.
+/// If the future is dropped, either everything or nothing is installed.
 pub async fn install(client: &mut Client) -> Result<(), Refused> {
     let installation = client.transaction().await?;
-    installation.batch_execute(INSTALLING).await?;
+    installation.batch_execute(INSTALL_LOCK).await?;
     installation.batch_execute(SQL).await?;
     Ok(installation.commit().await?)
 }
 
-/// Lets this holder write, and none before it, up to the end of the transaction.
+/// Rejects a stale holder, and blocks other holders of `resource` until the transaction ends.
 ///
-/// Call it first in a transaction: at the isolation level READ COMMITTED, what was read before it
-/// may be out of date. Other holders of the resource wait here until the transaction ends. Many
-/// writes may follow, and many transactions with the same proof. `resource` is what has to be locked
-/// for these writes. A nested transaction that is rolled back takes the fence with it.
+/// Call it first: at READ COMMITTED, anything read earlier may be out of date. One proof can serve
+/// many writes and transactions. Rolling back a nested transaction undoes its fence.
 ///
 /// # Errors
-/// - [`Refused::Stale`]: a newer holder has been there.
-/// - [`Refused::OtherResource`]: the proof is of another lock; nothing was asked.
-/// - [`Refused::TryAgain`]: one was there meanwhile, at REPEATABLE READ or SERIALIZABLE.
-/// - any other [`Refused`] but those of keys.
+/// - [`Refused::Stale`]: a newer holder has passed the fence.
+/// - [`Refused::OtherResource`]: the proof is not for `resource`; nothing was sent.
+/// - [`Refused::TryAgain`]: a concurrent holder, at REPEATABLE READ or SERIALIZABLE.
+/// - [`Refused::NotInstalled`], [`Refused::Server`]: the call failed.
 ///
 /// # Cancel safety
-/// A dropped future may have let the holder in, which ends with the transaction.
+/// If the future is dropped, the check may still run as part of the transaction.
 pub async fn fence(
     transaction: &Transaction<'_>,
     resource: impl AsRef<[u8]>,
@@ -242,52 +234,52 @@ pub async fn fence(
             ],
         )
         .await
-        .map_err(of_call)?;
+        .map_err(call_failed)?;
     Ok(())
 }
 
-/// Says whether this transaction is the first to do what the key names.
+/// Claims an idempotency key, or returns the result of the transaction that claimed it first.
 ///
-/// Of several at once one is told [`Once::First`]. The others wait for its end, and hear
-/// [`Once::Again`] if it commits; if it fails, one of them is the first. `payload` is what is asked
-/// for, in any form that is always the same. The key is free again if the transaction is rolled back.
+/// Among concurrent callers one gets [`Once::First`]. The others wait, and get [`Once::Again`] if
+/// it commits; if it rolls back, one of them becomes the first. `payload` is any deterministic
+/// description of the request.
 ///
 /// # Errors
-/// - [`Refused::OtherPayload`]: the key was used for something else.
-/// - [`Refused::TryAgain`]: it was done meanwhile, at REPEATABLE READ or SERIALIZABLE.
-/// - any other [`Refused`] but those of fences.
+/// - [`Refused::OtherPayload`]: the key was used with a different payload.
+/// - [`Refused::TryAgain`]: a concurrent claim, at REPEATABLE READ or SERIALIZABLE.
+/// - [`Refused::NotInstalled`], [`Refused::Server`]: the call failed.
 ///
 /// # Cancel safety
-/// A dropped future may have claimed the key, which is kept only if the transaction is committed.
+/// If the future is dropped, the key may be claimed; the claim lasts only if the transaction
+/// commits.
 pub async fn once(
     transaction: &Transaction<'_>,
     key: &str,
     payload: &str,
 ) -> Result<Once, Refused> {
-    ask_once(transaction, key, payload, None).await
+    claim(transaction, key, payload, None).await
 }
 
-/// Commits the transaction, unless what the key names was done before.
+/// Claims the key with its result and commits, or rolls back and returns [`Once::Again`] on a
+/// repeat.
 ///
-/// With its result, and as one statement more: for work that is nothing but writes in this
-/// transaction. What was done before is done again and rolled back, and the answer is
-/// [`Once::Again`]. Of several at once the others wait here for the first one's end. Work that
-/// reaches out of the database asks [`once`] before it begins. A nested transaction is only released:
-/// what it did is kept once the outermost one is committed.
+/// This adds one statement, and suits work that only writes in this transaction. Work with external
+/// effects should call [`once`] first. Concurrent callers wait for the first to finish. A nested
+/// transaction becomes durable only when the outermost one commits.
 ///
 /// # Errors
-/// As [`once`]; the transaction is rolled back. After [`Refused::Server`] without an answer it may
-/// have been committed, which the same again will tell.
+/// As [`once`]; the transaction is rolled back. If the connection failed, it may have committed:
+/// retry to find out.
 ///
 /// # Cancel safety
-/// A dropped future may have committed the transaction, or rolled it back.
+/// If the future is dropped, the transaction may have been committed or rolled back.
 pub async fn commit_once(
     transaction: Transaction<'_>,
     key: &str,
     payload: &str,
     result: &str,
 ) -> Result<Once, Refused> {
-    let once = ask_once(&transaction, key, payload, Some(result)).await?;
+    let once = claim(&transaction, key, payload, Some(result)).await?;
     match once {
         Once::First => transaction.commit().await?,
         Once::Again(_) => transaction.rollback().await?,
@@ -295,7 +287,7 @@ pub async fn commit_once(
     Ok(once)
 }
 
-async fn ask_once(
+async fn claim(
     transaction: &Transaction<'_>,
     key: &str,
     payload: &str,
@@ -311,7 +303,7 @@ async fn ask_once(
             ],
         )
         .await
-        .map_err(of_call)?;
+        .map_err(call_failed)?;
     Ok(if row.try_get(0)? {
         Once::First
     } else {
@@ -319,17 +311,16 @@ async fn ask_once(
     })
 }
 
-/// Stores what came of it, for all who ask later.
+/// Stores the result that repeats of `key` will receive.
 ///
-/// Where the result comes from a statement, `quorumlock.store(key, result)` can be called in that
-/// statement itself, and costs none of its own.
+/// To save a round trip, call `quorumlock.store(key, result)` in the statement that produces it.
 ///
 /// # Errors
-/// - [`Refused::NotClaimed`]: the key was not claimed by [`once`], or has its result.
-/// - any other [`Refused`] but those of fences.
+/// - [`Refused::NotClaimed`]: [`once`] has not claimed the key, or it already has a result.
+/// - [`Refused::NotInstalled`], [`Refused::Server`]: the call failed.
 ///
 /// # Cancel safety
-/// A dropped future may have stored it, which is kept only if the transaction is committed.
+/// If the future is dropped, the result may be stored; it lasts only if the transaction commits.
 pub async fn store(transaction: &Transaction<'_>, key: &str, result: &str) -> Result<(), Refused> {
     transaction
         .query_typed(
@@ -337,21 +328,20 @@ pub async fn store(transaction: &Transaction<'_>, key: &str, result: &str) -> Re
             &[(&key, Type::TEXT), (&result, Type::TEXT)],
         )
         .await
-        .map_err(of_call)?;
+        .map_err(call_failed)?;
     Ok(())
 }
 
-/// Forgets keys claimed, and holders shown, longer ago than `age`; says how many.
+/// Deletes keys and fences older than `age`, and returns their count.
 ///
-/// Who comes back after that time is taken for somebody new. Choose more than a job can be late and
-/// than the longest transaction lasts, by a wide margin, and call it now and then. It waits for no
-/// holder that is at work. It needs rights of its own, which [`SQL`] says.
+/// A later repeat or stale holder goes undetected, so choose an age well above any job delay or
+/// transaction length. Fences in use are skipped. [`SQL`] lists the required privileges.
 ///
 /// # Errors
-/// Any [`Refused`] but those of fences and keys.
+/// [`Refused::NotInstalled`], [`Refused::TryAgain`] or [`Refused::Server`].
 ///
 /// # Cancel safety
-/// A dropped future may have forgotten all of them, or none.
+/// If the future is dropped, either all or none are deleted.
 pub async fn forget(client: &Client, age: Duration) -> Result<u64, Refused> {
     let row = client
         .query_typed_one(
@@ -359,14 +349,12 @@ pub async fn forget(client: &Client, age: Duration) -> Result<u64, Refused> {
             &[(&age.as_secs_f64(), Type::FLOAT8)],
         )
         .await
-        .map_err(of_call)?;
+        .map_err(call_failed)?;
     let forgotten: i64 = row.try_get(0)?;
     Ok(forgotten.unsigned_abs())
 }
 
-/// A resource's name as text, the same as another language would give it.
-///
-/// Names are any bytes, PostgreSQL's text is not: others are written as it writes bytes, `\x00ff`.
+/// Converts a name to `text`. Names that are not valid text use the `bytea` form, `\x00ff`.
 fn text_of(resource: &[u8]) -> Cow<'_, str> {
     match str::from_utf8(resource) {
         Ok(text) if !text.contains('\0') && !text.starts_with("\\x") => Cow::Borrowed(text),
@@ -385,7 +373,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_text_where_they_can_be_and_never_meet() {
+    fn names_map_to_distinct_text() {
         for (name, text) in [
             (&b"payment:4821"[..], "payment:4821"),
             ("zahlung:\u{fc}".as_bytes(), "zahlung:\u{fc}"),

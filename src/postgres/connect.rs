@@ -1,229 +1,204 @@
-//! Connecting: how a session begins, and what is refused before a lock is asked of it.
-//!
-//! A session has a mark that only its own start-up can have given it. Where the mark is missing,
-//! something else answers than the session that we began: a pooler.
+//! Opens sessions, and refuses servers on which a session lock would be unsafe.
 
-use super::dial::{Driver, Target, Ways, targets};
-use super::fault::{fault_of, pooled, words_of};
-use super::memory::{Memory, Told};
-use super::statements::{OLDEST, UNBOUNDED, WATCHFUL, WHO};
-use crate::error::Error;
+use super::config::password_from_file;
+use super::fault::{bad_setting, describe, from_io, from_postgres, pooled, with_timeout};
+use super::quarantine::Quarantine;
+use super::session::{Path, RESPONSE_TIMEOUT, Session};
+use super::transport::{Handshake, Target, first_success};
+use crate::driver::clock;
 use crate::master::{Fault, FaultKind};
-use redis::io::tcp::socket2::Socket;
-use std::fmt;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
+use std::path::PathBuf;
 use std::time::Duration;
-use tokio::time::timeout;
-use tokio_postgres::config::Host;
+use tokio_postgres::config::SslMode;
 use tokio_postgres::error::SqlState;
-use tokio_postgres::{CancelToken, Client, Config};
+use tokio_postgres::{Config, NoTls, Row};
 
-/// How long a connection may take to be made unless the URL says another `connect_timeout`.
-const CONNECT_AT_MOST: Duration = Duration::from_secs(5);
-/// After so long without a sign of the server the system asks for one, …
-const IDLE: Duration = Duration::from_secs(10);
-/// … so often, …
-const INTERVAL: Duration = Duration::from_secs(3);
-/// … and after so many questions without an answer it gives the connection up.
-const PROBES: u32 = 3;
+const DEFAULT_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Makes connections to one server, which may be in one of several places.
-pub(super) struct Dialer {
-    config: Config,
-    targets: Vec<Target>,
-    pub(super) address: Arc<str>,
-    ways: Ways,
-    pub(super) told: Told,
+/// The first version with `pg_current_xact_id()`.
+const MIN_VERSION: i32 = 130_000;
+
+/// Defaults meant for ordinary sessions must not interrupt a wait or lose a fencing token.
+const STARTUP_OPTIONS: &str = "-c statement_timeout=0 -c lock_timeout=0 -c synchronous_commit=on";
+
+/// Not every supported version has these settings, so they cannot be startup options.
+const DISABLE_TIMEOUTS: &str = "SELECT set_config(name, '0', false) \
+    FROM pg_catalog.pg_settings WHERE name IN ('idle_session_timeout', 'transaction_timeout')";
+
+/// Makes the server notice a waiter that has disconnected. Fails on some platforms.
+const CHECK_CLIENT: &str = "SELECT set_config(name, '1s', false) \
+    FROM pg_catalog.pg_settings WHERE name = 'client_connection_check_interval'";
+
+/// Opens sessions on the primary among the configured hosts. Runs on the background thread.
+pub(super) struct Connector {
+    pub(super) config: Config,
+    pub(super) passfile: Option<PathBuf>,
+    pub(super) tls: Box<dyn Handshake>,
+    pub(super) quarantine: Quarantine,
 }
 
-/// A connection that was made.
-pub(super) struct Opened {
-    pub(super) client: Client,
-    pub(super) driver: Driver,
-    /// A copy: the connection ends with the last one, or when one is shut down.
-    pub(super) socket: Socket,
-}
-
-/// What a server says of itself.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Identity {
-    pub(super) pid: i32,
-    pub(super) between: Between,
-    pub(super) memory: Memory,
-}
-
-/// What is between us and a server, and could fail without a word.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Between {
-    /// Nothing: both are on one host.
-    Nothing,
-    /// A network, whose silence both sides count.
-    Network,
-    /// A proxy, or somebody who translates addresses: he may keep the server's connection for us.
-    Somebody,
-}
-
-impl Between {
-    /// By the address that we have, and the one from which the server hears us.
-    fn judge(ours: Option<SocketAddr>, heard: Option<(IpAddr, u16)>) -> Self {
-        match (ours.map(|ours| (ours.ip(), ours.port())), heard) {
-            (None, None) => Self::Nothing,
-            (ours, heard) if ours == heard => Self::Network,
-            _ => Self::Somebody,
-        }
-    }
-}
-
-impl Dialer {
-    /// Checks the settings as far as that can be done without a server.
-    pub(super) fn new(mut config: Config, ways: Ways) -> Result<Self, Error> {
-        let targets = targets(&config);
-        if targets.is_empty() {
-            return Err(Error::configuration(
-                "the URL of the PostgreSQL server names no host",
-            ));
-        }
-        // Not repeated: it is the end of a password.
-        let odd = |host: &Host| matches!(host, Host::Tcp(name) if name.contains('@'));
-        if config.get_hosts().iter().any(odd) {
-            return Err(Error::configuration(
-                "the URL of the PostgreSQL server has an '@' too many: write %40 for one in a password",
-            ));
-        }
-        if config.get_keepalives_interval().is_none() {
-            config
-                .keepalives_idle(IDLE)
-                .keepalives_interval(INTERVAL)
-                .keepalives_retries(PROBES);
-        }
-        let addresses: Vec<String> = targets.iter().map(Target::address).collect();
-        Ok(Self {
-            address: addresses.join(",").into(),
-            config,
-            targets,
-            ways,
-            told: Told::default(),
-        })
+impl Connector {
+    /// The host list, without credentials.
+    pub(super) fn address(&self) -> String {
+        let show = |target: &Target| format!("{}:{}", target.name, target.port);
+        Vec::from_iter(Target::all(&self.config).iter().map(show)).join(",")
     }
 
-    /// Every place where the server may be.
-    pub(super) fn places(&self) -> impl Iterator<Item = usize> + use<> {
-        0..self.targets.len()
+    pub(super) async fn connect(&self) -> Result<Session, Fault> {
+        let targets = Target::all(&self.config).into_iter();
+        first_success(targets.map(|target| self.connect_to(target)).collect()).await
     }
 
-    /// Connects to that place.
-    pub(super) async fn open(&self, place: usize, mark: &str) -> Result<Opened, Fault> {
+    /// Asks the server to cancel the session's running statement.
+    pub(super) async fn cancel(&self, session: &Session) -> Result<(), Fault> {
+        let (target, token) = (&session.target, session.client.cancel_token());
+        let socket = target.open(&self.config).await?;
+        self.handshake(target)
+            .cancel(token, socket, &target.name)
+            .await
+    }
+
+    fn handshake(&self, target: &Target) -> &dyn Handshake {
+        if target.is_tcp() { &*self.tls } else { &NoTls }
+    }
+
+    async fn connect_to(&self, target: Target) -> Result<Session, Fault> {
+        // A backend that lacks this startup option was not started by us: a pooler lent it.
+        let nonce = uuid::Uuid::new_v4().simple().to_string();
+        let limit = self
+            .config
+            .get_connect_timeout()
+            .unwrap_or(&DEFAULT_CONNECT_TIMEOUT);
+        let mut session = with_timeout(*limit, self.log_in(target, &nonce)).await?;
+        with_timeout(RESPONSE_TIMEOUT, self.prepare(&mut session, &nonce)).await?;
+        Ok(session)
+    }
+
+    async fn log_in(&self, target: Target, nonce: &str) -> Result<Session, Fault> {
         let mut config = self.config.clone();
-        // What an administrator has set for ordinary sessions must not end one that holds or waits.
-        let ours = format!(
-            "-c quorumlock.session={mark} -c statement_timeout=0 -c lock_timeout=0 \
-             -c synchronous_commit=on"
-        );
-        let theirs = config.get_options().unwrap_or_default();
-        let options = format!("{theirs} {ours}");
-        config.options(options.trim_start());
-        let connecting = self.targets[place].connect(config, &self.ways);
-        match timeout(self.patience(), connecting).await {
-            Ok(opened) => opened.map(|(client, driver, socket)| Opened {
-                client,
-                driver,
-                socket,
-            }),
-            Err(_) => Err(Fault::new(FaultKind::Timeout)),
+        let options = self.config.get_options().unwrap_or_default();
+        config.options(format!("{options} -c quorumlock.session={nonce} {STARTUP_OPTIONS}").trim());
+        if !target.is_tcp() {
+            config.ssl_mode(SslMode::Disable);
         }
+        if config.get_password().is_none()
+            && let Some(password) = self.stored_password(&target).await
+        {
+            config.password(password);
+        }
+        let socket = target.open(&config).await?;
+        let duplicate = socket.duplicate().map_err(from_io)?;
+        let (client, connection) = self
+            .handshake(&target)
+            .start(config, socket, &target.name)
+            .await?;
+        Ok(Session::new(client, connection, duplicate, target))
     }
 
-    /// Has the server in that place give up what a session waits for.
-    pub(super) async fn cancel(&self, place: usize, token: CancelToken) -> Result<(), Fault> {
-        self.targets[place].cancel(token, &self.ways).await
+    /// Reads the password file anew for each connection, so that passwords can rotate.
+    async fn stored_password(&self, target: &Target) -> Option<String> {
+        let path = self.passfile.clone()?;
+        let login = std::env::var("LOGNAME").unwrap_or_default();
+        let user = self.config.get_user().unwrap_or(&login);
+        let database = self.config.get_dbname().unwrap_or(user);
+        let mut entry = [&target.name, &target.port.to_string(), database, user].map(str::to_owned);
+        let is_tcp = target.is_tcp();
+        let find = move || {
+            let found = password_from_file(&path, &entry);
+            // An entry for localhost also matches a Unix socket.
+            entry[0] = "localhost".to_owned();
+            found.or_else(|| (!is_tcp).then(|| password_from_file(&path, &entry))?)
+        };
+        tokio::task::spawn_blocking(find).await.ok()?
     }
 
-    /// How long a connection to one place may take to be made.
-    fn patience(&self) -> Duration {
-        let told = self.config.get_connect_timeout().copied();
-        told.unwrap_or(CONNECT_AT_MOST)
+    async fn prepare(&self, session: &mut Session, nonce: &str) -> Result<(), Fault> {
+        let row = session
+            .client
+            .query_typed_one(include_str!("identify.sql"), &[])
+            .await;
+        let row = row.map_err(identify_failed)?;
+        let is_direct = column::<&str>(&row, "nonce")? == nonce;
+        check_server(
+            column(&row, "version")?,
+            column(&row, "standby")?,
+            is_direct,
+        )?;
+        let millis = |name| {
+            column::<i64>(&row, name).map(|ms| u64::try_from(ms).ok().map(Duration::from_millis))
+        };
+        session.max_ttl = millis("max_ttl")?.ok_or_else(|| bad_max_ttl("it is negative"))?;
+        // The ages are negative if the server's clock was set back.
+        session.quarantined_until = self.quarantine.end(
+            column(&row, "started")?,
+            session.max_ttl,
+            millis("uptime")?.unwrap_or_default(),
+            millis("age_at_start")?.unwrap_or_default(),
+            clock::now(),
+        );
+        session.pid = column(&row, "pid")?;
+        let local = session.socket.local_addr().map_err(from_io)?.as_socket();
+        let seen = column::<Option<_>>(&row, "client_ip")?.zip(column(&row, "client_port")?);
+        session.path = path(local, seen);
+        let (required, _optional) = tokio::join!(
+            session.client.batch_execute(DISABLE_TIMEOUTS),
+            session.client.batch_execute(CHECK_CLIENT)
+        );
+        required.map_err(from_postgres)
     }
 }
 
-/// Refuses servers whose locks would be none; `ours` is our own address in the network.
-pub(super) async fn identify(
-    client: &Client,
-    ours: Option<SocketAddr>,
-    mark: &str,
-) -> Result<Identity, Fault> {
-    let row = client.query_typed_one(WHO, &[]).await;
-    let row = row.map_err(|error| unanswered(&error))?;
-    let unreadable = |error| fault_of(&error);
-    let version: i32 = row.try_get(0).map_err(unreadable)?;
-    let standby: bool = row.try_get(1).map_err(unreadable)?;
-    let found: String = row.try_get(2).map_err(unreadable)?;
-    judge(version, standby, found == mark)?;
-    if row.try_get::<_, i64>(6).map_err(unreadable)? < 0 {
-        return Err(bad_longest("it is below zero"));
-    }
-    let address: Option<String> = row.try_get(3).map_err(unreadable)?;
-    let port: Option<i32> = row.try_get(4).map_err(unreadable)?;
-    let address = address.and_then(|address| address.parse().ok());
-    let port = port.and_then(|port| u16::try_from(port).ok());
-    let identity = Identity {
-        between: Between::judge(ours, address.zip(port)),
-        pid: row.try_get(5).map_err(unreadable)?,
-        memory: Memory::read(&row).map_err(unreadable)?,
-    };
-    let watchful = async { client.batch_execute(WATCHFUL).await.unwrap_or(()) };
-    let (set, ()) = tokio::join!(client.batch_execute(UNBOUNDED), watchful);
-    set.map_err(|error| fault_of(&error))?;
-    Ok(identity)
+fn column<'a, T: tokio_postgres::types::FromSql<'a>>(row: &'a Row, name: &str) -> Result<T, Fault> {
+    row.try_get(name).map_err(from_postgres)
 }
 
-/// What it means that a server does not say who it is.
-fn unanswered(error: &tokio_postgres::Error) -> Fault {
-    let unknown = [SqlState::UNDEFINED_COLUMN, SqlState::UNDEFINED_FUNCTION];
-    if error.code().is_some_and(|code| unknown.contains(code)) {
-        return too_old("this one does not even know what it is asked");
+/// Compares our local address with the client address that the server sees.
+fn path(local: Option<SocketAddr>, seen: Option<(IpAddr, i32)>) -> Path {
+    match local.map(|local| (local.ip(), i32::from(local.port()))) {
+        local if local != seen => Path::Proxied,
+        Some(_) => Path::Direct,
+        None => Path::UnixSocket,
     }
-    // The only text that is read as a time there.
-    let no_time = [
-        SqlState::INVALID_DATETIME_FORMAT,
-        SqlState::INTERVAL_FIELD_OVERFLOW,
-    ];
-    if error.code().is_some_and(|code| no_time.contains(code)) {
-        return bad_longest(&words_of(error));
-    }
-    fault_of(error)
 }
 
-fn bad_longest(why: &str) -> Fault {
-    let told = format!("its quorumlock.longest_ttl is no time: {why}");
-    Fault::with_detail(FaultKind::BadMarker, told)
+fn check_server(version: i32, standby: bool, is_direct: bool) -> Result<(), Fault> {
+    if version < MIN_VERSION {
+        Err(too_old(&format!("this is {}", version / 10_000)))
+    } else if standby {
+        let detail = "a standby does not share its primary's locks: connect to the primary";
+        Err(Fault::with_detail(FaultKind::Replica, detail))
+    } else if is_direct {
+        Ok(())
+    } else {
+        Err(pooled("the options did not reach the server"))
+    }
 }
 
-fn too_old(found: &str) -> Fault {
-    let told = format!("PostgreSQL 13 or newer is needed, {found}");
-    Fault::with_detail(FaultKind::TooOld, told)
+fn identify_failed(error: tokio_postgres::Error) -> Fault {
+    match error.code() {
+        Some(&SqlState::UNDEFINED_COLUMN | &SqlState::UNDEFINED_FUNCTION) => {
+            too_old(&describe(&error))
+        }
+        // The query parses only one interval.
+        Some(&SqlState::INVALID_DATETIME_FORMAT | &SqlState::INTERVAL_FIELD_OVERFLOW) => {
+            bad_max_ttl(&describe(&error))
+        }
+        _ => from_postgres(error),
+    }
 }
 
-fn judge(version: i32, standby: bool, ours: bool) -> Result<(), Fault> {
-    if version < OLDEST {
-        return Err(too_old(&format!("this is {}", version / 10_000)));
-    }
-    if standby {
-        let told = "a standby, whose locks are its own: name the primary server";
-        return Err(Fault::with_detail(FaultKind::Replica, told));
-    }
-    if !ours {
-        return Err(pooled("it passed on no start-up options"));
-    }
-    Ok(())
+fn bad_max_ttl(cause: &str) -> Fault {
+    bad_setting(format!(
+        "quorumlock.longest_ttl is not a valid duration: {cause}"
+    ))
 }
 
-impl fmt::Debug for Dialer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Dialer")
-            .field("address", &self.address)
-            .finish_non_exhaustive()
-    }
+fn too_old(evidence: &str) -> Fault {
+    Fault::with_detail(
+        FaultKind::TooOld,
+        format!("PostgreSQL 13 or newer is needed: {evidence}"),
+    )
 }
 
 #[cfg(test)]
@@ -233,7 +208,7 @@ mod tests {
     #[test]
     fn servers_that_give_no_locks_are_refused_by_name() {
         let check = |version, standby, ours, expected: Option<FaultKind>| {
-            let refused = judge(version, standby, ours).err();
+            let refused = check_server(version, standby, ours).err();
             assert_eq!(refused.map(|fault| fault.kind()), expected);
         };
         check(150_002, false, true, None);
@@ -245,18 +220,18 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_hears_another_address_is_behind_somebody() {
-        let check = |ours: Option<&str>, heard: Option<&str>, expected| {
-            let [ours, heard] = [ours, heard].map(|of| of.map(|of| of.parse().unwrap()));
-            let heard = heard.map(|heard: SocketAddr| (heard.ip(), heard.port()));
-            assert_eq!(Between::judge(ours, heard), expected);
+    fn a_different_client_address_reveals_a_proxy() {
+        let check = |ours: Option<&str>, seen: Option<&str>, expected| {
+            let [ours, seen] = [ours, seen].map(|of| of.map(|of| of.parse().unwrap()));
+            let seen = seen.map(|seen: SocketAddr| (seen.ip(), seen.port().into()));
+            assert_eq!(path(ours, seen), expected);
         };
-        check(None, None, Between::Nothing);
-        check(Some("10.0.0.1:7"), Some("10.0.0.1:7"), Between::Network);
-        check(Some("[::1]:7"), Some("[::1]:7"), Between::Network);
-        check(Some("10.0.0.1:7"), Some("10.0.0.1:8"), Between::Somebody);
-        check(Some("10.0.0.1:7"), Some("10.0.0.2:7"), Between::Somebody);
-        check(Some("10.0.0.1:7"), None, Between::Somebody);
-        check(None, Some("127.0.0.1:7"), Between::Somebody);
+        check(None, None, Path::UnixSocket);
+        check(Some("10.0.0.1:7"), Some("10.0.0.1:7"), Path::Direct);
+        check(Some("[::1]:7"), Some("[::1]:7"), Path::Direct);
+        check(Some("10.0.0.1:7"), Some("10.0.0.1:8"), Path::Proxied);
+        check(Some("10.0.0.1:7"), Some("10.0.0.2:7"), Path::Proxied);
+        check(Some("10.0.0.1:7"), None, Path::Proxied);
+        check(None, Some("127.0.0.1:7"), Path::Proxied);
     }
 }

@@ -1,117 +1,138 @@
-//! What a failure of the server or its connection means, in the words of one master's [`Fault`].
-//!
-//! A fault holds no password: it is made of what the server answered, never of the URL (R29).
+//! Classifies server and connection errors as [`Fault`]s. The connection string is never quoted.
 
+use crate::ErrorKind;
 use crate::master::{Fault, FaultKind};
+use crate::quorum::Mending;
 use std::error::Error;
 use std::io;
 use std::iter::successors;
-use tokio_postgres::error::SqlState;
+use std::time::Duration;
 
-/// How the client says that it needs a password and has none.
-const NO_PASSWORD: &str = "password missing";
-/// How it begins to say what became of TLS.
-const TLS_FAILED: &str = "error performing TLS handshake";
+/// Errors that only their text identifies: the text, the kind, and the remedy.
+const BY_TEXT: [(&str, FaultKind, &str); 6] = [
+    (
+        "password missing",
+        FaultKind::Auth,
+        "give it in the URL, in PGPASSWORD, or in ~/.pgpass with mode 0600",
+    ),
+    (
+        "did not use channel binding",
+        FaultKind::BadMarker,
+        "channel_binding=require needs scram-sha-256 authentication in pg_hba.conf",
+    ),
+    (
+        ", no encryption",
+        FaultKind::Auth,
+        "if the server requires TLS, add sslmode=verify-full",
+    ),
+    (
+        "requires a valid client certificate",
+        FaultKind::Auth,
+        "give sslcert and sslkey",
+    ),
+    (
+        "UnknownIssuer",
+        FaultKind::Untrusted,
+        "name its issuer, or a self-signed certificate itself, with sslrootcert",
+    ),
+    (
+        "not valid for name",
+        FaultKind::Untrusted,
+        "add the host to the certificate's subjectAltName, or use sslmode=verify-ca",
+    ),
+];
 
-/// What this error of the client means.
-pub(super) fn fault_of(error: &tokio_postgres::Error) -> Fault {
-    let Some(told) = error.as_db_error() else {
-        return without_answer(error);
+pub(super) fn from_postgres(error: tokio_postgres::Error) -> Fault {
+    let text = describe(&error);
+    // How PgBouncer and RDS Proxy reject startup options.
+    if text.contains("unsupported startup parameter")
+        || text.contains("support command-line options")
+    {
+        return pooled(&text);
+    }
+    if let Some((_, kind, hint)) = BY_TEXT.iter().find(|(part, ..)| text.contains(part)) {
+        return Fault::with_detail(*kind, format!("{text}; hint: {hint}"));
+    }
+    let kind = match error.code().map(|code| code.code()) {
+        Some("42501") => FaultKind::NoPermission,
+        Some("3D000") => FaultKind::WrongPlace,
+        Some("25006") => FaultKind::ReadOnly,
+        Some("57P03") => FaultKind::Loading,
+        Some("57P01" | "57P02" | "57P04" | "57P05") => FaultKind::Terminated,
+        Some("53200") => FaultKind::OutOfMemory,
+        Some(code) if code.starts_with("28") => FaultKind::Auth,
+        Some(_) => FaultKind::Server,
+        None if error.is_closed() => FaultKind::ConnectionLost,
+        None if text.contains("TLS handshake") && text.contains("ertificate") => {
+            FaultKind::Untrusted
+        }
+        None if text.starts_with("authentication") || text.starts_with("invalid config") => {
+            FaultKind::Auth
+        }
+        None => causes(&error)
+            .find_map(|cause| cause.downcast_ref())
+            .map_or(FaultKind::Protocol, io_kind),
     };
-    let detail = words_of(error);
-    // Poolers' own words, for options that they cannot pass on.
-    let words = [
-        "unsupported startup parameter",
-        "support command-line options",
-    ];
-    if words.iter().any(|words| told.message().contains(words)) {
-        return pooled(&detail);
-    }
-    Fault::with_detail(kind_of(told.code()), detail)
+    Fault::with_detail(kind, text)
 }
 
-/// What the server said, or all that is known of a failure: the client's own text leaves both out.
-pub(super) fn words_of(error: &tokio_postgres::Error) -> String {
-    if let Some(told) = error.as_db_error() {
-        return format!("{} {}", told.code().code(), one_line(told.message()));
-    }
-    causes_of(error).fold(one_line(&error.to_string()), |words, cause| {
-        format!("{words}: {}", one_line(&cause.to_string()))
-    })
+pub(super) fn from_io(error: io::Error) -> Fault {
+    Fault::with_detail(io_kind(&error), error.to_string())
 }
 
-fn causes_of(error: &tokio_postgres::Error) -> impl Iterator<Item = &(dyn Error + 'static)> {
+/// One line with the SQLSTATE and message, or the chain of causes; `Display` omits both.
+pub(super) fn describe(error: &tokio_postgres::Error) -> String {
+    let text = match error.as_db_error() {
+        Some(error) => format!("{} {}", error.code().code(), error.message()),
+        None => causes(error).fold(error.to_string(), |text, cause| format!("{text}: {cause}")),
+    };
+    text.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+pub(super) fn pooled(evidence: &str) -> Fault {
+    let reason = "it does not forward the startup options that prove a session is ours alone, so \
+                  session mode cannot be told from transaction mode, where two clients could hold \
+                  one lock; connect to the server directly";
+    Fault::with_detail(FaultKind::Pooled, format!("{reason}: {evidence}"))
+}
+
+/// A server setting rules out the request.
+pub(super) fn bad_setting(detail: String) -> Fault {
+    Fault::with_detail(FaultKind::BadMarker, detail)
+}
+
+pub(super) fn error_kind(fault: &Fault) -> ErrorKind {
+    use FaultKind::{BadMarker, Pooled, Replica, TooOld};
+    match fault.kind() {
+        Replica | TooOld | Pooled | BadMarker => ErrorKind::BadConfiguration,
+        _ => ErrorKind::Unreachable,
+    }
+}
+
+/// Whether retrying is pointless.
+pub(super) fn is_permanent(fault: &Fault) -> bool {
+    fault.kind() == FaultKind::Replica || fault.kind().mending() == Mending::Lasting
+}
+
+pub(super) async fn with_timeout<T>(
+    limit: Duration,
+    work: impl Future<Output = Result<T, Fault>>,
+) -> Result<T, Fault> {
+    let result = tokio::time::timeout(limit, work).await;
+    result.unwrap_or_else(|_| Err(Fault::new(FaultKind::Timeout)))
+}
+
+fn causes(error: &tokio_postgres::Error) -> impl Iterator<Item = &(dyn Error + 'static)> {
     successors(error.source(), |cause| (**cause).source())
 }
 
-/// Something stands between us and the server, and hands out its sessions.
-pub(super) fn pooled(detail: &str) -> Fault {
-    let why = "each statement may run in another session there, and a lock would stay behind in \
-               one of them: name the server itself, not its pooler";
-    Fault::with_detail(FaultKind::Pooled, format!("{why}; {detail}"))
-}
-
-/// Whether the server says that the wait which was asked for is over.
-pub(super) fn is_end_of_wait(error: &tokio_postgres::Error) -> bool {
-    error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE)
-}
-
-/// Whether the server says that it ends the session, and so did not do what was asked.
-pub(super) fn is_end_of_session(fault: &Fault) -> bool {
-    fault.kind() == FaultKind::Terminated
-}
-
-fn kind_of(code: &SqlState) -> FaultKind {
-    match code.code() {
-        "42501" => FaultKind::NoPermission,
-        "3D000" => FaultKind::WrongPlace,
-        "25006" => FaultKind::ReadOnly,
-        "57P03" => FaultKind::Loading,
-        "57P01" | "57P02" | "57P04" | "57P05" => FaultKind::Terminated,
-        "53200" => FaultKind::OutOfMemory,
-        code if code.starts_with("28") => FaultKind::Auth,
-        _ => FaultKind::Server,
-    }
-}
-
-fn without_answer(error: &tokio_postgres::Error) -> Fault {
-    let mut told = words_of(error);
-    let of_system = causes_of(error).find_map(|cause| cause.downcast_ref::<io::Error>());
-    let kind = match of_system {
-        _ if error.is_closed() => FaultKind::ConnectionLost,
-        // TLS of any kind says no more than this in words.
-        _ if told.starts_with(TLS_FAILED) && told.contains("ertificate") => FaultKind::Untrusted,
-        Some(error) => kind_of_system(error),
-        None if told.contains(NO_PASSWORD) => {
-            told.push_str(" (it is taken from the URL alone)");
-            FaultKind::Auth
-        }
-        // What the server asks of whoever logs in cannot be done.
-        None if told.starts_with("authentication") || told.starts_with("invalid config") => {
-            FaultKind::Auth
-        }
-        None => FaultKind::Protocol,
-    };
-    Fault::with_detail(kind, told)
-}
-
-/// What an error of the system means, before there was a connection.
-pub(super) fn fault_of_system(error: &io::Error) -> Fault {
-    Fault::with_detail(kind_of_system(error), one_line(&error.to_string()))
-}
-
-fn kind_of_system(error: &io::Error) -> FaultKind {
+fn io_kind(error: &io::Error) -> FaultKind {
+    use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, TimedOut, UnexpectedEof};
     match error.kind() {
-        io::ErrorKind::TimedOut => FaultKind::Timeout,
-        io::ErrorKind::ConnectionReset
-        | io::ErrorKind::ConnectionAborted
-        | io::ErrorKind::BrokenPipe
-        | io::ErrorKind::UnexpectedEof => FaultKind::ConnectionLost,
+        TimedOut => FaultKind::Timeout,
+        ConnectionReset | ConnectionAborted | BrokenPipe | UnexpectedEof => {
+            FaultKind::ConnectionLost
+        }
         _ => FaultKind::Unreachable,
     }
-}
-
-/// One line, whatever a server says: errors are read as one paragraph.
-fn one_line(text: &str) -> String {
-    text.split_whitespace().collect::<Vec<_>>().join(" ")
 }

@@ -1,49 +1,49 @@
 //! The handle on locks in PostgreSQL, and its settings.
 
-use super::asking::Wait;
-use super::connect::Dialer;
-use super::core::{Core, Refused};
-use super::dial::Ways;
-use super::home::Home;
-use super::idle::Idle;
+use super::config::Settings;
+use super::connect::Connector;
+use super::fault::{error_kind, is_permanent};
 use super::key::Key;
+use super::pool::Pool;
+use super::quarantine::Quarantine;
 use super::request::Lock;
 use super::session::Holder;
-use super::socket::Socket;
+use super::transport::{Handshake, Socket};
 use crate::answer::{Answer, MasterAnswer};
 use crate::error::Error;
 use crate::lock::Remaining;
-use crate::quorum::Patience;
+use crate::master::Keys;
+use crate::telemetry::Stats;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio_postgres::Config;
+use tokio_postgres::NoTls;
 use tokio_postgres::config::SslMode;
 use tokio_postgres::tls::{MakeTlsConnect, TlsConnect};
 
-/// How long a connection is kept that no lock uses: a server has few of them.
-const IDLE_AT_MOST: Duration = Duration::from_secs(60);
-
 /// A handle on the advisory locks of one PostgreSQL database; cheap to clone.
 ///
-/// Locks of two databases do not exclude each other, also on one server. It works from any runtime
-/// that can wait for sockets: a thread of its own looks after the connections that nobody uses.
+/// Locks in different databases never conflict, even on one server. The handle has its own I/O
+/// thread, and works from any tokio runtime with timers enabled.
 #[derive(Clone, Debug)]
 pub struct Locks {
-    core: Arc<Core>,
+    pool: Arc<Pool>,
 }
 
 impl Locks {
-    /// Connects by URL (`postgres://user:password@host/database`), or by key and value.
+    /// Connects with a libpq connection string: `postgres://user:password@host/database`, or
+    /// `key=value` pairs.
     ///
-    /// A server that cannot be reached yet is asked again with the first lock. One that may be in
-    /// several places has them all in its URL, parted by commas (or `%2C`).
+    /// Variables such as `PGPASSWORD` and `PGSSLMODE` supply what the string omits, except host,
+    /// port and database. Of several comma-separated hosts, the primary is used. An unreachable
+    /// server is not an error here; the first lock tries again.
     ///
     /// # Errors
-    /// - [`ErrorKind::BadConfiguration`](crate::ErrorKind::BadConfiguration): a URL that cannot be read, a standby, a pooler, or a
-    ///   server older than PostgreSQL 13.
-    /// - [`ErrorKind::Unreachable`](crate::ErrorKind::Unreachable): the server refuses user, password or database.
-    /// - [`ErrorKind::System`](crate::ErrorKind::System): the system gives no thread.
+    /// - [`BadConfiguration`](crate::ErrorKind::BadConfiguration): invalid or ambiguous settings, a
+    ///   standby, a pooler, or a server older than PostgreSQL 13.
+    /// - [`Unreachable`](crate::ErrorKind::Unreachable): the login, database or certificate is
+    ///   rejected.
+    /// - [`System`](crate::ErrorKind::System): the thread could not be started.
     ///
     /// # Cancel safety
     /// Dropping the future drops the handle.
@@ -51,27 +51,16 @@ impl Locks {
         Self::builder(url).connect().await
     }
 
-    /// Settings beyond a URL.
+    /// Starts building a handle with further settings.
     pub fn builder(url: impl AsRef<str>) -> Builder {
-        let config = with_commas(url.as_ref()).parse();
         Builder {
-            // Its words name the part that cannot be read, and none of the values.
-            config: config.map_err(|error: tokio_postgres::Error| {
-                let source = std::error::Error::source(&error).map(ToString::to_string);
-                let mut told = source.unwrap_or_else(|| error.to_string());
-                if told.contains("sslmode") || told.contains("sslrootcert") {
-                    told.push_str(
-                        "; sslmode=require checks the host and its certificate, and authorities are \
-                         named to the builder, or by --tls-ca",
-                    );
-                }
-                told
-            }),
-            ways: None,
+            url: url.as_ref().to_owned(),
+            connect_timeout: None,
+            connector: None,
             #[cfg(feature = "tls")]
-            authorities: None,
+            pem: super::tls::Pem::default(),
             prefix: Vec::new(),
-            idle: IDLE_AT_MOST,
+            idle_timeout: Duration::from_secs(60),
         }
     }
 
@@ -79,100 +68,103 @@ impl Locks {
     ///
     /// Nothing is sent until the request is [run](Lock::run) or [acquired](Lock::acquire).
     pub fn lock(&self, key: impl Into<Key>) -> Lock {
-        Lock::new(Arc::clone(&self.core), key.into())
+        Lock::new(Arc::clone(&self.pool), key.into())
     }
 
-    /// Who holds a lock now: nobody, one session, or several that share it.
+    /// Lists the sessions that hold a lock; there can be several if it is shared.
     ///
     /// # Errors
-    /// - [`ErrorKind::BadInput`](crate::ErrorKind::BadInput): an unusable name.
-    /// - [`ErrorKind::Unreachable`](crate::ErrorKind::Unreachable): the server did not answer.
-    /// - [`ErrorKind::Closed`](crate::ErrorKind::Closed): the handle was closed.
+    /// - [`BadInput`](crate::ErrorKind::BadInput): an invalid name.
+    /// - [`Unreachable`](crate::ErrorKind::Unreachable): the server did not respond.
+    /// - [`Closed`](crate::ErrorKind::Closed): the handle was closed.
     ///
     /// # Cancel safety
-    /// Cancel safe: it changes nothing.
+    /// Cancel safe.
     pub async fn holders(&self, key: impl Into<Key>) -> Result<Vec<Holder>, Error> {
-        let core = &self.core;
-        core.check_open()?;
-        let key = key.into();
-        key.check(&core.prefix).map_err(Error::bad_input)?;
-        let place = core.place(&key);
-        match core.holders(&place).await {
-            Ok(holders) => Ok(holders),
-            Err(fault) => {
-                let refused = Refused::Failed(fault);
-                let mut wait = Wait::begin(Patience::Once, Duration::MAX);
-                Err(core
-                    .explain(&refused, &key.resource(), &place, &mut wait)
-                    .await)
-            }
-        }
+        let (pool, key) = (&self.pool, key.into());
+        pool.check_open()?;
+        key.check(&pool.prefix).map_err(Error::bad_input)?;
+        let holders = pool.holders(key.on_server(&pool.prefix).id).await;
+        holders.map_err(|fault| pool.error(&Keys::One(key.resource()), Answer::Failed(fault)))
     }
 
-    /// Refuses new locks, and waits until releases that are under way were answered.
+    /// Returns the counters of this handle and its clones.
+    pub fn stats(&self) -> Stats {
+        self.pool.telemetry.stats()
+    }
+
+    /// Refuses new locks and waits up to `at_most` for releases in flight.
     ///
-    /// Guards that are still held stay held, and release when they are dropped. What is left after
-    /// `at_most` the server releases when this process ends.
+    /// Existing guards stay held until dropped. The server releases the rest when this process
+    /// exits.
     ///
     /// # Cancel safety
-    /// The handle stays closed; the releases go on in the background.
+    /// The handle stays closed, and the releases continue in the background.
     pub async fn close(&self, at_most: Duration) -> Remaining {
-        if self.core.is_forked() {
+        if self.pool.is_forked() {
             return Remaining::default();
         }
-        Remaining::of_releases(self.core.close(at_most).await)
+        Remaining::of_releases(self.pool.close(at_most).await)
     }
 }
 
 /// Settings of a handle on PostgreSQL; made by [`Locks::builder`].
-#[must_use = "settings do nothing until they are connected with"]
+#[must_use = "a builder does nothing until `connect` is called"]
 pub struct Builder {
-    config: Result<Config, String>,
-    /// None until it is known whether TLS is asked for.
-    ways: Option<Ways>,
+    url: String,
+    connect_timeout: Option<Duration>,
+    connector: Option<Box<dyn Handshake>>,
     #[cfg(feature = "tls")]
-    authorities: Option<Vec<u8>>,
+    pem: super::tls::Pem,
     prefix: Vec<u8>,
-    idle: Duration,
+    idle_timeout: Duration,
 }
 
 impl Builder {
-    /// Puts this before every name that is locked; numbers stay what they are.
+    /// Prepends a prefix to every lock name. Numeric keys are unaffected.
     pub fn prefix(mut self, prefix: impl AsRef<[u8]>) -> Self {
         self.prefix = prefix.as_ref().to_vec();
         self
     }
 
-    /// Waits at most so long for a connection to be made; the URL's `connect_timeout`, or 5 s.
+    /// Sets the timeout for connecting; by default the URL's `connect_timeout`, or 5 s.
     pub fn connect_timeout(mut self, at_most: Duration) -> Self {
-        if let Ok(config) = &mut self.config {
-            config.connect_timeout(at_most);
-        }
+        self.connect_timeout = Some(at_most);
         self
     }
 
-    /// Closes connections that no lock has used for so long; a minute by default.
+    /// Sets how long unused connections stay open; one minute by default.
     ///
-    /// Up to eight are kept. With zero each lock connects anew.
+    /// Up to eight are kept. With zero, every lock opens a new connection.
     pub fn keep_idle(mut self, at_most: Duration) -> Self {
-        self.idle = at_most;
+        self.idle_timeout = at_most;
         self
     }
 
-    /// Trusts these authorities, as PEM, where the URL asks for TLS; else those of the system.
+    /// Trusts these PEM root certificates, instead of `sslrootcert` or the system's.
     ///
-    /// `sslmode=require` encrypts with rustls, whose `CryptoProvider` the application installs. The
-    /// certificate has to be the host's. Needs the feature `tls`.
+    /// The URL must require TLS, and the application must install a rustls `CryptoProvider`.
     #[cfg(feature = "tls")]
     pub fn tls_authorities(mut self, pem: impl Into<Vec<u8>>) -> Self {
-        self.authorities = Some(pem.into());
+        self.pem.authorities = Some(pem.into());
         self
     }
 
-    /// Encrypts connections with this connector, such as one of `postgres-openssl`.
+    /// Presents this PEM client certificate and key, instead of `sslcert` and `sslkey`.
+    #[cfg(feature = "tls")]
+    pub fn tls_identity(
+        mut self,
+        certificate: impl Into<Vec<u8>>,
+        key: impl Into<Vec<u8>>,
+    ) -> Self {
+        self.pem.identity = Some((certificate.into(), key.into()));
+        self
+    }
+
+    /// Uses a custom TLS connector, such as that of `postgres-openssl`.
     ///
-    /// The URL's `sslmode` says whether an unencrypted connection will do (`prefer`, the default)
-    /// or not (`require`).
+    /// `sslmode` then only decides whether plaintext is acceptable (`prefer`, the default).
+    /// Certificates and their verification are up to the connector.
     pub fn tls<T>(mut self, connector: T) -> Self
     where
         T: MakeTlsConnect<Socket> + Clone + Send + Sync + 'static,
@@ -180,7 +172,7 @@ impl Builder {
         T::TlsConnect: Send + 'static,
         <T::TlsConnect as TlsConnect<Socket>>::Future: Send,
     {
-        self.ways = Some(Ways::with(connector));
+        self.connector = Some(Box::new(connector));
         self
     }
 
@@ -191,56 +183,56 @@ impl Builder {
     ///
     /// # Cancel safety
     /// Dropping the future drops the handle.
-    pub async fn connect(self) -> Result<Locks, Error> {
-        let config = self.config.map_err(|why| {
-            Error::configuration(format!("the URL of the PostgreSQL server: {why}"))
-        })?;
-        #[cfg(feature = "tls")]
-        let encrypted = || Ways::by_rustls(self.authorities.as_deref());
-        #[cfg(not(feature = "tls"))]
-        let encrypted = Ways::without_tls;
-        let ways = match self.ways {
-            Some(ways) => ways,
-            None if config.get_ssl_mode() == SslMode::Require => encrypted()?,
-            #[cfg(feature = "tls")]
-            None if self.authorities.is_some() => {
-                return Err(Error::configuration(
-                    "authorities for TLS were named, but the URL does not ask for it: add sslmode=require",
-                ));
-            }
-            None => Ways::plain(),
+    pub async fn connect(mut self) -> Result<Locks, Error> {
+        let settings = Settings::from_environment(&self.url)
+            .map_err(|cause| Error::configuration(format!("PostgreSQL URL: {cause}")))?;
+        let tls = self
+            .handshake(&settings)
+            .map_err(|cause| Error::configuration(format!("PostgreSQL TLS: {cause}")))?;
+        let mut connector = Connector {
+            config: settings.config,
+            passfile: settings.passfile,
+            tls,
+            quarantine: Quarantine::default(),
         };
-        let dialer = Dialer::new(config, ways)?;
-        let core = Arc::new(Core::new(
-            dialer,
-            self.prefix,
-            Idle::new(self.idle),
-            Home::start()?,
-        ));
-        match core.session().await {
-            Ok((session, _)) => core.give_back(&session),
-            Err(fault) => {
-                let refused = Refused::Failed(fault.clone());
-                if refused.is_lasting() {
-                    let answer = MasterAnswer::lone(&core.dialer.address, Answer::Failed(fault));
-                    return Err(Error::of_server(refused.kind(), answer));
-                }
-            }
+        if let Some(limit) = self.connect_timeout {
+            connector.config.connect_timeout(limit);
         }
-        Ok(Locks { core })
+        let pool = Pool::start(connector, self.prefix, self.idle_timeout)?;
+        match pool.checkout().await {
+            Ok((session, _)) => pool.checkin(session),
+            Err(fault) if is_permanent(&fault) => {
+                let kind = error_kind(&fault);
+                let answer = MasterAnswer::lone(&pool.address, Answer::Failed(fault));
+                return Err(Error::of_server(kind, answer));
+            }
+            Err(_) => {}
+        }
+        Ok(Locks { pool })
     }
-}
 
-/// Commas between hosts may be written %2C, so that a list of URLs can be parted at its commas.
-fn with_commas(url: &str) -> String {
-    let Some((scheme, rest)) = url.split_once("://") else {
-        return url.to_owned();
-    };
-    let end = rest.find(['/', '?']).unwrap_or(rest.len());
-    // A comma in a password stays as it is written.
-    let begin = rest[..end].rfind('@').map_or(0, |at| at + 1);
-    let hosts = rest[begin..end].replace("%2C", ",").replace("%2c", ",");
-    format!("{scheme}://{}{hosts}{}", &rest[..begin], &rest[end..])
+    fn handshake(&mut self, settings: &Settings) -> Result<Box<dyn Handshake>, String> {
+        match (self.connector.take(), settings.config.get_ssl_mode()) {
+            (Some(_), _) if settings.tls.in_url => {
+                Err("a custom connector cannot apply sslrootcert or sslcert".into())
+            }
+            (Some(connector), _) => Ok(connector),
+            #[cfg(feature = "tls")]
+            (None, SslMode::Require) => {
+                let pem = std::mem::take(&mut self.pem);
+                Ok(Box::new(super::tls::connector(&settings.tls, pem)?))
+            }
+            #[cfg(not(feature = "tls"))]
+            (None, SslMode::Require) => {
+                Err("the URL or PGSSLMODE requires TLS: enable quorumlock's feature 'tls'".into())
+            }
+            #[cfg(feature = "tls")]
+            _ if self.pem.authorities.is_some() || self.pem.identity.is_some() => {
+                Err("certificates were given, but TLS is off: add sslmode=require".into())
+            }
+            _ => Ok(Box::new(NoTls)),
+        }
+    }
 }
 
 impl fmt::Debug for Builder {
@@ -248,19 +240,5 @@ impl fmt::Debug for Builder {
         f.debug_struct("Builder")
             .field("prefix", &self.prefix.escape_ascii().to_string())
             .finish_non_exhaustive()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn hosts_can_be_parted_by_escaped_commas() {
-        let check = |url: &str, expected: &str| assert_eq!(with_commas(url), expected);
-        check("postgres://u:p%2Cq@a%2Cb:7/d", "postgres://u:p%2Cq@a,b:7/d");
-        check("postgres://a:1%2cb:2?x=%2C", "postgres://a:1,b:2?x=%2C");
-        check("postgres://a,b", "postgres://a,b");
-        check("host=a,b user=%2C", "host=a,b user=%2C");
     }
 }

@@ -1,141 +1,130 @@
-//! What a lock in PostgreSQL is about: a number, a pair of numbers, or a name and its number.
+//! Lock keys, and their mapping to advisory lock numbers.
 //!
-//! The server knows advisory locks by numbers alone. The number of a name is the one that sqlx's
-//! `PgAdvisoryLock` makes of the same text, so that both exclude each other: the first eight bytes,
-//! little end first, of HKDF-SHA256 without a salt. The name itself goes along as the session's
-//! `application_name`, where people and the next in line can compare it.
+//! A name maps to the same number as in sqlx's `PgAdvisoryLock`: the first eight bytes, little-endian,
+//! of unsalted HKDF-SHA256. The name also becomes the session's `application_name`, which makes
+//! holders identifiable and collisions detectable.
 
 use crate::quorum::{BadInput, check_key};
 use hkdf::Hkdf;
 use sha2::Sha256;
 use std::fmt;
 use std::sync::Arc;
-use tokio_postgres::types::{ToSql, Type};
 
-/// What sqlx ties its numbers to; other words would give other numbers.
+/// sqlx's HKDF context string.
 const INFO: &[u8] = b"SQLx (Rust) Postgres advisory lock";
 
-/// How a session that holds or waits is shown in `pg_stat_activity`, before what it is about.
-pub(super) const LABEL: &str = "quorumlock ";
-/// The server cuts an `application_name` after so many bytes.
-const LONGEST_LABEL: usize = 63;
+/// Starts the `application_name` of a session that holds or awaits a lock.
+pub(super) const LABEL_PREFIX: &str = "quorumlock ";
+/// The server truncates a longer `application_name`.
+const MAX_LABEL_LEN: usize = 63;
 
-/// What a lock in PostgreSQL is about.
+/// Identifies a PostgreSQL lock: a name (text or bytes), an `i64`, or a pair of `i32`.
 ///
-/// Made from a name (text or bytes), a 64-bit number or a pair of 32-bit numbers. Numbers and
-/// pairs are two spaces that never meet; names live among the 64-bit numbers.
+/// Names are hashed into the `i64` key space. Pairs have a separate key space.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Key(What);
+pub struct Key(Repr);
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-enum What {
+enum Repr {
     Name(Arc<[u8]>),
     Number(i64),
     Pair(i32, i32),
 }
 
-/// The numbers by which the server knows a lock.
+/// The numeric key of an advisory lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Number {
+pub(super) enum LockId {
     One(i64),
     Pair(i32, i32),
 }
 
-/// A key as the server is told it.
+/// A key as it is sent to the server.
 #[derive(Clone, Debug)]
-pub(super) struct Place {
-    pub(super) number: Number,
-    /// The `application_name` of whoever asks for it.
-    pub(super) label: Arc<str>,
+pub(super) struct ServerKey {
+    pub(super) id: LockId,
+    /// The session's `application_name`.
+    pub(super) label: String,
 }
 
 impl Key {
-    /// The 64-bit number by which any client takes the same lock; `None` for a pair.
+    /// The number that other clients pass to `pg_advisory_lock`; `None` for a pair.
     ///
-    /// For a name it is what other programs pass to `pg_advisory_lock`. A
-    /// [prefix](super::Builder::prefix) of the handle is not in it.
+    /// A handle's [prefix](super::Builder::prefix) is not included.
     pub fn number(&self) -> Option<i64> {
-        match self.place(&[]).number {
-            Number::One(number) => Some(number),
-            Number::Pair(..) => None,
+        match self.on_server(&[]).id {
+            LockId::One(number) => Some(number),
+            LockId::Pair(..) => None,
         }
     }
 
     /// The name, or the numbers as text.
     pub(super) fn resource(&self) -> Arc<[u8]> {
         match &self.0 {
-            What::Name(name) => Arc::clone(name),
-            What::Number(_) | What::Pair(..) => self.to_string().into_bytes().into(),
+            Repr::Name(name) => Arc::clone(name),
+            Repr::Number(_) | Repr::Pair(..) => self.to_string().into_bytes().into(),
         }
     }
 
-    /// Refuses names that no lock of ours can have (R28).
+    /// Rejects empty, reserved and oversized names.
     pub(super) fn check(&self, prefix: &[u8]) -> Result<(), BadInput> {
         match &self.0 {
-            What::Name(name) if name.is_empty() || prefix.is_empty() => check_key(name),
-            What::Name(name) => check_key(&[prefix, name].concat()),
-            What::Number(_) | What::Pair(..) => Ok(()),
+            Repr::Name(name) if name.is_empty() || prefix.is_empty() => check_key(name),
+            Repr::Name(name) => check_key(&[prefix, name].concat()),
+            Repr::Number(_) | Repr::Pair(..) => Ok(()),
         }
     }
 
-    /// Where it is on the server; the prefix goes before names alone.
-    pub(super) fn place(&self, prefix: &[u8]) -> Place {
+    /// Computes the number and label. The prefix applies only to names.
+    pub(super) fn on_server(&self, prefix: &[u8]) -> ServerKey {
         match &self.0 {
-            What::Name(name) if prefix.is_empty() => Place::of_name(name),
-            What::Name(name) => Place::of_name(&[prefix, name].concat()),
-            What::Number(number) => Place {
-                number: Number::One(*number),
-                label: format!("{LABEL}{self}").into(),
+            Repr::Name(name) if prefix.is_empty() => ServerKey::of_name(name),
+            Repr::Name(name) => ServerKey::of_name(&[prefix, name].concat()),
+            Repr::Number(number) => ServerKey {
+                id: LockId::One(*number),
+                label: format!("{LABEL_PREFIX}{self}"),
             },
-            What::Pair(first, second) => Place {
-                number: Number::Pair(*first, *second),
-                label: format!("{LABEL}{self}").into(),
+            Repr::Pair(first, second) => ServerKey {
+                id: LockId::Pair(*first, *second),
+                label: format!("{LABEL_PREFIX}{self}"),
             },
         }
     }
 }
 
-impl Place {
+impl ServerKey {
     fn of_name(name: &[u8]) -> Self {
-        let mut made = [0_u8; 12];
-        // It fails only for more than 255 digests' length.
+        let mut digest = [0_u8; 12];
         if Hkdf::<Sha256>::new(None, name)
-            .expand(INFO, &mut made)
+            .expand(INFO, &mut digest)
             .is_err()
         {
             unreachable!("twelve bytes are less than one digest");
         }
-        let [a, b, c, d, e, f, g, h, mark @ ..] = made;
+        let [a, b, c, d, e, f, g, h, checksum @ ..] = digest;
         Self {
-            number: Number::One(i64::from_le_bytes([a, b, c, d, e, f, g, h])),
-            label: label_of(name, u32::from_le_bytes(mark)),
+            id: LockId::One(i64::from_le_bytes([a, b, c, d, e, f, g, h])),
+            label: label_of(name, u32::from_le_bytes(checksum)),
         }
     }
 }
 
-/// The name in quotes; of one that is too long the beginning, with a mark made of all of it.
-fn label_of(name: &[u8], mark: u32) -> Arc<str> {
-    let whole = format!("{LABEL}\"{}\"", name.escape_ascii());
-    if whole.len() <= LONGEST_LABEL {
-        return whole.into();
+/// Quotes the name. A long one is truncated and followed by a checksum.
+fn label_of(name: &[u8], checksum: u32) -> String {
+    let whole = format!("{LABEL_PREFIX}\"{}\"", name.escape_ascii());
+    if whole.len() <= MAX_LABEL_LEN {
+        return whole;
     }
-    let mark = format!("\"~{mark:08x}");
-    format!("{}{mark}", &whole[..LONGEST_LABEL - mark.len()]).into()
+    let checksum = format!("\"~{checksum:08x}");
+    format!("{}{checksum}", &whole[..MAX_LABEL_LEN - checksum.len()])
 }
 
-impl Number {
-    /// Its arguments to the server's functions.
-    pub(super) fn arguments(&self) -> Vec<&(dyn ToSql + Sync)> {
+impl LockId {
+    /// The SQL expression that calls an advisory lock function on this lock.
+    pub(super) fn call(self, function: &str, shared: bool) -> String {
+        let suffix = if shared { "_shared" } else { "" };
         match self {
-            Self::One(number) => vec![number],
-            Self::Pair(first, second) => vec![first, second],
-        }
-    }
-
-    pub(super) fn types(self) -> Vec<Type> {
-        match self {
-            Self::One(_) => vec![Type::INT8],
-            Self::Pair(..) => vec![Type::INT4, Type::INT4],
+            Self::One(number) => format!("{function}{suffix}('{number}'::int8)"),
+            Self::Pair(a, b) => format!("{function}{suffix}('{a}'::int4, '{b}'::int4)"),
         }
     }
 
@@ -181,28 +170,28 @@ impl From<String> for Key {
 
 impl From<&[u8]> for Key {
     fn from(name: &[u8]) -> Self {
-        Self(What::Name(Arc::from(name)))
+        Self(Repr::Name(Arc::from(name)))
     }
 }
 
 impl From<i64> for Key {
     fn from(number: i64) -> Self {
-        Self(What::Number(number))
+        Self(Repr::Number(number))
     }
 }
 
 impl From<(i32, i32)> for Key {
     fn from((first, second): (i32, i32)) -> Self {
-        Self(What::Pair(first, second))
+        Self(Repr::Pair(first, second))
     }
 }
 
 impl fmt::Display for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0 {
-            What::Name(name) => name.escape_ascii().fmt(f),
-            What::Number(number) => number.fmt(f),
-            What::Pair(first, second) => write!(f, "{first}, {second}"),
+            Repr::Name(name) => name.escape_ascii().fmt(f),
+            Repr::Number(number) => number.fmt(f),
+            Repr::Pair(first, second) => write!(f, "{first}, {second}"),
         }
     }
 }
@@ -217,8 +206,7 @@ impl fmt::Debug for Key {
 mod tests {
     use super::*;
 
-    /// The first number stands in the documentation of sqlx's `PgAdvisoryLock::new`; the others
-    /// were printed by sqlx-postgres 0.8 for the same texts.
+    /// The expected number is from the documentation of sqlx's `PgAdvisoryLock::new`.
     #[test]
     fn names_have_the_numbers_that_sqlx_gives_them() {
         let check = |name: &str, number| assert_eq!(Key::from(name).number(), Some(number));
@@ -230,21 +218,21 @@ mod tests {
 
     #[test]
     fn a_label_fits_and_tells_names_apart() {
-        let label = |key: Key| key.place(b"").label.to_string();
+        let label = |key: Key| key.on_server(b"").label;
         assert_eq!(label("payment:1".into()), "quorumlock \"payment:1\"");
         assert_eq!(label("a\"\n".into()), "quorumlock \"a\\\"\\n\"");
         assert_eq!(label(7.into()), "quorumlock 7");
         assert_eq!(label((1, -2).into()), "quorumlock 1, -2");
         let long = |end: &str| label(format!("{}{end}", "x".repeat(100)).into());
-        assert_eq!(long("a").len(), LONGEST_LABEL);
+        assert_eq!(long("a").len(), MAX_LABEL_LEN);
         assert_ne!(long("a"), long("b"));
     }
 
     #[test]
-    fn a_prefix_goes_before_names_alone() {
+    fn a_prefix_applies_only_to_names() {
         let (whole, part) = (Key::from("app:job"), Key::from("job"));
-        assert_eq!(whole.place(b"").number, part.place(b"app:").number);
-        assert_eq!(Key::from(7).place(b"app:").number, Number::One(7));
+        assert_eq!(whole.on_server(b"").id, part.on_server(b"app:").id);
+        assert_eq!(Key::from(7).on_server(b"app:").id, LockId::One(7));
         assert_eq!(Key::from("").check(b"app:"), Err(BadInput::EmptyResource));
         assert_eq!(
             Key::from("lock:x").check(b"quorum"),
@@ -254,8 +242,8 @@ mod tests {
 
     #[test]
     fn pg_locks_shows_the_halves_of_a_number() {
-        assert_eq!(Number::One(-1).in_pg_locks(), (u32::MAX, u32::MAX, 1));
-        assert_eq!(Number::One((5 << 32) + 6).in_pg_locks(), (5, 6, 1));
-        assert_eq!(Number::Pair(5, -1).in_pg_locks(), (5, u32::MAX, 2));
+        assert_eq!(LockId::One(-1).in_pg_locks(), (u32::MAX, u32::MAX, 1));
+        assert_eq!(LockId::One((5 << 32) + 6).in_pg_locks(), (5, 6, 1));
+        assert_eq!(LockId::Pair(5, -1).in_pg_locks(), (5, u32::MAX, 2));
     }
 }

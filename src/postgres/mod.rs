@@ -1,8 +1,7 @@
-//! The same verbs over the advisory locks of a PostgreSQL server.
+//! Locks backed by PostgreSQL advisory locks, with the same API as the Redis client.
 //!
-//! For teams that have PostgreSQL already and one of it: no majority, no second system. The server
-//! holds a lock for as long as the session that took it lives, so each held lock has a connection
-//! to itself, which nobody else can be given meanwhile.
+//! The server holds a lock as long as the session that took it lives, so each held lock has its own
+//! connection. One background thread per handle performs all I/O.
 //!
 //! ```no_run
 //! use quorumlock::postgres::Locks;
@@ -13,55 +12,46 @@
 //! async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //!     let locks = Locks::connect("postgres://app@10.0.0.1/app").await?;
 //!
-//!     // The usual way: if the lock is lost, the work is cancelled.
+//!     // If the lock is lost, the work is cancelled.
 //!     locks.lock("payment:4821").wait(Duration::from_secs(5)).run(|held| charge(held)).await??;
 //!
-//!     // By hand; readers can share.
+//!     // With a guard. Readers can share a lock.
 //!     let guard = locks.lock("report").shared().acquire().await?;
 //!     guard.release().await?;
 //!     Ok(())
 //! }
 //! ```
 //!
-//! # What it promises, and what it does not
-//! Two guards of one key are never held at the same time unless both share it; so long as the
-//! server is one and the same: a failover to a standby forgets every lock. A session that ends
-//! releases at once, and its holder is told at once. Where the network fails without a word, the
-//! server releases no sooner than a [TTL](Lock::ttl) after it last heard, and the holder is told
-//! before that ([`Guard::loss_may_be_late`] says where the server would not promise it).
+//! # Guarantees
+//! Two guards of one key are never held at once unless both are shared, provided the server stays
+//! the same: a failover drops every lock. When a session ends, its lock is released and its holder
+//! notified immediately. When the network fails silently, the server keeps the lock for a
+//! [TTL](Lock::ttl) and the holder is notified before that, unless [`Guard::loss_may_be_late`].
 //!
-//! Names have the numbers that sqlx's `PgAdvisoryLock` gives them, and [`Key::number`] tells them to
-//! everybody else: `SELECT pg_advisory_lock(…)` in psql and a guard here exclude each other.
+//! Names map to the same numbers as in sqlx's `PgAdvisoryLock`. [`Key::number`] returns the number
+//! for other clients to pass to `pg_advisory_lock`.
 //!
-//! [`barriers`] has what makes a second run harmless, for locks of either kind.
-//!
-//! What is deliberately absent: locks on pooled connections, which leak to whoever is given the
-//! connection next. A pooler on the way is noticed and refused.
+//! Connection poolers are detected and refused. [`barriers`] makes a repeated or stale write
+//! harmless, with either kind of lock.
 
-mod asking;
+mod acquire;
 pub mod barriers;
-mod cell;
+mod config;
 mod connect;
-mod core;
-mod dial;
+mod conninfo;
 mod fault;
-mod gate;
 mod guard;
 mod handle;
-mod home;
-mod idle;
 mod key;
-mod lines;
-mod memory;
-mod race;
+mod pool;
+mod quarantine;
+mod queue;
 mod request;
-mod run;
 mod session;
-mod socket;
-mod statements;
+mod state;
 #[cfg(feature = "tls")]
 mod tls;
-mod traffic;
+mod transport;
 mod within;
 
 pub use guard::{Guard, Held};
@@ -69,13 +59,20 @@ pub use handle::{Builder, Locks};
 pub use key::Key;
 pub use request::Lock;
 pub use session::Holder;
-pub use socket::Socket;
+pub use transport::Socket;
 pub use within::{Within, within};
 
 /// The client this is built on, for its configuration, transactions and TLS connectors.
 pub use tokio_postgres;
 
-/// The code on the page about this compiles.
+/// Locks a mutex, ignoring poisoning: no critical section here runs application code.
+fn locked<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+    mutex
+        .lock()
+        .unwrap_or_else(std::sync::PoisonError::into_inner)
+}
+
+/// Compiles the examples in the manual.
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/postgres.md")]
 #[expect(dead_code, reason = "only its documentation matters")]

@@ -1,63 +1,57 @@
-//! One session of the server: the connection that holds a lock, and what it is asked.
+//! One server session and the statements that run in it.
 //!
-//! Invariants:
-//! 1. The lock is the session's: whatever ends the connection releases it.
-//! 2. A session that was left in the middle of a statement is ended, never used again.
-//! 3. Answers are fetched by the task that waits for them ([`Traffic`]).
+//! A task on the background thread performs the I/O; the methods here only queue a request and
+//! await its response. A session holds at most one lock, and closing it releases that lock.
 
-use super::connect::{Between, Dialer, Identity, identify};
-use super::core::ANSWER_AT_MOST;
-use super::dial::Driver;
-use super::fault::fault_of;
-use super::home::Home;
-use super::key::{Number, Place};
-use super::memory::Memory;
-use super::race;
-use super::statements::{FENCE, HOLDERS, KEEP, Sql, TIDY, Verb, keeping_for};
-use super::traffic::{Traffic, Work};
+use super::fault::from_postgres;
+use super::key::{LockId, ServerKey};
+use super::locked;
+use super::transport::{Connection, Target};
 use crate::master::{Fault, FaultKind};
-use crate::quorum::{Fence, Token};
+use crate::quorum::{Fence, Moment};
 use redis::io::tcp::socket2::Socket;
-use std::collections::BTreeMap;
-use std::fmt;
-use std::io;
 use std::net::Shutdown;
-use std::ops::Deref;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
-use tokio::time::timeout;
-use tokio_postgres::types::{ToSql, Type};
-use tokio_postgres::{Client, Row, Statement};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio_postgres::error::SqlState;
+use tokio_postgres::types::{FromSqlOwned, ToSql, Type};
+use tokio_postgres::{Client, Row};
 
-type PgResult<T> = Result<T, tokio_postgres::Error>;
+/// The timeout for statements that do not wait for a lock.
+pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A session of the server.
+const SET_LABEL: &str = "set_config('application_name', $1, false)";
+const CLEAR_LABEL: &str = "set_config('application_name', 'quorumlock', false)";
+
 pub(super) struct Session {
-    client: Client,
-    /// A copy, by which the connection can be closed from any thread.
-    socket: Socket,
-    /// Which of the dialer's places it is in.
-    place: usize,
-    identity: Identity,
-    /// What the server has prepared for it.
-    prepared: Mutex<BTreeMap<Sql, Statement>>,
-    kept: Mutex<Kept>,
-    /// After which lock it is called on the server, empty where that is not known; kept by whoever
-    /// may change it.
-    label: tokio::sync::Mutex<Option<Arc<str>>>,
-    traffic: Attended,
+    pub(super) client: Client,
+    /// A duplicate of the connection's socket.
+    pub(super) socket: Socket,
+    pub(super) target: Target,
+    pub(super) pid: i32,
+    pub(super) path: Path,
+    /// The server's `quorumlock.longest_ttl`; zero means no limit.
+    pub(super) max_ttl: Duration,
+    pub(super) quarantined_until: Moment,
+    /// The TTL that the server's TCP timeouts were set for, and whether it accepted them.
+    tcp_timeouts: Mutex<(Duration, bool)>,
+    /// Why the connection ended, once it has.
+    ended: watch::Sender<Option<FaultKind>>,
+    task: JoinHandle<()>,
 }
 
-/// What the server was told of silent connections.
-#[derive(Clone, Copy, Debug, Default)]
-struct Kept {
-    /// It keeps this one for so long.
-    ttl: Option<Duration>,
-    /// Whether it said that it does.
-    confirmed: bool,
+/// How the server is reached.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Path {
+    UnixSocket,
+    Direct,
+    /// Through a proxy or NAT, so the server's TCP timeouts may not apply to our connection.
+    Proxied,
 }
 
-/// Who holds a lock, as the server sees it.
+/// A session that holds a lock, as the server reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Holder {
     pid: i32,
@@ -65,302 +59,205 @@ pub struct Holder {
 }
 
 impl Holder {
-    /// The process of the server that serves the session, as in `pg_stat_activity`.
+    /// The backend's process id, as in `pg_stat_activity`.
     pub fn pid(&self) -> i32 {
         self.pid
     }
 
-    /// What the session calls itself; locks of ours say there what they are about.
+    /// The session's `application_name`. This library puts the lock's name there.
     pub fn application_name(&self) -> &str {
         &self.application_name
     }
 }
 
 impl Session {
-    /// Begins a session; its connection lives in that thread.
-    ///
-    /// Of several places the first serves that has a server which gives locks. One that is silent
-    /// holds up the next for a moment only.
-    pub(super) async fn begin(
-        home: &Home,
-        dialer: &Arc<Dialer>,
-        mark: &Token,
-    ) -> Result<Self, Fault> {
-        let (dialer, mark) = (Arc::clone(dialer), mark.clone());
-        let opening = home.spawn(race::first(dialer.places().map(move |place| {
-            let (dialer, mark) = (Arc::clone(&dialer), mark.clone());
-            async move { Self::begin_at(&dialer, place, mark.as_str()).await }
-        })));
-        let opened = opening.await;
-        opened.unwrap_or_else(|_| Err(Fault::new(FaultKind::ConnectionLost)))
+    /// Spawns the connection on the current runtime. The connector then fills in the server's details.
+    pub(super) fn new(
+        client: Client,
+        mut connection: Connection,
+        socket: Socket,
+        target: Target,
+    ) -> Self {
+        let ended = watch::Sender::new(None);
+        Self {
+            client,
+            socket,
+            target,
+            pid: 0,
+            path: Path::Proxied,
+            max_ttl: Duration::ZERO,
+            quarantined_until: Moment::ZERO,
+            tcp_timeouts: Mutex::default(),
+            ended: ended.clone(),
+            task: tokio::spawn(async move {
+                // Dropping the connection fails pending requests, so publish the cause first.
+                let cause = (&mut connection)
+                    .await
+                    .err()
+                    .map(|error| from_postgres(error).kind());
+                ended.send_replace(cause.or(Some(FaultKind::ConnectionLost)));
+            }),
+        }
     }
 
-    async fn begin_at(dialer: &Dialer, place: usize, mark: &str) -> Result<Self, Fault> {
-        let opened = dialer.open(place, mark).await?;
-        let traffic = Attended::begin(opened.driver);
-        let ours = opened.socket.local_addr().ok();
-        let ours = ours.and_then(|address| address.as_socket());
-        let identity = timeout(ANSWER_AT_MOST, identify(&opened.client, ours, mark)).await;
-        let mut identity = identity.unwrap_or_else(|_| Err(Fault::new(FaultKind::Timeout)))?;
-        identity.memory = dialer.told.add(identity.memory);
-        Ok(Self {
-            client: opened.client,
-            socket: opened.socket,
-            place,
-            identity,
-            prepared: Mutex::default(),
-            kept: Mutex::default(),
-            label: tokio::sync::Mutex::default(),
-            traffic,
-        })
-    }
-
-    /// Has the server keep the connection for at least this long when it hears nothing.
-    pub(super) async fn keep_for(&self, ttl: Duration) -> PgResult<()> {
-        if self.identity.between == Between::Nothing || lock(&self.kept).ttl == Some(ttl) {
+    /// Asks the server to keep this connection for at least `ttl` after it goes silent.
+    pub(super) async fn set_ttl(&self, ttl: Duration) -> Result<(), Fault> {
+        if self.path == Path::UnixSocket || locked(&self.tcp_timeouts).0 == ttl {
             return Ok(());
         }
-        let asked = keeping_for(ttl);
-        let values = { asked.iter() }.map(|value| (value as &(dyn ToSql + Sync), Type::TEXT));
-        let values: Vec<_> = values.collect();
-        let row = self.client.query_typed_one(KEEP, &values);
-        let row = self.traffic.carry(row).await?;
-        let set = |place: usize| {
-            row.try_get::<_, &str>(place)
-                .is_ok_and(|set| set == asked[place])
-        };
-        // Systems without the last of them go by the others.
-        let confirmed = set(3) || (set(0) && set(1) && set(2));
-        let ttl = Some(ttl);
-        *lock(&self.kept) = Kept { ttl, confirmed };
+        // Each column reads back one mechanism; either is sufficient.
+        let sql = "SELECT (set_config('tcp_keepalives_idle', $1, false), \
+                   set_config('tcp_keepalives_interval', $2, false), \
+                   set_config('tcp_keepalives_count', $3, false)) = ($1, $2, $3), \
+                   set_config('tcp_user_timeout', $4, false) = $4";
+        let values = tcp_timeouts(ttl).map(|value| value.to_string());
+        let row = self.row(sql, &values.each_ref().map(String::as_str)).await;
+        let accepted = row.and_then(|row| Ok(row.try_get(0)? || row.try_get(1)?));
+        *locked(&self.tcp_timeouts) = (ttl, accepted.map_err(from_postgres)?);
         Ok(())
     }
 
-    /// Whether the server lets the lock go only after its holder had to know.
-    pub(super) fn is_kept(&self) -> bool {
-        match self.identity.between {
-            Between::Nothing => true,
-            Between::Network => lock(&self.kept).confirmed,
-            Between::Somebody => false,
+    /// Whether the server is known to keep a silent holder's lock for the whole TTL.
+    pub(super) fn outlasts_ttl(&self) -> bool {
+        match self.path {
+            Path::UnixSocket => true,
+            Path::Direct => locked(&self.tcp_timeouts).1,
+            Path::Proxied => false,
         }
     }
 
-    /// Takes the lock if it is free.
-    pub(super) async fn try_lock(&self, place: &Place, shared: bool) -> PgResult<bool> {
-        let mut label = self.label.lock().await;
-        let row = if label.as_ref() == Some(&place.label) {
-            // Nothing but the lock: another word costs the server a tenth of the statement.
-            self.ask(Verb::Try, place.number, shared, &[]).await?
-        } else {
-            *label = Some(Arc::default());
-            let told: [&(dyn ToSql + Sync); 1] = [&&*place.label];
-            let row = self.ask(Verb::TryAs, place.number, shared, &told).await?;
-            *label = Some(Arc::clone(&place.label));
-            row
-        };
-        row.try_get(0)
+    pub(super) async fn try_lock(&self, key: &ServerKey, shared: bool) -> Result<bool, Fault> {
+        let lock = key.id.call("pg_try_advisory_lock", shared);
+        let sql = format!("SELECT CASE WHEN {lock} THEN {SET_LABEL} END IS NOT NULL");
+        self.value(&sql, &[&key.label]).await
     }
 
-    /// Waits for the lock, at most for so long; the server says when that is over.
-    pub(super) async fn wait_for(
+    /// Waits in the server's queue; returns `false` after `limit`.
+    pub(super) async fn lock(
         &self,
-        place: &Place,
+        key: &ServerKey,
         shared: bool,
-        at_most: Duration,
-    ) -> PgResult<()> {
-        // Zero would mean for ever.
-        let time = at_most.as_millis().max(1).to_string();
-        let told: [&(dyn ToSql + Sync); 2] = [&&*place.label, &time];
-        let mut label = self.label.lock().await;
-        // A wait that fails takes its words back.
-        *label = Some(Arc::default());
-        self.ask(Verb::Wait, place.number, shared, &told).await?;
-        *label = Some(Arc::clone(&place.label));
-        Ok(())
-    }
-
-    /// Gives a session that holds nothing its own name back, if it is still `idle` then.
-    pub(super) async fn tidy(&self, idle: impl Fn() -> bool) -> PgResult<()> {
-        // Whoever has it asks for a lock.
-        let Ok(mut label) = self.label.try_lock() else {
-            return Ok(());
-        };
-        if label.is_some() && idle() {
-            *label = None;
-            self.traffic.carry(self.client.batch_execute(TIDY)).await?;
+        limit: Duration,
+    ) -> Result<bool, Fault> {
+        let lock = key.id.call("pg_advisory_lock", shared);
+        let sql = format!("SELECT {SET_LABEL}, set_config('lock_timeout', $2, true), {lock}");
+        // Zero would disable the timeout.
+        match self
+            .row(&sql, &[&key.label, &limit.as_millis().max(1).to_string()])
+            .await
+        {
+            Ok(_) => Ok(true),
+            Err(error) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => Ok(false),
+            Err(error) => Err(from_postgres(error)),
         }
-        Ok(())
     }
 
-    /// Lets the lock go; says whether the session had it.
-    pub(super) async fn release(&self, number: Number, shared: bool) -> PgResult<bool> {
-        let row = self.ask(Verb::Release, number, shared, &[]).await?;
-        row.try_get(0)
+    /// Returns whether the session held the lock.
+    pub(super) async fn unlock(&self, id: LockId, shared: bool) -> Result<bool, Fault> {
+        let unlock = id.call("pg_advisory_unlock", shared);
+        self.value(&format!("SELECT {unlock}, {CLEAR_LABEL}"), &[])
+            .await
     }
 
-    /// Lets go whatever the session has.
-    pub(super) async fn release_all(&self) -> PgResult<()> {
-        let sql = "SELECT pg_advisory_unlock_all()";
-        self.traffic.carry(self.client.batch_execute(sql)).await
+    pub(super) async fn unlock_all(&self) -> Result<(), Fault> {
+        let done = self.client.batch_execute("SELECT pg_advisory_unlock_all()");
+        done.await.map_err(from_postgres)
     }
 
-    /// Hears from the server that the session lives, and so that it holds what it held.
-    pub(super) async fn extend(&self) -> PgResult<()> {
-        self.traffic.carry(self.client.check_connection()).await
+    /// Proves that the session is alive, and therefore still holds its lock.
+    pub(super) async fn ping(&self) -> Result<(), Fault> {
+        self.client.check_connection().await.map_err(from_postgres)
     }
 
-    /// A number that is greater than all that were drawn before.
-    pub(super) async fn draw_fence(&self) -> Result<Fence, Fault> {
-        let row = self.client.query_typed_one(FENCE, &[]);
-        let row = self.traffic.carry(row).await;
-        let number = row.and_then(|row| row.try_get::<_, String>(1));
-        let number = number.map_err(|error| fault_of(&error))?;
-        let fence = number.parse().ok().and_then(Fence::new);
-        fence.ok_or_else(|| {
-            Fault::with_detail(FaultKind::Protocol, "its transactions have no number")
-        })
+    /// Returns a new transaction id as a fencing token.
+    pub(super) async fn next_fence(&self) -> Result<Fence, Fault> {
+        // The id of a transaction that wrote no WAL could be reused after a crash.
+        let sql = "SELECT pg_current_xact_id()::text, pg_logical_emit_message(true, 'quorumlock', '')::text";
+        let id: String = self.value(sql, &[]).await?;
+        let fence = id.parse().ok().and_then(Fence::new);
+        fence.ok_or_else(|| Fault::with_detail(FaultKind::Protocol, "invalid transaction id"))
     }
 
-    /// Who holds this lock now.
-    pub(super) async fn holders(&self, number: Number) -> PgResult<Vec<Holder>> {
-        let (class, object, kind) = number.in_pg_locks();
-        let arguments: [(&(dyn ToSql + Sync), Type); 3] = [
-            (&class, Type::OID),
-            (&object, Type::OID),
-            (&kind, Type::INT2),
-        ];
-        let rows = self.client.query_typed(HOLDERS, &arguments);
-        let rows = self.traffic.carry(rows).await?;
+    pub(super) async fn holders(&self, id: LockId) -> Result<Vec<Holder>, Fault> {
+        let (classid, objid, objsubid) = id.in_pg_locks();
+        let sql = format!(
+            "SELECT l.pid, coalesce(a.application_name, '') FROM pg_catalog.pg_locks l \
+             LEFT JOIN pg_catalog.pg_stat_activity a ON a.pid = l.pid \
+             JOIN pg_catalog.pg_database d ON d.oid = l.database \
+             WHERE l.locktype = 'advisory' AND l.granted AND d.datname = current_database() \
+             AND l.classid = '{classid}' AND l.objid = '{objid}' AND l.objsubid = {objsubid} \
+             ORDER BY l.pid"
+        );
         let holder = |row: &Row| {
             Ok(Holder {
                 pid: row.try_get(0)?,
                 application_name: row.try_get(1)?,
             })
         };
-        rows.iter().map(holder).collect()
+        let rows = self.client.query_typed(&sql, &[]).await;
+        rows.and_then(|rows| rows.iter().map(holder).collect())
+            .map_err(from_postgres)
     }
 
-    /// The process of the server that serves it.
-    pub(super) fn pid(&self) -> i32 {
-        self.identity.pid
+    /// Why the connection ended, if it has.
+    pub(super) fn end_cause(&self) -> Option<FaultKind> {
+        *self.ended.borrow()
     }
 
-    /// What its server may have forgotten.
-    pub(super) fn memory(&self) -> Memory {
-        self.identity.memory
-    }
-
-    /// Has the server give up what the session waits for.
-    pub(super) async fn cancel(&self, dialer: &Dialer) -> Result<(), Fault> {
-        dialer.cancel(self.place, self.client.cancel_token()).await
-    }
-
-    /// A copy of its socket: the connection lasts until the last one is closed.
-    pub(super) fn socket(&self) -> io::Result<Socket> {
-        self.socket.try_clone()
-    }
-
-    /// Whether the connection has ended.
-    pub(super) fn is_ended(&self) -> bool {
-        self.traffic.is_ended()
-    }
-
-    /// Whether the server said that it ends the session: what was asked after that, it did not do.
-    pub(super) fn is_terminated(&self) -> bool {
-        self.traffic.is_terminated()
-    }
-
-    /// Waits until the connection has ended.
     pub(super) async fn ended(&self) {
-        self.traffic.ended().await;
+        drop(self.ended.subscribe().wait_for(Option::is_some).await);
     }
 
-    /// Has the handle's thread do this soon, unless it is [forgotten](Self::forget) before.
-    pub(super) fn later(&self, work: Arc<dyn Work>) {
-        self.traffic.later(work);
-    }
-
-    /// Drops what was to be done [later](Self::later).
-    pub(super) fn forget(&self) {
-        self.traffic.forget();
-    }
-
-    /// Closes the connection, whatever it is doing.
-    pub(super) fn end(&self) {
-        // It may be closed already.
+    /// Closes the connection now, even if other processes have duplicates of its socket.
+    pub(super) fn close(&self) {
         self.socket.shutdown(Shutdown::Both).unwrap_or(());
-        self.traffic.end();
     }
 
-    async fn ask(
-        &self,
-        verb: Verb,
-        number: Number,
-        shared: bool,
-        told: &[&(dyn ToSql + Sync)],
-    ) -> PgResult<Row> {
-        let sql = Sql::new(verb, number, shared);
-        let known = lock(&self.prepared).get(&sql).cloned();
-        let statement = match known {
-            Some(statement) => statement,
-            None => {
-                let types = sql.types(number);
-                let text = sql.text();
-                let made = self.client.prepare_typed(&text, &types);
-                let made = self.traffic.carry(made).await?;
-                lock(&self.prepared).insert(sql, made.clone());
-                made
-            }
-        };
-        let mut arguments = number.arguments();
-        arguments.extend(told);
-        let row = self.client.query_one(&statement, &arguments);
-        self.traffic.carry(row).await
+    async fn row(&self, sql: &str, texts: &[&str]) -> Result<Row, tokio_postgres::Error> {
+        let params = Vec::from_iter(
+            texts
+                .iter()
+                .map(|text| (text as &(dyn ToSql + Sync), Type::TEXT)),
+        );
+        self.client.query_typed_one(sql, &params).await
+    }
+
+    async fn value<T: FromSqlOwned>(&self, sql: &str, texts: &[&str]) -> Result<T, Fault> {
+        let row = self.row(sql, texts).await;
+        row.and_then(|row| row.try_get(0)).map_err(from_postgres)
     }
 }
 
-impl fmt::Debug for Session {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Session")
-            .field("pid", &self.pid())
-            .finish_non_exhaustive()
-    }
-}
-
-/// A connection's bytes, which the thread looks after until this is dropped.
-struct Attended {
-    traffic: Arc<Traffic>,
-    process: u32,
-}
-
-impl Attended {
-    fn begin(driver: Driver) -> Self {
-        let traffic = Arc::new(Traffic::new(driver));
-        drop(tokio::spawn(Arc::clone(&traffic).attend()));
-        Self {
-            traffic,
-            process: std::process::id(),
-        }
-    }
-}
-
-impl Deref for Attended {
-    type Target = Traffic;
-
-    fn deref(&self) -> &Traffic {
-        &self.traffic
-    }
-}
-
-impl Drop for Attended {
+impl Drop for Session {
     fn drop(&mut self) {
-        // A fork has the same sockets, and must not end its parent's.
-        if std::process::id() == self.process {
-            self.traffic.end();
-        }
+        // Not `close`: in a forked child that would end the parent's session.
+        self.task.abort();
     }
 }
 
-fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
-    of.lock().unwrap_or_else(PoisonError::into_inner)
+/// Keepalive idle time and interval in seconds, probe count, and user timeout in milliseconds.
+fn tcp_timeouts(ttl: Duration) -> [u128; 4] {
+    let seconds = ttl.as_millis().div_ceil(1_000).max(1);
+    let (idle, interval) = ((seconds / 3).max(1), (seconds / 10).max(1));
+    let probes = seconds.saturating_sub(idle).div_ceil(interval) + 1;
+    [idle, interval, probes, ttl.as_millis()]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_server_keeps_a_silent_connection_for_the_ttl_at_least() {
+        for millis in [3, 100, 999, 1_000, 1_001, 7_500, 30_000, 60_000, 3_600_000] {
+            let ttl = Duration::from_millis(millis);
+            let [idle, interval, probes, user_timeout] = tcp_timeouts(ttl);
+            assert!(
+                (idle + interval * probes) * 1_000 >= ttl.as_millis(),
+                "{ttl:?}"
+            );
+            assert!(probes <= 127, "{probes} exceeds the limit on Linux");
+            assert_eq!(user_timeout, ttl.as_millis());
+        }
+    }
 }

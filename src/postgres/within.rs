@@ -1,26 +1,24 @@
-//! Locks that belong to a transaction of the caller's, and end with it.
+//! Transaction-level locks, taken on the caller's own connection.
 //!
-//! They need no handle and no session of their own. The server releases them at `COMMIT` or
-//! `ROLLBACK`, after the transaction's effects can be seen, so that the next holder sees them. That
-//! takes a transaction that looks anew with each statement: at REPEATABLE READ and SERIALIZABLE the
-//! statement that waits for the lock decides what is seen, and does so before it waits.
+//! The server releases them after the commit becomes visible. The next holder sees that commit only
+//! at READ COMMITTED: at stricter levels its snapshot predates its wait for the lock.
 
-use super::fault::{fault_of, is_end_of_wait};
-use super::key::{Key, Number};
+use super::fault::from_postgres;
+use super::key::Key;
 use crate::answer::{Answer, MasterAnswer};
 use crate::error::{Error, ErrorKind};
 use crate::master::Keys;
 use std::sync::Arc;
 use tokio_postgres::Transaction;
+use tokio_postgres::error::SqlState;
 
 /// Asks for a lock that lasts until the end of this transaction.
 ///
-/// It excludes the locks of the same key that sessions hold, ours and others'. It knows no handle,
-/// so that a [prefix](super::Builder::prefix) has to be written before the name. It waits for as
-/// long as the transaction's `lock_timeout` allows.
+/// It conflicts with session locks on the same key. No handle is involved, so include any
+/// [prefix](super::Builder::prefix) in the name. The transaction's `lock_timeout` limits the wait.
 ///
-/// The transaction has to be at READ COMMITTED, the default: others would not see what the holder
-/// before them has written.
+/// The isolation level must be READ COMMITTED, the default. At stricter levels the transaction
+/// would not see the previous holder's writes.
 ///
 /// # Examples
 /// ```no_run
@@ -51,7 +49,7 @@ pub struct Within<'a> {
 }
 
 impl Within<'_> {
-    /// Shares the lock with all others who ask for it so.
+    /// Requests a shared lock, which conflicts only with exclusive ones.
     pub fn shared(mut self) -> Self {
         self.shared = true;
         self
@@ -60,19 +58,19 @@ impl Within<'_> {
     /// Waits for the lock.
     ///
     /// # Errors
-    /// - [`ErrorKind::BadInput`](crate::ErrorKind::BadInput): an unusable name.
-    /// - [`ErrorKind::BadConfiguration`](crate::ErrorKind::BadConfiguration): the transaction is at
-    ///   another isolation level; the lock was not asked for.
-    /// - [`ErrorKind::Held`](crate::ErrorKind::Held): the transaction's `lock_timeout` has passed.
-    /// - [`ErrorKind::Unreachable`](crate::ErrorKind::Unreachable): what else the server answered.
+    /// - [`BadInput`](crate::ErrorKind::BadInput): an invalid name.
+    /// - [`BadConfiguration`](crate::ErrorKind::BadConfiguration): a stricter isolation level; no
+    ///   lock was requested.
+    /// - [`Held`](crate::ErrorKind::Held): the transaction's `lock_timeout` expired.
+    /// - [`Unreachable`](crate::ErrorKind::Unreachable): any other server error.
     ///
-    /// After the last two the transaction can only be rolled back.
+    /// The last two abort the transaction.
     ///
     /// # Cancel safety
-    /// The statement goes on when the future is dropped: the lock may still be taken, and ends with
-    /// the transaction.
+    /// The statement continues if the future is dropped. A lock that it acquires ends with the
+    /// transaction.
     pub async fn acquire(self) -> Result<(), Error> {
-        self.ask("pg_advisory_xact_lock").await.map(drop)
+        self.lock("pg_advisory_xact_lock").await.map(drop)
     }
 
     /// Takes the lock if it is free, and says whether it did.
@@ -83,40 +81,33 @@ impl Within<'_> {
     /// # Cancel safety
     /// As [`acquire`](Self::acquire).
     pub async fn try_acquire(self) -> Result<bool, Error> {
-        let row = self.ask("pg_try_advisory_xact_lock").await?;
-        row.try_get(0).map_err(|error| self.refused(&error))
+        let row = self.lock("pg_try_advisory_xact_lock").await?;
+        row.try_get(0).map_err(|error| self.refused(error))
     }
 
-    /// Gives no row, and asks for no lock, where the isolation level is another.
-    async fn ask(&self, function: &str) -> Result<tokio_postgres::Row, Error> {
+    /// At a stricter isolation level the query returns no row and takes no lock.
+    async fn lock(&self, function: &str) -> Result<tokio_postgres::Row, Error> {
         self.key.check(&[]).map_err(Error::bad_input)?;
-        let number = self.key.place(&[]).number;
-        let shared = if self.shared { "_shared" } else { "" };
-        let numbers = match number {
-            Number::One(_) => "$1",
-            Number::Pair(..) => "$1, $2",
-        };
+        let lock = self.key.on_server(&[]).id.call(function, self.shared);
         let text = format!(
-            "SELECT {function}{shared}({numbers}) WHERE current_setting('transaction_isolation') \
+            "SELECT {lock} WHERE current_setting('transaction_isolation') \
              IN ('read committed', 'read uncommitted')"
         );
-        let arguments: Vec<_> = number.arguments().into_iter().zip(number.types()).collect();
-        let rows = self.transaction.query_typed(&text, &arguments).await;
-        let mut rows = rows.map_err(|error| self.refused(&error))?;
+        let rows = self.transaction.query_typed(&text, &[]).await;
+        let mut rows = rows.map_err(|error| self.refused(error))?;
         rows.pop().ok_or_else(|| {
             Error::configuration(
-                "a lock within a transaction needs the isolation level READ COMMITTED: at this one \
-                 what the last holder wrote may be invisible; lock before the transaction begins, \
-                 with a handle",
+                "a transaction-level lock needs READ COMMITTED, or the previous holder's writes may \
+                 be invisible: acquire the lock through a handle before BEGIN instead",
             )
         })
     }
 
-    fn refused(&self, error: &tokio_postgres::Error) -> Error {
-        let (kind, answer) = if is_end_of_wait(error) {
+    fn refused(&self, error: tokio_postgres::Error) -> Error {
+        let (kind, answer) = if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) {
             (ErrorKind::Held, Answer::Denied)
         } else {
-            (ErrorKind::Unreachable, Answer::Failed(fault_of(error)))
+            (ErrorKind::Unreachable, Answer::Failed(from_postgres(error)))
         };
         let address = Arc::from("the transaction's server");
         let answer = MasterAnswer::lone(&address, answer);

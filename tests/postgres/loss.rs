@@ -41,7 +41,7 @@ async fn a_terminated_session_is_told_at_once() {
     );
 }
 
-/// Nobody reads a connection in the first milliseconds, so that the release is the first to see it.
+/// The release may be sent before the end of the session is noticed.
 #[tokio::test]
 async fn a_session_that_ended_under_short_work_is_told_by_its_release() {
     let (database, locks) = locks().await;

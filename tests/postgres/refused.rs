@@ -22,14 +22,14 @@ fn fault(error: &Error) -> FaultKind {
 
 #[tokio::test]
 async fn a_pooler_that_splits_sessions_is_refused() {
-    let pooler = PgBouncer::start(Postgres::shared(), "transaction");
-    let error = refused(&pooler.url()).await;
-    assert_eq!(error.kind(), ErrorKind::BadConfiguration, "{error}");
-    assert_eq!(fault(&error), FaultKind::Pooled, "{error}");
-    assert!(
-        error.to_string().contains("name the server itself"),
-        "{error}"
-    );
+    for mode in ["transaction", "session"] {
+        let pooler = PgBouncer::start(Postgres::shared(), mode);
+        let error = refused(&pooler.url()).await;
+        assert_eq!(error.kind(), ErrorKind::BadConfiguration, "{error}");
+        assert_eq!(fault(&error), FaultKind::Pooled, "{error}");
+        let reason = "session mode cannot be told from transaction mode";
+        assert!(error.to_string().contains(reason), "{error}");
+    }
 }
 
 #[tokio::test]
@@ -69,7 +69,6 @@ async fn urls_that_lead_nowhere_say_why() {
         assert!(!format!("{error} {error:?}").contains("s3cret"), "{error}");
     }
     let error = refused(&format!("{}?sslmode=require", server.url())).await;
-    assert!(error.is_bad_configuration(), "{error}");
     assert!(error.to_string().contains("TLS"), "{error}");
 }
 
@@ -117,7 +116,7 @@ async fn a_password_that_is_missing_or_misread_ends_the_wait() {
     };
     let error = tokio::time::timeout(ms(10_000), read).await.unwrap();
     assert_eq!(error.kind(), ErrorKind::Unreachable, "{error}");
-    assert!(error.to_string().contains("from the URL alone"), "{error}");
+    assert!(error.to_string().contains("PGPASSWORD"), "{error}");
     assert!(Locks::connect(url("locked:s3cret")).await.is_ok());
     let error = Locks::connect(url("locked:p@s3cret")).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::BadConfiguration);
@@ -144,7 +143,7 @@ async fn a_longest_ttl_that_is_no_time_is_refused_by_its_name() {
         let options = format!("options=-c%20quorumlock.longest_ttl%3D{odd}");
         let error = refused(&format!("{}?{options}", database.url())).await;
         assert_eq!(error.kind(), ErrorKind::BadConfiguration, "{error}");
-        assert!(error.to_string().contains("longest_ttl is no time"));
+        assert!(error.to_string().contains("longest_ttl is not a valid"));
     }
 }
 

@@ -35,7 +35,7 @@ async fn check_quarantine(locks: &Locks, watch: Stopwatch) {
     assert_eq!(fault.kind(), FaultKind::Quarantined, "{refused}");
     assert!(refused.is_unreachable() && !refused.is_held(), "{refused}");
     let told = refused.to_string();
-    assert!(told.contains("gives new ones in "), "{told}");
+    assert!(told.contains("available again in "), "{told}");
     // Who waits goes on when the time is over.
     let guard = locks.lock("job").ttl(ms(600_000)).acquire().await.unwrap();
     assert!(

@@ -1,27 +1,46 @@
-//! TLS, where the URL asks for it. The application installs the cryptography of rustls.
+//! TLS modes, certificates and channel binding.
 
-use crate::ms;
+use crate::support::ms;
 use quorumlock::Released;
-use quorumlock::postgres::Locks;
+use quorumlock::postgres::{Builder, Locks};
 use quorumlock_masters::Postgres;
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair};
 use tokio::time::timeout;
+
+/// A self-signed certificate for `localhost` and its key, as PEM.
+fn certificate(adjust: impl FnOnce(&mut CertificateParams)) -> (String, String) {
+    drop(rustls::crypto::ring::default_provider().install_default());
+    let key = KeyPair::generate().unwrap();
+    let mut params = CertificateParams::new(["localhost".to_owned()]).unwrap();
+    adjust(&mut params);
+    (params.self_signed(&key).unwrap().pem(), key.serialize_pem())
+}
+
+/// Takes a lock and returns `ssl=t` or `ssl=f`, or the error.
+async fn outcome(server: &Postgres, builder: Builder) -> String {
+    let attempt = async {
+        let guard = builder.connect().await?.lock("a").try_acquire().await?;
+        let ssl =
+            "SELECT ssl FROM pg_stat_ssl JOIN pg_locks USING (pid) WHERE locktype = 'advisory'";
+        let ssl = server.sql(ssl).unwrap();
+        guard.release().await.map(|_| format!("ssl={ssl}"))
+    };
+    attempt.await.unwrap_or_else(|error| error.to_string())
+}
 
 #[tokio::test]
 async fn locks_over_tls_with_an_authority_of_our_own() {
-    rustls::crypto::ring::default_provider()
-        .install_default()
-        .unwrap();
-    let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+    let (cert, key) = certificate(|_| ());
     let server = Postgres::start();
     let url = server.url().replace("127.0.0.1", "localhost") + "?sslmode=require";
     let connect = async |url: &str| {
-        let trusted = Locks::builder(url).tls_authorities(made.cert.pem());
+        let trusted = Locks::builder(url).tls_authorities(cert.clone());
         trusted.connect().await.unwrap()
     };
     let unoffered = connect(&url).await.lock("a").try_acquire().await;
     assert!(unoffered.unwrap_err().is_unreachable());
 
-    server.offer_tls(&made.cert.pem(), &made.signing_key.serialize_pem());
+    server.offer_tls(&cert, &key);
     let locks = connect(&url).await;
     let guard = locks.lock("a").acquire().await.unwrap();
     let pid = locks.holders("a").await.unwrap()[0].pid();
@@ -35,18 +54,99 @@ async fn locks_over_tls_with_an_authority_of_our_own() {
     assert_eq!(next.unwrap().release().await.unwrap(), Released::WasOurs);
 
     // Whoever names an authority wants no plain connection.
-    let plain = Locks::builder(server.url()).tls_authorities(made.cert.pem());
+    let plain = Locks::builder(server.url()).tls_authorities(cert.clone());
     assert!(plain.connect().await.unwrap_err().is_bad_configuration());
 
     // Neither a stranger's certificate is believed, nor one of another host.
     let elsewhere = Locks::builder(url.replace("localhost", "127.0.0.1"));
     for settings in [
         Locks::builder(&url),
-        elsewhere.tls_authorities(made.cert.pem()),
+        elsewhere.tls_authorities(cert.clone()),
     ] {
         // Waiting would not mend it.
         let error = settings.connect().await.unwrap_err();
         assert!(error.is_unreachable(), "{error}");
         assert!(error.to_string().contains("not trusted"), "{error}");
     }
+}
+
+#[tokio::test]
+async fn libpq_tls_parameters_work_or_name_their_remedy() {
+    // Like `openssl req -x509`, which marks a certificate as an authority.
+    let authority =
+        || certificate(|params| params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained));
+    let ((cert, key), (other, _)) = (authority(), authority());
+    let client = certificate(|params| params.distinguished_name.push(DnType::CommonName, "mutual"));
+    let server = Postgres::start();
+    let dir = server.sql("SHOW data_directory").unwrap();
+    let rules = "hostssl all scram all scram-sha-256\nhostssl all mutual all cert\nhost all postgres all trust\n";
+    std::fs::write(server.sql("SHOW hba_file").unwrap(), rules).unwrap();
+    for (name, content) in [("other", &other), ("cert", &client.0), ("key", &client.1)] {
+        std::fs::write(format!("{dir}/{name}"), content).unwrap();
+    }
+    let setup = "SET password_encryption = 'scram-sha-256'; CREATE USER scram PASSWORD 's3cret'; \
+                 CREATE USER mutual; ALTER SYSTEM SET ssl_ca_file = 'cert'";
+    server.sql(setup).unwrap();
+    server.offer_tls(&cert, &key);
+    let builder = |login: &str, query: &str| {
+        let query = query
+            .replace("ROOT", "sslrootcert=./server.crt")
+            .replace("./", &format!("{dir}/"));
+        Locks::builder(format!(
+            "postgres://{login}:{}/postgres?{query}",
+            server.port()
+        ))
+    };
+    #[rustfmt::skip]
+    let table = [
+        ("postgres@localhost", "sslmode=disable", "ssl=f"),
+        ("postgres@localhost", "ROOT", "ssl=t"),
+        ("postgres@localhost", "ROOT&sslmode=verify-full", "ssl=t"),
+        ("postgres@localhost", "ROOT&hostaddr=127.0.0.1", "ssl=t"),
+        ("postgres@127.0.0.1", "ROOT&sslmode=verify-ca", "ssl=t"),
+        ("postgres@127.0.0.1", "ROOT&sslmode=verify-full", "subjectAltName"),
+        ("postgres@localhost", "sslrootcert=./other&sslmode=verify-ca", "name its issuer"),
+        ("postgres@localhost", "sslrootcert=system&sslmode=verify-ca", "needs sslrootcert"),
+        ("postgres@localhost", "sslrootcert=./missing", "cannot read sslrootcert"),
+        ("postgres@localhost", "sslrootcert=./key", "not a PEM certificate"),
+        ("postgres@localhost", "ROOT&channel_binding=require", "needs scram-sha-256"),
+        ("scram:s3cret@localhost", "ROOT&sslmode=require&channel_binding=require", "ssl=t"),
+        ("scram:s3cret2@localhost", "ROOT&channel_binding=require", "28P01"),
+        ("scram:s3cret@localhost", "", "add sslmode"),
+        ("mutual@localhost", "ROOT&sslcert=./cert&sslkey=./key", "ssl=t"),
+        ("mutual@localhost", "ROOT&sslcert=./cert&sslkey=./server.key", "unusable"),
+        ("mutual@localhost", "ROOT", "give sslcert and sslkey"),
+    ];
+    for (login, query, expected) in table {
+        let found = outcome(&server, builder(login, query)).await;
+        assert!(
+            found.contains(expected) && !found.contains("s3cret"),
+            "{login} {query}: {found}"
+        );
+    }
+    let mutual = builder("mutual@localhost", "ROOT").tls_identity(client.0, client.1);
+    assert_eq!(outcome(&server, mutual).await, "ssl=t");
+
+    server
+        .sql("ALTER SYSTEM SET ssl_max_protocol_version = 'TLSv1.2'")
+        .unwrap();
+    server.restart();
+    for (minimum, expected) in [("2", "ssl=t"), ("3", "ProtocolVersion")] {
+        let query = format!("ROOT&ssl_min_protocol_version=TLSv1.{minimum}");
+        let found = outcome(&server, builder("postgres@localhost", &query)).await;
+        assert!(found.contains(expected), "{found}");
+    }
+}
+
+#[tokio::test]
+async fn a_trusted_self_signed_certificate_still_expires() {
+    let (cert, key) = certificate(|params| {
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.not_after = rcgen::date_time_ymd(2001, 1, 1);
+    });
+    let server = Postgres::start();
+    server.offer_tls(&cert, &key);
+    let builder = Locks::builder(server.url() + "?sslmode=verify-ca").tls_authorities(cert);
+    let found = outcome(&server, builder).await;
+    assert!(found.contains("expired"), "{found}");
 }

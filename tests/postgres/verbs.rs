@@ -267,9 +267,8 @@ async fn connections_that_no_lock_uses_are_closed_in_time() {
         .unwrap();
 }
 
-/// The first call was dropped, and lets go in the background: no connection is to blame.
 #[tokio::test]
-async fn a_release_after_a_dropped_one_says_what_goes_on() {
+async fn a_cancelled_release_continues_and_a_second_call_returns_its_result() {
     let server = Postgres::start();
     let locks = Locks::connect(server.url()).await.unwrap();
     let guard = locks.lock("job").acquire().await.unwrap();
@@ -277,9 +276,67 @@ async fn a_release_after_a_dropped_one_says_what_goes_on() {
     server.pause();
     let dropped = tokio::time::timeout(std::time::Duration::ZERO, guard.release()).await;
     assert!(dropped.is_err(), "who answered?");
-    let error = guard.release().await.unwrap_err();
-    assert!(error.is_unreachable(), "{error}");
-    assert!(error.to_string().contains("in the background"), "{error}");
     server.resume();
+    assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
     drop(locks.lock("job").wait(ms(5_000)).acquire().await.unwrap());
+}
+
+#[tokio::test]
+async fn the_extreme_numbers_are_valid_keys() {
+    let (_database, locks) = locks().await;
+    for key in [Key::from(i64::MIN), i64::MAX.into(), (i32::MIN, -1).into()] {
+        let guard = locks.lock(&key).try_acquire().await.unwrap();
+        assert_eq!(locks.holders(&key).await.unwrap().len(), 1);
+        assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
+    }
+}
+
+#[tokio::test]
+async fn stats_count_acquisitions_refusals_and_losses() {
+    let (database, locks) = locks().await;
+    locks.lock("job").run(async |_| ()).await.unwrap();
+    let guard = locks.lock("job").acquire().await.unwrap();
+    locks.lock("job").try_acquire().await.unwrap_err();
+    let pid = locks.holders("job").await.unwrap()[0].pid();
+    database
+        .sql(&format!("SELECT pg_terminate_backend({pid})"))
+        .unwrap();
+    guard.lost().await;
+    guard.release().await.unwrap();
+    let stats = locks.stats();
+    assert_eq!((stats.acquired, stats.not_acquired, stats.lost), (2, 1, 1));
+    assert!(stats.held_percent_p99.is_some());
+}
+
+#[test]
+fn the_callers_runtime_performs_no_io() {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .build();
+    runtime.unwrap().block_on(async {
+        let (_database, locks) = locks().await;
+        assert!(
+            locks
+                .lock("job")
+                .run(async |held| held.is_held())
+                .await
+                .unwrap()
+        );
+    });
+}
+
+#[tokio::test]
+async fn a_unix_socket_works_whatever_the_sslmode() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().to_str().unwrap();
+    std::fs::set_permissions(path, std::os::unix::fs::PermissionsExt::from_mode(0o777)).unwrap();
+    let server = Postgres::builder().setting("unix_socket_directories", path);
+    let server = server.start().unwrap();
+    let settings = format!(
+        "host={path} port={} user=postgres dbname=postgres sslmode=require",
+        server.port()
+    );
+    let locks = Locks::connect(settings).await.unwrap();
+    let guard = locks.lock("job").try_acquire().await.unwrap();
+    assert!(!guard.loss_may_be_late());
 }

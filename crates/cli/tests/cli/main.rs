@@ -11,6 +11,7 @@ mod masters;
 mod messages;
 mod operating;
 mod postgres;
+mod postgres_env;
 mod published;
 mod restarts;
 mod run;

@@ -1,0 +1,97 @@
+//! libpq's environment variables and password file, against a real server.
+#![cfg(feature = "postgres")]
+
+use crate::support::{on_urls, output, run};
+use quorumlock_masters::Postgres;
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+
+#[track_caller]
+fn check(url: &str, env: &[(&str, &str)], code: i32, message: &str) {
+    let mut command = on_urls(&[url.to_owned()]);
+    command.envs(env.iter().copied());
+    let said = output(command, run("job --no-wait", &["true"]));
+    assert!(said.expect(code).err.contains(message), "{said:?}");
+    assert!(
+        !said.err.contains("s3cret") && !said.out.contains("s3cret"),
+        "{said:?}"
+    );
+}
+
+#[test]
+fn pgdatabase_is_refused_unless_the_url_names_a_database() {
+    let database = Postgres::shared().database();
+    let (without, name) = database.url().rsplit_once('/').unwrap();
+    check(
+        without,
+        &[("PGDATABASE", name)],
+        2,
+        "put the database in the URL",
+    );
+    check(database.url(), &[("PGDATABASE", "other")], 0, "");
+}
+
+#[cfg(feature = "tls")]
+#[test]
+fn pgsslmode_require_never_connects_in_plaintext() {
+    let server = Postgres::start();
+    let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+    let root = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&root, made.cert.pem()).unwrap();
+    let env = [
+        ("PGSSLMODE", "require"),
+        ("PGSSLROOTCERT", root.path().to_str().unwrap()),
+    ];
+    check(&server.url(), &env, 69, "server does not support TLS");
+    fs::write(
+        server.sql("SHOW hba_file").unwrap(),
+        "hostssl all all all trust\n",
+    )
+    .unwrap();
+    server.offer_tls(&made.cert.pem(), &made.signing_key.serialize_pem());
+    check(&server.url(), &[], 69, "add sslmode");
+    check(&server.url(), &env, 0, "");
+}
+
+#[test]
+fn the_password_comes_from_the_url_then_the_environment_then_the_file() {
+    let server = Postgres::start();
+    server.sql("CREATE USER app PASSWORD 's3cret:1'").unwrap();
+    let rules = "host all app all md5\nhost all postgres all trust\n";
+    fs::write(server.sql("SHOW hba_file").unwrap(), rules).unwrap();
+    server.restart();
+    let url = |login| server.url().replace("postgres@", login);
+    let home = tempfile::tempdir().unwrap();
+    let (file, home) = (
+        home.path().join(".pgpass"),
+        ("HOME", home.path().to_str().unwrap()),
+    );
+    fs::write(
+        &file,
+        "# comment\n*:*:*:other:no\n127.0.0.1:*:postgres:app:s3cret\\:1\r\n",
+    )
+    .unwrap();
+    fs::set_permissions(&file, fs::Permissions::from_mode(0o644)).unwrap();
+    check(&url("app@"), &[home], 69, "mode 0600");
+    fs::set_permissions(&file, fs::Permissions::from_mode(0o600)).unwrap();
+    check(&url("app@"), &[home], 0, "");
+    check(
+        &url("app@"),
+        &[("PGPASSFILE", file.to_str().unwrap())],
+        0,
+        "",
+    );
+    check(
+        &url("app@"),
+        &[home, ("PGPASSWORD", "s3cret:2")],
+        69,
+        "28P01",
+    );
+    check(
+        &url(""),
+        &[("PGUSER", "app"), ("PGPASSWORD", "s3cret:1")],
+        0,
+        "",
+    );
+    check(&url("app:s3cret:1@"), &[("PGPASSWORD", "wrong")], 0, "");
+}

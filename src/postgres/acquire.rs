@@ -1,0 +1,384 @@
+//! One acquisition: a single try, then the local queue, then the server's queue.
+
+use super::fault::{bad_setting, is_permanent, with_timeout};
+use super::guard::Guard;
+use super::key::{Key, LABEL_PREFIX, LockId, ServerKey};
+use super::locked;
+use super::pool::Pool;
+use super::session::{RESPONSE_TIMEOUT, Session};
+use super::state::LockState;
+use crate::answer::Answer;
+use crate::driver::{clock, random};
+use crate::error::Error;
+use crate::lock::OnRefusal;
+use crate::master::{Fault, FaultKind, Keys};
+use crate::quorum::{AcquireOutcome, BadInput, Drift, Hold, Lease, Moment, Retry};
+use crate::telemetry::{AcquireTrace, HoldTrace, Votes};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Notify, SetOnce};
+use tokio::time::{sleep, timeout};
+
+/// Longer TTLs are reduced to this, which keeps TCP keepalive settings within system limits.
+const MAX_TTL: Duration = Duration::from_secs(3_600);
+/// One statement waits as long as the whole wait has lasted, within these bounds. Its snapshot
+/// blocks `VACUUM` and `CREATE INDEX CONCURRENTLY`, but ending it forfeits the queue position.
+const STATEMENT_WAIT: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(60)];
+/// Lets a very short wait reach a nearby server.
+const MIN_TIMEOUT: Duration = Duration::from_millis(10);
+/// Time past the deadline for the last response and for identifying the holder.
+const GRACE: Duration = Duration::from_millis(250);
+
+/// The options of a [`Lock`](super::Lock).
+#[derive(Clone, Debug)]
+pub(super) struct Request {
+    pub(super) pool: Arc<Pool>,
+    pub(super) key: Key,
+    pub(super) shared: bool,
+    pub(super) fenced: bool,
+    pub(super) ttl: Duration,
+    /// Zero tries once; `Duration::MAX` waits indefinitely.
+    pub(super) wait: Duration,
+    pub(super) min_validity: Duration,
+    pub(super) max_hold: Option<Duration>,
+    pub(super) on_refusal: Option<OnRefusal>,
+}
+
+impl Request {
+    pub(super) async fn acquire(self) -> Result<Guard, Error> {
+        let resource = Keys::One(self.key.resource());
+        let mut trace = AcquireTrace::begin(&self.pool.telemetry, &resource, self.ttl, self.fenced);
+        let result = async { Acquisition::new(&self, resource, &mut trace)?.run().await }.await;
+        match &result {
+            Ok(Guard { state }) => {
+                trace.acquired(&state.trace, clock::now().plus(state.remaining()))
+            }
+            Err(error) => trace.failed(error.kind()),
+        }
+        result
+    }
+
+    fn validate(&self) -> Result<Lease, BadInput> {
+        self.key.check(&self.pool.prefix)?;
+        if self.shared && self.fenced {
+            return Err(BadInput::SharedFence);
+        }
+        let lease = Lease::new(self.ttl.min(MAX_TTL), Drift::default(), MAX_TTL)?;
+        let (least, most) = (self.min_validity, lease.most_validity());
+        if least >= most {
+            return Err(BadInput::ValidityOutOfReach { least, most });
+        }
+        Ok(lease)
+    }
+}
+
+struct Acquisition<'a> {
+    request: &'a Request,
+    pool: &'a Arc<Pool>,
+    trace: &'a mut AcquireTrace,
+    resource: Keys,
+    key: ServerKey,
+    lease: Lease,
+    began: Moment,
+    attempts: u32,
+    warned: bool,
+}
+
+impl<'a> Acquisition<'a> {
+    fn new(
+        request: &'a Request,
+        resource: Keys,
+        trace: &'a mut AcquireTrace,
+    ) -> Result<Self, Error> {
+        request.pool.check_open()?;
+        Ok(Self {
+            lease: request.validate().map_err(Error::bad_input)?,
+            key: request.key.on_server(&request.pool.prefix),
+            pool: &request.pool,
+            request,
+            trace,
+            resource,
+            began: clock::now(),
+            attempts: 0,
+            warned: false,
+        })
+    }
+
+    async fn run(mut self) -> Result<Guard, Error> {
+        let (mut entry, mut last, mut retries) = (None, Answer::Unanswered, 0);
+        loop {
+            last = match (self.attempt(entry.is_some()).await, last) {
+                (Ok(guard), _) => return Ok(guard),
+                // A timeout caused by our own deadline says less than the failure before it.
+                (Err(Answer::Failed(fault)), earlier @ Answer::Failed(_))
+                    if self.time_left().is_zero() && fault.kind() == FaultKind::Timeout =>
+                {
+                    earlier
+                }
+                (Err(answer), _) => answer,
+            };
+            if self.request.wait.is_zero()
+                || matches!(&last, Answer::Failed(fault) if is_permanent(fault))
+            {
+                return Err(self.explain(last).await);
+            }
+            if entry.is_none() || !self.time_left().is_zero() {
+                self.report(&last).await;
+            }
+            if entry.is_none() {
+                entry = timeout(self.time_left(), self.pool.queues.enter(self.key.id))
+                    .await
+                    .ok();
+            }
+            if entry.is_none() || self.time_left().is_zero() {
+                let waited = self.waited();
+                return Err(self.explain(last).await.gave_up(waited, self.attempts));
+            }
+            if !matches!(last, Answer::Denied) {
+                let backoff = Retry::default().pause(retries, random::draw());
+                sleep(backoff.min(self.time_left())).await;
+                retries += 1;
+            }
+        }
+    }
+
+    /// Makes and records one attempt, which waits in the server's queue if `blocking`.
+    async fn attempt(&mut self, blocking: bool) -> Result<Guard, Answer> {
+        self.attempts += 1;
+        let mut votes = Votes::default();
+        let (outcome, result) = match self.request_lock(blocking).await {
+            Ok(Some(state)) => {
+                votes.granted.insert(0);
+                let validity = state.remaining();
+                if validity > self.request.min_validity {
+                    state.trace.held(false);
+                    let valid_until = clock::now().plus(validity);
+                    (
+                        AcquireOutcome::Granted { valid_until },
+                        Ok(Guard {
+                            state: state.start(),
+                        }),
+                    )
+                } else {
+                    Arc::new(state).begin_release();
+                    (AcquireOutcome::TooSlow, Err(Answer::Granted))
+                }
+            }
+            Ok(None) => {
+                votes.denied.insert(0);
+                (AcquireOutcome::Refused, Err(Answer::Denied))
+            }
+            Err(fault) => {
+                votes.faults.push((0, fault.clone()));
+                let outcome = match fault.kind() {
+                    FaultKind::Timeout => AcquireOutcome::TimedOut,
+                    _ => AcquireOutcome::Refused,
+                };
+                (outcome, Err(Answer::Failed(fault)))
+            }
+        };
+        self.trace.attempt(outcome, || votes);
+        result
+    }
+
+    /// Requests the lock in a pooled session, and in a new one if that turns out to be dead.
+    async fn request_lock(&self, blocking: bool) -> Result<Option<LockState>, Fault> {
+        loop {
+            let checkout = async {
+                if !blocking {
+                    self.pool.cleaned_up(self.key.id).await;
+                }
+                self.pool.checkout().await
+            };
+            let (session, reused) =
+                with_timeout(self.time_left().max(MIN_TIMEOUT), checkout).await?;
+            let lease = self
+                .lease_on(&session)
+                .inspect_err(|_| self.pool.checkin(Arc::clone(&session)))?;
+            let mut rollback = Rollback {
+                pool: self.pool,
+                session: Some(Arc::clone(&session)),
+                id: self.key.id,
+                blocking,
+            };
+            match self.lock(&session, lease, blocking).await {
+                Ok(mut state) => {
+                    // Never retried in another session, which this one's lock would deny.
+                    if self.request.fenced
+                        && let Some(state) = &mut state
+                    {
+                        state.fence = Some(self.query(session.next_fence()).await?);
+                    }
+                    rollback.session = None;
+                    if state.is_none() {
+                        self.pool.checkin(session);
+                    }
+                    return Ok(state);
+                }
+                Err(fault)
+                    if !self.time_left().is_zero()
+                        && self.pool.discard_idle_after(&fault)
+                        && reused =>
+                {
+                    session.close();
+                }
+                Err(fault) => return Err(fault),
+            }
+        }
+    }
+
+    /// Applies the server's restart quarantine and TTL limit.
+    fn lease_on(&self, session: &Session) -> Result<Lease, Fault> {
+        let quarantine = clock::now().until(session.quarantined_until);
+        if !quarantine.is_zero() {
+            let detail = format!(
+                "locks are available again in {quarantine:.1?}; see quorumlock.longest_ttl"
+            );
+            return Err(Fault::with_detail(FaultKind::Quarantined, detail));
+        }
+        // A limit of zero makes no valid lease, and means that there is no limit.
+        let limited = Lease::new(
+            self.lease.ttl().min(session.max_ttl),
+            Drift::default(),
+            MAX_TTL,
+        );
+        let lease = limited.unwrap_or(self.lease);
+        let (wanted, possible) = (self.request.min_validity, lease.most_validity());
+        if possible <= wanted {
+            return Err(bad_setting(format!(
+                "quorumlock.longest_ttl limits the validity to {possible:?}, but {wanted:?} is required"
+            )));
+        }
+        Ok(lease)
+    }
+
+    async fn lock(
+        &self,
+        session: &Arc<Session>,
+        lease: Lease,
+        blocking: bool,
+    ) -> Result<Option<LockState>, Fault> {
+        let (request, key) = (self.request, &self.key);
+        self.query(session.set_ttl(lease.ttl())).await?;
+        let mut sent = clock::now();
+        if blocking {
+            let [min, max] = STATEMENT_WAIT;
+            let limit = self.waited().clamp(min, max).min(self.time_left());
+            if !with_timeout(limit + GRACE, session.lock(key, request.shared, limit)).await? {
+                // A delayed backend can be granted the lock and still report a timeout.
+                return self.query(session.unlock_all()).await.map(|()| None);
+            }
+            // When the grant happened is unknown, so the lease starts with a new round trip.
+            sent = clock::now();
+            self.query(session.ping()).await?;
+        } else if !self.query(session.try_lock(key, request.shared)).await? {
+            return Ok(None);
+        }
+        let now = clock::now();
+        Ok(Some(LockState {
+            pool: Arc::clone(self.pool),
+            session: Arc::clone(session),
+            id: key.id,
+            shared: request.shared,
+            resource: request.key.resource(),
+            token: self.pool.tokens.draw(),
+            fence: None,
+            lease,
+            hold: Hold::begin(lease, lease.valid_until(sent), true, request.max_hold, now).into(),
+            trace: HoldTrace::new(&self.pool.telemetry, self.resource.clone(), now),
+            changes: Notify::new(),
+            released: SetOnce::new(),
+        }))
+    }
+
+    async fn report(&mut self, answer: &Answer) {
+        if self.request.on_refusal.is_some() || self.may_warn() {
+            let error = self.explain(answer.clone()).await;
+            if let Some(callback) = &self.request.on_refusal {
+                callback.tell(&error);
+            }
+        }
+    }
+
+    /// Builds the error, naming the holder if there is one. Warns once if waiting may be futile.
+    async fn explain(&mut self, answer: Answer) -> Error {
+        let mut error = self.pool.error(&self.resource, answer);
+        if !error.is_held() {
+            return error;
+        }
+        let holders = self
+            .query(self.pool.holders(self.key.id))
+            .await
+            .unwrap_or_default();
+        let Some(holder) = holders.first() else {
+            return error;
+        };
+        let (pid, name) = (holder.pid(), holder.application_name());
+        let collision = name
+            .strip_prefix(LABEL_PREFIX)
+            .filter(|_| name != self.key.label);
+        error = error.because(&match collision {
+            Some(other) => format!("session {pid} holds {other}, which has the same number in PostgreSQL: rename one of them"),
+            None => format!("session {pid} holds it (application_name '{name}')"),
+        });
+        if locked(&self.pool.holding).contains(&pid) {
+            error = error.by_this_handle();
+        }
+        if self.may_warn() && collision.is_some() {
+            self.warned = true;
+            #[cfg(feature = "tracing")]
+            tracing::warn!(target: "quorumlock", "still waiting: {error}");
+        } else if self.may_warn() && error.held_by_this_handle() {
+            self.warned = true;
+            self.trace.behind_own();
+        }
+        error
+    }
+
+    fn may_warn(&self) -> bool {
+        cfg!(feature = "tracing")
+            && !self.warned
+            && (self.lease.ttl()..self.request.wait).contains(&self.waited())
+    }
+
+    /// Awaits a statement that does not wait for a lock.
+    async fn query<T>(&self, query: impl Future<Output = Result<T, Fault>>) -> Result<T, Fault> {
+        let limit = self
+            .time_limit()
+            .saturating_add(GRACE)
+            .saturating_sub(self.waited());
+        with_timeout(limit.min(RESPONSE_TIMEOUT), query).await
+    }
+
+    /// A single try is bounded only by the connect and response timeouts.
+    fn time_limit(&self) -> Duration {
+        match self.request.wait {
+            Duration::ZERO => Duration::MAX,
+            wait => wait,
+        }
+    }
+
+    fn time_left(&self) -> Duration {
+        self.time_limit().saturating_sub(self.waited())
+    }
+
+    fn waited(&self) -> Duration {
+        clock::now().since(self.began)
+    }
+}
+
+/// Abandons the session when an attempt fails or is cancelled, so that it keeps no lock.
+struct Rollback<'a> {
+    pool: &'a Arc<Pool>,
+    session: Option<Arc<Session>>,
+    id: LockId,
+    blocking: bool,
+}
+
+impl Drop for Rollback<'_> {
+    fn drop(&mut self) {
+        if let Some(session) = self.session.take().filter(|_| !self.pool.is_forked()) {
+            self.pool.abandon(session, self.id, self.blocking);
+        }
+    }
+}

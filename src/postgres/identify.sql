@@ -1,0 +1,17 @@
+-- Times are in milliseconds.
+SELECT current_setting('server_version_num')::int4 AS version,
+       pg_is_in_recovery() AS standby,
+       coalesce(current_setting('quorumlock.session', true), '') AS nonce,
+       inet_client_addr() AS client_ip,
+       inet_client_port() AS client_port,
+       pg_backend_pid() AS pid,
+       (1000 * extract(epoch FROM coalesce(
+           nullif(current_setting('quorumlock.longest_ttl', true), ''), '30s')::interval))::int8 AS max_ttl,
+       (1000 * extract(epoch FROM began))::int8 AS started,
+       (1000 * extract(epoch FROM clock_timestamp() - began))::int8 AS uptime,
+       -- The upper half of the system identifier is the time of initdb.
+       (1000 * (extract(epoch FROM began) - (system_identifier >> 32)))::int8 AS age_at_start
+FROM pg_control_system(),
+     -- A backend crash also drops all locks. It restarts the checkpointer, but not the postmaster.
+     (SELECT greatest(pg_postmaster_start_time(), max(backend_start)) AS began
+      FROM pg_stat_get_activity(NULL) WHERE backend_type = 'checkpointer') AS server

@@ -1,0 +1,173 @@
+//! The state of one held lock, with its watchdog and release tasks.
+//!
+//! The server keeps a silent session for one TTL. A successful ping therefore extends the lease as
+//! a quorum does on Redis, and the same [`Hold`] state machine decides when to ping and when the
+//! lock is lost.
+
+use super::fault::with_timeout;
+use super::key::LockId;
+use super::locked;
+use super::pool::Pool;
+use super::session::{RESPONSE_TIMEOUT, Session};
+use crate::driver::clock;
+use crate::lock::Released;
+use crate::master::{Fault, FaultKind};
+use crate::quorum::{ExtendOutcome, Fence, Hold, HoldAction, Lease, Loss, ReleaseOutcome, Token};
+use crate::telemetry::{By, HoldTrace};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+use tokio::sync::{Notify, SetOnce};
+use tokio::time::{sleep, timeout};
+
+/// Timers stop while the host is suspended, so the clock is read at least this often.
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(200);
+
+pub(super) struct LockState {
+    pub(super) pool: Arc<Pool>,
+    pub(super) session: Arc<Session>,
+    pub(super) id: LockId,
+    pub(super) shared: bool,
+    pub(super) resource: Arc<[u8]>,
+    pub(super) token: Token,
+    pub(super) fence: Option<Fence>,
+    pub(super) lease: Lease,
+    pub(super) hold: Mutex<Hold>,
+    pub(super) trace: HoldTrace,
+    pub(super) changes: Notify,
+    pub(super) released: SetOnce<Result<Released, Fault>>,
+}
+
+impl LockState {
+    /// Registers the lock with its handle and starts its watchdog.
+    pub(super) fn start(self) -> Arc<Self> {
+        let state = Arc::new(self);
+        locked(&state.pool.holding).insert(state.session.pid);
+        state.pool.spawn(Arc::clone(&state).watchdog());
+        state
+    }
+
+    /// The lease, brought up to date with the connection and the clock.
+    fn current(&self) -> MutexGuard<'_, Hold> {
+        let mut hold = locked(&self.hold);
+        if self.session.end_cause().is_some() {
+            hold.lose(Loss::SessionEnded);
+        }
+        hold.poll_loss(clock::now());
+        hold
+    }
+
+    pub(super) fn remaining(&self) -> Duration {
+        if self.pool.is_forked() {
+            return Duration::ZERO;
+        }
+        self.current().remaining(clock::now())
+    }
+
+    pub(super) fn is_held(&self) -> bool {
+        !self.remaining().is_zero()
+    }
+
+    pub(super) fn loss(&self) -> Option<Loss> {
+        if self.pool.is_forked() {
+            return Some(Loss::Forked);
+        }
+        self.current().loss()
+    }
+
+    pub(super) async fn lost(&self) -> Loss {
+        loop {
+            let changed = self.changes.notified();
+            if let Some(loss) = self.loss() {
+                return loss;
+            }
+            changed.await;
+        }
+    }
+
+    pub(super) async fn changed(&self) {
+        let changed = self.changes.notified();
+        if self.is_held() {
+            changed.await;
+        }
+    }
+
+    async fn watchdog(self: Arc<Self>) {
+        loop {
+            let action = self.current().poll(clock::now());
+            match action {
+                HoldAction::Over => return,
+                HoldAction::Extend => {
+                    locked(&self.hold).handle_extension_begun();
+                    tokio::spawn(Arc::clone(&self).extend());
+                }
+                HoldAction::WaitUntil(moment) => tokio::select! {
+                    () = sleep(clock::now().until(moment).min(CLOCK_CHECK_INTERVAL)) => {}
+                    () = self.session.ended() => {}
+                    () = self.changed() => {}
+                },
+                HoldAction::Lose(loss) => {
+                    let hold = self.current().clone();
+                    self.trace.lost(loss, Some(hold.lose_at()));
+                    self.changes.notify_waiters();
+                    // The holder is notified early, and has the rest of the validity to stop.
+                    let grace = clock::now().until(hold.valid_until());
+                    timeout(grace, self.session.ended()).await.unwrap_or(());
+                    return self.session.close();
+                }
+            }
+        }
+    }
+
+    /// Needs no timeout: the watchdog or the release closes an unresponsive session.
+    async fn extend(self: Arc<Self>) {
+        let valid_until = self.lease.valid_until(clock::now());
+        let outcome = match self.session.ping().await {
+            Ok(()) => ExtendOutcome::Extended { valid_until },
+            Err(_) => ExtendOutcome::Unsure,
+        };
+        locked(&self.hold).handle_extension(outcome, clock::now());
+        self.trace.extended(outcome, By::Watchdog, self.remaining());
+        self.changes.notify_waiters();
+    }
+
+    /// Ends the hold and starts its release, whose result appears in `released`. Idempotent.
+    pub(super) fn begin_release(self: &Arc<Self>) {
+        // Under one guard: either the lock is lost and its session gets closed, or it can never be
+        // lost and the session is safe to reuse.
+        let mut hold = self.current();
+        if hold.is_ended() {
+            return;
+        }
+        let loss = hold.loss();
+        hold.end();
+        drop(hold);
+        self.trace.ended(self.lease.ttl(), loss);
+        locked(&self.pool.holding).remove(&self.session.pid);
+        self.changes.notify_waiters();
+        self.pool
+            .spawn_cleanup(self.id, Arc::clone(self).release(loss));
+    }
+
+    async fn release(self: Arc<Self>, loss: Option<Loss>) {
+        let session = &self.session;
+        let unlocked = match loss {
+            Some(_) => Ok(false),
+            None => with_timeout(RESPONSE_TIMEOUT, session.unlock(self.id, self.shared)).await,
+        };
+        // A terminated backend lost the lock before it could run the statement.
+        let terminated = |fault: &Fault| {
+            [Some(fault.kind()), session.end_cause()].contains(&Some(FaultKind::Terminated))
+        };
+        let (outcome, result) = match unlocked {
+            Ok(true) => (ReleaseOutcome::WasOurs, Ok(Released::WasOurs)),
+            Err(fault) if !terminated(&fault) => (ReleaseOutcome::Unconfirmed, Err(fault)),
+            _ => (ReleaseOutcome::NoLongerOurs, Ok(Released::NoLongerOurs)),
+        };
+        match outcome {
+            ReleaseOutcome::WasOurs => self.pool.checkin(Arc::clone(session)),
+            _ => session.close(),
+        }
+        self.trace.released(Some(outcome));
+        self.released.set(result).unwrap_or(());
+    }
+}
