@@ -26,10 +26,14 @@
 //!    the same token, so that two holders who were given one number never take turns.
 //! 2. The record is written before the data: a holder that was shown fences off those before it,
 //!    also if its own command then fails.
+//! 3. The script declares the command's keys beside the record. While a cluster migrates their slot,
+//!    it therefore answers `TRYAGAIN` or `ASK` instead of running the command where its data is not.
 //!
 //! What it does not do: tell apart resources of one name that handles lock under different prefixes
 //! (a proof has the name without the prefix, as everything that is handed on), keep records from
 //! expiring or being evicted (a record that is gone lets anybody in), and work on a Redis Cluster for commands whose keys are elsewhere.
+
+mod keys;
 
 use crate::quorum::{Fence, Stale, Token};
 use redis::aio::ConnectionLike;
@@ -207,6 +211,9 @@ pub async fn set<C: ConnectionLike>(
 /// command has at most some thousand words. The user needs the rights `eval`, `hmget`, `hset`
 /// and those of the command.
 ///
+/// The keys of common write commands are known. For any other command the server is asked first, with
+/// `COMMAND GETKEYS`; on a cluster the user then needs that right too.
+///
 /// # Errors
 /// [`Refused`]; after [`Refused::Server`] without an answer it may have run.
 ///
@@ -218,22 +225,24 @@ pub async fn apply<C: ConnectionLike>(
     record: impl AsRef<[u8]>,
     command: &Cmd,
 ) -> Result<Value, Refused> {
+    let words = command.args_iter().map(|word| match word {
+        Arg::Simple(word) => Ok(word),
+        _ => Err(Refused::BadCommand),
+    });
+    let words = words.collect::<Result<Vec<&[u8]>, _>>()?;
+    let (name, arguments) = words.split_first().ok_or(Refused::BadCommand)?;
+    let keys = keys::find(server, name, arguments)
+        .await
+        .map_err(Refused::Server)?;
     let mut cmd = redis::cmd("EVAL");
-    cmd.arg(APPLY).arg(1).arg(record.as_ref());
+    cmd.arg(APPLY)
+        .arg(1 + keys.len())
+        .arg(record.as_ref())
+        .arg(keys);
     cmd.arg(proof.fence.number())
         .arg(proof.token())
-        .arg(proof.resource());
-    let mut words = 0;
-    for word in command.args_iter() {
-        let Arg::Simple(word) = word else {
-            return Err(Refused::BadCommand);
-        };
-        cmd.arg(word);
-        words += 1;
-    }
-    if words == 0 {
-        return Err(Refused::BadCommand);
-    }
+        .arg(proof.resource())
+        .arg(words);
     let answer = server.req_packed_command(&cmd).await;
     read(
         answer
