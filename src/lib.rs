@@ -54,6 +54,7 @@
 //! |---|---|---|
 //! | `client` | yes | everything but [`quorum`]: connections, handle, guard, watchdog |
 //! | `tls` | no | `rediss://` by rustls; the application installs a crypto provider |
+//! | `durations` | no | `config::parse_duration`: durations as the command reads them |
 //! | `serde` | no | [`Parts`] can be serialised |
 //! | `tracing` | no | a span for each acquisition, events for what becomes of each lock |
 //! | `metrics` | no | counters and histograms for the recorder of the `metrics` facade |
@@ -68,6 +69,8 @@ mod answer;
 pub mod any;
 #[cfg(feature = "client")]
 pub mod blocking;
+#[cfg(feature = "client")]
+pub mod config;
 #[cfg(feature = "client")]
 mod driver;
 #[cfg(feature = "client")]

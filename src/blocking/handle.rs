@@ -3,6 +3,7 @@
 use super::guard::Guard;
 use super::request::Lock;
 use super::worker::Worker;
+use crate::quorum::{bounded_name, bounded_set};
 use crate::{Builder, Error, Fence, MasterAddress, MasterAnswer};
 use crate::{Parts, Released, Remaining, Status};
 use std::future::Future;
@@ -107,7 +108,7 @@ impl Redlock {
         I: IntoIterator,
         I::Item: AsRef<[u8]>,
     {
-        let (names, token) = (owned(resources), token.to_owned());
+        let (names, token) = (bounded_set::<Vec<u8>>(resources), token.to_owned());
         self.run(|redlock| async move { redlock.release_all(names, &token).await })?
     }
 
@@ -116,7 +117,7 @@ impl Redlock {
     /// # Errors
     /// As there.
     pub fn force_release(&self, resource: impl AsRef<[u8]>) -> Result<Vec<MasterAnswer>, Error> {
-        let name = resource.as_ref().to_vec();
+        let name = bounded_name(resource.as_ref()).to_vec();
         self.run(|redlock| async move { redlock.force_release(name).await })?
     }
 
@@ -125,7 +126,7 @@ impl Redlock {
     /// # Errors
     /// As there.
     pub fn raise_fence(&self, resource: impl AsRef<[u8]>, seen: Fence) -> Result<(), Error> {
-        let name = resource.as_ref().to_vec();
+        let name = bounded_name(resource.as_ref()).to_vec();
         self.run(|redlock| async move { redlock.raise_fence(name, seen).await })?
     }
 
@@ -134,7 +135,7 @@ impl Redlock {
     /// # Errors
     /// As there.
     pub fn status(&self, resource: impl AsRef<[u8]>) -> Result<Status, Error> {
-        let name = resource.as_ref().to_vec();
+        let name = bounded_name(resource.as_ref()).to_vec();
         self.run(|redlock| async move { redlock.status(name).await })?
     }
 
@@ -147,7 +148,7 @@ impl Redlock {
         I: IntoIterator,
         I::Item: AsRef<[u8]>,
     {
-        let names = owned(resources);
+        let names = bounded_set::<Vec<u8>>(resources);
         self.run(|redlock| async move { redlock.status_all(names).await })?
     }
 
@@ -197,14 +198,4 @@ impl Owner {
     pub fn close(&self) {
         self.owner.close();
     }
-}
-
-/// What another thread works with cannot be borrowed.
-fn owned<I>(names: I) -> Vec<Vec<u8>>
-where
-    I: IntoIterator,
-    I::Item: AsRef<[u8]>,
-{
-    let owned = |name: I::Item| name.as_ref().to_vec();
-    names.into_iter().map(owned).collect()
 }

@@ -4,6 +4,8 @@ use super::core::{Core, Life};
 use super::handle::Redlock;
 use super::restarts::Restarts;
 use super::watchdog;
+use crate::config::credentials::Provider;
+use crate::config::{ConfigError, Credentials, CredentialsRequest, Tls};
 use crate::driver::{Care, Pool, Settings};
 use crate::error::Error;
 use crate::master::{Endpoint, MasterAddress};
@@ -28,10 +30,12 @@ const MOST_DRIFT_PPM: u32 = 500_000;
 #[must_use = "a builder does nothing until `build` or `connect`"]
 pub struct Builder {
     masters: Vec<MasterAddress>,
+    tls: Box<Tls>,
+    credentials: Option<Provider>,
     prefix: Vec<u8>,
     drift_ppm: u32,
     attempt_timeout: Option<Duration>,
-    connect_timeout: Duration,
+    connect_timeout: Option<Duration>,
     longest_ttl: Duration,
     retry: (Duration, Duration),
     long_pause: Option<Duration>,
@@ -45,10 +49,12 @@ impl Builder {
     pub(crate) fn new() -> Self {
         Self {
             masters: Vec::new(),
+            tls: Box::default(),
+            credentials: None,
             prefix: Vec::new(),
             drift_ppm: 10_000,
             attempt_timeout: None,
-            connect_timeout: CONNECT_TIMEOUT,
+            connect_timeout: None,
             longest_ttl: LONGEST_TTL,
             retry: (Duration::from_millis(10), Duration::from_millis(250)),
             long_pause: None,
@@ -72,6 +78,41 @@ impl Builder {
         I::Item: Into<MasterAddress>,
     {
         self.masters.extend(masters.into_iter().map(Into::into));
+        self
+    }
+
+    /// Sets the certificates for all `rediss://` masters; they need the feature `tls`.
+    pub fn tls(mut self, tls: Tls) -> Self {
+        *self.tls = tls;
+        self
+    }
+
+    /// Sets a provider of rotating credentials, such as IAM or Entra tokens.
+    ///
+    /// It is asked at every attempt to connect to a master, which is several times a second while
+    /// one is down, so it should cache what is expensive. Open connections do not log in again.
+    ///
+    /// Each call runs on its own thread and Tokio runtime, so it may block, and is cancelled after
+    /// 30 s. While the provider is slow or failing, connections use its previous answer, or at first
+    /// the credentials in the URL. Its errors are shown as [`FaultKind::Credentials`](crate::FaultKind):
+    /// keep secrets out of them.
+    ///
+    /// ```
+    /// use quorumlock::{Redlock, config::Credentials};
+    ///
+    /// let builder = Redlock::builder().credentials(|master| async move {
+    ///     let token = std::fs::read_to_string(format!("/run/secrets/redis-{}", master.index()))?;
+    ///     Ok(Credentials::new("locks", token.trim()))
+    /// });
+    /// ```
+    pub fn credentials<F>(
+        mut self,
+        provider: impl Fn(CredentialsRequest) -> F + Send + Sync + 'static,
+    ) -> Self
+    where
+        F: Future<Output = Result<Credentials, Box<dyn std::error::Error + Send + Sync>>>,
+    {
+        self.credentials = Some(Provider::new(provider));
         self
     }
 
@@ -103,9 +144,10 @@ impl Builder {
 
     /// Sets how long `connect` waits for a quorum, and an attempt to connect for its server.
     ///
-    /// One second by default.
+    /// It includes the name lookup. By default one second, or the
+    /// [attempt timeout](Self::attempt_timeout) if that is longer.
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
-        self.connect_timeout = timeout;
+        self.connect_timeout = Some(timeout);
         self
     }
 
@@ -189,7 +231,9 @@ impl Builder {
         if let Some(longest) = self.long_pause {
             retry = retry.with_long_cap(longest);
         }
-        let masters = resolve(self.masters)?;
+        let masters = self.endpoints()?;
+        let default_timeout = CONNECT_TIMEOUT.max(self.attempt_timeout.unwrap_or_default());
+        let connect_timeout = self.connect_timeout.unwrap_or(default_timeout);
         let terms = Terms {
             masters: masters.len(),
             timeout: self.attempt_timeout,
@@ -208,7 +252,7 @@ impl Builder {
         let pool = Pool::new(Settings {
             masters,
             terms,
-            connect_timeout: self.connect_timeout,
+            connect_timeout,
             wake_ups: self.wake_ups,
             care,
         });
@@ -247,6 +291,23 @@ impl Builder {
         Ok(redlock)
     }
 
+    fn endpoints(&self) -> Result<Vec<(Endpoint, String)>, Error> {
+        let addresses = self
+            .masters
+            .iter()
+            .map(|address| address.clone().with_tls(&self.tls));
+        let mut masters = resolve(addresses.collect())?;
+        let needs_marker = self.restarts != Restarts::Off;
+        for (index, (endpoint, _)) in masters.iter_mut().enumerate() {
+            *endpoint = endpoint.configured(index, self.credentials.clone(), needs_marker);
+            #[cfg(feature = "tracing")]
+            for warning in self.masters[index].warnings() {
+                tracing::warn!(target: "quorumlock", "master {}: {warning}", index + 1);
+            }
+        }
+        Ok(masters)
+    }
+
     fn check(&self) -> Result<(), Error> {
         let refuse = |text: &str| Err(Error::configuration(text));
         if self.prefix.starts_with(RESERVED_PREFIX) {
@@ -257,7 +318,7 @@ impl Builder {
         if self.drift_ppm > MOST_DRIFT_PPM {
             return refuse("a drift share over one half of the TTL leaves no lock worth having");
         }
-        if self.attempt_timeout == Some(Duration::ZERO) || self.connect_timeout.is_zero() {
+        if [self.attempt_timeout, self.connect_timeout].contains(&Some(Duration::ZERO)) {
             return refuse("a timeout of zero lets no master answer");
         }
         if self.longest_ttl < Duration::from_millis(1) {
@@ -274,14 +335,15 @@ impl MasterAddress {
     /// [`ErrorKind::BadConfiguration`](crate::ErrorKind::BadConfiguration): the address cannot be
     /// read or used, or is no server's.
     pub fn connection_info(&self) -> Result<redis::ConnectionInfo, Error> {
-        match self.clone().resolve() {
-            Ok((Endpoint::Server(info), _)) => Ok(*info),
-            #[cfg(feature = "testing")]
-            Ok((Endpoint::Memory(_), _)) => {
-                Err(Error::configuration("this master is in the process"))
-            }
-            Err(reason) => Err(Error::configuration(reason)),
-        }
+        let (endpoint, _) = self.clone().resolve().map_err(Error::configuration)?;
+        let info = endpoint.server().map(|server| server.info.clone());
+        info.ok_or_else(|| Error::configuration("this master is in the process"))
+    }
+}
+
+impl From<ConfigError> for Error {
+    fn from(error: ConfigError) -> Self {
+        Self::configuration(error.to_string())
     }
 }
 

@@ -9,7 +9,7 @@ use crate::driver::{self, Answer};
 use crate::error::{Error, ErrorKind};
 use crate::guarded::Proof;
 use crate::master::{Key, Keys};
-use crate::quorum::Fence;
+use crate::quorum::{Fence, bounded_name};
 
 impl Guard {
     /// The fencing number of a [fenced](crate::Lock::fenced) lock; of several resources the
@@ -100,7 +100,7 @@ impl Redlock {
     pub async fn raise_fence(&self, resource: impl AsRef<[u8]>, seen: Fence) -> Result<(), Error> {
         self.check_process()?;
         let core = self.core();
-        let resource = Keys::One(Key::from(resource.as_ref()));
+        let resource = Keys::One(Key::from(bounded_name(resource.as_ref())));
         let keys = core.keys_of(&resource)?;
         self.ready().await;
         let timeout = core.pool.terms.timeout_for(NOMINAL_TTL);

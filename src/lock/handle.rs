@@ -12,7 +12,7 @@ use crate::answer::{MasterAnswer, master_answers};
 use crate::driver::{self, Granted, clock};
 use crate::error::{Error, ErrorKind};
 use crate::master::{FaultKind, Key, Keys, MasterAddress, Tell, Undo};
-use crate::quorum::{BadInput, Members, ReleaseOutcome, Token};
+use crate::quorum::{BadInput, Members, ReleaseOutcome, Token, bounded_name, bounded_set};
 use crate::telemetry::Stats;
 use std::sync::Arc;
 use std::time::Duration;
@@ -74,7 +74,7 @@ impl Redlock {
     ///
     /// Nothing is sent until the request is [run](Lock::run) or [acquired](Lock::acquire).
     pub fn lock(&self, resource: impl AsRef<[u8]>) -> Lock {
-        let resource = Keys::One(Key::from(resource.as_ref()));
+        let resource = Keys::One(Key::from(bounded_name(resource.as_ref())));
         Lock::new(Arc::clone(&self.life), resource)
     }
 
@@ -220,7 +220,7 @@ impl Redlock {
     ) -> Result<Vec<MasterAnswer>, Error> {
         self.check_process()?;
         let core = self.core();
-        let resource: Arc<[u8]> = Arc::from(resource.as_ref());
+        let resource: Arc<[u8]> = Arc::from(bounded_name(resource.as_ref()));
         let key = core.key_of(&resource)?;
         self.ready().await;
         let timeout = core.pool.terms.timeout_for(NOMINAL_TTL);
@@ -359,8 +359,7 @@ where
     I: IntoIterator,
     I::Item: AsRef<[u8]>,
 {
-    let name = |resource: I::Item| Key::from(resource.as_ref());
-    Keys::of(resources.into_iter().map(name).collect())
+    Keys::of(bounded_set(resources))
 }
 
 fn token_of(text: &str) -> Result<Token, Error> {

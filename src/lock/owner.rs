@@ -10,7 +10,7 @@ use super::nesting::{Asked, Nesting};
 use super::request::Lock;
 use crate::error::Error;
 use crate::master::{Key, Keys};
-use crate::quorum::Patience;
+use crate::quorum::{Patience, bounded_name};
 use std::pin::pin;
 use std::sync::Arc;
 
@@ -51,7 +51,7 @@ pub struct Owner {
 impl Owner {
     /// Asks for the lock on a resource, as [`Redlock::lock`], or for one more guard of it.
     pub fn lock(&self, resource: impl AsRef<[u8]>) -> Lock {
-        self.request(Keys::One(Key::from(resource.as_ref())))
+        self.request(Keys::One(Key::from(bounded_name(resource.as_ref()))))
     }
 
     /// Asks for several resources as one lock, as [`Redlock::lock_all`], or for one more guard.

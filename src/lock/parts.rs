@@ -2,7 +2,7 @@
 
 use super::cell::Cell;
 use crate::error::Error;
-use crate::quorum::{BadInput, Fence};
+use crate::quorum::{BadInput, Fence, bounded_name, bounded_set};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ impl Parts {
     /// Where the adopting handle's [longest TTL](crate::Builder::longest_ttl) is shorter, for that.
     pub fn new(resource: impl AsRef<[u8]>, token: impl Into<String>) -> Self {
         Self {
-            resources: vec![resource.as_ref().to_vec()],
+            resources: vec![bounded_name(resource.as_ref()).to_vec()],
             token: token.into(),
             validity: Duration::ZERO,
             ttl: None,
@@ -42,9 +42,8 @@ impl Parts {
         I: IntoIterator,
         I::Item: AsRef<[u8]>,
     {
-        let name = |resource: I::Item| resource.as_ref().to_vec();
         Self {
-            resources: resources.into_iter().map(name).collect(),
+            resources: bounded_set(resources),
             ..Self::new([], token)
         }
     }

@@ -4,7 +4,7 @@ use super::handle::{NOMINAL_TTL, Redlock, names};
 use crate::driver::{self, KeyFound, Membership, Pool, clock};
 use crate::error::Error;
 use crate::master::{Fault, Key, counter_of};
-use crate::quorum::Fence;
+use crate::quorum::{Fence, bounded_name};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +21,9 @@ impl Redlock {
     /// Cancel safe: it changes nothing.
     pub async fn status(&self, resource: impl AsRef<[u8]>) -> Result<Status, Error> {
         self.check_process()?;
-        let key = self.core().key_of(&Arc::from(resource.as_ref()))?;
+        let key = self
+            .core()
+            .key_of(&Arc::from(bounded_name(resource.as_ref())))?;
         Ok(self.look(&[key]).await.remove(0))
     }
 

@@ -1,7 +1,9 @@
 //! Where a master is, and how its address is shown without its secrets (R29).
 
 use super::Endpoint;
-use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo, ProtocolVersion};
+use crate::config::Tls;
+use crate::config::url::{self, NO_TLS};
+use redis::{ConnectionAddr, ConnectionInfo, ProtocolVersion};
 use std::fmt;
 use std::time::Duration;
 
@@ -11,45 +13,66 @@ const KEEPALIVE: Duration = Duration::from_secs(5);
 #[cfg(any(target_os = "android", target_os = "linux"))]
 const USER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Said to who asks for TLS in vain.
-const NO_TLS: &str = "TLS is asked for, but quorumlock was built without its feature 'tls'";
-
 /// Where one master is, and how to log in there.
 ///
 /// Made from a URL (`redis://`, `rediss://`, `valkey://`, `unix://`, with user, password and
-/// database where they are needed) or from redis-rs's own [`redis::ConnectionInfo`], which can
-/// say what a URL cannot. A URL that cannot be read is reported when the handle is built.
+/// database where they are needed), from `host:port`, or from redis-rs's own
+/// [`redis::ConnectionInfo`]. An invalid or ambiguous URL is reported when the handle is built.
+/// [`MasterList`](crate::config::MasterList) parses several addresses in one string.
 #[derive(Clone)]
-pub struct MasterAddress(Result<Endpoint, String>);
+pub struct MasterAddress {
+    endpoint: Result<Endpoint, String>,
+    warnings: Vec<String>,
+}
 
 impl MasterAddress {
+    fn new(endpoint: Result<Endpoint, String>) -> Self {
+        Self {
+            endpoint,
+            warnings: Vec::new(),
+        }
+    }
+
     /// A master in this process.
     #[cfg(feature = "testing")]
     pub(crate) fn in_memory(memory: std::sync::Arc<super::Memory>) -> Self {
-        Self(Ok(Endpoint::Memory(memory)))
+        Self::new(Ok(Endpoint::Memory(memory)))
     }
 
-    /// What to connect to, or why that cannot be told.
-    pub(crate) fn resolve(self) -> Result<(Endpoint, String), String> {
-        let info = match self.0? {
-            Endpoint::Server(info) => *info,
-            #[cfg(feature = "testing")]
-            Endpoint::Memory(memory) => {
-                let shown = memory.address();
-                return Ok((Endpoint::Memory(memory), shown));
+    /// Uses these certificates if the address is `rediss://`.
+    ///
+    /// Unusable certificates are reported when the handle is built.
+    #[must_use]
+    pub fn with_tls(mut self, tls: &Tls) -> Self {
+        if let Ok(Endpoint::Server(server)) = &mut self.endpoint {
+            match tls.apply(server.info.clone()) {
+                Ok(info) => server.info = info,
+                Err(error) => self.endpoint = Err(error.to_string()),
             }
-        };
-        if !info.addr().is_supported() {
-            return Err(match info.addr() {
-                ConnectionAddr::TcpTls { .. } => NO_TLS.to_owned(),
-                _ => "this kind of address is not supported on this system".to_owned(),
-            });
         }
-        let shown = match info.addr() {
-            ConnectionAddr::Unix(path) => format!("unix:{}", path.display()),
-            addr => addr.to_string(),
+        self
+    }
+
+    /// The parts of the URL that are ignored, such as the parameters of other clients.
+    ///
+    /// With the feature `tracing`, building a handle logs them.
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
+    }
+
+    /// The endpoint and its display name, or why the address is unusable.
+    pub(crate) fn resolve(self) -> Result<(Endpoint, String), String> {
+        let endpoint = self.endpoint?;
+        let shown = match &endpoint {
+            Endpoint::Server(server) => match server.info.addr() {
+                addr if addr.is_supported() => url::display(addr),
+                ConnectionAddr::TcpTls { .. } => return Err(NO_TLS.to_owned()),
+                _ => return Err("this kind of address is not supported on this system".to_owned()),
+            },
+            #[cfg(feature = "testing")]
+            Endpoint::Memory(memory) => memory.address(),
         };
-        Ok((Endpoint::Server(settings(info).into()), shown))
+        Ok((endpoint, shown))
     }
 }
 
@@ -76,70 +99,14 @@ fn settings(info: ConnectionInfo) -> ConnectionInfo {
 
 impl From<&str> for MasterAddress {
     fn from(url: &str) -> Self {
-        if !url.contains("://") {
-            // The text is not repeated: what is no URL may be a password, or contain one.
-            return Self(Err("this is no URL; write redis://HOST:PORT".to_owned()));
-        }
-        // redis-rs's own error is left out: it could repeat the URL with its password.
-        let info = url
-            .into_connection_info()
-            .map(|info| Endpoint::Server(info.into()));
-        Self(info.map_err(|_| match fault_in(url) {
-            UrlFault::NoTls => NO_TLS.to_owned(),
-            UrlFault::Part(part) => format!(
-                "this is no URL of a Redis or Valkey server: {part}; write \
-                 redis://[USER:PASSWORD@]HOST:PORT[/DB], rediss://… for TLS, or unix:///PATH"
-            ),
-        }))
-    }
-}
-
-/// What keeps a URL from being read.
-enum UrlFault {
-    NoTls,
-    /// This part of it, in words that repeat nothing of the URL.
-    Part(&'static str),
-}
-
-fn fault_in(url: &str) -> UrlFault {
-    let (scheme, rest) = url.split_once("://").unwrap_or(("", url));
-    match &*scheme.to_ascii_lowercase() {
-        "rediss" | "valkeys" if !cfg!(feature = "tls") => return UrlFault::NoTls,
-        "redis" | "rediss" | "valkey" | "valkeys" => {}
-        "unix" | "redis+unix" | "valkey+unix" => {
-            return UrlFault::Part("what follows unix:// cannot be read");
-        }
-        _ => {
-            return UrlFault::Part(
-                "it begins with none of redis://, rediss://, valkey://, valkeys:// and unix://",
-            );
+        match url::parse(url) {
+            Ok(url::Parsed { info, warnings }) => Self {
+                warnings,
+                ..info.into()
+            },
+            Err(error) => Self::new(Err(error.to_string())),
         }
     }
-    let (place, behind) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
-    if behind.contains('@') {
-        return UrlFault::Part("a /, ? or # in its user or password has to be percent-encoded");
-    }
-    let place = place.rsplit_once('@').map_or(place, |(_, place)| place);
-    // The colons of an IPv6 address stand in brackets.
-    let (host, port) = match place.rfind(']') {
-        Some(end) => place.split_at(end + 1),
-        None => place.split_at(place.find(':').unwrap_or(place.len())),
-    };
-    let database = behind.split(['?', '#']).next().unwrap_or_default();
-    let database = database.trim_start_matches('/');
-    UrlFault::Part(if host.is_empty() {
-        "it names no host"
-    } else if !port.is_empty() && !port.strip_prefix(':').is_some_and(is_port) {
-        "its port is no number from 1 to 65535"
-    } else if !database.is_empty() && database.parse::<i64>().is_err() {
-        "what stands behind its host is no number of a database"
-    } else {
-        "its host, user or password, or what follows them, cannot be read"
-    })
-}
-
-fn is_port(text: &str) -> bool {
-    text.parse::<u16>().is_ok_and(|port| port > 0)
 }
 
 impl From<String> for MasterAddress {
@@ -156,13 +123,13 @@ impl From<&String> for MasterAddress {
 
 impl From<ConnectionInfo> for MasterAddress {
     fn from(info: ConnectionInfo) -> Self {
-        Self(Ok(Endpoint::Server(info.into())))
+        Self::new(Ok(Endpoint::new(settings(info))))
     }
 }
 
 impl fmt::Debug for MasterAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.0 {
+        match &self.endpoint {
             Ok(endpoint) => write!(f, "MasterAddress({endpoint:?})"),
             Err(reason) => write!(f, "MasterAddress(unreadable: {reason})"),
         }
@@ -222,7 +189,7 @@ mod tests {
         check("http://host", "begins with none of");
         check("redis://u:s3c/ret@host", "percent-encoded");
         check("redis://u:s3cret@ho st", "its host");
-        check("host:6379", "no URL");
+        check("host", "no URL");
     }
 
     #[cfg(not(feature = "tls"))]

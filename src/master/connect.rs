@@ -1,12 +1,13 @@
 //! Connecting to one master, and learning who it is before it may vote.
 //!
 //! What a server forbids to ask (`INFO`, `HELLO`) is left unknown; what it answers is checked:
-//! a replica, a server that is too old, a server that is another entry's (R2).
+//! a replica, a Sentinel, a cluster node, a server that is too old,
+//! a server that is another entry's (R2).
 
 use super::{Abilities, Endpoint, Fault, FaultKind, ask};
 use crate::quorum::MARKER_KEY;
 use redis::aio::MultiplexedConnection;
-use redis::{AsyncConnectionConfig, PushInfo, PushKind, Value};
+use redis::{AsyncConnectionConfig, ConnectionAddr, PushInfo, PushKind, Value};
 use std::time::Duration;
 
 /// Requests that fit into redis-rs's queue of one connection.
@@ -62,36 +63,20 @@ pub(crate) async fn connect(
     timeout: Duration,
     on_end: impl Fn() + Clone + Send + Sync + 'static,
 ) -> Result<Connected, Fault> {
-    let password = endpoint.password();
-    let work = async {
-        let mut connection = match open(endpoint, timeout, on_end).await {
-            // A server or proxy without HELLO: the older protocol does as well, only the end of
-            // an idle connection is then noticed at the next request.
-            Err(error) if lacks_resp3(&error) => endpoint.open_resp2(&config(timeout)).await,
-            // So does a Valkey that does not know HELLO and wants a password: one that knows it
-            // would have judged the password. Logging in the older way tells the truth.
-            Err(error) if password.is_some() && error.code() == Some("NOAUTH") => {
-                endpoint.open_resp2(&config(timeout)).await
-            }
-            opened => opened,
+    let handshake = |endpoint: Endpoint| {
+        let on_end = on_end.clone();
+        async move {
+            let mut connection = open(&endpoint, timeout, on_end).await?;
+            let identity = identify(&endpoint, &mut connection).await?;
+            let abilities = probe(&mut connection, &identity).await;
+            Ok(Connected {
+                connection,
+                abilities,
+                identity,
+            })
         }
-        .map_err(Fault::from_redis)?;
-        let identity = identify(&mut connection).await?;
-        let abilities = probe(&mut connection, &identity).await;
-        Ok(Connected {
-            connection,
-            abilities,
-            identity,
-        })
     };
-    let connected = tokio::time::timeout(timeout, work)
-        .await
-        .unwrap_or_else(|_| Err(Fault::with_detail(FaultKind::Timeout, "while connecting")));
-    // A server may answer a command that it does not know with its words, the password included.
-    connected.map_err(|fault| match fault.kind() {
-        FaultKind::Auth if password.is_none() => fault.explained("no password was given"),
-        _ => fault.without(password.unwrap_or_default()),
-    })
+    endpoint.log_in(timeout, handshake).await
 }
 
 pub(super) fn config(timeout: Duration) -> AsyncConnectionConfig {
@@ -105,14 +90,58 @@ async fn open(
     endpoint: &Endpoint,
     timeout: Duration,
     on_end: impl Fn() + Send + Sync + 'static,
-) -> redis::RedisResult<MultiplexedConnection> {
-    let config = config(timeout).set_push_sender(move |push: PushInfo| {
+) -> Result<MultiplexedConnection, Fault> {
+    let resp3 = config(timeout).set_push_sender(move |push: PushInfo| {
         if push.kind == PushKind::Disconnection {
             on_end();
         }
         Ok::<(), ()>(())
     });
-    endpoint.open(&config).await
+    let error = match endpoint.dial(&resp3).await {
+        Ok(connection) => return Ok(connection),
+        Err(error) => error,
+    };
+    // RESP2 does as well, but the end of an idle connection is only noticed at the next request.
+    // A Valkey without HELLO answers it with NOAUTH; one with it would have checked the password.
+    if lacks_resp3(&error) || endpoint.password().is_some() && error.code() == Some("NOAUTH") {
+        return Ok(endpoint.with_resp2().dial(&config(timeout)).await?);
+    }
+    let fault = Fault::from_redis(error);
+    if fault.kind() != FaultKind::ConnectionLost {
+        return Err(fault);
+    }
+    // Twice, because the verdict ends a wait, and a connection can break at any moment.
+    if closes_on_hello(endpoint, timeout).await && closes_on_hello(endpoint, timeout).await {
+        return Err(Fault::with_detail(
+            FaultKind::WrongPlace,
+            "it is a proxy that closes the connection on HELLO, as twemproxy does; list the \
+             servers behind it instead",
+        ));
+    }
+    Err(match endpoint.server().map(|server| server.info.addr()) {
+        Some(ConnectionAddr::Tcp(..)) => {
+            fault.explained("during the handshake; a TLS port needs rediss://")
+        }
+        Some(ConnectionAddr::TcpTls { .. }) => {
+            fault.explained("during the handshake; the server may require a client certificate")
+        }
+        _ => fault,
+    })
+}
+
+/// Whether the peer answers `PING`, and then closes the same connection on `HELLO`.
+async fn closes_on_hello(endpoint: &Endpoint, timeout: Duration) -> bool {
+    let minimal = endpoint.with_resp2().without_setinfo();
+    let Ok(mut connection) = minimal.dial(&config(timeout)).await else {
+        return false;
+    };
+    let ping = send(&mut connection, &[b"PING"])
+        .await
+        .map_err(|fault| fault.kind());
+    matches!(ping, Ok(_) | Err(FaultKind::Auth | FaultKind::NoPermission))
+        && send(&mut connection, &[b"HELLO", b"3"])
+            .await
+            .is_err_and(|fault| fault.kind() == FaultKind::ConnectionLost)
 }
 
 fn lacks_resp3(error: &redis::RedisError) -> bool {
@@ -122,8 +151,35 @@ fn lacks_resp3(error: &redis::RedisError) -> bool {
         || text.contains("noproto")
 }
 
-async fn identify(connection: &mut MultiplexedConnection) -> Result<Identity, Fault> {
+/// Refuses a Sentinel, and a cluster node that redirects the marker key and so could never be
+/// admitted. A cluster node that serves the keys itself works like any other server.
+async fn check_mode(
+    endpoint: &Endpoint,
+    connection: &mut MultiplexedConnection,
+    info: &str,
+) -> Result<(), Fault> {
+    let mode = field(info, "redis_mode").or_else(|| field(info, "server_mode"));
+    match mode.as_deref() {
+        Some("sentinel") => Err(Fault::with_detail(
+            FaultKind::WrongPlace,
+            "it is a Sentinel, which stores no keys; list independent servers by their own ports",
+        )),
+        Some("cluster") if endpoint.server().is_some_and(|server| server.needs_marker) => {
+            match send(connection, &[b"GET", MARKER_KEY.as_bytes()]).await {
+                Err(fault) if fault.kind() == FaultKind::WrongPlace => Err(fault),
+                _ => Ok(()),
+            }
+        }
+        _ => Ok(()),
+    }
+}
+
+async fn identify(
+    endpoint: &Endpoint,
+    connection: &mut MultiplexedConnection,
+) -> Result<Identity, Fault> {
     let server = info_section(connection, b"server").await?;
+    check_mode(endpoint, connection, &server).await?;
     let replication = info_section(connection, b"replication").await?;
     let mut identity = Identity {
         run_id: field(&server, "run_id"),

@@ -5,28 +5,93 @@
 
 #[cfg(feature = "testing")]
 use super::memory::Memory;
-use super::same_place;
+use super::secret::one_line;
+use super::{Fault, FaultKind, same_place};
+use crate::config::Credentials;
+use crate::config::credentials::{CredentialsCache, Provider};
 use redis::aio::MultiplexedConnection;
-use redis::{AsyncConnectionConfig, Client, ConnectionInfo, ProtocolVersion, RedisResult};
+use redis::{
+    AsyncConnectionConfig, Client, ConnectionInfo, ProtocolVersion, RedisConnectionInfo,
+    RedisResult,
+};
 use std::fmt;
-#[cfg(feature = "testing")]
 use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a connection waits for the provider before it tries the previous credentials: enough to
+/// read a file or a cache, and small against any TTL.
+const PROVIDER_HEAD_START: Duration = Duration::from_millis(25);
 
 /// What a connection is made to.
 #[derive(Clone)]
 pub(crate) enum Endpoint {
     /// A server, with what it takes to log in.
-    Server(Box<ConnectionInfo>),
+    Server(Box<Server>),
     /// A master in this process.
     #[cfg(feature = "testing")]
     Memory(Arc<Memory>),
 }
 
+/// A server on the network.
+#[derive(Clone)]
+pub(crate) struct Server {
+    pub(crate) info: ConnectionInfo,
+    credentials: Option<Arc<CredentialsCache>>,
+    /// Restart detection is on, so the server must hold the marker key itself.
+    pub(super) needs_marker: bool,
+}
+
 impl Endpoint {
+    pub(super) fn new(info: ConnectionInfo) -> Self {
+        Self::Server(Box::new(Server {
+            info,
+            credentials: None,
+            needs_marker: false,
+        }))
+    }
+
+    /// Applies the settings of the handle in which this is master `index`.
+    pub(crate) fn configured(
+        &self,
+        index: usize,
+        provider: Option<Provider>,
+        needs_marker: bool,
+    ) -> Self {
+        self.modified(|server| {
+            let cache = |provider| Arc::new(CredentialsCache::new(provider, index, &server.info));
+            server.credentials = provider.map(cache);
+            server.needs_marker = needs_marker;
+        })
+    }
+
+    pub(crate) fn server(&self) -> Option<&Server> {
+        match self {
+            Self::Server(server) => Some(server),
+            #[cfg(feature = "testing")]
+            Self::Memory(_) => None,
+        }
+    }
+
+    fn modified(&self, change: impl FnOnce(&mut Server)) -> Self {
+        let Some(mut server) = self.server().cloned() else {
+            return self.clone();
+        };
+        change(&mut server);
+        Self::Server(Box::new(server))
+    }
+
+    fn with_settings(&self, change: fn(RedisConnectionInfo) -> RedisConnectionInfo) -> Self {
+        self.modified(|Server { info, .. }| {
+            *info = info
+                .clone()
+                .set_redis_settings(change(info.redis_settings().clone()));
+        })
+    }
+
     /// Whether two endpoints are one master for certain, whatever user they log in as.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         match (self, other) {
-            (Self::Server(one), Self::Server(other)) => same_place(one, other),
+            (Self::Server(one), Self::Server(other)) => same_place(&one.info, &other.info),
             #[cfg(feature = "testing")]
             (Self::Memory(one), Self::Memory(other)) => Arc::ptr_eq(one, other),
             #[cfg(feature = "testing")]
@@ -34,72 +99,147 @@ impl Endpoint {
         }
     }
 
-    /// The same, connected to without telling the client's name.
-    pub(super) fn without_a_name(&self) -> Self {
-        match self {
-            Self::Server(info) => {
-                let redis = info.redis_settings().clone().set_skip_set_lib_name();
-                Self::Server(info.as_ref().clone().set_redis_settings(redis).into())
-            }
-            #[cfg(feature = "testing")]
-            Self::Memory(memory) => Self::Memory(Arc::clone(memory)),
-        }
+    /// The same endpoint without `CLIENT SETINFO` in the handshake.
+    pub(super) fn without_setinfo(&self) -> Self {
+        self.with_settings(RedisConnectionInfo::set_skip_set_lib_name)
     }
 
-    /// The password that is logged in with.
+    /// The same endpoint over RESP2, which has no `HELLO` and no push messages.
+    pub(super) fn with_resp2(&self) -> Self {
+        self.with_settings(|settings| settings.set_protocol(ProtocolVersion::RESP2))
+    }
+
     pub(super) fn password(&self) -> Option<&str> {
-        match self {
-            Self::Server(info) => info.redis_settings().password(),
-            #[cfg(feature = "testing")]
-            Self::Memory(_) => None,
-        }
+        self.server()?.info.redis_settings().password()
     }
 
-    /// Opens a connection that speaks the newer protocol.
-    pub(super) async fn open(
+    /// Opens a connection. Call it inside [`log_in`](Self::log_in), which supplies the credentials.
+    pub(super) async fn dial(
         &self,
         config: &AsyncConnectionConfig,
     ) -> RedisResult<MultiplexedConnection> {
         match self {
-            Self::Server(info) => open_server(info.as_ref().clone(), config).await,
-            #[cfg(feature = "testing")]
-            Self::Memory(memory) => memory.connect(config.clone()).await,
-        }
-    }
-
-    /// Opens a connection that speaks the older protocol, in which nothing is pushed.
-    pub(super) async fn open_resp2(
-        &self,
-        config: &AsyncConnectionConfig,
-    ) -> RedisResult<MultiplexedConnection> {
-        match self {
-            Self::Server(info) => {
-                let redis = info.redis_settings().clone();
-                let redis = redis.set_protocol(ProtocolVersion::RESP2);
-                open_server(info.as_ref().clone().set_redis_settings(redis), config).await
+            Self::Server(server) => {
+                let client = Client::open(server.info.clone())?;
+                if matches!(server.info.addr(), redis::ConnectionAddr::TcpTls { .. }) {
+                    return dial_off_thread(client, config.clone()).await;
+                }
+                client
+                    .get_multiplexed_async_connection_with_config(config)
+                    .await
             }
             #[cfg(feature = "testing")]
             Self::Memory(memory) => memory.connect(config.clone()).await,
         }
     }
+
+    /// Opens a connection for pub/sub, with the shortest possible handshake.
+    ///
+    /// # Cancel safety
+    /// Dropping the future closes what was opened.
+    pub(crate) async fn open_subscriber(
+        &self,
+        config: &AsyncConnectionConfig,
+        timeout: Duration,
+    ) -> Result<MultiplexedConnection, Fault> {
+        let open = |endpoint: Self| async move { Ok(endpoint.dial(config).await?) };
+        self.without_setinfo().log_in(timeout, open).await
+    }
+
+    /// Runs a handshake with the current credentials; `timeout` bounds each step.
+    ///
+    /// A slow or failing provider is waited for only if the previous credentials do not work.
+    ///
+    /// # Cancel safety
+    /// Dropping the future drops the handshake; a call to the provider continues.
+    pub(super) async fn log_in<T, F: Future<Output = Result<T, Fault>>>(
+        &self,
+        timeout: Duration,
+        handshake: impl Fn(Self) -> F,
+    ) -> Result<T, Fault> {
+        let attempt = |endpoint: Self| {
+            let password = endpoint.password().map(str::to_owned);
+            bounded(timeout, password, handshake(endpoint))
+        };
+        let Some(cache) = self.server().and_then(|server| server.credentials.as_ref()) else {
+            return attempt(self.clone()).await;
+        };
+        let using = |credentials: &Credentials| {
+            self.modified(|server| server.info = credentials.apply(server.info.clone()))
+        };
+        cache.refresh();
+        if let Ok(fresh) = cache.refreshed(PROVIDER_HEAD_START).await {
+            return attempt(using(&fresh)).await;
+        }
+        if let Some(previous) = cache.latest() {
+            match attempt(using(&previous)).await {
+                Err(fault) if fault.kind() == FaultKind::Auth => {}
+                outcome => return outcome,
+            }
+        }
+        match cache.refreshed(timeout).await {
+            Ok(fresh) => attempt(using(&fresh)).await,
+            Err(cause) => Err(Fault::with_detail(FaultKind::Credentials, one_line(&cause))),
+        }
+    }
+}
+
+/// Connects on the blocking pool. redis-rs reads the system's certificate store at every TLS connect,
+/// so retrying a dead master would otherwise keep stalling the thread that serves the live ones.
+async fn dial_off_thread(
+    client: Client,
+    config: AsyncConnectionConfig,
+) -> RedisResult<MultiplexedConnection> {
+    // The caller has a timeout. A timer here would panic if the runtime shut down meanwhile.
+    let config = config.set_connection_timeout(None);
+    let (mut sender, receiver) = tokio::sync::oneshot::channel();
+    let dial = async move {
+        tokio::select! {
+            () = sender.closed() => {}
+            opened = client.get_multiplexed_async_connection_with_config(&config) => {
+                drop(sender.send(opened));
+            }
+        }
+    };
+    tokio::task::spawn_blocking(|| tokio::runtime::Handle::current().block_on(dial));
+    let panicked = "the TLS setup failed; is a crypto provider installed for rustls?";
+    receiver
+        .await
+        .map_err(|_| std::io::Error::other(panicked))?
+}
+
+/// Bounds a handshake in time, and removes the password from its fault: servers echo the arguments of
+/// commands that they do not know.
+async fn bounded<T>(
+    timeout: Duration,
+    password: Option<String>,
+    handshake: impl Future<Output = Result<T, Fault>>,
+) -> Result<T, Fault> {
+    let fault = match tokio::time::timeout(timeout, handshake).await {
+        Ok(Ok(connected)) => return Ok(connected),
+        Ok(Err(fault)) => fault,
+        Err(_) => Fault::new(FaultKind::Timeout),
+    };
+    Err(match password {
+        _ if fault.kind() == FaultKind::Timeout => Fault::with_detail(
+            FaultKind::Timeout,
+            format!("while connecting; the connect timeout is {timeout:?}"),
+        ),
+        Some(password) => fault.without(&password),
+        None if fault.kind() == FaultKind::Auth && fault.is_server_answer() => {
+            fault.explained("no password was given")
+        }
+        None => fault,
+    })
 }
 
 /// The place alone: what is logged in with is nobody's to read (R29).
 impl fmt::Debug for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Server(info) => write!(f, "{}", info.addr()),
+            Self::Server(server) => write!(f, "{}", server.info.addr()),
             #[cfg(feature = "testing")]
             Self::Memory(memory) => write!(f, "{memory:?}"),
         }
     }
-}
-
-async fn open_server(
-    info: ConnectionInfo,
-    config: &AsyncConnectionConfig,
-) -> RedisResult<MultiplexedConnection> {
-    Client::open(info)?
-        .get_multiplexed_async_connection_with_config(config)
-        .await
 }

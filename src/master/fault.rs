@@ -4,6 +4,7 @@
 //! errors and our own words, never from a connection URL (R29).
 
 use super::secret::{one_line, without_secret};
+use crate::config::explain_tls_error;
 use crate::quorum::{Mending, Vote};
 use std::fmt;
 use std::sync::Arc;
@@ -24,7 +25,7 @@ pub enum FaultKind {
     Timeout,
     /// Earlier requests are unanswered for so long, or so many, that nothing more is sent.
     Unresponsive,
-    /// The server wants another user or password (`NOAUTH`, `WRONGPASS`).
+    /// The server rejected the user, password (`NOAUTH`, `WRONGPASS`) or client certificate.
     Auth,
     /// The user has no right to a command or key (`NOPERM`).
     NoPermission,
@@ -48,7 +49,7 @@ pub enum FaultKind {
     Duplicate,
     /// The server is older than Redis 6.2.
     TooOld,
-    /// The address leads nowhere on that server: no such database, or a part of a cluster.
+    /// The address is a Sentinel, a cluster node or an unusable proxy, or has no such database.
     WrongPlace,
     /// What came back is not the protocol, or not an answer to what was asked.
     Protocol,
@@ -68,6 +69,8 @@ pub enum FaultKind {
     Untrusted,
     /// The server answered with another error.
     Server,
+    /// The credentials provider failed, or has not answered yet.
+    Credentials,
 }
 
 impl FaultKind {
@@ -100,6 +103,7 @@ impl FaultKind {
             | Self::Quarantined
             | Self::NotAdmitted
             | Self::Terminated
+            | Self::Credentials
             | Self::Server => Mending::Passing,
         }
     }
@@ -112,7 +116,7 @@ impl FaultKind {
             Self::ConnectionLost => "the connection broke",
             Self::Timeout => "no answer in time",
             Self::Unresponsive => "does not answer earlier requests",
-            Self::Auth => "wants another user or password",
+            Self::Auth => "authentication failed",
             Self::NoPermission => "the user has no right to this command or key",
             Self::Loading => "is loading its data",
             Self::ReadOnly => "takes no writes",
@@ -124,7 +128,7 @@ impl FaultKind {
             Self::Replica => "is a replica",
             Self::Duplicate => "is the same server as another entry",
             Self::TooOld => "is too old",
-            Self::WrongPlace => "has no such database, or is a node of a cluster",
+            Self::WrongPlace => "cannot be used as a master",
             Self::Protocol => "does not speak the protocol",
             Self::Quarantined => "is kept out after a restart",
             Self::NotAdmitted => "is not admitted yet",
@@ -133,6 +137,7 @@ impl FaultKind {
             Self::Terminated => "the server ended the session",
             Self::Pooled => "is behind a pooler",
             Self::Untrusted => "has a certificate that is not trusted",
+            Self::Credentials => "no credentials are available",
             Self::Server => "answered with an error",
         }
     }
@@ -172,6 +177,10 @@ impl Fault {
         });
         // One line, whatever a server says: errors are read as one paragraph.
         let detail = one_line(&detail.unwrap_or_else(|| error.to_string()));
+        let detail = match kind {
+            FaultKind::WrongPlace => format!("{}: {detail}", explain_wrong_place(&detail)),
+            _ => explain_tls_error(&detail).map_or(detail, str::to_owned),
+        };
         Self {
             kind,
             detail: Some(Arc::from(detail)),
@@ -254,6 +263,7 @@ impl Fault {
             | FaultKind::OutOfMemory
             | FaultKind::Misconfigured
             | FaultKind::Busy
+            | FaultKind::Credentials
             | FaultKind::Auth => false,
             FaultKind::NotConnected
             | FaultKind::Unreachable
@@ -320,6 +330,22 @@ impl std::error::Error for Fault {
     }
 }
 
+fn explain_wrong_place(answer: &str) -> &'static str {
+    if answer.contains("DB index") {
+        "it has no such database"
+    } else if lacks_select(answer) {
+        "it has no databases, so it is a Sentinel or a proxy; list independent servers"
+    } else {
+        "it is a node of a cluster; list independent servers without cluster mode"
+    }
+}
+
+fn lacks_select(answer: &str) -> bool {
+    answer
+        .replace('`', "'")
+        .contains("unknown command 'SELECT'")
+}
+
 fn kind_of(error: &redis::RedisError) -> FaultKind {
     if let Some(kind) = error
         .code()
@@ -331,6 +357,7 @@ fn kind_of(error: &redis::RedisError) -> FaultKind {
         redis::ErrorKind::AuthenticationFailed => FaultKind::Auth,
         // In the words of rustls, which redis-rs hands on as text.
         _ if error.to_string().contains("invalid peer certificate") => FaultKind::Untrusted,
+        _ if explain_tls_error(&error.to_string()).is_some() => FaultKind::Auth,
         // redis-rs tells an end of the connection within an answer as an answer it cannot read.
         redis::ErrorKind::Parse if error.to_string().contains("end of input") => {
             FaultKind::ConnectionLost
@@ -358,6 +385,8 @@ fn kind_of_code(code: &str, detail: Option<&str>) -> Option<FaultKind> {
         "ERR" if detail.contains("NOPERM") => FaultKind::NoPermission,
         "ERR" if detail.contains("DB index is out of range") => FaultKind::WrongPlace,
         "ERR" if detail.contains("invalid DB index") => FaultKind::WrongPlace,
+        "ERR" if detail.contains("SELECT is not allowed in cluster") => FaultKind::WrongPlace,
+        "ERR" if lacks_select(detail) => FaultKind::WrongPlace,
         "MOVED" | "ASK" | "CROSSSLOT" | "CLUSTERDOWN" => FaultKind::WrongPlace,
         "LOADING" => FaultKind::Loading,
         "READONLY" => FaultKind::ReadOnly,

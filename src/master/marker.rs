@@ -115,6 +115,7 @@ fn of_fault(fault: Fault) -> MarkerAnswer {
         | FaultKind::Terminated
         | FaultKind::Pooled
         | FaultKind::Untrusted
+        | FaultKind::Credentials
         | FaultKind::Server => MarkerAnswer::Failed(fault),
     }
 }

@@ -12,15 +12,18 @@ pub(super) fn without_secret(text: &str, secret: &str) -> Option<String> {
     }
     let mut told = text.replace(secret, MASK);
     let beginning: String = secret.chars().take(TELLING).collect();
-    let quoted = |told: &str| {
-        let mut found = told.match_indices(&beginning);
-        found.find_map(|(at, _)| told[..at].ends_with(['\'', '`', '"']).then_some(at))
-    };
-    while let Some(at) = quoted(&told) {
-        let same = told[at..].chars().zip(secret.chars());
-        let same = same.take_while(|(one, other)| one == other);
-        let length: usize = same.map(|(one, _)| one.len_utf8()).sum();
-        told.replace_range(at..at + length, MASK);
+    // The search only moves forward: a secret may itself look like the mask.
+    let mut from = 0;
+    while let Some(at) = told[from..].find(&beginning).map(|at| from + at) {
+        if told[..at].ends_with(['\'', '`', '"']) {
+            let same = told[at..].chars().zip(secret.chars());
+            let same = same.take_while(|(one, other)| one == other);
+            let length: usize = same.map(|(one, _)| one.len_utf8()).sum();
+            told.replace_range(at..at + length, MASK);
+            from = at + MASK.len();
+        } else {
+            from = at + beginning.chars().next().map_or(1, char::len_utf8);
+        }
     }
     (told != text).then_some(told)
 }
@@ -37,6 +40,11 @@ pub(super) fn one_line(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn masking_ends_for_a_secret_of_asterisks() {
+        assert_eq!(without_secret("unknown word '***'", "***"), None);
+    }
 
     #[test]
     fn a_secret_is_masked_whole_and_cut() {

@@ -133,19 +133,11 @@ pub(crate) async fn listen(
         }
         Ok::<(), ()>(())
     });
-    // It asks for nothing but messages: two commands less of everybody who waits.
-    let quiet = endpoint.without_a_name();
-    let connected = tokio::time::timeout(timeout, quiet.open(&config)).await;
-    match connected {
-        Ok(Ok(connection)) => Ok(Ear {
-            connection,
-            timeout,
-        }),
-        Ok(Err(error)) => {
-            Err(Fault::from_redis(error).without(endpoint.password().unwrap_or_default()))
-        }
-        Err(_) => Err(Fault::with_detail(FaultKind::Timeout, "while connecting")),
-    }
+    let connection = endpoint.open_subscriber(&config, timeout).await?;
+    Ok(Ear {
+        connection,
+        timeout,
+    })
 }
 
 pub(crate) fn understand(push: PushInfo) -> Option<Heard> {

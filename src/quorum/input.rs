@@ -6,8 +6,14 @@ use std::time::Duration;
 /// Keys with this beginning belong to quorumlock itself and are no resources.
 pub const RESERVED_PREFIX: &[u8] = b"quorumlock:";
 
-/// The longest key a Redis or Valkey server takes (`proto-max-bulk-len`, 512 MB by default).
-const LONGEST_KEY: usize = 512 * 1024 * 1024;
+/// The longest key, which is the prefix and the resource's name, in bytes (4 MiB).
+pub const MAX_KEY_BYTES: usize = 4 << 20;
+
+/// The most resources in one lock. A master serves no other client while it locks a set.
+pub const MAX_SET_SIZE: usize = 20_000;
+
+/// The most bytes in all keys of one lock (16 MiB).
+pub const MAX_SET_BYTES: usize = 16 << 20;
 
 /// How many bytes of a key an error shows.
 const SHOWN_KEY: usize = 80;
@@ -27,9 +33,9 @@ pub enum BadInput {
     },
     /// The key begins with `quorumlock:`, which is kept for counters, markers and channels.
     ReservedResource,
-    /// The key is longer than a server takes.
+    /// The key is longer than [`MAX_KEY_BYTES`].
     ResourceTooLong {
-        /// The key's length in bytes.
+        /// The key has at least this many bytes; an oversized name is not read to its end.
         bytes: usize,
     },
     /// The TTL is below one millisecond, the unit the servers count in.
@@ -80,6 +86,8 @@ pub enum BadInput {
         /// The key of a resource that it holds.
         key: Vec<u8>,
     },
+    /// A set exceeds [`MAX_SET_SIZE`] or [`MAX_SET_BYTES`].
+    SetTooLarge,
 }
 
 impl fmt::Display for BadInput {
@@ -99,32 +107,33 @@ impl fmt::Display for BadInput {
                 f,
                 "the resource's key begins with 'quorumlock:', which is kept for quorumlock's own keys"
             ),
-            Self::ResourceTooLong { bytes } => {
-                write!(
-                    f,
-                    "the resource's key has {bytes} bytes; a server takes at most {LONGEST_KEY}"
-                )
-            }
+            Self::ResourceTooLong { .. } => write!(
+                f,
+                "the resource's key exceeds the limit of {} MiB; lock a hash of the name instead",
+                MAX_KEY_BYTES >> 20
+            ),
+            Self::SetTooLarge => write!(
+                f,
+                "the set exceeds the limit of {MAX_SET_SIZE} resources or {} MiB of keys; lock one \
+                 resource that stands for all of them",
+                MAX_SET_BYTES >> 20
+            ),
             Self::TtlBelowMillisecond { ttl } if ttl.is_zero() => {
                 write!(f, "a TTL of zero is no time to hold a lock")
             }
-            Self::TtlBelowMillisecond { ttl } => {
-                write!(
-                    f,
-                    "a TTL of {ttl:?} is below one millisecond, the unit in which servers count"
-                )
-            }
+            Self::TtlBelowMillisecond { ttl } => write!(
+                f,
+                "a TTL of {ttl:?} is below one millisecond, the unit in which servers count"
+            ),
             Self::TtlWithinDrift { ttl, drift } => write!(
                 f,
                 "a TTL of {ttl:?} leaves no validity: the allowance for clock drift alone is {drift:?}"
             ),
-            Self::TtlTooLong { ttl, longest } => {
-                write!(
-                    f,
-                    "a TTL of {ttl:?} is longer than the longest allowed here, {longest:?}, which \
-                     `Builder::longest_ttl` sets"
-                )
-            }
+            Self::TtlTooLong { ttl, longest } => write!(
+                f,
+                "a TTL of {ttl:?} is longer than the longest allowed here, {longest:?}, which \
+                     `Builder::longest_ttl` sets; long jobs need no long TTL, as the watchdog extends it"
+            ),
             Self::ValidityOutOfReach { least, most } => write!(
                 f,
                 "a validity of at least {least:?} was asked for, but this TTL gives at most {most:?}"
@@ -133,12 +142,10 @@ impl fmt::Display for BadInput {
             Self::FencesMismatch => {
                 write!(f, "the fencing numbers are not one for each resource")
             }
-            Self::PastLongestHold => {
-                write!(
-                    f,
-                    "the longest time to hold has passed: nothing is extended any more"
-                )
-            }
+            Self::PastLongestHold => write!(
+                f,
+                "the longest time to hold has passed: nothing is extended any more"
+            ),
             Self::SharedFence => write!(f, "a shared lock has no fencing number"),
             Self::NestedFence => write!(
                 f,
@@ -164,7 +171,7 @@ impl std::error::Error for BadInput {}
 /// # Errors
 /// - [`BadInput::EmptyResource`] for no bytes at all.
 /// - [`BadInput::ReservedResource`] for a key that begins with `quorumlock:`.
-/// - [`BadInput::ResourceTooLong`] for a key no server would take.
+/// - [`BadInput::ResourceTooLong`] for a key over [`MAX_KEY_BYTES`].
 pub fn check_key(key: &[u8]) -> Result<(), BadInput> {
     if key.is_empty() {
         return Err(BadInput::EmptyResource);
@@ -172,7 +179,7 @@ pub fn check_key(key: &[u8]) -> Result<(), BadInput> {
     if key.starts_with(RESERVED_PREFIX) {
         return Err(BadInput::ReservedResource);
     }
-    if key.len() > LONGEST_KEY {
+    if key.len() > MAX_KEY_BYTES {
         return Err(BadInput::ResourceTooLong { bytes: key.len() });
     }
     Ok(())
@@ -185,6 +192,7 @@ pub fn check_key(key: &[u8]) -> Result<(), BadInput> {
 /// # Errors
 /// - [`BadInput::EmptySet`] for no keys at all.
 /// - [`BadInput::SameResourceTwice`] for a key that is there twice.
+/// - [`BadInput::SetTooLarge`] for a set over the limits.
 /// - Whatever [`check_key`] finds with one of them.
 pub fn sort_keys<K: AsRef<[u8]> + Ord>(keys: &mut [K]) -> Result<(), BadInput> {
     if keys.is_empty() {
@@ -193,6 +201,9 @@ pub fn sort_keys<K: AsRef<[u8]> + Ord>(keys: &mut [K]) -> Result<(), BadInput> {
     for key in keys.iter() {
         check_key(key.as_ref())?;
     }
+    if exceeds_set_limits(keys.len(), keys.iter().map(|key| key.as_ref().len()).sum()) {
+        return Err(BadInput::SetTooLarge);
+    }
     keys.sort_unstable();
     match keys.windows(2).find(|pair| pair[0] == pair[1]) {
         Some(pair) => Err(BadInput::SameResourceTwice {
@@ -200,6 +211,33 @@ pub fn sort_keys<K: AsRef<[u8]> + Ord>(keys: &mut [K]) -> Result<(), BadInput> {
         }),
         None => Ok(()),
     }
+}
+
+fn exceeds_set_limits(keys: usize, bytes: usize) -> bool {
+    keys > MAX_SET_SIZE || bytes > MAX_SET_BYTES
+}
+
+/// Cuts an oversized name just past the limit, so that it is cheap to copy and still refused.
+#[cfg(feature = "client")]
+pub(crate) fn bounded_name(name: &[u8]) -> &[u8] {
+    &name[..name.len().min(MAX_KEY_BYTES + 1)]
+}
+
+/// Copies a set of names, but stops just past the limits, where [`sort_keys`] refuses it.
+#[cfg(feature = "client")]
+pub(crate) fn bounded_set<K: for<'a> From<&'a [u8]>>(
+    names: impl IntoIterator<Item: AsRef<[u8]>>,
+) -> Vec<K> {
+    let (mut set, mut bytes) = (Vec::new(), 0);
+    for name in names {
+        let name = bounded_name(name.as_ref());
+        bytes += name.len();
+        set.push(K::from(name));
+        if exceeds_set_limits(set.len(), bytes) {
+            break;
+        }
+    }
+    set
 }
 
 #[cfg(test)]

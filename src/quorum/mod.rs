@@ -61,7 +61,11 @@ pub use fence::{
 };
 pub use hearing::Hearing;
 pub use hold::{Hold, HoldAction};
-pub use input::{BadInput, RESERVED_PREFIX, check_key, sort_keys};
+pub use input::{
+    BadInput, MAX_KEY_BYTES, MAX_SET_BYTES, MAX_SET_SIZE, RESERVED_PREFIX, check_key, sort_keys,
+};
+#[cfg(feature = "client")]
+pub(crate) use input::{bounded_name, bounded_set};
 pub use lease::{Drift, LONGEST_TIMEOUT, LONGEST_TTL, Lease, SHORTEST_TIMEOUT, Terms};
 pub use loss::Loss;
 pub use members::{MOST_MASTERS, Members};

@@ -13,6 +13,7 @@ mod any;
 mod api;
 mod blocking;
 mod commands;
+mod config;
 mod conformance;
 mod deadlines;
 mod examples;

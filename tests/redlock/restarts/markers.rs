@@ -70,7 +70,7 @@ async fn a_node_of_a_cluster_says_why_it_is_not_admitted() {
     let fleet = Fleet::with(1, |_| Server::builder().args(["--cluster-enabled", "yes"])).unwrap();
     let redlock = connect(&fleet.urls(), Restarts::Guarded, secs(60)).await;
     let error = redlock.lock("a").try_acquire().await.unwrap_err();
-    assert_eq!(faults(&error), [Some(FaultKind::NotAdmitted)], "{error}");
+    assert_eq!(faults(&error), [Some(FaultKind::WrongPlace)], "{error}");
     assert!(error.to_string().contains("node of a cluster"), "{error}");
 }
 

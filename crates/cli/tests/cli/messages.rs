@@ -18,7 +18,7 @@ fn a_url_that_cannot_be_read_is_told_by_its_part_and_line() {
     let file = file.to_str().unwrap();
     let said = output(bare(), ["status", "k", "--masters-file", file]);
     assert!(
-        said.expect(2).err.contains("its port is no number"),
+        said.expect(2).err.contains("its port is not a number"),
         "{said:?}"
     );
     let place = format!("(master 2 is line 4 of {file})");

@@ -1,0 +1,206 @@
+//! Credentials that rotate: the application's provider, and the latest answer for each master.
+//!
+//! Invariants:
+//! 1. A provider runs on a thread of its own, never on the one that extends locks.
+//! 2. Each master has at most one call in flight. It outlives the connection attempt that started it,
+//!    so a provider that is slower than the connect timeout still serves a later attempt.
+
+use redis::{ConnectionInfo, RedisConnectionInfo};
+use std::error::Error;
+use std::fmt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// When a call is cancelled, so that one lost request does not prevent all later ones.
+const PROVIDER_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// What a connection logs in with; see [`Builder::credentials`](crate::Builder::credentials).
+///
+/// The default value does not log in at all.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Credentials {
+    username: Option<String>,
+    password: Option<String>,
+}
+
+impl Credentials {
+    /// A user and its password or token. The user for `requirepass` is `default`.
+    pub fn new(username: impl Into<String>, password: impl Into<String>) -> Self {
+        Self {
+            username: Some(username.into()),
+            password: Some(password.into()),
+        }
+    }
+
+    pub(crate) fn of(info: &ConnectionInfo) -> Self {
+        let settings = info.redis_settings();
+        Self {
+            username: settings.username().map(str::to_owned),
+            password: settings.password().map(str::to_owned),
+        }
+    }
+
+    /// Replaces the credentials in `info`, for connections of your own.
+    pub fn apply(&self, info: ConnectionInfo) -> ConnectionInfo {
+        // Rebuilt, because redis-rs cannot unset a user or a password.
+        let old = info.redis_settings();
+        let mut new = RedisConnectionInfo::default()
+            .set_db(old.db())
+            .set_protocol(old.protocol());
+        if let Some((name, version)) = old.lib_name().zip(old.lib_ver()) {
+            new = new.set_lib_name(name, version);
+        }
+        if old.skip_set_lib_name() {
+            new = new.set_skip_set_lib_name();
+        }
+        if let Some(username) = &self.username {
+            new = new.set_username(username);
+        }
+        if let Some(password) = &self.password {
+            new = new.set_password(password);
+        }
+        info.set_redis_settings(new)
+    }
+}
+
+impl fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Credentials").finish_non_exhaustive()
+    }
+}
+
+/// The master that a provider is asked about.
+#[derive(Clone, Debug)]
+pub struct CredentialsRequest {
+    index: usize,
+    address: String,
+}
+
+impl CredentialsRequest {
+    /// The master's position in the list, counted from 0.
+    pub fn index(&self) -> usize {
+        self.index
+    }
+
+    /// The master's address: `host:port` or `unix:path`.
+    pub fn address(&self) -> &str {
+        &self.address
+    }
+}
+
+type Outcome = Result<Credentials, String>;
+
+/// The application's provider, as a blocking call.
+#[derive(Clone)]
+pub(crate) struct Provider(Arc<dyn Fn(CredentialsRequest) -> Outcome + Send + Sync>);
+
+// A call is always wrapped in `catch_unwind`; without these, `Builder` would lose its auto traits.
+impl std::panic::UnwindSafe for Provider {}
+impl std::panic::RefUnwindSafe for Provider {}
+
+impl Provider {
+    pub(crate) fn new<F>(provider: impl Fn(CredentialsRequest) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<Credentials, Box<dyn Error + Send + Sync>>>,
+    {
+        Self(Arc::new(move |request| {
+            let runtime = tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build();
+            let runtime = runtime.map_err(|error| error.to_string())?;
+            let call = async { tokio::time::timeout(PROVIDER_TIMEOUT, provider(request)).await };
+            let outcome = catch_unwind(AssertUnwindSafe(|| runtime.block_on(call)));
+            runtime.shutdown_background();
+            outcome
+                .map_err(|_| "it panicked")?
+                .map_err(|_| format!("no answer within {PROVIDER_TIMEOUT:?}"))?
+                .map_err(|error| error.to_string())
+        }))
+    }
+}
+
+impl fmt::Debug for Provider {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Provider")
+    }
+}
+
+/// The latest credentials of one master.
+pub(crate) struct CredentialsCache {
+    provider: Provider,
+    request: CredentialsRequest,
+    state: watch::Sender<State>,
+}
+
+// No code of the application runs while the state is being changed.
+impl std::panic::RefUnwindSafe for CredentialsCache {}
+
+#[derive(Default)]
+struct State {
+    in_flight: bool,
+    latest: Option<Credentials>,
+    /// Why the last call failed, if it did.
+    error: Option<String>,
+}
+
+impl CredentialsCache {
+    /// Starts out with the credentials in the master's URL, if it has any.
+    pub(crate) fn new(provider: Provider, index: usize, info: &ConnectionInfo) -> Self {
+        let address = super::url::display(info.addr());
+        let latest = Some(Credentials::of(info)).filter(|given| given.password.is_some());
+        Self {
+            provider,
+            request: CredentialsRequest { index, address },
+            state: watch::Sender::new(State {
+                latest,
+                ..State::default()
+            }),
+        }
+    }
+
+    /// Asks the provider, unless a call is in flight already.
+    pub(crate) fn refresh(self: &Arc<Self>) {
+        if !self
+            .state
+            .send_if_modified(|state| !std::mem::replace(&mut state.in_flight, true))
+        {
+            return;
+        }
+        let cache = Arc::clone(self);
+        let thread = std::thread::Builder::new().name("quorumlock-auth".to_owned());
+        let call = move || cache.finish(cache.provider.0(cache.request.clone()));
+        if let Err(error) = thread.spawn(call) {
+            self.finish(Err(format!("cannot start its thread: {error}")));
+        }
+    }
+
+    fn finish(&self, outcome: Outcome) {
+        self.state.send_modify(|state| {
+            state.in_flight = false;
+            state.error = outcome.as_ref().err().cloned();
+            state.latest = outcome.ok().or(state.latest.take());
+        });
+    }
+
+    pub(crate) fn latest(&self) -> Option<Credentials> {
+        self.state.borrow().latest.clone()
+    }
+
+    /// Waits for the outcome of [`refresh`](Self::refresh).
+    ///
+    /// # Cancel safety
+    /// Cancel safe: the call continues.
+    pub(crate) async fn refreshed(&self, timeout: Duration) -> Outcome {
+        let mut updates = self.state.subscribe();
+        let finished = updates.wait_for(|state| !state.in_flight);
+        let Ok(Ok(state)) = tokio::time::timeout(timeout, finished).await else {
+            return Err("the provider has not answered yet".to_owned());
+        };
+        match &state.error {
+            Some(error) => Err(format!("the provider failed: {error}")),
+            None => Ok(state.latest.clone().unwrap_or_default()),
+        }
+    }
+}

@@ -1,0 +1,341 @@
+//! Lists of masters, from a flag, a variable or a file.
+//!
+//! A list that is read as shorter than it was meant has a smaller quorum, which allows two holders.
+//! So no entry is ever skipped: text is a master, a separator, a comment or an error.
+
+use super::text::{QUOTES, is_blank};
+use super::url::{self, Scheme, is_host_and_port, split_scheme};
+use super::{ConfigError, Credentials, MAX_FILE_BYTES, read_file};
+use crate::quorum::MOST_MASTERS;
+use redis::{ConnectionAddr, ConnectionInfo};
+use std::fmt;
+use std::path::Path;
+use std::str::FromStr;
+
+const EMPTY_ENTRY: &str = "the entry is empty (is a variable unset?), and a shorter list would have \
+     a smaller quorum; fill it in or remove the extra separator";
+
+/// A checked list of masters; pass it to [`Redlock::connect`](crate::Redlock::connect).
+///
+/// Entries are URLs or `host:port`, optionally quoted, and separated by commas, semicolons, spaces or
+/// line breaks. A `#` at the start of a line or after a space begins a comment. A `postgres://` URL
+/// stays one entry even if it names several hosts, and is checked when it is used.
+#[derive(Clone)]
+pub struct MasterList {
+    entries: Vec<Entry>,
+    warnings: Vec<String>,
+}
+
+#[derive(Clone)]
+struct Entry {
+    url: String,
+    line: usize,
+    /// Written as `host:port`.
+    bare: bool,
+    /// `None` for PostgreSQL.
+    info: Option<ConnectionInfo>,
+}
+
+impl MasterList {
+    /// Reads the list from a file; see [`read_file`] for encodings.
+    ///
+    /// # Errors
+    /// The file is unreadable, too large or empty, or an entry is invalid ([`ConfigError::line`]).
+    pub fn from_file(path: impl AsRef<Path>) -> Result<Self, ConfigError> {
+        let text = read_file(path).map_err(|error| ConfigError::new(error.to_string()))?;
+        parse(&text, "file")
+    }
+
+    /// The URLs, with their passwords. There is at least one.
+    pub fn urls(&self) -> Vec<String> {
+        self.entries.iter().map(|entry| entry.url.clone()).collect()
+    }
+
+    /// The line of each master, counted from 1.
+    pub fn lines(&self) -> impl Iterator<Item = usize> {
+        self.entries.iter().map(|entry| entry.line)
+    }
+
+    /// What was accepted but may be a mistake. Show these to whoever wrote the list.
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
+    }
+
+    /// The credentials of the master with this [address](super::CredentialsRequest::address), if it
+    /// is in the list.
+    pub fn credentials(&self, address: &str) -> Option<Credentials> {
+        let mut servers = self.entries.iter().filter_map(|entry| entry.info.as_ref());
+        let server = servers.find(|info| url::display(info.addr()) == address);
+        server.map(Credentials::of)
+    }
+}
+
+impl FromStr for MasterList {
+    type Err = ConfigError;
+
+    fn from_str(text: &str) -> Result<Self, ConfigError> {
+        parse(text, "list")
+    }
+}
+
+impl IntoIterator for MasterList {
+    type Item = String;
+    type IntoIter = std::vec::IntoIter<String>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.urls().into_iter()
+    }
+}
+
+/// Shows addresses only.
+impl fmt::Debug for MasterList {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let address = |entry: &Entry| match &entry.info {
+            Some(info) => url::display(info.addr()),
+            None => "PostgreSQL".to_owned(),
+        };
+        f.debug_list()
+            .entries(self.entries.iter().map(address))
+            .finish()
+    }
+}
+
+fn parse(text: &str, source: &str) -> Result<MasterList, ConfigError> {
+    if text.len() > MAX_FILE_BYTES {
+        let limit = MAX_FILE_BYTES >> 20;
+        return Err(ConfigError::new(format!(
+            "the {source} exceeds the limit of {limit} MiB"
+        )));
+    }
+    // A password that was substituted from a secret file often brings its line break along.
+    let text = text
+        .replace("\r\n", "\n")
+        .replace('\r', "\n")
+        .replace("\n@", "@");
+    let mut parser = Parser::default();
+    for line in text.lines() {
+        parser.line += 1;
+        parser
+            .read(line)
+            .map_err(|error| at(parser.entries.len(), parser.line, error))?;
+    }
+    let Parser {
+        entries,
+        mut warnings,
+        after_entry,
+        ..
+    } = parser;
+    if entries.is_empty() {
+        return Err(ConfigError::new(format!(
+            "the {source} is empty or has only comments, so there are no masters"
+        )));
+    }
+    check_bare_entries(&entries)?;
+    if !after_entry {
+        let (count, plural) = (entries.len(), if entries.len() == 1 { "" } else { "s" });
+        warnings.push(format!(
+            "the list ends with a separator and has {count} master{plural}; is one missing?"
+        ));
+    }
+    Ok(MasterList { entries, warnings })
+}
+
+fn at(index: usize, line: usize, cause: impl fmt::Display) -> ConfigError {
+    ConfigError {
+        message: format!("master {}: {cause}", index + 1),
+        line: Some(line),
+    }
+}
+
+/// `rediss://:password@a:1,b:2` may or may not mean that `b` has the same settings as `a`.
+fn check_bare_entries(entries: &[Entry]) -> Result<(), ConfigError> {
+    let mut servers = entries.iter().filter_map(|entry| entry.info.as_ref());
+    let has_settings = servers.any(|info| {
+        let settings = info.redis_settings();
+        let tls = matches!(info.addr(), ConnectionAddr::TcpTls { .. });
+        tls || settings.password().is_some() || settings.db() != 0
+    });
+    match entries.iter().position(|entry| entry.bare) {
+        Some(index) if has_settings => Err(at(
+            index,
+            entries[index].line,
+            "HOST:PORT does not inherit the TLS, password or database of another entry; write a \
+             full URL for each master",
+        )),
+        _ => Ok(()),
+    }
+}
+
+#[derive(Default)]
+struct Parser {
+    entries: Vec<Entry>,
+    warnings: Vec<String>,
+    line: usize,
+    /// An entry was read since the last comma or semicolon.
+    after_entry: bool,
+}
+
+impl Parser {
+    /// Reads a line, or the text between two quotes.
+    fn read(&mut self, mut rest: &str) -> Result<(), ConfigError> {
+        loop {
+            rest = rest.trim_start_matches(is_blank);
+            if rest.is_empty() || rest.starts_with('#') {
+                return Ok(());
+            }
+            if let Some(after) = rest.strip_prefix([',', ';']) {
+                if !std::mem::take(&mut self.after_entry) {
+                    return Err(ConfigError::new(EMPTY_ENTRY));
+                }
+                rest = after;
+            } else if let Some((quoted, after)) = split_quoted(rest)? {
+                // Quotes enclose one URL, or a whole list as in an environment file.
+                let before = self.entries.len();
+                self.read(quoted)?;
+                if self.entries.len() == before {
+                    return Err(ConfigError::new(EMPTY_ENTRY));
+                }
+                rest = after;
+            } else {
+                let (entry, after) = rest.split_at(entry_length(rest)?);
+                self.push(entry)?;
+                rest = after;
+            }
+        }
+    }
+
+    fn push(&mut self, text: &str) -> Result<(), ConfigError> {
+        if self.entries.len() == MOST_MASTERS {
+            return Err(ConfigError::new(format!(
+                "a lock has at most {MOST_MASTERS} masters"
+            )));
+        }
+        if text.contains(['\0', char::REPLACEMENT_CHARACTER]) {
+            return Err(ConfigError::new(
+                "this is not UTF-8 text; save the list as UTF-8",
+            ));
+        }
+        let bare = is_host_and_port(text);
+        let url = match text.split_once("://") {
+            Some((scheme, rest)) => format!("{}://{rest}", scheme.to_ascii_lowercase()),
+            None => format!("redis://{text}"),
+        };
+        let info = if let Some((Scheme::Postgres, _)) = split_scheme(text) {
+            None
+        } else {
+            let parsed = url::parse(text)?;
+            let number = self.entries.len() + 1;
+            let warnings = parsed
+                .warnings
+                .iter()
+                .map(|text| format!("master {number}: {text}"));
+            self.warnings.extend(warnings);
+            Some(parsed.info)
+        };
+        self.entries.push(Entry {
+            url,
+            line: self.line,
+            bare,
+            info,
+        });
+        self.after_entry = true;
+        Ok(())
+    }
+}
+
+fn is_separator(c: char) -> bool {
+    is_blank(c) || c == ',' || c == ';'
+}
+
+/// The position of each separator, and the text after it.
+fn separators(text: &str) -> impl Iterator<Item = (usize, &str)> {
+    text.match_indices(is_separator)
+        .map(|(at, separator)| (at, &text[at + separator.len()..]))
+}
+
+fn first_word(text: &str) -> &str {
+    text.split(is_separator).next().unwrap_or_default()
+}
+
+fn strip_opening_quote(text: &str) -> Option<(&str, char)> {
+    QUOTES
+        .iter()
+        .find_map(|(open, close)| Some((text.strip_prefix(*open)?, *close)))
+}
+
+/// Splits `"quoted" rest`. The quoted text cannot contain its own closing quote, which bounds nesting.
+fn split_quoted(text: &str) -> Result<Option<(&str, &str)>, ConfigError> {
+    let Some((rest, close)) = strip_opening_quote(text) else {
+        return Ok(None);
+    };
+    match rest.split_once(close) {
+        Some((quoted, after)) if first_word(after).is_empty() => Ok(Some((quoted, after))),
+        _ => Err(ConfigError::new(
+            "the quotes do not match; inside a URL, write a quote as %22 or %27",
+        )),
+    }
+}
+
+/// The length of the entry that the text starts with.
+///
+/// A separator does not end a URL inside its password, a socket's path or PostgreSQL's host list.
+fn entry_length(text: &str) -> Result<usize, ConfigError> {
+    let Some((scheme, rest)) = split_scheme(text) else {
+        return Ok(first_word(text).len());
+    };
+    let body = until_next_url_or_comment(rest);
+    let end = match scheme {
+        Scheme::Postgres => None,
+        Scheme::Unix => separators(body)
+            .find(|(_, after)| {
+                strip_opening_quote(after).is_some() || is_host_and_port(first_word(after))
+            })
+            .map(|(at, _)| at),
+        Scheme::Tcp | Scheme::Tls | Scheme::Unknown => {
+            let host = body.rfind('@').unwrap_or(0);
+            check_credentials(&body[..host])?;
+            let joins_parameters = |at: usize, after| {
+                let name = first_word(after).split_once('=').map(|(name, _)| name);
+                body[at..].starts_with(';') && name.is_some_and(url::is_word)
+            };
+            separators(body)
+                .find(|(at, after)| *at >= host && !joins_parameters(*at, after))
+                .map(|(at, _)| at)
+        }
+    };
+    let body = body[..end.unwrap_or(body.len())].trim_end_matches(is_separator);
+    Ok(text.len() - rest.len() + body.len())
+}
+
+fn until_next_url_or_comment(text: &str) -> &str {
+    let last_at_sign = text.rfind('@').unwrap_or(0);
+    let is_end = |(at, after): &(usize, &str)| match after.strip_prefix('#') {
+        // In `:P@ss #1@host` the # is part of a password, which the URL check then refuses.
+        Some(comment) => {
+            let spaced = text[*at..].starts_with(is_blank) && comment.starts_with(is_blank);
+            spaced || *at >= last_at_sign || split_scheme(comment).is_some()
+        }
+        None => split_scheme(strip_opening_quote(after).map_or(after, |(url, _)| url)).is_some(),
+    };
+    separators(text)
+        .find(is_end)
+        .map_or(text, |(at, _)| &text[..at])
+}
+
+/// Refuses `redis://:secret@a:1,:secret@b:2`, which is also one URL with a long password.
+fn check_credentials(credentials: &str) -> Result<(), ConfigError> {
+    let is_ambiguous = credentials.split('@').enumerate().any(|(index, part)| {
+        part.split_once(is_separator)
+            .is_some_and(|(before, after)| {
+                url::is_location(before)
+                    && (after.contains(':') || index > 0 && before.contains(':'))
+            })
+    });
+    if is_ambiguous {
+        return Err(ConfigError::new(
+            "this may be one URL or several; begin each master with redis://, or percent-encode the \
+             comma, semicolon or space in the password (%2C, %3B, %20)",
+        ));
+    }
+    Ok(())
+}

@@ -1,0 +1,285 @@
+//! The URL of one master. redis-rs parses it; this module refuses what redis-rs would misread.
+
+use super::{ConfigError, unquote};
+use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo};
+
+pub(crate) const NO_TLS: &str =
+    "TLS is asked for, but quorumlock was built without its feature 'tls'";
+
+const SEVERAL: &str = "this looks like several addresses in one; separate them with commas (a \
+     program splits such a list with config::MasterList)";
+
+/// A URL that was accepted.
+pub(crate) struct Parsed {
+    pub(crate) info: ConnectionInfo,
+    /// The parts of the URL that have no effect.
+    pub(crate) warnings: Vec<String>,
+}
+
+/// The kind of server that a URL names.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scheme {
+    Tcp,
+    Tls,
+    Unix,
+    Postgres,
+    Unknown,
+}
+
+/// Splits `scheme://rest`; `None` if the text does not start with a scheme.
+pub(super) fn split_scheme(text: &str) -> Option<(Scheme, &str)> {
+    let end = text.find(|c: char| !c.is_ascii_alphanumeric() && !"+-".contains(c))?;
+    let rest = text[end..].strip_prefix("://")?;
+    let scheme = match &*text[..end].to_ascii_lowercase() {
+        "redis" | "valkey" => Scheme::Tcp,
+        "rediss" | "valkeys" => Scheme::Tls,
+        "unix" | "redis+unix" | "valkey+unix" => Scheme::Unix,
+        "postgres" | "postgresql" => Scheme::Postgres,
+        _ => Scheme::Unknown,
+    };
+    Some((scheme, rest))
+}
+
+/// Whether the text is exactly `host:port`.
+pub(super) fn is_host_and_port(text: &str) -> bool {
+    matches!(split_port(text), (host, Some(port)) if is_host(host) && is_port(port))
+}
+
+/// Whether the text starts with `host` or `host:port`, followed by at most a path and a query.
+pub(super) fn is_location(text: &str) -> bool {
+    let (host, port) = split_port(split_authority(text).0);
+    is_host(host) && port.is_none_or(is_port)
+}
+
+fn split_authority(text: &str) -> (&str, &str) {
+    text.split_at(text.find(['/', '?', '#']).unwrap_or(text.len()))
+}
+
+fn split_port(text: &str) -> (&str, Option<&str>) {
+    match text.rsplit_once(':') {
+        Some((host, port)) if !text.ends_with(']') => (host, Some(port)),
+        _ => (text, None),
+    }
+}
+
+fn is_host(text: &str) -> bool {
+    match text
+        .strip_prefix('[')
+        .and_then(|text| text.strip_suffix(']'))
+    {
+        Some(address) => address.parse::<std::net::Ipv6Addr>().is_ok(),
+        None => is_word(text),
+    }
+}
+
+pub(super) fn is_word(text: &str) -> bool {
+    !text.is_empty()
+        && text
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
+}
+
+fn is_port(text: &str) -> bool {
+    text.parse::<u16>().is_ok_and(|port| port > 0)
+}
+
+/// The address as errors and reports show it: without credentials or control characters.
+pub(crate) fn display(addr: &ConnectionAddr) -> String {
+    let text = match addr {
+        ConnectionAddr::Unix(path) => format!("unix:{}", path.display()),
+        addr => addr.to_string(),
+    };
+    if text.contains(char::is_control) {
+        return text.escape_debug().to_string();
+    }
+    text
+}
+
+/// Parses a URL or `host:port`.
+pub(crate) fn parse(text: &str) -> Result<Parsed, ConfigError> {
+    // The URL standard drops these characters, so the checks must not see them either.
+    let mut text = unquote(text).replace(['\t', '\n', '\r'], "");
+    if is_host_and_port(&text) {
+        text.insert_str(0, "redis://");
+    }
+    let Some((scheme, rest)) = split_scheme(&text) else {
+        return Err(ConfigError::new(
+            "this is no URL; write redis://HOST:PORT or HOST:PORT",
+        ));
+    };
+    let mut warnings = Vec::new();
+    let unreadable = match scheme {
+        Scheme::Tcp | Scheme::Tls => {
+            check_tcp(rest, &mut warnings)?;
+            "its host, credentials or parameters are invalid"
+        }
+        Scheme::Unix => {
+            "a socket needs an absolute path, optionally with ?db=N&user=NAME&pass=WORD"
+        }
+        Scheme::Postgres | Scheme::Unknown => {
+            return Err(malformed(
+                "it begins with none of redis://, rediss://, valkey://, valkeys:// and unix://",
+            ));
+        }
+    };
+    let url = redis::parse_redis_url(&text).ok_or_else(|| malformed(unreadable))?;
+    // The error of redis-rs is dropped: it can quote the URL.
+    let info = url
+        .clone()
+        .into_connection_info()
+        .map_err(|_| match scheme {
+            Scheme::Tls if !cfg!(feature = "tls") => ConfigError::new(NO_TLS),
+            _ => malformed(unreadable),
+        })?;
+    if url.path().contains("://") || url.fragment().is_some_and(contains_url) {
+        return Err(ConfigError::new(SEVERAL));
+    }
+    let settings = info.redis_settings();
+    let mut query = Query {
+        scheme,
+        database: settings.db(),
+        after_password: false,
+        warnings,
+    };
+    for (name, value) in url.query_pairs() {
+        query.check(&name, &value)?;
+    }
+    let mut warnings = query.warnings;
+    if url.fragment().is_some() && scheme != Scheme::Tls {
+        warnings.push("the text after # is ignored".to_owned());
+    }
+    if settings.username().is_some() && settings.password().is_none() {
+        warnings
+            .push("a user without a password is ignored; a password follows a colon".to_owned());
+    }
+    Ok(Parsed { info, warnings })
+}
+
+fn malformed(cause: &str) -> ConfigError {
+    ConfigError::new(format!(
+        "this is no URL of a Redis or Valkey server: {cause}; write \
+         redis://[USER:PASSWORD@]HOST:PORT[/DB], rediss://… for TLS, or unix:///PATH"
+    ))
+}
+
+/// Checks what follows `redis://`.
+fn check_tcp(rest: &str, warnings: &mut Vec<String>) -> Result<(), ConfigError> {
+    let (authority, tail) = split_authority(rest);
+    if authority.ends_with(':') && tail.starts_with("//") {
+        return Err(ConfigError::new(SEVERAL));
+    }
+    // In `:P@ss#1@host` a URL parser takes `ss` for the host, which would be shown and resolved.
+    if tail.contains('@') {
+        return Err(malformed(
+            "a /, ? or # in the password has to be percent-encoded (%2F, %3F, %23), and so has \
+             an @ after the host (%40)",
+        ));
+    }
+    let (host, port) = split_port(authority.rsplit('@').next().unwrap_or_default());
+    let path = tail.split(['?', '#']).next().unwrap_or_default();
+    let database = path.trim_matches('/');
+    if port == Some("") {
+        warnings.push("the port is empty, so 6379 is used".to_owned());
+    }
+    Err(malformed(if host.is_empty() {
+        "it names no host"
+    } else if !is_host(host) {
+        "its host is not a name, an IPv4 address or an IPv6 address in brackets"
+    } else if port.is_some_and(|port| !port.is_empty() && !is_port(port)) {
+        "its port is not a number from 1 to 65535"
+    } else if !database.is_empty() && database.parse::<i64>().is_err() {
+        "its path is not the number of a database"
+    } else {
+        return Ok(());
+    }))
+}
+
+/// Checks the parameters of a URL, most of which other clients honour and redis-rs ignores.
+struct Query {
+    scheme: Scheme,
+    /// The database that redis-rs would select.
+    database: i64,
+    /// What follows a password parameter may be the rest of a password that contains `&`.
+    after_password: bool,
+    warnings: Vec<String>,
+}
+
+impl Query {
+    fn check(&mut self, name: &str, value: &str) -> Result<(), ConfigError> {
+        if self.scheme == Scheme::Unix && matches!(name, "user" | "pass") {
+            self.after_password |= name == "pass";
+            return Ok(());
+        }
+        // `?a=1;db=2` and `?a=1?db=2` are attempts at two parameters.
+        for parameter in format!("{name}={value}").split([';', '?']) {
+            let mut words = parameter.split([',', ' ']).skip(1);
+            if contains_url(parameter) || words.any(is_host_and_port) {
+                return Err(ConfigError::new(SEVERAL));
+            }
+            let (name, value) = parameter.split_once('=').unwrap_or((parameter, ""));
+            self.check_one(name, &value.to_ascii_lowercase())?;
+            self.after_password |= name.to_ascii_lowercase().contains("pass");
+        }
+        Ok(())
+    }
+
+    fn check_one(&mut self, name: &str, value: &str) -> Result<(), ConfigError> {
+        let has_no_effect = match &*name.to_ascii_lowercase().replace(['_', '-'], "") {
+            "db" | "database" | "defaultdatabase" => return self.check_database(value),
+            "ssl" | "tls" | "usessl" | "usetls" | "sslmode" | "secure" => {
+                let off = ["false", "f", "0", "no", "n", "off", "none", "disable"].contains(&value);
+                if !off && self.scheme != Scheme::Tls {
+                    return Err(ConfigError::new(
+                        "a parameter asks for TLS, but the connection would be plaintext; begin \
+                         the URL with rediss:// instead",
+                    ));
+                }
+                off && self.scheme == Scheme::Tls
+            }
+            "protocol" => !value.ends_with('3'),
+            _ => true,
+        };
+        if has_no_effect {
+            self.warnings
+                .push(if is_word(name) && !self.after_password {
+                    format!("the URL parameter '{name}' is ignored")
+                } else {
+                    "a URL parameter is ignored".to_owned()
+                });
+        }
+        Ok(())
+    }
+
+    /// Honouring the parameter is no option: clients that ignore it would lock in another database.
+    fn check_database(&self, value: &str) -> Result<(), ConfigError> {
+        let used = self.database;
+        let asked = match value.parse::<i64>() {
+            Ok(asked) if asked == used => return Ok(()),
+            Ok(asked) => asked.to_string(),
+            Err(_) => "N".to_owned(),
+        };
+        let form = if self.scheme == Scheme::Unix {
+            "?db="
+        } else {
+            "/"
+        };
+        Err(ConfigError::new(format!(
+            "the database is given as a parameter that some clients honour and others ignore, so \
+             they would not exclude each other; remove it and write {form}{asked} for database \
+             {asked}, or {form}{used} to share locks with quorumlock clients that already use this URL"
+        )))
+    }
+}
+
+/// Whether a master's URL appears somewhere in the text.
+fn contains_url(text: &str) -> bool {
+    let text = text.to_ascii_lowercase();
+    let schemes = [
+        "redis://",
+        "rediss://",
+        "valkey://",
+        "valkeys://",
+        "unix://",
+    ];
+    schemes.iter().any(|scheme| text.contains(scheme))
+}

@@ -1,0 +1,6 @@
+//! Configuration: what is parsed, what is refused, and what a connection does with it.
+
+mod cluster;
+mod credentials;
+mod limits;
+mod parsing;
