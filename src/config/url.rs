@@ -9,6 +9,9 @@ pub(crate) const NO_TLS: &str =
 const SEVERAL: &str = "this looks like several addresses in one; separate them with commas (a \
      program splits such a list with config::MasterList)";
 
+/// Keeps a URL with absurdly many parameters from flooding the log.
+const MAX_WARNINGS: usize = 16;
+
 /// A URL that was accepted.
 pub(crate) struct Parsed {
     pub(crate) info: ConnectionInfo,
@@ -103,9 +106,11 @@ pub(crate) fn parse(text: &str) -> Result<Parsed, ConfigError> {
         text.insert_str(0, "redis://");
     }
     let Some((scheme, rest)) = split_scheme(&text) else {
-        return Err(ConfigError::new(
-            "this is no URL; write redis://HOST:PORT or HOST:PORT",
-        ));
+        return Err(ConfigError::new(if text.contains(char::is_control) {
+            "this has control characters, such as a terminal's colour codes; remove them"
+        } else {
+            "this is no URL; write redis://HOST:PORT or HOST:PORT"
+        }));
     };
     let mut warnings = Vec::new();
     let unreadable = match scheme {
@@ -239,7 +244,7 @@ impl Query {
             "protocol" => !value.ends_with('3'),
             _ => true,
         };
-        if has_no_effect {
+        if has_no_effect && self.warnings.len() < MAX_WARNINGS {
             self.warnings
                 .push(if is_word(name) && !self.after_password {
                     format!("the URL parameter '{name}' is ignored")

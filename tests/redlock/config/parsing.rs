@@ -65,6 +65,7 @@ fn ambiguous_lists_are_refused() {
         ("unix:///a,,", "empty"),
         ("unix:///a,\"\"", "empty"),
         ("redis://a:1 \"\" ''", "empty"),
+        ("\x1b[32mredis://a:1", "colour codes"),
         ("# nothing\n", "the list is empty"),
         ("redis://a:1,$B", "master 2: this is no URL"),
         ("redis://a?timeout=5 b c", "master 2: this is no URL"),
