@@ -7,7 +7,7 @@ ARG RUST=rust:1.95-slim-trixie
 FROM ${RUST} AS build
 WORKDIR /build
 COPY . .
-RUN cargo build --release --locked --package quorumlock-cli --features tls
+RUN cargo build --release --locked --package quorumlock-cli
 
 FROM debian:trixie-slim
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/

@@ -102,7 +102,9 @@ fn only_all_rules_ship() {
     for path in files_with(&shipped, "quorumlock_lab") {
         let is_test = path.starts_with("crates/cli/tests/");
         assert!(
-            is_test || path.starts_with("crates/cli/src/study/"),
+            is_test
+                || path.starts_with("crates/cli/src/study/")
+                || path == "crates/cli/src/args/study.rs",
             "{path}"
         );
     }

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::durations::show;
 use crate::exit::Exit;
-use crate::render::redact;
+use crate::sanitize::redact;
 
 /// A verb that did not do what was asked.
 #[derive(Clone, Debug)]
@@ -147,8 +147,9 @@ fn message(error: &Error) -> String {
         .and_then(|source| source.downcast_ref::<BadInput>());
     match input {
         Some(BadInput::TtlTooLong { ttl, longest }) if *longest < LONGEST_TTL => format!(
-            "bad input: a TTL of {} is longer than the longest in use here, {}; --max-ttl or QUORUMLOCK_MAX_TTL sets \
-             another, which has to be the same for all clients of these masters",
+            "bad input: a TTL of {} is longer than the longest in use here, {}. Long jobs need no long TTL: `run` extends \
+             the lock while COMMAND runs, and the TTL is only how long the lock outlives a crash. --max-ttl or \
+             QUORUMLOCK_MAX_TTL sets another limit, which has to be the same for all clients of these masters",
             show(*ttl),
             show(*longest)
         ),

@@ -8,7 +8,7 @@ masters.
 
 A lock is held while a majority of the masters says so. `quorumlock run` puts
 one in front of any command; `acquire`, `extend` and `release` are the same in
-steps, for scripts. Durations are written 500ms, 30s, 2m or 1h.";
+steps, for scripts. Durations are written 500ms, 1.5s, 1m30s or 1h.";
 
 /// Text that stands in two places, as `concat!` takes literals only.
 macro_rules! top_examples {
@@ -122,7 +122,7 @@ first, as in the example.";
 
 pub(crate) const ACQUIRE_EXAMPLES: &str = "\
 Examples:
-  lock=$(quorumlock acquire nightly --ttl 1m --wait 10s) || exit; eval \"$lock\"
+  lock=$(QUORUMLOCK_JSON=0 quorumlock acquire --resource=nightly --ttl 1m --wait 10s) || exit; eval \"$lock\"
   quorumlock acquire nightly --ttl 30s --no-wait --json";
 
 pub(crate) const EXTEND: &str = "\

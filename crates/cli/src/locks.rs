@@ -15,13 +15,9 @@ use crate::session;
 use crate::settings::Settings;
 use crate::waiting::Waiting;
 
-/// Why other verbs refuse a PostgreSQL server.
-const ONLY_RUN: &str = "a lock in PostgreSQL ends with the session that took it, so that no command can leave one behind, \
-     extend it or release it for another: with postgres:// there are `run` and `status`";
-
 /// Why settings are refused that would change nothing there.
 #[cfg(feature = "postgres")]
-const ONLY_MASTERS: &str = "is for masters; with postgres:// the URL has a connect_timeout, and the database a setting for the \
+const ONLY_MASTERS: &str = "is for masters; with postgres:// there is --connect-timeout, and the database has a setting for the \
      longest TTL, quorumlock.longest_ttl, which is also what it waits for after a restart";
 
 /// Why a list with others in it is refused.
@@ -57,14 +53,6 @@ pub(crate) fn ttl_of(guard: &Guard, asked: Duration) -> Duration {
         Guard::Postgres(guard) => guard.ttl(),
         _ => asked,
     }
-}
-
-/// Refuses a PostgreSQL server, for verbs that make no sense there.
-pub(crate) fn refuse_postgres(urls: &[String]) -> Result<(), Failure> {
-    if urls.iter().any(|url| Locks::is_postgres(url)) {
-        return Err(Failure::bad_input(ONLY_RUN));
-    }
-    Ok(())
 }
 
 #[cfg(feature = "postgres")]
@@ -114,12 +102,21 @@ pub(crate) fn server(
         }
     }
     let builder = quorumlock::postgres::Locks::builder(url);
-    let builder = builder.prefix(settings.prefix().unwrap_or_default());
+    let mut builder = builder.prefix(settings.prefix().unwrap_or_default());
+    if let Some(timeout) = settings.explicit_connect_timeout() {
+        builder = builder.connect_timeout(timeout);
+    }
     #[cfg(not(feature = "tls"))]
-    session::authority(settings)?;
+    settings.certificates()?;
     #[cfg(feature = "tls")]
-    if let Some(authority) = session::authority(settings)? {
-        return Ok(builder.tls_authorities(authority));
+    {
+        let certificates = settings.certificates()?;
+        if let Some(authorities) = certificates.authorities {
+            builder = builder.tls_authorities(authorities);
+        }
+        if let Some((certificate, key)) = certificates.identity {
+            builder = builder.tls_identity(certificate, key);
+        }
     }
     Ok(builder)
 }

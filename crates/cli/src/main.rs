@@ -17,14 +17,17 @@ mod layout;
 mod locks;
 mod names;
 mod plain;
+mod process;
 mod render;
 mod run;
+mod sanitize;
 mod session;
 mod settings;
 mod signals;
 #[cfg(test)]
 mod strange;
 mod study;
+mod usage;
 mod verbs;
 mod waiting;
 mod warden;
@@ -50,7 +53,7 @@ fn main() -> ExitCode {
     }
     let exit = match Cli::read(&arguments) {
         Ok(cli) => dispatch(cli),
-        Err(error) => render::usage(&error, &arguments),
+        Err(error) => usage::report(&error, &arguments),
     };
     if let Exit::Signal(number) = exit {
         signals::die_of(number);
@@ -59,7 +62,7 @@ fn main() -> ExitCode {
 }
 
 fn dispatch(cli: Cli) -> Exit {
-    let json = cli.globals.json || settings::json_wished();
+    let json = cli.globals.json || settings::json_requested();
     // Standard output of `run` is COMMAND's, also when it does not come to that.
     let report = if let Verb::Run(args) = &cli.verb {
         Some(run::report_to(args.report.as_deref(), json))
@@ -73,6 +76,9 @@ fn dispatch(cli: Cli) -> Exit {
 }
 
 fn answer(cli: Cli) -> Result<Exit, Failure> {
+    // This is the only call, so it cannot fail.
+    #[cfg(feature = "tls")]
+    drop(rustls::crypto::ring::default_provider().install_default());
     let settings = Settings::from_flags_and_variables(cli.globals);
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()

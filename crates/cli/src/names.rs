@@ -1,22 +1,23 @@
 //! Resource names are bytes; this file shows them in text and in JSON without losing any.
 
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+
 use serde_json::{Map, Value};
 
-/// The name for people: as it is if it is printable text, otherwise with its odd bytes escaped.
+use crate::sanitize::{is_terminal_control, mask_url};
+
+/// The name for people: unprintable bytes are escaped, and the password of a URL is masked.
 pub(crate) fn show(name: &[u8]) -> String {
     match std::str::from_utf8(name) {
-        Ok(text) if !text.chars().any(is_command) => text.to_owned(),
-        Ok(_) | Err(_) => name.escape_ascii().to_string(),
+        Ok(text) if !text.contains(is_terminal_control) => mask_url(text),
+        Ok(_) | Err(_) => mask_url(&name.escape_ascii().to_string()),
     }
 }
 
-/// Whether a terminal obeys a character instead of showing it: controls, and those that change the direction of writing,
-/// by which a name could pass for another one and turn the rest of its line around.
-fn is_command(character: char) -> bool {
-    let turns = ['\u{61c}', '\u{200e}', '\u{200f}'].contains(&character)
-        || ('\u{202a}'..='\u{202e}').contains(&character)
-        || ('\u{2066}'..='\u{2069}').contains(&character);
-    turns || character.is_control()
+/// The same for a file.
+pub(crate) fn show_path(path: &Path) -> String {
+    show(path.as_os_str().as_bytes())
 }
 
 /// Puts `field` into `object` if the bytes are UTF-8, `field_base64` otherwise.

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use quorumlock::config::MasterList;
 use quorumlock::redis::aio::MultiplexedConnection;
 use quorumlock::redis::{
     AsyncConnectionConfig, Client, Cmd, ConnectionAddr, ConnectionInfo, Pipeline, ProtocolVersion,
@@ -14,8 +15,7 @@ use quorumlock::redis::{
 use quorumlock::{Fault, FaultKind};
 
 use crate::failure::Failure;
-use crate::locks;
-use crate::session;
+use crate::names;
 use crate::settings::Settings;
 
 /// One entry of the list of masters.
@@ -24,6 +24,7 @@ pub(crate) struct Entry {
     /// The address as it is shown, without user or password.
     pub(crate) address: String,
     info: ConnectionInfo,
+    connect_timeout: Duration,
 }
 
 /// Why a server gave no usable answer.
@@ -38,9 +39,11 @@ pub(crate) type Told<T> = Result<T, Refusal>;
 
 /// The entries that the settings name.
 pub(crate) fn entries(settings: &Settings) -> Result<Vec<Entry>, Failure> {
-    let masters = settings.masters()?;
-    locks::refuse_postgres(&masters)?;
-    let addresses = session::addresses(masters, settings)?;
+    let addresses = settings.addresses()?;
+    // A watch may outlive a password.
+    let current = settings
+        .credentials_file()
+        .and_then(|file| MasterList::from_file(file).ok());
     let entry = |(number, address): (usize, &quorumlock::MasterAddress)| {
         let info = address.connection_info().map_err(|error| {
             let named = format!(": master {number}: ");
@@ -49,10 +52,18 @@ pub(crate) fn entries(settings: &Settings) -> Result<Vec<Entry>, Failure> {
             Failure::bad_configuration(message + &lines)
         })?;
         let address = match info.addr() {
-            ConnectionAddr::Unix(path) => format!("unix:{}", path.display()),
+            ConnectionAddr::Unix(path) => format!("unix:{}", names::show_path(path)),
             addr => addr.to_string(),
         };
-        Ok(Entry { address, info })
+        let info = match current.as_ref().and_then(|list| list.credentials(&address)) {
+            Some(credentials) => credentials.apply(info),
+            None => info,
+        };
+        Ok(Entry {
+            address,
+            info,
+            connect_timeout: settings.connect_timeout(),
+        })
     };
     (1..).zip(&addresses).map(entry).collect()
 }
@@ -77,7 +88,7 @@ impl Entry {
         self.info.redis_settings().password()
     }
 
-    /// Connects and logs in; each later answer is waited for at most `patience`, too.
+    /// Connects and logs in; each later answer is waited for at most `patience`.
     pub(crate) async fn connect(&self, patience: Duration) -> Told<Plain> {
         let redis = self.info.redis_settings().clone();
         self.connect_with(redis, patience).await
@@ -92,13 +103,13 @@ impl Entry {
     async fn connect_with(&self, redis: RedisConnectionInfo, patience: Duration) -> Told<Plain> {
         let secret = self.password().unwrap_or_default().to_owned();
         let config = AsyncConnectionConfig::new()
-            .set_connection_timeout(Some(patience))
+            .set_connection_timeout(None)
             .set_response_timeout(Some(patience));
         let client = self
             .client(redis)
             .map_err(|error| refusal(error, &secret))?;
         let connecting = client.get_multiplexed_async_connection_with_config(&config);
-        match tokio::time::timeout(patience, connecting).await {
+        match tokio::time::timeout(self.connect_timeout, connecting).await {
             Ok(Ok(connection)) => Ok(Plain { connection, secret }),
             Ok(Err(error)) => Err(refusal(error, &secret)),
             Err(_) => Err(too_late()),
@@ -121,7 +132,7 @@ impl Entry {
             listening.subscribe(channel).await?;
             listening.unsubscribe(channel).await
         };
-        match tokio::time::timeout(patience, work).await {
+        match tokio::time::timeout(self.connect_timeout.saturating_add(patience), work).await {
             Ok(done) => done.map_err(|error| refusal(error, secret)),
             Err(_) => Err(too_late()),
         }

@@ -4,7 +4,6 @@
 //! away (`quorumlock status k | head -0`) knows that already, and is told no more. On standard error, what cannot be
 //! printed is dropped.
 
-use std::ffi::OsStr;
 use std::io::{self, ErrorKind, IsTerminal, Write};
 use std::sync::mpsc;
 use std::thread::Builder;
@@ -14,6 +13,7 @@ use serde_json::Value;
 
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::sanitize::{self, redact};
 
 /// What a verb has to say when it succeeded.
 #[derive(Debug)]
@@ -46,7 +46,7 @@ impl Answer {
 /// Prints what a verb answered.
 pub(crate) fn answer(answer: &Answer, json: bool) -> Result<Exit, Failure> {
     let printed = match &answer.json {
-        Some(value) if json => out(&value.to_string()),
+        Some(value) if json => out(&sanitize::json(value)),
         Some(_) | None => {
             let printed = out(&answer.text);
             err(&answer.note);
@@ -56,7 +56,7 @@ pub(crate) fn answer(answer: &Answer, json: bool) -> Result<Exit, Failure> {
     printed.map(|()| answer.exit).or_else(unprinted)
 }
 
-fn unprinted(error: io::Error) -> Result<Exit, Failure> {
+pub(crate) fn unprinted(error: io::Error) -> Result<Exit, Failure> {
     match error.kind() {
         ErrorKind::BrokenPipe => Ok(Exit::Other),
         _ => Err(Failure::system(
@@ -77,9 +77,9 @@ pub(crate) fn failure(failure: &Failure, json: bool) -> Exit {
 }
 
 /// What standard output says of a failure. If it cannot, the status says the same, and is not 0.
-fn tell_programs(failure: &Failure, json: bool, evaluated: bool) {
+pub(crate) fn tell_programs(failure: &Failure, json: bool, evaluated: bool) {
     if json {
-        drop(out(&failure.to_json().to_string()));
+        drop(out(&sanitize::json(&failure.to_json())));
     } else if evaluated {
         // Nothing at all would be evaluated with success, and a script would go on.
         drop(out("false"));
@@ -91,10 +91,15 @@ pub(crate) fn complain(message: &str) {
     err(&format!("quorumlock: {}", redact(message)));
 }
 
+/// Prints what was accepted but may be a mistake.
+pub(crate) fn warn(message: &str) {
+    complain(&format!("warning: {message}"));
+}
+
 /// Prints a line on standard error, and waits for that no longer than somebody who reads would need.
 pub(crate) fn err(text: &str) {
     if !text.is_empty() {
-        let line = text.to_owned();
+        let line = sanitize::escape_controls(text);
         drop(if_read(move || write(io::stderr(), &line)));
     }
 }
@@ -114,37 +119,7 @@ pub(crate) fn if_read<T: Send + 'static>(
     }
 }
 
-/// Prints clap's answer: help and version are what was asked for, anything else is a failure.
-pub(crate) fn usage(error: &clap::Error, arguments: &[impl AsRef<OsStr>]) -> Exit {
-    let text = redact_more(error.render().to_string().trim_end());
-    if !error.use_stderr() {
-        return match out(&text) {
-            // Whoever reads the first lines of a help has what was wanted.
-            Err(error) if error.kind() != ErrorKind::BrokenPipe => {
-                unprinted(error).unwrap_or_else(|failure| self::failure(&failure, false))
-            }
-            Ok(()) | Err(_) => Exit::Done,
-        };
-    }
-    let ours = arguments
-        .iter()
-        .map(AsRef::as_ref)
-        .take_while(|argument| *argument != "--");
-    let ours: Vec<&OsStr> = ours.collect();
-    let json = crate::settings::json_wished() || ours.contains(&OsStr::new("--json"));
-    err(&text);
-    let failure = Failure::usage(&text);
-    if let Some(report) = crate::run::report_of_unread(arguments, json) {
-        crate::run::write(report, &failure.to_json());
-    } else {
-        let evaluated = ["masters", "start"].map(OsStr::new);
-        let evaluated = evaluated.iter().all(|word| ours.contains(word));
-        tell_programs(&failure, json, evaluated);
-    }
-    failure.exit
-}
-
-fn out(text: &str) -> io::Result<()> {
+pub(crate) fn out(text: &str) -> io::Result<()> {
     if text.contains('\x1b') {
         // Colours, if somebody sees them and wants them (NO_COLOR, TERM).
         write(anstream::AutoStream::auto(io::stdout()), text)
@@ -168,65 +143,4 @@ fn write(mut stream: impl Write, text: &str) -> io::Result<()> {
     }
     stream.write_all(format!("{}\n", text.trim_end()).as_bytes())?;
     stream.flush()
-}
-
-/// Puts `***` in the place of whatever stands between `://` and `@`, should a URL ever be quoted in a message (R29).
-pub(crate) fn redact(text: &str) -> String {
-    redact_words(text, |word| word.contains("://"))
-}
-
-/// The same for a command line that could not be read, where a URL may have been mangled: `user:password@host`.
-pub(crate) fn redact_more(text: &str) -> String {
-    redact_words(text, |word| {
-        word.split('@')
-            .next()
-            .is_some_and(|user| user.contains(':'))
-    })
-}
-
-fn redact_words(text: &str, suspicious: impl Fn(&str) -> bool) -> String {
-    // The words of our own hints.
-    const HINT: &str = "://[USER:PASSWORD@]";
-    let ends_word = |c: char| c.is_whitespace() || c == '\'' || c == '"';
-    let show = |word: &str| match word.rsplit_once('@') {
-        Some((secret, host)) if suspicious(word) && !word.contains(HINT) => {
-            let scheme = secret.find("://").map_or("", |end| &secret[..end + 3]);
-            format!("{scheme}***@{host}")
-        }
-        Some(_) | None => word.to_owned(),
-    };
-    text.split_inclusive(ends_word)
-        .map(|word| {
-            let (word, end) = word.split_at(word.trim_end_matches(ends_word).len());
-            show(word) + end
-        })
-        .collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn no_secret_of_a_url_is_shown() {
-        let check = |text: &str, expected: &str| assert_eq!(redact(text), expected);
-        check("no URL", "no URL");
-        check(
-            "redis://[USER:PASSWORD@]HOST",
-            "redis://[USER:PASSWORD@]HOST",
-        );
-        check("redis://host:1 is down", "redis://host:1 is down");
-        check("'redis://u:s3cret@host:1' and", "'redis://***@host:1' and");
-        check("redis://:s3cret@a,redis://:s3cret@b", "redis://***@b");
-        check("redis://u:p@ss/w?rd@host", "redis://***@host");
-        check("a://b@c \"d://e@f\" g", "a://***@c \"d://***@f\" g");
-        check(
-            "the name user:bob@example is no URL",
-            "the name user:bob@example is no URL",
-        );
-        assert_eq!(
-            redact_more("no subcommand 'u:s3cret@host'"),
-            "no subcommand '***@host'"
-        );
-    }
 }

@@ -1,12 +1,13 @@
 //! One verb's time with the masters: connect, work, close; a signal ends it at any point, and everything is rolled back.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
-use quorumlock::{MasterAddress, Redlock, Restarts};
+use quorumlock::config::MasterList;
+use quorumlock::{Builder, MasterAddress, Redlock, Restarts};
 
 use crate::exit::Exit;
 use crate::failure::Failure;
-use crate::locks;
 use crate::render::{self, Answer};
 use crate::settings::Settings;
 use crate::signals::Signals;
@@ -14,9 +15,6 @@ use crate::waiting::Waiting;
 
 /// What is still on its way (rollbacks, releases) gets this long before the process ends.
 pub(crate) const CLOSE_AT_MOST: Duration = Duration::from_millis(100);
-
-/// How long a quorum is waited for before the first attempt, which then says who is missing.
-pub(crate) const CONNECT_AT_MOST: Duration = Duration::from_secs(1);
 
 /// Connects, asks, prints, closes; or fails with the signal that ended it.
 pub(crate) async fn ask(
@@ -113,10 +111,7 @@ pub(crate) async fn connect(
     restarts: Restarts,
     waiting: Option<&Waiting>,
 ) -> Result<Redlock, Failure> {
-    let masters = settings.masters()?;
-    locks::refuse_postgres(&masters)?;
-    let masters = addresses(masters, settings)?;
-    connect_to(masters, settings, restarts, waiting).await
+    connect_to(settings.addresses()?, settings, restarts, waiting).await
 }
 
 /// The same to these masters.
@@ -136,10 +131,14 @@ pub(crate) async fn connect_to(
     if let Some(timeout) = settings.timeout() {
         builder = builder.attempt_timeout(timeout);
     }
-    if let Some(bound) = waiting.and_then(Waiting::bound) {
-        builder = builder.connect_timeout(bound.min(CONNECT_AT_MOST));
+    if let Some(file) = settings.credentials_file() {
+        builder = with_credentials_from(file.to_owned(), builder);
     }
-    let connected = builder.connect().await;
+    let bound = waiting.and_then(Waiting::bound).unwrap_or(Duration::MAX);
+    let connected = builder
+        .connect_timeout(settings.connect_timeout().min(bound))
+        .connect()
+        .await;
     connected.map_err(|error| {
         let lines = settings.lines_of_masters(&error.to_string());
         Failure::from(error).adding(&lines)
@@ -151,66 +150,17 @@ pub(crate) async fn close(redlock: &Redlock) {
     let _remaining = redlock.close(CLOSE_AT_MOST).await;
 }
 
-/// Refuses the certificate authority that servers are to be trusted by.
-#[cfg(not(feature = "tls"))]
-pub(crate) fn authority(settings: &Settings) -> Result<(), Failure> {
-    match settings.tls_ca() {
-        None => Ok(()),
-        Some(_) => Err(Failure::bad_input(
-            "--tls-ca was given, but this quorumlock was built without its feature 'tls'",
-        )),
-    }
-}
-
-/// The certificate authority that servers are trusted by, where one was named; and makes TLS possible.
-#[cfg(feature = "tls")]
-pub(crate) fn authority(settings: &Settings) -> Result<Option<Vec<u8>>, Failure> {
-    // An error means that it is installed already.
-    drop(rustls::crypto::ring::default_provider().install_default());
-    let read = |file| std::fs::read(file).map_err(|error| untrusted(file, &error.to_string()));
-    settings.tls_ca().map(read).transpose()
-}
-
-#[cfg(feature = "tls")]
-fn untrusted(file: &std::path::Path, why: &str) -> Failure {
-    Failure::bad_input(format!("cannot trust {}: {why}", file.display()))
-}
-
-/// The masters' addresses, with the authority that they are trusted by.
-#[cfg(not(feature = "tls"))]
-pub(crate) fn addresses(
-    urls: Vec<String>,
-    settings: &Settings,
-) -> Result<Vec<MasterAddress>, Failure> {
-    authority(settings)?;
-    Ok(urls.into_iter().map(MasterAddress::from).collect())
-}
-
-/// The masters' addresses, with the authority that they are trusted by.
-#[cfg(feature = "tls")]
-pub(crate) fn addresses(
-    urls: Vec<String>,
-    settings: &Settings,
-) -> Result<Vec<MasterAddress>, Failure> {
-    use quorumlock::redis::{Client, TlsCertificates};
-
-    let (Some(file), Some(authority)) = (settings.tls_ca(), authority(settings)?) else {
-        return Ok(urls.into_iter().map(MasterAddress::from).collect());
-    };
-    let address = |url: String| {
-        if !url.starts_with("rediss://") && !url.starts_with("valkeys://") {
-            return Ok(MasterAddress::from(url));
+/// Reads the file again at each connect, for credentials only: a lock's masters never change.
+fn with_credentials_from(file: PathBuf, builder: Builder) -> Builder {
+    builder.credentials(move |master| {
+        let list = MasterList::from_file(&file);
+        async move {
+            let list = list.map_err(|error| format!("the masters file: {error}"))?;
+            Ok(list
+                .credentials(master.address())
+                .ok_or("the masters file no longer lists this master")?)
         }
-        let certificates = TlsCertificates {
-            client_tls: None,
-            root_cert: Some(authority.clone()),
-        };
-        // redis-rs's error is left out: it could repeat the URL with its password.
-        Client::build_with_tls(url, certificates)
-            .map(|client| MasterAddress::from(client.get_connection_info().clone()))
-            .map_err(|_| untrusted(file, "it, or the URL of a master, cannot be read"))
-    };
-    urls.into_iter().map(address).collect()
+    })
 }
 
 #[cfg(test)]

@@ -1,38 +1,58 @@
 //! The global settings: a flag, else its variable, else the library's default; checked before a byte is sent.
 //!
-//! Variables are set for every call of a shell. What is wrong with them is told by whoever needs masters, and hinders nobody
-//! else.
+//! Variables are set for every command of a shell, so a bad one is reported only by the subcommands that need masters.
 
+use std::cell::OnceCell;
 use std::ffi::{OsStr, OsString};
-use std::os::unix::ffi::{OsStrExt, OsStringExt};
-use std::path::PathBuf;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorumlock::Restarts;
+use quorumlock::any::Locks;
+use quorumlock::config::{self, ConfigError, MasterList, Tls};
+use quorumlock::{MasterAddress, Restarts};
 
-use crate::args::Globals;
-use crate::durations;
+use crate::args::{self, Globals};
 use crate::failure::Failure;
+use crate::{durations, names, render};
 
-/// What every verb that talks to masters needs.
-#[derive(Debug)]
-pub(crate) struct Settings {
-    globals: Globals,
-    /// Why the variables are refused.
-    refused: Option<Failure>,
-}
+/// The connect timeout, unless it or a longer `--timeout` is given.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Says both ways of naming masters, and how to get some.
 const NO_MASTERS: &str = "no masters were given. Name them with --masters redis://HOST:PORT,redis://HOST:PORT,… or the variable \
      QUORUMLOCK_MASTERS, or one a line in a file with --masters-file or QUORUMLOCK_MASTERS_FILE. To try things on this \
      machine: eval \"$(quorumlock masters start)\"";
 
+const ONLY_RUN: &str = "a lock in PostgreSQL ends with the session that took it, so that no command can leave one behind, \
+     extend it or release it for another: with postgres:// there are `run` and `status`";
+
+/// What every subcommand that talks to masters needs.
+pub(crate) struct Settings {
+    globals: Globals,
+    /// Why the variables are refused.
+    refused: Option<Failure>,
+    /// Files are read once, because they may be pipes.
+    masters: OnceCell<Result<MasterList, Failure>>,
+    addresses: OnceCell<Result<Vec<MasterAddress>, Failure>>,
+}
+
+/// The contents of the PEM files.
+pub(crate) struct Certificates {
+    pub(crate) authorities: Option<String>,
+    /// The client's certificate and key.
+    pub(crate) identity: Option<(String, String)>,
+}
+
 impl Settings {
-    /// Adds what the variables say to what the flags say.
     pub(crate) fn from_flags_and_variables(mut globals: Globals) -> Self {
-        globals.json |= json_wished();
+        globals.json |= json_requested();
         let refused = add_variables(&mut globals).err();
-        Settings { globals, refused }
+        Settings {
+            globals,
+            refused,
+            masters: OnceCell::new(),
+            addresses: OnceCell::new(),
+        }
     }
 
     /// Whether one JSON value is wanted on standard output.
@@ -42,51 +62,131 @@ impl Settings {
 
     /// The masters' URLs, at least one.
     pub(crate) fn masters(&self) -> Result<Vec<String>, Failure> {
+        let list = self.masters.get_or_init(|| self.read_masters());
+        list.as_ref().map(MasterList::urls).map_err(Failure::clone)
+    }
+
+    fn read_masters(&self) -> Result<MasterList, Failure> {
         if let Some(refused) = &self.refused {
             return Err(refused.clone());
         }
-        let urls = match (&self.globals.masters, &self.globals.masters_file) {
-            (Some(list), _) => split_list(text(list)?),
-            (None, Some(file)) => {
-                let content = std::fs::read_to_string(file).map_err(|error| {
-                    Failure::bad_input(format!(
-                        "cannot read the masters from {}: {error}",
-                        file.display()
-                    ))
-                })?;
-                split_lines(&content).map(|(_, url)| url).collect()
+        let list = match (&self.globals.masters, self.masters_file()) {
+            (_, Some(file)) => MasterList::from_file(file),
+            (Some(list), None) if list.to_str().is_none() => {
+                return Err(Failure::bad_input("the list of masters is not UTF-8 text"));
             }
-            (None, None) => Vec::new(),
+            (Some(list), None) if !list.is_empty() => list.to_string_lossy().parse(),
+            _ => return Err(Failure::bad_input(NO_MASTERS)),
         };
-        if urls.is_empty() {
-            Err(Failure::bad_input(NO_MASTERS))
-        } else {
-            Ok(urls)
+        let list = list.map_err(|error| self.bad_list(&error))?;
+        list.warnings().iter().for_each(|text| render::warn(text));
+        Ok(list)
+    }
+
+    fn bad_list(&self, error: &ConfigError) -> Failure {
+        match (error.line(), self.masters_file().map(names::show_path)) {
+            (Some(line), Some(file)) => Failure::bad_configuration(format!(
+                "bad configuration: {error} (line {line} of {file})"
+            )),
+            (Some(_), None) => Failure::bad_configuration(format!("bad configuration: {error}")),
+            (None, Some(file)) => {
+                Failure::bad_input(format!("cannot read the masters from {file}: {error}"))
+            }
+            (None, None) => Failure::bad_input(error.to_string()),
         }
+    }
+
+    fn masters_file(&self) -> Option<&Path> {
+        self.globals
+            .masters_file
+            .as_deref()
+            .filter(|_| self.globals.masters.is_none())
+    }
+
+    /// The masters file, if it can be read again for new credentials.
+    pub(crate) fn credentials_file(&self) -> Option<&Path> {
+        self.masters_file().filter(|file| file.is_file())
+    }
+
+    /// The Redis masters with their certificates; a PostgreSQL server is refused.
+    pub(crate) fn addresses(&self) -> Result<Vec<MasterAddress>, Failure> {
+        self.addresses.get_or_init(|| self.read_addresses()).clone()
+    }
+
+    fn read_addresses(&self) -> Result<Vec<MasterAddress>, Failure> {
+        let urls = self.masters()?;
+        if urls.iter().any(|url| Locks::is_postgres(url)) {
+            return Err(Failure::bad_input(ONLY_RUN));
+        }
+        let Certificates {
+            authorities,
+            identity,
+        } = self.certificates()?;
+        let is_tls = |url: &String| url.starts_with("rediss:") || url.starts_with("valkeys:");
+        if (authorities.is_some() || identity.is_some()) && !urls.iter().any(is_tls) {
+            render::warn(
+                "certificates are given, but connections are plaintext: no URL begins with rediss://",
+            );
+        }
+        let mut tls = Tls::default();
+        if let Some(authorities) = authorities {
+            tls = tls.authorities(authorities);
+        }
+        if let Some((certificate, key)) = identity {
+            tls = tls.identity(certificate, key);
+        }
+        Ok(urls
+            .iter()
+            .map(|url| MasterAddress::from(url).with_tls(&tls))
+            .collect())
+    }
+
+    /// Reads the files of `--tls-ca`, `--tls-cert` and `--tls-key`.
+    pub(crate) fn certificates(&self) -> Result<Certificates, Failure> {
+        let authorities = read_pem("--tls-ca", self.globals.tls_ca.as_deref())?;
+        let certificate = read_pem("--tls-cert", self.globals.tls_cert.as_deref())?;
+        let identity = match (
+            certificate,
+            read_pem("--tls-key", self.globals.tls_key.as_deref())?,
+        ) {
+            (None, None) => None,
+            (Some(certificate), Some(key)) => Some((certificate, key)),
+            (Some(both), None) if both.contains("PRIVATE KEY") => Some((both.clone(), both)),
+            _ => {
+                return Err(Failure::bad_input(
+                    "a client certificate needs both --tls-cert and --tls-key",
+                ));
+            }
+        };
+        Ok(Certificates {
+            authorities,
+            identity,
+        })
     }
 
     /// The URL of a PostgreSQL server, if that is what was given.
     #[cfg(feature = "postgres")]
     pub(crate) fn postgres(&self) -> Result<Option<String>, Failure> {
-        let urls = self.masters()?;
-        Ok({ urls.into_iter() }.find(|url| quorumlock::any::Locks::is_postgres(url)))
+        Ok(self
+            .masters()?
+            .into_iter()
+            .find(|url| Locks::is_postgres(url)))
     }
 
-    /// Where in the file of masters those stand of whom a message says "master N"; nothing if there is no file.
+    /// The lines of the masters file that a message refers to as "master N"; empty without a file.
     pub(crate) fn lines_of_masters(&self, message: &str) -> String {
-        let (None, Some(file)) = (&self.globals.masters, &self.globals.masters_file) else {
+        let (Some(file), Some(Ok(list))) = (self.masters_file(), self.masters.get()) else {
             return String::new();
         };
-        let content = std::fs::read_to_string(file).unwrap_or_default();
+        let file = names::show_path(file);
         let named: Vec<String> = (1..)
-            .zip(split_lines(&content))
+            .zip(list.lines())
             .filter(|(master, _)| {
-                let (spaced, marked) = (format!("master {master} "), format!("master {master}:"));
-                message.contains(&spaced) || message.contains(&marked)
+                [' ', ':']
+                    .iter()
+                    .any(|end| message.contains(&format!("master {master}{end}")))
             })
-            .map(|(master, (line, _))| {
-                format!("master {master} is line {line} of {}", file.display())
-            })
+            .map(|(master, line)| format!("master {master} is line {line} of {file}"))
             .collect();
         if named.is_empty() {
             String::new()
@@ -115,138 +215,121 @@ impl Settings {
         self.globals.timeout
     }
 
-    /// The certificate authority for TLS.
-    pub(crate) fn tls_ca(&self) -> Option<&std::path::Path> {
-        self.globals.tls_ca.as_deref()
+    /// How long a connection may take, including the name lookup.
+    pub(crate) fn connect_timeout(&self) -> Duration {
+        let default = CONNECT_TIMEOUT.max(self.timeout().unwrap_or_default());
+        self.explicit_connect_timeout().unwrap_or(default)
+    }
+
+    pub(crate) fn explicit_connect_timeout(&self) -> Option<Duration> {
+        self.globals.connect_timeout
     }
 }
 
-/// Puts what the variables say where no flag says anything.
+fn read_pem(option: &str, file: Option<&Path>) -> Result<Option<String>, Failure> {
+    let Some(file) = file else {
+        return Ok(None);
+    };
+    let cause = match config::read_file(file) {
+        _ if !cfg!(feature = "tls") => {
+            "this quorumlock was built without its feature 'tls'".to_owned()
+        }
+        Ok(pem) => return Ok(Some(pem)),
+        // Quoting this "path" would print a private key.
+        Err(_) if file.to_string_lossy().contains("-----BEGIN") => {
+            "give the path of a file, not its contents".to_owned()
+        }
+        Err(error) => format!("cannot read {}: {error}", names::show_path(file)),
+    };
+    Err(Failure::bad_input(format!("{option}: {cause}")))
+}
+
+/// Fills in from variables what no flag has set.
 fn add_variables(globals: &mut Globals) -> Result<(), Failure> {
     // The two ways of naming masters are one setting: a flag for either beats both variables.
     if globals.masters.is_none() && globals.masters_file.is_none() {
         globals.masters = variable("QUORUMLOCK_MASTERS");
-        globals.masters_file = variable("QUORUMLOCK_MASTERS_FILE").map(PathBuf::from);
+        fill(&mut globals.masters_file, "MASTERS_FILE", path)?;
         if globals.masters.is_some() && globals.masters_file.is_some() {
             return Err(Failure::bad_input(
                 "QUORUMLOCK_MASTERS and QUORUMLOCK_MASTERS_FILE are both set; unset one of them, or say which with a flag",
             ));
         }
     }
-    globals.prefix = globals
+    // The flag takes any other bytes as they are, for those who do want spaces or quotes.
+    if let Some(prefix) = globals
         .prefix
-        .take()
-        .or_else(|| variable("QUORUMLOCK_PREFIX"));
-    globals.tls_ca = globals
-        .tls_ca
-        .take()
-        .or_else(|| variable("QUORUMLOCK_TLS_CA").map(PathBuf::from));
-    globals.max_ttl = or_duration(globals.max_ttl, "QUORUMLOCK_MAX_TTL")?;
-    if globals.restarts.is_none()
-        && let Some(value) = variable("QUORUMLOCK_RESTARTS")
+        .as_deref()
+        .filter(|prefix| ends_in_line_break(prefix))
     {
-        let told = restarts(value.to_str().unwrap_or("no text"));
-        let refused = |why| Failure::bad_input(format!("QUORUMLOCK_RESTARTS: {why}"));
-        globals.restarts = Some(told.map_err(refused)?);
+        config::check_prefix(prefix.as_bytes())
+            .map_err(|error| Failure::bad_input(format!("--prefix: {error}")))?;
     }
-    globals.timeout = or_duration(globals.timeout, "QUORUMLOCK_TIMEOUT")?;
-    Ok(())
-}
-
-/// Whether `QUORUMLOCK_JSON` asks for JSON.
-pub(crate) fn json_wished() -> bool {
-    variable("QUORUMLOCK_JSON").is_some_and(|value| {
-        !["0", "false", "no", "off"]
-            .map(OsStr::new)
-            .contains(&value.as_os_str())
+    fill(&mut globals.prefix, "PREFIX", |prefix| {
+        config::check_prefix(prefix.as_bytes()).map_err(|error| error.to_string())?;
+        Ok(prefix.to_owned())
+    })?;
+    fill(&mut globals.tls_ca, "TLS_CA", path)?;
+    fill(&mut globals.tls_cert, "TLS_CERT", path)?;
+    fill(&mut globals.tls_key, "TLS_KEY", path)?;
+    let duration = |value: &OsStr| durations::parse(&value.to_string_lossy());
+    fill(&mut globals.max_ttl, "MAX_TTL", duration)?;
+    fill(&mut globals.timeout, "TIMEOUT", duration)?;
+    fill(&mut globals.connect_timeout, "CONNECT_TIMEOUT", duration)?;
+    fill(&mut globals.restarts, "RESTARTS", |value| {
+        args::restarts(&value.to_string_lossy())
     })
 }
 
-/// What `--restarts` says.
-pub(crate) fn restarts(text: &str) -> Result<Restarts, String> {
-    match text {
-        "default" => Ok(Restarts::Guarded),
-        "strict" => Ok(Restarts::Strict),
-        "off" => Ok(Restarts::Off),
-        "watchful" => Ok(Restarts::Watchful),
-        _ => Err(format!(
-            "'{text}' is none of default, strict, off and watchful"
-        )),
+fn fill<T>(
+    setting: &mut Option<T>,
+    name: &str,
+    parse: fn(&OsStr) -> Result<T, String>,
+) -> Result<(), Failure> {
+    let name = format!("QUORUMLOCK_{name}");
+    if let (None, Some(value)) = (&setting, variable(&name)) {
+        *setting =
+            Some(parse(&value).map_err(|cause| Failure::bad_input(format!("{name}: {cause}")))?);
     }
+    Ok(())
 }
 
-/// A resource's bytes; refused if it is empty, so that no master need be named to learn that.
-pub(crate) fn resource(name: &OsString) -> Result<Vec<u8>, Failure> {
+/// A path without the quotes or line end of an environment file, unless the file's name does have them.
+fn path(value: &OsStr) -> Result<PathBuf, String> {
+    Ok(match value.to_str() {
+        Some(text) if !Path::new(text).exists() => config::unquote(text).into(),
+        _ => value.into(),
+    })
+}
+
+fn ends_in_line_break(text: &OsStr) -> bool {
+    matches!(text.as_bytes().last(), Some(b'\r' | b'\n'))
+}
+
+/// Whether `QUORUMLOCK_JSON` asks for JSON.
+pub(crate) fn json_requested() -> bool {
+    let value = variable("QUORUMLOCK_JSON")
+        .unwrap_or_default()
+        .to_ascii_lowercase();
+    !["", "0", "false", "no", "off"].contains(&config::unquote(&value.to_string_lossy()))
+}
+
+/// A resource's bytes. An empty name is refused here, so that no master is needed to learn that.
+pub(crate) fn resource(name: &OsStr) -> Result<Vec<u8>, Failure> {
     if name.is_empty() {
         return Err(Failure::bad_input(
             "a resource needs a name; an empty one is refused",
         ));
     }
-    Ok(name.clone().into_vec())
+    if ends_in_line_break(name) {
+        render::warn(
+            "the resource's name ends in a line break, so it is another lock than the name without it",
+        );
+    }
+    Ok(name.as_bytes().to_vec())
 }
 
-/// An empty variable is one that is not set.
+/// An empty variable counts as unset.
 pub(crate) fn variable(name: &str) -> Option<OsString> {
     std::env::var_os(name).filter(|value| !value.is_empty())
-}
-
-fn or_duration(flag: Option<Duration>, name: &str) -> Result<Option<Duration>, Failure> {
-    match (flag, variable(name)) {
-        (Some(duration), _) => Ok(Some(duration)),
-        (None, None) => Ok(None),
-        (None, Some(value)) => {
-            let parsed = value
-                .to_str()
-                .ok_or_else(|| "it is no text".to_owned())
-                .and_then(durations::parse);
-            parsed.map(Some).map_err(|why| {
-                Failure::bad_input(format!("the variable {name} is no duration: {why}"))
-            })
-        }
-    }
-}
-
-fn text(list: &OsStr) -> Result<&str, Failure> {
-    list.to_str()
-        .ok_or_else(|| Failure::bad_input("the list of masters is no UTF-8 text"))
-}
-
-/// URLs between commas. A comma inside a URL is %2C, which redis-rs decodes with the rest of the URL.
-fn split_list(list: &str) -> Vec<String> {
-    list.split(',')
-        .map(str::trim)
-        .filter(|url| !url.is_empty())
-        .map(str::to_owned)
-        .collect()
-}
-
-/// The URLs of a file, each with the number of its line.
-fn split_lines(content: &str) -> impl Iterator<Item = (usize, String)> + '_ {
-    // Some editors put a byte order mark before the first line.
-    let content = content.strip_prefix('\u{feff}').unwrap_or(content);
-    (1..)
-        .zip(content.lines().map(str::trim))
-        .filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
-        .map(|(number, line)| (number, line.to_owned()))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn masters_are_split_at_commas_or_lines() {
-        assert_eq!(
-            split_list("redis://a, redis://u:p%2Cq@b,,"),
-            ["redis://a", "redis://u:p%2Cq@b"]
-        );
-        let lines: Vec<_> = split_lines("# ours\n\nredis://a\r\n redis://b,c \n").collect();
-        assert_eq!(
-            lines,
-            [(3, "redis://a".to_owned()), (4, "redis://b,c".to_owned())]
-        );
-        let marked: Vec<_> = split_lines("\u{feff}redis://a\n").collect();
-        assert_eq!(marked, [(1, "redis://a".to_owned())]);
-        assert_eq!(split_lines("\u{feff}# ours\n").count(), 0);
-    }
 }

@@ -12,7 +12,7 @@ use rustix::process::{Resource, Rlimit, Signal as Number, getpid, kill_process, 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::exit::Exit;
-use crate::warden::this_binary;
+use crate::process::this_binary;
 
 /// The hidden first argument of a process that ends by a signal; no verb begins like this.
 const END: &str = "@end";

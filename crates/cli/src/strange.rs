@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed};
 
 use crate::args::Cli;
-use crate::render::{redact, redact_more};
+use crate::sanitize::{self, redact};
 use crate::{durations, names};
 
 /// The same draw in every run, unless the environment asks for another, or for more of it.
@@ -61,7 +61,7 @@ fn word() -> impl Strategy<Value = OsString> {
     ];
     prop_oneof![
         8 => prop::sample::select(known.to_vec()).prop_map(OsString::from),
-        2 => "(--masters=|--prefix=)?rediss?://u:s3cret@[a-z:0-9]{0,5}(,redis://:s3cret@b)?".prop_map(OsString::from),
+        2 => "(--masters=|--prefix=|--ttl=|--x=)?(rediss?://)?u:s3cret([ -~]{1,3}s3cret)?@[a-z:0-9]{0,5}(,redis://:s3cret@b)?".prop_map(OsString::from),
         1 => prop::collection::vec(any::<u8>(), 0..9).prop_map(OsString::from_vec),
     ]
 }
@@ -70,15 +70,22 @@ proptest! {
     #![proptest_config(config())]
 
     #[test]
-    fn a_duration_is_a_whole_number_with_its_unit(text in "[0-9]{0,21}(ms|s|m|h|d|us| )?|\\PC{0,8}") {
-        let units = [("ms", 1_u128), ("s", 1_000), ("m", 60_000), ("h", 3_600_000)];
-        let by_hand = units.iter().find_map(|(unit, ms)| {
-            let digits = text.strip_suffix(unit)?;
-            let plain = !digits.is_empty() && digits.bytes().all(|digit| digit.is_ascii_digit());
-            plain.then(|| digits.parse::<u128>().ok()?.checked_mul(*ms)).flatten()
-        });
-        let by_hand = by_hand.and_then(|ms| u64::try_from(ms).ok()).map(Duration::from_millis);
-        prop_assert_eq!(durations::parse(&text).ok(), by_hand);
+    fn printed_durations_parse_back(micros in any::<u64>(), shift in 0..64) {
+        let duration = Duration::from_micros(micros >> shift);
+        for show in [durations::show, durations::show_finely, durations::show_roughly] {
+            let parsed = durations::parse(&show(duration)).unwrap();
+            prop_assert!(parsed <= duration);
+            prop_assert_eq!(show(parsed), show(duration));
+        }
+        // The library's messages print durations this way.
+        prop_assert_eq!(durations::parse(&format!("{duration:?}")), Ok(duration));
+    }
+
+    #[test]
+    fn json_is_lossless_and_inert(text in r#"([\\"$`\x1b\x{9b}un]|\PC){0,12}"#) {
+        let json = sanitize::json(&text.as_str().into());
+        prop_assert_eq!(serde_json::from_str::<String>(&json).unwrap(), text);
+        prop_assert!(!json[1..json.len() - 1].contains(['"', '$', '`', '\x1b', '\u{9b}']), "{}", json);
     }
 
     #[test]
@@ -97,7 +104,7 @@ proptest! {
     fn any_command_line_is_read_or_refused(words in prop::collection::vec(word(), 0..7)) {
         let line: Vec<OsString> = std::iter::once("quorumlock".into()).chain(words).collect();
         if let Err(error) = Cli::read(&line) {
-            let told = redact_more(&error.render().to_string());
+            let told = error.render().to_string();
             prop_assert!(!told.contains("s3cret"), "{}", told);
         }
     }

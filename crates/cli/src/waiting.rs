@@ -40,7 +40,7 @@ impl Waiting {
             at_most: if wait.once {
                 Some(Duration::ZERO)
             } else {
-                wait.at_most
+                wait.at_most.or(wait.seconds)
             },
             quiet: wait.quiet,
             last: Arc::default(),

@@ -9,32 +9,20 @@ mod show;
 
 use std::time::Duration;
 
-use clap::Args;
 use futures_util::future::join_all;
 use quorumlock::{Error, Redlock, Restarts};
 use uuid::Uuid;
 
 use self::figures::{Figures, Times};
 use self::measure::Turn;
+use crate::args::Bench;
 use crate::clock::Instant;
-use crate::durations;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::plain;
 use crate::render::Answer;
 use crate::session;
 use crate::settings::Settings;
-
-/// What can be asked of it.
-#[derive(Args, Debug)]
-pub(crate) struct Bench {
-    /// How long to measure in all
-    #[arg(long, value_name = "D", default_value = "5s", allow_hyphen_values = true, value_parser = durations::parse)]
-    duration: Duration,
-    /// How many locks are taken at the same time, each on a resource of its own
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=100))]
-    tasks: u16,
-}
 
 /// Enough for any percentile, and no load that somebody forgets.
 const LONGEST: Duration = Duration::from_secs(600);
@@ -81,15 +69,15 @@ pub(crate) async fn bench(
     {
         return Err(Failure::from(error));
     }
-    let addresses = || session::addresses(settings.masters()?, settings);
-    let other = session::connect_to(addresses()?, settings, Restarts::Off, None).await?;
+    let other = session::connect_to(settings.addresses()?, settings, Restarts::Off, None).await?;
     let turn = Turn {
         ttl,
         resource: name,
     };
     let hand_over = measure::hand_overs(redlock, &other, &turn, part(2)).await;
     session::close(&other).await;
-    let alone = addresses()?
+    let alone = settings
+        .addresses()?
         .into_iter()
         .map(|master| session::connect_to(vec![master], settings, Restarts::Off, None));
     let alone: Vec<Redlock> = join_all(alone)

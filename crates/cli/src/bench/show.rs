@@ -8,7 +8,7 @@ use super::Measured;
 use super::figures::{Figures, Times};
 use crate::durations::show_finely;
 use crate::layout;
-use crate::render::redact;
+use crate::sanitize::redact;
 
 pub(super) fn text(measured: &Measured) -> String {
     let Measured {

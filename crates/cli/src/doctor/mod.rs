@@ -11,25 +11,15 @@ mod rights;
 mod scratch;
 mod show;
 
-use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
-use clap::Args;
-
 use self::findings::Level;
+use crate::args::Doctor;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::layout;
 use crate::render::Answer;
 use crate::settings::Settings;
-
-/// What can be asked of it.
-#[derive(Args, Debug)]
-pub(crate) struct Doctor {
-    /// Try the user's rights on a key that begins like your resources; for users who may only touch some keys
-    #[arg(long, value_name = "NAME")]
-    like: Option<OsString>,
-}
 
 /// Looks, judges, and says what to mend.
 pub(crate) async fn doctor(settings: &Settings, args: &Doctor) -> Result<Answer, Failure> {

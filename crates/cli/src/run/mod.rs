@@ -26,7 +26,7 @@ use crate::signals::Signals;
 use crate::verbs::acquire::MAY_REPEAT;
 use crate::waiting::Waiting;
 use crate::warden::{End, Program};
-use crate::{locks, render, session};
+use crate::{locks, process, render, session};
 use caller::Caller;
 use program::Missing;
 use report::{Outcome, Report, Target};
@@ -54,6 +54,9 @@ struct Plan {
 /// Runs; prints what went wrong, writes the report, says how to exit.
 pub(crate) async fn run(settings: &Settings, args: Run) -> Exit {
     let to = report_to(args.report.as_deref(), settings.json());
+    if let Err(failure) = to.check() {
+        return fail(report_to(None, settings.json()), &failure);
+    }
     let result = match Plan::check(settings, args) {
         Ok(plan) => carry_out(settings, plan).await,
         Err(failure) => Err(failure),
@@ -87,7 +90,7 @@ impl Plan {
     fn check(settings: &Settings, mut args: Run) -> Result<Self, Failure> {
         // Where another holder is as good, there is nothing to tell of it.
         args.wait.quiet |= args.conflict_exit == Some(0);
-        let resource = settings::resource(&args.resource)?;
+        let resource = settings::resource(args.resource.name())?;
         let ttl = args
             .ttl
             .unwrap_or(settings.max_ttl().map_or(TTL, |longest| longest.min(TTL)));
@@ -211,6 +214,7 @@ async fn carry_out(settings: &Settings, plan: Plan) -> Result<Report, Failure> {
 async fn called_off(signals: &mut Signals, caller: &mut Caller, waiting: &Waiting) -> Failure {
     tokio::select! {
         number = signals.next_ending() => Failure::wait_ended(number, waiting.last().as_ref()),
+        never = process::keep_reaping() => match never {},
         () = caller.gone() => Failure::new(
             "gave_up",
             Exit::NotAcquired,
@@ -231,7 +235,7 @@ async fn hold(
     let fence = guard.fence().map(|fence| fence.number());
     let shown = fence.map(|number| number.to_string());
     let environment = [
-        ("QUORUMLOCK_RESOURCE", Some(plan.args.resource.as_os_str())),
+        ("QUORUMLOCK_RESOURCE", Some(plan.args.resource.name())),
         ("QUORUMLOCK_TOKEN", Some(OsStr::new(token.as_str()))),
         // Inside another `run` there may be that one's, which is the number of another resource.
         ("QUORUMLOCK_FENCE", shown.as_deref().map(OsStr::new)),

@@ -1,17 +1,20 @@
 //! What `run` reports of a finished run: one JSON object, in a file or as the last line of standard error.
 
 use std::ffi::OsStr;
+use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::CommandFactory;
+use rustix::fs::{Access, access};
 use rustix::process::Signal;
 use serde_json::{Map, Value, json};
 
 use crate::args::Cli;
 use crate::exit::Exit;
-use crate::{names, render};
+use crate::failure::Failure;
+use crate::{names, render, sanitize};
 
 /// A run whose lock was acquired. The fields are told in `run --help`.
 #[derive(Debug)]
@@ -82,6 +85,38 @@ pub(crate) enum Target {
     File(PathBuf),
 }
 
+impl Target {
+    /// Refuses a file that cannot be written, before COMMAND has done work that could not be reported.
+    pub(super) fn check(&self) -> Result<(), Failure> {
+        let Self::File(path) = self else {
+            return Ok(());
+        };
+        check_writable(path).map_err(|error| {
+            let path = names::show_path(path);
+            Failure::bad_input(format!(
+                "cannot write the report to {path}: {error}; nothing was locked"
+            ))
+        })
+    }
+}
+
+/// Never opens the file itself: a reader may be waiting for it to appear, or for the end of a FIFO.
+fn check_writable(path: &Path) -> io::Result<()> {
+    if path.is_dir() || path.as_os_str().as_bytes().ends_with(b"/") {
+        return Err(ErrorKind::IsADirectory.into());
+    }
+    if path.try_exists()? {
+        return Ok(access(path, Access::WRITE_OK)?);
+    }
+    if let (Ok(target), Some(folder)) = (path.read_link(), path.parent()) {
+        return check_writable(&folder.join(target));
+    }
+    let probe = path.with_file_name(format!(".quorumlock-{}", uuid::Uuid::new_v4()));
+    std::fs::File::create_new(&probe)?;
+    drop(std::fs::remove_file(probe));
+    Ok(())
+}
+
 /// Where the user wants it; `--json` alone means standard error, as standard output is COMMAND's.
 pub(crate) fn report_to(report: Option<&Path>, json: bool) -> Target {
     match report {
@@ -127,6 +162,7 @@ fn verb<'a>(words: &[&'a OsStr]) -> Option<&'a OsStr> {
 
 /// Writes it. A report that cannot be written changes no exit status: COMMAND has done its work.
 pub(crate) fn write(to: Target, json: &Value) {
+    let json = sanitize::json(json);
     match to {
         Target::Nowhere => {}
         // COMMAND may have left its last line open, as progress bars do: the report has one of its own.
@@ -140,7 +176,7 @@ pub(crate) fn write(to: Target, json: &Value) {
                 // A FIFO, most likely.
                 None => "nobody reads it".to_owned(),
             };
-            let path = path.display();
+            let path = names::show_path(&path);
             render::complain(&format!("cannot write the report to {path}: {error}"));
         }
     }

@@ -7,11 +7,11 @@ use quorumlock_lab::scenario;
 use quorumlock_lab::telling::broken as broken_words;
 use serde_json::{Value, json};
 
-use super::args::AblateArgs;
 use super::progress::Progress;
 use super::run::line;
 use super::search::rule;
 use super::{threads, verdict};
+use crate::args::study::AblateArgs;
 use crate::failure::Failure;
 use crate::render::Answer;
 

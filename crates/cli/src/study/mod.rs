@@ -3,7 +3,6 @@
 //! Everything that is studied is the laboratory's; here it is asked for and printed.
 
 mod ablate;
-mod args;
 mod exhaust;
 mod progress;
 mod real;
@@ -12,14 +11,14 @@ mod search;
 mod soak;
 mod sweep;
 
-pub(crate) use args::Study;
-
 use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
 
+use crate::args::study::Study;
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::names;
 use crate::render::Answer;
 
 /// Runs this process as a client of the laboratory, if its arguments say so.
@@ -62,7 +61,7 @@ fn with_page(answer: Answer, file: Option<&Path>, page: impl FnOnce() -> String)
     let Err(error) = std::fs::write(file, page()) else {
         return answer;
     };
-    let what = format!("the page cannot be written to {}", file.display());
+    let what = format!("the page cannot be written to {}", names::show_path(file));
     let failure = Failure::system(&what, &error);
     let json = answer.json.map(|mut json| {
         json["error"] = failure.to_json()["error"].take();
@@ -95,5 +94,6 @@ fn unknown<'a>(what: &str, name: &str, names: impl Iterator<Item = &'a str>) -> 
     } else {
         format!("there are {}", names.join(", "))
     };
+    let name = names::show(name.as_bytes());
     Failure::bad_input(format!("no {what} is called '{name}'; {there_are}.{meant}"))
 }

@@ -7,10 +7,10 @@ use quorumlock_lab::real;
 use quorumlock_lab::scenario::Scenario;
 use serde_json::json;
 
-use super::args::RealArgs;
 use super::progress::Progress;
 use super::run::{judged, line, told, verdicts};
 use super::{unknown, verdict, with_page};
+use crate::args::study::RealArgs;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::render::Answer;

@@ -10,8 +10,8 @@ use quorumlock_lab::scenario::{self, Outcome, Scenario};
 use quorumlock_lab::telling::{setting, tell};
 use serde_json::{Value, json};
 
-use super::args::RunArgs;
 use super::{unknown, verdict, with_page};
+use crate::args::study::RunArgs;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::render::Answer;

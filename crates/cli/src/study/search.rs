@@ -12,10 +12,10 @@ use quorumlock_lab::search::{FAULTS, Found, Search, World, draw_with};
 use quorumlock_lab::telling::{broken, details, setting, tell};
 use serde_json::{Value, json};
 
-use super::args::SearchArgs;
 use super::progress::Progress;
 use super::run::{every_event, every_setting, line};
 use super::{threads, unknown, verdict, with_page};
+use crate::args::study::SearchArgs;
 use crate::failure::Failure;
 use crate::render::Answer;
 

@@ -9,10 +9,10 @@ use quorumlock_lab::real::soak::{self, Broke, CLIENTS, MASTERS, Report, TTL, Usa
 use quorumlock_lab::telling::span;
 use serde_json::{Value, json};
 
-use super::args::SoakArgs;
 use super::progress::Progress;
 use super::run::line;
 use super::{verdict, with_page};
+use crate::args::study::SoakArgs;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::render::Answer;

@@ -4,10 +4,10 @@ use quorumlock_lab::page::{Chart, charts};
 use quorumlock_lab::sweep::{self, Line, Sweep};
 use serde_json::{Value, json};
 
-use super::args::SweepArgs;
 use super::progress::Progress;
 use super::run::line;
 use super::{unknown, with_page};
+use crate::args::study::SweepArgs;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::render::Answer;

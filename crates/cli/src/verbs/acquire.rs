@@ -21,7 +21,7 @@ pub(crate) async fn acquire(
     args: &Acquire,
     waiting: &Waiting,
 ) -> Result<Answer, Failure> {
-    let resource = settings::resource(&args.resource)?;
+    let resource = settings::resource(args.resource.name())?;
     let mut lock = redlock.lock(&resource).ttl(args.ttl).without_watchdog();
     if args.fenced {
         lock = lock.fenced();

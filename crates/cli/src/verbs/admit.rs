@@ -5,7 +5,8 @@ use serde_json::json;
 
 use crate::exit::Exit;
 use crate::failure::{Failure, master};
-use crate::render::{Answer, redact};
+use crate::render::Answer;
+use crate::sanitize::redact;
 
 /// Admits these, counted from 1, or all that can be reached.
 pub(crate) async fn admit(redlock: &Redlock, places: &[u8]) -> Result<Answer, Failure> {

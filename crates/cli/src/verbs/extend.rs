@@ -11,7 +11,7 @@ use crate::{names, settings};
 
 /// Extends, if the token still owns the lock.
 pub(crate) async fn extend(redlock: &Redlock, args: &Extend) -> Result<Answer, Failure> {
-    let resource = settings::resource(&args.resource)?;
+    let resource = settings::resource(args.resource.name())?;
     let parts = Parts::new(&resource, &args.token).ttl(args.ttl);
     // Taking the lock up is a first extension; giving the guard up again leaves the lock as it is.
     let adopted = redlock.adopt(parts).await;

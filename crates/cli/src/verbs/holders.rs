@@ -22,7 +22,7 @@ pub(crate) async fn holders(
             "--matching and --watch are for masters: a PostgreSQL server is asked about the resources that are named",
         ));
     }
-    if args.resource.is_empty() {
+    if args.resources().next().is_none() {
         return Err(Failure::bad_input(
             "a PostgreSQL server knows locks only by number: say which resources to look at",
         ));
@@ -32,7 +32,7 @@ pub(crate) async fn holders(
     }
     let locks = server(url, settings)?.connect().await?;
     let (mut texts, mut values) = (Vec::new(), Vec::new());
-    for name in &args.resource {
+    for name in args.resources() {
         let resource = settings::resource(name)?;
         let found = locks.holders(Key::from(&*resource)).await?;
         texts.push(describe(&resource, &found));

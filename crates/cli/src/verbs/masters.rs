@@ -9,7 +9,7 @@ use crate::args::Masters;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::render::Answer;
-use crate::settings;
+use crate::{names, settings};
 
 /// How many are started unless said: as many as survive the loss of two.
 const COUNT: usize = 5;
@@ -38,7 +38,7 @@ fn start(count: Option<u16>, dir: Option<&Path>) -> Result<Answer, Failure> {
 }
 
 fn head(started: &Started, wanted: Option<usize>) -> String {
-    let (count, dir) = (started.masters.len(), started.dir.display());
+    let (count, dir) = (started.masters.len(), names::show_path(&started.dir));
     if started.fresh {
         return format!("{} started in {dir}", masters_of(count));
     }
@@ -86,7 +86,10 @@ fn stop(dir: Option<&Path>) -> Result<Answer, Failure> {
 fn status(dir: Option<&Path>) -> Result<Answer, Failure> {
     let masters = local::status(dir).map_err(refused)?;
     let text = if masters.is_empty() {
-        format!("no masters were started in {}", chosen(dir).display())
+        format!(
+            "no masters were started in {}",
+            names::show_path(&chosen(dir))
+        )
     } else {
         format!("{}\n{}", table(&masters), export(&masters))
     };

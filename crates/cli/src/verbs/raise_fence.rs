@@ -12,7 +12,7 @@ use crate::{names, settings};
 
 /// Raises the counters of a quorum, and never lowers one.
 pub(crate) async fn raise_fence(redlock: &Redlock, args: &RaiseFence) -> Result<Answer, Failure> {
-    let resource = settings::resource(&args.resource)?;
+    let resource = settings::resource(args.resource.name())?;
     // No resource ever saw half of all numbers: a slip of the hand would leave too few.
     let most = Fence::LARGEST.number() / 2;
     let seen = Fence::new(args.seen).filter(|seen| seen.number() <= most);

@@ -11,7 +11,7 @@ use crate::{names, settings};
 
 /// Releases.
 pub(crate) async fn release(redlock: &Redlock, args: &Release) -> Result<Answer, Failure> {
-    let resource = settings::resource(&args.resource)?;
+    let resource = settings::resource(args.resource.name())?;
     let mut json = Map::new();
     names::put(&mut json, "resource", &resource);
     let mut deleted = true;

@@ -96,7 +96,7 @@ async fn look(
     args: &Status,
     memory: Option<&mut Memory>,
 ) -> Result<Answer, Failure> {
-    let named = args.resource.iter().map(settings::resource);
+    let named = args.resources().map(settings::resource);
     let named = named.collect::<Result<Vec<_>, _>>()?;
     let mut sights = Vec::new();
     for resource in named {

@@ -6,21 +6,8 @@
 use std::io;
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
-use std::process::Command;
 
 use rustix::process::{Pid, Signal, kill_process_group};
-
-/// This very binary, also after its file was replaced or deleted.
-pub(crate) fn this_binary() -> Command {
-    let path = if cfg!(target_os = "linux") && std::fs::exists("/proc/self/exe").unwrap_or(false) {
-        Ok("/proc/self/exe".into())
-    } else {
-        std::env::current_exe()
-    };
-    let mut command = Command::new(path.unwrap_or_else(|_| "quorumlock".into()));
-    std::os::unix::process::CommandExt::arg0(&mut command, "quorumlock");
-    command
-}
 
 /// The socket that the parent gave as standard input, as a descriptor that no child inherits.
 pub(super) fn socket_on_stdin() -> io::Result<UnixStream> {

@@ -9,12 +9,13 @@ use std::os::unix::process::CommandExt;
 use std::process::Child;
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, WaitOptions, getpid, wait};
+use rustix::process::{Pid, Signal, getpid};
 
 use super::family::{self, Family};
 use super::wire::{self, Message, Wire};
 use super::{End, NAME, Program, WARDEN};
 use crate::clock::Instant;
+use crate::process;
 
 /// What the warden reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,8 +50,10 @@ pub(crate) struct Handle {
     command: Option<Pid>,
     /// Since when nothing of COMMAND is left, once the warden has said so.
     over: Option<Instant>,
-    /// Taken so that it is not ignored: the ends of ignored children are not told.
-    _children: tokio::signal::unix::Signal,
+    /// SIGCHLD.
+    children: tokio::signal::unix::Signal,
+    /// How COMMAND ended, if it outlived the warden and was reaped here.
+    orphan_end: Option<End>,
     /// When the warden was born: everything of COMMAND's is younger.
     born: u64,
 }
@@ -70,7 +73,7 @@ impl Handle {
         family::adopt_orphans();
         let children = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::child())?;
         let (ours, theirs) = UnixStream::pair()?;
-        let mut command = family::this_binary();
+        let mut command = process::this_binary();
         command
             .arg0(OsStr::from_bytes(NAME.to_bytes()))
             .arg(WARDEN)
@@ -98,7 +101,8 @@ impl Handle {
             wire: Wire::new(ours)?,
             command: None,
             over: None,
-            _children: children,
+            children,
+            orphan_end: None,
             born,
         })
     }
@@ -129,7 +133,14 @@ impl Handle {
     /// A dropped future loses nothing.
     pub(crate) async fn next(&mut self) -> Report {
         loop {
-            let report = match self.wire.next().await {
+            let message = tokio::select! {
+                message = self.wire.next() => message,
+                Some(()) = self.children.recv() => {
+                    self.reap();
+                    continue;
+                }
+            };
+            let report = match message {
                 Some(Message::Ready(pid)) => {
                     self.command = Pid::from_raw(pid);
                     self.command.map(Report::Ready)
@@ -166,7 +177,22 @@ impl Handle {
 
     /// Kills a warden that does not do its work, so that it vanishes.
     pub(crate) fn kill(&mut self) {
-        drop(self.warden.kill());
+        // Once it is reaped, its PID may be another process's.
+        if matches!(self.warden.try_wait(), Ok(None)) {
+            drop(self.warden.kill());
+        }
+    }
+
+    /// Reaps every child that has exited: the warden, and any orphan that this process inherited.
+    fn reap(&mut self) {
+        for (pid, status) in process::reap() {
+            if Some(pid) == self.command {
+                let returned = status
+                    .exit_status()
+                    .map(|status| End::Status(u8::try_from(status).unwrap_or(u8::MAX)));
+                self.orphan_end = status.terminating_signal().map(End::Signal).or(returned);
+            }
+        }
     }
 
     /// Does the work of a warden that vanished: kills everything, waits until nobody is left, says how COMMAND ended.
@@ -176,20 +202,15 @@ impl Handle {
             ancestor: getpid(),
             born_since: self.born,
         };
-        let (mut end, mut pause) = (None, Duration::from_millis(10));
+        let mut pause = Duration::from_millis(10);
         family.signal(Signal::KILL);
         loop {
-            while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG) {
-                if Some(pid) == self.command {
-                    let returned = status
-                        .exit_status()
-                        .map(|status| End::Status(u8::try_from(status).unwrap_or(u8::MAX)));
-                    end = status.terminating_signal().map(End::Signal).or(returned);
-                    family.group = family.group.filter(|_| cfg!(not(target_os = "linux")));
-                }
+            self.reap();
+            if self.orphan_end.is_some() && cfg!(target_os = "linux") {
+                family.group = None;
             }
             if !family.lives() {
-                return end;
+                return self.orphan_end;
             }
             tokio::time::sleep(pause).await;
             pause = pause.saturating_mul(2).min(Duration::from_secs(1));

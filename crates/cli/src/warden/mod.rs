@@ -34,7 +34,6 @@ use rustix::process::Signal;
 
 use crate::exit::Exit;
 
-pub(crate) use family::this_binary;
 pub(crate) use handle::{Handle, Report};
 
 /// What the warden is called. `pkill quorumlock` must not find it: it would leave nobody to end what COMMAND started.

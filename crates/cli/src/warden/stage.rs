@@ -19,7 +19,7 @@ use crate::exit::Exit;
 
 /// The command line of a stage, without the streams.
 pub(super) fn command(warden: Pid, program: &Program) -> Command {
-    let mut command = family::this_binary();
+    let mut command = crate::process::this_binary();
     command.arg(STAGE).arg(warden.as_raw_nonzero().to_string());
     command.arg(&program.path).args(&program.argv);
     command.process_group(0);

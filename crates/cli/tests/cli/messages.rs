@@ -21,7 +21,7 @@ fn a_url_that_cannot_be_read_is_told_by_its_part_and_line() {
         said.expect(2).err.contains("its port is not a number"),
         "{said:?}"
     );
-    let place = format!("(master 2 is line 4 of {file})");
+    let place = format!("(line 4 of {file})");
     assert!(said.err.contains(&place), "{said:?}");
     let twice = folder.path().join("twice");
     std::fs::write(&twice, "redis://127.0.0.1:1\nredis://127.0.0.1:1/2\n").unwrap();

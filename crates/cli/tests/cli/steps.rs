@@ -256,14 +256,11 @@ fn case_41_bad_input_is_refused_before_a_byte_is_sent() {
         assert_eq!(said.out, "", "{line}");
     };
     check("acquire k --ttl 30", "'30' has no unit");
-    check("acquire k --ttl 1.5s", "whole numbers");
-    check(
-        "acquire k --ttl 99999999999999999999h",
-        "longer than can be counted",
-    );
+    check("acquire k --ttl 1,500ms", "thousands");
+    check("acquire k --ttl 99999999999999999999h", "too long");
     check("acquire k --ttl 5000000h", "bad input");
     check("acquire k --ttl 0s", "a TTL of zero");
-    check("acquire k --ttl -5s", "'-5s' is not a duration");
+    check("acquire k --ttl -5s", "is negative");
     check("acquire k --ttl 1ms", "bad input");
     check("acquire k --ttl 61s", "--max-ttl");
     check("acquire k", "--ttl");

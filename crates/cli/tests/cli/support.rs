@@ -10,7 +10,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::thread;
 use std::time::Duration;
 
-use quorumlock_masters::{Fleet, lateness};
+use quorumlock_masters::{Flavour, Fleet, Server, ServerBuilder, lateness};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
@@ -38,7 +38,10 @@ pub(crate) fn bare() -> Command {
         "MAX_TTL",
         "RESTARTS",
         "TIMEOUT",
+        "CONNECT_TIMEOUT",
         "TLS_CA",
+        "TLS_CERT",
+        "TLS_KEY",
         "JSON",
     ] {
         command.env_remove(format!("QUORUMLOCK_{name}"));
@@ -268,4 +271,19 @@ pub(crate) fn steal(fleet: &Fleet, key: &str, ttl: Duration) {
     for server in fleet.iter().take(fleet.len() / 2 + 1) {
         server.command(&["SET", key, "a-thief", "PX", &ms]).unwrap();
     }
+}
+
+/// A Sentinel wants a file that it may change, named before all else.
+pub(crate) fn sentinel(folder: &Path) -> ServerBuilder {
+    use std::os::unix::fs::PermissionsExt;
+    let server = Flavour::Redis.available().unwrap();
+    let (script, file) = (folder.join("sentinel"), folder.join("sentinel.conf"));
+    let text = format!(
+        "#!/bin/sh\n: >{0}\nexec {1} {0} --sentinel \"$@\"\n",
+        file.display(),
+        server.display()
+    );
+    std::fs::write(&script, text).unwrap();
+    std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755)).unwrap();
+    Server::builder().flavour(Flavour::Path(script))
 }

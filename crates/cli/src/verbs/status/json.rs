@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 use super::Sight;
 use super::text::NOT_A_LOCK;
 use crate::names;
-use crate::render::redact;
+use crate::sanitize::redact;
 
 /// One resource; a field for its fence, and for since when it is held, only where that is known.
 pub(super) fn sight(sight: &Sight) -> Value {

@@ -7,7 +7,7 @@ use quorumlock::{KeyState, MasterStatus, Membership, Status as Seen, Verdict};
 use super::Sight;
 use super::since::Since;
 use crate::durations::show;
-use crate::render::redact;
+use crate::sanitize::redact;
 use crate::{layout, names};
 
 /// What a key may be instead.

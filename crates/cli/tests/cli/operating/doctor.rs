@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
-use quorumlock_masters::{Flavour, Fleet, Relay, Reply, Rule, Server, Shift, eventually};
+use quorumlock_masters::{Fleet, Relay, Reply, Rule, Server, Shift, eventually};
 use serde_json::Value;
 
-use crate::support::{PATIENCE, Said, on, on_urls, output, run, words};
+use crate::support::{PATIENCE, Said, on, on_urls, output, run, sentinel, words};
 
 /// What a doctor said of a deployment.
 struct Visit {
@@ -182,7 +182,7 @@ fn entries_that_are_no_independent_masters_are_named() {
     );
     visit.found("danger", "mode", &[5], "cluster");
     visit.found("danger", "mode", &[6], "Sentinel");
-    visit.found("danger", "reachable", &[7], "password");
+    visit.found("danger", "reachable", &[7], "authentication failed");
     visit.found("danger", "reachable", &[8], "cannot be reached");
     visit.found("danger", "reachable", &[9], "no answer in time");
     for secret in ["s3cret", "wr0ng"] {
@@ -192,21 +192,6 @@ fn entries_that_are_no_independent_masters_are_named() {
             visit.said
         );
     }
-}
-
-/// A Sentinel wants a file that it may change, named before all else.
-fn sentinel(folder: &std::path::Path) -> quorumlock_masters::ServerBuilder {
-    use std::os::unix::fs::PermissionsExt;
-    let server = Flavour::Redis.available().unwrap();
-    let (script, file) = (folder.join("sentinel"), folder.join("sentinel.conf"));
-    let text = format!(
-        "#!/bin/sh\n: >{0}\nexec {1} {0} --sentinel \"$@\"\n",
-        file.display(),
-        server.display()
-    );
-    std::fs::write(&script, text).unwrap();
-    std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755)).unwrap();
-    Server::builder().flavour(Flavour::Path(script))
 }
 
 /// What the clients keep on the masters, the list itself, and a network that is slower than the settings.

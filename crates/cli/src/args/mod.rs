@@ -5,18 +5,18 @@
     reason = "these comments are the text of --help, where backticks would be seen"
 )]
 
-use std::ffi::OsString;
+mod parse;
+pub(crate) mod study;
+
+use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::error::{ContextKind, ContextValue};
-use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{Args, CommandFactory, Parser, Subcommand};
 
 use quorumlock::Restarts;
 
-use crate::bench::Bench;
-use crate::doctor::Doctor;
-use crate::study::Study;
+use self::study::Study;
 use crate::{durations, help};
 
 /// Run jobs under a distributed lock: Redlock over N independent Redis or Valkey masters.
@@ -28,46 +28,6 @@ pub(crate) struct Cli {
     pub(crate) globals: Globals,
     #[command(subcommand)]
     pub(crate) verb: Verb,
-}
-
-impl Cli {
-    /// Reads a command line.
-    pub(crate) fn read(arguments: &[OsString]) -> Result<Self, clap::Error> {
-        let mut command = definition();
-        let arguments = watching_names(arguments);
-        let matches = command.try_get_matches_from_mut(&arguments);
-        let matches = matches.map_err(|error| with_hint(error, &arguments))?;
-        Self::from_arg_matches(&matches).map_err(|error| error.format(&mut command))
-    }
-}
-
-/// Whoever forgets the -- before COMMAND is told of it.
-fn with_hint(mut error: clap::Error, arguments: &[OsString]) -> clap::Error {
-    // The usage that is printed is that of the verb.
-    let wants_command = error.render().to_string().contains(" -- <COMMAND>");
-    if wants_command && !arguments.iter().any(|given| given == "--") {
-        let hint = "COMMAND stands behind --, as in: quorumlock run nightly -- ./backup.sh --all";
-        let hint = ContextValue::StyledStrs(vec![hint.into()]);
-        error.insert(ContextKind::Suggested, hint);
-    }
-    error
-}
-
-/// `status --watch NAME` watches NAME: only a number, with a unit or without one, is an interval.
-fn watching_names(arguments: &[OsString]) -> Vec<OsString> {
-    let own = arguments.iter().take_while(|word| *word != "--").count();
-    let is_name = |next: &OsString| {
-        let next = next.to_string_lossy();
-        let unit = next.trim_start_matches(|digit: char| digit.is_ascii_digit() || digit == '.');
-        unit.len() == next.len() || !unit.chars().all(char::is_alphabetic)
-    };
-    let mut read = arguments.to_vec();
-    for (word, next) in read.iter_mut().zip(&arguments[1.min(own)..own]) {
-        if word == "--watch" && is_name(next) {
-            *word = "--watch=1s".into();
-        }
-    }
-    read
 }
 
 /// The verbs that ask no master, but for `masters admit`; the options that say how to reach them are read there and not
@@ -97,16 +57,17 @@ pub(crate) fn definition() -> clap::Command {
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Masters and output")]
 pub(crate) struct Globals {
-    /// The masters, separated by commas [variable: QUORUMLOCK_MASTERS]
+    /// The masters, separated by commas, semicolons or spaces [variable: QUORUMLOCK_MASTERS]
     ///
-    /// `redis://`, `rediss://` (TLS), `valkey://` or `unix://` URLs, or one `postgres://` URL, for `run`
-    /// and `status`. A comma inside a URL is written %2C. Prefer the variable or --masters-file for URLs with passwords: a
+    /// `redis://`, `rediss://` (TLS), `valkey://` or `unix://` URLs, HOST:PORT, or one `postgres://` URL, for `run`
+    /// and `status`. An empty entry is refused. Prefer the variable or --masters-file for URLs with passwords: a
     /// command line can be read by others on the host.
     #[arg(long, global = true, value_name = "URL,URL")]
     pub(crate) masters: Option<OsString>,
     /// A file with one master's URL a line [variable: QUORUMLOCK_MASTERS_FILE]
     ///
-    /// Empty lines and lines that begin with # are passed over.
+    /// The syntax is that of --masters, and # begins a comment. Users and passwords are read again at each reconnect, so they
+    /// can change while a lock is held.
     #[arg(long, global = true, value_name = "FILE", conflicts_with = "masters")]
     pub(crate) masters_file: Option<PathBuf>,
     /// Put before every resource to make its key [variable: QUORUMLOCK_PREFIX]
@@ -121,14 +82,23 @@ pub(crate) struct Globals {
     /// all masters are there. strict never takes a deployment for a new one: it waits for the longest TTL, or for
     /// `masters admit`. watchful looks at each master once more with every lock, and notices a flush. off asks nothing,
     /// for masters that forget nothing. Say the same everywhere.
-    #[arg(long, global = true, value_name = "HOW", value_parser = crate::settings::restarts)]
+    #[arg(long, global = true, value_name = "HOW", value_parser = restarts)]
     pub(crate) restarts: Option<Restarts>,
     /// How long to wait for one master's answer; TTL/10 within 50ms and 1s unless said [variable: QUORUMLOCK_TIMEOUT]
     #[arg(long, global = true, value_name = "D", allow_hyphen_values = true, value_parser = durations::parse)]
     pub(crate) timeout: Option<Duration>,
+    /// How long a connection may take, name lookup included; by default 1s, or --timeout if longer [variable: QUORUMLOCK_CONNECT_TIMEOUT]
+    #[arg(long, global = true, value_name = "D", allow_hyphen_values = true, value_parser = durations::parse)]
+    pub(crate) connect_timeout: Option<Duration>,
     /// Trust this certificate authority for rediss:// (a PEM file) [variable: QUORUMLOCK_TLS_CA]
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) tls_ca: Option<PathBuf>,
+    /// Present this client certificate (a PEM file) [variable: QUORUMLOCK_TLS_CERT]
+    #[arg(long, global = true, value_name = "FILE")]
+    pub(crate) tls_cert: Option<PathBuf>,
+    /// The private key of --tls-cert, unless that file has it too [variable: QUORUMLOCK_TLS_KEY]
+    #[arg(long, global = true, value_name = "FILE")]
+    pub(crate) tls_key: Option<PathBuf>,
     /// Print one JSON value on standard output [variable: QUORUMLOCK_JSON=1]
     ///
     /// A failure is {"error": {"kind", "exit", "message", "masters": [{"index", "address", "answer", "detail"}]}}. The
@@ -188,14 +158,51 @@ pub(crate) enum Verb {
     },
 }
 
+/// Parses the value of --restarts.
+pub(crate) fn restarts(text: &str) -> Result<Restarts, String> {
+    match &*quorumlock::config::unquote(text).to_ascii_lowercase() {
+        "default" => Ok(Restarts::Guarded),
+        "strict" => Ok(Restarts::Strict),
+        "off" => Ok(Restarts::Off),
+        "watchful" => Ok(Restarts::Watchful),
+        _ => Err("this is none of default, strict, off and watchful".to_owned()),
+    }
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Resource {
+    /// What is locked: any bytes, but not empty, and not beginning with quorumlock: (those keys are ours)
+    #[arg(
+        value_name = "RESOURCE",
+        required_unless_present = "named",
+        allow_negative_numbers = true
+    )]
+    positional: Option<OsString>,
+    /// RESOURCE, also if it begins with -; in scripts, write --resource="$name"
+    #[arg(long = "resource", value_name = "NAME", conflicts_with = "positional")]
+    named: Option<OsString>,
+}
+
+impl Resource {
+    pub(crate) fn name(&self) -> &OsStr {
+        self.named
+            .as_deref()
+            .or(self.positional.as_deref())
+            .unwrap_or_default()
+    }
+}
+
 /// How the lock is waited for.
 #[derive(Args, Clone, Copy, Debug, Default)]
 pub(crate) struct Wait {
     /// Wait at most this long for the lock; for ever unless said
     #[arg(long = "wait", value_name = "D", allow_hyphen_values = true, value_parser = durations::parse)]
     pub(crate) at_most: Option<Duration>,
+    /// The same in seconds, as for flock(1)
+    #[arg(short = 'w', value_name = "SECONDS", conflicts_with = "at_most", value_parser = durations::parse_seconds)]
+    pub(crate) seconds: Option<Duration>,
     /// Try once
-    #[arg(long = "no-wait", conflicts_with = "at_most")]
+    #[arg(short = 'n', long = "no-wait", alias = "nonblock", conflicts_with_all = ["at_most", "seconds"])]
     pub(crate) once: bool,
     /// Do not report on standard error who is in the way while waiting
     #[arg(long)]
@@ -204,8 +211,8 @@ pub(crate) struct Wait {
 
 #[derive(Args, Debug)]
 pub(crate) struct Run {
-    /// What is locked: any bytes, but not none, and not beginning with quorumlock: (those keys are ours)
-    pub(crate) resource: OsString,
+    #[command(flatten)]
+    pub(crate) resource: Resource,
     /// How long the lock outlives us if we die; it is extended as long as COMMAND runs. 30s unless said, or --max-ttl if that is shorter
     #[arg(long, value_name = "D", allow_hyphen_values = true, value_parser = durations::parse)]
     pub(crate) ttl: Option<Duration>,
@@ -226,7 +233,7 @@ pub(crate) struct Run {
     #[arg(long, value_name = "D", allow_hyphen_values = true, value_parser = durations::parse)]
     pub(crate) grace: Option<Duration>,
     /// Return N instead of 75 when somebody else holds the lock; with 0, say nothing of it either
-    #[arg(long, value_name = "N")]
+    #[arg(short = 'E', long, alias = "conflict-exit-code", value_name = "N")]
     pub(crate) conflict_exit: Option<u8>,
     /// Write a report in JSON to FILE; - is the last line of standard error
     #[arg(long, value_name = "FILE")]
@@ -238,8 +245,8 @@ pub(crate) struct Run {
 
 #[derive(Args, Debug)]
 pub(crate) struct Acquire {
-    /// What is locked: any bytes, but not none, and not beginning with quorumlock: (those keys are ours)
-    pub(crate) resource: OsString,
+    #[command(flatten)]
+    pub(crate) resource: Resource,
     /// How long the lock lasts
     #[arg(long, value_name = "D", allow_hyphen_values = true, value_parser = durations::parse)]
     pub(crate) ttl: Duration,
@@ -252,8 +259,8 @@ pub(crate) struct Acquire {
 
 #[derive(Args, Debug)]
 pub(crate) struct Extend {
-    /// What is locked
-    pub(crate) resource: OsString,
+    #[command(flatten)]
+    pub(crate) resource: Resource,
     /// The token that `acquire` printed
     #[arg(long, value_name = "T")]
     pub(crate) token: String,
@@ -265,8 +272,8 @@ pub(crate) struct Extend {
 #[derive(Args, Debug)]
 #[command(group(clap::ArgGroup::new("whose").args(["token", "force"]).required(true)))]
 pub(crate) struct Release {
-    /// What is locked
-    pub(crate) resource: OsString,
+    #[command(flatten)]
+    pub(crate) resource: Resource,
     /// The token that `acquire` printed: released only if the lock is still that
     #[arg(long, value_name = "T")]
     pub(crate) token: Option<String>,
@@ -278,7 +285,11 @@ pub(crate) struct Release {
 #[derive(Args, Debug)]
 pub(crate) struct Status {
     /// What may be locked; every lock that is held now unless said
-    pub(crate) resource: Vec<OsString>,
+    #[arg(value_name = "RESOURCE", allow_negative_numbers = true)]
+    positional: Vec<OsString>,
+    /// RESOURCE, also if it begins with -; can be repeated
+    #[arg(long = "resource", value_name = "NAME")]
+    named: Vec<OsString>,
     /// Show every lock that is held now and whose resource fits, as 'cron:*'; 1000 at most
     ///
     /// In it * stands for anything, ? for one character, [ab] for one of these. Names are read bit by bit (SCAN), which
@@ -290,10 +301,36 @@ pub(crate) struct Status {
     pub(crate) watch: Option<Duration>,
 }
 
+impl Status {
+    pub(crate) fn resources(&self) -> impl Iterator<Item = &OsStr> {
+        self.positional
+            .iter()
+            .chain(&self.named)
+            .map(OsString::as_os_str)
+    }
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Doctor {
+    /// Try the user's rights on a key that begins like your resources; for users who may only touch some keys
+    #[arg(long, value_name = "NAME")]
+    pub(crate) like: Option<OsString>,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Bench {
+    /// How long to measure in all
+    #[arg(long, value_name = "D", default_value = "5s", allow_hyphen_values = true, value_parser = durations::parse)]
+    pub(crate) duration: Duration,
+    /// How many locks are taken at the same time, each on a resource of its own
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=100))]
+    pub(crate) tasks: u16,
+}
+
 #[derive(Args, Debug)]
 pub(crate) struct RaiseFence {
-    /// What is locked with --fenced
-    pub(crate) resource: OsString,
+    #[command(flatten)]
+    pub(crate) resource: Resource,
     /// The greatest number that the resource has seen; its refusals say which
     #[arg(long, value_name = "N")]
     pub(crate) seen: u64,

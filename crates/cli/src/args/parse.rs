@@ -1,0 +1,158 @@
+//! Parses a command line, and refuses what clap would accept with another meaning than was intended.
+
+use std::ffi::{OsStr, OsString};
+use std::net::SocketAddr;
+
+use clap::FromArgMatches;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+use quorumlock::MasterAddress;
+
+use super::{Cli, Verb, definition};
+use crate::{durations, sanitize};
+
+impl Cli {
+    /// Parses a command line. An error quotes no password and no terminal escape.
+    pub(crate) fn read(arguments: &[OsString]) -> Result<Self, clap::Error> {
+        match parse(arguments) {
+            Ok(cli) if has_stray_master(&cli, arguments) => Err(refuse(
+                "an argument looks like another master, but would be taken for a resource; put all masters into one \
+                 argument, as in --masters URL,URL, or write --resource=NAME if it is a resource",
+            )),
+            Ok(cli) => Ok(cli),
+            Err(error) if !error.use_stderr() && help_replaces_resource(arguments) => Err(refuse(
+                "a help option stands where the resource is expected; write --resource=NAME for a name that begins with -",
+            )),
+            Err(error) if !error.use_stderr() => Err(error),
+            // clap quotes arguments in many ways, so it is made to fail again on printable ones.
+            Err(error) => {
+                let masked: Vec<OsString> = arguments
+                    .iter()
+                    .map(|argument| printable(argument))
+                    .collect();
+                let again = parse(&masked).err().filter(clap::Error::use_stderr);
+                Err(with_hint(
+                    again.unwrap_or_else(|| clap::Error::new(error.kind())),
+                    arguments,
+                ))
+            }
+        }
+    }
+}
+
+fn parse(arguments: &[OsString]) -> Result<Cli, clap::Error> {
+    let mut command = definition();
+    let matches = command.try_get_matches_from_mut(watching_names(arguments))?;
+    Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut command))
+}
+
+fn refuse(message: &str) -> clap::Error {
+    clap::Error::raw(ErrorKind::ValueValidation, message)
+}
+
+fn printable(argument: &OsStr) -> OsString {
+    let text = sanitize::escape_controls(&argument.to_string_lossy());
+    let masked = match text.split_once('=') {
+        Some((option, value)) if option.starts_with("--") && !option.contains(':') => {
+            format!("{option}={}", sanitize::mask_refused(value))
+        }
+        _ => sanitize::mask_refused(&text),
+    };
+    masked.into()
+}
+
+/// `acquire "$name" --ttl 30s` with the name `-h` must not print help and succeed: the caller would go on unlocked.
+fn help_replaces_resource(arguments: &[OsString]) -> bool {
+    let is_help = |argument: &OsString| {
+        let text = argument.to_string_lossy();
+        text == "--help" || text.starts_with("-h") || text.starts_with("-nh")
+    };
+    arguments.iter().position(is_help).is_some_and(|position| {
+        let mut named = arguments.to_vec();
+        named[position] = "name".into();
+        position + 1 < named.len()
+            && parse(&named).is_ok_and(|cli| {
+                !matches!(cli.verb, Verb::Status(_)) && !positional_resources(&cli).is_empty()
+            })
+    })
+}
+
+fn positional_resources(cli: &Cli) -> &[OsString] {
+    let resource = match &cli.verb {
+        Verb::Run(args) => &args.resource,
+        Verb::Acquire(args) => &args.resource,
+        Verb::Extend(args) => &args.resource,
+        Verb::Release(args) => &args.resource,
+        Verb::RaiseFence(args) => &args.resource,
+        Verb::Status(args) => return &args.positional,
+        _ => return &[],
+    };
+    resource.positional.as_slice()
+}
+
+/// Detects `--masters URL1 URL2`, which would lock the name URL2 on one master.
+fn has_stray_master(cli: &Cli, arguments: &[OsString]) -> bool {
+    let Some(list) = &cli.globals.masters else {
+        return false;
+    };
+    let list = list.to_string_lossy();
+    let is_list =
+        |argument: &&OsString| argument.to_string_lossy().trim_start_matches("--masters=") == list;
+    let next = arguments
+        .iter()
+        .skip_while(|argument| !is_list(argument))
+        .nth(1);
+    positional_resources(cli).iter().any(|resource| {
+        let name = resource.to_string_lossy();
+        let prints_password =
+            matches!(cli.verb, Verb::Status(_)) && sanitize::mask_url(&name) != name;
+        prints_password
+            || Some(resource) == next && continues_list(&list, name.trim_end_matches(','))
+    })
+}
+
+fn continues_list(list: &str, name: &str) -> bool {
+    if let Some((scheme, _)) = name.split_once("://") {
+        return ["redis", "valkey", "unix"]
+            .iter()
+            .any(|ours| scheme.to_ascii_lowercase().starts_with(ours));
+    }
+    // `invoice:4821` is a valid HOST:PORT too, so it takes more than that.
+    let resembles_list = name.rsplit_once(':').is_some_and(|(host, port)| {
+        list.starts_with(&format!("{host}:"))
+            || list.trim_end_matches(',').ends_with(&format!(":{port}"))
+    });
+    !list.contains("://")
+        && MasterAddress::from(name).connection_info().is_ok()
+        && (resembles_list || name.parse::<SocketAddr>().is_ok())
+}
+
+/// Adds a hint if the -- before COMMAND is missing.
+fn with_hint(mut error: clap::Error, arguments: &[OsString]) -> clap::Error {
+    // The usage that is printed is that of the verb.
+    let wants_command = error.render().to_string().contains(" -- <COMMAND>");
+    if wants_command && !arguments.iter().any(|given| given == "--") {
+        let hint = "COMMAND stands behind --, as in: quorumlock run nightly -- ./backup.sh --all";
+        let hint = ContextValue::StyledStrs(vec![hint.into()]);
+        error.insert(ContextKind::Suggested, hint);
+    }
+    error
+}
+
+/// `status --watch NAME` watches NAME: only a duration, or a number with any unit, is an interval.
+fn watching_names(arguments: &[OsString]) -> Vec<OsString> {
+    let own = arguments.iter().take_while(|word| *word != "--").count();
+    let is_name = |next: &OsString| {
+        let next = next.to_string_lossy();
+        let unit = next.trim_start_matches(|digit: char| digit.is_ascii_digit() || digit == '.');
+        let is_number = unit.len() < next.len() && unit.chars().all(char::is_alphabetic);
+        // `02:00:00` parses as a duration, but is more likely a name.
+        !is_number && (next.contains(':') || durations::parse(&next).is_err())
+    };
+    let mut read = arguments.to_vec();
+    for (word, next) in read.iter_mut().zip(&arguments[1.min(own)..own]) {
+        if word == "--watch" && is_name(next) {
+            *word = "--watch=1s".into();
+        }
+    }
+    read
+}

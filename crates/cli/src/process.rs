@@ -1,0 +1,38 @@
+//! This process and its children: starting this binary again, and reaping.
+
+use std::convert::Infallible;
+use std::process::Command;
+
+use rustix::process::{Pid, WaitOptions, WaitStatus, wait};
+use tokio::signal::unix::{SignalKind, signal};
+
+/// Reaps the children that have exited. As PID 1 of a container, these include every orphan in it.
+pub(crate) fn reap() -> impl Iterator<Item = (Pid, WaitStatus)> {
+    std::iter::from_fn(|| wait(WaitOptions::NOHANG).ok().flatten())
+}
+
+/// Reaps children as they exit, discarding their statuses.
+///
+/// # Cancel safety
+/// Cancel safe.
+pub(crate) async fn keep_reaping() -> Infallible {
+    if let Ok(mut exits) = signal(SignalKind::child()) {
+        reap().for_each(drop);
+        while exits.recv().await.is_some() {
+            reap().for_each(drop);
+        }
+    }
+    std::future::pending().await
+}
+
+/// This very binary, also after its file was replaced or deleted.
+pub(crate) fn this_binary() -> Command {
+    let path = if cfg!(target_os = "linux") && std::fs::exists("/proc/self/exe").unwrap_or(false) {
+        Ok("/proc/self/exe".into())
+    } else {
+        std::env::current_exe()
+    };
+    let mut command = Command::new(path.unwrap_or_else(|_| "quorumlock".into()));
+    std::os::unix::process::CommandExt::arg0(&mut command, "quorumlock");
+    command
+}

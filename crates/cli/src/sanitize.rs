@@ -1,0 +1,120 @@
+//! Makes text safe to print: no passwords, no terminal escapes, nothing that a shell would expand.
+
+use serde_json::Value;
+
+const MASK: &str = "***";
+
+/// Whether a terminal obeys a character instead of showing it. Bidi controls count, because they let one name pass for
+/// another.
+pub(crate) fn is_terminal_control(c: char) -> bool {
+    c.is_control()
+        || matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// Escapes terminal controls other than line feeds.
+pub(crate) fn escape_controls(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for c in text.chars() {
+        if c != '\n' && is_terminal_control(c) {
+            escaped.extend(c.escape_default());
+        } else {
+            escaped.push(c);
+        }
+    }
+    escaped
+}
+
+/// Serializes JSON whose strings stay inert in a terminal, and in a shell that evaluates them by mistake.
+///
+/// Between double quotes a shell interprets only the characters that become `\uXXXX` here. `\"` and `\\` would not do: in
+/// locales such as GBK a backslash can be taken for the second byte of a character.
+pub(crate) fn json(value: &Value) -> String {
+    let text = value
+        .to_string()
+        .replace(r"\\", r"\u005c")
+        .replace(r#"\""#, r"\u0022");
+    let mut escaped = String::with_capacity(text.len());
+    for c in text.chars() {
+        if matches!(c, '$' | '`') || is_terminal_control(c) {
+            escaped.push_str(&format!("\\u{:04x}", u32::from(c)));
+        } else {
+            escaped.push(c);
+        }
+    }
+    escaped
+}
+
+/// Masks the credentials in one value, if it is a URL.
+pub(crate) fn mask_url(value: &str) -> String {
+    match value.split_once("://") {
+        Some((scheme, rest)) => format!("{scheme}://{}", mask_credentials(rest)),
+        None => value.to_owned(),
+    }
+}
+
+/// Masks a value that was refused, and so may be a URL without its scheme: `user:password@host`.
+pub(crate) fn mask_refused(value: &str) -> String {
+    match value.split_once(':') {
+        Some((_, rest)) if rest.starts_with("//") => mask_url(value),
+        Some(_) => mask_credentials(value),
+        None => value.to_owned(),
+    }
+}
+
+/// Keeps only what lies between the last `@` and a password parameter: a password may contain any delimiter.
+fn mask_credentials(text: &str) -> String {
+    let lowercase = text.to_ascii_lowercase();
+    let value_of = |name: &str| Some(lowercase.find(name)? + name.len());
+    let end = ["pass=", "password="]
+        .into_iter()
+        .filter_map(value_of)
+        .min();
+    let start = text.rfind('@');
+    let kept = text.get(start.unwrap_or(0)..end.unwrap_or(text.len()));
+    let mask = |cut: Option<usize>| cut.map_or("", |_| MASK);
+    kept.map_or(MASK.to_owned(), |kept| {
+        [mask(start), kept, mask(end)].concat()
+    })
+}
+
+/// Masks URLs in a finished message. This is a safety net: values are masked whole before they are quoted.
+pub(crate) fn redact(text: &str) -> String {
+    const OUR_HINT: &str = "://[USER:PASSWORD@]";
+    let word = |word: &str| {
+        let (word, space) = word.split_at(word.trim_end().len());
+        if word.contains(OUR_HINT) {
+            [word, space].concat()
+        } else {
+            mask_url(word) + space
+        }
+    };
+    text.split_inclusive(char::is_whitespace)
+        .map(word)
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_keep_everything_but_credentials() {
+        for text in [
+            "redis://[USER:PASSWORD@]HOST",
+            "redis://host:1 is down",
+            "the name user:bob@example",
+        ] {
+            assert_eq!(redact(text), text);
+        }
+        for (text, expected) in [
+            ("'redis://u:s3'cret@host:1' and", "'redis://***@host:1' and"),
+            ("redis://:s3cret@a,redis://:s3cret@b", "redis://***@b"),
+            ("redis://u:p@ss/w?rd@host", "redis://***@host"),
+            ("unix:///a?pass=s3&cret and", "unix:///a?pass=*** and"),
+            ("postgres://a?password=s3@cret", "postgres://***"),
+        ] {
+            assert_eq!(redact(text), expected);
+        }
+        assert_eq!(mask_refused("u:s3 cret@host"), "***@host");
+    }
+}

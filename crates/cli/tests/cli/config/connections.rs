@@ -1,0 +1,126 @@
+//! Certificates, slow connections, changing passwords, and servers that are not masters.
+
+use std::time::Duration;
+
+use quorumlock_masters::{Relay, Rule, Server};
+use tempfile::tempdir;
+
+use super::{assert_says, shell};
+use crate::support::{Running, Witness, bare, run, sentinel};
+
+#[test]
+fn the_connect_timeout_is_no_shorter_than_the_timeout() {
+    let (server, folder) = (Server::start(), tempdir().unwrap());
+    let relay = Relay::to(server.address());
+    // A handshake takes three round trips.
+    relay.answers(Rule::Delay(Duration::from_millis(400)));
+    for (options, status) in [("", 69), ("--timeout 20s", 0), ("--connect-timeout 20s", 0)] {
+        let script = format!("quorumlock run k -n --restarts off {options} -- true");
+        shell(&folder, &relay.url(), &script).expect(status);
+    }
+}
+
+#[test]
+fn a_sentinel_is_named_and_ends_the_wait() {
+    let folder = tempdir().unwrap();
+    let server = sentinel(folder.path()).start().unwrap();
+    for url in [server.url(), format!("{}/2", server.url())] {
+        let said = shell(&folder, &url, "quorumlock run k --wait 30s --json -- true");
+        assert_says(&said, 69, "it is a Sentinel");
+        assert_eq!(said.report()["error"]["kind"], "unreachable");
+    }
+}
+
+#[test]
+fn a_holder_takes_a_new_password_from_the_masters_file() {
+    let (server, folder) = (Server::start(), tempdir().unwrap());
+    let file = folder.path().join("masters");
+    // The server changes first, so the holder may be rejected before the file follows.
+    let rotate = |password: &str| {
+        let rule = format!(">{password}");
+        server
+            .command(&[
+                "ACL", "SETUSER", "app", "reset", "on", &rule, "~*", "&*", "+@all",
+            ])
+            .unwrap();
+        server.command(&["CLIENT", "KILL", "USER", "app"]).unwrap();
+        std::fs::write(
+            &file,
+            format!("redis://app:{password}@{}", server.address()),
+        )
+        .unwrap();
+    };
+    rotate("first");
+    let witness = Witness::new(folder.path(), "witness");
+    let mut command = bare();
+    command.env("QUORUMLOCK_MASTERS_FILE", &file);
+    let holder = Running::start(
+        command,
+        run("k --ttl 5s --json", &witness.script("echo held; sleep 6")),
+    );
+    witness.expect("held");
+    rotate("second");
+    assert_eq!(holder.end().expect(0).report()["released"], true);
+}
+
+#[cfg(feature = "tls")]
+#[test]
+fn certificates_work_or_get_a_remedy() {
+    let folder = tempdir().unwrap();
+    // `server` follows the remedy that `plain` gets.
+    let script = "set -e
+        new() { openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=$1 -keyout $1.key -out $1.crt ${@:2}; }
+        new server -addext basicConstraints=critical,CA:FALSE -addext subjectAltName=DNS:localhost
+        new nameless -addext basicConstraints=critical,CA:FALSE
+        new plain; new client; cat client.crt client.key >both.pem";
+    shell(&folder, "", script).expect(0);
+    let [server, plain, nameless] = ["server", "plain", "nameless"].map(|name| {
+        let files = quorumlock_masters::TlsFiles {
+            cert: folder.path().join(format!("{name}.crt")),
+            key: folder.path().join(format!("{name}.key")),
+            ca: folder.path().join("client.crt"),
+        };
+        Server::builder()
+            .tls(files)
+            .args(["--tls-auth-clients", "yes"])
+            .start()
+            .unwrap()
+    });
+    for (master, options, status, message) in [
+        (&server, "--tls-cert client.crt --tls-key client.key", 0, ""),
+        (&server, "--tls-cert both.pem", 0, ""),
+        (&server, "", 69, "client certificate"),
+        (
+            &server,
+            "--tls-cert plain.crt --tls-key plain.key",
+            69,
+            "client certificate",
+        ),
+        (&server, "--tls-cert client.crt", 2, "needs both"),
+        (
+            &server,
+            "--tls-cert client.crt --tls-key plain.key",
+            2,
+            "another certificate",
+        ),
+        (&server, "--tls-ca client.key", 2, "not a PEM certificate"),
+        (&server, "--tls-ca client.crt", 69, "unknown authority"),
+        (
+            &server,
+            "--masters ${URL/rediss/redis} -n",
+            69,
+            "a TLS port needs rediss://",
+        ),
+        (&plain, "--tls-ca plain.crt", 69, "CA:FALSE"),
+        (&nameless, "--tls-ca nameless.crt", 69, "no subjectAltName"),
+    ] {
+        let script = format!(
+            "QUORUMLOCK_TLS_CA=server.crt quorumlock run k --timeout 20s {options} -- true"
+        );
+        assert_says(
+            &shell(&folder, &master.tls_url().unwrap(), &script),
+            status,
+            message,
+        );
+    }
+}
