@@ -2,7 +2,7 @@
 //!
 //! A driver is given its servers' URLs, says `ready`, and answers each line `VERB NAME MILLISECONDS` with `yes` or `no`;
 //! the verbs are `try`, `wait`, `extend` and `release`. It has one lock at a time. `tests/interop/install` gets the
-//! libraries; a driver that does not get ready is told as not run.
+//! libraries.
 
 use crate::{LONGER, connect};
 use quorumlock::Redlock;
@@ -91,28 +91,24 @@ pub(crate) struct Both {
 }
 
 impl Both {
-    /// None, and a word about it, where the library is not here.
-    pub(crate) async fn start(library: &Library) -> Option<Self> {
+    pub(crate) async fn start(name: &str) -> Self {
+        let library = LIBRARIES
+            .iter()
+            .find(|library| library.name == name)
+            .unwrap();
         let fleet = Fleet::start(library.masters);
         let Some(theirs) = Driver::start((library.command)(), &fleet.urls().join(",")) else {
-            tell_not_run(library.name, "it is not here");
-            return None;
+            panic!("{name} did not start; see tests/interop/install");
         };
         let ours = connect(&fleet, library.prefix).await;
         let key = format!("{}job", library.prefix);
-        Some(Self {
+        Self {
             fleet,
             ours,
             theirs,
             key,
-        })
+        }
     }
-}
-
-/// Says so past the test runner, which keeps what a passing test prints to itself.
-pub(crate) fn tell_not_run(name: &str, why: &str) {
-    let text = format!("interop: {name} did not run: {why}\n");
-    std::io::stderr().write_all(text.as_bytes()).unwrap();
 }
 
 /// A process with a lock of theirs.
@@ -124,7 +120,7 @@ pub(crate) struct Driver {
 impl Driver {
     pub(crate) fn start(mut command: Command, servers: &str) -> Option<Self> {
         let command = command.arg(servers).stdin(Stdio::piped());
-        let command = command.stdout(Stdio::piped()).stderr(Stdio::null());
+        let command = command.stdout(Stdio::piped());
         let mut child = command.spawn().ok()?;
         let said = BufReader::new(child.stdout.take()?);
         let mut driver = Self { child, said };

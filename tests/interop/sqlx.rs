@@ -1,6 +1,6 @@
 //! sqlx's advisory locks against ours, by the same name in one database.
 
-use crate::driver::{Driver, installed, tell_not_run};
+use crate::driver::{Driver, installed};
 use crate::{SOON, ms};
 use quorumlock::Released;
 use quorumlock::postgres::Locks;
@@ -18,15 +18,10 @@ async fn assert_excluded(ours: &Locks) {
 
 /// Reading the driver's answer blocks a thread, while our sessions need another.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the driver from tests/interop/install"]
 async fn advisory_locks_of_sqlx_and_ours_exclude_each_other_by_name() {
     let program = installed("sqlx/debug/sqlx-driver");
-    if !program.is_file() {
-        return tell_not_run("sqlx", "it is not here");
-    }
-    let server = match Postgres::builder().start() {
-        Ok(server) => server,
-        Err(error) => return tell_not_run("sqlx", &error.to_string()),
-    };
+    let server = Postgres::start();
     let mut theirs = Driver::start(Command::new(program), &server.url()).unwrap();
     let ours = Locks::connect(server.url()).await.unwrap();
 

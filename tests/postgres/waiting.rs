@@ -19,7 +19,6 @@ fn waiting_on_the_server(database: &Database, wanted: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_28_a_dropped_waiter_gets_nothing_later() {
-    lateness();
     let (database, locks) = locks().await;
     let others = Locks::connect(database.url()).await.unwrap();
     let holder = locks.lock("job").acquire().await.unwrap();
@@ -28,15 +27,9 @@ async fn case_28_a_dropped_waiter_gets_nothing_later() {
     dropped.abort();
     waiting_on_the_server(&database, "0");
 
-    let watch = Stopwatch::start();
     let next = tokio::spawn(locks.lock("job").acquire());
     holder.release().await.unwrap();
-    let next = next.await.unwrap().unwrap();
-    assert!(
-        watch.elapsed() < ms(100) + SLOWER * lateness(),
-        "{:?}",
-        watch.elapsed()
-    );
+    let next = crate::support::completes(next).await.unwrap().unwrap();
     let holders = locks.holders("job").await.unwrap();
     assert_eq!(holders.len(), 1);
     next.release().await.unwrap();

@@ -1,40 +1,34 @@
 //! The examples run, and say what they are there to show.
 
 use quorumlock_masters::Fleet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The example beside the tests, where `cargo test` without `--test` has built it; else builds it.
-///
-/// One that needs features is built in any case: what lies there may be an older one.
-fn example(name: &str, features: &[&str]) -> PathBuf {
-    let test = std::env::current_exe().expect("the test knows where it is");
-    let profile = test
-        .parent()
-        .and_then(|deps| deps.parent())
-        .expect("tests lie in deps/");
-    let beside = profile.join("examples").join(name);
-    if beside.exists() && features.is_empty() {
-        return beside;
+/// The example's binary. Cargo builds examples with the tests unless `--test` selects a single target.
+fn example(name: &str) -> PathBuf {
+    const HINT: &str = "the example is missing or stale: run the tests without --test";
+    let test = std::env::current_exe().unwrap();
+    let binary = test.ancestors().nth(2).unwrap().join("examples").join(name);
+    let modified = |path: &Path| {
+        path.metadata()
+            .and_then(|file| file.modified())
+            .expect(HINT)
+    };
+    let dep_info = std::fs::read_to_string(binary.with_extension("d")).expect(HINT);
+    // Makefile syntax: `target: source source`, with spaces in paths escaped.
+    for source in dep_info.replace("\\ ", "\0").split_whitespace().skip(1) {
+        assert!(
+            modified(source.replace('\0', " ").as_ref()) <= modified(&binary),
+            "{HINT}"
+        );
     }
-    let target = profile
-        .parent()
-        .expect("a profile lies in the target folder");
-    let built = Command::new(env!("CARGO"))
-        .args(["build", "--quiet", "--example", name, "--manifest-path"])
-        .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml"))
-        .args(features)
-        .env("CARGO_TARGET_DIR", target)
-        .status()
-        .expect("cargo runs");
-    assert!(built.success(), "the example {name} does not build");
-    target.join("debug/examples").join(name)
+    binary
 }
 
 /// What an example prints that leaves counters or data of its own on the masters, but no lock.
 fn said(name: &str) -> String {
     let fleet = Fleet::start(3);
-    let output = Command::new(example(name, &[]))
+    let output = Command::new(example(name))
         .env("QUORUMLOCK_MASTERS", fleet.urls().join(","))
         .output()
         .expect("the example is built by `cargo test`");
@@ -45,7 +39,7 @@ fn said(name: &str) -> String {
 
 fn check(name: &str, expected: &str) {
     let fleet = Fleet::start(3);
-    let output = Command::new(example(name, &[]))
+    let output = Command::new(example(name))
         .env("QUORUMLOCK_MASTERS", fleet.urls().join(","))
         .output()
         .expect("the example is built by `cargo test`");
@@ -115,7 +109,7 @@ fn fenced() {
 /// Whoever gets the program's own words for an error can read them.
 #[test]
 fn an_error_that_main_returns_is_a_sentence() {
-    let output = Command::new(example("run", &[]))
+    let output = Command::new(example("run"))
         .env("QUORUMLOCK_MASTERS", "redis://127.0.0.1:1/no-number")
         .output()
         .expect("the example is built by `cargo test`");
@@ -131,14 +125,11 @@ fn prometheus() {
     use std::process::Stdio;
 
     let fleet = Fleet::start(3);
-    let mut serving = Command::new(example(
-        "prometheus",
-        &["--package", "quorumlock", "--all-features"],
-    ))
-    .env("QUORUMLOCK_MASTERS", fleet.urls().join(","))
-    .stdout(Stdio::piped())
-    .spawn()
-    .expect("the example was built");
+    let mut serving = Command::new(example("prometheus"))
+        .env("QUORUMLOCK_MASTERS", fleet.urls().join(","))
+        .stdout(Stdio::piped())
+        .spawn()
+        .expect("the example was built");
     let mut line = String::new();
     let said = serving.stdout.as_mut().expect("it is piped");
     BufReader::new(said)
@@ -180,8 +171,6 @@ mod payment {
     use std::process::Stdio;
     use std::time::Duration;
 
-    const FEATURES: [&str; 3] = ["--package", "quorumlock", "--all-features"];
-
     /// Each way with what came of it under each fault; every row lacks something of the one above it.
     const TABLE: [(&str, [&str; 7]); 7] = [
         ("no lock", [TWICE, ONCE, TWICE, TWICE, TWICE, TWICE, TWICE]),
@@ -210,7 +199,7 @@ mod payment {
 
     #[test]
     fn each_way_stops_the_faults_that_it_must_and_no_other() {
-        let output = Command::new(example("payment", &FEATURES))
+        let output = Command::new(example("payment"))
             .args(["--rounds", "1"])
             .output()
             .expect("the example was built");
@@ -254,7 +243,7 @@ mod payment {
         let folder = tempfile::tempdir().expect("a folder");
         fs::set_permissions(folder.path(), Permissions::from_mode(0o755)).expect("it is ours");
         let name = folder.path().display().to_string();
-        let mut shown = Command::new(example("payment", &FEATURES))
+        let mut shown = Command::new(example("payment"))
             .env("TMPDIR", folder.path())
             .stdout(Stdio::null())
             .spawn()

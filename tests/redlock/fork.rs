@@ -3,6 +3,7 @@
 //! The process that forks is this binary again, run for one test alone, so that few threads are cut off by the fork.
 #![cfg(unix)]
 
+use crate::support::connect_all;
 use fork::Fork;
 use quorumlock::{ErrorKind, Guard, Loss, Owner, Redlock, Released, blocking};
 use quorumlock_masters::{Fleet, Relay, eventually};
@@ -30,7 +31,7 @@ fn r30_a_forked_child_holds_nothing_and_sends_nothing() {
         .unwrap();
     let (redlock, guard) = runtime.block_on(async {
         let urls = relays.iter().map(Relay::url);
-        let redlock = Redlock::connect(urls).await.unwrap();
+        let redlock = connect_all(urls).await;
         let guard = redlock.lock("a").ttl(LONG).acquire().await.unwrap();
         (redlock, guard)
     });
@@ -41,6 +42,12 @@ fn r30_a_forked_child_holds_nothing_and_sends_nothing() {
         (owner, guards.0.unwrap(), guards.1.unwrap())
     };
     let waiting = blocking::Redlock::connect(relays.iter().map(Relay::url)).unwrap();
+    let on_all = || {
+        let warm = waiting.lock("warm").acquire().unwrap();
+        eventually(SOON / 10, || warm.grants() == 3)
+    };
+    assert!(eventually(LONG, on_all), "a master is not admitted");
+    fleet.assert_no_key("warm", SOON);
     let blocked = waiting.lock("c").ttl(LONG).acquire().unwrap();
     for key in ["a", "n", "c"] {
         assert!(eventually(SOON, || fleet.holders(key) == [0, 1, 2]));

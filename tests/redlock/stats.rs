@@ -1,5 +1,6 @@
 //! A handle's own figures, which need no feature.
 
+use crate::support::connect_all;
 use quorumlock::{Redlock, Stats};
 use quorumlock_masters::Fleet;
 use std::time::Duration;
@@ -7,7 +8,7 @@ use std::time::Duration;
 #[tokio::test]
 async fn a_handle_counts_what_became_of_its_locks() {
     let fleet = Fleet::start(3);
-    let redlock = Redlock::connect(fleet.urls()).await.unwrap();
+    let redlock = connect_all(fleet.urls()).await;
     assert_eq!(redlock.stats(), Stats::default());
 
     let lock = redlock.lock("a").ttl(Duration::from_secs(10));

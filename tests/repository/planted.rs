@@ -1,7 +1,7 @@
 //! Mistakes planted in the machines: what `docs/mistakes.md` says of each is true.
 //!
-//! Always: each can be planted as the page has it, and its tests are there. With `QUORUMLOCK_PLANT=all`, which takes
-//! minutes, or with the name of a file instead: each is planted in a copy, and every test named for it turns red there.
+//! Always: each can be planted as the page has it, and its tests are there. With `--ignored`, each is planted in a
+//! copy and every test named for it must fail. `QUORUMLOCK_PLANT=FILE` limits that to one source file.
 #![expect(
     clippy::expect_used,
     reason = "a test that cannot do its work has failed"
@@ -72,10 +72,9 @@ fn every_planted_mistake_is_possible_and_has_its_tests() {
 }
 
 #[test]
+#[ignore = "long"]
 fn every_planted_mistake_is_caught() {
-    let Ok(wanted) = env::var("QUORUMLOCK_PLANT") else {
-        return;
-    };
+    let wanted = env::var("QUORUMLOCK_PLANT").unwrap_or_else(|_| "all".to_owned());
     let copy = root().join("target/planted");
     copy_sources(&root(), &copy).expect("a copy of the sources");
     let mut mistakes = mistakes();

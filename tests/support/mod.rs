@@ -1,6 +1,8 @@
 //! Helpers shared by the library's integration tests.
 #![allow(dead_code, reason = "each test binary uses a subset")]
 
+use quorumlock::{Membership, Redlock};
+use quorumlock_masters::{Flavour, Server, Stopwatch, lateness};
 use std::process::Command;
 use std::time::Duration;
 
@@ -36,4 +38,69 @@ pub(crate) fn passed_in_subprocess() -> bool {
         "{stdout}\n{stderr}"
     );
     true
+}
+
+/// Tolerance for a timer that is itself under test. It follows the measured scheduling delay, up to a fixed limit.
+pub(crate) fn late() -> Duration {
+    (ms(50) + 4 * lateness()).min(secs(1))
+}
+
+/// How often a server has run this command, inside or outside scripts.
+pub(crate) fn calls(server: &Server, command: &str) -> u64 {
+    let info = server.command(&["INFO", "commandstats"]).unwrap().text();
+    let field = format!("cmdstat_{command}:calls=");
+    let line = info.lines().find_map(|line| line.strip_prefix(&field));
+    line.map_or(0, |line| line.split(',').next().unwrap().parse().unwrap())
+}
+
+/// Polls a condition without blocking the runtime; `false` on timeout.
+pub(crate) async fn eventually(within: Duration, mut condition: impl FnMut() -> bool) -> bool {
+    let watch = Stopwatch::start();
+    while !condition() {
+        if watch.elapsed() > within {
+            return false;
+        }
+        tokio::time::sleep(ms(2)).await;
+    }
+    true
+}
+
+/// Awaits a future that would otherwise hang, or last until the default TTL of 30 s.
+pub(crate) async fn completes<F: Future>(future: F) -> F::Output {
+    tokio::time::timeout(secs(10), future).await.unwrap()
+}
+
+/// Runs a test on a two-thread runtime while measuring the scheduling delay for [`late`].
+pub(crate) fn block_on<F: Future>(test: F) -> F::Output {
+    lateness();
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    runtime
+        .worker_threads(2)
+        .enable_all()
+        .build()
+        .unwrap()
+        .block_on(test)
+}
+
+/// The installed kinds of server. `./check` reports the missing ones as skipped.
+pub(crate) fn flavours() -> Vec<Flavour> {
+    let found = Flavour::all_available();
+    assert!(!found.is_empty(), "no Redis or Valkey server is installed");
+    found
+}
+
+/// Waits until the client has heard from every master. `connect` returns at the quorum, and a lock that is
+/// acquired before the other masters are admitted is not sent to them.
+pub(crate) async fn await_admission(redlock: &Redlock) {
+    let pending =
+        |master: &Membership| matches!(master, Membership::Unknown | Membership::Undecided { .. });
+    let done = eventually(secs(10), || !redlock.memberships().iter().any(pending)).await;
+    assert!(done, "{:?}", redlock.memberships());
+}
+
+/// Connects with default settings to masters that are all healthy, and waits for each of them.
+pub(crate) async fn connect_all(urls: impl IntoIterator<Item = String>) -> Redlock {
+    let redlock = Redlock::connect(urls).await.unwrap();
+    await_admission(&redlock).await;
+    redlock
 }

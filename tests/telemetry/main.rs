@@ -19,6 +19,7 @@ mod subscriber;
 #[path = "../support/mod.rs"]
 mod support;
 
+use crate::support::connect_all;
 use crate::support::{ms, secs};
 use quorumlock::Redlock;
 use quorumlock_masters::Fleet;
@@ -55,7 +56,7 @@ pub(crate) async fn watch() -> Watch {
 
 /// A handle that has all masters' votes.
 pub(crate) async fn connect(fleet: &Fleet) -> Redlock {
-    Redlock::connect(fleet.urls()).await.unwrap()
+    connect_all(fleet.urls()).await
 }
 
 /// Closes, which waits for what is still to be told.

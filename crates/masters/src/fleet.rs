@@ -8,10 +8,14 @@ use std::time::Duration;
 
 use crate::clock::eventually;
 use crate::fail;
+use crate::relay::Relay;
 use crate::server::Server;
 use crate::start::{ServerBuilder, StartError};
 
 /// N servers, used as a slice of [`Server`].
+///
+/// With `QUORUMLOCK_TEST_DELAY_MS` set, requests reach the last of three or more servers that much later. This
+/// exposes tests that expect a command on every master when a call has returned at the quorum.
 #[derive(Debug)]
 pub struct Fleet {
     servers: Vec<Server>,
@@ -51,9 +55,13 @@ impl Fleet {
                 })
                 .collect()
         });
-        Ok(Self {
-            servers: started.into_iter().collect::<Result<_, _>>()?,
-        })
+        let mut servers: Vec<Server> = started.into_iter().collect::<Result<_, _>>()?;
+        if let ([_, _, .., last], Some(delay)) = (&mut servers[..], configured_delay()?) {
+            let relay = Relay::try_to(last.address())?;
+            relay.replace_lag(delay);
+            last.delay = Some(relay);
+        }
+        Ok(Self { servers })
     }
 
     /// The URL of each, in order.
@@ -90,6 +98,26 @@ impl Fleet {
             .enumerate()
             .filter(|(_, server)| server.is_running() && server.exists(key));
         found.map(|(index, _)| index).collect()
+    }
+
+    /// Waits until every running server has the key; an acquisition returns as soon as a quorum has it.
+    ///
+    /// # Panics
+    /// One lacks it after that time, or does not answer.
+    #[track_caller]
+    pub fn assert_key_on_all(&self, key: impl AsRef<[u8]>, within: Duration) {
+        let key = key.as_ref();
+        let on_all = || {
+            self.iter()
+                .all(|server| !server.is_running() || server.exists(key))
+        };
+        if !eventually(within, on_all) {
+            fail(&format!(
+                "after {within:?} the key {} is only on {:?}",
+                key.escape_ascii(),
+                self.holders(key)
+            ));
+        }
     }
 
     /// Waits until no running server has the key.
@@ -134,4 +162,15 @@ impl Deref for Fleet {
     fn deref(&self) -> &[Server] {
         &self.servers
     }
+}
+
+fn configured_delay() -> std::io::Result<Option<Duration>> {
+    const NAME: &str = "QUORUMLOCK_TEST_DELAY_MS";
+    let Ok(text) = std::env::var(NAME) else {
+        return Ok(None);
+    };
+    let millis = text
+        .parse()
+        .map_err(|error| std::io::Error::other(format!("{NAME}={text}: {error}")))?;
+    Ok(Some(Duration::from_millis(millis)))
 }

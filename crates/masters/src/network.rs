@@ -35,7 +35,14 @@ impl Network {
     pub fn around(fleet: Fleet) -> Self {
         // The meter runs before anything is judged by it.
         lateness();
-        let relays = fleet.iter().map(|server| Relay::to(server.address()));
+        let relays = fleet.iter().map(|server| {
+            let relay = Relay::to(server.address());
+            // Move a delay to the outer relay, so that its log and rules see requests late too.
+            if let Some(inner) = &server.delay {
+                relay.replace_lag(inner.replace_lag(Duration::ZERO));
+            }
+            relay
+        });
         Self {
             relays: relays.collect(),
             fleet,

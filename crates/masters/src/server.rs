@@ -15,6 +15,7 @@ use tempfile::TempDir;
 use crate::clock::{pause, poll};
 use crate::monitor::Monitor;
 use crate::process::Process;
+use crate::relay::Relay;
 use crate::resp::Reply;
 use crate::start::{Recipe, ServerBuilder, StartError, tail};
 use crate::wallclock::Shift;
@@ -32,6 +33,8 @@ pub struct Server {
     recipe: Recipe,
     process: Mutex<Process>,
     folder: TempDir,
+    /// Stands between clients and a delayed server. The harness's own commands bypass it.
+    pub(crate) delay: Option<Relay>,
 }
 
 impl Server {
@@ -58,13 +61,14 @@ impl Server {
             recipe,
             process: Mutex::new(process),
             folder,
+            delay: None,
         }
     }
 
     /// The port, the same after a restart.
     #[must_use]
     pub fn port(&self) -> u16 {
-        self.recipe.port
+        self.delay.as_ref().map_or(self.recipe.port, Relay::port)
     }
 
     /// The address on loopback.
@@ -167,11 +171,13 @@ impl Server {
 
     /// Kills the process (SIGKILL) and waits for its end; harmless when it has ended.
     pub fn kill(&self) {
+        self.refuse_connections(true);
         lock(&self.process).kill();
     }
 
     /// Asks the process to end (SIGTERM) and waits; after 5 s it is killed.
     pub fn shutdown(&self) {
+        self.refuse_connections(true);
         let mut process = lock(&self.process);
         drop(process.signal(Signal::CONT));
         process.terminate(ANSWER);
@@ -199,7 +205,14 @@ impl Server {
             done => Some(done),
         });
         *process = launched.unwrap_or(Err(StartError::PortTaken(self.port())))?;
+        self.refuse_connections(false);
         Ok(())
+    }
+
+    fn refuse_connections(&self, refuse: bool) {
+        if let Some(relay) = &self.delay {
+            relay.refuse(refuse);
+        }
     }
 
     /// Runs one command on a connection of its own, with at most 5 s for the answer.

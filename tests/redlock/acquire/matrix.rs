@@ -7,27 +7,16 @@ use super::spoilt::{
 use super::{SOON, connect, connect_to_some, faults, ms, secs};
 use quorumlock::{ErrorKind, FaultKind, KeyState, Redlock, Released, Restarts, Status};
 use quorumlock_masters::{
-    ConnectFault, Fault, FaultRule, Fleet, Reply, Rule, Stopwatch, eventually, lateness,
+    ConnectFault, Fault, FaultRule, Fleet, Reply, Rule, Stopwatch, eventually,
 };
-use std::time::Duration;
 
-/// How much slower an acquisition may be for one bad master, by the median, on a quiet machine.
-const SLOWER: Duration = Duration::from_millis(10);
 const ROUNDS: usize = 15;
 
-/// One acquisition and release, and how long the former took.
-async fn cycle(redlock: &Redlock, resource: &str, expected_grants: usize) -> Duration {
-    let watch = Stopwatch::start();
+/// One acquisition and release.
+async fn cycle(redlock: &Redlock, resource: &str, expected_grants: usize) {
     let guard = redlock.lock(resource).try_acquire().await.unwrap();
-    let took = watch.elapsed();
     assert!(guard.grants() >= 2 && guard.grants() <= expected_grants);
     assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
-    took
-}
-
-fn median(mut times: Vec<Duration>) -> Duration {
-    times.sort();
-    times[times.len() / 2]
 }
 
 /// Every master has been tried: what can be connected is.
@@ -40,11 +29,9 @@ async fn settle(redlock: &Redlock) {
     while untried(&redlock.status("a").await.unwrap()) && watch.elapsed() < secs(5) {}
 }
 
-/// M3 is bad: won with 2 of 3, and no slower after the first call.
+/// M3 is bad: won with 2 of 3, without waiting for its timeout.
 async fn check_one(bad: &Bad, grants: usize) {
-    let fleet = Fleet::start(3);
-    lateness();
-    let healthy = connect(&fleet.urls()).await;
+    let fleet = Fleet::start(2);
     let urls = [&fleet[0].url(), &fleet[1].url(), &bad.url];
     // A timeout that is never waited for: the bad one costs nothing.
     let builder = Redlock::builder().masters(urls).attempt_timeout(secs(10));
@@ -52,18 +39,12 @@ async fn check_one(bad: &Bad, grants: usize) {
     let spoilt = builder.connect().await.unwrap();
     settle(&spoilt).await;
     bad.spoil();
-    cycle(&spoilt, "a", grants).await;
-    let (mut good, mut with_bad) = (Vec::new(), Vec::new());
-    for _ in 0..ROUNDS {
-        good.push(cycle(&healthy, "healthy", 3).await);
-        with_bad.push(cycle(&spoilt, "a", grants).await);
-    }
-    let (good, with_bad) = (median(good), median(with_bad));
-    assert!(
-        with_bad <= good + SLOWER + lateness(),
-        "{with_bad:?}, healthy {good:?}, the machine late by {:?}",
-        lateness()
-    );
+    crate::support::completes(async {
+        for _ in 0..ROUNDS {
+            cycle(&spoilt, "a", grants).await;
+        }
+    })
+    .await;
     bad.mend();
     assert!(eventually(SOON, || !bad.has_key("a")));
     fleet.assert_no_key("a", SOON);

@@ -1,6 +1,7 @@
 //! A quorum is one of the configured masters, and an error says who was in the way.
 
 use super::{SOON, connect, connect_to_some, fault, faults, ms, secs};
+use crate::support::await_admission;
 use quorumlock::{Answer, ErrorKind, FaultKind, KeyState, Redlock, Released, Verdict};
 use quorumlock_masters::{Fleet, Relay, Stopwatch, eventually};
 use std::error::Error as _;
@@ -168,6 +169,7 @@ async fn case_37_taken_and_down_are_told_apart() {
 async fn case_38_the_holder_is_known_while_a_master_is_down() {
     let fleet = Fleet::start(3);
     let redlock = connect(&fleet.urls()).await;
+    await_admission(&redlock).await;
     let guard = redlock.lock("a").acquire().await.unwrap();
     assert!(eventually(SOON, || fleet.holders("a") == [0, 1, 2]));
     fleet[0].kill();

@@ -1,6 +1,7 @@
 //! Servers that forget scripts, or everything, under a held lock.
 
 use super::{SOON, ms, secs};
+use crate::support::await_admission;
 use quorumlock::{ErrorKind, Guard, Redlock, Released};
 use quorumlock_masters::{Flavour, Fleet, Server, Stopwatch, eventually};
 use std::time::Duration;
@@ -38,6 +39,7 @@ async fn restart(redlock: &Redlock, server: &Server) {
 async fn check(flavour: Flavour) {
     let fleet = Fleet::with(3, |_| Server::builder().flavour(flavour.clone())).unwrap();
     let redlock = Redlock::connect(fleet.urls()).await.unwrap();
+    await_admission(&redlock).await;
     let guard = redlock.lock("a").try_acquire().await.unwrap();
     forget_scripts(&fleet);
     extend(&guard).await;
@@ -93,6 +95,7 @@ async fn case_32_a_rollback_needs_no_script_that_the_server_knows() {
 async fn case_32_a_rolling_restart_does_not_lose_a_held_lock() {
     let fleet = Fleet::start(3);
     let redlock = Redlock::connect(fleet.urls()).await.unwrap();
+    await_admission(&redlock).await;
     let guard = redlock.lock("a").ttl(secs(3)).acquire().await.unwrap();
     for server in fleet.iter() {
         server.restart();

@@ -2,6 +2,7 @@
 
 use super::spoilt::{run, url_of_user};
 use super::{SOON, connect, fault, faults, ms, secs};
+use crate::support::await_admission;
 use quorumlock::{ErrorKind, FaultKind, Released};
 use quorumlock_masters::{Fault, FaultRule, Fleet, ScriptedMaster, Stopwatch, eventually};
 
@@ -9,6 +10,7 @@ use quorumlock_masters::{Fault, FaultRule, Fleet, ScriptedMaster, Stopwatch, eve
 async fn case_36_full_memory_stops_acquiring_but_neither_extension_nor_release() {
     let fleet = Fleet::start(3);
     let redlock = connect(&fleet.urls()).await;
+    await_admission(&redlock).await;
     let guard = redlock.lock("a").ttl(ms(600)).acquire().await.unwrap();
     let by_hand = redlock.lock("b").without_watchdog().acquire().await;
     let by_hand = by_hand.unwrap();
@@ -56,6 +58,7 @@ fn urls_with_rights(fleet: &Fleet, rights: &[String]) -> Vec<String> {
 async fn case_36_a_script_without_the_right_to_delete_is_no_permission() {
     let fleet = Fleet::start(3);
     let redlock = connect(&urls_with_rights(&fleet, &all_but(&["del"]))).await;
+    await_admission(&redlock).await;
     let guard = redlock.lock("a").acquire().await.unwrap();
     // A master that has no key yet would deny, and say nothing of rights.
     assert!(eventually(SOON, || fleet.holders("a") == [0, 1, 2]));

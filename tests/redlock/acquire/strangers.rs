@@ -1,6 +1,7 @@
 //! Servers that are no masters of their own: replicas, and one server behind two names.
 
 use super::{SOON, connect, connect_to_some, fault, faults, ms, secs};
+use crate::support::await_admission;
 use quorumlock::{Error, ErrorKind, FaultKind, KeyState, Redlock, Released};
 use quorumlock_masters::{Fleet, Relay, Server, Stopwatch, eventually};
 
@@ -94,6 +95,7 @@ async fn case_33_a_replicas_zero_does_not_say_that_the_lock_was_lost() {
 async fn case_33_what_a_demoted_master_is_owed_is_paid_when_it_is_promoted() {
     let fleet = Fleet::start(3);
     let redlock = connect(&fleet.urls()).await;
+    await_admission(&redlock).await;
     let guard = redlock.lock("a").try_acquire().await.unwrap();
     assert!(eventually(SOON, || fleet.holders("a") == [0, 1, 2]));
     // Of a master that is not there, so that it keeps its data.
@@ -115,6 +117,7 @@ async fn case_33_what_a_demoted_master_is_owed_is_paid_when_it_is_promoted() {
 async fn case_33_a_master_that_becomes_a_replica_stops_nothing() {
     let fleet = Fleet::start(3);
     let redlock = connect(&fleet.urls()).await;
+    await_admission(&redlock).await;
     let guard = redlock.lock("a").try_acquire().await.unwrap();
     assert!(eventually(SOON, || fleet.holders("a") == [0, 1, 2]));
     replicate(&fleet[0], &fleet[1]);

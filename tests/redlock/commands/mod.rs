@@ -10,7 +10,7 @@ mod uncontended;
 mod withdrawn;
 
 use crate::support::ms;
-use quorumlock_masters::{Monitor, Request, Stopwatch};
+use quorumlock_masters::{Monitor, Request};
 use std::time::Duration;
 
 /// How long something that is under way may take on a busy machine.
@@ -111,13 +111,6 @@ fn words(line: &str) -> Vec<String> {
 }
 
 /// Waits, without stopping the runtime, until the condition holds.
-async fn eventually(mut condition: impl FnMut() -> bool) -> bool {
-    let watch = Stopwatch::start();
-    while !condition() {
-        if watch.elapsed() > SOON {
-            return false;
-        }
-        tokio::time::sleep(ms(2)).await;
-    }
-    true
+async fn eventually(condition: impl FnMut() -> bool) -> bool {
+    crate::support::eventually(SOON, condition).await
 }

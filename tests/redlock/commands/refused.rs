@@ -1,6 +1,7 @@
 //! A hundred refusals by a holder on a majority: what the minority granted each time is undone.
 
 use super::{SOON, eventually, ms};
+use crate::support::connect_all;
 use quorumlock::{ErrorKind, Redlock};
 use quorumlock_masters::{Fleet, Relay, Rule};
 use std::time::Duration;
@@ -37,7 +38,7 @@ async fn case_18_a_hundred_refusals_leave_no_key_one_after_another() {
     for size in [3, 5] {
         let fleet = Fleet::start(size);
         let quorum = hold(&fleet);
-        let client = Redlock::connect(fleet.urls()).await.unwrap();
+        let client = connect_all(fleet.urls()).await;
         for _ in 0..100 {
             let error = client.lock("k").ttl(TTL).try_acquire().await.unwrap_err();
             assert_eq!(error.kind(), ErrorKind::Held, "{error}");
@@ -51,7 +52,7 @@ async fn case_18_a_hundred_refusals_leave_no_key_one_after_another() {
 async fn case_18_a_hundred_refusals_leave_no_key_all_at_once() {
     let fleet = Fleet::start(3);
     let quorum = hold(&fleet);
-    let client = Redlock::connect(fleet.urls()).await.unwrap();
+    let client = connect_all(fleet.urls()).await;
     let tasks: Vec<_> = (0..100)
         .map(|_| {
             let lock = client.lock("k").ttl(TTL);

@@ -1,10 +1,10 @@
 //! MONITOR on every kind of server: which commands an acquisition, an extension and a release are.
 
 use super::{Deed, Sent, deed, eventually, from_clients, ms, token};
+use crate::support::flavours;
 use quorumlock::quorum::asked_first;
 use quorumlock::{Guard, Redlock, Released};
 use quorumlock_masters::{Flavour, Fleet, Monitor, Reply, Server};
-use std::io::Write;
 use std::time::Duration;
 
 const TTL: Duration = Duration::from_secs(10);
@@ -122,19 +122,10 @@ fn without_news(sent: Vec<Sent>) -> Vec<Sent> {
     kept
 }
 
-/// Every kind of server that can be had, and a word about those that cannot.
+/// Every kind of server that can be had.
 async fn on_all<F: Future<Output = ()>>(run: impl Fn(Watched) -> F) {
-    for flavour in [Flavour::Redis, Flavour::Redis8, Flavour::Valkey9] {
-        if flavour.available().is_some() {
-            run(Watched::start(flavour).await).await;
-        } else {
-            // Past the test runner, which keeps what a passing test prints to itself.
-            let text = format!(
-                "monitor: {flavour:?} cannot be had here; it did not run
-"
-            );
-            std::io::stderr().write_all(text.as_bytes()).unwrap();
-        }
+    for flavour in flavours() {
+        run(Watched::start(flavour).await).await;
     }
 }
 

@@ -1,20 +1,15 @@
 //! The same steps through every way of reaching a server: passwords, users, databases, sockets,
 //! without `INFO` and `HELLO`.
 
-use super::site::{Site, say};
+use super::site::Site;
 use super::steps;
+use crate::support::flavours;
 use quorumlock_masters::Flavour;
 
 /// Runs it for every kind of server that can be had.
 async fn on_all<F: Future<Output = ()>>(run: impl Fn(Flavour) -> F) {
-    for flavour in [Flavour::Redis, Flavour::Redis8, Flavour::Valkey9] {
-        if flavour.available().is_some() {
-            run(flavour).await;
-        } else {
-            say(&format!(
-                "conformance: {flavour:?} cannot be had here; its access did not run"
-            ));
-        }
+    for flavour in flavours() {
+        run(flavour).await;
     }
 }
 

@@ -2,8 +2,7 @@
 //! and scripted masters that imitate each, and masters in the process (feature `testing`); with one, three and five of them; and through every
 //! way of reaching them (`access.rs`).
 //!
-//! A server that cannot be had here is not tested, and the run says so. `tests/servers/install`
-//! shows how the newer ones can be had.
+//! `tests/servers/install` installs the newer servers.
 //!
 //! What each master must allow at least is in `rights.rs`.
 
@@ -20,7 +19,7 @@ mod steps;
 mod telling;
 
 use quorumlock_masters::Flavour;
-use site::{Imitation, Site, say};
+use site::{Imitation, Site};
 
 /// The sizes of deployment that every kind of master is tried in: without a minority, with one of
 /// one, and with one of two.
@@ -28,12 +27,6 @@ const SIZES: [usize; 3] = [1, 3, 5];
 
 /// All steps on all sizes of deployment of one kind of server.
 async fn on_servers(flavour: Flavour) {
-    if flavour.available().is_none() {
-        say(&format!(
-            "conformance: {flavour:?} cannot be had here; its steps did not run"
-        ));
-        return;
-    }
     for size in SIZES {
         let site = Site::servers(&flavour, size);
         steps::run(&site).await;
@@ -52,11 +45,13 @@ async fn conformance_of_redis_7() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis 8"]
 async fn conformance_of_redis_8() {
     on_servers(Flavour::Redis8).await;
 }
 
 #[tokio::test]
+#[ignore = "needs Valkey 9"]
 async fn conformance_of_valkey_9() {
     on_servers(Flavour::Valkey9).await;
 }

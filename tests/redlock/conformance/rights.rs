@@ -5,8 +5,9 @@
 //! `DELIFEQ` and `DELEX` may be forbidden, and the keys may be bounded by a pattern. Fenced locks
 //! need `INCR` as well, and the keys of counters.
 
-use super::site::{Site, say};
+use super::site::Site;
 use super::steps;
+use crate::support::flavours;
 use quorumlock::{Answer, Error, FaultKind};
 use quorumlock_masters::Flavour;
 use std::time::Duration;
@@ -28,18 +29,6 @@ fn site(flavour: &Flavour, size: usize, rights: &[&str]) -> Site {
             format!("redis://worker:secret@{}", server.address())
         })
         .prefixed("locks:")
-}
-
-fn flavours() -> Vec<Flavour> {
-    let found = Flavour::all_available();
-    for flavour in [Flavour::Redis, Flavour::Redis8, Flavour::Valkey9] {
-        if !found.contains(&flavour) {
-            say(&format!(
-                "conformance: {flavour:?} cannot be had here; its rights did not run"
-            ));
-        }
-    }
-    found
 }
 
 #[tokio::test]

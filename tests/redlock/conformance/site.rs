@@ -6,7 +6,6 @@ use quorumlock_masters::{
 };
 use std::fmt;
 use std::future::Future;
-use std::io::Write;
 use std::net::SocketAddr;
 use std::sync::Mutex;
 use std::time::Duration;
@@ -320,11 +319,4 @@ pub(crate) async fn within<T>(what: &str, future: impl Future<Output = T>) -> T 
         panic!("{what} took longer than {SOON:?}");
     };
     value
-}
-
-/// Says it beside the test runner, which keeps what a passing test prints to itself.
-pub(crate) fn say(text: &str) {
-    std::io::stderr()
-        .write_all(format!("{text}\n").as_bytes())
-        .unwrap();
 }

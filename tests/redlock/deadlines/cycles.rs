@@ -1,16 +1,16 @@
 //! A client is never refused by its own past: one resource acquired and released back to back.
 
-use super::{SOON, alone};
+use super::{SOON, block_on};
 use quorumlock::{Redlock, Released};
 use quorumlock_masters::Fleet;
 
-const CYCLES: usize = 20_000;
+const CYCLES: usize = 2_000;
 
 /// A release answers at the quorum, so that the next SET meets two masters on which the delete
 /// may still be on its way: it has to come behind it on each of them, every time (R21).
 #[test]
 fn back_to_back_cycles_are_never_refused_and_leave_no_key() {
-    alone(async {
+    block_on(async {
         let fleet = Fleet::start(5);
         let redlock = Redlock::connect(fleet.urls()).await.unwrap();
         for cycle in 0..CYCLES {

@@ -1,6 +1,7 @@
 //! When a loss is told: before the validity ends, and soon after the process was stopped (R15).
 
-use super::{SOON, alone, late, ms};
+use super::{SOON, block_on, late, ms};
+use crate::support::connect_all;
 use quorumlock::{Loss, Redlock};
 use quorumlock_masters::{ClientProcess, Fleet, Stopwatch, eventually, hear, pause, say};
 use std::env;
@@ -8,9 +9,9 @@ use std::env;
 /// The signal is aimed before the end of the validity: most of many holders hear it by then.
 #[test]
 fn lost_is_told_before_the_validity_ends() {
-    alone(async {
+    block_on(async {
         let fleet = Fleet::start(3);
-        let redlock = Redlock::connect(fleet.urls()).await.unwrap();
+        let redlock = connect_all(fleet.urls()).await;
         let holders: Vec<_> = (0..20)
             .map(|number| {
                 let lock = redlock
@@ -60,7 +61,7 @@ const MASTERS: &str = "QUORUMLOCK_TEST_STOPPED_WITH";
 fn a_stopped_process_hears_of_its_loss_soon_after_it_goes_on() {
     match env::var(MASTERS) {
         Ok(masters) => holds_until_lost(&masters),
-        Err(_) => alone(async { stops_and_continues() }),
+        Err(_) => block_on(async { stops_and_continues() }),
     }
 }
 

@@ -1,6 +1,7 @@
 //! Ties and silent majorities are settled, at once or at the per-master timeout (case 22).
 
-use super::{SOON, alone, late, ms};
+use super::{SOON, block_on, late, ms};
+use crate::support::connect_all;
 use quorumlock::{ErrorKind, Redlock};
 use quorumlock_masters::{Fleet, Stopwatch};
 use std::time::Duration;
@@ -12,7 +13,7 @@ const TIMEOUT: Duration = ms(1_000);
 /// One try where this many of the masters are taken by somebody else and this many are silent.
 async fn one_try(masters: usize, taken: usize, silent: usize) -> (ErrorKind, Duration) {
     let fleet = Fleet::start(masters);
-    let redlock = Redlock::connect(fleet.urls()).await.unwrap();
+    let redlock = connect_all(fleet.urls()).await;
     for server in &fleet[..taken] {
         let set = server.command(&["SET", "a", "other", "PX", "30000"]);
         set.unwrap();
@@ -38,18 +39,18 @@ async fn one_try(masters: usize, taken: usize, silent: usize) -> (ErrorKind, Dur
 
 #[test]
 fn case_22_a_tie_is_refused_at_once() {
-    alone(async {
+    block_on(async {
         for (masters, taken) in [(1, 1), (2, 1), (3, 2), (4, 2)] {
             let (kind, took) = one_try(masters, taken, 0).await;
             assert_eq!(kind, ErrorKind::Held, "{taken} of {masters}");
-            assert!(took < late(), "{taken} of {masters} taken: {took:?}");
+            assert!(took < TIMEOUT, "{taken} of {masters} taken: {took:?}");
         }
     });
 }
 
 #[test]
 fn case_22_a_silent_majority_is_an_answer_at_the_timeout() {
-    alone(async {
+    block_on(async {
         for (masters, silent) in [(1, 1), (2, 1), (3, 2), (4, 2)] {
             let (kind, took) = one_try(masters, 0, silent).await;
             assert_eq!(kind, ErrorKind::Unreachable, "{silent} of {masters}");
@@ -64,7 +65,7 @@ fn case_22_a_silent_majority_is_an_answer_at_the_timeout() {
 /// Neither the taken nor the silent alone settle it: it takes the timeout and not more.
 #[test]
 fn case_22_taken_and_silent_masters_together() {
-    alone(async {
+    block_on(async {
         let (_, took) = one_try(3, 1, 1).await;
         assert!(took <= TIMEOUT + late(), "{took:?}");
         let (_, took) = one_try(4, 1, 1).await;
@@ -77,10 +78,10 @@ fn case_22_taken_and_silent_masters_together() {
 /// Half of the keys stolen: no quorum can be shown any more, so it is lost, and released at once.
 #[test]
 fn case_22_a_tie_while_holding() {
-    alone(async {
+    block_on(async {
         for masters in [2, 4] {
             let fleet = Fleet::start(masters);
-            let redlock = Redlock::connect(fleet.urls()).await.unwrap();
+            let redlock = connect_all(fleet.urls()).await;
             let guard = redlock.lock("a").ttl(TTL).acquire().await.unwrap();
             let everywhere = || fleet.holders("a").len() == masters;
             assert!(quorumlock_masters::eventually(SOON, everywhere));
@@ -92,7 +93,7 @@ fn case_22_a_tie_while_holding() {
             let error = guard.extend(TTL).await.unwrap_err();
             assert_eq!(error.kind(), ErrorKind::Lost, "{error}");
             guard.release().await.unwrap();
-            assert!(watch.elapsed() < late(), "{:?}", watch.elapsed());
+            assert!(watch.elapsed() < TIMEOUT, "{:?}", watch.elapsed());
             let ours_is_gone = || fleet.holders("a").len() == masters / 2;
             assert!(quorumlock_masters::eventually(SOON, ours_is_gone));
             assert_eq!(fleet[0].get("a").unwrap(), b"other");

@@ -1,6 +1,8 @@
 //! Waits end when they were told to, say who was in the way, and load nobody (cases 25, 27).
 
-use super::{SOON, alone, ms};
+use super::{SOON, block_on, ms};
+use crate::support::calls;
+use crate::support::connect_all;
 use quorumlock::{ErrorKind, Redlock};
 use quorumlock_masters::{Fleet, Server, Stopwatch, eventually, lateness, pause};
 use std::time::Duration;
@@ -33,10 +35,11 @@ async fn gives_up_in_time(redlock: &Redlock) -> quorumlock::Error {
 
 #[test]
 fn case_25_a_wait_ends_at_its_deadline_and_says_who_was_in_the_way() {
-    alone(async {
+    block_on(async {
         let fleet = Fleet::start(3);
-        let holder = Redlock::connect(fleet.urls()).await.unwrap();
+        let holder = connect_all(fleet.urls()).await;
         let guard = holder.lock("a").acquire().await.unwrap();
+        fleet.assert_key_on_all("a", SOON);
         let redlock = connect(fleet.urls()).await;
         let error = gives_up_in_time(&redlock).await;
         assert_eq!(error.kind(), ErrorKind::GaveUp, "{error}");
@@ -51,7 +54,7 @@ fn case_25_a_wait_ends_at_its_deadline_and_says_who_was_in_the_way() {
 /// The same where nobody answers, and where nobody is there: told apart from a holder.
 #[test]
 fn case_25_a_wait_for_masters_that_are_away() {
-    alone(async {
+    block_on(async {
         let fleet = Fleet::start(3);
         let redlock = connect(fleet.urls()).await;
         for server in &fleet[1..] {
@@ -76,13 +79,14 @@ fn case_25_a_wait_for_masters_that_are_away() {
 /// The last try is made shortly before the deadline, and wins what became free meanwhile.
 #[test]
 fn case_25_the_last_try_wins_what_became_free() {
-    alone(async {
+    block_on(async {
         let fleet = Fleet::start(3);
-        let holder = Redlock::connect(fleet.urls()).await.unwrap();
+        let holder = connect_all(fleet.urls()).await;
         let redlock = connect(fleet.urls()).await;
         let mut won = 0;
         for _ in 0..5 {
             let guard = holder.lock("a").acquire().await.unwrap();
+            fleet.assert_key_on_all("a", SOON);
             let watch = Stopwatch::start();
             let waiter = tokio::spawn(redlock.lock("a").wait(PATIENCE).acquire());
             tokio::time::sleep(ms(100)).await;
@@ -99,11 +103,12 @@ fn case_25_the_last_try_wins_what_became_free() {
 /// A cancelled wait is no error of any kind, and leaves nothing behind that could win later.
 #[test]
 fn case_25_a_cancelled_wait_wins_nothing_later() {
-    alone(async {
+    block_on(async {
         let fleet = Fleet::start(3);
-        let holder = Redlock::connect(fleet.urls()).await.unwrap();
+        let holder = connect_all(fleet.urls()).await;
         let guard = holder.lock("a").acquire().await.unwrap();
-        let waiter = Redlock::connect(fleet.urls()).await.unwrap();
+        fleet.assert_key_on_all("a", SOON);
+        let waiter = connect_all(fleet.urls()).await;
         let cancelled = tokio::time::timeout(ms(100), waiter.lock("a").acquire()).await;
         assert!(cancelled.is_err());
         guard.release().await.unwrap();
@@ -116,25 +121,18 @@ fn case_25_a_cancelled_wait_wins_nothing_later() {
     });
 }
 
-/// How often a server was sent this command.
-fn calls(server: &Server, command: &str) -> u64 {
-    let info = server.command(&["INFO", "commandstats"]).unwrap().text();
-    let field = format!("cmdstat_{command}:calls=");
-    let line = info.lines().find_map(|line| line.strip_prefix(&field));
-    line.map_or(0, |line| line.split(',').next().unwrap().parse().unwrap())
-}
-
 /// Only the head of the queue tries, and only until it is subscribed on a quorum often: its pauses
 /// grow to five seconds. What it asks beside its SETs is one look at the holder.
 #[test]
 fn case_27_fifty_waiters_of_one_process_try_as_often_as_one() {
-    alone(async {
+    block_on(async {
         const WAITERS: u64 = 50;
         const SECONDS: u64 = 5;
         let fleet = Fleet::start(3);
-        let holder = Redlock::connect(fleet.urls()).await.unwrap();
+        let holder = connect_all(fleet.urls()).await;
         let guard = holder.lock("a").acquire().await.unwrap();
-        let redlock = Redlock::connect(fleet.urls()).await.unwrap();
+        fleet.assert_key_on_all("a", SOON);
+        let redlock = connect_all(fleet.urls()).await;
         let waiters: Vec<_> = (0..WAITERS)
             .map(|_| tokio::spawn(redlock.lock("a").acquire()))
             .collect();
@@ -171,23 +169,26 @@ fn case_27_fifty_waiters_of_one_process_try_as_often_as_one() {
 /// them load a master with less than fifty commands a second.
 #[test]
 fn case_27_fifty_clients_that_wait_cost_less_than_fifty_commands_a_second() {
-    alone(async {
+    block_on(async {
         const SECONDS: u64 = 8;
         let fleet = Fleet::start(3);
-        let holder = Redlock::connect(fleet.urls()).await.unwrap();
+        // A late master is also sent a rollback for every attempt, which is not the cost of waiting.
+        let prompt = &fleet[..2];
+        let holder = connect_all(fleet.urls()).await;
         let guard = holder.lock("a").acquire().await.unwrap();
+        fleet.assert_key_on_all("a", SOON);
         let mut clients = Vec::new();
         for _ in 0..50 {
-            clients.push(Redlock::connect(fleet.urls()).await.unwrap());
+            clients.push(connect_all(fleet.urls()).await);
         }
         let waiters: Vec<_> = clients
             .iter()
             .map(|client| tokio::spawn(client.lock("a").acquire()))
             .collect();
         tokio::time::sleep(Duration::from_secs(6)).await;
-        let before: Vec<_> = fleet.iter().map(all_calls).collect();
+        let before: Vec<_> = prompt.iter().map(all_calls).collect();
         tokio::time::sleep(Duration::from_secs(SECONDS)).await;
-        for (server, before) in fleet.iter().zip(before) {
+        for (server, before) in prompt.iter().zip(before) {
             let commands = all_calls(server) - before;
             assert!(commands / SECONDS < 50, "{commands} in {SECONDS} s");
             assert!(commands > 2 * SECONDS, "nobody waits: {commands}");
@@ -196,7 +197,7 @@ fn case_27_fifty_clients_that_wait_cost_less_than_fifty_commands_a_second() {
         guard.release().await.unwrap();
         // A master that deletes late denies the next one, whose quorum does without it.
         let next = || fleet.holders("a").len() >= 2;
-        assert!(eventually(ms(500), next), "{:?}", watch.elapsed());
+        assert!(eventually(SOON, next), "{:?}", watch.elapsed());
         for waiter in &waiters {
             waiter.abort();
         }

@@ -1,6 +1,7 @@
 //! What a number survives, and how masters that were late are raised behind everybody's back.
 
 use super::{SOON, assert_no_locks, connect, counter, counters, ms, number, set_counter, soon};
+use crate::support::connect_all;
 use quorumlock::{Redlock, Released};
 use quorumlock_masters::{Fleet, Network, Rule, Stopwatch};
 
@@ -16,7 +17,7 @@ async fn durability_counts_the_masters_that_hold_the_number() {
         (5, 2, 0),
     ] {
         let fleet = Fleet::start(masters);
-        let redlock = Redlock::connect(fleet.urls()).await.unwrap();
+        let redlock = connect_all(fleet.urls()).await;
         redlock.status("warm").await.unwrap();
         fleet
             .iter()

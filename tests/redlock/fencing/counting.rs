@@ -3,6 +3,7 @@
 use super::{
     SOON, assert_no_locks, connect, counter, counters, fence, ms, number, set_counter, soon,
 };
+use crate::support::connect_all;
 use quorumlock::{Answer, ErrorKind, FaultKind, Fence, Redlock, Released};
 use quorumlock_masters::{Fleet, Network, Rule, Server};
 use std::sync::{Arc, Mutex};
@@ -10,7 +11,7 @@ use std::sync::{Arc, Mutex};
 #[tokio::test]
 async fn numbers_begin_at_one_and_grow_by_one_where_counters_agree() {
     let fleet = Fleet::start(3);
-    let redlock = Redlock::connect(fleet.urls()).await.unwrap();
+    let redlock = connect_all(fleet.urls()).await;
     redlock.status("warm").await.unwrap();
     for expected in 1..=20 {
         let guard = redlock
@@ -98,13 +99,7 @@ async fn numbers_grow_in_the_order_of_holding() {
         let seen = Arc::clone(&seen);
         clients.push(tokio::spawn(async move {
             for _ in 0..40 {
-                let guard = redlock
-                    .lock("a")
-                    .fenced()
-                    .wait(SOON)
-                    .acquire()
-                    .await
-                    .unwrap();
+                let guard = redlock.lock("a").fenced().acquire().await.unwrap();
                 seen.lock().unwrap().push(number(&guard));
                 assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
             }
@@ -130,7 +125,7 @@ async fn numbers_grow_in_the_order_of_holding() {
 #[tokio::test]
 async fn a_counter_that_cannot_count_grants_nothing() {
     let fleet = Fleet::start(3);
-    let redlock = Redlock::connect(fleet.urls()).await.unwrap();
+    let redlock = connect_all(fleet.urls()).await;
     redlock.status("warm").await.unwrap();
     // A resource of its own each time: the background still raises the counters of the last.
     let check = async |name: &str, how: &str, value: &str| {
@@ -181,7 +176,7 @@ async fn a_counter_that_cannot_count_grants_nothing() {
 #[tokio::test]
 async fn case_36_out_of_memory_counts_nothing() {
     let fleet = Fleet::start(1);
-    let redlock = Redlock::connect(fleet.urls()).await.unwrap();
+    let redlock = connect_all(fleet.urls()).await;
     let guard = redlock
         .lock("a")
         .fenced()

@@ -1,6 +1,7 @@
 //! Numbers of sets, of locks that are handed over, and those that are raised by hand.
 
 use super::{SOON, assert_no_locks, connect, counters, fence, number, set_counter, soon};
+use crate::support::connect_all;
 use quorumlock::{BadInput, Error, ErrorKind, Fence, Parts, Redlock, Released};
 use quorumlock_masters::{Fleet, Network, Relay, Rule};
 use std::error::Error as _;
@@ -61,7 +62,7 @@ async fn each_resource_of_a_set_has_its_own_number() {
 #[tokio::test]
 async fn parts_carry_the_numbers() {
     let fleet = Fleet::start(3);
-    let redlock = Redlock::connect(fleet.urls()).await.unwrap();
+    let redlock = connect_all(fleet.urls()).await;
     let guard = redlock
         .lock_all(["b", "a"])
         .fenced()

@@ -12,6 +12,7 @@ mod handing;
 mod paused;
 mod rounds;
 
+use crate::support::connect_all;
 use crate::support::ms;
 use quorumlock::{Fence, Guard, Redlock};
 use quorumlock_masters::{Fleet, Network, Request, Server, eventually};
@@ -22,7 +23,7 @@ const SOON: Duration = ms(3_000);
 
 /// A handle that is connected to every master through its relay.
 async fn connect(network: &Network) -> Redlock {
-    let redlock = Redlock::connect(network.relay_urls()).await.unwrap();
+    let redlock = connect_all(network.relay_urls()).await;
     let status = redlock.status("warm").await.unwrap();
     assert_eq!(status.answered(), network.relays.len());
     redlock
@@ -77,12 +78,6 @@ fn number(guard: &Guard) -> u64 {
 }
 
 /// Waits, without stopping the runtime, until the condition holds.
-async fn soon(mut condition: impl FnMut() -> bool) -> bool {
-    for _ in 0..1_500 {
-        if condition() {
-            return true;
-        }
-        tokio::time::sleep(ms(2)).await;
-    }
-    false
+async fn soon(condition: impl FnMut() -> bool) -> bool {
+    crate::support::eventually(SOON, condition).await
 }

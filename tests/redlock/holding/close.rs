@@ -24,7 +24,7 @@ async fn close_drains_what_is_under_way() {
     let took = watch.elapsed();
     assert!(left.is_empty() && left.deletes() == 0, "{left:?}");
     assert!(took >= ms(15), "answers take 30 ms; closed after {took:?}");
-    assert!(took <= ms(500), "drained only after {took:?}");
+    assert!(took < ms(2_000), "close waited for its timeout");
     assert_eq!(network.total_keys(), 0, "closed with keys left");
 
     for error in [

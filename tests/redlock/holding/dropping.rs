@@ -4,6 +4,7 @@
 //! that lives on, and with the guard as the last that keeps the handle alive.
 
 use super::support::ms;
+use crate::support::connect_all;
 use quorumlock::{Guard, Redlock};
 use quorumlock_masters::{Fleet, Stopwatch};
 use std::cell::RefCell;
@@ -13,15 +14,15 @@ use tokio::runtime::{Builder, Runtime};
 
 /// A drop hangs for 50 ms at most; the rest is for a busy machine.
 const DROP: Duration = ms(50 + 200);
-/// A key is gone after 200 ms; the rest is for a busy machine.
-const GONE: Duration = ms(200 + 400);
+/// Far below the TTL.
+const GONE: Duration = super::support::SOON;
 
 fn current_thread() -> Runtime {
     Builder::new_current_thread().enable_all().build().unwrap()
 }
 
 async fn acquire(fleet: &Fleet, key: &str) -> (Redlock, Guard) {
-    let redlock = Redlock::connect(fleet.urls()).await.unwrap();
+    let redlock = connect_all(fleet.urls()).await;
     let guard = redlock.lock(key).acquire().await.unwrap();
     let everywhere = || fleet.holders(key).len() == 3;
     while !everywhere() {

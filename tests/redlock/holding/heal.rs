@@ -111,10 +111,11 @@ async fn a_heal_that_is_under_way_does_not_survive_the_release() {
     let third = &network.relays[2];
     third.clear_log();
     // Its answer, that the key is missing, comes when what follows it is held.
-    third.answers(Rule::Delay(ms(60)));
+    third.answers(Rule::Hold);
     guard.extend(ms(20_000)).await.unwrap();
-    assert!(third.wait_for(SOON, is_extension).is_some());
+    assert!(eventually(SOON, || !monitor.lines_of("GET").is_empty()));
     third.requests(Rule::Hold);
+    third.answers(Rule::Pass);
     assert!(third.wait_for(SOON, is_set).is_some(), "nothing was healed");
     let_go(&guard).await;
     pause(ms(100));

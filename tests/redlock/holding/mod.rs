@@ -1,8 +1,7 @@
 //! A held lock under faults: extension, loss, cancelled work, release, rollback, hand-over.
 //!
 //! Each test starts masters of its own, most of them behind relays that delay, hold, lose or cut
-//! one direction. What is bounded in time is bounded with room for a slow and busy machine; the
-//! tests that need quiet are in `tests/redlock/deadlines`.
+//! one direction.
 
 mod adopt;
 mod burst;

@@ -1,8 +1,8 @@
 //! What these tests share: masters behind relays, a draw with a fixed seed, looks at what was sent.
 
-pub(crate) use crate::support::ms;
+pub(crate) use crate::support::{late, ms};
 use quorumlock::{Guard, Redlock, Released};
-use quorumlock_masters::{Fleet, MARKER, Request, Server, Stopwatch, eventually, lateness};
+use quorumlock_masters::{Fleet, MARKER, Request, Server, Stopwatch, eventually};
 use std::future::{Future, poll_fn};
 use std::ops::Deref;
 use std::pin::pin;
@@ -11,11 +11,6 @@ use std::time::Duration;
 
 /// Within this time an undo that nothing hinders is done, on a busy machine too.
 pub(crate) const SOON: Duration = ms(1_500);
-/// How late a wake-up may be: what a quiet machine needs, and more while this one is busy.
-pub(crate) fn late() -> Duration {
-    ms(50) + 4 * lateness()
-}
-
 /// Real masters behind relays, and handles on them.
 pub(crate) struct Network(quorumlock_masters::Network);
 

@@ -1,6 +1,7 @@
 //! The watchdog keeps a lock alive: past errors, past blocked workers, and no longer than asked.
 
 use super::support::{Dropped, Network, SOON, is_extension, is_set, late, let_go, ms};
+use crate::support::connect_all;
 use quorumlock::{Builder, ErrorKind, Loss, Redlock};
 use quorumlock_masters::{Fleet, Server, Stopwatch, eventually, pause};
 use std::sync::{Arc, Barrier};
@@ -12,7 +13,7 @@ async fn case_10_servers_that_are_busy_do_not_end_the_watchdog() {
     const TTL: Duration = ms(3_600);
     let patience = ["--busy-reply-threshold", "20"];
     let fleet = Fleet::with(3, |_| Server::builder().args(patience)).unwrap();
-    let redlock = Redlock::connect(fleet.urls()).await.unwrap();
+    let redlock = connect_all(fleet.urls()).await;
     let guard = redlock.lock("a").ttl(TTL).acquire().await.unwrap();
     tokio::time::sleep(ms(1_000)).await;
     let busy = || {

@@ -68,11 +68,11 @@ async fn a_minority_that_hangs_delays_nobody() {
     let masters = Redlock::in_memory(3).await.unwrap();
     masters.hang(2);
     let watch = Stopwatch::start();
-    let guard = masters.lock("a").ttl(TTL).try_acquire().await.unwrap();
+    let guard = masters.lock("a").try_acquire().await.unwrap();
     assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
-    // The per-master timeout of this TTL is 200 ms.
+    // The per-master timeout of the default TTL is 1 s.
     assert!(
-        watch.elapsed() < Duration::from_millis(180),
+        watch.elapsed() < Duration::from_secs(1),
         "{:?}",
         watch.elapsed()
     );

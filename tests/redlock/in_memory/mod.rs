@@ -29,13 +29,6 @@ async fn is_empty(masters: &InMemory) -> bool {
     eventually(|| masters.keys().is_empty()).await
 }
 
-async fn eventually(mut condition: impl FnMut() -> bool) -> bool {
-    let watch = quorumlock_masters::Stopwatch::start();
-    while !condition() {
-        if watch.elapsed() > SOON {
-            return false;
-        }
-        tokio::time::sleep(Duration::from_millis(2)).await;
-    }
-    true
+async fn eventually(condition: impl FnMut() -> bool) -> bool {
+    crate::support::eventually(SOON, condition).await
 }

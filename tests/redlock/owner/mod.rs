@@ -12,6 +12,7 @@ mod nesting;
 mod tasks;
 mod without;
 
+use crate::support::connect_all;
 use crate::support::ms;
 use quorumlock::{Error, ErrorKind, Guard, Redlock};
 use quorumlock_masters::{Fleet, eventually};
@@ -21,7 +22,7 @@ use std::time::Duration;
 const SOON: Duration = ms(3_000);
 
 async fn connect(fleet: &Fleet) -> Redlock {
-    let redlock = Redlock::connect(fleet.urls()).await.unwrap();
+    let redlock = connect_all(fleet.urls()).await;
     let status = redlock.status("warm").await.unwrap();
     assert_eq!(status.answered(), fleet.iter().count());
     redlock

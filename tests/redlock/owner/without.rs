@@ -1,6 +1,7 @@
 //! Without an owner a second acquisition is an ordinary waiter, which is told whose lock it is.
 
 use super::{SOON, assert_no_keys, connect, ms};
+use crate::support::connect_all;
 use quorumlock::{ErrorKind, Redlock};
 use quorumlock_masters::Fleet;
 use std::sync::Arc;
@@ -87,11 +88,14 @@ async fn what_is_in_the_way_of_a_set_is_not_what_we_hold_of_it() {
     let (redlock, stranger) = (connect(&fleet).await, connect(&fleet).await);
     let ours = redlock.lock("b").acquire().await.unwrap();
     let theirs = stranger.lock("a").acquire().await.unwrap();
+    fleet.assert_key_on_all("a", SOON);
+    fleet.assert_key_on_all("b", SOON);
     let both = redlock.lock_all(["a", "b"]);
     let error = both.clone().try_acquire().await.unwrap_err();
     assert_eq!(error.in_the_way(), Some(&b"a"[..]));
     assert!(error.is_held() && !error.held_by_this_handle(), "{error}");
     theirs.release().await.unwrap();
+    fleet.assert_no_key("a", SOON);
     // Whoever listens hears the same as the caller.
     let told = Arc::new(AtomicBool::new(false));
     let heard = Arc::clone(&told);
@@ -109,7 +113,7 @@ async fn what_is_in_the_way_of_a_set_is_not_what_we_hold_of_it() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn holder_matches_the_reported_key_when_masters_name_different_keys() {
     let network = quorumlock_masters::Network::start(3);
-    let redlock = Redlock::connect(network.relay_urls()).await.unwrap();
+    let redlock = connect_all(network.relay_urls()).await;
     let _ours = redlock.lock("b").acquire().await.unwrap();
     assert!(quorumlock_masters::eventually(SOON, || network
         .holders("b")

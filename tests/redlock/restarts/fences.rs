@@ -4,6 +4,7 @@
 //! of so short a TTL is not what this is about.
 
 use super::{SOON, T, connect, is_quarantined, ms, secs, until};
+use crate::support::await_admission;
 use quorumlock::{Answer, Error, Guard, Membership, Redlock, Restarts};
 use quorumlock_masters::{Close, Fleet, Network, Server, Stopwatch, eventually};
 
@@ -22,6 +23,21 @@ fn set_counter(server: &Server, number: &str) {
 async fn fenced(redlock: &Redlock) -> Guard {
     let lock = redlock.lock("a").ttl(T).wait(SOON).fenced();
     lock.acquire().await.unwrap()
+}
+
+/// Locks until this master has a restored counter; a single acquisition may be decided without it.
+async fn restore_counter(redlock: &Redlock, server: &Server) {
+    crate::support::completes(async {
+        loop {
+            let guard = fenced(redlock).await;
+            let caught_up =
+                || guard.grants() == 3 && counter(server) >= guard.fence().unwrap().number();
+            if eventually(ms(200), caught_up) {
+                break;
+            }
+        }
+    })
+    .await;
 }
 
 /// Restarts these masters, and waits until their votes count again.
@@ -87,7 +103,7 @@ async fn r25_a_lost_counter_gives_no_number_twice() {
     assert!(number.number() > 5, "{number}");
     assert!(!guard.fence_may_repeat());
     drop(guard);
-    assert!(eventually(SOON, || counter(&fleet[0]) >= 5));
+    restore_counter(&redlock, &fleet[0]).await;
     // It is whole from now on.
     let guard = fenced(&redlock).await;
     assert!(guard.fence().unwrap() > number);
@@ -154,6 +170,7 @@ async fn r25_restarts_one_after_the_other_do_not_make_numbers_repeat() {
         assert!(guard.fence() > last, "after {round} restarts");
         last = guard.fence();
         drop(guard);
+        restore_counter(&redlock, &fleet[(round + 2) % 3]).await;
         restart(&fleet, &redlock, &[round]).await;
     }
     let no_notes = [
@@ -165,7 +182,8 @@ async fn r25_restarts_one_after_the_other_do_not_make_numbers_repeat() {
     let user = [&["ACL", "SETUSER", "default"][..], &no_notes].concat();
     fleet[2].command(&user).unwrap();
     let redlock = connect(&fleet.urls(), Restarts::Guarded, T).await;
-    drop(fenced(&redlock).await);
+    restore_counter(&redlock, &fleet[2]).await;
+    fleet.assert_no_key("a", SOON);
     fleet[0].pause();
     let guard = fenced(&redlock).await;
     assert!(guard.fence() > last && !guard.fence_may_repeat());
@@ -200,6 +218,7 @@ async fn r25_who_is_admitted_by_hand_may_lack_counters() {
     let by_hand = connect(&of(&[0, 1, 2]), Restarts::Off, secs(60)).await;
     by_hand.admit_masters(&[]).await.unwrap();
     let redlock = connect(&of(&[0, 1, 2]), Restarts::Strict, secs(60)).await;
+    await_admission(&redlock).await;
     let guard = redlock.lock("a").fenced().try_acquire().await.unwrap();
     assert!(!guard.fence_may_repeat());
     guard.release().await.unwrap();
@@ -213,6 +232,7 @@ async fn r25_who_is_admitted_by_hand_may_lack_counters() {
     }
     let builder = Redlock::builder().masters(of(&[2, 3, 4]));
     let redlock = builder.attempt_timeout(SOON).connect().await.unwrap();
+    await_admission(&redlock).await;
     assert_eq!(redlock.memberships(), [Membership::Member; 3]);
     let guard = redlock.lock("a").fenced().try_acquire().await.unwrap();
     assert!(guard.fence_may_repeat(), "{:?}", guard.fence());
@@ -245,7 +265,7 @@ async fn a_thousand_numbers_grow_while_minorities_are_wiped() {
         let (mut own, mut back) = (0, 0);
         while own < share || back < 3 {
             let standing = redlock.memberships()[victim];
-            assert!(watch.elapsed() < SOON, "{standing:?}");
+            assert!(back > 0 || watch.elapsed() < SOON, "{standing:?}");
             kept_out |= is_quarantined(standing);
             back += usize::from(kept_out && standing == Membership::Member);
             let asked = redlock.lock("a").ttl(ms(900)).fenced().wait(SOON);

@@ -103,11 +103,26 @@ fn restart_under_load(test: &str, restarts: Restarts) -> Option<Seen> {
     }
     let mut seen = Seen::default();
     for round in 0..ROUNDS {
-        pause(ms(1_900));
-        for step in [0, 1] {
-            seen.kills.push(since_boot());
-            fleet[(round + step) % 3].restart();
-        }
+        pause(ms(1_300));
+        // Restart at the start of a turn, while a second holder still has time to overlap with it.
+        let survivor = &fleet[(round + 2) % 3];
+        let fresh = || {
+            survivor
+                .pttl("a")
+                .is_some_and(|left| (T * 8 / 10..T * 19 / 20).contains(&left))
+                && fleet.holders("a").len() >= 2
+        };
+        assert!(
+            quorumlock_masters::eventually(super::SOON, fresh),
+            "nobody acquires the lock"
+        );
+        std::thread::scope(|scope| {
+            for step in [0, 1] {
+                let server = &fleet[(round + step) % 3];
+                seen.kills.push(since_boot());
+                scope.spawn(|| server.restart());
+            }
+        });
     }
     pause(ms(1_500));
     for client in &mut clients {

@@ -1,6 +1,7 @@
 //! What stands in the markers, and what becomes of a master whose marker is lost, foreign or hidden.
 
 use super::{SOON, T, connect, faults, is_quarantined, marker, ms, secs, until};
+use crate::support::await_admission;
 use quorumlock::{ErrorKind, FaultKind, Membership, Restarts};
 use quorumlock_masters::{Fleet, Server, eventually};
 
@@ -57,6 +58,7 @@ async fn r25_a_watchful_handle_voids_the_count_of_a_flushed_master() {
 async fn r25_a_flush_is_seen_at_the_next_connection() {
     let fleet = Fleet::start(3);
     let first = connect(&fleet.urls(), Restarts::Guarded, secs(60)).await;
+    await_admission(&first).await;
     fleet[0].command(&["FLUSHALL"]).unwrap();
     assert_eq!(first.memberships(), [Membership::Member; 3]);
     let next = connect(&fleet.urls(), Restarts::Guarded, secs(60)).await;

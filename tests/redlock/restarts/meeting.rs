@@ -1,6 +1,7 @@
 //! New deployments: usable at once by all who meet them, unless one is down or that is not wanted.
 
 use super::{SOON, T, connect, faults, is_quarantined, marker, secs, until};
+use crate::support::await_admission;
 use quorumlock::{Answer, ErrorKind, FaultKind, MasterAnswer, Membership, Released, Restarts};
 use quorumlock_masters::{Fleet, Stopwatch, eventually};
 
@@ -9,6 +10,7 @@ async fn r25_a_new_deployment_is_used_at_once() {
     for count in [1, 3, 5] {
         let fleet = Fleet::start(count);
         let redlock = connect(&fleet.urls(), Restarts::Guarded, secs(60)).await;
+        await_admission(&redlock).await;
         let guard = redlock.lock("a").try_acquire().await.unwrap();
         assert!(eventually(SOON, || fleet.holders("a").len() == count));
         assert_eq!(redlock.memberships(), vec![Membership::Member; count]);
@@ -43,6 +45,7 @@ async fn r25_a_new_deployment_is_used_at_once_by_all_who_meet_it() {
     }
     assert!(watch.elapsed() < secs(20), "{:?}", watch.elapsed());
     let redlock = connect(&urls, Restarts::Guarded, secs(60)).await;
+    crate::support::await_admission(&redlock).await;
     assert_eq!(redlock.memberships(), [Membership::Member; 3]);
 }
 

@@ -1,6 +1,7 @@
 //! Acquiring a set: all or none on every master and in all, by one command each, whatever order.
 
 use super::{SOON, assert_no_keys, await_everywhere, connect, creates, ms};
+use crate::support::connect_all;
 use quorumlock::{ErrorKind, FaultKind, Redlock, Released};
 use quorumlock_masters::{Fleet, Monitor, Network, Rule, Server, Stopwatch, eventually};
 use std::future::{Future, poll_fn};
@@ -21,7 +22,7 @@ fn of_clients(monitor: &Monitor) -> Vec<String> {
 #[tokio::test]
 async fn a_set_is_one_command_a_master() {
     let fleet = Fleet::start(3);
-    let redlock = Redlock::connect(fleet.urls()).await.unwrap();
+    let redlock = connect_all(fleet.urls()).await;
     redlock.status("warm").await.unwrap();
     let monitors: Vec<_> = fleet.iter().map(|of| of.monitor().unwrap()).collect();
     let set = ["c", "a", "b"];
@@ -84,7 +85,7 @@ async fn a_partial_denial_leaves_nothing() {
 #[tokio::test]
 async fn a_denied_set_writes_nothing() {
     let fleet = Fleet::start(1);
-    let redlock = Redlock::connect(fleet.urls()).await.unwrap();
+    let redlock = connect_all(fleet.urls()).await;
     let holder = redlock.lock("c").acquire().await.unwrap();
     let monitor = fleet[0].monitor().unwrap();
     let asked = redlock.lock_all(["a", "b", "c"]);
@@ -196,7 +197,7 @@ async fn opposite_orders_make_progress() {
 #[tokio::test]
 async fn only_shared_resources_exclude() {
     let fleet = Fleet::start(3);
-    let redlock = Redlock::connect(fleet.urls()).await.unwrap();
+    let redlock = connect_all(fleet.urls()).await;
     let one = redlock.lock_all(["a", "b"]).acquire().await.unwrap();
     let two = redlock.lock_all(["c", "d"]).try_acquire().await.unwrap();
     let error = redlock.lock_all(["d", "e"]).try_acquire().await;
@@ -247,8 +248,8 @@ async fn case_09_a_dropped_acquisition_of_a_set_leaves_no_key() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_set_that_waits_keeps_nobody_from_the_rest() {
     let fleet = Fleet::start(3);
-    let redlock = Redlock::connect(fleet.urls()).await.unwrap();
-    let stranger = Redlock::connect(fleet.urls()).await.unwrap();
+    let redlock = connect_all(fleet.urls()).await;
+    let stranger = connect_all(fleet.urls()).await;
     for holder in [&redlock, &stranger] {
         let first = holder.lock("a").acquire().await.unwrap();
         // One that waits for the first resource alone, before the set.

@@ -1,6 +1,7 @@
 //! A set's release, its hand-over, and what is left where some of it was not ours any more.
 
 use super::{SOON, assert_no_keys, await_everywhere, connect, ms};
+use crate::support::connect_all;
 use quorumlock::{Parts, Redlock, Released, Verdict};
 use quorumlock_masters::{Fleet, Network, Rule, eventually};
 
@@ -10,7 +11,7 @@ const SET: [&str; 3] = ["c", "a", "b"];
 #[tokio::test]
 async fn was_ours_means_all_of_it_on_a_quorum() {
     let fleet = Fleet::start(3);
-    let redlock = Redlock::connect(fleet.urls()).await.unwrap();
+    let redlock = connect_all(fleet.urls()).await;
     redlock.status("warm").await.unwrap();
     let check = async |thefts: &[(usize, &str)], expected| {
         let guard = redlock.lock_all(SET).acquire().await.unwrap();
@@ -38,7 +39,7 @@ async fn was_ours_means_all_of_it_on_a_quorum() {
 #[tokio::test]
 async fn another_type_hinders_no_deletion() {
     let fleet = Fleet::start(1);
-    let redlock = Redlock::connect(fleet.urls()).await.unwrap();
+    let redlock = connect_all(fleet.urls()).await;
     let guard = redlock.lock_all(SET).acquire().await.unwrap();
     drop(fleet[0].command(&["DEL", "a"]).unwrap());
     drop(fleet[0].command(&["RPUSH", "a", "x"]).unwrap());
@@ -50,8 +51,8 @@ async fn another_type_hinders_no_deletion() {
 #[tokio::test]
 async fn a_set_is_handed_over_and_adopted() {
     let fleet = Fleet::start(3);
-    let one = Redlock::connect(fleet.urls()).await.unwrap();
-    let other = Redlock::connect(fleet.urls()).await.unwrap();
+    let one = connect_all(fleet.urls()).await;
+    let other = connect_all(fleet.urls()).await;
     let guard = one.lock_all(SET).acquire().await.unwrap();
     await_everywhere(&fleet, &SET);
     let parts = guard.into_parts();
@@ -123,7 +124,7 @@ async fn case_14_a_cut_release_of_a_set_is_finished() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r21_sets_that_share_a_resource_keep_its_order() {
     let fleet = Fleet::start(3);
-    let redlock = Redlock::connect(fleet.urls()).await.unwrap();
+    let redlock = connect_all(fleet.urls()).await;
     redlock.status("warm").await.unwrap();
     let elsewhere = redlock.clone();
     let (ask, asked) = std::sync::mpsc::channel::<tokio::sync::oneshot::Sender<()>>();

@@ -9,21 +9,17 @@ mod holding;
 mod letting_go;
 mod naming;
 
-use crate::support::ms;
+use crate::support::connect_all;
+use crate::support::{late, ms};
 use quorumlock::{Guard, Redlock};
-use quorumlock_masters::{Fleet, Network, Request, Server, Stopwatch, eventually, lateness};
+use quorumlock_masters::{Fleet, Network, Request, Server, Stopwatch, eventually};
 use std::time::Duration;
 
 /// Within this time what nothing hinders is done, on a busy machine too.
 const SOON: Duration = ms(3_000);
-/// How late a wake-up may be: what a quiet machine needs, and more while this one is busy.
-fn late() -> Duration {
-    ms(50) + 4 * lateness()
-}
-
 /// A handle that is connected to every master through its relay.
 async fn connect(network: &Network) -> Redlock {
-    let redlock = Redlock::connect(network.relay_urls()).await.unwrap();
+    let redlock = connect_all(network.relay_urls()).await;
     let status = redlock.status("warm").await.unwrap();
     assert_eq!(status.answered(), network.relays.len());
     redlock

@@ -1,6 +1,7 @@
 //! Which sets can be asked for, in which order they come back, and what an error names (case 31).
 
 use super::{SOON, assert_no_keys, await_everywhere, creates, ms, names};
+use crate::support::connect_all;
 use quorumlock::{Answer, BadInput, Error, ErrorKind, Parts, Redlock, Released, Verdict};
 use quorumlock_masters::{Fleet, ScriptedMaster, Stopwatch};
 use std::error::Error as _;
@@ -52,7 +53,7 @@ async fn case_31_impossible_sets_are_refused_before_a_byte_is_sent() {
 #[tokio::test]
 async fn case_31_sets_of_any_bytes_in_the_callers_order() {
     let fleet = Fleet::start(3);
-    let redlock = Redlock::connect(fleet.urls()).await.unwrap();
+    let redlock = connect_all(fleet.urls()).await;
     let long = vec![b'z'; 1024 * 1024];
     let set: [&[u8]; 6] = [
         b"\x00\xff\x0a\x0d ",
@@ -114,7 +115,8 @@ async fn a_denial_names_the_resource() {
         .await
         .unwrap();
     redlock.status("warm").await.unwrap();
-    let holder = redlock.lock("b").acquire().await.unwrap();
+    let stranger = connect_all(fleet.urls()).await;
+    let holder = stranger.lock("p:b").acquire().await.unwrap();
     await_everywhere(&fleet, &["p:b"]);
     for (set, fenced) in [(["a", "b", "c"], false), (["c", "b", "a"], true)] {
         let asked = redlock.lock_all(set).wait(ms(500));
@@ -161,7 +163,7 @@ async fn a_denial_names_the_resource() {
 #[tokio::test]
 async fn a_key_that_is_no_lock_is_named() {
     let fleet = Fleet::start(3);
-    let redlock = Redlock::connect(fleet.urls()).await.unwrap();
+    let redlock = connect_all(fleet.urls()).await;
     for strange in [["RPUSH", "b", "x"], ["SET", "b", "for ever"]] {
         for server in fleet.iter() {
             drop(server.command(&strange).unwrap());

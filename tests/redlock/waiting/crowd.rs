@@ -1,6 +1,6 @@
 //! Many processes that want one lock do not split its votes: it keeps changing hands (R13).
 
-use super::{SOON, alone, calls};
+use super::{SOON, block_on, calls};
 use quorumlock::Redlock;
 use quorumlock_masters::Fleet;
 
@@ -43,7 +43,7 @@ async fn sets(one_first: bool) -> u64 {
 
 #[test]
 fn many_processes_keep_handing_a_lock_on_without_splitting_its_votes() {
-    alone(async {
+    block_on(async {
         // Most who are woken are refused by one master, and leave the others' votes to the next holder.
         let (with, without) = (sets(true).await, sets(false).await);
         assert!(

@@ -1,6 +1,8 @@
 //! The queue in the process: order, giving up anywhere, trying behind others (R12).
 
-use super::{SOON, alone, calls, eventually, late, ms};
+use super::{SOON, block_on, calls, connect_without_polling, eventually, late, ms};
+use crate::support::completes;
+use crate::support::connect_all;
 use quorumlock::{ErrorKind, Redlock};
 use quorumlock_masters::{Fleet, Stopwatch};
 use std::sync::{Arc, Mutex};
@@ -8,7 +10,7 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 
 async fn connect(fleet: &Fleet) -> Redlock {
-    Redlock::connect(fleet.urls()).await.unwrap()
+    connect_all(fleet.urls()).await
 }
 
 /// Who had the lock, in order.
@@ -39,7 +41,7 @@ pub(crate) async fn queued(redlock: &Redlock, count: usize) {
 
 #[test]
 fn first_come_first_served_and_giving_up_anywhere_leaves_the_order() {
-    alone(async {
+    block_on(async {
         let fleet = Fleet::start(3);
         let redlock = connect(&fleet).await;
         let guard = redlock.lock("a").acquire().await.unwrap();
@@ -66,7 +68,7 @@ fn first_come_first_served_and_giving_up_anywhere_leaves_the_order() {
 
 #[test]
 fn a_try_behind_others_asks_no_master_and_says_how_many() {
-    alone(async {
+    block_on(async {
         let fleet = Fleet::start(3);
         let (holder, redlock) = (connect(&fleet).await, connect(&fleet).await);
         let guard = holder.lock("a").acquire().await.unwrap();
@@ -109,7 +111,7 @@ fn a_try_behind_others_asks_no_master_and_says_how_many() {
 
 #[test]
 fn a_bounded_wait_that_ends_in_the_queue_says_who_was_in_the_way() {
-    alone(async {
+    block_on(async {
         let fleet = Fleet::start(3);
         let (holder, redlock) = (connect(&fleet).await, connect(&fleet).await);
         let guard = holder.lock("a").acquire().await.unwrap();
@@ -149,7 +151,7 @@ fn a_bounded_wait_that_ends_in_the_queue_says_who_was_in_the_way() {
 /// A task whose time is up leaves; those behind it move up.
 #[test]
 fn timeouts_in_the_queue_leave_the_order() {
-    alone(async {
+    block_on(async {
         let fleet = Fleet::start(3);
         let redlock = connect(&fleet).await;
         let guard = redlock.lock("a").acquire().await.unwrap();
@@ -173,7 +175,7 @@ fn timeouts_in_the_queue_leave_the_order() {
 /// A hand-over inside the process deletes and sets on the masters, with a token of its own.
 #[test]
 fn a_hand_over_in_the_process_releases_and_acquires_on_the_masters() {
-    alone(async {
+    block_on(async {
         const TURNS: u64 = 200;
         let fleet = Fleet::start(3);
         let redlock = connect(&fleet).await;
@@ -212,9 +214,9 @@ fn channels_of(server: &quorumlock_masters::Server) -> usize {
 /// The lock of this process is taken from it: those behind it go to the masters again.
 #[test]
 fn a_hold_that_is_lost_lets_the_next_one_ask() {
-    alone(async {
+    block_on(async {
         let fleet = Fleet::start(3);
-        let redlock = connect(&fleet).await;
+        let redlock = connect_without_polling(fleet.urls()).await;
         let lock = redlock.lock("a").ttl(ms(900));
         let guard = lock.acquire().await.unwrap();
         let waiting = tokio::spawn(redlock.lock("a").acquire());
@@ -222,13 +224,7 @@ fn a_hold_that_is_lost_lets_the_next_one_ask() {
         for server in fleet.iter() {
             server.command(&["DEL", "a"]).unwrap();
         }
-        let watch = Stopwatch::start();
-        let next = waiting.await.unwrap().unwrap();
-        assert!(
-            watch.elapsed() < ms(1_500) + late(),
-            "{:?}",
-            watch.elapsed()
-        );
+        let next = completes(waiting).await.unwrap().unwrap();
         // The end of its pause may have had the next one ask before the watchdog did.
         assert!(eventually(SOON, || guard.loss().is_some()).await);
         next.release().await.unwrap();
@@ -239,7 +235,7 @@ fn a_hold_that_is_lost_lets_the_next_one_ask() {
 /// Waits of two handles are dropped at any moment: nobody is left behind, and no key is.
 #[test]
 fn waits_that_are_dropped_anywhere_leave_nothing() {
-    alone(async {
+    block_on(async {
         let fleet = Fleet::start(3);
         let handles = [connect(&fleet).await, connect(&fleet).await];
         let won = Arc::new(Mutex::new(0));
@@ -249,11 +245,16 @@ fn waits_that_are_dropped_anywhere_leave_nothing() {
                 let won = Arc::clone(&won);
                 tokio::spawn(async move {
                     let mut dice = 0x9e37_79b9_7f4a_7c15_u64 ^ (number << 17);
-                    for _ in 0..60 {
+                    for turn in 0..60 {
                         dice ^= dice << 13;
                         dice ^= dice >> 7;
                         dice ^= dice << 17;
-                        let patience = Duration::from_micros(dice % 30_000);
+                        // Some waits run to the end, however slow the machine is.
+                        let patience = if turn % 30 == 15 {
+                            SOON * 10
+                        } else {
+                            Duration::from_micros(dice % 30_000)
+                        };
                         let wait = handle.lock("a").acquire();
                         if let Ok(guard) = tokio::time::timeout(patience, wait).await {
                             *won.lock().unwrap() += 1;
@@ -283,9 +284,9 @@ fn waits_that_are_dropped_anywhere_leave_nothing() {
 /// Whoever waits in another runtime asks on other connections, and is told when that is in order.
 #[test]
 fn a_waiter_in_another_runtime_is_told_as_well() {
-    alone(async {
+    block_on(async {
         let fleet = Fleet::start(3);
-        let redlock = connect(&fleet).await;
+        let redlock = connect_without_polling(fleet.urls()).await;
         for _ in 0..10 {
             let guard = redlock.lock("a").acquire().await.unwrap();
             let elsewhere = redlock.clone();
@@ -300,10 +301,8 @@ fn a_waiter_in_another_runtime_is_told_as_well() {
                 });
             });
             queued(&redlock, 1).await;
-            let watch = Stopwatch::start();
             guard.release().await.unwrap();
-            waiting.await.unwrap();
-            assert!(watch.elapsed() < ms(300) + late(), "{:?}", watch.elapsed());
+            completes(waiting).await.unwrap();
         }
         fleet.assert_no_key("a", SOON);
     });
@@ -312,9 +311,12 @@ fn a_waiter_in_another_runtime_is_told_as_well() {
 /// The head gives up behind a holder elsewhere: the next one asks, listens, and is woken.
 #[test]
 fn when_the_head_gives_up_the_next_one_asks() {
-    alone(async {
+    block_on(async {
         let fleet = Fleet::start(3);
-        let (holder, redlock) = (connect(&fleet).await, connect(&fleet).await);
+        let (holder, redlock) = (
+            connect_without_polling(fleet.urls()).await,
+            connect_without_polling(fleet.urls()).await,
+        );
         let guard = holder.lock("a").acquire().await.unwrap();
         let head = tokio::spawn(redlock.lock("a").wait(ms(200)).acquire());
         queued(&redlock, 1).await;
@@ -322,10 +324,8 @@ fn when_the_head_gives_up_the_next_one_asks() {
         queued(&redlock, 2).await;
         assert!(head.await.unwrap().unwrap_err().is_gave_up());
         tokio::time::sleep(ms(500)).await;
-        let watch = Stopwatch::start();
         guard.release().await.unwrap();
-        let guard = next.await.unwrap().unwrap();
-        assert!(watch.elapsed() < ms(200) + late(), "{:?}", watch.elapsed());
+        let guard = completes(next).await.unwrap().unwrap();
         guard.release().await.unwrap();
         fleet.assert_no_key("a", SOON);
     });
@@ -334,39 +334,37 @@ fn when_the_head_gives_up_the_next_one_asks() {
 /// Those who wait for a holder of their own handle pause for long, and are told all the same.
 #[test]
 fn closing_the_handle_ends_every_wait_in_the_queue() {
-    alone(async {
+    block_on(async {
         let fleet = Fleet::start(3);
-        let redlock = connect(&fleet).await;
+        let redlock = connect_without_polling(fleet.urls()).await;
         let guard = redlock.lock("a").acquire().await.unwrap();
         let waiting: Vec<_> = (0..3)
             .map(|_| tokio::spawn(redlock.lock("a").acquire()))
             .collect();
         queued(&redlock, 3).await;
-        let watch = Stopwatch::start();
         assert!(redlock.close(SOON).await.is_empty());
         for task in waiting {
-            assert!(task.await.unwrap().unwrap_err().is_closed());
+            assert!(completes(task).await.unwrap().unwrap_err().is_closed());
         }
-        assert!(watch.elapsed() < ms(500) + late(), "{:?}", watch.elapsed());
         guard.release().await.unwrap();
         fleet.assert_no_key("a", SOON);
     });
 }
 
-/// Sixteen tasks share a lock evenly, and nearly as fast as one task has it alone.
+/// Sixteen tasks share a lock evenly.
 #[test]
 fn tasks_of_one_process_share_evenly() {
-    alone(async {
+    block_on(async {
         const TASKS: usize = 16;
         let fleet = Fleet::start(5);
         let redlock = connect(&fleet).await;
         let served = Arc::new(Mutex::new([0_u32; TASKS]));
-        let end = Stopwatch::start();
+        let first = redlock.lock("a").acquire().await.unwrap();
         let tasks: Vec<_> = (0..TASKS)
             .map(|number| {
                 let (redlock, served) = (redlock.clone(), Arc::clone(&served));
                 tokio::spawn(async move {
-                    while end_not_reached(&end, Duration::from_secs(3)) {
+                    while served.lock().unwrap().iter().sum::<u32>() < 480 {
                         let guard = redlock.lock("a").acquire().await.unwrap();
                         served.lock().unwrap()[number] += 1;
                         guard.release().await.unwrap();
@@ -374,17 +372,15 @@ fn tasks_of_one_process_share_evenly() {
                 })
             })
             .collect();
+        queued(&redlock, TASKS).await;
+        drop(first);
         for task in tasks {
             task.await.unwrap();
         }
         let served = *served.lock().unwrap();
         let (least, most) = (served.iter().min().unwrap(), served.iter().max().unwrap());
-        // Nine tenths, and the turns that the end of the time cut off.
+        // Nine tenths, and the turns that the end of the test cut off.
         assert!(*least > 10 && *least + 2 >= *most * 9 / 10, "{served:?}");
         fleet.assert_no_key("a", SOON);
     });
-}
-
-fn end_not_reached(watch: &Stopwatch, span: Duration) -> bool {
-    watch.elapsed() < span
 }

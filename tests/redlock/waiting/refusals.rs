@@ -1,7 +1,8 @@
 //! What a waiter's caller hears while it waits: each refusal, and at its end who was in the way (R14).
 
 use super::queue::queued;
-use super::{SOON, alone, eventually, ms};
+use super::{SOON, block_on, eventually, ms};
+use crate::support::connect_all;
 use quorumlock::{ErrorKind, Redlock};
 use quorumlock_masters::{Fleet, Network, Rule};
 use std::sync::{Arc, Mutex};
@@ -9,10 +10,10 @@ use std::time::Duration;
 
 #[test]
 fn a_wait_tells_its_caller_each_refusal() {
-    alone(async {
+    block_on(async {
         let fleet = Fleet::start(3);
-        let holder = Redlock::connect(fleet.urls()).await.unwrap();
-        let waiter = Redlock::connect(fleet.urls()).await.unwrap();
+        let holder = connect_all(fleet.urls()).await;
+        let waiter = connect_all(fleet.urls()).await;
         let guard = holder.lock("a").acquire().await.unwrap();
         let told = Arc::new(Mutex::new(Vec::new()));
         let heard = Arc::clone(&told);
@@ -32,7 +33,7 @@ fn a_wait_tells_its_caller_each_refusal() {
 /// Who waits first behind its own handle's hold asks no master, and has no answer to pass on.
 #[test]
 fn a_wait_that_ends_behind_our_own_hold_says_that_it_is_held() {
-    alone(async {
+    block_on(async {
         let fleet = Fleet::start(3);
         let long = Duration::from_secs(600);
         let builder = Redlock::builder().masters(fleet.urls()).retry(long, long);
@@ -52,7 +53,7 @@ fn a_wait_that_ends_behind_our_own_hold_says_that_it_is_held() {
 /// Far from its masters a waiter still hears one of them out before it asks the others.
 #[test]
 fn on_a_slow_network_one_denial_is_enough_too() {
-    alone(async {
+    block_on(async {
         let fleet = Fleet::start(3);
         let direct = fleet.urls();
         let network = Network::around(fleet);
@@ -73,9 +74,9 @@ fn on_a_slow_network_one_denial_is_enough_too() {
 /// What loses its expiry while somebody waits is nobody's lock any more, and no wait mends that.
 #[test]
 fn a_key_that_stops_expiring_ends_the_wait() {
-    alone(async {
+    block_on(async {
         let fleet = Fleet::start(3);
-        let redlock = Redlock::connect(fleet.urls()).await.unwrap();
+        let redlock = connect_all(fleet.urls()).await;
         for server in fleet.iter() {
             let set = ["SET", "a", "another", "PX", "700"];
             server.command(&set).unwrap();

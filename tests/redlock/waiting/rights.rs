@@ -1,6 +1,8 @@
 //! Users that may not listen or not tell: wake-ups are off, visibly, and nothing else is (R11).
 
-use super::{SOON, alone, eventually, late, listening, ms};
+use super::{SOON, block_on, connect_without_polling, eventually, late, listening, ms};
+use crate::support::completes;
+use crate::support::connect_all;
 use quorumlock::{FaultKind, Redlock, Released, WakeUps};
 use quorumlock_masters::{Fleet, Server, Stopwatch};
 
@@ -31,10 +33,10 @@ fn connected(server: &Server) -> u64 {
 
 #[test]
 fn without_the_right_to_listen_waiters_pause_and_it_is_told() {
-    alone(async {
+    block_on(async {
         for more in [&[][..], &["+subscribe"], &["+subscribe", "&other:*"]] {
             let fleet = Fleet::start(3);
-            let holder = Redlock::connect(fleet.urls()).await.unwrap();
+            let holder = connect_all(fleet.urls()).await;
             let redlock = connect(&fleet, more).await;
             let guard = holder.lock("a").acquire().await.unwrap();
             let waiting = tokio::spawn(redlock.lock("a").acquire());
@@ -60,16 +62,16 @@ fn without_the_right_to_listen_waiters_pause_and_it_is_told() {
 
 #[test]
 fn one_master_that_forbids_it_leaves_the_others_to_wake() {
-    alone(async {
+    block_on(async {
         let fleet = Fleet::start(3);
-        let holder = Redlock::connect(fleet.urls()).await.unwrap();
+        let holder = connect_all(fleet.urls()).await;
         let rights: &[&str] = &["+subscribe", "+unsubscribe", "&quorumlock:free:*"];
         let urls = [
             user(&fleet[0], rights),
             user(&fleet[1], &[]),
             user(&fleet[2], rights),
         ];
-        let redlock = Redlock::connect(urls).await.unwrap();
+        let redlock = connect_without_polling(urls.into()).await;
         let guard = holder.lock("a").acquire().await.unwrap();
         let waiting = tokio::spawn(redlock.lock("a").acquire());
         let as_expected = || {
@@ -81,11 +83,9 @@ fn one_master_that_forbids_it_leaves_the_others_to_wake() {
             "{:?}",
             redlock.wake_ups()
         );
-        tokio::time::sleep(ms(1_500)).await;
-        let watch = Stopwatch::start();
+        tokio::time::sleep(ms(400)).await;
         guard.release().await.unwrap();
-        let guard = waiting.await.unwrap().unwrap();
-        assert!(watch.elapsed() < ms(100) + late(), "{:?}", watch.elapsed());
+        let guard = completes(waiting).await.unwrap().unwrap();
         guard.release().await.unwrap();
         fleet.assert_no_key("a", SOON);
     });
@@ -94,7 +94,7 @@ fn one_master_that_forbids_it_leaves_the_others_to_wake() {
 /// A publish that is refused changes no release's answer; who waits finds out by pausing.
 #[test]
 fn without_the_right_to_tell_a_release_is_a_release() {
-    alone(async {
+    block_on(async {
         for more in [&[][..], &["+publish"], &["+publish", "&other:*"]] {
             let fleet = Fleet::start(3);
             let holder = connect(&fleet, more).await;
@@ -120,22 +120,21 @@ fn without_the_right_to_tell_a_release_is_a_release() {
 /// With the rights that the documents name, both work.
 #[test]
 fn with_the_rights_that_are_named_waiters_are_woken() {
-    alone(async {
+    block_on(async {
         let fleet = Fleet::start(3);
         let rights = ["+publish", "+subscribe", "&quorumlock:free:*"];
         let (one, other) = (
             connect(&fleet, &rights).await,
-            connect(&fleet, &rights).await,
+            connect_without_polling(fleet.iter().map(|server| user(server, &rights)).collect())
+                .await,
         );
         for _ in 0..3 {
             let guard = one.lock("a").acquire().await.unwrap();
             let waiting = tokio::spawn(other.lock("a").acquire());
             listening(&other).await;
-            tokio::time::sleep(ms(700)).await;
-            let watch = Stopwatch::start();
+            tokio::time::sleep(ms(400)).await;
             guard.release().await.unwrap();
-            let guard = waiting.await.unwrap().unwrap();
-            assert!(watch.elapsed() < ms(100) + late(), "{:?}", watch.elapsed());
+            let guard = completes(waiting).await.unwrap().unwrap();
             guard.release().await.unwrap();
         }
         fleet.assert_no_key("a", SOON);
@@ -145,9 +144,9 @@ fn with_the_rights_that_are_named_waiters_are_woken() {
 /// A server that is full for a moment is listened to when it has room again.
 #[test]
 fn a_server_that_is_full_is_asked_again_soon() {
-    alone(async {
+    block_on(async {
         let fleet = Fleet::start(1);
-        let redlock = Redlock::connect(fleet.urls()).await.unwrap();
+        let redlock = connect_all(fleet.urls()).await;
         let set = ["SET", "a", "another", "PX", "60000"];
         fleet[0].command(&set).unwrap();
         fleet[0]

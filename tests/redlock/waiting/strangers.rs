@@ -1,6 +1,7 @@
 //! Beside another library, whose clients keep the lock busy and tell nobody when they let go.
 
-use super::{alone, eventually, ms};
+use super::{block_on, eventually, ms};
+use crate::support::connect_all;
 use quorumlock::Redlock;
 use quorumlock_masters::{Fleet, pause};
 use std::sync::Arc;
@@ -10,9 +11,9 @@ use std::thread;
 /// Whoever waits for such a lock asks for it as often as the others do, and not every few seconds.
 #[test]
 fn a_lock_that_others_keep_busy_without_a_word_is_asked_for_often() {
-    alone(async {
+    block_on(async {
         let fleet = Arc::new(Fleet::start(3));
-        let redlock = Redlock::connect(fleet.urls()).await.unwrap();
+        let redlock = connect_all(fleet.urls()).await;
         let stop = Arc::new(AtomicBool::new(false));
         let (masters, ended) = (Arc::clone(&fleet), Arc::clone(&stop));
         let hands_over = move |number: u32| {

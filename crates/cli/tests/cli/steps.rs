@@ -68,8 +68,8 @@ fn a_foreign_lock_is_left_alone_unless_forced() {
     steal(&fleet, "k", Duration::from_secs(60));
     output(on(&fleet), words("release k --token mine")).expect(76);
     output(on(&fleet), words("extend k --token mine --ttl 1s")).expect(76);
-    output(on(&fleet), words("acquire k --ttl 1s --no-wait")).expect(75);
-    output(on(&fleet), words("acquire k --ttl 1s --wait 100ms")).expect(75);
+    output(on(&fleet), words("acquire k --ttl 10s --no-wait")).expect(75);
+    output(on(&fleet), words("acquire k --ttl 10s --wait 1s")).expect(75);
     assert_eq!(fleet[1].get("k"), Some(b"a-thief".to_vec()));
     let said = output(on(&fleet), words("release k --force --json"));
     assert_eq!(

@@ -19,18 +19,21 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 /// How late a test may see what has happened: what a quiet machine needs, and more while this one
 /// is busy. What overlaps is found by `thefts.rs`, without a clock.
 pub(crate) fn seen_late() -> Duration {
-    Duration::from_millis(75) + 4 * lateness()
+    (Duration::from_millis(75) + 4 * lateness()).min(Duration::from_secs(1))
 }
 /// Within this, nothing may be left on the masters after a run that released: far less than any TTL of these tests.
 pub(crate) const SOON: Duration = Duration::from_secs(2);
 
 /// The command, without masters, and without any variable that would change what it does.
 pub(crate) fn bare() -> Command {
+    program(env!("CARGO_BIN_EXE_quorumlock"))
+}
+
+/// As [`bare`], for another build of the command.
+pub(crate) fn program(path: &str) -> Command {
     // A test may be started with signals ignored (`./check &`); what is ignored would not be forwarded.
     let mut command = Command::new("env");
-    command
-        .arg("--default-signal")
-        .arg(env!("CARGO_BIN_EXE_quorumlock"));
+    command.arg("--default-signal").arg(path);
     for name in [
         "MASTERS",
         "MASTERS_FILE",

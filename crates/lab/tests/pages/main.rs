@@ -34,14 +34,9 @@ const DARK: Device = Device {
 };
 
 #[test]
+#[ignore = "needs Chromium"]
 fn pages_are_readable_on_every_screen_and_can_be_walked_through() {
-    let Some(program) = browser::find() else {
-        #[expect(clippy::print_stderr, reason = "who runs the tests has to know")]
-        {
-            eprintln!("NOT RUN: there is no chromium in PATH");
-        }
-        return;
-    };
+    let program = browser::find().expect("chromium is in PATH");
     let mut browser = Browser::start(&program);
     for (name, headline) in RUNS {
         let file = write(name, &run(name));

@@ -89,6 +89,13 @@ impl Relay {
         self.rules.send_modify(|rules| rules.answers = rule);
     }
 
+    /// Sets how late the relay reads requests, and returns the previous value.
+    pub(crate) fn replace_lag(&self, mut lag: Duration) -> Duration {
+        self.rules
+            .send_modify(|rules| std::mem::swap(&mut rules.lag, &mut lag));
+        lag
+    }
+
     /// Rules both directions.
     pub fn both(&self, rule: Rule) {
         self.rules

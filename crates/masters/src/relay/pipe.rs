@@ -55,7 +55,14 @@ async fn read(
 ) {
     let mut parser = CommandParser::default();
     let mut buffer = vec![0; 64 * 1024];
+    // A request that takes several reads lags only once.
+    let mut drained = true;
     loop {
+        if drained && way == Way::Requests && !rules.borrow().lag.is_zero() {
+            drop(from.peek(&mut [0]).await);
+            let lag = rules.borrow().lag;
+            tokio::time::sleep(lag).await;
+        }
         let count = match from
             .ready(Interest::READABLE)
             .await
@@ -65,6 +72,7 @@ async fn read(
             Err(_) => 0,
             Ok(count) => count,
         };
+        drained = count < buffer.len();
         let bytes = buffer.get(..count).unwrap_or_default();
         if way == Way::Requests {
             for args in parser.push(bytes) {

@@ -47,6 +47,8 @@ pub(super) struct Rules {
     pub(super) requests: Rule,
     pub(super) answers: Rule,
     pub(super) refuse: bool,
+    /// How long requests stay unread, before the log and the other rules see them.
+    pub(super) lag: Duration,
     /// Connections up to this number are to close.
     pub(super) cut_through: u64,
     pub(super) cut_how: Close,

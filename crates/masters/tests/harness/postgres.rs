@@ -118,9 +118,9 @@ fn a_pooler_passes_queries_on() {
     assert!(pooler.log().contains("listening on"));
 }
 
-/// Plays the test process that is killed: starts a server, says its processes, and waits.
 #[test]
-fn child_of_the_test_below() {
+fn a_killed_test_process_leaves_no_server() {
+    // The test starts itself as the process to kill.
     if let Some(file) = std::env::var_os("QUORUMLOCK_TEST_CHILD") {
         let server = Postgres::start();
         let all = format!("{}\n{}", server.pid(), processes(&server).join("\n"));
@@ -128,15 +128,15 @@ fn child_of_the_test_below() {
         server.pause();
         std::fs::write(file, format!("{folder}\n{all}\n.")).unwrap();
         assert!(!eventually(Duration::from_secs(60), || false));
+        return;
     }
-}
-
-#[test]
-fn a_killed_test_process_leaves_no_server() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("processes");
     let mut child = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "postgres::child_of_the_test_below"])
+        .args([
+            "--exact",
+            "postgres::a_killed_test_process_leaves_no_server",
+        ])
         .env("QUORUMLOCK_TEST_CHILD", &file)
         .stdout(Stdio::null())
         .spawn()

@@ -218,9 +218,9 @@ fn a_fleet_knows_who_has_a_key() {
     fleet.assert_no_key("k", Duration::from_secs(1));
 }
 
-/// Plays the test process that is killed: starts a server, says its number, and waits.
 #[test]
-fn child_of_the_test_below() {
+fn a_killed_test_process_leaves_no_server() {
+    // The test starts itself as the process to kill.
     if std::env::var_os("QUORUMLOCK_TEST_CHILD").is_some() {
         let server = Server::start();
         std::fs::write(
@@ -230,15 +230,12 @@ fn child_of_the_test_below() {
         .unwrap();
         server.pause();
         assert!(!eventually(Duration::from_secs(60), || false));
+        return;
     }
-}
-
-#[test]
-fn a_killed_test_process_leaves_no_server() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("pid");
     let mut child = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "servers::child_of_the_test_below"])
+        .args(["--exact", "servers::a_killed_test_process_leaves_no_server"])
         .env("QUORUMLOCK_TEST_CHILD", &file)
         .env("TMPDIR", folder.path())
         .stdout(Stdio::null())

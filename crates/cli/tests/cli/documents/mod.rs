@@ -13,7 +13,6 @@ mod syntax;
 mod words;
 
 use page::{Block, Mark, Page, pages};
-use std::io::Write as _;
 use std::path::PathBuf;
 
 fn root() -> PathBuf {
@@ -25,12 +24,6 @@ fn report(faults: &[String]) {
     assert!(faults.is_empty(), "\n{}\n", faults.join("\n\n"));
 }
 
-/// Says what did not run, past the test runner, which keeps what a passing test prints to itself.
-fn note(text: &str) {
-    let line = format!("documents: {text}\n");
-    std::io::stderr().write_all(line.as_bytes()).unwrap();
-}
-
 /// Each page in a shell of its own, from top to bottom, on masters that only it can see.
 #[test]
 fn every_shell_block_runs_and_prints_what_is_quoted() {
@@ -38,7 +31,7 @@ fn every_shell_block_runs_and_prints_what_is_quoted() {
     let faults: Vec<String> = std::thread::scope(|scope| {
         let running: Vec<_> = pages
             .iter()
-            .map(|page| scope.spawn(|| session::run(page)))
+            .map(|page| scope.spawn(|| session::run(page, None)))
             .collect();
         let done = running.into_iter().map(|page| page.join().unwrap());
         done.flatten().collect()
@@ -74,6 +67,9 @@ fn check(page: &Page, block: &Block) -> Result<(), String> {
             return Err(format!("nothing tells the reader to save it as {name}"));
         }
     }
+    if !matches!(block.needs(), None | Some("python" | "node" | "go")) {
+        return Err("no test runs blocks that need this tool".to_owned());
+    }
     match block.language.as_str() {
         "sh" if block.is_run() => Ok(()),
         "sh" => syntax::shell(&block.text).and_then(|()| syntax::commands(&block.text)),
@@ -81,7 +77,8 @@ fn check(page: &Page, block: &Block) -> Result<(), String> {
         "python" | "js" | "go" if matches!(block.mark, Mark::None) && page.is_run_here() => {
             Err("it is neither saved as a file nor marked as not run".to_owned())
         }
-        "python" | "js" | "go" => syntax::of_language(block),
+        // Parsed by `check_language`.
+        "python" | "js" | "go" => Ok(()),
         // Its compiler wants the libraries.
         "java" if matches!(block.mark, Mark::NotRun) => Ok(()),
         "json" => syntax::json(&block.text),
@@ -93,4 +90,47 @@ fn check(page: &Page, block: &Block) -> Result<(), String> {
         "toml" | "yaml" | "sql" | "dockerfile" => Ok(()),
         other => Err(format!("no test knows blocks of '{other}'")),
     }
+}
+
+/// Parses every block in this language, and runs the pages that need its tool.
+fn check_language(language: &str, tool: &str) {
+    let mut pages_run = 0;
+    for page in pages() {
+        for block in page
+            .blocks
+            .iter()
+            .filter(|block| block.language == language)
+        {
+            assert_eq!(
+                syntax::of_language(block),
+                Ok(()),
+                "{}:{}",
+                page.path,
+                block.line
+            );
+        }
+        if page.blocks.iter().any(|block| block.needs() == Some(tool)) {
+            report(&session::run(&page, Some(tool)));
+            pages_run += 1;
+        }
+    }
+    assert!(pages_run > 0, "no page needs {tool}");
+}
+
+#[test]
+#[ignore = "needs Python with redis-py"]
+fn python_examples_run() {
+    check_language("python", "python");
+}
+
+#[test]
+#[ignore = "needs Node.js"]
+fn node_examples_run() {
+    check_language("js", "node");
+}
+
+#[test]
+#[ignore = "needs Go"]
+fn go_examples_run() {
+    check_language("go", "go");
 }

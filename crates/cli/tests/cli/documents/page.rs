@@ -4,7 +4,7 @@
 //!
 //! - `<!-- not run: WHY -->`: it names servers or programs that only readers have.
 //! - `<!-- file: NAME -->`: the reader saves it as NAME; blocks below use it.
-//! - `<!-- needs: CONDITION -->`: it is run where this shell command succeeds.
+//! - `<!-- needs: TOOL -->`: it is run by the test for `python`, `node` or `go`, which can be skipped.
 //! - `<!-- same as: PATH -->`: it stands in that file of the repository, which is tested.
 
 use super::root;
@@ -29,6 +29,13 @@ pub(crate) struct Block {
 }
 
 impl Block {
+    pub(crate) fn needs(&self) -> Option<&str> {
+        match &self.mark {
+            Mark::Needs(tool) => Some(tool),
+            _ => None,
+        }
+    }
+
     pub(crate) fn is_run(&self) -> bool {
         self.language == "sh" && matches!(self.mark, Mark::None | Mark::Needs(_))
     }

@@ -4,7 +4,7 @@
 //! `./check`; the masters are stopped here in any case.
 
 use super::page::{Block, Mark, Page, pages};
-use super::{note, root};
+use super::root;
 use crate::support;
 use std::fs;
 use std::path::Path;
@@ -13,14 +13,14 @@ use std::process::{Command, Output, Stdio};
 /// Stands alone on the line before what a block prints.
 const BEGIN: &str = "@@ block ";
 
-/// Runs a page; says what did not go as it tells.
-pub(crate) fn run(page: &Page) -> Vec<String> {
+/// Runs a page, including the blocks that need `tool`; says what did not go as it tells.
+pub(crate) fn run(page: &Page, tool: Option<&str>) -> Vec<String> {
     let folder = tempfile::tempdir().unwrap();
     let mut script = String::from("set -e\nexec 2>&1\n");
     for (place, block) in page.blocks.iter().enumerate() {
         if let Mark::File(name) = &block.mark {
             fs::write(folder.path().join(name), format!("{}\n", block.text)).unwrap();
-        } else if block.is_run() && has_what_it_needs(page, block, folder.path()) {
+        } else if block.is_run() && block.needs().is_none_or(|needed| Some(needed) == tool) {
             script.push_str(&format!("echo '{BEGIN}{place}'\n{}\n", block.text));
         }
     }
@@ -53,24 +53,6 @@ pub(crate) fn run(page: &Page) -> Vec<String> {
         }
     }
     faults
-}
-
-fn has_what_it_needs(page: &Page, block: &Block, folder: &Path) -> bool {
-    let Mark::Needs(condition) = &block.mark else {
-        return true;
-    };
-    let there = shell(folder, condition).status.success();
-    if !there {
-        let (path, line) = (&page.path, block.line);
-        note(&format!("{path}:{line} did not run: no `{condition}` here"));
-    }
-    there
-}
-
-/// Whether this program can be run.
-pub(crate) fn is_there(program: &str) -> bool {
-    let paths = std::env::var_os("PATH").unwrap_or_default();
-    std::env::split_paths(&paths).any(|folder| folder.join(program).is_file())
 }
 
 /// Runs a script in bash, with the command as its readers have it.

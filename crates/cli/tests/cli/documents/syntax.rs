@@ -1,8 +1,7 @@
 //! What can be known of a block without running it: its language's grammar, and the command's own.
 
 use super::page::{Block, Page};
-use super::session::is_there;
-use super::{note, root};
+use super::root;
 use crate::support;
 use std::fs;
 use std::io::{self, Write as _};
@@ -87,7 +86,7 @@ pub(crate) fn shell(text: &str) -> Result<(), String> {
     parsed(Command::new("bash").arg("-n"), text)
 }
 
-/// Python, JavaScript or Go, where its interpreter or formatter is here; parts of programs, too.
+/// Python, JavaScript or Go; parts of programs, too.
 pub(crate) fn of_language(block: &Block) -> Result<(), String> {
     let (program, options): (_, &[&str]) = match block.language.as_str() {
         "python" => (
@@ -97,11 +96,6 @@ pub(crate) fn of_language(block: &Block) -> Result<(), String> {
         "js" => ("node", &["--input-type=module", "--check"]),
         _ => ("gofmt", &["-e"]),
     };
-    if !is_there(program) {
-        let language = &block.language;
-        note(&format!("{language} was not read: no {program} here"));
-        return Ok(());
-    }
     parsed(Command::new(program).args(options), &block.text)
 }
 

@@ -101,6 +101,15 @@ fn masters_that_are_kept_out_stand_below_the_table() {
     fleet[2].restart();
     // Who acquires sees to it that the master has no vote.
     output(on(&fleet), words("acquire other --ttl 50s")).expect(0);
+    // A command can finish at the quorum before it has met the restarted master.
+    let marked = || {
+        output(on(&fleet), words("run third -- true")).expect(0);
+        fleet[2].exists(quorumlock_masters::MARKER)
+    };
+    assert!(quorumlock_masters::eventually(
+        crate::support::PATIENCE,
+        marked
+    ));
     let table = output(on(&fleet), words("status --matching *"));
     let line = table.expect(0).out.lines().last().unwrap_or_default();
     assert!(line.starts_with("master 3 (127.0.0.1:"), "{table:?}");
