@@ -1,6 +1,6 @@
 //! Floor 0, the protocol: pure machines and arithmetic that hold every decision of Redlock.
 //!
-//! **This module may change in any minor release.** It is public so that the laboratory, and
+//! This module is public so that the laboratory, and
 //! anybody who studies Redlock, can run the very machines that ship; applications use the
 //! handle, request and guard at the crate's root.
 //!

@@ -133,28 +133,34 @@ async fn alerts_and_dashboard_ask_for_figures_that_are_there() {
     }
 }
 
-/// Each alert fires when it should; Prometheus's own tool runs them, where it is.
+/// Each alert fires when it should; Prometheus's own tool runs them.
 #[test]
+#[ignore = "needs promtool"]
 fn alerts_fire_when_they_should() {
     let tests = path("tests/telemetry/alerts_test.yaml");
-    match std::process::Command::new("promtool")
+    let output = std::process::Command::new("promtool")
         .args(["test", "rules"])
         .arg(tests)
         .output()
-    {
-        Ok(done) => assert!(
-            done.status.success(),
-            "{}",
-            String::from_utf8_lossy(&done.stderr)
-        ),
-        Err(error) => {
-            let note = format!("telemetry: the alerts did not run: promtool: {error}\n");
-            // Past the test runner, which keeps what a passing test prints to itself.
-            std::io::Write::write_all(&mut std::io::stderr(), note.as_bytes()).unwrap();
-        }
-    }
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
 }
 
 fn path(file: &str) -> std::path::PathBuf {
     std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join(file)
+}
+
+/// `the_page_tells_every_figure` ties the page to what the library emits.
+#[test]
+fn released_metrics_keep_their_names_types_and_labels() {
+    let current = rows();
+    for line in include_str!("../compatibility/fixtures/metrics.txt").lines() {
+        let words: Vec<_> = line.split(' ').collect();
+        let (kind, _, labels) = current.get(words[0]).expect(line);
+        assert_eq!(kind, words[1], "{line}");
+        assert!(
+            words[2..].iter().all(|label| labels.contains(*label)),
+            "{line}"
+        );
+    }
 }

@@ -5,6 +5,7 @@
     reason = "test helpers fail by panicking"
 )]
 
+mod compatibility;
 mod config;
 mod documents;
 mod help;

@@ -5,7 +5,6 @@ use crate::support::{PATIENCE, bare, on_urls, output, run, words};
 use quorumlock::{Membership, Redlock, Verdict, WakeUps};
 use quorumlock_masters::{Flavour, Fleet, Reply, Server, Stopwatch, Wire, eventually};
 use std::collections::BTreeSet;
-use std::io::Write as _;
 use std::time::Duration;
 
 /// The file that operators include in their servers' configuration.
@@ -332,12 +331,8 @@ fn every_verb_works_with_the_published_rights() {
 
 /// Where a server can compare and delete by itself, and the user may let it, no script is needed.
 #[test]
+#[ignore = "needs Valkey 9"]
 fn a_release_is_one_command_once_that_is_allowed() {
-    if Flavour::Valkey9.available().is_none() {
-        let note = "NOTE: the right to DELIFEQ was not tried: no Valkey 9 here\n";
-        std::io::stdout().write_all(note.as_bytes()).unwrap();
-        return;
-    }
     let fleet = Fleet::with(1, |_| Server::builder().flavour(Flavour::Valkey9)).unwrap();
     let rights = [published("quorumlock"), vec!["+delifeq"]].concat();
     let url = log_in(&fleet[0], "tried", &rights, "");
@@ -350,4 +345,15 @@ fn a_release_is_one_command_once_that_is_allowed() {
     let refused = refusals(&fleet[0]).into_iter();
     let refused: Vec<_> = refused.filter(|what| !what.starts_with("client")).collect();
     assert!(refused.is_empty(), "{refused:?}");
+}
+
+/// The other tests show that the published rights suffice, so the released ones do while they include them.
+#[test]
+fn the_released_acl_grants_every_published_right() {
+    let released = include_str!("../../../../../tests/compatibility/fixtures/users.conf");
+    for user in released.lines().map(words) {
+        for right in published(user[1]) {
+            assert!(user.contains(&right), "{} now needs {right}", user[1]);
+        }
+    }
 }

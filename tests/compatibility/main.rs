@@ -1,0 +1,287 @@
+//! Data written by release e15418e opens unchanged.
+//!
+//! The fixtures are frozen. They were written by these tests, compiled against the release and run with
+//! `QUORUMLOCK_RECORD=1`. The command's side is in `crates/cli/tests/cli/compatibility.rs`.
+#![cfg(all(feature = "postgres", feature = "serde"))]
+#![expect(clippy::unwrap_used, reason = "test helpers fail by panicking")]
+
+#[path = "../support/mod.rs"]
+mod support;
+
+use quorumlock::guarded::{self, Proof};
+use quorumlock::postgres::Locks;
+use quorumlock::postgres::barriers::{self, Once, Refused};
+use quorumlock::postgres::tokio_postgres::{self, Client, NoTls};
+use quorumlock::{Fence, Membership, Parts, Redlock, Released};
+use quorumlock_masters::{Fleet, MARKER, Postgres, Reply, Server, Shift};
+use redis::aio::MultiplexedConnection;
+use serde_json::{Value, json};
+use std::path::Path;
+use std::process::Command;
+use support::{completes, eventually, secs};
+
+const NOTE: &str = "quorumlock:fence:quorumlock:job";
+
+async fn fixture(name: &str, record: impl Future<Output = String>) -> String {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("tests/compatibility/fixtures")
+        .join(name);
+    if std::env::var_os("QUORUMLOCK_RECORD").is_some() {
+        std::fs::write(&path, record.await + "\n").unwrap();
+    }
+    std::fs::read_to_string(path).unwrap()
+}
+
+fn run_id(server: &Server) -> String {
+    let info = server.command(&["INFO", "server"]).unwrap().text();
+    info.lines()
+        .find_map(|line| line.strip_prefix("run_id:"))
+        .unwrap()
+        .to_owned()
+}
+
+/// The commands that recreate each server's data, one per line, each after the server's index and run ID.
+fn dump(fleet: &Fleet) -> String {
+    let mut lines = Vec::new();
+    for (index, server) in fleet.iter().enumerate() {
+        let marker = server.exists(MARKER).then(|| MARKER.to_vec());
+        for key in server.keys().into_iter().chain(marker) {
+            let key = String::from_utf8(key).unwrap();
+            let (verb, values) = match server.command(&["HGETALL", &key]) {
+                Ok(Reply::Array(fields)) => ("HSET", fields),
+                _ => ("SET", vec![server.command(&["GET", &key]).unwrap()]),
+            };
+            let mut command = vec![verb.to_owned(), key];
+            command.extend(values.iter().map(Reply::text));
+            lines.push(json!([index, run_id(server), command]).to_string());
+        }
+    }
+    lines.join("\n")
+}
+
+/// Loads a dump. Run IDs are replaced, so that each server stands for the recorded one without a restart.
+fn restore(count: usize, dump: &str) -> Fleet {
+    let fleet = Fleet::start(count);
+    for line in dump.lines() {
+        let (index, old_id, command): (usize, String, Vec<String>) =
+            serde_json::from_str(line).unwrap();
+        let new_id = run_id(&fleet[index]);
+        let command: Vec<_> = command
+            .iter()
+            .map(|word| word.replace(&old_id, &new_id))
+            .collect();
+        fleet[index].command(&command).unwrap();
+    }
+    fleet
+}
+
+async fn connect(fleet: &Fleet) -> Redlock {
+    Redlock::builder()
+        .masters(fleet.urls())
+        .longest_ttl(secs(10))
+        .connect()
+        .await
+        .unwrap()
+}
+
+/// Three masters, of which the first has restarted and had its counter restored.
+async fn record_masters() -> String {
+    let fleet = Fleet::with(3, |_| Server::builder().shifted_clock()).unwrap();
+    for server in fleet.iter() {
+        // Keeps the recorded timestamps in the past on a machine whose clock is behind.
+        server.shift_clock(Shift::Behind(secs(5 * 365 * 86_400)));
+    }
+    let redlock = connect(&fleet).await;
+    let cycle = async || {
+        let guard = redlock.lock("job").fenced().acquire().await.unwrap();
+        guard.release().await.unwrap();
+    };
+    cycle().await;
+    fleet[0].restart();
+    while !fleet[0].exists(NOTE) {
+        tokio::time::sleep(secs(1)).await;
+        cycle().await;
+    }
+    assert!(redlock.close(secs(10)).await.is_empty());
+    dump(&fleet)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn markers_counters_and_notes_are_honoured() {
+    let fleet = restore(3, &fixture("masters.jsonl", record_masters()).await);
+    let counter = fleet[1].command(&["GET", "quorumlock:fence:job"]).unwrap();
+    let last: u64 = counter.text().parse().unwrap();
+    let stored = || {
+        [
+            fleet[0].get(MARKER),
+            fleet[1].get(MARKER),
+            fleet[0].get(NOTE),
+        ]
+        .map(Option::unwrap)
+    };
+    let before = stored();
+    // Without this master, the restarted one can vote only if its marker and note are understood.
+    fleet[2].kill();
+    let redlock = connect(&fleet).await;
+    let admitted = || redlock.memberships()[..2] == [Membership::Member; 2];
+    assert!(eventually(secs(5), admitted).await);
+    let guard = completes(redlock.lock("job").fenced().acquire())
+        .await
+        .unwrap();
+    assert!(guard.fence() > Fence::new(last));
+    assert!(!guard.fence_may_repeat());
+    assert_eq!(stored(), before);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn serialized_parts_round_trip_and_are_adopted() {
+    let names = [&b"a"[..], b"\xff"];
+    let record = async {
+        let fleet = Fleet::start(1);
+        let guard = connect(&fleet)
+            .await
+            .lock_all(names)
+            .fenced()
+            .acquire()
+            .await
+            .unwrap();
+        serde_json::to_string(&guard.into_parts()).unwrap()
+    };
+    let text = fixture("parts.json", record).await;
+    let parts: Parts = serde_json::from_str(&text).unwrap();
+    assert_eq!(json!(parts), serde_json::from_str::<Value>(&text).unwrap());
+    assert!(parts.resources().eq(names));
+    let fleet = Fleet::start(1);
+    for name in names {
+        fleet[0]
+            .command(&[b"SET", name, parts.token().as_bytes(), b"PX", b"10000"])
+            .unwrap();
+    }
+    assert!(parts.fences().map(Fence::number).eq([1, 1]));
+    let guard = connect(&fleet).await.adopt(parts).await.unwrap();
+    assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
+}
+
+fn proof(fence: u64, token: &str) -> Proof {
+    Proof::of("account", Fence::new(fence).unwrap(), token)
+}
+
+/// Writes that follow one with `proof(7, "old")`, and whether they are stale.
+const WRITES: [(u64, &str, bool); 4] = [
+    (6, "old", true),
+    (7, "new", true),
+    (7, "old", false),
+    (8, "new", false),
+];
+
+async fn redis_client(server: &Server) -> MultiplexedConnection {
+    let client = redis::Client::open(server.url()).unwrap();
+    let config = redis::AsyncConnectionConfig::new()
+        .set_response_timeout(None)
+        .set_connection_timeout(None);
+    client
+        .get_multiplexed_async_connection_with_config(&config)
+        .await
+        .unwrap()
+}
+
+#[tokio::test]
+async fn guarded_records_reject_stale_writers() {
+    let record = async {
+        let fleet = Fleet::start(1);
+        guarded::set(
+            &mut redis_client(&fleet[0]).await,
+            &proof(7, "old"),
+            "balance",
+            "1",
+        )
+        .await
+        .unwrap();
+        dump(&fleet)
+    };
+    let fleet = restore(1, &fixture("guarded.jsonl", record).await);
+    let mut client = redis_client(&fleet[0]).await;
+    for (fence, token, stale) in WRITES {
+        let result = guarded::set(&mut client, &proof(fence, token), "balance", "2").await;
+        assert_eq!(
+            result.err().map(|error| error.seen()),
+            stale.then(|| Fence::new(7))
+        );
+    }
+}
+
+async fn postgres_client(url: &str) -> Client {
+    let (client, connection) = tokio_postgres::connect(url, NoTls).await.unwrap();
+    tokio::spawn(connection);
+    client
+}
+
+async fn record_barriers() -> String {
+    let database = Postgres::shared().database();
+    let mut client = postgres_client(database.url()).await;
+    barriers::install(&mut client).await.unwrap();
+    let transaction = client.transaction().await.unwrap();
+    barriers::fence(&transaction, "account", &proof(7, "old"))
+        .await
+        .unwrap();
+    let first = barriers::commit_once(transaction, "payment", "100", "receipt").await;
+    assert_eq!(first.unwrap(), Once::First);
+    let dump = Command::new("pg_dump")
+        .args(["--inserts", "--no-owner", database.url()])
+        .output()
+        .unwrap();
+    assert!(dump.status.success(), "{dump:?}");
+    let sql = String::from_utf8(dump.stdout).unwrap();
+    let statements = sql
+        .lines()
+        .filter(|line| !line.is_empty() && !line.starts_with(['\\', '-']));
+    statements.collect::<Vec<_>>().join("\n")
+}
+
+#[tokio::test]
+async fn postgres_tables_work_before_and_after_reinstalling() {
+    let sql = fixture("barriers.sql", record_barriers()).await;
+    let database = Postgres::shared().database();
+    postgres_client(database.url())
+        .await
+        .batch_execute(&sql)
+        .await
+        .unwrap();
+    let mut client = postgres_client(database.url()).await;
+    for reinstall in [false, true] {
+        if reinstall {
+            barriers::install(&mut client).await.unwrap();
+        }
+        for (fence, token, stale) in WRITES {
+            let transaction = client.transaction().await.unwrap();
+            let result = barriers::fence(&transaction, "account", &proof(fence, token)).await;
+            assert_eq!(
+                result.err().map(|error| error.seen()),
+                stale.then(|| Fence::new(7))
+            );
+        }
+        let transaction = client.transaction().await.unwrap();
+        let repeated = barriers::once(&transaction, "payment", "100")
+            .await
+            .unwrap();
+        assert_eq!(repeated, Once::Again(Some("receipt".to_owned())));
+        let changed = barriers::once(&transaction, "payment", "200").await;
+        assert!(matches!(changed, Err(Refused::OtherPayload)), "{changed:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_name_maps_to_the_same_advisory_lock() {
+    let database = Postgres::shared().database();
+    let locks = Locks::connect(database.url()).await.unwrap();
+    let _guard = locks.lock("job").acquire().await.unwrap();
+    let key = database
+        .sql("SELECT classid, objid, objsubid FROM pg_locks WHERE locktype = 'advisory'")
+        .unwrap();
+    assert_eq!(
+        fixture("advisory_key.txt", async { key.clone() })
+            .await
+            .trim(),
+        key
+    );
+}
