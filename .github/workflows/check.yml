@@ -23,6 +23,9 @@ jobs:
     timeout-minutes: ${{ github.event_name == 'schedule' && 350 || 90 }}
     steps:
       - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # the last release is built from the history
+      - uses: mamba-org/setup-micromamba@v2
       - run: rustup toolchain install stable --profile minimal --component clippy,rustfmt && rustup default stable
       - uses: actions/cache@v4
         with:
@@ -32,12 +35,10 @@ jobs:
           key: ${{ runner.os }}-${{ hashFiles('Cargo.lock') }}
       - if: github.event_name != 'schedule'
         run: ./check
-      # What a check without them only notes as not done.
       - if: github.event_name == 'schedule'
         run: |
           rustup toolchain install nightly --profile minimal
           cargo install --locked cargo-deny cargo-fuzz
-          .ci/install promtool=prometheus
           ./check --long
 
   oldest-rust:
