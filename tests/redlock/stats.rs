@@ -1,7 +1,7 @@
 //! A handle's own figures, which need no feature.
 
 use crate::support::connect_all;
-use quorumlock::{Redlock, Stats};
+use quorumlock::Stats;
 use quorumlock_masters::Fleet;
 use std::time::Duration;
 

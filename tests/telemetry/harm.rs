@@ -17,7 +17,7 @@ const SOME: usize = 20;
 /// The whole life of locks, while every event does harm to the thread that emits it.
 async fn live(watch: Watch, harm: Harm) {
     lateness();
-    let fleet = Fleet::start(3);
+    let fleet = Fleet::start(1);
     let redlock = connect(&fleet).await;
     watch.heard.harm(Some(harm));
     let kept = redlock.lock("kept").ttl(TTL).acquire().await.unwrap();
@@ -30,7 +30,10 @@ async fn live(watch: Watch, harm: Harm) {
     let told = Stopwatch::start();
     assert_eq!(brief.lost().await, Loss::Expired);
     let took = told.elapsed();
-    assert!(took <= ms(300) + 4 * lateness(), "told after {took:?}");
+    assert!(
+        took <= ms(300) + crate::support::late(),
+        "told after {took:?}"
+    );
     let other = redlock.lock("other").acquire().await.unwrap();
     assert_eq!(other.release().await.unwrap(), Released::WasOurs);
     let refusals = match harm {

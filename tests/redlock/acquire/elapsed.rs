@@ -213,7 +213,7 @@ async fn case_06_a_late_release_leaves_the_successor_alone() {
         guard
     };
     let (released, dropped) = (expire().await, expire().await);
-    let other = connect(&fleet.urls()).await;
+    let other = crate::support::connect_all(fleet.urls()).await;
     let successor = other.lock("a").acquire().await.unwrap();
     let owns_all = || {
         let token = Some(successor.token().as_bytes().to_vec());

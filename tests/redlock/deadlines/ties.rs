@@ -2,7 +2,7 @@
 
 use super::{SOON, block_on, late, ms};
 use crate::support::connect_all;
-use quorumlock::{ErrorKind, Redlock};
+use quorumlock::ErrorKind;
 use quorumlock_masters::{Fleet, Stopwatch};
 use std::time::Duration;
 

@@ -2,7 +2,7 @@
 
 use super::{SOON, assert_no_locks, connect, counter, counters, ms, number, set_counter, soon};
 use crate::support::connect_all;
-use quorumlock::{Redlock, Released};
+use quorumlock::Released;
 use quorumlock_masters::{Fleet, Network, Rule, Stopwatch};
 
 /// Holders + quorum − N − 1.

@@ -45,7 +45,7 @@ async fn r25_a_new_deployment_is_used_at_once_by_all_who_meet_it() {
     }
     assert!(watch.elapsed() < secs(20), "{:?}", watch.elapsed());
     let redlock = connect(&urls, Restarts::Guarded, secs(60)).await;
-    crate::support::await_admission(&redlock).await;
+    await_admission(&redlock).await;
     assert_eq!(redlock.memberships(), [Membership::Member; 3]);
 }
 

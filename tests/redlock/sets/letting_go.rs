@@ -2,7 +2,7 @@
 
 use super::{SOON, assert_no_keys, await_everywhere, connect, ms};
 use crate::support::connect_all;
-use quorumlock::{Parts, Redlock, Released, Verdict};
+use quorumlock::{Parts, Released, Verdict};
 use quorumlock_masters::{Fleet, Network, Rule, eventually};
 
 const SET: [&str; 3] = ["c", "a", "b"];

@@ -2,7 +2,6 @@
 
 use super::{block_on, eventually, ms};
 use crate::support::connect_all;
-use quorumlock::Redlock;
 use quorumlock_masters::{Fleet, pause};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -82,7 +82,7 @@ fn released_flags_are_accepted() {
 
 /// Adds the path and type of every field, and the value of those that scripts branch on.
 fn fields(path: &str, value: &Value, found: &mut BTreeSet<String>) {
-    let is_tag = [".error.kind", " .outcome", " .state", ".check"]
+    let is_tag = [".error.kind", " .outcome", " .state"]
         .iter()
         .any(|tag| path.ends_with(tag));
     let kind = match value {

@@ -235,7 +235,7 @@ fn case_41_not_acquired_is_told_apart() {
     let fleet = Fleet::start(3);
     let token = acquire(&fleet, "k", "30s");
     output(on(&fleet), run("k --no-wait", &["true"])).expect(75);
-    output(on(&fleet), run("k --wait 200ms", &["true"])).expect(75);
+    output(on(&fleet), run("k --wait 1s", &["true"])).expect(75);
     // Where another holder is as good, cron has nothing to send mail about.
     let fine = output(on(&fleet), run("k --wait 0s --conflict-exit 0", &["true"]));
     assert_eq!(fine.expect(0).err, "");

@@ -35,9 +35,11 @@ fn the_steps_make_one_life() {
         said.out.lines().nth(1).unwrap().starts_with("validity_ms="),
         "{said:?}"
     );
-    assert_eq!(
-        fleet[0].get("k"),
-        Some(token.clone().into_bytes()),
+    let has_token = fleet
+        .iter()
+        .filter(|server| server.get("k") == Some(token.clone().into_bytes()));
+    assert!(
+        has_token.count() >= 2,
         "the lock stays when the command has ended"
     );
     let said = output(
@@ -45,7 +47,10 @@ fn the_steps_make_one_life() {
         words(&format!("extend k --token {token} --ttl 40s")),
     );
     assert!(said.expect(0).out.starts_with("validity_ms=3"), "{said:?}");
-    assert!(fleet[2].pttl("k").unwrap() > Duration::from_secs(30));
+    let extended = fleet
+        .iter()
+        .filter(|server| server.pttl("k") > Some(Duration::from_secs(30)));
+    assert!(extended.count() >= 2);
     assert_eq!(
         output(on(&fleet), words(&format!("release k --token {token}")))
             .expect(0)

@@ -113,6 +113,12 @@ async fn told<T>(mut ask: impl FnMut() -> Option<T>) -> T {
     }
 }
 
+/// Waits until the client has heard from every master.
+async fn memberships(client: &Redlock) -> Vec<Membership> {
+    let open = |of: &Membership| matches!(of, Membership::Unknown | Membership::Undecided { .. });
+    told(|| Some(client.memberships()).filter(|all| !all.iter().any(open))).await
+}
+
 /// Whether a client without this right can do it; the lock is one that no other trial uses.
 async fn can(thing: Thing, fleet: &Fleet, without: &str) -> bool {
     let client = client(fleet, without, Duration::from_secs(60)).await;
@@ -134,6 +140,7 @@ async fn can(thing: Thing, fleet: &Fleet, without: &str) -> bool {
             matches!(seen.verdict(), Verdict::Held { .. })
         }
         Release | Extend | Tell => {
+            memberships(&client).await;
             let guard = lock.acquire().await.unwrap();
             told(|| (holders() == fleet.len()).then_some(())).await;
             match thing {
@@ -152,12 +159,7 @@ async fn can(thing: Thing, fleet: &Fleet, without: &str) -> bool {
                 }
             }
         }
-        NoticeRestarts => {
-            let open =
-                |of: &Membership| matches!(of, Membership::Unknown | Membership::Undecided { .. });
-            let settled = || Some(client.memberships()).filter(|all| !all.iter().any(open));
-            told(settled).await == vec![Membership::Member; fleet.len()]
-        }
+        NoticeRestarts => memberships(&client).await == vec![Membership::Member; fleet.len()],
         Listen | StopListening => listens(thing, fleet, &client, &name).await,
         NoteWhatWasRestored => notes(without).await,
     }
