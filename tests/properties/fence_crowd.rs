@@ -1,6 +1,6 @@
 //! Fenced attempts of a crowd: up to five masters, six clients, sets of two resources.
 //!
-//! Wider than `tests/search_fence` and not exhaustive: in a drawn order of events, with the same
+//! Wider than `crates/lab/src/exhaust/fence` and not exhaustive: in a drawn order of events, with the same
 //! masters' meaning, numbers stay unique and grow, resource by resource.
 
 use crate::drawn::more;

@@ -1,6 +1,6 @@
 //! The machine alone, against masters that are played by the meaning of the writes.
 //!
-//! What needs all interleavings is searched in `tests/search_admission`; here stand the settings
+//! What needs all interleavings is searched in `crates/lab/src/exhaust/admission`; here stand the settings
 //! and the cases that the search leaves out: other numbers of masters, masters that forbid or
 //! store something else, answers that were overtaken, and exact moments.
 

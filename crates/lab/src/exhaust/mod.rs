@@ -38,9 +38,11 @@
 //! # What is not searched
 //! More masters or clients; several resources; when to try again (R11 to R13); the longest hold and
 //! extensions by hand; a master that restarts with older data, and how it is kept out: here it is, as
-//! long as R25 promises, and `tests/search_admission` searches that promise. Nor whether keys are left
+//! long as R25 promises, and the tests in `admission` check that promise. Nor whether keys are left
 //! behind, or anybody gets the lock in the end: the simulation judges those.
 
+#[cfg(test)]
+mod admission;
 mod engine;
 mod fence;
 mod lock;

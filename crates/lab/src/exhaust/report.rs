@@ -123,7 +123,7 @@ impl Counts {
         }
     }
 
-    fn of(&self, what: Sometimes) -> u64 {
+    pub(super) fn of(&self, what: Sometimes) -> u64 {
         self.0[what as usize]
     }
 }

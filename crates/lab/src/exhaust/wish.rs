@@ -64,6 +64,10 @@ pub(super) struct FenceBounds {
     pub(super) counters: [u8; MASTERS],
     /// How many attempts there are, at most two at a time.
     pub(super) attempts: u8,
+    /// Whether a denial never arrives and a refused raise arrives at any time, instead of at once.
+    pub(super) delayed_refusals: bool,
+    /// If set, only tokens that had this durability at each loss must survive it.
+    pub(super) durability: Option<u8>,
 }
 
 impl Wish {
@@ -148,7 +152,7 @@ const COUNTERS: &str = "masters keep their counters (A2); nothing is assumed of 
 
 pub(super) const EVEN: [u8; MASTERS] = [0; MASTERS];
 /// What refused attempts and masters that were away leave behind.
-const DIVERGED: [u8; MASTERS] = [3, 0, 1];
+pub(super) const DIVERGED: [u8; MASTERS] = [3, 0, 1];
 
 const LOCK: LockBounds = LockBounds {
     attempts: 2,
@@ -162,6 +166,8 @@ const FENCES: FenceBounds = FenceBounds {
     losses: 0,
     counters: DIVERGED,
     attempts: 2,
+    delayed_refusals: false,
+    durability: None,
 };
 
 /// The lock without one rule; everything that is assumed holds.

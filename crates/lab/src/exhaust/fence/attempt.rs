@@ -30,6 +30,8 @@ pub(super) enum Input {
     Raised(u8),
     NotOurs(u8),
     Passed(u8),
+    /// The reply to a background raise: whether it moved the counter.
+    Spread(u8, bool),
 }
 
 /// The masters that are sent the second round, and the raise in the background.
@@ -49,6 +51,8 @@ pub(super) struct Facts {
     /// Its number, from the quorum's last grant on; zero before.
     pub(super) number: u8,
     pub(super) used: Set,
+    /// How many masters may lose their data without the number being repeated.
+    pub(super) durability: usize,
 }
 
 const NOW: Moment = Moment::ZERO;
@@ -69,6 +73,7 @@ impl<R: Rules> Machine<R> for Attempt<R::Fencing> {
 
     fn tell(&mut self, input: Input) -> Output {
         let round = self.round.get_or_insert_with(begin);
+        let chosen = number_of(round);
         match input {
             Input::Begins => {}
             Input::Granted(master, counter) => {
@@ -81,6 +86,8 @@ impl<R: Rules> Machine<R> for Attempt<R::Fencing> {
                 round.handle_raised(master.into(), Some(Raised::NotOurs), NOW);
             }
             Input::Passed(master) => round.handle_raised(master.into(), Some(Raised::Passed), NOW),
+            Input::Spread(master, true) => round.handle_spread(master.into(), Raised::Raised),
+            Input::Spread(master, false) => round.handle_spread(master.into(), Raised::Passed),
         }
         let raises = round.due_raises();
         raises
@@ -91,6 +98,9 @@ impl<R: Rules> Machine<R> for Attempt<R::Fencing> {
         spreads
             .iter()
             .for_each(|master| round.handle_spread_sent(master));
+        if let Some((chosen, now)) = chosen.zip(number_of(round)) {
+            assert_eq!(chosen, now, "a round never changes its number");
+        }
         if self.used == 0 && number_of(round).is_some() {
             self.used = to_set(round.tally().granted());
         }
@@ -111,6 +121,7 @@ impl<R: Rules> Machine<R> for Attempt<R::Fencing> {
             is_valid,
             number: number_of(round).map_or(0, small),
             used: self.used,
+            durability: round.durability().unwrap_or(0),
         }
     }
 }
@@ -149,7 +160,7 @@ pub(super) fn small(fence: Fence) -> u8 {
 }
 
 impl machines::Input for Input {
-    const COUNT: usize = 61;
+    const COUNT: usize = 67;
 
     fn code(self) -> usize {
         usize::from(match self {
@@ -159,12 +170,14 @@ impl machines::Input for Input {
             Self::NotOurs(master) => 54 + master,
             Self::Passed(master) => 57 + master,
             Self::Begins => 60,
+            Self::Spread(master, moved) => 61 + 2 * master + u8::from(moved),
         })
     }
 
     fn renamed(self, way: Way) -> Self {
         match self {
             Self::Begins => self,
+            Self::Spread(master, moved) => Self::Spread(renamed(master, way), moved),
             Self::Granted(master, counter) => Self::Granted(renamed(master, way), counter),
             Self::Denied(master) => Self::Denied(renamed(master, way)),
             Self::Raised(master) => Self::Raised(renamed(master, way)),

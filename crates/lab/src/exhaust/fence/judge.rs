@@ -5,6 +5,8 @@
 //!   on there: in that of the placements of the two keys on which the numbers rely. That is the one
 //!   that stood when the master accepted the number; where it had to accept none, the one that
 //!   brought the grant.
+//!
+//! An exposed number promises nothing; the order is promised only if neither is exposed.
 
 use super::super::engine::After;
 use super::super::names::{PLACES, has};
@@ -28,8 +30,11 @@ impl<R: Rules, const N: usize> Fences<R, N> {
                 .happened
                 .note_if(is_later || is_earlier, Sometimes::Succeeded);
             let [own, its] = [attempt, other].map(|of| self.facts(state, of));
-            let regresses = is_later && own.number < its.number;
-            if own.number == its.number || regresses || is_earlier && its.number < own.number {
+            let [own_safe, its_safe] = [attempt, other].map(|of| !state.exposed[usize::from(of)]);
+            let repeats = own.number == its.number && (own_safe || its_safe);
+            let regresses = is_later && its_safe && own.number < its.number
+                || is_earlier && own_safe && its.number < own.number;
+            if repeats || regresses {
                 after.broken = Some(Promise::Of(Claim::FencesGrow));
                 return;
             }
@@ -39,7 +44,7 @@ impl<R: Rules, const N: usize> Fences<R, N> {
                 let [own, its] = [attempt, other].map(|of| lines[usize::from(of)].relies);
                 own.cmp(&its)
             });
-            if by_lock.any(|order| order != own.number.cmp(&its.number)) {
+            if own_safe && its_safe && by_lock.any(|order| order != own.number.cmp(&its.number)) {
                 after.broken = Some(Promise::LockOrder);
             }
         }

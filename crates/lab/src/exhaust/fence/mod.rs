@@ -8,6 +8,8 @@
 mod attempt;
 mod judge;
 mod state;
+#[cfg(test)]
+mod tests;
 mod told;
 
 use self::attempt::{Attempt, Facts, Input};
@@ -15,7 +17,7 @@ use self::state::{Line, Master, Raise, Set, State};
 use super::engine::{After, World};
 use super::machines::Machines;
 use super::names::{MASTERS, PLACES, WAYS, has, reordered};
-use super::report::Sometimes;
+use super::report::{Promise, Sometimes};
 use super::wish::FenceBounds;
 use crate::rules::Rules;
 use quorumlock::quorum::{Fence, Raised, Stored};
@@ -44,6 +46,7 @@ pub(super) enum Step {
     HearsRaise(u8, u8),
     /// A master carries out a raise in the background.
     Spreads(u8, u8),
+    HearsSpread(u8, u8),
     /// A key ends: it expires, or is deleted.
     Ends(u8),
     /// A master loses all its data.
@@ -81,22 +84,41 @@ impl<R: Rules, const N: usize> Fences<R, N> {
         let at = &state.masters[usize::from(master)];
         let line = &at.lines[usize::from(attempt)];
         match line.set {
-            Set::None | Set::Done => {}
+            Set::None | Set::Done | Set::Denied => {}
             Set::Sent => found.push(Step::Sets(attempt, master)),
             Set::Granted => found.push(Step::Hears(attempt, master)),
         }
-        let was_carried_out = matches!(line.set, Set::Granted | Set::Done);
+        let was_carried_out = matches!(line.set, Set::Granted | Set::Done | Set::Denied);
         if was_carried_out && state.late > 0 && at.holder.is_none() {
             found.push(Step::SetsLate(attempt, master));
         }
         match line.raise {
             Raise::None => {}
             Raise::Sent => found.push(Step::Raises(attempt, master)),
-            Raise::Raised => found.push(Step::HearsRaise(attempt, master)),
+            Raise::Raised | Raise::NotOurs | Raise::Passed => {
+                found.push(Step::HearsRaise(attempt, master))
+            }
         }
-        if line.spreads {
-            found.push(Step::Spreads(attempt, master));
+        match line.spread {
+            Raise::None => {}
+            Raise::Sent => found.push(Step::Spreads(attempt, master)),
+            Raise::Raised | Raise::NotOurs | Raise::Passed => {
+                found.push(Step::HearsSpread(attempt, master))
+            }
         }
+    }
+
+    /// Whether the attempt has a valid number with the durability that the bounds require.
+    fn is_durable(&self, state: &State<N>, attempt: u8) -> bool {
+        let facts = self.facts(state, attempt);
+        facts.is_valid && facts.durability >= self.bounds.durability.map_or(0, usize::from)
+    }
+
+    /// Whether the attempt has failed, or was denied by a quorum without knowing it.
+    fn has_failed(&self, state: &State<N>, attempt: u8) -> bool {
+        let denied = |at: &&Master<N>| at.lines[usize::from(attempt)].set == Set::Denied;
+        self.facts(state, attempt).is_over
+            || state.masters.iter().filter(denied).count() > MASTERS / 2
     }
 
     /// Tells an attempt something, and sends what it wants sent.
@@ -110,7 +132,9 @@ impl<R: Rules, const N: usize> Fences<R, N> {
             if has(output.raises, master) {
                 line.raise = Raise::Sent;
             }
-            line.spreads |= has(output.spreads, master);
+            if has(output.spreads, master) {
+                line.spread = Raise::Sent;
+            }
         }
         self.settle(&mut after.state, attempt);
         let facts = *self.facts(&after.state, attempt);
@@ -131,7 +155,7 @@ impl<R: Rules, const N: usize> Fences<R, N> {
                 if line.set == Set::Granted {
                     line.set = Set::Done;
                 }
-                if line.raise == Raise::Raised {
+                if line.raise != Raise::Sent {
                     line.raise = Raise::None;
                 }
             } else if facts.number != 0 {
@@ -162,6 +186,9 @@ impl<R: Rules, const N: usize> Fences<R, N> {
         if granted.is_some() {
             (line.set, line.granted, line.relies) = (Set::Granted, granted, line.latest);
             self.settle(&mut after.state, attempt);
+        } else if self.bounds.delayed_refusals {
+            line.set = Set::Denied;
+            after.happened.note(Sometimes::Denied);
         } else {
             line.set = Set::Done;
             after.happened.note(Sometimes::Denied);
@@ -185,6 +212,14 @@ impl<R: Rules, const N: usize> Fences<R, N> {
                 (line.raise, line.relies) = (Raise::Raised, line.latest);
                 self.settle(&mut after.state, attempt);
             }
+            Raised::NotOurs | Raised::Passed if self.bounds.delayed_refusals => {
+                line.raise = if answer == Raised::Passed {
+                    Raise::Passed
+                } else {
+                    Raise::NotOurs
+                };
+                self.settle(&mut after.state, attempt);
+            }
             Raised::NotOurs => self.tell(after, attempt, Input::NotOurs(master)),
             Raised::Passed => self.tell(after, attempt, Input::Passed(master)),
         }
@@ -201,6 +236,7 @@ impl<R: Rules, const N: usize> World for Fences<R, N> {
     type State = State<N>;
     type Key = [u64; 4];
     type Step = Step;
+    type Property = Promise;
 
     fn first(&self) -> State<N> {
         let master = |counter: u8| Master {
@@ -212,13 +248,16 @@ impl<R: Rules, const N: usize> World for Fences<R, N> {
             masters: self.bounds.counters.map(master),
             attempts: [0; N],
             earlier: [0; N],
+            exposed: [false; N],
             late: self.bounds.late,
             losses: self.bounds.losses,
         }
     }
 
     fn steps(&self, state: &State<N>, found: &mut Vec<Step>) {
-        let over = self.count(state, |facts| facts.is_over);
+        let over = Self::attempts()
+            .filter(|attempt| self.has_failed(state, *attempt))
+            .count();
         let decided = over + self.count(state, |facts| facts.is_valid);
         if decided == N || N - over < 2 {
             // No promise is left that could be broken: each is about two numbers.
@@ -248,7 +287,7 @@ impl<R: Rules, const N: usize> World for Fences<R, N> {
         let mut after = After::from(state);
         match step {
             Step::Begins(attempt) => {
-                let valid = Self::attempts().filter(|other| self.facts(state, *other).is_valid);
+                let valid = Self::attempts().filter(|other| self.is_durable(state, *other));
                 after.state.earlier[usize::from(attempt)] = valid.fold(0, |all, a| all | 1 << a);
                 for master in PLACES {
                     after.state.line(attempt, master).set = Set::Sent;
@@ -270,20 +309,41 @@ impl<R: Rules, const N: usize> World for Fences<R, N> {
             }
             Step::Raises(attempt, master) => self.raise(&mut after, attempt, master),
             Step::HearsRaise(attempt, master) => {
-                after.state.line(attempt, master).raise = Raise::None;
-                self.tell(&mut after, attempt, Input::Raised(master));
+                let reply = match std::mem::take(&mut after.state.line(attempt, master).raise) {
+                    Raise::NotOurs => Input::NotOurs,
+                    Raise::Passed => Input::Passed,
+                    _ => Input::Raised,
+                };
+                self.tell(&mut after, attempt, reply(master));
             }
             Step::Spreads(attempt, master) => {
                 let number = self.number(state, attempt);
                 let at = after.state.master(master);
                 let mut stored = at.stored();
-                Stored::spread(&mut stored, &number);
+                let reply = Stored::spread(&mut stored, &number);
                 at.store(stored);
-                at.lines[usize::from(attempt)].spreads = false;
+                at.lines[usize::from(attempt)].spread = match reply {
+                    // The reply affects nothing but the durability.
+                    _ if self.bounds.durability.is_none() => Raise::None,
+                    Raised::Raised => Raise::Raised,
+                    Raised::NotOurs | Raised::Passed => Raise::Passed,
+                };
+            }
+            Step::HearsSpread(attempt, master) => {
+                let reply = std::mem::take(&mut after.state.line(attempt, master).spread);
+                self.tell(
+                    &mut after,
+                    attempt,
+                    Input::Spread(master, reply == Raise::Raised),
+                );
             }
             Step::Ends(master) => after.state.master(master).holder = None,
             Step::Forgets(master) => {
                 after.state.losses -= 1;
+                for (attempt, exposed) in Self::attempts().zip(&mut after.state.exposed) {
+                    *exposed |=
+                        self.bounds.durability.is_some() && !self.is_durable(state, attempt);
+                }
                 let at = after.state.master(master);
                 (at.holder, at.counter) = (None, None);
             }
@@ -310,6 +370,7 @@ impl<R: Rules, const N: usize> World for Fences<R, N> {
                         .fold(0, |all, other| all << 1 | u64::from(earlier >> other & 1));
                     let place = self.machines.renamed(state.attempts[*attempt], way);
                     rest = rest << 19 | u64::from(place) << 3 | earlier;
+                    rest = rest << 1 | u64::from(state.exposed[*attempt]);
                 }
                 let [first, second, third] = masters;
                 least = least.min([first, second, third, rest]);

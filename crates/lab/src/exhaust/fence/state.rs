@@ -15,6 +15,8 @@ pub(crate) struct State<const N: usize> {
     pub(super) attempts: [Place; N],
     /// By attempt, as bits: whose numbers were valid before it began.
     pub(super) earlier: [u8; N],
+    /// By attempt: a master lost its data before the token was durable enough to survive that.
+    pub(super) exposed: [bool; N],
     /// How often a SET may still come late, and a master lose its data.
     pub(super) late: u8,
     pub(super) losses: u8,
@@ -35,15 +37,15 @@ pub(super) struct Line {
     /// The counter in a grant that has not been heard.
     pub(super) granted: Option<Fence>,
     pub(super) raise: Raise,
-    /// The raise in the background is on its way.
-    pub(super) spreads: bool,
+    /// The background raise.
+    pub(super) spread: Raise,
     /// Which placement its key was the last time; zero once nothing can come to rely on it.
     pub(super) latest: u8,
     /// On which placement its number relies.
     pub(super) relies: u8,
 }
 
-/// The SET's way to one master and back; a denial is heard at once.
+/// The SET's way to one master and back.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Set {
     #[default]
@@ -52,15 +54,19 @@ pub(super) enum Set {
     Granted,
     /// Carried out, and heard if there was anything to hear.
     Done,
+    /// Denied, and the reply never arrives.
+    Denied,
 }
 
-/// The second round's way to one master and back; a refusal is heard at once.
+/// A raise, or its reply, in flight.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Raise {
     #[default]
     None,
     Sent,
     Raised,
+    NotOurs,
+    Passed,
 }
 
 impl<const N: usize> State<N> {
@@ -129,8 +135,8 @@ impl<const N: usize> Master<N> {
             .fold(holder << 4 | counter(self.counter), |all, attempt| {
                 let line = &self.lines[*attempt];
                 let way = (line.set as u64) << 4 | counter(line.granted);
-                let way = way << 3 | (line.raise as u64) << 1 | u64::from(line.spreads);
-                all << 15 | way << 6 | u64::from(line.latest << 3 | line.relies)
+                let way = way << 6 | (line.raise as u64) << 3 | line.spread as u64;
+                all << 19 | way << 6 | u64::from(line.latest << 3 | line.relies)
             })
     }
 }

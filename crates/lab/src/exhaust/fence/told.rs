@@ -41,12 +41,15 @@ impl<R: Rules, const N: usize> Fences<R, N> {
                 )
             }
             Step::HearsRaise(attempt, at) => {
-                format!(
-                    "{} hears that {} accepted{ending}",
-                    name(attempt),
-                    master(at)
-                )
+                let is_raised = { *state }.line(attempt, at).raise == Raise::Raised;
+                let did = if is_raised { "accepted" } else { "refused" };
+                format!("{} hears that {} {did}{ending}", name(attempt), master(at))
             }
+            Step::HearsSpread(attempt, at) => format!(
+                "{} hears of the background raise on {}",
+                name(attempt),
+                master(at)
+            ),
             Step::Spreads(attempt, at) => {
                 let counter = counter(after.master(at).counter);
                 let what = format!("{} is raised in the background", master(at));
@@ -61,7 +64,7 @@ impl<R: Rules, const N: usize> Fences<R, N> {
     }
 
     /// Which attempt a step is about; the first where it is about none.
-    fn subject(step: Step) -> u8 {
+    pub(super) fn subject(step: Step) -> u8 {
         match step {
             Step::Begins(attempt)
             | Step::Sets(attempt, _)
@@ -69,7 +72,8 @@ impl<R: Rules, const N: usize> Fences<R, N> {
             | Step::Hears(attempt, _)
             | Step::Raises(attempt, _)
             | Step::HearsRaise(attempt, _)
-            | Step::Spreads(attempt, _) => attempt,
+            | Step::Spreads(attempt, _)
+            | Step::HearsSpread(attempt, _) => attempt,
             Step::Ends(_) | Step::Forgets(_) => 0,
         }
     }

@@ -15,7 +15,7 @@ use self::talk::{Facts, Input, StageName};
 use super::engine::{After, World};
 use super::machines::Machines;
 use super::names::{self, ALL, MASTERS, PLACES, WAYS, Way, only, reordered};
-use super::report::Sometimes;
+use super::report::{Promise, Sometimes};
 use super::wish::LockBounds;
 use crate::rules::Rules;
 
@@ -162,6 +162,7 @@ impl<R: Rules> World for Locks<R> {
     type State = State;
     type Key = u128;
     type Step = Step;
+    type Property = Promise;
 
     fn first(&self) -> State {
         State {
@@ -276,6 +277,7 @@ mod tests {
         type State = State;
         type Key = u128;
         type Step = Step;
+        type Property = Promise;
 
         fn first(&self) -> State {
             self.world.first()

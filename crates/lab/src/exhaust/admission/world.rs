@@ -18,18 +18,18 @@ use std::fmt;
 use std::rc::Rc;
 use std::time::Duration;
 
-pub(crate) const MASTERS: usize = 3;
-pub(crate) const CLIENTS: usize = 2;
+pub(super) const MASTERS: usize = 3;
+pub(super) const CLIENTS: usize = 2;
 /// The present on every server's clock, and on every client's.
-pub(crate) const NOW: ServerTime = ServerTime::from_millis(1_000_000);
-pub(crate) const HERE: Moment = Moment::ZERO;
+pub(super) const NOW: ServerTime = ServerTime::from_millis(1_000_000);
+pub(super) const HERE: Moment = Moment::ZERO;
 /// One tick: two of them are just more than T and the drift of 2 ms.
-pub(crate) const TICK: Duration = Duration::from_millis(1_002);
-pub(crate) const LONGEST_TTL: Duration = Duration::from_millis(2_000);
+pub(super) const TICK: Duration = Duration::from_millis(1_002);
+pub(super) const LONGEST_TTL: Duration = Duration::from_millis(2_000);
 /// T in ticks: what is this old has expired.
-pub(crate) const T: u8 = 2;
+pub(super) const T: u8 = 2;
 
-pub(crate) fn terms(policy: RestartPolicy) -> AdmissionTerms {
+pub(super) fn terms(policy: RestartPolicy) -> AdmissionTerms {
     AdmissionTerms {
         masters: MASTERS,
         longest_ttl: LONGEST_TTL,
@@ -39,14 +39,14 @@ pub(crate) fn terms(policy: RestartPolicy) -> AdmissionTerms {
 }
 
 /// The process that runs, and the one before it: no third is ever told apart.
-pub(crate) fn run_id(present: bool) -> RunId {
+pub(super) fn run_id(present: bool) -> RunId {
     let text = if present { "present" } else { "before" };
     text.parse().expect("a run_id")
 }
 
 /// How a master comes back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Restart {
+pub(super) enum Restart {
     /// With nothing.
     Empty,
     /// With all that it had.
@@ -61,30 +61,30 @@ pub(crate) enum Restart {
 
 /// How long a master's process has been running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Started {
+pub(super) enum Started {
     Ago(u8),
     Promoted,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Server {
-    pub(crate) marker: Option<Marker>,
+pub(super) struct Server {
+    pub(super) marker: Option<Marker>,
     /// The age of the key, whosesoever it is.
-    pub(crate) lock: Option<u8>,
-    pub(crate) started: Started,
+    pub(super) lock: Option<u8>,
+    pub(super) started: Started,
     /// How long ago it lost memory, if that is less than T.
-    pub(crate) forgot: Option<u8>,
+    pub(super) forgot: Option<u8>,
     /// How long ago it restarted while it could vote, if that is less than T.
-    pub(crate) barred: Option<u8>,
+    pub(super) barred: Option<u8>,
 }
 
 impl Server {
-    pub(crate) fn is_member(&self) -> bool {
+    pub(super) fn is_member(&self) -> bool {
         self.marker.is_some_and(|m| m.state == MarkerState::Member)
     }
 
     /// As good as without a marker.
-    pub(crate) fn is_missing(&self) -> bool {
+    pub(super) fn is_missing(&self) -> bool {
         self.marker.is_none_or(|m| match m.state {
             MarkerState::Seen => true,
             MarkerState::Fresh => m.run_id != run_id(true),
@@ -108,25 +108,25 @@ impl Server {
 
 /// One attempt to lock the resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Attempt {
+pub(super) struct Attempt {
     /// Ticks since the first SET.
-    pub(crate) age: u8,
+    pub(super) age: u8,
     /// SETs on their way.
-    pub(crate) pending: Members,
-    pub(crate) granted: Members,
+    pub(super) pending: Members,
+    pub(super) granted: Members,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Client<R: Rules> {
+pub(super) struct Client<R: Rules> {
     /// Shared between worlds, of which there are many more than machines that differ.
-    pub(crate) machine: Rc<Admission<R>>,
+    pub(super) machine: Rc<Admission<R>>,
     /// Writes on their way.
-    pub(crate) sent: [Option<Write>; MASTERS],
-    pub(crate) attempt: Option<Attempt>,
+    pub(super) sent: [Option<Write>; MASTERS],
+    pub(super) attempt: Option<Attempt>,
 }
 
 impl<R: Rules> Client<R> {
-    pub(crate) fn new(policy: RestartPolicy) -> Self {
+    pub(super) fn new(policy: RestartPolicy) -> Self {
         Self {
             machine: Rc::new(Admission::new(terms(policy))),
             sent: [None; MASTERS],
@@ -134,7 +134,7 @@ impl<R: Rules> Client<R> {
         }
     }
 
-    pub(crate) fn holds(&self) -> bool {
+    pub(super) fn holds(&self) -> bool {
         self.attempt
             .is_some_and(|attempt| attempt.granted.len() >= 2)
     }
@@ -142,7 +142,7 @@ impl<R: Rules> Client<R> {
 
 /// One step of the world.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Action {
+pub(super) enum Action {
     Connect(usize, usize),
     Look(usize, usize),
     Send(usize, usize, Write),
@@ -179,16 +179,16 @@ impl fmt::Debug for Action {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct World<R: Rules> {
-    pub(crate) servers: [Server; MASTERS],
-    pub(crate) clients: [Client<R>; CLIENTS],
+pub(super) struct State<R: Rules> {
+    pub(super) servers: [Server; MASTERS],
+    pub(super) clients: [Client<R>; CLIENTS],
     /// Restarts, crashes and ticks that may still happen, where they are bounded.
-    pub(crate) left: [u8; 3],
+    pub(super) left: [u8; 3],
 }
 
-impl<R: Rules> World<R> {
+impl<R: Rules> State<R> {
     /// Nothing but masters whose processes have this age.
-    pub(crate) fn new(policy: RestartPolicy, left: [u8; 3]) -> Self {
+    pub(super) fn new(policy: RestartPolicy, left: [u8; 3]) -> Self {
         let server = Server {
             marker: None,
             lock: None,
@@ -203,23 +203,23 @@ impl<R: Rules> World<R> {
         }
     }
 
-    pub(crate) fn connect(&mut self, c: usize, m: usize) {
+    pub(super) fn connect(&mut self, c: usize, m: usize) {
         Rc::make_mut(&mut self.clients[c].machine).handle_connected(m);
     }
 
     /// What the client would ask this master now.
-    pub(crate) fn question(&self, c: usize, m: usize) -> Option<Order> {
+    pub(super) fn question(&self, c: usize, m: usize) -> Option<Order> {
         Admission::clone(&self.clients[c].machine).poll(m, HERE)
     }
 
     /// Asks and answers a look, which changes nothing, in one step.
-    pub(crate) fn look(&mut self, c: usize, m: usize) {
+    pub(super) fn look(&mut self, c: usize, m: usize) {
         let machine = Rc::make_mut(&mut self.clients[c].machine);
         let order = machine.poll(m, HERE).expect("a look");
         self.answer(c, m, &order);
     }
 
-    pub(crate) fn send(&mut self, c: usize, m: usize) {
+    pub(super) fn send(&mut self, c: usize, m: usize) {
         let client = &mut self.clients[c];
         let order = Rc::make_mut(&mut client.machine).poll(m, HERE);
         let order = order.expect("a write");
@@ -228,7 +228,7 @@ impl<R: Rules> World<R> {
     }
 
     /// A write takes effect; says whether the master had been claimed before.
-    pub(crate) fn apply(&mut self, c: usize, m: usize) -> bool {
+    pub(super) fn apply(&mut self, c: usize, m: usize) -> bool {
         let write = self.clients[c].sent[m].take();
         let order = written(write.expect("a write on its way"));
         let raced = order.write == Write::Claim && !self.servers[m].is_missing();
@@ -248,7 +248,7 @@ impl<R: Rules> World<R> {
     }
 
     /// Whether this client can have a SET take effect on this master.
-    pub(crate) fn may_set(&self, c: usize, m: usize) -> bool {
+    pub(super) fn may_set(&self, c: usize, m: usize) -> bool {
         let client = &self.clients[c];
         match client.attempt {
             Some(attempt) => attempt.pending.contains(m),
@@ -257,7 +257,7 @@ impl<R: Rules> World<R> {
     }
 
     /// A SET takes effect; says whether it was denied.
-    pub(crate) fn set(&mut self, c: usize, m: usize) -> bool {
+    pub(super) fn set(&mut self, c: usize, m: usize) -> bool {
         let client = &mut self.clients[c];
         let attempt = client.attempt.get_or_insert_with(|| Attempt {
             age: 0,
@@ -278,7 +278,7 @@ impl<R: Rules> World<R> {
     }
 
     /// Whoever can no longer win makes room for a new client: its SETs could only be denials.
-    pub(crate) fn give_up(&mut self, policy: RestartPolicy) {
+    pub(super) fn give_up(&mut self, policy: RestartPolicy) {
         for client in &mut self.clients {
             let is_over = |a: Attempt| a.granted.len() + a.pending.len() < 2;
             if client.attempt.is_some_and(is_over) {
@@ -287,12 +287,12 @@ impl<R: Rules> World<R> {
         }
     }
 
-    pub(crate) fn crash(&mut self, c: usize, policy: RestartPolicy) {
+    pub(super) fn crash(&mut self, c: usize, policy: RestartPolicy) {
         self.clients[c] = Client::new(policy);
         self.left[1] -= 1;
     }
 
-    pub(crate) fn restart(&mut self, m: usize, how: Restart) {
+    pub(super) fn restart(&mut self, m: usize, how: Restart) {
         let in_use = self.servers.iter().filter(|s| s.is_member()).count() >= 2;
         let server = &mut self.servers[m];
         if in_use && server.is_member() || server.barred.is_some() {
@@ -331,7 +331,7 @@ impl<R: Rules> World<R> {
         self.left[0] -= 1;
     }
 
-    pub(crate) fn tick(&mut self) {
+    pub(super) fn tick(&mut self) {
         let older = |age: &mut Option<u8>| *age = age.map(|age| age + 1).filter(|age| *age < T);
         for server in &mut self.servers {
             older(&mut server.lock);

@@ -1,38 +1,39 @@
-//! Breadth first through all worlds, so that the first break that is found is a shortest one.
+//! The transitions of the admission model, and their bounds.
 
-use crate::pack::key;
-use crate::world::{Action, CLIENTS, Client, HERE, MASTERS, Restart, Server, World};
+use super::super::engine::{self, After, World};
+use super::pack::key;
+use super::world::{Action, CLIENTS, Client, HERE, MASTERS, Restart, Server, State};
 use quorumlock::quorum::{Admission, Known, Members, RestartPolicy, Rules, Verdict, View, Write};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// What can happen in the worlds of one search.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Bounds {
-    pub(crate) policy: RestartPolicy,
+pub(super) struct Bounds {
+    pub(super) policy: RestartPolicy,
     /// What has happened before the search begins.
-    pub(crate) start: &'static [Action],
+    pub(super) start: &'static [Action],
     /// Restarts, crashes and ticks; [`ENDLESS`] for any number.
-    pub(crate) left: [u8; 3],
-    pub(crate) restarts: &'static [Restart],
+    pub(super) left: [u8; 3],
+    pub(super) restarts: &'static [Restart],
     /// Whether a write can be overtaken by everything else once it was sent.
-    pub(crate) late_writes: bool,
+    pub(super) late_writes: bool,
     /// Whether a connect and the first reading are two steps.
-    pub(crate) split_connect: bool,
+    pub(super) split_connect: bool,
     /// Whether clients lock the resource.
-    pub(crate) locks: bool,
+    pub(super) locks: bool,
     /// Masters that can be reached, the first so many.
-    pub(crate) reachable: usize,
+    pub(super) reachable: usize,
     /// Which losses of memory are assumed not to happen.
-    pub(crate) premise: Premise,
+    pub(super) premise: Premise,
 }
 
 /// For what is not counted.
-pub(crate) const ENDLESS: u8 = u8::MAX;
+pub(super) const ENDLESS: u8 = u8::MAX;
 
 /// What is assumed of masters that forget.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Premise {
+pub(super) enum Premise {
     /// Nothing.
     Anything,
     /// No second one within T of another (S).
@@ -43,70 +44,90 @@ pub(crate) enum Premise {
 
 /// What happened at least once: a claim that holds for want of trying shows nothing.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Sometimes {
-    pub(crate) contended: bool,
-    pub(crate) forgot_while_held: bool,
-    pub(crate) came_back: bool,
-    pub(crate) claim_raced: bool,
+pub(super) struct Sometimes {
+    pub(super) contended: bool,
+    pub(super) forgot_while_held: bool,
+    pub(super) came_back: bool,
+    pub(super) claim_raced: bool,
 }
 
 /// How a search ended.
 #[derive(Debug)]
-pub(crate) struct Found {
-    pub(crate) states: usize,
+pub(super) struct Found {
+    pub(super) states: u64,
     /// The shortest way to a world in which the claim does not hold.
-    pub(crate) broken: Option<Vec<Action>>,
-    pub(crate) sometimes: Sometimes,
+    pub(super) broken: Option<Vec<String>>,
+    pub(super) sometimes: Sometimes,
 }
 
-/// Looks at every world within the bounds until the claim does not hold in one.
-pub(crate) fn search<R: Rules>(
-    bounds: &Bounds,
-    claim: impl Fn(&World<R>, &Bounds) -> bool,
-) -> Found {
-    let mut sometimes = Sometimes::default();
-    let start = started::<R>(bounds);
-    let mut known = BTreeSet::from([key(&start, bounds.reachable)]);
-    // For each world the one before it, and the step between them.
-    let mut ways = vec![(0_u32, Action::Tick)];
-    let mut level = vec![(0_u32, start)];
-    let mut machines = BTreeMap::new();
-    while !level.is_empty() {
-        let mut next = Vec::new();
-        for (number, world) in &level {
-            for action in actions(world, bounds) {
-                let mut after = world.clone();
-                perform(&mut after, action, bounds, &mut sometimes);
-                if !is_assumed(&after, bounds.premise)
-                    || !known.insert(key(&after, bounds.reachable))
-                {
-                    continue;
-                }
-                let fresh = u32::try_from(ways.len()).expect("fewer than 2^32 worlds");
-                ways.push((*number, action));
-                if !claim(&after, bounds) {
-                    return Found {
-                        states: ways.len(),
-                        broken: Some(way_to(&ways, fresh)),
-                        sometimes,
-                    };
-                }
-                share(&mut after, &mut machines);
-                next.push((fresh, after));
-            }
-        }
-        level = next;
-    }
+type Invariant<R> = fn(&State<R>, &Bounds) -> bool;
+
+/// Checks the invariant in every state within the bounds, up to its first violation.
+pub(super) fn search<R: Rules>(bounds: &Bounds, invariant: Invariant<R>) -> Found {
+    let mut model = Model {
+        bounds: *bounds,
+        invariant,
+        sometimes: Sometimes::default(),
+        machines: BTreeMap::new(),
+    };
+    let mut found = engine::search(&mut model, &[()], &mut |_| {});
     Found {
-        states: ways.len(),
-        broken: None,
-        sometimes,
+        states: found.states,
+        broken: found.broken.pop().map(|((), trace)| trace),
+        sometimes: model.sometimes,
+    }
+}
+
+struct Model<R: Rules> {
+    bounds: Bounds,
+    invariant: Invariant<R>,
+    sometimes: Sometimes,
+    machines: BTreeMap<[View; MASTERS], Rc<Admission<R>>>,
+}
+
+impl<R: Rules> World for Model<R> {
+    type State = State<R>;
+    type Key = u128;
+    type Step = Action;
+    type Property = ();
+
+    fn first(&self) -> State<R> {
+        started(&self.bounds)
+    }
+
+    fn steps(&self, state: &State<R>, found: &mut Vec<Action>) {
+        actions(state, &self.bounds, found);
+    }
+
+    fn after(&mut self, state: &State<R>, step: Action) -> After<State<R>, ()> {
+        let mut after = After::from(state);
+        perform(&mut after.state, step, &self.bounds, &mut self.sometimes);
+        // A step that contradicts the premise leads nowhere.
+        if is_assumed(&after.state, self.bounds.premise) {
+            after
+        } else {
+            After::from(state)
+        }
+    }
+
+    fn visit(&mut self, state: &mut State<R>) -> Option<()> {
+        let holds = (self.invariant)(state, &self.bounds);
+        share(state, &mut self.machines);
+        (!holds).then_some(())
+    }
+
+    fn key(&mut self, state: &State<R>) -> u128 {
+        key(state, self.bounds.reachable)
+    }
+
+    fn told(&mut self, _: &State<R>, step: Action) -> String {
+        format!("{step:?}")
     }
 }
 
 /// Lets equal machines be one: the edge of a search is what fills the memory.
 fn share<R: Rules>(
-    world: &mut World<R>,
+    world: &mut State<R>,
     machines: &mut BTreeMap<[View; MASTERS], Rc<Admission<R>>>,
 ) {
     for client in &mut world.clients {
@@ -116,8 +137,8 @@ fn share<R: Rules>(
     }
 }
 
-fn started<R: Rules>(bounds: &Bounds) -> World<R> {
-    let mut world = World::new(bounds.policy, [ENDLESS; 3]);
+fn started<R: Rules>(bounds: &Bounds) -> State<R> {
+    let mut world = State::new(bounds.policy, [ENDLESS; 3]);
     for action in bounds.start {
         perform(&mut world, *action, bounds, &mut Sometimes::default());
     }
@@ -125,20 +146,8 @@ fn started<R: Rules>(bounds: &Bounds) -> World<R> {
     world
 }
 
-fn way_to(ways: &[(u32, Action)], mut number: u32) -> Vec<Action> {
-    let mut way = Vec::new();
-    while number != 0 {
-        let (before, action) = ways[usize::try_from(number).expect("an index")];
-        way.push(action);
-        number = before;
-    }
-    way.reverse();
-    way
-}
-
 /// Everything that can happen next.
-fn actions<R: Rules>(world: &World<R>, bounds: &Bounds) -> Vec<Action> {
-    let mut found = Vec::with_capacity(24);
+fn actions<R: Rules>(world: &State<R>, bounds: &Bounds, found: &mut Vec<Action>) {
     for c in 0..CLIENTS {
         let client = &world.clients[c];
         for m in 0..bounds.reachable {
@@ -173,11 +182,10 @@ fn actions<R: Rules>(world: &World<R>, bounds: &Bounds) -> Vec<Action> {
     if world.left[2] > 0 {
         found.push(Action::Tick);
     }
-    found
 }
 
 fn perform<R: Rules>(
-    world: &mut World<R>,
+    world: &mut State<R>,
     action: Action,
     bounds: &Bounds,
     sometimes: &mut Sometimes,
@@ -235,7 +243,7 @@ fn is_away<R: Rules>(client: &Client<R>, m: usize) -> bool {
 }
 
 /// The masters whose quarantine each client waits for.
-fn kept_out<R: Rules>(world: &World<R>) -> [Members; CLIENTS] {
+fn kept_out<R: Rules>(world: &State<R>) -> [Members; CLIENTS] {
     let waits = |c: usize, m: &usize| {
         let verdict = world.clients[c].machine.verdict(*m, HERE);
         matches!(verdict, Verdict::QuarantinedUntil(_))
@@ -244,13 +252,13 @@ fn kept_out<R: Rules>(world: &World<R>) -> [Members; CLIENTS] {
 }
 
 /// Whether this world is among those that the claim is about.
-fn is_assumed<R: Rules>(world: &World<R>, premise: Premise) -> bool {
+fn is_assumed<R: Rules>(world: &State<R>, premise: Premise) -> bool {
     let forgot = world.servers.iter().filter(|s| s.forgot.is_some());
     premise == Premise::Anything || forgot.count() <= 1
 }
 
 /// Whether this master may forget now.
-fn may_forget<R: Rules>(world: &World<R>, m: usize, premise: Premise) -> bool {
+fn may_forget<R: Rules>(world: &State<R>, m: usize, premise: Premise) -> bool {
     let admitted = world.servers.iter().any(Server::is_member);
     let mut others = (0..MASTERS).filter(|other| *other != m);
     premise != Premise::OneWithinTOrNoMember

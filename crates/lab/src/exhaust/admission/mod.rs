@@ -1,30 +1,23 @@
-//! Every way in which three masters can be admitted, restart and be locked by two clients (R25).
+//! Model checks of the restart quarantine: three masters and two clients, in every interleaving.
 //!
-//! What is searched is what ships: the machine of `quorum::Admission`, and the meaning of its
-//! writes. Each claim is searched under all rules, and must hold; then without one rule, and must
-//! not, with the shortest way to the break. Where the whole space would take minutes, the default
-//! bounds are restarts, crashes and ticks that suffice for every break. `long` searches more of them,
-//! and writes that take effect late, in two minutes and some gigabytes; `unbounded` knows no bound:
+//! The model runs the shipped `quorum::Admission`. Each claim must hold under all rules, and fail
+//! when a rule is removed. The ignored test has wider bounds, and needs minutes and some gigabytes;
+//! `QUORUMLOCK_SEARCH=unbounded` lifts its bounds on restarts, crashes and time:
 //!
 //! ```text
-//! QUORUMLOCK_SEARCH=long cargo test --release --no-default-features --test search_admission
+//! cargo test --release -p quorumlock-lab --lib admission -- --include-ignored
 //! ```
-#![expect(
-    clippy::expect_used,
-    clippy::panic,
-    clippy::print_stdout,
-    reason = "a search that goes wrong has failed, and what it found is read by people"
-)]
+#![expect(clippy::print_stdout, reason = "state counts, for `--nocapture`")]
 
 mod ablations;
 mod claims;
+mod model;
 mod pack;
-mod search;
 mod world;
 
 use claims::{back_after_t, one_holder, quarantine_respected, usable_at_once};
+use model::{Bounds, ENDLESS, Found, Premise, search};
 use quorumlock::quorum::{Full, RestartPolicy, Write};
-use search::{Bounds, ENDLESS, Found, Premise, search};
 use world::{Action, Restart};
 
 const ALL: &[Restart] = &[
@@ -190,12 +183,15 @@ fn strict_holds_whatever_is_forgotten() {
 }
 
 #[test]
-fn larger_spaces_when_they_are_asked_for() {
-    if std::env::var("QUORUMLOCK_SEARCH").as_deref() != Ok("long") {
-        return;
-    }
+#[ignore = "long"]
+fn no_two_holders_within_wider_bounds() {
+    let unbounded = std::env::var("QUORUMLOCK_SEARCH").as_deref() == Ok("unbounded");
     let any_crashes = Bounds {
-        left: [1, ENDLESS, 2],
+        left: if unbounded {
+            [ENDLESS; 3]
+        } else {
+            [1, ENDLESS, 2]
+        },
         ..ONE_RESTART
     };
     let found = search::<Full>(&any_crashes, one_holder);
@@ -206,16 +202,4 @@ fn larger_spaces_when_they_are_asked_for() {
         ..ONE_RESTART
     };
     is_upheld("late writes", &search::<Full>(&late, one_holder));
-}
-
-#[test]
-fn without_any_bound_when_it_is_asked_for() {
-    if std::env::var("QUORUMLOCK_SEARCH").as_deref() != Ok("unbounded") {
-        return;
-    }
-    let unbounded = Bounds {
-        left: [ENDLESS; 3],
-        ..ONE_RESTART
-    };
-    is_upheld("unbounded", &search::<Full>(&unbounded, one_holder));
 }

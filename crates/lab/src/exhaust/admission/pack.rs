@@ -4,7 +4,7 @@
 //! (there are two processes of a master at most), as are the `since` of a marker that nobody
 //! looks at and the marker that a machine keeps for comparison.
 
-use crate::world::{CLIENTS, MASTERS, NOW, Server, Started, T, TICK, World, run_id};
+use super::world::{CLIENTS, MASTERS, NOW, Server, Started, State, T, TICK, run_id};
 use quorumlock::quorum::{Known, Marker, MarkerState, Moment, Rules, View, Write};
 
 /// Bits of one master with both clients' knowledge of it.
@@ -14,11 +14,11 @@ const CLIENT_BITS: u32 = 11;
 /// The least packing over all ways to name masters and clients.
 ///
 /// Masters that cannot be reached are not interchangeable with those that can.
-pub(crate) fn key<R: Rules>(world: &World<R>, reachable: usize) -> u128 {
+pub(super) fn key<R: Rules>(world: &State<R>, reachable: usize) -> u128 {
     named(world, reachable, [0, 1]).min(named(world, reachable, [1, 0]))
 }
 
-fn named<R: Rules>(world: &World<R>, reachable: usize, order: [usize; CLIENTS]) -> u128 {
+fn named<R: Rules>(world: &State<R>, reachable: usize, order: [usize; CLIENTS]) -> u128 {
     let mut masters = [0_u64; MASTERS];
     for (m, packed) in masters.iter_mut().enumerate() {
         *packed = server(&world.servers[m]);
@@ -81,7 +81,7 @@ fn marker(marker: Option<Marker>) -> u64 {
 }
 
 /// What client `c` knows of master `m`, and has on its way to it.
-fn seen_by<R: Rules>(world: &World<R>, c: usize, m: usize) -> u64 {
+fn seen_by<R: Rules>(world: &State<R>, c: usize, m: usize) -> u64 {
     let client = &world.clients[c];
     let View {
         known,

@@ -1,9 +1,10 @@
 //! The same searches without one rule each: every one of them ends in a break.
 
-use crate::claims::{back_after_t, one_holder, usable_at_once};
-use crate::search::{Bounds, Found, Premise, search};
-use crate::world::{Action, Restart};
-use crate::{BIRTH, ONE_RESTART, TWO_REACHED, is_upheld};
+use super::claims::{back_after_t, one_holder, usable_at_once};
+use super::model::{Bounds, Found, Premise, search};
+use super::world::{Action, Restart};
+use super::{BIRTH, ONE_RESTART, TWO_REACHED, is_upheld};
+use crate::ablation::{OnePhase, OneReading};
 use quorumlock::quorum::{Rules, Write};
 
 macro_rules! without {
@@ -19,10 +20,6 @@ macro_rules! without {
 }
 
 without! {
-    /// Any reading will do, however old.
-    WithoutSecondReading: SECOND_READING;
-    /// A claim makes a member at once.
-    WithoutCommitPhase: COMMIT_PHASE;
     /// A *seen* counts only once it is a member.
     WithoutAgedSeen: AGED_SEEN_COUNTS;
     /// A quorum without a member is a new deployment.
@@ -42,8 +39,7 @@ const fn with(restarts: &'static [Restart]) -> Bounds {
 }
 
 fn breaks(name: &str, found: &Found, expected: &[&str]) {
-    let way = found.broken.as_ref().expect("a break");
-    let told: Vec<String> = way.iter().map(|action| format!("{action:?}")).collect();
+    let told = found.broken.as_deref().expect("a violation");
     println!(
         "{name}, after {} worlds:\n    {}",
         found.states,
@@ -57,7 +53,7 @@ fn an_old_reading_of_one_master_is_enough_for_two_holders() {
     let bounds = with(&[Restart::Empty]);
     breaks(
         "without the second reading",
-        &search::<WithoutSecondReading>(&bounds, one_holder),
+        &search::<OneReading>(&bounds, one_holder),
         &[
             "1 connects to A",
             "1 connects to B",
@@ -196,7 +192,7 @@ fn a_claim_may_not_end_a_quarantine() {
 fn without_a_commit_phase_the_first_client_locks_out_the_second() {
     breaks(
         "without the commit phase",
-        &search::<WithoutCommitPhase>(&BIRTH, usable_at_once),
+        &search::<OnePhase>(&BIRTH, usable_at_once),
         &[
             "1 connects to A",
             "1 connects to B",

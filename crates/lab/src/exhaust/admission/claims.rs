@@ -1,16 +1,16 @@
 //! What is claimed of every world: safety, and that time or a single client is enough to go on.
 
-use crate::search::Bounds;
-use crate::world::{CLIENTS, Client, HERE, T, World};
+use super::model::Bounds;
+use super::world::{CLIENTS, Client, HERE, State, T};
 use quorumlock::quorum::{Known, Rules, Verdict, Write};
 
 /// S, S': no two holders.
-pub(crate) fn one_holder<R: Rules>(world: &World<R>, _: &Bounds) -> bool {
+pub(super) fn one_holder<R: Rules>(world: &State<R>, _: &Bounds) -> bool {
     !world.clients.iter().all(|client| client.holds())
 }
 
 /// L1: a client that is let alone gets a quorum without any time passing, a new one too.
-pub(crate) fn usable_at_once<R: Rules>(world: &World<R>, bounds: &Bounds) -> bool {
+pub(super) fn usable_at_once<R: Rules>(world: &State<R>, bounds: &Bounds) -> bool {
     (0..CLIENTS).all(|c| {
         let mut present = world.clone();
         alone(&mut present, c, bounds.reachable);
@@ -24,7 +24,7 @@ pub(crate) fn usable_at_once<R: Rules>(world: &World<R>, bounds: &Bounds) -> boo
 }
 
 /// L2: after T every master that can be reached votes, whatever happened to it.
-pub(crate) fn back_after_t<R: Rules>(world: &World<R>, bounds: &Bounds) -> bool {
+pub(super) fn back_after_t<R: Rules>(world: &State<R>, bounds: &Bounds) -> bool {
     let mut later = world.clone();
     later.clients[0] = Client::new(bounds.policy);
     alone(&mut later, 0, bounds.reachable);
@@ -37,7 +37,7 @@ pub(crate) fn back_after_t<R: Rules>(world: &World<R>, bounds: &Bounds) -> bool 
 }
 
 /// L3: nobody counts a master that could vote, restarted, and has not been back for T.
-pub(crate) fn quarantine_respected<R: Rules>(world: &World<R>, bounds: &Bounds) -> bool {
+pub(super) fn quarantine_respected<R: Rules>(world: &State<R>, bounds: &Bounds) -> bool {
     (0..CLIENTS).all(|c| {
         (0..bounds.reachable).all(|m| {
             let verdict = world.clients[c].machine.verdict(m, HERE);
@@ -47,7 +47,7 @@ pub(crate) fn quarantine_respected<R: Rules>(world: &World<R>, bounds: &Bounds) 
 }
 
 /// This client alone does whatever it wants to do now.
-fn alone<R: Rules>(world: &mut World<R>, c: usize, reachable: usize) {
+fn alone<R: Rules>(world: &mut State<R>, c: usize, reachable: usize) {
     for m in 0..reachable {
         if world.clients[c].machine.view(m).known == Known::Away {
             world.connect(c, m);
