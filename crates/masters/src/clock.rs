@@ -2,7 +2,7 @@
 //!
 //! It is the monotonic clock of the machine that tests: no server's clock, and it does not count suspended time.
 
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 /// A moment to measure from.
 #[derive(Debug, Clone, Copy)]
@@ -40,11 +40,6 @@ pub fn since_boot() -> Duration {
 )]
 pub fn pause(time: Duration) {
     std::thread::sleep(time);
-}
-
-/// The wall clock, as a scripted master tells it: the time since 1970.
-pub(crate) fn wall_clock() -> Duration {
-    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()
 }
 
 /// The present moment for the timers of a relay.

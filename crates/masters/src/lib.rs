@@ -7,7 +7,7 @@
 //!   can be made to jump ([`Shift`]);
 //! * [`ClientProcess`]: a client that can be stopped and killed;
 //! * [`Relay`]: a TCP proxy that delays, holds, drops and cuts, and logs each request;
-//! * [`ScriptedMaster`]: a listener that speaks RESP and answers what it was told to;
+//! * [`ScriptedMaster`]: a real server behind a proxy that replaces chosen replies;
 //! * [`Postgres`] and [`Database`]: the database that an application already has, and [`PgBouncer`] before it;
 //! * [`local`]: throwaway masters that outlive the process that started them.
 //!

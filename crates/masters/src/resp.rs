@@ -1,11 +1,10 @@
 //! The wire format of Redis and Valkey: replies to read and write, commands to write and to parse.
 //!
-//! RESP2 and the part of RESP3 that a master sends here (maps, nulls, pushes). No streamed or attributed types.
+//! redis-rs does the decoding. It cannot encode replies, so that is done here.
 
 use std::io::{self, BufRead, Read};
 
-/// Lists in lists that are read; no answer to a command of ours has more than four.
-const DEEPEST: usize = 32;
+use redis::Value;
 
 /// What a master answers.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -118,37 +117,63 @@ impl Reply {
     /// * the stream fails or ends before the reply does;
     /// * the bytes are no RESP (`InvalidData`).
     pub fn read(from: &mut impl BufRead) -> io::Result<Self> {
-        Self::read_within(from, DEEPEST)
+        let mut lines = Lines { from, error: None };
+        match redis::Parser::new().parse_value(&mut lines) {
+            Ok(value) => Ok(Self::from_value(value)),
+            Err(error) => Err(lines.error.unwrap_or_else(|| {
+                io::Error::new(
+                    io::ErrorKind::InvalidData,
+                    format!("no RESP: {}", error.to_string().escape_debug()),
+                )
+            })),
+        }
     }
 
-    /// The same, for a reply in which lists are nested no deeper than this.
-    fn read_within(from: &mut impl BufRead, depth: usize) -> io::Result<Self> {
-        let header = read_line(from)?;
-        let Some((&sign, rest)) = header.split_first() else {
-            return Err(no_resp(&header));
-        };
-        let text = || String::from_utf8_lossy(rest).into_owned();
-        match sign {
-            b'+' => Ok(Self::Simple(text())),
-            b'-' => Ok(Self::Error(text())),
-            b':' => number(rest).map(Self::Int).ok_or_else(|| no_resp(&header)),
-            b'_' => Ok(Self::Nil),
-            b'$' | b'=' => read_bulk(from, rest),
-            b'*' | b'~' => match number(rest) {
-                Some(-1) => Ok(Self::Nil),
-                _ => read_list(from, rest, 1, depth).map(Self::Array),
-            },
-            b'>' => read_list(from, rest, 1, depth).map(Self::Push),
-            b'%' => {
-                let mut items = read_list(from, rest, 2, depth)?.into_iter();
-                let mut pairs = Vec::new();
-                while let (Some(key), Some(value)) = (items.next(), items.next()) {
-                    pairs.push((key, value));
-                }
-                Ok(Self::Map(pairs))
-            }
-            _ => Err(no_resp(&header)),
+    fn from_value(value: Value) -> Self {
+        let all = |values: Vec<Value>| values.into_iter().map(Self::from_value);
+        let pair = |(key, value)| (Self::from_value(key), Self::from_value(value));
+        match value {
+            Value::Nil => Self::Nil,
+            Value::Okay => Self::ok(),
+            Value::SimpleString(text) => Self::Simple(text),
+            Value::Int(number) => Self::Int(number),
+            Value::BulkString(bytes) => Self::Bulk(bytes),
+            Value::VerbatimString { format, text } => Self::bulk(format!("{format}:{text}")),
+            Value::Array(items) | Value::Set(items) => Self::Array(all(items).collect()),
+            Value::Map(pairs) => Self::Map(pairs.into_iter().map(pair).collect()),
+            Value::Push { kind, data } => Self::Push(
+                std::iter::once(Self::bulk(kind.to_string()))
+                    .chain(all(data))
+                    .collect(),
+            ),
+            Value::ServerError(error) => Self::Error(match error.details() {
+                Some(details) => format!("{} {details}", error.code()),
+                None => error.code().to_owned(),
+            }),
+            other => Self::Error(format!("ERR unsupported RESP3 type: {other:?}")),
         }
+    }
+}
+
+/// Feeds the parser a line at a time. Every value ends a line, so it never reads into the next one.
+struct Lines<'a> {
+    from: &'a mut dyn BufRead,
+    /// Why the input ended; redis-rs does not give the original error back.
+    error: Option<io::Error>,
+}
+
+impl Read for Lines<'_> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        let mut line = Vec::new();
+        match (&mut self.from)
+            .take(into.len() as u64)
+            .read_until(b'\n', &mut line)
+        {
+            Ok(0) => self.error = Some(io::ErrorKind::UnexpectedEof.into()),
+            Ok(_) => return line.as_slice().read(into),
+            Err(error) => self.error = Some(error),
+        }
+        Ok(0)
     }
 }
 
@@ -181,63 +206,6 @@ fn list(out: &mut Vec<u8>, sign: u8, items: &[Reply], resp3: bool) {
     }
 }
 
-fn read_line(from: &mut impl BufRead) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    from.read_until(b'\n', &mut bytes)?;
-    if !bytes.ends_with(b"\r\n") {
-        return Err(io::Error::new(
-            io::ErrorKind::UnexpectedEof,
-            "the connection ended in the middle of an answer",
-        ));
-    }
-    bytes.truncate(bytes.len() - 2);
-    Ok(bytes)
-}
-
-fn read_bulk(from: &mut impl BufRead, length: &[u8]) -> io::Result<Reply> {
-    let Some(length) = number(length) else {
-        return Err(no_resp(length));
-    };
-    let Ok(length) = usize::try_from(length) else {
-        return Ok(Reply::Nil);
-    };
-    // Memory grows with what comes, not with what was announced.
-    let mut bytes = Vec::new();
-    let whole = u64::try_from(length).map_or(u64::MAX, |length| length.saturating_add(2));
-    Read::take(from, whole).read_to_end(&mut bytes)?;
-    if bytes.len().checked_sub(2) != Some(length) {
-        return Err(io::ErrorKind::UnexpectedEof.into());
-    }
-    bytes.truncate(length);
-    Ok(Reply::Bulk(bytes))
-}
-
-fn read_list(
-    from: &mut impl BufRead,
-    count: &[u8],
-    times: usize,
-    depth: usize,
-) -> io::Result<Vec<Reply>> {
-    let items = number(count)
-        .and_then(|count| usize::try_from(count).ok())
-        .and_then(|count| count.checked_mul(times))
-        .ok_or_else(|| no_resp(count))?;
-    let depth = depth.checked_sub(1).ok_or_else(|| no_resp(b"too deep"))?;
-    let item = |_| Reply::read_within(from, depth);
-    (0..items).map(item).collect()
-}
-
-fn number(bytes: &[u8]) -> Option<i64> {
-    std::str::from_utf8(bytes).ok()?.parse().ok()
-}
-
-fn no_resp(bytes: &[u8]) -> io::Error {
-    io::Error::new(
-        io::ErrorKind::InvalidData,
-        format!("no RESP: {}", bytes.escape_ascii()),
-    )
-}
-
 /// Cuts a stream of bytes into commands, however the bytes are divided.
 #[derive(Debug, Default)]
 pub struct CommandParser {
@@ -249,47 +217,35 @@ impl CommandParser {
     pub fn push(&mut self, bytes: &[u8]) -> Vec<Vec<Vec<u8>>> {
         self.pending.extend_from_slice(bytes);
         let mut commands = Vec::new();
-        let mut used = 0;
-        while let Some((command, length)) =
-            parse_command(self.pending.get(used..).unwrap_or_default())
-        {
-            used += length;
+        let mut rest = self.pending.as_slice();
+        while let Some((command, after)) = split_command(rest) {
+            rest = after;
             if !command.is_empty() {
                 commands.push(command);
             }
         }
-        self.pending.drain(..used);
+        self.pending.drain(..self.pending.len() - rest.len());
         commands
     }
 }
 
-/// One command at the front of the bytes, with its length; none while it is incomplete.
-fn parse_command(bytes: &[u8]) -> Option<(Vec<Vec<u8>>, usize)> {
-    let (header, mut at) = line_at(bytes, 0)?;
-    if header.first() != Some(&b'*') {
-        let words = header
-            .split(|byte| *byte == b' ')
+/// Splits off the first command, if it is complete. A malformed one has no arguments.
+fn split_command(mut bytes: &[u8]) -> Option<(Vec<Vec<u8>>, &[u8])> {
+    if *bytes.first()? != b'*' {
+        // An inline command is a plain line, not RESP.
+        let (line, rest) = bytes.split_at(bytes.iter().position(|byte| *byte == b'\n')? + 1);
+        let words = line
+            .split(u8::is_ascii_whitespace)
             .filter(|word| !word.is_empty());
-        return Some((words.map(<[u8]>::to_vec).collect(), at));
+        return Some((words.map(Vec::from).collect(), rest));
     }
-    let count = usize::try_from(number(header.get(1..)?).unwrap_or(0)).unwrap_or(0);
-    let mut args = Vec::new();
-    for _ in 0..count {
-        let (length, start) = line_at(bytes, at)?;
-        let length =
-            usize::try_from(number(length.get(1..).unwrap_or_default()).unwrap_or(0)).unwrap_or(0);
-        let end = start.saturating_add(length);
-        args.push(bytes.get(start..end)?.to_vec());
-        at = end + 2;
-    }
-    (at <= bytes.len()).then_some((args, at))
-}
-
-fn line_at(bytes: &[u8], from: usize) -> Option<(&[u8], usize)> {
-    let rest = bytes.get(from..)?;
-    let end = rest.iter().position(|byte| *byte == b'\n')?;
-    let text = rest.get(..end)?;
-    Some((text.strip_suffix(b"\r").unwrap_or(text), from + end + 1))
+    let args = match Reply::read(&mut bytes) {
+        Ok(Reply::Array(args)) => args,
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return None,
+        _ => Vec::new(),
+    };
+    let args = args.iter().filter_map(Reply::as_bytes).map(Vec::from);
+    Some((args.collect(), bytes))
 }
 
 #[cfg(test)]

@@ -3,15 +3,11 @@
 //! It lives in the runtime that connected, and ends with it, as a server's end would not. Nor does
 //! it keep its master alive, for which it may wait: what nobody else can reach ends.
 
-use super::wire::Requests;
 use super::{Memory, Next};
 use std::sync::Weak;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, DuplexStream};
+use tokio::io::{AsyncRead, AsyncWriteExt, DuplexStream};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::watch;
-
-/// How much is read at once.
-const PIECE: usize = 16 * 1024;
 
 /// Serves a connection until either side ends it, or the future is dropped.
 pub(super) async fn serve(
@@ -46,21 +42,11 @@ struct Session {
 
 impl Session {
     async fn read(&mut self, mut reader: impl AsyncRead + Unpin) {
-        let mut requests = Requests::default();
-        let mut piece = vec![0; PIECE];
-        loop {
-            match reader.read(&mut piece).await {
-                Ok(0) | Err(_) => return,
-                Ok(count) => requests.push(piece.get(..count).unwrap_or_default()),
-            }
-            loop {
-                match requests.next() {
-                    Ok(Some(words)) if self.carry_out(&words).await => {}
-                    Ok(None) => break,
-                    Ok(Some(_)) | Err(_) => return,
-                }
-            }
-        }
+        let mut decoder = Default::default();
+        while let Ok(request) = redis::parse_redis_value_async(&mut decoder, &mut reader).await
+            && let Ok(words) = redis::from_redis_value::<Vec<Vec<u8>>>(request)
+            && self.carry_out(&words).await
+        {}
     }
 
     /// Has a request carried out, as soon as the master does not hang; `false` at the end.

@@ -1,21 +1,18 @@
 //! A master that does what the test says.
 //!
-//! By default it is honest and tiny: strings with expiry, publish/subscribe, the commands of a connection's start, two
-//! kinds of script. Rules turn single commands into errors, silence, garbage or lost answers. It has no Lua, no
-//! persistence, no transactions, one database, and accepts every password (it logs them).
+//! It is a proxy in front of its own real server, which holds the keys and runs the Lua. Rules turn single commands into
+//! errors, silence, garbage or lost replies. It has one database, and accepts (and logs) every password.
 //!
 //! Invariants
 //! 1. Every command is logged before anything is done about it.
 //! 2. A command has its effect entirely or not at all, and commands do not interleave.
 
 mod answer;
-mod counters;
 mod fault;
-mod locks;
-mod marker;
 mod scripts;
 mod session;
 mod store;
+mod upstream;
 mod world;
 
 use std::io;
@@ -32,7 +29,7 @@ use crate::clock::poll;
 use crate::log::Request;
 use crate::ports::free_listener;
 use crate::resp::Reply;
-use crate::{MARKER, fail, lock};
+use crate::{MARKER, Server, Wire, fail, lock};
 
 /// Names a rule, to lift it or to ask how often it struck.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,13 +41,14 @@ pub struct ScriptedMaster {
     port: u16,
     world: Arc<Mutex<World>>,
     thread: Option<JoinHandle<()>>,
+    _server: Server,
 }
 
 impl ScriptedMaster {
     /// Starts an honest one on a free port.
     ///
     /// # Panics
-    /// There is no free port or no thread; [`ScriptedMaster::try_start`] gives the error instead.
+    /// It cannot be started; [`ScriptedMaster::try_start`] gives the error instead.
     #[must_use]
     #[track_caller]
     pub fn start() -> Self {
@@ -61,18 +59,22 @@ impl ScriptedMaster {
     /// As [`ScriptedMaster::start`], with an error instead of a panic.
     ///
     /// # Errors
-    /// There is no free port, or no thread could be made.
+    /// The server behind it does not start, or no port or thread is available.
     pub fn try_start() -> io::Result<Self> {
         let (listener, port) = free_listener().ok_or_else(|| io::Error::other("no free port"))?;
-        let world = Arc::new(Mutex::new(World::new(port)));
+        let server = Server::builder().start().map_err(io::Error::other)?;
+        let address = server.address();
+        let store = Store(Wire::connect(address, upstream::TIMEOUT)?);
+        let world = Arc::new(Mutex::new(World::new(port, store)));
         let served = Arc::clone(&world);
         let thread = std::thread::Builder::new()
             .name(format!("scripted-{port}"))
-            .spawn(move || accept(&listener, &served))?;
+            .spawn(move || accept(&listener, address, &served))?;
         Ok(Self {
             port,
             world,
             thread: Some(thread),
+            _server: server,
         })
     }
 
@@ -247,13 +249,13 @@ impl Drop for ScriptedMaster {
     }
 }
 
-fn accept(listener: &TcpListener, world: &Arc<Mutex<World>>) {
+fn accept(listener: &TcpListener, server: SocketAddr, world: &Arc<Mutex<World>>) {
     for client in listener.incoming() {
         if lock(world).end {
             return;
         }
         let Ok(client) = client else { continue };
-        let started = session::start(client, Arc::clone(world));
+        let started = session::start(client, server, Arc::clone(world));
         if let Err(client) = started {
             drop(client.shutdown(Shutdown::Both));
         }

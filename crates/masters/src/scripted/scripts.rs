@@ -1,16 +1,8 @@
-//! What a scripted master does for EVAL and EVALSHA. It has no Lua.
-//!
-//! A script is known by its text: first those that the test registered, then the one that asks for the `run_id`, which is
-//! about the master's marker (`marker.rs`), then those of locks by pattern (`locks.rs`):
-//! one with `'NX'` takes keys, and counts if it has INCR, or heals if it has PEXPIRE; else one with PEXPIRE extends, one
-//! with DEL deletes; else one with `'SET'` raises counters, for a holder if it compares a token (`counters.rs`).
+//! EVAL and EVALSHA: a script runs on the real server, unless the test registered a replacement.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-use super::counters::{raise, spread, take_and_count};
-use super::locks::{compare_and_delete, extend, take};
-use super::marker::{Own, change};
 use super::store::Store;
 use crate::resp::Reply;
 
@@ -94,7 +86,7 @@ impl Scripts {
     pub(super) fn run(
         &mut self,
         store: &mut Store,
-        own: &Own,
+        info: &str,
         name: &str,
         args: &[Vec<u8>],
     ) -> Reply {
@@ -112,27 +104,18 @@ impl Scripts {
             keys: keys.to_vec(),
             args: values.to_vec(),
         };
-        let folded = text.to_ascii_uppercase();
         if let Some((_, effect)) = self.registered.iter().find(|(likes, _)| likes(&text)) {
-            effect(store, &call)
-        } else if folded.contains("RUN_ID") {
-            change(store, &call, own)
-        } else if folded.contains("'INCR'") {
-            take_and_count(store, &call)
-        } else if folded.contains("'NX'") {
-            take(store, &call, folded.contains("PEXPIRE"))
-        } else if folded.contains("PEXPIRE") {
-            extend(store, &call)
-        } else if folded.contains("DEL") {
-            compare_and_delete(store, &call)
-        } else if folded.contains("'SET'") && folded.contains("~=ARGV[1]") {
-            raise(store, &call)
-        } else if folded.contains("'SET'") {
-            spread(store, &call)
-        } else {
-            Reply::Error(
-                "ERR this scripted master does not know the script; register it".to_owned(),
-            )
+            return effect(store, &call);
         }
+        // Scripts must see the same INFO as clients.
+        let script = format!(
+            "local redis = setmetatable({{call = function(name, ...) \
+             if name:upper() == 'INFO' then return '{}' end \
+             return redis.call(name, ...) end}}, {{__index = redis}}); {text}",
+            info.as_bytes().escape_ascii()
+        );
+        let mut command = vec![b"EVAL".as_slice(), script.as_bytes()];
+        command.extend(args.iter().skip(2).map(Vec::as_slice));
+        store.call(&command)
     }
 }

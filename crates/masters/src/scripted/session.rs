@@ -1,12 +1,13 @@
 //! One connection of a scripted master: reads, logs, strikes or answers.
 
 use std::io::{Read, Write};
-use std::net::{Shutdown, TcpStream};
+use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use super::answer::answer;
 use super::fault::{ConnectFault, Fault};
+use super::upstream::Upstream;
 use super::world::{Peer, World};
 use crate::clock::pause;
 use crate::lock;
@@ -32,7 +33,11 @@ enum Next {
 }
 
 /// Serves the client on a thread of its own; gives it back if that cannot be.
-pub(super) fn start(client: TcpStream, world: Arc<Mutex<World>>) -> Result<(), TcpStream> {
+pub(super) fn start(
+    client: TcpStream,
+    server: SocketAddr,
+    world: Arc<Mutex<World>>,
+) -> Result<(), TcpStream> {
     let ready = client
         .set_nodelay(true)
         .and_then(|()| client.set_write_timeout(Some(WRITE)));
@@ -40,14 +45,16 @@ pub(super) fn start(client: TcpStream, world: Arc<Mutex<World>>) -> Result<(), T
         return Err(client);
     };
     let writer = Arc::new(Mutex::new(writer));
+    let Ok(upstream) = Upstream::connect(server, Arc::clone(&writer)) else {
+        return Err(client);
+    };
     let mut known = lock(&world);
     known.last_connection += 1;
     let id = known.last_connection;
     let peer = Peer {
         socket,
-        writer: Arc::clone(&writer),
+        upstream,
         resp3: false,
-        channels: Default::default(),
     };
     known.connections.insert(id, peer);
     let fault = known.on_connect.clone();

@@ -1,27 +1,21 @@
 //! Everything that the connections of one scripted master share.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::io::Write;
+use std::collections::BTreeMap;
 use std::net::{Shutdown, TcpStream};
-use std::sync::{Arc, Mutex};
 
 use super::fault::{ConnectFault, Fault, FaultRule};
-use super::marker::Own;
 use super::scripts::Scripts;
 use super::store::Store;
-use crate::lock;
+use super::upstream::Upstream;
 use crate::log::Journal;
-use crate::resp::Reply;
 
 /// One connection, as others see it.
 #[derive(Debug)]
 pub(super) struct Peer {
     /// For closing, which must not wait for a write in progress.
     pub(super) socket: TcpStream,
-    /// Answers of its own thread and messages from others take turns.
-    pub(super) writer: Arc<Mutex<TcpStream>>,
+    pub(super) upstream: Upstream,
     pub(super) resp3: bool,
-    pub(super) channels: BTreeSet<Vec<u8>>,
 }
 
 #[derive(Debug)]
@@ -41,9 +35,9 @@ pub(super) struct World {
 }
 
 impl World {
-    pub(super) fn new(port: u16) -> Self {
+    pub(super) fn new(port: u16, store: Store) -> Self {
         Self {
-            store: Store::new(),
+            store,
             scripts: Scripts::default(),
             journal: Journal::start(),
             rules: BTreeMap::new(),
@@ -90,15 +84,6 @@ impl World {
             .unwrap_or_default()
     }
 
-    /// What a script learns of the server.
-    pub(super) fn own(&self) -> Own {
-        Own {
-            run_id: self.info_field("run_id"),
-            uptime_seconds: self.info_field("uptime_in_seconds"),
-            second_repl_offset: self.info_field("second_repl_offset"),
-        }
-    }
-
     /// The text of INFO, of one section or of all.
     pub(super) fn info_text(&self, wanted: &str) -> String {
         let mut text = String::new();
@@ -116,25 +101,6 @@ impl World {
             }
         }
         text
-    }
-
-    /// Delivers a message; how many got it.
-    pub(super) fn publish(&self, channel: &[u8], message: &[u8]) -> i64 {
-        let mut count = 0;
-        for peer in self
-            .connections
-            .values()
-            .filter(|peer| peer.channels.contains(channel))
-        {
-            let push = Reply::Push(vec![
-                Reply::bulk("message"),
-                Reply::bulk(channel),
-                Reply::bulk(message),
-            ]);
-            drop(lock(&peer.writer).write_all(&push.encode(peer.resp3)));
-            count += 1;
-        }
-        count
     }
 
     pub(super) fn cut_all(&mut self) {

@@ -103,23 +103,16 @@ fn keys_expire_and_types_differ() {
 }
 
 #[test]
-fn an_extension_never_brings_the_expiry_nearer() {
+fn scripts_run_as_written_and_see_the_changed_info() {
     let master = ScriptedMaster::start();
-    let mut wire = wire(&master, SOON);
-    let mut extend = |ttl: &str| {
-        wire.call(&["EVAL", EXTEND, "1", "k", "v", ttl])
-            .unwrap()
-            .as_int()
-            .unwrap()
-    };
-    assert_eq!(extend("1000"), -1);
-    master.with_store(|store| store.set(b"k", b"v", Some(SOON)));
-    assert_eq!(extend("20"), 1);
-    assert!(master.with_store(|store| store.pttl(b"k")) > 1000);
-    assert_eq!(extend("60000"), 1);
-    assert!(master.with_store(|store| store.pttl(b"k")) > 20_000);
-    master.with_store(|store| store.set(b"k", b"other", None));
-    assert_eq!(extend("1000"), 0);
+    master.set_info("run_id", "abc");
+    let script =
+        "redis.call('SET', KEYS[1], redis.call('INFO'):match('run_id:(%w+)'), 'PX', ARGV[1])";
+    wire(&master, SOON)
+        .call(&["EVAL", script, "1", "k", "90000"])
+        .unwrap();
+    assert_eq!(master.get("k").unwrap(), b"abc");
+    assert!((1..=90_000).contains(&master.with_store(|store| store.pttl(b"k"))));
 }
 
 #[test]
@@ -309,10 +302,7 @@ fn connections_can_be_closed_silent_or_garbage() {
     for (fault, said) in [
         (ConnectFault::Close, ""),
         (ConnectFault::Silence, ""),
-        (
-            ConnectFault::Garbage(b"SSH-2.0-x\r\n".to_vec()),
-            "no RESP: SSH-2.0-x",
-        ),
+        (ConnectFault::Garbage(b"SSH-2.0-x\r\n".to_vec()), "no RESP"),
     ] {
         master.on_connect(Some(fault.clone()));
         let error = wire(&master, MS_100).call(&["PING"]).unwrap_err();
