@@ -62,12 +62,12 @@ impl Guard {
         either!(self, of => of.lost().await)
     }
 
-    /// The number of a fenced lock.
+    /// The fencing token of a fenced lock.
     pub fn fence(&self) -> Option<Fence> {
         either!(self, of => of.fence())
     }
 
-    /// What a resource is shown: name, number and token of a fenced lock.
+    /// The name, fencing token and owner token of a fenced lock, for the resource to check.
     pub fn proof(&self) -> Option<Proof> {
         either!(self, of => of.proof())
     }
@@ -81,7 +81,7 @@ impl Guard {
         }
     }
 
-    /// Whether the fencing number may have been given before, as far as that is known.
+    /// Whether the fencing token may have been given before, as far as that is known.
     pub fn fence_may_repeat(&self) -> bool {
         match self {
             Self::Redlock(guard) => guard.fence_may_repeat(),
@@ -110,13 +110,13 @@ impl Guard {
         }
     }
 
-    /// Lets the lock go, and says whether it was still ours.
+    /// Releases the lock and reports whether it was still held.
     ///
     /// # Errors
     /// As [`Guard::release`](crate::Guard::release) of its kind.
     ///
     /// # Cancel safety
-    /// The lock is let go whatever becomes of the future.
+    /// The lock is released even if the future is dropped.
     pub async fn release(&self) -> Result<Released, Error> {
         either!(self, guard => guard.release().await)
     }
@@ -156,17 +156,17 @@ impl Held {
         either!(self, of => of.lost().await)
     }
 
-    /// The number of a fenced lock.
+    /// The fencing token of a fenced lock.
     pub fn fence(&self) -> Option<Fence> {
         either!(self, of => of.fence())
     }
 
-    /// What a resource is shown: name, number and token of a fenced lock.
+    /// The name, fencing token and owner token of a fenced lock, for the resource to check.
     pub fn proof(&self) -> Option<Proof> {
         either!(self, of => of.proof())
     }
 
-    /// Waits until the validity has moved, the lock is lost, or it is let go.
+    /// Waits until the validity has moved, the lock is lost, or it is released.
     ///
     /// # Cancel safety
     /// Cancel safe; a move between two calls is missed, but `remaining` tells it.

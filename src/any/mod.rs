@@ -1,8 +1,7 @@
 //! One interface over locks of every kind: Redlock, one Redis, or PostgreSQL.
 //!
-//! Which it is, the URLs say: `redis://…,redis://…` or `postgres://…`. Each type here is an enum
-//! over the two types of the same name with the verbs that both have, so that a program can be
-//! written once, and its configuration chooses. What only one of them can do is done by a `match`.
+//! The URLs select the backend: `redis://…,redis://…` or `postgres://…`. Each type here is an enum
+//! over the two backends' types, with the methods that they have in common. Use `match` for the rest.
 //!
 //! ```no_run
 //! use quorumlock::any::Locks;
@@ -10,14 +9,14 @@
 //! #[tokio::main]
 //! async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //!     let urls = std::env::var("LOCKS")?;
-//!     let locks = Locks::connect(urls.split(',')).await?;
+//!     let locks = Locks::connect(urls.parse::<quorumlock::config::MasterList>()?).await?;
 //!     let total = locks.lock("report").run(|held| async move { held.token().len() }).await?;
 //!     assert_eq!(total, 32);
 //!     Ok(())
 //! }
 //! ```
 
-/// Does the same with whatever is inside.
+/// Evaluates the expression on the value in either variant.
 macro_rules! either {
     ($of:expr, $inner:ident => $do:expr) => {
         match $of {
@@ -28,7 +27,7 @@ macro_rules! either {
     };
 }
 
-/// Does the same with whatever is inside, and puts it back.
+/// Maps the value in either variant.
 macro_rules! each {
     ($of:expr, $inner:ident => $do:expr) => {
         match $of {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 /// A request for a lock of either kind; made by [`Locks::lock`](super::Locks::lock).
 ///
-/// Each setting and verb is the one of the same name of [`quorumlock::Lock`](crate::Lock).
+/// The methods are those of [`quorumlock::Lock`](crate::Lock).
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 #[must_use = "a request does nothing until it is run or acquired"]
@@ -40,17 +40,17 @@ impl Lock {
         each!(self, lock => lock.max_hold(longest))
     }
 
-    /// Asks for a fencing number with the lock.
+    /// Asks for a fencing token with the lock.
     pub fn fenced(self) -> Self {
         each!(self, lock => lock.fenced())
     }
 
-    /// Tells `heard` what each refused attempt was told.
-    pub fn on_refusal(self, heard: impl Fn(&Error) + Send + Sync + 'static) -> Self {
-        each!(self, lock => lock.on_refusal(heard))
+    /// Calls `callback` with the error of each refused attempt.
+    pub fn on_refusal(self, callback: impl Fn(&Error) + Send + Sync + 'static) -> Self {
+        each!(self, lock => lock.on_refusal(callback))
     }
 
-    /// Waits for the lock, and hands it over.
+    /// Waits for the lock and returns its guard.
     ///
     /// # Errors
     /// As [`Lock::acquire`](crate::Lock::acquire) of its kind.
@@ -71,7 +71,7 @@ impl Lock {
     /// As [`Lock::try_acquire`](crate::Lock::try_acquire) of its kind.
     ///
     /// # Cancel safety
-    /// Dropping the future lets go what was taken.
+    /// Dropping the future releases anything granted.
     pub async fn try_acquire(self) -> Result<Guard, Error> {
         match self {
             Self::Redlock(lock) => lock.try_acquire().await.map(Guard::Redlock),

@@ -21,8 +21,8 @@ const PROVIDER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The default value does not log in at all.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Credentials {
-    username: Option<String>,
-    password: Option<String>,
+    pub(crate) username: Option<String>,
+    pub(crate) password: Option<String>,
 }
 
 impl Credentials {
@@ -150,6 +150,15 @@ impl CredentialsCache {
     pub(crate) fn new(provider: Provider, index: usize, info: &ConnectionInfo) -> Self {
         let address = super::url::display(info.addr());
         let latest = Some(Credentials::of(info)).filter(|given| given.password.is_some());
+        Self::at(provider, index, address, latest)
+    }
+
+    pub(crate) fn at(
+        provider: Provider,
+        index: usize,
+        address: String,
+        latest: Option<Credentials>,
+    ) -> Self {
         Self {
             provider,
             request: CredentialsRequest { index, address },

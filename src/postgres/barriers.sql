@@ -1,12 +1,11 @@
--- Barriers at the resource: a fence, which refuses holders of a lock that have been overtaken, and
--- idempotency keys, which let a thing be done once however often it is asked for.
+-- Fences, which reject stale lock holders, and idempotency keys, which detect repeated operations.
 --
--- Once in each database, by whoever may create a schema there; again does no harm:
+-- Run this in each database, as a user who may create a schema. It is idempotent:
 --     psql --set ON_ERROR_STOP=1 --single-transaction --file barriers.sql
--- Then, for each user that is to write:
+-- Then, for each user that writes:
 --     GRANT USAGE ON SCHEMA quorumlock TO app;
 --     GRANT SELECT, INSERT, UPDATE ON ALL TABLES IN SCHEMA quorumlock TO app;
--- and for whoever calls quorumlock.forget():
+-- and for the user that calls quorumlock.forget():
 --     GRANT USAGE ON SCHEMA quorumlock TO janitor;
 --     GRANT SELECT, UPDATE, DELETE ON ALL TABLES IN SCHEMA quorumlock TO janitor;
 --
@@ -15,7 +14,7 @@
 
 CREATE SCHEMA IF NOT EXISTS quorumlock;
 
--- The holder that each resource was shown last.
+-- The latest holder of each resource.
 CREATE TABLE IF NOT EXISTS quorumlock.fences (
     resource text PRIMARY KEY,
     fence    bigint NOT NULL CHECK (fence > 0),
@@ -23,7 +22,7 @@ CREATE TABLE IF NOT EXISTS quorumlock.fences (
     shown    timestamptz NOT NULL
 );
 
--- What has been done, and what came of it. The payload is kept as its SHA-256.
+-- Completed operations and their results. The payload is kept as its SHA-256.
 CREATE TABLE IF NOT EXISTS quorumlock.keys (
     key      text PRIMARY KEY,
     payload  bytea NOT NULL,
@@ -31,9 +30,9 @@ CREATE TABLE IF NOT EXISTS quorumlock.keys (
     claimed  timestamptz NOT NULL
 );
 
--- Lets this holder write, and nobody before it, from here to the end of the transaction.
--- To be called first in a transaction: what was read before it may be out of date.
--- Fails with QL001 if a newer holder has been here; the detail is the number seen.
+-- Rejects a stale holder, and blocks other holders until the transaction ends.
+-- Call it first in a transaction: anything read earlier may be out of date.
+-- Fails with QL001 if a newer holder has passed; the detail is that holder's fencing token.
 CREATE OR REPLACE FUNCTION quorumlock.fence(resource text, fence bigint, token text)
 RETURNS void LANGUAGE plpgsql AS $$
 #variable_conflict use_column
@@ -53,10 +52,9 @@ BEGIN
     END IF;
 END $$;
 
--- Says whether this transaction is the first to do what the key names. If not, `result` is what
--- the first one stored. Another transaction that is at it is waited for, and takes nothing with it
--- if it fails. A result that is known can be stored at once, as `known`: so `once` can also be the
--- last statement before COMMIT, or ROLLBACK if another transaction was first.
+-- Claims a key. If `first` is false, `result` is what the first transaction stored. A concurrent
+-- claim is awaited, and leaves no trace if it rolls back. Passing the result as `known` lets `once`
+-- be the last statement before COMMIT, or before ROLLBACK if another transaction was first.
 -- Fails with QL002 if the key was used for another payload.
 CREATE OR REPLACE FUNCTION quorumlock.once(
     key text, payload text, known text DEFAULT NULL, OUT first boolean, OUT result text)
@@ -87,8 +85,8 @@ BEGIN
     END IF;
 END $$;
 
--- Stores what came of it, for all who ask later. Gives it back, so that the call fits into the
--- statement that has the result.
+-- Stores the result that repeats will receive. Returns it, so that the call fits into the
+-- statement that produces it.
 -- Fails with QL003 unless the key was claimed, by `once`, and has no result yet.
 CREATE OR REPLACE FUNCTION quorumlock.store(key text, result text)
 RETURNS text LANGUAGE plpgsql AS $$
@@ -100,10 +98,9 @@ BEGIN
     RETURN $2;
 END $$;
 
--- Forgets what was claimed or shown longer ago than this, and says how much. Who comes back later
--- than that is taken for somebody new: choose more than any job can be late, and than any
--- transaction lasts, whose key is as old as that when it is committed. It waits for no holder that
--- is at work: everybody else would wait for it meanwhile.
+-- Deletes keys and fences older than `age`, and returns their count. A later repeat or stale holder
+-- goes undetected, so choose an age above any job delay or transaction length. Fences in use are
+-- skipped: waiting for one would block every other writer.
 CREATE OR REPLACE FUNCTION quorumlock.forget(age interval)
 RETURNS bigint LANGUAGE plpgsql AS $$
 DECLARE

@@ -8,6 +8,7 @@
 //! 3. A security requirement is met or refused, never ignored.
 
 use super::conninfo::{self, KEYS, Params};
+use crate::config::read_file;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio_postgres::Config;
@@ -272,17 +273,6 @@ fn variable(key: &str) -> Option<&'static str> {
     KEYS.iter().find(|(name, _)| *name == key)?.1
 }
 
-/// Reads a small regular file, such as a certificate bundle.
-pub(super) fn read_file(path: &Path) -> std::io::Result<Vec<u8>> {
-    let metadata = path.metadata()?;
-    if !metadata.is_file() || metadata.len() > 16 << 20 {
-        return Err(std::io::Error::other(
-            "not a regular file of at most 16 MiB",
-        ));
-    }
-    std::fs::read(path)
-}
-
 /// Looks up `[host, port, database, user]` in a password file. Like libpq, ignores a file that
 /// other users can access.
 pub(super) fn password_from_file(path: &Path, wanted: &[String; 4]) -> Option<String> {
@@ -291,7 +281,7 @@ pub(super) fn password_from_file(path: &Path, wanted: &[String; 4]) -> Option<St
         return None;
     }
     let content = read_file(path).ok()?;
-    String::from_utf8_lossy(&content).lines().find_map(|line| {
+    content.lines().find_map(|line| {
         let (mut fields, mut chars) = (vec![String::new()], line.chars());
         while let Some(next) = chars.next() {
             match next {

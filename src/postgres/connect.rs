@@ -1,14 +1,17 @@
 //! Opens sessions, and refuses servers on which a session lock would be unsafe.
 
 use super::config::password_from_file;
-use super::fault::{bad_setting, describe, from_io, from_postgres, pooled, with_timeout};
+use super::fault::{bad_setting, describe, from_io, from_postgres, one_line, pooled, with_timeout};
 use super::quarantine::Quarantine;
 use super::session::{Path, RESPONSE_TIMEOUT, Session};
 use super::transport::{Handshake, Target, first_success};
+use crate::config::Credentials;
+use crate::config::credentials::CredentialsCache;
 use crate::driver::clock;
 use crate::master::{Fault, FaultKind};
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio_postgres::config::SslMode;
 use tokio_postgres::error::SqlState;
@@ -34,6 +37,7 @@ const CHECK_CLIENT: &str = "SELECT set_config(name, '1s', false) \
 pub(super) struct Connector {
     pub(super) config: Config,
     pub(super) passfile: Option<PathBuf>,
+    pub(super) credentials: Option<Arc<CredentialsCache>>,
     pub(super) tls: Box<dyn Handshake>,
     pub(super) quarantine: Quarantine,
 }
@@ -46,8 +50,39 @@ impl Connector {
     }
 
     pub(super) async fn connect(&self) -> Result<Session, Fault> {
+        let Some(cache) = &self.credentials else {
+            return self.connect_as(&Credentials::default()).await;
+        };
+        cache.refresh();
+        let cause = match cache.refreshed(self.timeout()).await {
+            Ok(credentials) => return self.connect_as(&credentials).await,
+            Err(cause) => Fault::with_detail(FaultKind::Credentials, one_line(&cause)),
+        };
+        // The provider's previous answer may still be valid.
+        match self
+            .connect_as(&cache.latest().ok_or_else(|| cause.clone())?)
+            .await
+        {
+            Err(fault) if fault.kind() == FaultKind::Auth => Err(cause),
+            result => result,
+        }
+    }
+
+    async fn connect_as(&self, login: &Credentials) -> Result<Session, Fault> {
         let targets = Target::all(&self.config).into_iter();
-        first_success(targets.map(|target| self.connect_to(target)).collect()).await
+        first_success(
+            targets
+                .map(|target| self.connect_to(target, login))
+                .collect(),
+        )
+        .await
+    }
+
+    fn timeout(&self) -> Duration {
+        *self
+            .config
+            .get_connect_timeout()
+            .unwrap_or(&DEFAULT_CONNECT_TIMEOUT)
     }
 
     /// Asks the server to cancel the session's running statement.
@@ -63,26 +98,29 @@ impl Connector {
         if target.is_tcp() { &*self.tls } else { &NoTls }
     }
 
-    async fn connect_to(&self, target: Target) -> Result<Session, Fault> {
+    async fn connect_to(&self, target: Target, login: &Credentials) -> Result<Session, Fault> {
         // A backend that lacks this startup option was not started by us: a pooler lent it.
         let nonce = uuid::Uuid::new_v4().simple().to_string();
-        let limit = self
-            .config
-            .get_connect_timeout()
-            .unwrap_or(&DEFAULT_CONNECT_TIMEOUT);
-        let mut session = with_timeout(*limit, self.log_in(target, &nonce)).await?;
+        let mut session = with_timeout(self.timeout(), self.log_in(target, login, &nonce)).await?;
         with_timeout(RESPONSE_TIMEOUT, self.prepare(&mut session, &nonce)).await?;
         Ok(session)
     }
 
-    async fn log_in(&self, target: Target, nonce: &str) -> Result<Session, Fault> {
+    async fn log_in(
+        &self,
+        target: Target,
+        login: &Credentials,
+        nonce: &str,
+    ) -> Result<Session, Fault> {
         let mut config = self.config.clone();
         let options = self.config.get_options().unwrap_or_default();
         config.options(format!("{options} -c quorumlock.session={nonce} {STARTUP_OPTIONS}").trim());
         if !target.is_tcp() {
             config.ssl_mode(SslMode::Disable);
         }
-        if config.get_password().is_none()
+        if let (Some(user), Some(password)) = (&login.username, &login.password) {
+            config.user(user).password(password);
+        } else if config.get_password().is_none()
             && let Some(password) = self.stored_password(&target).await
         {
             config.password(password);

@@ -86,6 +86,10 @@ pub(super) fn describe(error: &tokio_postgres::Error) -> String {
         Some(error) => format!("{} {}", error.code().code(), error.message()),
         None => causes(error).fold(error.to_string(), |text, cause| format!("{text}: {cause}")),
     };
+    one_line(&text)
+}
+
+pub(super) fn one_line(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 

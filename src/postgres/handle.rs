@@ -10,6 +10,8 @@ use super::request::Lock;
 use super::session::Holder;
 use super::transport::{Handshake, Socket};
 use crate::answer::{Answer, MasterAnswer};
+use crate::config::credentials::{CredentialsCache, Provider};
+use crate::config::{Credentials, CredentialsRequest};
 use crate::error::Error;
 use crate::lock::Remaining;
 use crate::master::Keys;
@@ -57,6 +59,7 @@ impl Locks {
             url: url.as_ref().to_owned(),
             connect_timeout: None,
             connector: None,
+            credentials: None,
             #[cfg(feature = "tls")]
             pem: super::tls::Pem::default(),
             prefix: Vec::new(),
@@ -112,6 +115,7 @@ impl Locks {
 #[must_use = "a builder does nothing until `connect` is called"]
 pub struct Builder {
     url: String,
+    credentials: Option<Provider>,
     connect_timeout: Option<Duration>,
     connector: Option<Box<dyn Handshake>>,
     #[cfg(feature = "tls")]
@@ -130,6 +134,21 @@ impl Builder {
     /// Sets the timeout for connecting; by default the URL's `connect_timeout`, or 5 s.
     pub fn connect_timeout(mut self, at_most: Duration) -> Self {
         self.connect_timeout = Some(at_most);
+        self
+    }
+
+    /// Asks `provider` for the user and password of each new connection, such as an IAM token.
+    ///
+    /// The provider runs on its own thread, so it cannot delay held locks. If it fails or exceeds the
+    /// connect timeout, its previous answer is tried. The URL must name the database.
+    pub fn credentials<F>(
+        mut self,
+        provider: impl Fn(CredentialsRequest) -> F + Send + Sync + 'static,
+    ) -> Self
+    where
+        F: Future<Output = Result<Credentials, Box<dyn std::error::Error + Send + Sync>>>,
+    {
+        self.credentials = Some(Provider::new(provider));
         self
     }
 
@@ -192,11 +211,22 @@ impl Builder {
         let mut connector = Connector {
             config: settings.config,
             passfile: settings.passfile,
+            credentials: None,
             tls,
             quarantine: Quarantine::default(),
         };
         if let Some(limit) = self.connect_timeout {
             connector.config.connect_timeout(limit);
+        }
+        if let Some(provider) = self.credentials {
+            // The default database is named after the user, so it would change with the credentials.
+            if connector.config.get_dbname().is_none() {
+                return Err(Error::configuration(
+                    "PostgreSQL URL: with a credentials provider, put the database in the URL",
+                ));
+            }
+            let cache = CredentialsCache::at(provider, 0, connector.address(), None);
+            connector.credentials = Some(Arc::new(cache));
         }
         let pool = Pool::start(connector, self.prefix, self.idle_timeout)?;
         match pool.checkout().await {

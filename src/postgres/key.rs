@@ -4,7 +4,7 @@
 //! of unsalted HKDF-SHA256. The name also becomes the session's `application_name`, which makes
 //! holders identifiable and collisions detectable.
 
-use crate::quorum::{BadInput, check_key};
+use crate::quorum::{BadInput, bounded_name, check_key};
 use hkdf::Hkdf;
 use sha2::Sha256;
 use std::fmt;
@@ -69,7 +69,7 @@ impl Key {
     pub(super) fn check(&self, prefix: &[u8]) -> Result<(), BadInput> {
         match &self.0 {
             Repr::Name(name) if name.is_empty() || prefix.is_empty() => check_key(name),
-            Repr::Name(name) => check_key(&[prefix, name].concat()),
+            Repr::Name(name) => check_key(&[prefix, bounded_name(name)].concat()),
             Repr::Number(_) | Repr::Pair(..) => Ok(()),
         }
     }

@@ -1,6 +1,7 @@
 //! Builds the rustls connector, using the `CryptoProvider` that the application installed.
 
-use super::config::{TlsSettings, read_file};
+use super::config::TlsSettings;
+use crate::config::read_file;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{self, CryptoProvider, WebPkiSupportedAlgorithms};
@@ -72,7 +73,9 @@ pub(super) fn connector(settings: &TlsSettings, mut pem: Pem) -> Result<MakeRust
 /// The error omits the path: a variable such as PGSSLKEY may hold the key itself by mistake.
 fn read(key: &str, path: &Path) -> Result<Vec<u8>, String> {
     let variable = key.to_uppercase();
-    read_file(path).map_err(|error| format!("cannot read {key} (PG{variable}): {error}"))
+    read_file(path)
+        .map(Vec::from)
+        .map_err(|error| format!("cannot read {key} (PG{variable}): {error}"))
 }
 
 fn certificates(what: &str, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {

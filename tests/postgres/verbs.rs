@@ -340,3 +340,33 @@ async fn a_unix_socket_works_whatever_the_sslmode() {
     let guard = locks.lock("job").try_acquire().await.unwrap();
     assert!(!guard.loss_may_be_late());
 }
+
+#[tokio::test]
+async fn each_new_connection_asks_the_credentials_provider() {
+    let server = Postgres::start();
+    server.sql("CREATE USER app PASSWORD 'first'").unwrap();
+    let rules = "host all app all md5\nhost all postgres all trust\n";
+    std::fs::write(server.sql("SHOW hba_file").unwrap(), rules).unwrap();
+    server.restart();
+    let (vault, secret) = tokio::sync::watch::channel(Some("first"));
+    let builder = Locks::builder(server.url()).credentials(move |_| {
+        let password = *secret.borrow();
+        async move {
+            Ok(quorumlock::config::Credentials::new(
+                "app",
+                password.ok_or("sealed")?,
+            ))
+        }
+    });
+    let locks = builder.connect().await.unwrap();
+    let first = locks.lock(1).try_acquire().await.unwrap();
+    // While the provider fails, its previous answer is used.
+    vault.send_replace(None);
+    let _second = locks.lock(2).try_acquire().await.unwrap();
+    server.sql("ALTER USER app PASSWORD 'second'").unwrap();
+    let error = locks.lock(3).try_acquire().await.unwrap_err();
+    assert!(error.to_string().contains("sealed"), "{error}");
+    vault.send_replace(Some("second"));
+    let _third = locks.lock(3).try_acquire().await.unwrap();
+    assert_eq!(first.release().await.unwrap(), Released::WasOurs);
+}

@@ -95,3 +95,11 @@ fn the_password_comes_from_the_url_then_the_environment_then_the_file() {
     );
     check(&url("app:s3cret:1@"), &[("PGPASSWORD", "wrong")], 0, "");
 }
+
+#[test]
+fn a_url_with_several_hosts_is_one_server() {
+    let database = Postgres::shared().database();
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let hosts = format!(":s3cret@{},", silent.local_addr().unwrap());
+    check(&database.url().replace('@', &hosts), &[], 0, "");
+}
