@@ -90,9 +90,10 @@ fn it_answers_as_a_real_master() {
 fn keys_expire_and_types_differ() {
     let master = ScriptedMaster::start();
     let mut wire = wire(&master, SOON);
-    wire.call(&["SET", "k", "v", "PX", "50"]).unwrap();
-    assert!((1..=50).contains(&wire.call(&["PTTL", "k"]).unwrap().as_int().unwrap()));
+    wire.call(&["SET", "k", "v", "PX", "60000"]).unwrap();
+    assert!((1..=60_000).contains(&wire.call(&["PTTL", "k"]).unwrap().as_int().unwrap()));
     assert!(master.exists("k"));
+    assert!(master.with_store(|store| store.pexpire(b"k", Duration::from_millis(50))));
     pause(Duration::from_millis(60));
     assert_eq!(wire.call(&["GET", "k"]).unwrap(), Reply::Nil);
     assert!(master.keys().is_empty());
