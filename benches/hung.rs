@@ -34,10 +34,10 @@ const SINGLE: usize = 400;
 const FIRST: usize = 200;
 const TASKS: usize = 64;
 const PHASE: Duration = Duration::from_millis(1_500);
-/// Longer than a silent connection is kept (10 s), so that new ones are tried as well.
+/// Long enough for many attempts to replace the silent connection.
 const LONG: Duration = Duration::from_secs(14);
-/// What two connections may have outstanding of SETs, and as much again of what undoes them.
-const OUTSTANDING: f64 = 4.0 * 8_192.0;
+/// A backlog of 4,096 requests; with its delete, each runs up to six commands on the server.
+const OUTSTANDING: f64 = 6.0 * 4_096.0;
 const SOON: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, Debug)]
@@ -290,12 +290,12 @@ async fn one_of_five(report: &mut Report) {
     report.at_least(
         "cycles/s, to the healthy ones",
         median(&rates) / healthy,
-        0.8,
+        0.9,
     );
     report.at_least(
         "cycles/s of the long phase, to the healthy ones",
         long.load.per_second / healthy,
-        0.8,
+        0.9,
     );
     report.at_most("resident memory grown by the long phase, MB", grown, 32.0);
     let all: Vec<Hang> = hit.into_iter().chain([long]).collect();

@@ -1,4 +1,5 @@
-//! One handle that holds 100,000 locks at once, all extended by its watchdog.
+//! One handle that holds 100,000 locks at once, also during bursts of acquisitions, and many
+//! waiters that give up together.
 //!
 //! They are held for three minutes with the default TTL: none may be lost, and an extension may be late
 //! by a tenth of the TTL at most. The memory a lock is what each more of them takes, the caller's guard
@@ -9,14 +10,11 @@
 #![expect(clippy::print_stdout, reason = "what it measured is its output")]
 #![expect(clippy::cast_precision_loss, reason = "counts far below 2^52")]
 
-#[path = "support/cpu.rs"]
-mod cpu;
 #[path = "support/report.rs"]
 mod report;
 #[path = "support/resident.rs"]
 mod resident;
 
-use cpu::cpu_micros;
 use quorumlock::{Guard, Redlock};
 use quorumlock_masters::{Fleet, Stopwatch, eventually};
 use report::Report;
@@ -27,20 +25,26 @@ use std::time::Duration;
 const MASTERS: usize = 5;
 const COUNT: usize = 100_000;
 const WARM_UP: usize = 20_000;
+const BURST: usize = 20_000;
 const TASKS: usize = 64;
 /// The library's default, said here since the bounds follow from it.
 const TTL: Duration = Duration::from_secs(30);
 const EVERY: Duration = Duration::from_millis(250);
 
 /// So many locks at once, acquired by several tasks.
-async fn acquire(redlock: &Redlock, count: usize) -> Vec<Guard> {
-    let tasks: Vec<_> = (0..TASKS)
+async fn acquire(
+    redlock: &Redlock,
+    prefix: &'static str,
+    count: usize,
+    tasks: usize,
+) -> Vec<Guard> {
+    let tasks: Vec<_> = (0..tasks)
         .map(|task| {
             let redlock = redlock.clone();
             tokio::spawn(async move {
-                let mut guards = Vec::with_capacity(count / TASKS + 1);
-                for i in (task..count).step_by(TASKS) {
-                    let lock = redlock.lock(format!("held:{i}")).ttl(TTL);
+                let mut guards = Vec::with_capacity(count / tasks + 1);
+                for i in (task..count).step_by(tasks) {
+                    let lock = redlock.lock(format!("{prefix}:{i}")).ttl(TTL);
                     guards.push(lock.acquire().await.unwrap());
                 }
                 guards
@@ -71,10 +75,10 @@ async fn hold(count: usize, span: Duration, report: &mut Report) {
     let fleet = Fleet::start(MASTERS);
     let redlock = Redlock::connect(fleet.urls()).await.unwrap();
     // What connections, and commands under way at full speed, once needed, the allocator keeps.
-    drop(acquire(&redlock, WARM_UP).await);
+    drop(acquire(&redlock, "held", WARM_UP, TASKS).await);
     assert!(eventually(TTL, || fleet.total_keys() == 0));
     let (resident, watch) = (resident_bytes(), Stopwatch::start());
-    let guards = acquire(&redlock, count).await;
+    let guards = acquire(&redlock, "held", count, TASKS).await;
     println!(
         "{count} locks held at once, acquired in {:.1?}",
         watch.elapsed()
@@ -89,12 +93,22 @@ async fn hold(count: usize, span: Duration, report: &mut Report) {
     // Whoever acquires at full speed on the masters' own machine leaves the watchdog little of it.
     let (least, mut held) = watch_over(&guards, TTL).await;
     println!("  latest extension due meanwhile: {:.1} s", late(least));
-    let (cpu, watch) = (cpu_micros(), Stopwatch::start());
+    let (cpu, watch) = (engine_cpu_micros(), Stopwatch::start());
     let (least, still) = watch_over(&guards, span).await;
     held = held.min(still);
-    let share = (cpu_micros() - cpu) as f64 / watch.elapsed().as_micros() as f64;
+    let share = (engine_cpu_micros() - cpu) as f64 / watch.elapsed().as_micros() as f64;
     let bytes = (resident_bytes() - resident) / count as f64;
-    println!("  processor time, of one core: {:.0} %", share * 100.0);
+    println!(
+        "  CPU of the background thread, of one core: {:.1} %",
+        share * 100.0
+    );
+    // Long enough for every held lock to need an extension meanwhile.
+    let watch = Stopwatch::start();
+    while watch.elapsed() < TTL / 2 {
+        drop(acquire(&redlock, "burst", BURST, BURST).await);
+    }
+    let (after_burst, still) = watch_over(&guards, EVERY).await;
+    let (least, held) = (least.min(after_burst), held.min(still));
     report.at_least("held all the time", held as f64, count as f64);
     report.at_most(
         "latest extension, s after its time",
@@ -108,6 +122,42 @@ async fn hold(count: usize, span: Duration, report: &mut Report) {
     report.at_most("keys left", fleet.total_keys() as f64, 0.0);
 }
 
+/// The CPU time of the handle's thread, which excludes this benchmark's own polling.
+fn engine_cpu_micros() -> u64 {
+    let threads = std::fs::read_dir("/proc/self/task")
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
+    let read = |path| std::fs::read_to_string(path).unwrap_or_default();
+    let engine = threads.filter(|thread| read(thread.join("comm")).trim() == "quorumlock");
+    engine
+        .map(|thread| {
+            read(thread.join("schedstat"))
+                .split(' ')
+                .next()
+                .unwrap()
+                .parse::<u64>()
+                .unwrap()
+                / 1_000
+        })
+        .sum()
+}
+
+/// Seconds until `count` tasks have given up a 100 ms wait for the same `names`.
+async fn give_up(names: &[&str], count: usize) -> f64 {
+    let fleet = Fleet::start(MASTERS);
+    let holder = Redlock::connect(fleet.urls()).await.unwrap();
+    let _guard = holder.lock_all(names).acquire().await.unwrap();
+    let request = Redlock::connect(fleet.urls())
+        .await
+        .unwrap()
+        .lock_all(names)
+        .wait(Duration::from_millis(100));
+    let watch = Stopwatch::start();
+    let waits: tokio::task::JoinSet<_> = (0..count).map(|_| request.clone().acquire()).collect();
+    assert!(waits.join_all().await.iter().all(Result::is_err));
+    watch.elapsed().as_secs_f64()
+}
+
 fn main() -> ExitCode {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
@@ -117,5 +167,15 @@ fn main() -> ExitCode {
     let span = if quick { TTL / 3 } else { TTL * 6 };
     let mut report = Report::new();
     runtime.block_on(hold(COUNT, span, &mut report));
+    for names in [&["a"][..], &["a", "b"]] {
+        let [usual, tenfold] =
+            [30_000, 300_000].map(|count| runtime.block_on(give_up(names, count)));
+        report.at_most(
+            &format!("30,000 waiters for {names:?} give up, s"),
+            usual,
+            1.0,
+        );
+        report.at_most("ten times as many, ratio", tenfold / usual, 12.0);
+    }
     report.finish()
 }

@@ -1,6 +1,5 @@
 //! What each master answered, as errors and releases report it.
 
-use crate::driver::{Answer as DriverAnswer, Pool};
 use crate::master::Fault;
 use std::fmt;
 use std::sync::Arc;
@@ -16,15 +15,19 @@ pub struct MasterAnswer {
 }
 
 impl MasterAnswer {
-    /// The answer of a server that is the only one.
-    #[cfg(feature = "postgres")]
-    pub(crate) fn lone(address: &Arc<str>, answer: Answer) -> Self {
+    pub(crate) fn new(index: usize, address: &Arc<str>, answer: Answer) -> Self {
         Self {
-            index: 0,
+            index,
             address: Arc::clone(address),
             answer,
             in_the_way: None,
         }
+    }
+
+    /// The answer of a server that is the only one.
+    #[cfg(feature = "postgres")]
+    pub(crate) fn lone(address: &Arc<str>, answer: Answer) -> Self {
+        Self::new(0, address, answer)
     }
 
     /// The master's place in the list, from zero.
@@ -73,28 +76,4 @@ impl fmt::Display for Answer {
             Self::Unanswered => f.write_str("not waited for"),
         }
     }
-}
-
-/// Turns the driver's answers into what is reported.
-pub(crate) fn master_answers(pool: &Pool, answers: Vec<DriverAnswer>) -> Vec<MasterAnswer> {
-    let addresses = pool
-        .masters
-        .iter()
-        .map(|master| Arc::clone(&master.address));
-    answers
-        .into_iter()
-        .zip(addresses)
-        .enumerate()
-        .map(|(index, (answer, address))| MasterAnswer {
-            index,
-            address,
-            in_the_way: None,
-            answer: match answer {
-                DriverAnswer::Granted => Answer::Granted,
-                DriverAnswer::Denied => Answer::Denied,
-                DriverAnswer::Failed(fault) => Answer::Failed(fault),
-                DriverAnswer::Unanswered => Answer::Unanswered,
-            },
-        })
-        .collect()
 }

@@ -39,6 +39,8 @@ struct Inner {
 enum Cause {
     /// The masters' answers say it all.
     Answers,
+    /// No client has a quorum.
+    Split,
     Input(BadInput),
     Loss(Loss),
     /// An owner's lock is lost, and guards of it are still there.
@@ -110,6 +112,11 @@ impl Error {
     /// The holder is the very handle that was asked.
     pub(crate) fn by_this_handle(mut self) -> Self {
         self.0.own = true;
+        self
+    }
+
+    pub(crate) fn split(mut self) -> Self {
+        self.0.cause = Cause::Split;
         self
     }
 
@@ -201,6 +208,14 @@ impl Error {
         }
     }
 
+    /// Whether a single try found the vote split, even after retries: other clients' keys prevent a
+    /// quorum, but none of those clients holds the lock.
+    ///
+    /// The kind is [`ErrorKind::Held`], but do not assume that someone else is doing the work.
+    pub fn is_split(&self) -> bool {
+        matches!(self.0.cause, Cause::Split)
+    }
+
     /// Whether the holder is this very handle, or was when the wait ended (R19).
     ///
     /// Another task holds it, or the same one: a lock without an
@@ -285,7 +300,7 @@ impl Error {
     pub fn loss(&self) -> Option<Loss> {
         match self.0.cause {
             Cause::Loss(loss) | Cause::LossOfOwner(loss) => Some(loss),
-            Cause::Answers | Cause::Input(_) | Cause::Text(_) => None,
+            Cause::Answers | Cause::Split | Cause::Input(_) | Cause::Text(_) => None,
         }
     }
 

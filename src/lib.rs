@@ -72,7 +72,7 @@ pub mod blocking;
 #[cfg(feature = "client")]
 pub mod config;
 #[cfg(feature = "client")]
-mod driver;
+mod engine;
 #[cfg(feature = "client")]
 mod error;
 #[cfg(feature = "client")]
@@ -86,6 +86,8 @@ pub mod postgres;
 #[cfg(all(feature = "client", any(test, fuzzing)))]
 mod strange;
 #[cfg(feature = "client")]
+mod sys;
+#[cfg(feature = "client")]
 mod telemetry;
 #[cfg(feature = "testing")]
 mod testing;
@@ -93,13 +95,13 @@ mod testing;
 #[cfg(feature = "client")]
 pub use answer::{Answer, MasterAnswer};
 #[cfg(feature = "client")]
-pub use driver::Membership;
+pub use engine::{Attempts, KeyState, Membership, Remaining, WakeUps};
 #[cfg(feature = "client")]
 pub use error::{Error, ErrorKind};
 #[cfg(feature = "client")]
 pub use lock::{
-    Attempts, Builder, Guard, Held, KeyState, Lock, MasterStatus, Owner, Parts, Redlock, Released,
-    Remaining, Restarts, RunError, Stats, Status, Verdict, WakeUps,
+    Builder, Guard, Held, Lock, MasterStatus, Owner, Parts, Redlock, Released, Restarts, RunError,
+    Stats, Status, Verdict,
 };
 #[cfg(feature = "client")]
 pub use master::{Fault, FaultKind, MasterAddress};

@@ -5,7 +5,7 @@
 
 use crate::guarded;
 use crate::master::{
-    Acquired, Fault, Key, Keys, MasterAddress, info_field, parse, read_marker, understand,
+    Fault, Key, Keys, MasterAddress, info_field, parse, parse::Acquired, parse_push, read_marker,
 };
 use redis::{PushInfo, Value};
 
@@ -21,7 +21,7 @@ pub(crate) fn answer(bytes: &[u8]) {
         return;
     };
     if let Value::Push { kind, data } = value {
-        let _heard = understand(PushInfo { kind, data });
+        let _heard = parse_push(PushInfo { kind, data });
         return;
     }
     let answer = value.extract_error().map_err(Fault::from_redis);

@@ -6,11 +6,11 @@
 //!
 //! Invariant: a master lives as long as any handle or guard on it, or its [`InMemory`].
 
-use crate::driver::clock;
 use crate::error::Error;
 use crate::lock::{Builder, Guard, Redlock};
 use crate::master::{Key, MasterAddress, Memory};
 use crate::quorum::{Loss, MARKER_KEY};
+use crate::sys::clock;
 use redis::{RedisResult, Value};
 use std::collections::BTreeSet;
 use std::ops::Deref;
@@ -120,14 +120,16 @@ impl InMemory {
     /// [`ErrorKind::BadInput`](crate::ErrorKind): an unusable resource.
     pub fn steal(&self, resource: impl AsRef<[u8]>) -> Result<String, Error> {
         static LAST: AtomicU64 = AtomicU64::new(0);
-        let key = self.redlock.key_of(resource.as_ref())?;
+        let key = self.redlock.core().key_of(&resource.as_ref().into())?;
         let token = format!("thief-{}", LAST.fetch_add(1, Ordering::Relaxed));
         let ttl = THEFT_MS.to_string();
         let words: [&[u8]; 5] = [b"SET", &key, token.as_bytes(), b"PX", ttl.as_bytes()];
         for master in self.masters.iter() {
             carry_out(master, &words);
         }
-        self.redlock.extend_early(vec![key]);
+        self.redlock
+            .core()
+            .submit(move |engine| engine.extend_now(&key));
         Ok(token)
     }
 
@@ -142,14 +144,16 @@ impl InMemory {
     /// # Cancel safety
     /// The keys are gone whatever becomes of the future.
     pub async fn lose(&self, guard: &Guard) -> Result<Loss, Error> {
-        let keys = guard.resources().map(|name| self.redlock.key_of(name));
+        let keys = guard
+            .resources()
+            .map(|name| self.redlock.core().key_of(&name.into()));
         let keys: Vec<Key> = keys.collect::<Result<_, _>>()?;
         for key in &keys {
             for master in self.masters.iter() {
                 carry_out(master, &[b"DEL".as_slice(), key]);
             }
         }
-        match guard.extend_early().await {
+        match guard.extend_by(guard.state().lease()).await {
             Err(error) if guard.loss().is_none() => Err(error),
             Ok(_) | Err(_) => Ok(guard.lost().await),
         }
@@ -233,8 +237,11 @@ impl Deref for InMemory {
 /// As the builder does, and waits for all without a timer, which paused time would end at once.
 async fn connect(settings: &Builder) -> Result<Redlock, Error> {
     let redlock = settings.clone().build()?;
-    redlock.settled().await;
-    redlock.connected().await?;
+    redlock
+        .core()
+        .call(async |engine| engine.settled(std::time::Duration::MAX).await)
+        .await?;
+    redlock.connected(std::time::Duration::ZERO).await?;
     Ok(redlock)
 }
 

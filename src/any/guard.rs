@@ -123,6 +123,15 @@ impl Guard {
 }
 
 impl Held {
+    /// As [`Held::last_answers`](crate::Held::last_answers); always empty for PostgreSQL.
+    pub fn last_answers(&self) -> Vec<crate::MasterAnswer> {
+        match self {
+            Self::Redlock(held) => held.last_answers(),
+            #[cfg(feature = "postgres")]
+            Self::Postgres(_) => Vec::new(),
+        }
+    }
+
     /// The resource that is locked.
     pub fn resource(&self) -> &[u8] {
         either!(self, of => of.resource())

@@ -1,11 +1,10 @@
 //! A held lock and its view, for code without async.
 
-use super::worker::{Worker, wait, wait_until};
-use crate::driver::clock;
+use super::executor::{wait, wait_until};
+use crate::sys::clock;
 use crate::{Error, Loss, Parts, Released};
 use std::fmt;
 use std::ops::Deref;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// A held lock; see [`quorumlock::Guard`](crate::Guard).
@@ -15,9 +14,7 @@ use std::time::Duration;
 #[must_use = "a guard that is dropped at once releases at once"]
 pub struct Guard {
     held: Held,
-    // The last handle's or guard's drop waits for deletes, which the thread below carries.
-    guard: Arc<crate::Guard>,
-    worker: Arc<Worker>,
+    guard: crate::Guard,
 }
 
 /// A view of a held lock, for the work that runs under it; see [`quorumlock::Held`](crate::Held).
@@ -29,11 +26,10 @@ pub struct Held {
 }
 
 impl Guard {
-    pub(super) fn new(guard: crate::Guard, worker: Arc<Worker>) -> Self {
+    pub(super) fn new(guard: crate::Guard) -> Self {
         Self {
             held: Held { held: guard.held() },
-            guard: Arc::new(guard),
-            worker,
+            guard,
         }
     }
 
@@ -63,9 +59,7 @@ impl Guard {
     /// As there, and [`ErrorKind::Closed`](crate::ErrorKind::Closed) if the handle's thread has
     /// died.
     pub fn extend(&self, span: Duration) -> Result<Duration, Error> {
-        self.guard.check_process()?;
-        let guard = Arc::clone(&self.guard);
-        self.worker.run(async move { guard.extend(span).await })?
+        wait(self.guard.extend(span))
     }
 
     /// As [`Guard::release`](crate::Guard::release).
@@ -75,17 +69,12 @@ impl Guard {
     /// died.
     #[must_use = "a release can find that the lock was no longer ours"]
     pub fn release(&self) -> Result<Released, Error> {
-        self.guard.check_process()?;
-        let guard = Arc::clone(&self.guard);
-        self.worker.run(async move { guard.release().await })?
+        wait(self.guard.release())
     }
 
     /// As [`Guard::into_parts`](crate::Guard::into_parts).
     pub fn into_parts(self) -> Parts {
-        match Arc::into_inner(self.guard) {
-            Some(guard) => guard.into_parts(),
-            None => unreachable!("every call that shares the guard has ended when it returns"),
-        }
+        self.guard.into_parts()
     }
 }
 
@@ -108,7 +97,7 @@ impl Held {
     /// A pause of the work that ends when there is nothing more to work for.
     pub fn lost_within(&self, at_most: Duration) -> Option<Loss> {
         let deadline = clock::now().plus(at_most);
-        wait_until(self.held.over(), Some(deadline)).flatten()
+        wait_until(self.held.over(), deadline).flatten()
     }
 
     /// Blocks until the validity has moved, the lock is lost, or it is let go.

@@ -1,13 +1,10 @@
 //! The handle and its owners, for code without async.
 
+use super::executor::wait;
 use super::guard::Guard;
 use super::request::Lock;
-use super::worker::Worker;
-use crate::quorum::{bounded_name, bounded_set};
 use crate::{Builder, Error, Fence, MasterAddress, MasterAnswer};
 use crate::{Parts, Released, Remaining, Status};
-use std::future::Future;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// A handle on N independent masters; see [`quorumlock::Redlock`](crate::Redlock).
@@ -16,9 +13,7 @@ use std::time::Duration;
 /// async handle has; it ends with the last of them.
 #[derive(Clone, Debug)]
 pub struct Redlock {
-    // Dropped before the thread that carries what its drop still sends.
     redlock: crate::Redlock,
-    worker: Arc<Worker>,
 }
 
 impl Redlock {
@@ -45,9 +40,7 @@ impl Redlock {
     /// # Errors
     /// As there, and where the system gives no thread.
     pub fn connect_with(settings: Builder) -> Result<Self, Error> {
-        let worker = Worker::start()?;
-        let redlock = worker.run(settings.connect())??;
-        Ok(Self { redlock, worker })
+        wait(settings.connect()).map(|redlock| Self { redlock })
     }
 
     /// As [`Builder::build`]: without waiting for any master.
@@ -55,14 +48,12 @@ impl Redlock {
     /// # Errors
     /// As there, and where the system gives no thread.
     pub fn build_with(settings: Builder) -> Result<Self, Error> {
-        let redlock = settings.build()?;
-        let worker = Worker::start()?;
-        Ok(Self { redlock, worker })
+        settings.build().map(|redlock| Self { redlock })
     }
 
     /// As [`Redlock::lock`](crate::Redlock::lock).
     pub fn lock(&self, resource: impl AsRef<[u8]>) -> Lock {
-        Lock::new(self.redlock.lock(resource), Arc::clone(&self.worker))
+        Lock::new(self.redlock.lock(resource))
     }
 
     /// As [`Redlock::lock_all`](crate::Redlock::lock_all).
@@ -71,14 +62,13 @@ impl Redlock {
         I: IntoIterator,
         I::Item: AsRef<[u8]>,
     {
-        Lock::new(self.redlock.lock_all(resources), Arc::clone(&self.worker))
+        Lock::new(self.redlock.lock_all(resources))
     }
 
     /// As [`Redlock::owner`](crate::Redlock::owner).
     pub fn owner(&self) -> Owner {
         Owner {
             owner: self.redlock.owner(),
-            worker: Arc::clone(&self.worker),
         }
     }
 
@@ -87,8 +77,7 @@ impl Redlock {
     /// # Errors
     /// As there.
     pub fn adopt(&self, parts: Parts) -> Result<Guard, Error> {
-        let guard = self.run(|redlock| async move { redlock.adopt(parts).await })??;
-        Ok(Guard::new(guard, Arc::clone(&self.worker)))
+        wait(self.redlock.adopt(parts)).map(Guard::new)
     }
 
     /// As [`Redlock::release`](crate::Redlock::release).
@@ -108,8 +97,7 @@ impl Redlock {
         I: IntoIterator,
         I::Item: AsRef<[u8]>,
     {
-        let (names, token) = (bounded_set::<Vec<u8>>(resources), token.to_owned());
-        self.run(|redlock| async move { redlock.release_all(names, &token).await })?
+        wait(self.redlock.release_all(resources, token))
     }
 
     /// As [`Redlock::force_release`](crate::Redlock::force_release), which breaks mutual exclusion.
@@ -117,8 +105,7 @@ impl Redlock {
     /// # Errors
     /// As there.
     pub fn force_release(&self, resource: impl AsRef<[u8]>) -> Result<Vec<MasterAnswer>, Error> {
-        let name = bounded_name(resource.as_ref()).to_vec();
-        self.run(|redlock| async move { redlock.force_release(name).await })?
+        wait(self.redlock.force_release(resource))
     }
 
     /// As [`Redlock::raise_fence`](crate::Redlock::raise_fence).
@@ -126,8 +113,7 @@ impl Redlock {
     /// # Errors
     /// As there.
     pub fn raise_fence(&self, resource: impl AsRef<[u8]>, seen: Fence) -> Result<(), Error> {
-        let name = bounded_name(resource.as_ref()).to_vec();
-        self.run(|redlock| async move { redlock.raise_fence(name, seen).await })?
+        wait(self.redlock.raise_fence(resource, seen))
     }
 
     /// As [`Redlock::status`](crate::Redlock::status).
@@ -135,8 +121,7 @@ impl Redlock {
     /// # Errors
     /// As there.
     pub fn status(&self, resource: impl AsRef<[u8]>) -> Result<Status, Error> {
-        let name = bounded_name(resource.as_ref()).to_vec();
-        self.run(|redlock| async move { redlock.status(name).await })?
+        wait(self.redlock.status(resource))
     }
 
     /// As [`Redlock::status_all`](crate::Redlock::status_all).
@@ -148,24 +133,13 @@ impl Redlock {
         I: IntoIterator,
         I::Item: AsRef<[u8]>,
     {
-        let names = bounded_set::<Vec<u8>>(resources);
-        self.run(|redlock| async move { redlock.status_all(names).await })?
+        wait(self.redlock.status_all(resources))
     }
 
     /// As [`Redlock::close`](crate::Redlock::close).
     pub fn close(&self, at_most: Duration) -> Remaining {
-        // On the thread, whose timer bounds it. In a fork there is none, and nothing to drain.
-        self.run(|redlock| async move { redlock.close(at_most).await })
-            .unwrap_or_default()
-    }
-
-    fn run<F, W>(&self, work: F) -> Result<W::Output, Error>
-    where
-        F: FnOnce(crate::Redlock) -> W,
-        W: Future + Send + 'static,
-        W::Output: Send + 'static,
-    {
-        self.worker.run(work(self.redlock.clone()))
+        let _timers = self.redlock.engine().runtime().enter();
+        wait(self.redlock.close(at_most))
     }
 }
 
@@ -176,13 +150,12 @@ impl Redlock {
 #[derive(Clone, Debug)]
 pub struct Owner {
     owner: crate::Owner,
-    worker: Arc<Worker>,
 }
 
 impl Owner {
     /// As [`Owner::lock`](crate::Owner::lock).
     pub fn lock(&self, resource: impl AsRef<[u8]>) -> Lock {
-        Lock::new(self.owner.lock(resource), Arc::clone(&self.worker))
+        Lock::new(self.owner.lock(resource))
     }
 
     /// As [`Owner::lock_all`](crate::Owner::lock_all).
@@ -191,7 +164,7 @@ impl Owner {
         I: IntoIterator,
         I::Item: AsRef<[u8]>,
     {
-        Lock::new(self.owner.lock_all(resources), Arc::clone(&self.worker))
+        Lock::new(self.owner.lock_all(resources))
     }
 
     /// As [`Owner::close`](crate::Owner::close).

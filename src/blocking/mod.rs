@@ -1,8 +1,7 @@
 //! The same locks for code without async: handle, request, guard, view.
 //!
-//! Each handle has one thread of its own, `quorumlock-sync`, which owns a runtime; a call hands
-//! its work to that thread and waits. Nothing is decided here, and nothing is done twice: every
-//! verb is the one of the same name in the crate's root, which documents it.
+//! Each method blocks on the async method of the same name, which documents it. The caller needs no
+//! runtime: all I/O runs on the handle's background thread.
 //!
 //! # When not to use it
 //! - **In async code.** A call blocks the thread that makes it, and with it whatever else runs
@@ -14,8 +13,6 @@
 //!   without the lock, until it asks [`is_held`](crate::Held::is_held) or
 //!   [`loss`](crate::Held::loss), or waits by [`lost_within`](Held::lost_within). Async work
 //!   is dropped at its next await.
-//! - **For many locks at once.** One thread drives all calls of a handle and each caller takes
-//!   two changes of threads; the async handle has neither.
 //!
 //! # Examples
 //! ```no_run
@@ -47,10 +44,10 @@
 //!
 //! [`quorumlock::Redlock`]: crate::Redlock
 
+mod executor;
 mod guard;
 mod handle;
 mod request;
-mod worker;
 
 pub use guard::{Guard, Held};
 pub use handle::{Owner, Redlock};

@@ -1,9 +1,8 @@
 //! A request for a lock, for code without async: the same settings, and the verbs that block.
 
+use super::executor::wait;
 use super::guard::{Guard, Held};
-use super::worker::Worker;
 use crate::{Error, RunError};
-use std::sync::Arc;
 use std::time::Duration;
 
 /// A request for a lock; see [`quorumlock::Lock`](crate::Lock).
@@ -11,12 +10,11 @@ use std::time::Duration;
 #[must_use = "a request does nothing until it is run or acquired"]
 pub struct Lock {
     lock: crate::Lock,
-    worker: Arc<Worker>,
 }
 
 impl Lock {
-    pub(super) fn new(lock: crate::Lock, worker: Arc<Worker>) -> Self {
-        Self { lock, worker }
+    pub(super) fn new(lock: crate::Lock) -> Self {
+        Self { lock }
     }
 
     /// As [`Lock::ttl`](crate::Lock::ttl).
@@ -54,9 +52,8 @@ impl Lock {
     /// # Errors
     /// As there.
     pub fn acquire(self) -> Result<Guard, Error> {
-        // The handle's last clone may be this request's: it is not to end over there.
-        let guard = self.worker.run(self.lock.clone().acquire())??;
-        Ok(Guard::new(guard, self.worker))
+        let _timers = self.lock.engine().runtime().enter();
+        wait(self.lock.clone().acquire()).map(Guard::new)
     }
 
     /// Tries once, as [`Lock::try_acquire`](crate::Lock::try_acquire).
@@ -64,8 +61,8 @@ impl Lock {
     /// # Errors
     /// As there.
     pub fn try_acquire(self) -> Result<Guard, Error> {
-        let guard = self.worker.run(self.lock.clone().try_acquire())??;
-        Ok(Guard::new(guard, self.worker))
+        let _timers = self.lock.engine().runtime().enter();
+        wait(self.lock.clone().try_acquire()).map(Guard::new)
     }
 
     /// Acquires the lock, runs the work on this thread, and releases.
@@ -113,7 +110,6 @@ impl Lock {
     fn map(self, change: impl FnOnce(crate::Lock) -> crate::Lock) -> Self {
         Self {
             lock: change(self.lock),
-            worker: self.worker,
         }
     }
 }

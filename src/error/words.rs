@@ -12,6 +12,7 @@ impl fmt::Display for Error {
         self.write_summary(f)?;
         match &self.0.cause {
             Cause::Answers => {}
+Cause::Split => f.write_str(": no client holds it on a quorum (hint: wait for the lock; abandoned keys expire with their TTL)")?,
             Cause::Input(input) => write!(f, ": {input}")?,
             Cause::Loss(loss) => write!(f, ": {loss}")?,
             Cause::LossOfOwner(loss) => write!(
@@ -99,6 +100,9 @@ impl Error {
         let name = Names(self.0.resources.as_ref());
         let (all, quorum) = (self.0.masters.len(), self.quorum());
         match self.0.kind {
+            ErrorKind::Held if self.is_split() => {
+                write!(f, "the vote on {} is split", self.culprit())
+            }
             ErrorKind::Held if self.0.own => {
                 write!(f, "{} is held by this very handle", self.culprit())
             }

@@ -1,12 +1,10 @@
 //! Settings, parsed once: what a list of URLs cannot say.
 
-use super::core::{Core, Life};
 use super::handle::Redlock;
 use super::restarts::Restarts;
-use super::watchdog;
 use crate::config::credentials::Provider;
 use crate::config::{ConfigError, Credentials, CredentialsRequest, Tls};
-use crate::driver::{Care, Pool, Settings};
+use crate::engine::{EngineHandle, Settings};
 use crate::error::Error;
 use crate::master::{Endpoint, MasterAddress};
 use crate::quorum::{AdmissionTerms, Drift, MOST_MASTERS, RESERVED_PREFIX, Retry, Terms};
@@ -36,6 +34,7 @@ pub struct Builder {
     drift_ppm: u32,
     attempt_timeout: Option<Duration>,
     connect_timeout: Option<Duration>,
+    connect_grace: Duration,
     longest_ttl: Duration,
     retry: (Duration, Duration),
     long_pause: Option<Duration>,
@@ -55,6 +54,7 @@ impl Builder {
             drift_ppm: 10_000,
             attempt_timeout: None,
             connect_timeout: None,
+            connect_grace: Duration::from_millis(100),
             longest_ttl: LONGEST_TTL,
             retry: (Duration::from_millis(10), Duration::from_millis(250)),
             long_pause: None,
@@ -151,6 +151,16 @@ impl Builder {
         self
     }
 
+    /// Sets how long [`connect`](Self::connect) waits for the other masters once it has a quorum.
+    ///
+    /// The default is 100 ms, and at most a tenth of the connect timeout applies. A hung master costs
+    /// this time once, so short-lived processes should lower it. A server that is listed twice fails
+    /// `connect` only if it is identified in time; it never votes twice in any case.
+    pub fn connect_grace(mut self, grace: Duration) -> Self {
+        self.connect_grace = grace;
+        self
+    }
+
     /// Sets the longest TTL that can be asked for; 60 s by default.
     ///
     /// A long TTL keeps a resource locked for as long after a crash. The watchdog extends, so
@@ -218,7 +228,7 @@ impl Builder {
 
     /// Makes the handle without waiting for any master (R3).
     ///
-    /// Connections are made in the background, from the runtime that first uses the handle.
+    /// Connections are made in the background.
     ///
     /// # Errors
     /// - [`ErrorKind::BadConfiguration`](crate::ErrorKind::BadConfiguration): no master or more
@@ -240,34 +250,23 @@ impl Builder {
         };
         let drift = Drift::from_ppm(self.drift_ppm);
         let longest_ttl = whole_millis(self.longest_ttl.min(crate::quorum::LONGEST_TTL));
-        let care = Care {
-            terms: AdmissionTerms {
+        let settings = Settings {
+            terms,
+            admission: AdmissionTerms {
                 masters: masters.len(),
                 longest_ttl,
                 drift,
                 policy: self.restarts.policy(),
             },
             watchful: self.restarts == Restarts::Watchful,
-        };
-        let pool = Pool::new(Settings {
-            masters,
-            terms,
             connect_timeout,
             wake_ups: self.wake_ups,
-            care,
-        });
-        let core = Arc::new(Core::new(
-            pool,
-            self.prefix.into(),
-            drift,
-            longest_ttl,
+            prefix: self.prefix,
             retry,
-        ));
-        core.telemetry.warn_above(self.warn_held_percent);
-        let (commands, service) = watchdog::start(&core).map_err(|error| {
-            Error::system(format!("the watchdog's thread cannot be started: {error}"))
-        })?;
-        Ok(Redlock::new(Arc::new(Life::new(core, commands, service))))
+        };
+        let engine = EngineHandle::start(settings, masters)?;
+        engine.core().telemetry.warn_above(self.warn_held_percent);
+        Ok(Redlock::new(Arc::new(engine)))
     }
 
     /// Makes the handle, and waits until a quorum is connected, or the connect timeout passes.
@@ -275,9 +274,7 @@ impl Builder {
     /// A handle without a quorum is a handle all the same: masters that cannot be reached are
     /// tried again in the background, and each acquisition reports them.
     ///
-    /// Once a quorum is there, the others have up to 100 ms more, and a tenth of the connect timeout
-    /// at most, to show that they are no server of the list twice (R2): a hung minority costs that,
-    /// once; a dead one costs nothing.
+    /// Once a quorum is connected, the other masters get the [grace period](Self::connect_grace).
     ///
     /// # Errors
     /// As [`build`](Self::build), and [`ErrorKind::BadConfiguration`](crate::ErrorKind) where two
@@ -286,8 +283,9 @@ impl Builder {
     /// # Cancel safety
     /// Dropping the future drops the handle.
     pub async fn connect(self) -> Result<Redlock, Error> {
+        let grace = self.connect_grace;
         let redlock = self.build()?;
-        redlock.connected().await?;
+        redlock.connected(grace).await?;
         Ok(redlock)
     }
 

@@ -1,16 +1,13 @@
 //! A held lock: what it knows, how it is extended, and how it is let go.
 
-use super::calls::{Leaving, OpenExtension, ReleaseCall};
-use super::cell::{By, Cell};
-use super::core::Life;
 use super::held::Held;
 use super::nesting::{Left, Share};
 use super::parts::Parts;
-use crate::answer::master_answers;
-use crate::driver::{self, Releasing};
+use crate::answer::MasterAnswer;
+use crate::engine::{EngineHandle, LockState};
 use crate::error::{Error, ErrorKind};
 use crate::master::Keys;
-use crate::quorum::{BadInput, ExtendOutcome, Lease, Loss, Moment, ReleaseOutcome};
+use crate::quorum::{BadInput, ExtendOutcome, Lease, Loss, ReleaseOutcome};
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -24,6 +21,24 @@ pub enum Released {
     NoLongerOurs,
 }
 
+impl Released {
+    pub(super) fn of(
+        outcome: ReleaseOutcome,
+        resources: &Keys,
+        answers: Vec<MasterAnswer>,
+    ) -> Result<Self, Error> {
+        match outcome {
+            ReleaseOutcome::WasOurs => Ok(Self::WasOurs),
+            ReleaseOutcome::NoLongerOurs => Ok(Self::NoLongerOurs),
+            ReleaseOutcome::Unconfirmed => Err(Error::of_masters(
+                ErrorKind::Unreachable,
+                resources,
+                answers,
+            )),
+        }
+    }
+}
+
 /// A held lock.
 ///
 /// Dropping it releases in the background: also outside a runtime, while one shuts down, in an
@@ -33,7 +48,7 @@ pub enum Released {
 /// lock at a third of its TTL, and [`lost`](Self::lost) tells when it can no longer be sure.
 #[must_use = "a guard that is dropped at once releases at once"]
 pub struct Guard {
-    cell: Arc<Cell>,
+    state: Arc<LockState>,
     /// Set by the first release that was confirmed.
     spent: OnceLock<Released>,
     /// One release at a time: of two, the second would find what the first has deleted.
@@ -42,7 +57,7 @@ pub struct Guard {
     given_up: bool,
     /// The part in an owner's lock (R19); none of a guard that holds its lock alone, as most do.
     nested: Option<Box<Nested>>,
-    life: Arc<Life>,
+    engine: Arc<EngineHandle>,
 }
 
 /// A guard's part in a lock that an owner holds.
@@ -53,21 +68,40 @@ struct Nested {
 }
 
 impl Guard {
-    pub(crate) fn new(life: Arc<Life>, cell: Arc<Cell>) -> Self {
+    pub(crate) fn new(engine: Arc<EngineHandle>, state: Arc<LockState>) -> Self {
         Self {
-            cell,
+            state,
             spent: OnceLock::new(),
             releasing: tokio::sync::Mutex::new(()),
             given_up: false,
             nested: None,
-            life,
+            engine,
         }
     }
 
+    /// Confirms an adopted lock by extending it. A failure deletes nothing, since the token may still
+    /// be in use elsewhere.
+    pub(super) async fn adopt(
+        engine: Arc<EngineHandle>,
+        state: Arc<LockState>,
+    ) -> Result<Self, Error> {
+        let mut guard = Self::new(engine, state);
+        guard.given_up = true;
+        guard.extend_by(guard.state.lease()).await?;
+        guard.given_up = false;
+        guard.state.activate();
+        Ok(guard)
+    }
+
     /// One more guard of a lock that an owner holds.
-    pub(super) fn nested(life: &Arc<Life>, cell: Arc<Cell>, names: &Keys, share: Share) -> Self {
-        let mut guard = Self::new(Arc::clone(life), cell);
-        let names = (guard.cell.resources != *names).then(|| names.clone());
+    pub(super) fn nested(
+        engine: &Arc<EngineHandle>,
+        state: Arc<LockState>,
+        names: &Keys,
+        share: Share,
+    ) -> Self {
+        let mut guard = Self::new(Arc::clone(engine), state);
+        let names = (guard.state.resources != *names).then(|| names.clone());
         guard.nested = Some(Box::new(Nested { names, share }));
         guard
     }
@@ -78,8 +112,8 @@ impl Guard {
         self
     }
 
-    pub(super) fn cell(&self) -> &Arc<Cell> {
-        &self.cell
+    pub(crate) fn state(&self) -> &Arc<LockState> {
+        &self.state
     }
 
     /// The resource that is locked, without the handle's prefix; of several the first.
@@ -96,7 +130,7 @@ impl Guard {
 
     /// The random value that proves ownership.
     pub fn token(&self) -> &str {
-        self.cell.token.as_str()
+        self.state.claim.token.as_str()
     }
 
     /// How long the holder may still rely on the lock, by the clock at this call (R15).
@@ -106,17 +140,17 @@ impl Guard {
         if self.is_spent() {
             return Duration::ZERO;
         }
-        self.cell.remaining()
+        self.state.remaining()
     }
 
     /// Whether the holder may still rely on the lock, by the clock at this call (R15).
     pub fn is_held(&self) -> bool {
-        !self.is_spent() && self.cell.is_held()
+        !self.is_spent() && self.state.is_held()
     }
 
     /// How many masters are known to have granted, late grants included.
     pub fn grants(&self) -> usize {
-        self.cell.grants()
+        self.state.grants()
     }
 
     /// A view for the work that runs under the lock.
@@ -124,14 +158,19 @@ impl Guard {
     /// Of several guards of an [owner](crate::Owner) it tells of the lock that they share.
     pub fn held(&self) -> Held {
         Held {
-            cell: Arc::clone(&self.cell),
+            state: Arc::clone(&self.state),
             names: self.own_names().cloned(),
         }
     }
 
     /// Why the lock is lost, if it is.
     pub fn loss(&self) -> Option<Loss> {
-        self.cell.loss()
+        self.state.loss()
+    }
+
+    /// As [`Held::loss_error`].
+    pub fn loss_error(&self) -> Option<Error> {
+        self.loss().map(|_| self.state.lost_error())
     }
 
     /// Waits until the lock is lost, and says why; see [`Held::lost`].
@@ -139,7 +178,7 @@ impl Guard {
     /// # Cancel safety
     /// Cancel safe: nothing is lost by dropping the future and asking again.
     pub async fn lost(&self) -> Loss {
-        self.cell.lost().await
+        self.state.lost().await
     }
 
     /// Sees to it that the lock lasts at least `span` from now; says how long it does.
@@ -157,63 +196,39 @@ impl Guard {
     /// # Cancel safety
     /// Dropping the future leaves the lock as it is, or longer.
     pub async fn extend(&self, span: Duration) -> Result<Duration, Error> {
-        let core = &self.cell.core;
-        if self.is_held() && !self.cell.may_extend() {
+        let core = &self.state.core;
+        if self.is_held() && !self.state.may_extend() {
             return Err(Error::bad_input(BadInput::PastLongestHold));
         }
         core.lease(span)?;
         // What drift and the round itself may take comes on top, as far as it is allowed.
-        let terms = &core.pool.terms;
-        let ttl = terms.ttl_to_leave(span, core.drift, core.longest_ttl);
+        let terms = &core.settings.terms;
+        let ttl = terms.ttl_to_leave(
+            span,
+            core.settings.admission.drift,
+            core.settings.admission.longest_ttl,
+        );
         self.extend_by(core.lease(ttl)?).await
     }
 
     /// Extends by a lease that was checked.
     pub(crate) async fn extend_by(&self, lease: Lease) -> Result<Duration, Error> {
-        let core = &self.cell.core;
-        self.check_process()?;
-        if self.is_spent() {
-            return Err(self.lost_error(Vec::new()));
+        if !self.is_held() {
+            return Err(self.state.lost_error());
         }
-        let route = core.pool.route();
-        if !core.pool.is_ready(route) {
-            let patience = core.pool.connect_timeout.min(self.remaining());
-            core.pool
-                .wait_for(patience, |pool| pool.is_ready(route))
-                .await;
-        }
-        let timeout = core.pool.terms.timeout_for(lease.ttl());
-        let end = Some(self.cell.valid_until());
-        core.pool.wait_for_room(route, timeout, end).await;
-        let Some(mut extending) = self.cell.send_extension(route, lease, By::Hand) else {
-            return Err(self.lost_error(Vec::new()));
-        };
-        let mut open = OpenExtension {
-            cell: &self.cell,
-            outcome: ExtendOutcome::Unsure,
-        };
-        open.outcome = extending.outcome().await;
-        let outcome = open.outcome;
-        drop(open);
-        let answers = master_answers(&core.pool, extending.answers());
-        self.cell.note_granted(extending.extended());
-        if let ExtendOutcome::Extended { .. } = outcome {
-            let cell = Arc::clone(&self.cell);
-            // Masters that lack the key get it back while the caller goes on.
-            tokio::spawn(async move {
-                extending.heal(&*cell).await;
-                cell.note_granted(extending.extended());
-            });
-        }
-        match outcome {
-            _ if !self.is_held() => Err(self.lost_error(answers)),
-            ExtendOutcome::Extended { .. } => Ok(self.remaining()),
-            ExtendOutcome::NotOurs { .. } => Err(self.lost_error(answers)),
-            ExtendOutcome::Unsure => Err(Error::of_masters(
+        let (core, state) = (&self.state.core, Arc::clone(&self.state));
+        match core
+            .call(async move |engine| engine.extend(state, lease).await)
+            .await?
+            .filter(|_| self.is_held())
+        {
+            Some((ExtendOutcome::Extended { .. }, _)) => Ok(self.remaining()),
+            Some((ExtendOutcome::Unsure, answers)) => Err(Error::of_masters(
                 ErrorKind::Unreachable,
-                &self.cell.resources,
-                answers,
+                &self.state.resources,
+                core.label(answers),
             )),
+            Some((ExtendOutcome::NotOurs { .. }, _)) | None => Err(self.state.lost_error()),
         }
     }
 
@@ -239,7 +254,9 @@ impl Guard {
     }
 
     async fn release_inner(&self) -> Result<Released, Error> {
-        self.check_process()?;
+        if self.state.core.is_forked() {
+            return Err(self.state.lost_error());
+        }
         let _one_at_a_time = self.releasing.lock().await;
         if let Some(released) = self.spent.get().copied() {
             return Ok(released);
@@ -247,47 +264,19 @@ impl Guard {
         let counted = match self.leave() {
             Left::Last => None,
             // They may have let it go by now: what counts is whether it was lost before.
-            Left::Others if self.cell.loss().is_none() => Some(Released::WasOurs),
+            Left::Others if self.state.loss().is_none() => Some(Released::WasOurs),
             Left::Others | Left::GivenUp => Some(Released::NoLongerOurs),
         };
         if let Some(released) = counted {
             return Ok(*self.spent.get_or_init(|| released));
         }
-        let pool = &self.cell.core.pool;
-        // Dropped after the call, whose deletes are in the lanes' care by then.
-        let mut leaving = Leaving {
-            cell: &self.cell,
-            sent: None,
-        };
-        let mut call = ReleaseCall {
-            cell: &self.cell,
-            releasing: None,
-            left: Vec::new(),
-        };
-        let begun = Releasing::begin(pool, self.cell.end(), &mut call.left).await;
-        call.releasing = Some(begun);
-        leaving.sent = call.releasing.as_ref().map(Releasing::route);
-        // The next of this process may ask: on these lanes it comes behind the deletes.
-        self.cell.leave_queue(leaving.sent);
-        let Some(releasing) = call.releasing.as_mut() else {
-            return Err(self.lost_error(Vec::new()));
-        };
-        let outcome = releasing.decide().await;
-        self.cell.trace.released(Some(outcome));
-        let released = match outcome {
-            ReleaseOutcome::WasOurs => Released::WasOurs,
-            ReleaseOutcome::NoLongerOurs => Released::NoLongerOurs,
-            ReleaseOutcome::Unconfirmed => {
-                let answers = master_answers(pool, releasing.answers(outcome));
-                return Err(Error::of_masters(
-                    ErrorKind::Unreachable,
-                    &self.cell.resources,
-                    answers,
-                ));
-            }
-        };
-        // Decided: what is still unanswered is looked after in the background.
-        drop(call.releasing.take());
+        let (outcome, answers) = self.state.release().await?;
+        self.state.trace.released(Some(outcome));
+        let released = Released::of(
+            outcome,
+            &self.state.resources,
+            self.state.core.label(answers),
+        )?;
         Ok(*self.spent.get_or_init(|| released))
     }
 
@@ -297,45 +286,20 @@ impl Guard {
     /// Of an [owner](crate::Owner)'s lock all of it is given up, for all its guards: to them it is
     /// [lost](Loss::LetGo), and they release nothing.
     pub fn into_parts(mut self) -> Parts {
-        let parts = Parts::of(&self.cell);
+        let parts = Parts::of(&self.state);
         self.given_up = true;
         // One that has let go already has nothing to give up: an owner's other guards hold on.
-        if !self.cell.core.is_forked() && !self.is_spent() {
+        if !self.state.core.is_forked() && !self.is_spent() {
             let nested = self.nested.as_ref();
             if nested.is_some_and(|nested| nested.share.give_up() == Left::Others) {
-                self.cell.lose(Loss::LetGo);
+                self.state.lose(Loss::LetGo);
             }
-            self.cell.give_up();
         }
         parts
     }
 
-    /// Whether the lock is held and its validity left is above this.
-    pub(crate) fn has_more_than(&self, least: Duration) -> bool {
-        self.cell.has_more_than(least)
-    }
-
-    /// Gives the hold its place in the watchdog's timetable.
-    pub(crate) fn register(&self, now: Moment) {
-        let core = &self.cell.core;
-        if self.cell.is_watched() {
-            // The watchdog's own connections are made well before its first extension is due.
-            core.pool.want_service();
-        }
-        self.cell.enter_queue();
-        core.registry.reschedule(&self.cell, now);
-    }
-
-    /// In a fork of the process that acquired the lock it is lost (R30).
-    pub(crate) fn check_process(&self) -> Result<(), Error> {
-        if self.cell.core.is_forked() {
-            return Err(self.lost_error(Vec::new()));
-        }
-        Ok(())
-    }
-
     pub(super) fn names(&self) -> &Keys {
-        self.own_names().unwrap_or(&self.cell.resources)
+        self.own_names().unwrap_or(&self.state.resources)
     }
 
     fn own_names(&self) -> Option<&Keys> {
@@ -351,31 +315,19 @@ impl Guard {
         let nested = self.nested.as_ref();
         nested.map_or(Left::Last, |nested| nested.share.leave())
     }
-
-    fn lost_error(&self, answers: Vec<crate::MasterAnswer>) -> Error {
-        let over = || {
-            if self.cell.is_ended() {
-                Loss::LetGo
-            } else {
-                Loss::Expired
-            }
-        };
-        let loss = self.cell.loss().unwrap_or_else(over);
-        Error::lost(loss, &self.cell.resources, answers)
-    }
 }
 
 impl Drop for Guard {
     fn drop(&mut self) {
-        if self.given_up || self.is_spent() || self.life.core().is_forked() {
+        if self.is_spent() || self.engine.core().is_forked() {
             return;
         }
-        if self.leave() != Left::Last {
-            return;
+        if self.given_up {
+            self.state.detach();
+        } else if self.leave() == Left::Last {
+            drop(self.state.release());
+            self.state.trace.released(None);
         }
-        driver::in_background(&self.cell.core.pool, self.cell.end());
-        self.cell.leave_queue(None);
-        self.cell.trace.released(None);
     }
 }
 

@@ -1,48 +1,40 @@
 //! The handle: where locks are asked for, adopted, released by token and, in the end, drained.
 
 use super::builder::{Builder, duplicate};
-use super::cell::{Beginning, Cell};
-use super::core::{Core, Life};
 use super::guard::{Guard, Released};
 use super::parts::Parts;
-use super::remaining::Remaining;
 use super::request::Lock;
-use super::watchdog::Command;
-use crate::answer::{MasterAnswer, master_answers};
-use crate::driver::{self, Granted, clock};
+use crate::answer::{Answer, MasterAnswer};
+use crate::engine::{
+    AcquireRequest, Attempts, Claim, Core, EngineHandle, LockState, Remaining, WakeUps,
+};
 use crate::error::{Error, ErrorKind};
-use crate::master::{FaultKind, Key, Keys, MasterAddress, Tell, Undo};
-use crate::quorum::{BadInput, Members, ReleaseOutcome, Token, bounded_name, bounded_set};
+use crate::master::{FaultKind, Key, Keys, MasterAddress, exclusive};
+use crate::quorum::{Approach, BadInput, Moment, Token, bounded_name, bounded_set};
+use crate::sys::{clock, lock};
 use crate::telemetry::Stats;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::oneshot;
 
-/// How long `connect` waits for the masters beyond a quorum, to see who they are, …
-const LAST_ONES: Duration = Duration::from_millis(100);
-/// … and for which part of its timeout at most: who has little time needs it for the lock.
-const PART_FOR_LAST_ONES: u32 = 10;
 /// The TTL by which operations on a bare token choose their timeout.
 pub(super) const NOMINAL_TTL: Duration = Duration::from_secs(10);
 
 /// A handle on N independent masters; cheap to clone.
 ///
-/// All clones, and the guards acquired through them, share two connections to each master (the
-/// second once a watched lock is held), a third that listens while anybody waits, and one thread. A handle works from any tokio runtime with
-/// its timer and I/O enabled, also after the runtime that built it has ended. The connections
-/// live in the runtime that used the handle first; calls from another one that is alive at the
-/// same time go through the handle's own thread, which costs them a change of threads.
+/// All clones and their guards share one background thread, one command connection per master, and
+/// a pub/sub connection per master while a task waits. A handle works from any tokio runtime that
+/// has timers enabled, and outlives the runtime that built it.
 ///
 /// The drop of the last handle or guard waits up to 50 ms for deletes that are still unanswered.
 /// [`close`](Self::close) waits as long as asked, and says what is left.
 #[derive(Clone, Debug)]
 pub struct Redlock {
-    life: Arc<Life>,
+    engine: Arc<EngineHandle>,
 }
 
 impl Redlock {
-    pub(crate) fn new(life: Arc<Life>) -> Self {
-        Self { life }
+    pub(crate) fn new(engine: Arc<EngineHandle>) -> Self {
+        Self { engine }
     }
 
     /// Connects to masters by URL, with default settings.
@@ -75,7 +67,7 @@ impl Redlock {
     /// Nothing is sent until the request is [run](Lock::run) or [acquired](Lock::acquire).
     pub fn lock(&self, resource: impl AsRef<[u8]>) -> Lock {
         let resource = Keys::One(Key::from(bounded_name(resource.as_ref())));
-        Lock::new(Arc::clone(&self.life), resource)
+        Lock::new(Arc::clone(&self.engine), resource)
     }
 
     /// Asks for one lock on several resources: all of them or none (R20).
@@ -89,7 +81,7 @@ impl Redlock {
         I: IntoIterator,
         I::Item: AsRef<[u8]>,
     {
-        Lock::new(Arc::clone(&self.life), names(resources))
+        Lock::new(Arc::clone(&self.engine), names(resources))
     }
 
     /// Takes up a lock that was given up by [`Guard::into_parts`], here or elsewhere.
@@ -112,33 +104,30 @@ impl Redlock {
         let fences = parts.fences_checked()?;
         let lease = core.lease(core.ttl(parts.ttl_asked()))?;
         let token = token_of(parts.token())?;
-        self.ready().await;
-        let began = clock::now();
-        let granted = Granted {
+        core.call(async |engine| engine.reachable().await).await?;
+        let claim = Claim::new(
+            exclusive(&keys, false),
+            keys.clone(),
             token,
-            // Believed just long enough for the first extension, which proves it or does not.
-            valid_until: lease.valid_until(began),
-            route: core.pool.route(),
-            sent: self.everyone(),
-            grants: Members::NONE,
-            denied: Members::NONE,
-            faults: Vec::new(),
-            stragglers: Vec::new(),
-            fencing: None,
-        };
-        let beginning = Beginning {
+            lease.ttl_ms(),
+            core.all_masters(),
+        );
+        let request = AcquireRequest {
             resources,
             keys,
-            fences,
+            fenced: false,
             lease,
+            min_validity: Duration::ZERO,
             watchdog: true,
             max_hold: None,
+            deadline: None,
+            approach: Approach::Together,
         };
-        let cell = Cell::new(core, beginning, granted, began);
-        let guard = Adopting {
-            guard: Some(Guard::new(Arc::clone(&self.life), cell)),
-        };
-        guard.prove(lease).await
+        // This validity is assumed only until the first extension confirms it.
+        let now = clock::now();
+        let mut state = LockState::new(core, &request, claim, lease.valid_until(now), now);
+        state.fences = fences;
+        Guard::adopt(Arc::clone(&self.engine), Arc::new(state)).await
     }
 
     /// Deletes a lock by its token, wherever it was acquired; never anybody else's.
@@ -174,32 +163,20 @@ impl Redlock {
 
     async fn release_by_token(&self, resources: Keys, token: &str) -> Result<Released, Error> {
         let core = self.core();
-        self.check_process()?;
         let keys = core.keys_of(&resources)?;
-        let token = token_of(token)?;
-        self.ready().await;
-        let until = clock::now().plus(core.longest_ttl);
-        let held = driver::Held {
-            undo: Undo::new(keys, token, Tell::Waiters, until),
-            ttl: NOMINAL_TTL,
-            route: core.pool.route(),
-            sent: self.everyone(),
-            unanswered: Vec::new(),
-            earlier: Vec::new(),
-        };
-        let report = driver::release(&core.pool, held).await;
-        match report.outcome {
-            ReleaseOutcome::WasOurs => Ok(Released::WasOurs),
-            ReleaseOutcome::NoLongerOurs => Ok(Released::NoLongerOurs),
-            ReleaseOutcome::Unconfirmed => {
-                let answers = master_answers(&core.pool, report.answers);
-                Err(Error::of_masters(
-                    ErrorKind::Unreachable,
-                    &resources,
-                    answers,
-                ))
-            }
-        }
+        let ttl_ms =
+            u64::try_from(core.settings.admission.longest_ttl.as_millis()).unwrap_or(u64::MAX);
+        let claim = Claim::new(
+            exclusive(&keys, false),
+            keys,
+            token_of(token)?,
+            ttl_ms,
+            core.all_masters(),
+        );
+        let (outcome, answers) = core
+            .call(async move |engine| engine.release(&claim, NOMINAL_TTL).await)
+            .await?;
+        Released::of(outcome, &resources, core.label(answers))
     }
 
     /// Deletes the key of a resource whoever holds it, and says what each master answered.
@@ -218,23 +195,29 @@ impl Redlock {
         &self,
         resource: impl AsRef<[u8]>,
     ) -> Result<Vec<MasterAnswer>, Error> {
-        self.check_process()?;
         let core = self.core();
         let resource: Arc<[u8]> = Arc::from(bounded_name(resource.as_ref()));
         let key = core.key_of(&resource)?;
-        self.ready().await;
-        let timeout = core.pool.terms.timeout_for(NOMINAL_TTL);
-        let answers = driver::force(&core.pool, &key, timeout).await;
-        let fault = |answer: &driver::Answer| match answer {
-            driver::Answer::Failed(fault) => Some(fault.kind()),
+        let (timeout, connect_timeout) = (
+            core.settings.terms.timeout_for(NOMINAL_TTL),
+            core.settings.connect_timeout,
+        );
+        let answers = core
+            .call(async move |engine| {
+                engine.settled(connect_timeout).await;
+                engine.force_release(&key, timeout).await
+            })
+            .await?;
+        let fault = |answer: &Answer| match answer {
+            Answer::Failed(fault) => Some(fault.kind()),
             _ => None,
         };
         let faults: Vec<FaultKind> = answers.iter().filter_map(fault).collect();
         let answered = answers.len() - faults.len();
-        let answers = master_answers(&core.pool, answers);
+        let answers = core.label(answers);
         let kind = if faults.contains(&FaultKind::WrongType) {
             ErrorKind::NotALock
-        } else if answered < core.pool.terms.quorum() {
+        } else if answered < core.settings.terms.quorum() {
             ErrorKind::Unreachable
         } else {
             return Ok(answers);
@@ -262,95 +245,53 @@ impl Redlock {
         }
         core.close();
         let end = clock::now().plus(at_most);
-        let (left, answer) = oneshot::channel();
-        let asked = self.life.ask(Command::Drain { at_most, left });
-        let drained = if asked { answer.await.ok() } else { None };
-        // Without a service thread nobody drains; what is left is counted all the same.
-        let left = drained.unwrap_or_else(|| driver::left(&core.pool));
+        let remaining = core
+            .call(async move |engine| engine.drain(at_most).await)
+            .await;
         core.telemetry.emitted(clock::now().until(end)).await;
-        Remaining {
-            deletes: left.undos,
-            raises: left.raises,
-        }
+        remaining.unwrap_or_default()
+    }
+
+    /// Returns how many attempts this handle and its clones have made.
+    pub fn attempts(&self) -> Attempts {
+        *lock(&self.core().attempts)
+    }
+
+    /// Returns whether each master notifies waiters of releases, in the order of the list.
+    ///
+    /// The ACL user needs `SUBSCRIBE` on the channels `quorumlock:free:*`, and `PUBLISH` there to wake
+    /// others. A missing permission shows here while a task waits, and for a minute afterwards.
+    pub fn wake_ups(&self) -> Vec<WakeUps> {
+        lock(&self.core().wake_ups).clone()
     }
 
     /// Waits until a quorum is connected and admitted; an error names two entries that reach one server.
-    pub(crate) async fn connected(&self) -> Result<(), Error> {
-        let pool = &self.core().pool;
-        let route = pool.route();
-        let end = clock::now().plus(pool.connect_timeout);
-        pool.wait_for(pool.connect_timeout, |pool| pool.is_ready(route))
-            .await;
-        let more = LAST_ONES.min(pool.connect_timeout / PART_FOR_LAST_ONES);
-        pool.wait_for(more.min(clock::now().until(end)), |pool| {
-            pool.is_settled(route) && pool.admitting.is_idle()
-        })
-        .await;
-        match pool.duplicates() {
-            Some((one, other)) => {
-                let shown = |index: usize| &*pool.masters[index].address;
-                Err(duplicate((one, shown(one)), (other, shown(other))))
-            }
+    pub(crate) async fn connected(&self, grace: Duration) -> Result<(), Error> {
+        let core = self.core();
+        let (timeout, masters) = (core.settings.connect_timeout, core.addresses.len());
+        let deadline = clock::now().plus(timeout);
+        let found = core.call(async move |engine| {
+            engine.ready(Moment::MAX).await;
+            engine
+                .settled(grace.min(timeout / 10).min(clock::now().until(deadline)))
+                .await;
+            (0..masters).find_map(|master| Some((master, engine.duplicate_of(master)?)))
+        });
+        match found.await? {
+            Some((one, other)) => Err(duplicate(
+                (one, &core.addresses[one]),
+                (other, &core.addresses[other]),
+            )),
             None => Ok(()),
         }
     }
 
-    /// Waits until a quorum is connected.
-    pub(super) async fn ready(&self) {
-        let pool = &self.core().pool;
-        let route = pool.route();
-        pool.wait_for(pool.connect_timeout, |pool| pool.is_reachable(route))
-            .await;
+    pub(crate) fn core(&self) -> &Arc<Core> {
+        self.engine.core()
     }
 
-    pub(super) fn check_process(&self) -> Result<(), Error> {
-        if self.core().is_forked() {
-            return Err(Error::closed(
-                "this process is a fork of the one that built the handle",
-            ));
-        }
-        Ok(())
-    }
-
-    pub(super) fn everyone(&self) -> Members {
-        (0..self.core().pool.masters.len()).collect()
-    }
-
-    pub(super) fn core(&self) -> &Arc<Core> {
-        self.life.core()
-    }
-
-    pub(super) fn life(&self) -> &Arc<Life> {
-        &self.life
-    }
-}
-
-/// A guard that is not proved yet: dropped, it must not delete what may be another's to hold.
-struct Adopting {
-    guard: Option<Guard>,
-}
-
-impl Adopting {
-    async fn prove(mut self, lease: crate::quorum::Lease) -> Result<Guard, Error> {
-        let Some(guard) = self.guard.as_ref() else {
-            return Err(Error::closed("the guard was given up"));
-        };
-        guard.extend_by(lease).await?;
-        let Some(guard) = self.guard.take() else {
-            return Err(Error::closed("the guard was given up"));
-        };
-        guard.register(clock::now());
-        guard.cell().trace.held(guard.cell().fence_may_repeat());
-        Ok(guard)
-    }
-}
-
-impl Drop for Adopting {
-    fn drop(&mut self) {
-        if let Some(guard) = self.guard.take() {
-            // The token's owner elsewhere may still hold: nothing is deleted.
-            drop(guard.into_parts());
-        }
+    pub(crate) fn engine(&self) -> &Arc<EngineHandle> {
+        &self.engine
     }
 }
 

@@ -1,6 +1,8 @@
 //! A view of a held lock for the work that runs under it.
 
-use super::cell::Cell;
+use crate::answer::MasterAnswer;
+use crate::engine::LockState;
+use crate::error::Error;
 use crate::master::Keys;
 use crate::quorum::Loss;
 use std::fmt;
@@ -14,7 +16,7 @@ use std::time::Duration;
 /// go it says that the lock is not held.
 #[derive(Clone)]
 pub struct Held {
-    pub(super) cell: Arc<Cell>,
+    pub(super) state: Arc<LockState>,
     /// What a nested guard is about, where that is not all of the lock.
     pub(super) names: Option<Keys>,
 }
@@ -32,14 +34,14 @@ impl Held {
 
     /// The random value that proves ownership.
     pub fn token(&self) -> &str {
-        self.cell.token.as_str()
+        self.state.claim.token.as_str()
     }
 
     /// How long the holder may still rely on the lock, by the clock at this call (R15).
     ///
     /// Zero once the lock is lost or let go.
     pub fn remaining(&self) -> Duration {
-        self.cell.remaining()
+        self.state.remaining()
     }
 
     /// Whether the holder may still rely on the lock, by the clock at this call (R15).
@@ -47,12 +49,23 @@ impl Held {
     /// A check before an effect narrows the window in which a paused holder does harm; it does
     /// not close it. What must never happen twice needs a check at the resource itself.
     pub fn is_held(&self) -> bool {
-        self.cell.is_held()
+        self.state.is_held()
     }
 
     /// Why the lock is lost, if it is.
     pub fn loss(&self) -> Option<Loss> {
-        self.cell.loss()
+        self.state.loss()
+    }
+
+    /// Returns the loss as an error, if the lock is lost. Its [`masters`](Error::masters) hold each
+    /// master's last answer to a failed extension, such as NOPERM or READONLY.
+    pub fn loss_error(&self) -> Option<Error> {
+        self.loss().map(|_| self.state.lost_error())
+    }
+
+    /// Returns each master's last answer since extensions began to fail; empty while they succeed.
+    pub fn last_answers(&self) -> Vec<MasterAnswer> {
+        self.state.last_answers()
     }
 
     /// Waits until the lock is lost, and says why.
@@ -64,7 +77,7 @@ impl Held {
     /// # Cancel safety
     /// Cancel safe: nothing is lost by dropping the future and asking again.
     pub async fn lost(&self) -> Loss {
-        self.cell.lost().await
+        self.state.lost().await
     }
 
     /// Waits until the validity has moved, the lock is lost, or it is let go.
@@ -74,26 +87,26 @@ impl Held {
     /// # Cancel safety
     /// Cancel safe; a move between two calls is missed, but `remaining` tells it.
     pub async fn changed(&self) {
-        let seen = self.cell.valid_until();
-        self.cell.moved(seen).await;
+        let seen = self.state.valid_until();
+        self.state.moved(seen).await;
     }
 
     /// Waits until the lock is lost, and says why; `None` once it is let go.
     pub(crate) async fn over(&self) -> Option<Loss> {
         loop {
-            let seen = self.cell.valid_until();
-            if let loss @ Some(_) = self.cell.loss() {
+            let seen = self.state.valid_until();
+            if let loss @ Some(_) = self.state.loss() {
                 return loss;
             }
-            if self.cell.is_ended() {
+            if self.state.is_ended() {
                 return None;
             }
-            self.cell.moved(seen).await;
+            self.state.moved(seen).await;
         }
     }
 
     pub(super) fn names(&self) -> &Keys {
-        self.names.as_ref().unwrap_or(&self.cell.resources)
+        self.names.as_ref().unwrap_or(&self.state.resources)
     }
 }
 

@@ -1,15 +1,8 @@
-//! Floor 3, what a user touches: handle and builder, lock request, guard, watchdog.
-//!
-//! It turns calls into rounds of the driver and answers into guards and errors; every decision
-//! about a lock is the machines' (floor 0).
+//! The public API of the Redis client: a thin facade that submits requests to the engine.
 
-mod attempts;
 mod builder;
-mod calls;
-mod cell;
-mod core;
-#[cfg(feature = "testing")]
-mod early;
+#[cfg(test)]
+mod engine_tests;
 mod fence;
 mod guard;
 mod handle;
@@ -17,31 +10,24 @@ mod held;
 mod nesting;
 mod owner;
 mod parts;
-mod queue;
-mod remaining;
 mod request;
 mod restarts;
 mod run;
 mod status;
 mod wait;
-mod wakeups;
-mod watchdog;
 
 pub use crate::telemetry::Stats;
-pub use attempts::Attempts;
 pub use builder::Builder;
 pub use guard::{Guard, Released};
 pub use handle::Redlock;
 pub use held::Held;
 pub use owner::Owner;
 pub use parts::Parts;
-pub use remaining::Remaining;
 pub use request::Lock;
 pub use restarts::Restarts;
 pub use run::RunError;
 #[cfg(feature = "postgres")]
 pub(crate) use run::{RunGuard, run_under};
-pub use status::{KeyState, MasterStatus, Status, Verdict};
+pub use status::{MasterStatus, Status, Verdict};
 #[cfg(feature = "postgres")]
 pub(crate) use wait::OnRefusal;
-pub use wakeups::WakeUps;

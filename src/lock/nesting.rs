@@ -10,7 +10,7 @@
 //!    the lock was given up.
 //! 3. Nothing nests in a lock that is lost.
 
-use super::cell::Cell;
+use crate::engine::LockState;
 use crate::error::{Error, ErrorKind};
 use crate::master::{Key, Keys};
 use crate::quorum::BadInput;
@@ -39,7 +39,7 @@ struct State {
 
 /// A lock that the owner holds, or has lost.
 struct Outer {
-    cell: Arc<Cell>,
+    lock: Arc<LockState>,
     guards: usize,
 }
 
@@ -90,7 +90,7 @@ impl Nesting {
         let Some(outer) = outers.get_mut(&number) else {
             unreachable!("a key is known only with its lock");
         };
-        if let Some(loss) = outer.cell.loss() {
+        if let Some(loss) = outer.lock.loss() {
             return Err(Error::lost_by_owner(loss, &asked.resources));
         }
         if asked
@@ -101,26 +101,32 @@ impl Nesting {
             let key = key.to_vec();
             return Err(Error::bad_input(BadInput::NestedInPart { key }));
         }
-        asked.check(&outer.cell)?;
+        asked.check(&outer.lock)?;
         outer.guards = outer.guards.saturating_add(1);
-        Ok(Some((Arc::clone(&outer.cell), self.share(number))))
+        Ok(Some((Arc::clone(&outer.lock), self.share(number))))
     }
 
     /// Takes up a lock that was acquired for the owner.
     ///
     /// `None` if the owner was closed, or another task has got one of the resources for it.
-    pub(crate) fn enroll(self: &Arc<Self>, cell: &Arc<Cell>) -> Option<Share> {
+    pub(crate) fn enroll(self: &Arc<Self>, lock: &Arc<LockState>) -> Option<Share> {
         let mut state = self.lock();
-        if state.closed || cell.keys.iter().any(|key| state.by_key.contains_key(key)) {
+        if state.closed
+            || lock
+                .claim
+                .keys
+                .iter()
+                .any(|key| state.by_key.contains_key(key))
+        {
             return None;
         }
         let number = state.next;
         state.next = number.wrapping_add(1);
-        for key in cell.keys.iter() {
+        for key in lock.claim.keys.iter() {
             state.by_key.insert(Arc::clone(key), number);
         }
-        let cell = Arc::clone(cell);
-        state.outers.insert(number, Outer { cell, guards: 1 });
+        let lock = Arc::clone(lock);
+        state.outers.insert(number, Outer { lock, guards: 1 });
         drop(state);
         self.changed.notify_waiters();
         Some(self.share(number))
@@ -164,12 +170,12 @@ impl Nesting {
 }
 
 /// The lock that a request nests in, and its part in it.
-pub(crate) type Part = (Arc<Cell>, Share);
+pub(crate) type Part = (Arc<LockState>, Share);
 
 impl State {
     fn forget(&mut self, number: u64) -> Option<Outer> {
         let outer = self.outers.remove(&number)?;
-        for key in outer.cell.keys.iter() {
+        for key in outer.lock.claim.keys.iter() {
             self.by_key.remove(key);
         }
         Some(outer)
@@ -178,7 +184,7 @@ impl State {
 
 impl Asked {
     /// Whether the lock that is held is what was asked for.
-    fn check(&self, outer: &Cell) -> Result<(), Error> {
+    fn check(&self, outer: &LockState) -> Result<(), Error> {
         if self.fenced && outer.fences.is_empty() {
             return Err(Error::bad_input(BadInput::NestedFence));
         }

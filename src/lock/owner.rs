@@ -3,11 +3,11 @@
 //! It decides nothing about a lock: what is not held yet is acquired as by anybody, and what is
 //! held is only counted (`nesting.rs`).
 
-use super::core::Life;
 use super::guard::Guard;
 use super::handle::{Redlock, names};
 use super::nesting::{Asked, Nesting};
 use super::request::Lock;
+use crate::engine::EngineHandle;
 use crate::error::Error;
 use crate::master::{Key, Keys};
 use crate::quorum::{Patience, bounded_name};
@@ -44,7 +44,7 @@ use std::sync::Arc;
 /// ```
 #[derive(Clone, Debug)]
 pub struct Owner {
-    life: Arc<Life>,
+    engine: Arc<EngineHandle>,
     nesting: Arc<Nesting>,
 }
 
@@ -71,7 +71,7 @@ impl Owner {
     }
 
     fn request(&self, resources: Keys) -> Lock {
-        Lock::new(Arc::clone(&self.life), resources).through(Arc::clone(&self.nesting))
+        Lock::new(Arc::clone(&self.engine), resources).through(Arc::clone(&self.nesting))
     }
 }
 
@@ -79,7 +79,7 @@ impl Redlock {
     /// A new owner: acquisitions through it nest, those of anybody else wait for it (R19).
     pub fn owner(&self) -> Owner {
         Owner {
-            life: Arc::clone(self.life()),
+            engine: Arc::clone(self.engine()),
             nesting: Arc::default(),
         }
     }
@@ -114,7 +114,7 @@ impl Lock {
     /// Makes what was acquired the owner's.
     fn take_up(&self, nesting: &Arc<Nesting>, asked: &Asked, guard: Guard) -> Result<Guard, Error> {
         loop {
-            if let Some(share) = nesting.enroll(guard.cell()) {
+            if let Some(share) = nesting.enroll(guard.state()) {
                 return Ok(guard.shared(share));
             }
             if let Some(nested) = self.nested(nesting, asked)? {
@@ -126,7 +126,7 @@ impl Lock {
     /// One more guard of what the owner holds, if it does.
     fn nested(&self, nesting: &Arc<Nesting>, asked: &Asked) -> Result<Option<Guard>, Error> {
         let part = nesting.enter(asked)?;
-        let guard = |(cell, share)| Guard::nested(self.life(), cell, &asked.resources, share);
+        let guard = |(state, share)| Guard::nested(self.engine(), state, &asked.resources, share);
         Ok(part.map(guard))
     }
 }

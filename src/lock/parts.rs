@@ -1,6 +1,6 @@
 //! A lock without its guard, for handing over to another task, process or host.
 
-use super::cell::Cell;
+use crate::engine::LockState;
 use crate::error::Error;
 use crate::quorum::{BadInput, Fence, bounded_name, bounded_set};
 use std::sync::Arc;
@@ -48,13 +48,13 @@ impl Parts {
         }
     }
 
-    pub(crate) fn of(cell: &Arc<Cell>) -> Self {
+    pub(crate) fn of(state: &Arc<LockState>) -> Self {
         Self {
-            resources: cell.resources.iter().map(|name| name.to_vec()).collect(),
-            token: cell.token.as_str().to_owned(),
-            validity: cell.remaining(),
-            ttl: Some(cell.lease().ttl()),
-            fences: cell.fences.iter().map(|fence| fence.number()).collect(),
+            resources: state.resources.iter().map(|name| name.to_vec()).collect(),
+            token: state.claim.token.as_str().to_owned(),
+            validity: state.remaining(),
+            ttl: Some(state.lease().ttl()),
+            fences: state.fences.iter().map(|fence| fence.number()).collect(),
         }
     }
 

@@ -3,8 +3,8 @@
 //! What is decided of a master is the admission's (floor 0) to decide; see `docs/restarts.md`.
 
 use super::handle::{NOMINAL_TTL, Redlock};
-use crate::answer::{MasterAnswer, master_answers};
-use crate::driver::{Answer, Membership, admit_by_hand, clock};
+use crate::answer::{Answer, MasterAnswer};
+use crate::engine::Membership;
 use crate::error::{Error, ErrorKind};
 use crate::master::Keys;
 use crate::quorum::{Members, RestartPolicy};
@@ -57,7 +57,7 @@ impl Redlock {
     ///
     /// As last seen; `Unwatched` everywhere if the handle looks at no restarts.
     pub fn memberships(&self) -> Vec<Membership> {
-        self.core().pool.admitting.memberships(clock::now())
+        self.core().memberships()
     }
 
     /// Admits these masters by hand, by their place in the list from zero; all that are connected
@@ -77,75 +77,38 @@ impl Redlock {
     /// # Cancel safety
     /// A dropped future may have admitted some of them.
     pub async fn admit_masters(&self, which: &[usize]) -> Result<Vec<MasterAnswer>, Error> {
-        self.check_process()?;
-        let pool = &self.core().pool;
-        if which.iter().any(|place| *place >= pool.masters.len()) {
-            let count = pool.masters.len();
+        let core = self.core();
+        if which.iter().any(|place| *place >= core.addresses.len()) {
+            let count = core.addresses.len();
             let text = format!("there are {count} masters, and one beyond them was named");
             return Err(Error::configuration(text));
         }
-        let route = pool.route();
-        pool.wait_for(pool.connect_timeout, |pool| pool.is_settled(route))
-            .await;
         let named: Members = which.iter().copied().collect();
         let asked = if named.is_empty() {
-            self.everyone()
+            core.all_masters()
         } else {
             named
         };
-        let timeout = pool.terms.timeout_for(NOMINAL_TTL);
-        let told = admit_by_hand(pool, route, asked, timeout).await;
-        let admitted = told.iter().flatten().filter(|told| told.is_ok()).count();
-        let answer = |told: Option<Result<(), _>>| match told {
-            None => Answer::Unanswered,
-            Some(Ok(())) => Answer::Granted,
-            Some(Err(fault)) => Answer::Failed(fault),
-        };
-        let answers = master_answers(pool, told.into_iter().map(answer).collect());
+        let (timeout, connect_timeout) = (
+            core.settings.terms.timeout_for(NOMINAL_TTL),
+            core.settings.connect_timeout,
+        );
+        let answers = core
+            .call(async move |engine| {
+                engine.settled(connect_timeout).await;
+                engine.admit(asked, timeout).await
+            })
+            .await?;
+        let admitted = answers
+            .iter()
+            .filter(|answer| matches!(answer, Answer::Granted))
+            .count();
+        let answers = core.label(answers);
         let wanted = if named.is_empty() { 1 } else { named.len() };
         if admitted >= wanted {
             return Ok(answers);
         }
         let of = Keys::of(Vec::new());
         Err(Error::of_masters(ErrorKind::Unreachable, &of, answers))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::FaultKind;
-    use crate::master::{Key, acquire, parse};
-    use crate::quorum::Token;
-    use quorumlock_masters::{Fleet, eventually};
-    use std::sync::Arc;
-    use std::task::Waker;
-    use std::time::Duration;
-
-    const SOON: Duration = Duration::from_secs(10);
-
-    /// Between the verdict and the SET the master restarts, empty: the SET is not sent.
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn r25_a_verdict_is_worth_nothing_on_the_next_connection() {
-        let fleet = Fleet::start(1);
-        let redlock = Redlock::connect(fleet.urls()).await.unwrap();
-        let pool = &redlock.core().pool;
-        let route = pool.route();
-        let ticket = || pool.admitting.ballot().ticket(0, route, clock::now());
-        let before = ticket().unwrap();
-        fleet[0].restart();
-        let again = || ticket().is_ok_and(|now| now.epoch != before.epoch);
-        assert!(eventually(SOON, || again() && pool.masters[0].lane(route).is_up()));
-        let keys = Keys::One(Key::from(b"a".as_slice()));
-        let cmd = Arc::new(acquire(&keys, &Token::from_text("t"), 9_000));
-        let send = |ticket| {
-            let lane = pool.masters[0].lane(route);
-            lane.create(&ticket, Waker::noop(), &cmd, parse::denials(&keys))
-        };
-        let refused = send(before).map(drop).unwrap_err();
-        assert_eq!(refused.kind(), FaultKind::NotAdmitted);
-        assert!(!fleet[0].exists("a"));
-        let sent = send(ticket().unwrap());
-        assert!(sent.is_ok() && eventually(SOON, || fleet[0].exists("a")));
     }
 }

@@ -1,13 +1,12 @@
 //! Who holds a resource, master by master, and what that amounts to.
 
 use super::handle::{NOMINAL_TTL, Redlock, names};
-use crate::driver::{self, KeyFound, Membership, Pool, clock};
+use crate::engine::{Entry, KeyState, Membership};
 use crate::error::Error;
-use crate::master::{Fault, Key, counter_of};
-use crate::quorum::{Fence, bounded_name};
+use crate::master::{Key, counter_of};
+use crate::quorum::{Fence, Moment, bounded_name};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 impl Redlock {
     /// Looks who holds a resource, on each master.
@@ -20,11 +19,10 @@ impl Redlock {
     /// # Cancel safety
     /// Cancel safe: it changes nothing.
     pub async fn status(&self, resource: impl AsRef<[u8]>) -> Result<Status, Error> {
-        self.check_process()?;
         let key = self
             .core()
             .key_of(&Arc::from(bounded_name(resource.as_ref())))?;
-        Ok(self.look(&[key]).await.remove(0))
+        Ok(self.look(&[key]).await?.remove(0))
     }
 
     /// Looks who holds each of several resources, in one go, in the order given.
@@ -42,58 +40,48 @@ impl Redlock {
         I::Item: AsRef<[u8]>,
     {
         let names = names(resources);
-        self.check_process()?;
+
         self.core().keys_of(&names)?;
         let keys: Result<Vec<Key>, Error> =
             names.iter().map(|name| self.core().key_of(name)).collect();
-        Ok(self.look(&keys?).await)
+        self.look(&keys?).await
     }
 
-    async fn look(&self, keys: &[Key]) -> Vec<Status> {
-        let pool = &self.core().pool;
-        let route = pool.route();
-        pool.wait_for(pool.connect_timeout, |pool| {
-            pool.is_settled(route) && pool.admitting.is_idle()
-        })
-        .await;
+    async fn look(&self, keys: &[Key]) -> Result<Vec<Status>, Error> {
+        let core = self.core();
+        let (terms, connect_timeout) = (core.settings.terms, core.settings.connect_timeout);
         let mut targets = Vec::new();
         for key in keys {
-            // What stands under the key, and behind it what its fencing counter says.
-            for key in [Arc::clone(key), Key::from(counter_of(key))] {
-                let everywhere = self
-                    .everyone()
-                    .iter()
-                    .map(|index| (index, Arc::clone(&key)));
-                targets.extend(everywhere);
-            }
+            let counter = Key::from(counter_of(key));
+            targets
+                .extend((0..terms.masters).flat_map(|master| {
+                    [(master, Arc::clone(key)), (master, Arc::clone(&counter))]
+                }));
         }
-        let timeout = pool.terms.timeout_for(NOMINAL_TTL);
-        let mut found = driver::look(pool, &targets, timeout, None)
-            .await
-            .into_iter();
-        let mut of_all = || found.by_ref().take(pool.masters.len()).collect();
-        let of_one = |_: &Key| Status::of(pool, of_all(), of_all());
-        keys.iter().map(of_one).collect()
+        let entries = core
+            .call(async move |engine| {
+                engine.settled(connect_timeout).await;
+                engine
+                    .read(&targets, terms.timeout_for(NOMINAL_TTL), Moment::MAX)
+                    .await
+            })
+            .await?;
+        let memberships = core.memberships();
+        let master = |(index, [lock, counter]): (usize, &[Entry; 2])| MasterStatus {
+            index,
+            address: Arc::clone(&core.addresses[index]),
+            state: KeyState::of(lock.clone()),
+            membership: memberships[index],
+            fence: fence_in(counter),
+        };
+        let per_key = entries.as_chunks().0.chunks(terms.masters);
+        Ok(per_key
+            .map(|pairs| Status {
+                masters: pairs.iter().enumerate().map(master).collect(),
+                quorum: terms.quorum(),
+            })
+            .collect())
     }
-}
-
-/// What one master has under a resource's key.
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub enum KeyState {
-    /// Nothing.
-    Free,
-    /// A token, and the time until the server lets it expire.
-    Held {
-        /// The value as it stands there.
-        token: Vec<u8>,
-        /// The time left to it on this master.
-        ttl_left: Duration,
-    },
-    /// Something that is no lock: another type, or a value that never expires.
-    NotALock,
-    /// No usable answer.
-    Failed(Fault),
 }
 
 /// One master's part of a [`Status`].
@@ -163,41 +151,6 @@ pub struct Status {
 }
 
 impl Status {
-    fn of(pool: &Pool, found: Vec<KeyFound>, counters: Vec<KeyFound>) -> Self {
-        let addresses = pool
-            .masters
-            .iter()
-            .map(|master| Arc::clone(&master.address));
-        let memberships = pool.admitting.memberships(clock::now());
-        let masters = found
-            .into_iter()
-            .zip(addresses)
-            .zip(memberships)
-            .zip(counters.iter().map(number_in))
-            .enumerate()
-            .map(
-                |(index, (((found, address), membership), fence))| MasterStatus {
-                    index,
-                    address,
-                    membership,
-                    fence,
-                    state: match found {
-                        KeyFound::Free => KeyState::Free,
-                        KeyFound::Value(token, Some(ttl_left)) => {
-                            KeyState::Held { token, ttl_left }
-                        }
-                        KeyFound::Value(_, None) | KeyFound::OtherType => KeyState::NotALock,
-                        KeyFound::Failed(fault) => KeyState::Failed(fault),
-                    },
-                },
-            )
-            .collect();
-        Self {
-            masters,
-            quorum: pool.terms.quorum(),
-        }
-    }
-
     /// Every master's part, in the order of the list.
     pub fn masters(&self) -> &[MasterStatus] {
         &self.masters
@@ -253,14 +206,7 @@ impl Status {
     }
 }
 
-/// What a fencing counter says.
-fn number_in(counter: &KeyFound) -> Option<Fence> {
-    match counter {
-        KeyFound::Value(text, _) => std::str::from_utf8(text)
-            .ok()?
-            .parse()
-            .ok()
-            .and_then(Fence::new),
-        KeyFound::Free | KeyFound::OtherType | KeyFound::Failed(_) => None,
-    }
+fn fence_in(counter: &Entry) -> Option<Fence> {
+    let (text, _) = counter.as_ref().ok()?.as_ref()?;
+    Fence::new(str::from_utf8(text).ok()?.parse().ok()?)
 }

@@ -1,49 +1,31 @@
-//! One request's wait: its place in the queue, what it listens to, and its pauses (R11, R12, R14).
+//! Repeats attempts until the lock is acquired or the caller's time is up (R11, R12, R14).
 //!
-//! It decides nothing: `quorum::Waiting` says when to try, `queue.rs` whose turn it is.
+//! [`Waiting`] and [`SplitRetry`] decide when to try. This runs in the caller's future, so a waiter
+//! that is no longer polled stops competing for the lock.
 
-use super::core::Core;
-use super::queue::{Ahead, Place};
-use crate::driver::{KeyFound, Listening, News, clock, hear, random};
-use crate::error::Error;
-use crate::master::{Key, Keys};
-use crate::quorum::{Approach, Members, Moment, Next, Patience, Waiting, expected_free, number_of};
-use crate::telemetry::AcquireTrace;
+use crate::engine::{
+    AcquireRequest, Ahead, Core, KeyState, LockState, QueueEntry, Refusal, Subscription,
+    WaiterEvent,
+};
+use crate::error::{Error, ErrorKind};
+use crate::master::Key;
+use crate::quorum::{
+    AcquireOutcome, Approach, Moment, Next, Occupancy, Patience, SplitAction, SplitRetry, Waiting,
+    expected_free, number_of,
+};
+use crate::sys::{clock, lock, random};
+use crate::telemetry::{AcquireTrace, Votes};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// One request's wait, from before its first attempt until it is over.
-pub(crate) struct Wait<'a> {
-    core: &'a Arc<Core>,
-    keys: Keys,
-    ttl: Duration,
-    waiting: Waiting,
-    /// None for a single try, which waits for nobody.
-    place: Option<Place<'a>>,
-    listening: Vec<Listening>,
-    /// Nobody was asked, since this handle itself was the holder.
-    behind_own: bool,
-    began: Moment,
-    /// When it is told that this very handle is the holder; none once that was asked.
-    ask_whose_at: Option<Moment>,
-}
-
-/// What comes of waiting.
-pub(crate) enum Turn {
-    /// Try now, in this way.
-    Try(Approach),
-    /// The caller's time is up.
-    Over,
-}
-
-/// Code of the caller that hears what each refused attempt was told.
+/// The caller's callback for refused attempts.
 #[derive(Clone)]
 pub(crate) struct OnRefusal(Arc<dyn Fn(&Error) + Send + Sync>);
 
 impl OnRefusal {
-    pub(crate) fn new(heard: impl Fn(&Error) + Send + Sync + 'static) -> Self {
-        Self(Arc::new(heard))
+    pub(crate) fn new(callback: impl Fn(&Error) + Send + Sync + 'static) -> Self {
+        Self(Arc::new(callback))
     }
 
     pub(crate) fn tell(&self, error: &Error) {
@@ -57,283 +39,431 @@ impl fmt::Debug for OnRefusal {
     }
 }
 
-impl<'a> Wait<'a> {
-    /// Takes a place in the queue.
-    ///
-    /// # Errors
-    /// Who only tries once does not wait for others: who stands before it.
-    pub(crate) fn begin(
-        core: &'a Arc<Core>,
-        keys: Keys,
-        patience: Patience,
-        ttl: Duration,
-    ) -> Result<Self, Ahead> {
-        let began = clock::now();
-        let place = match patience {
-            Patience::Once => match core.queue.waiting_for(&keys) {
-                Some(ahead) => return Err(ahead),
-                None => None,
-            },
-            Patience::AtMost(_) | Patience::Forever => {
-                let route = core.pool.route();
-                Some(core.queue.enter(keys.clone(), route))
+/// One call of `acquire` or `try_acquire`.
+pub(super) struct Acquisition<'a> {
+    pub(super) core: &'a Core,
+    pub(super) request: AcquireRequest,
+    pub(super) on_refusal: Option<&'a OnRefusal>,
+    pub(super) trace: &'a mut AcquireTrace,
+}
+
+impl Acquisition<'_> {
+    /// Returns an active lock, which the caller must put into a guard without awaiting.
+    pub(super) async fn run(mut self, patience: Patience) -> Result<Arc<LockState>, Error> {
+        match patience {
+            Patience::Once => self.try_once().await,
+            Patience::AtMost(_) | Patience::Forever => self.wait(patience).await,
+        }
+    }
+
+    /// Does not wait for a holder, but retries after a split vote and once after a reconnect.
+    async fn try_once(&mut self) -> Result<Arc<LockState>, Error> {
+        let ahead = self.core.queue.ahead(&self.request.keys);
+        if ahead.waiters > 0 {
+            return Err(self.error_behind(ahead));
+        }
+        let (mut split, mut reconnected) = (SplitRetry::default(), false);
+        let error = loop {
+            let refusal = match self.attempt().await? {
+                Ok(lock) => return Ok(lock),
+                Err(refusal) => refusal,
+            };
+            if refusal.kind != ErrorKind::Held {
+                if refusal.reconnected && !std::mem::replace(&mut reconnected, true) {
+                    continue;
+                }
+                break self.error(&refusal, refusal.kind);
+            }
+            let mut action = SplitAction::Recheck;
+            while action == SplitAction::Recheck {
+                action = split.handle_denial(
+                    self.occupancy(&refusal).await?,
+                    refusal.outcome == AcquireOutcome::TimedOut,
+                    refusal.round_time,
+                    random::draw(),
+                );
+            }
+            match action {
+                SplitAction::Recheck | SplitAction::ReportHeld => {
+                    break self.error(&refusal, refusal.kind);
+                }
+                SplitAction::ReportSplit => break self.error(&refusal, refusal.kind).split(),
+                SplitAction::Retry(pause, approach) => {
+                    tokio::time::sleep(pause).await;
+                    self.core.check_open()?;
+                    self.request.approach = approach;
+                }
             }
         };
-        Ok(Self {
-            core,
-            keys,
-            ttl,
-            waiting: Waiting::begin(core.retry, patience, core.pool.terms.masters, began),
-            place,
-            listening: Vec::new(),
-            behind_own: false,
-            began,
-            ask_whose_at: Some(began.plus(ttl)),
+        self.on_refusal.inspect(|callback| callback.tell(&error));
+        Err(error)
+    }
+
+    async fn wait(&mut self, patience: Patience) -> Result<Arc<LockState>, Error> {
+        let began = clock::now();
+        let mut waiter = Waiter::new(self.core, &self.request, patience, began);
+        self.request.deadline = waiter.waiting.deadline();
+        let (mut last_error, mut reconnected) = (None, false);
+        let mut turn = waiter.first_turn(self).await?;
+        while let Some(approach) = turn {
+            self.request.approach = approach;
+            let refusal = match self.attempt().await? {
+                Ok(lock) => return Ok(lock),
+                Err(refusal) => refusal,
+            };
+            // A permanent error ends the wait, once a new connection has confirmed it.
+            if refusal.tally.is_hopeless()
+                && (!refusal.reconnected || std::mem::replace(&mut reconnected, true))
+            {
+                return Err(self.error(&refusal, refusal.kind));
+            }
+            waiter.handle_refusal(&refusal, approach);
+            if !refusal.conflicts.is_empty() && waiter.waiting.wants_hint() {
+                waiter.handle_conflicts(
+                    &self.read_conflicts(&refusal).await?,
+                    &refusal,
+                    self.request.keys.len(),
+                );
+            }
+            // A probe, or an attempt that our deadline cut short, says less than the one before it.
+            if last_error.is_none()
+                || refusal.outcome != AcquireOutcome::CutShort && !refusal.denied_by_probe
+            {
+                let error = self.error(&refusal, refusal.kind);
+                waiter.entry.share(&error);
+                self.on_refusal.inspect(|callback| callback.tell(&error));
+                last_error = Some(error);
+            }
+            turn = waiter.next_turn(&refusal, self).await?;
+        }
+        let error = last_error.unwrap_or_else(|| self.error_behind(waiter.entry.ahead()));
+        Err(self.attribute(error.gave_up(clock::now().since(began), waiter.waiting.refusals())))
+    }
+
+    async fn attempt(&mut self) -> Result<Result<Arc<LockState>, Box<Refusal>>, Error> {
+        Ok(match self.core.attempt(&self.request).await? {
+            Ok((lock, votes)) => {
+                self.trace.attempt(
+                    AcquireOutcome::Granted {
+                        valid_until: lock.valid_until(),
+                    },
+                    || votes,
+                );
+                lock.activate();
+                Ok(lock)
+            }
+            Err(refusal) => {
+                self.trace
+                    .attempt(refusal.outcome, || Votes::of(&refusal.answers));
+                Err(refusal)
+            }
         })
     }
 
-    /// Waits until it is this request's turn to ask for the first time.
-    ///
-    /// # Errors
-    /// The handle was closed meanwhile.
-    pub(crate) async fn turn(&mut self, trace: &AcquireTrace) -> Result<Turn, Error> {
-        let Some(place) = &self.place else {
-            return Ok(self.attempt());
-        };
-        while !place.is_head() {
-            if self.is_over() {
-                return Ok(Turn::Over);
-            }
-            rest(place, sooner(self.waiting.deadline(), self.ask_whose_at)).await;
-            self.core.check_open()?;
-            ask_whose(self.core, &self.keys, trace, &mut self.ask_whose_at);
-            // What was told to somebody who asks nobody is of no use.
-            drop(place.mailbox.take());
-        }
-        if place.is_behind_own() {
-            self.behind_own = true;
-            let next = self.waiting.handle_held_here(clock::now(), random::draw());
-            return self.pause(next, trace).await;
-        }
-        Ok(self.attempt())
+    async fn read(
+        &self,
+        targets: Vec<(usize, Key)>,
+        timeout: Duration,
+    ) -> Result<Vec<KeyState>, Error> {
+        let deadline = self.request.deadline.unwrap_or(Moment::MAX);
+        let entries = self
+            .core
+            .call(async move |engine| engine.read(&targets, timeout, deadline).await);
+        Ok(entries.await?.into_iter().map(KeyState::of).collect())
     }
 
-    /// An attempt was refused: waits until the next one, if there is one.
-    ///
-    /// # Errors
-    /// The handle was closed meanwhile.
-    pub(crate) async fn after_refusal(&mut self, trace: &AcquireTrace) -> Result<Turn, Error> {
-        if let Some(from) = self.core.pool.admitting.votes_from() {
-            self.waiting.handle_barred_until(from, random::draw());
-        }
-        let pool = &self.core.pool;
-        let timeout = pool.terms.timeout_for(self.ttl);
-        self.waiting.handle_pace(pool.pace().patience(timeout));
-        let next = self.waiting.handle_refusal(clock::now(), random::draw());
-        if next == Next::GiveUp {
-            return Ok(Turn::Over);
-        }
-        if self.waiting.wants_to_listen() {
-            self.listen();
-        } else if !self.listening.is_empty() {
-            self.listening.drain(..).for_each(Listening::end_at_once);
-            self.read_mail();
-            self.waiting.handle_deaf();
-        }
-        self.pause(next, trace).await
-    }
-
-    /// Begins to listen for releases, unless it does so already.
-    fn listen(&mut self) {
-        let core = self.core;
-        if core.retry.one_first() {
-            let (pool, now) = (&core.pool, clock::now());
-            let lead = pool.asked_first(pool.route(), self.keys.first(), Members::NONE, now);
-            self.waiting.hearing().set_lead(lead);
-        }
-        if let Some(place) = &self.place
-            && self.listening.is_empty()
-        {
-            let begin = |key| Listening::begin(&self.core.pool, key, &place.mailbox);
-            self.listening = self.keys.iter().filter_map(begin).collect();
-        }
-    }
-
-    /// The master that was asked first denied, and no other was asked.
-    pub(crate) fn handle_denied_alone(&mut self, by: Members) {
-        for master in by.iter() {
-            let hearing = self.waiting.hearing();
-            hearing.handle_denied_alone(master, clock::now());
-        }
-    }
-
-    /// These resources are in the way.
-    pub(crate) fn handle_denied(&self, denied: &[(usize, Key)]) {
-        if let Some(place) = &self.place {
-            place.waits_for(denied.iter().map(|(_, key)| Arc::clone(key)).collect());
-        }
-    }
-
-    /// The master that was asked first granted, and a quorum did not.
-    pub(crate) fn handle_lead_lost(&mut self) {
-        self.waiting.handle_lead_lost();
-    }
-
-    /// Fewer masters denied than it takes to refuse: others failed.
-    pub(crate) fn handle_failures(&mut self) {
-        self.waiting.handle_failures();
-    }
-
-    /// Whether a look at the masters that denied is worth its commands.
-    ///
-    /// Asked between the refusal and [`after_refusal`](Self::after_refusal).
-    pub(crate) fn wants_look(&self) -> bool {
-        self.waiting.wants_hint()
-    }
-
-    /// What a look found on the masters that denied.
-    pub(crate) fn handle_look(&mut self, found: &[KeyFound], free: usize) {
-        let left: Vec<Duration> = found
+    /// Reads the conflicting key on each master that denied. Fails if it is not a lock.
+    async fn read_conflicts(&self, refusal: &Refusal) -> Result<Vec<KeyState>, Error> {
+        let terms = self.core.settings.terms;
+        let found = self
+            .read(
+                refusal.conflicts.clone(),
+                terms.timeout_for(self.request.lease.ttl()),
+            )
+            .await?;
+        if found
             .iter()
-            .filter_map(|found| match found {
-                KeyFound::Value(_, left) => *left,
-                KeyFound::Free | KeyFound::OtherType | KeyFound::Failed(_) => None,
-            })
-            .collect();
-        if let Some(holder) = self.only_holder(found) {
-            self.waiting.handle_holder(number_of(holder));
+            .filter(|state| matches!(state, KeyState::NotALock))
+            .count()
+            > terms.masters - terms.quorum()
+        {
+            return Err(self.error(refusal, ErrorKind::NotALock));
         }
-        let gone = |found: &&KeyFound| matches!(found, KeyFound::Free);
-        let free = free + found.iter().filter(gone).count();
-        let now = clock::now();
-        let quorum = self.core.pool.terms.quorum();
-        let hint = if found.iter().all(|found| matches!(found, KeyFound::Free)) {
+        Ok(found)
+    }
+
+    /// Finds out whether any conflicting key has a holder. The masters that denied usually prove it.
+    async fn occupancy(&self, refusal: &Refusal) -> Result<Occupancy, Error> {
+        let masters = self.core.settings.terms.masters;
+        let denials = self.read_conflicts(refusal).await?;
+        let mut strongest = Occupancy::Free;
+        for key in conflicting_keys(refusal) {
+            let known = refusal
+                .conflicts
+                .iter()
+                .zip(&denials)
+                .filter(|((_, named), _)| *named == key);
+            let (read, mut found): (Vec<usize>, Vec<KeyState>) = known
+                .map(|((master, _), state)| (*master, state.clone()))
+                .unzip();
+            if occupancy_of(&found, masters) == Occupancy::Held {
+                return Ok(Occupancy::Held);
+            }
+            let others = (0..masters).filter(|master| !read.contains(master));
+            found.extend(
+                self.read(
+                    others.map(|master| (master, Arc::clone(&key))).collect(),
+                    refusal.round_time,
+                )
+                .await?,
+            );
+            strongest = strongest.max(occupancy_of(&found, masters));
+        }
+        Ok(strongest)
+    }
+
+    fn error(&self, refusal: &Refusal, kind: ErrorKind) -> Error {
+        let mut answers = self.core.label(refusal.answers.clone());
+        for (master, key) in &refusal.conflicts {
+            answers[*master].in_the_way = Some(self.core.resource_of(key));
+        }
+        self.attribute(Error::of_masters(kind, &self.request.resources, answers))
+    }
+
+    fn error_behind(&self, ahead: Ahead) -> Error {
+        self.attribute(Error::held_behind(
+            &self.request.resources,
+            ahead.waiters,
+            ahead.refusal,
+        ))
+    }
+
+    /// Marks a conflict whose holder is this same handle.
+    fn attribute(&self, error: Error) -> Error {
+        // Masters may name different keys; only the one that the error reports counts. If no master
+        // was asked, the conflict is with whatever this handle holds.
+        let conflicts = |key: &Key| {
+            error
+                .in_the_way()
+                .is_none_or(|name| *name == *self.core.resource_of(key))
+        };
+        let own = matches!(error.kind(), ErrorKind::Held | ErrorKind::GaveUp)
+            && self
+                .core
+                .queue
+                .held(&self.request.keys)
+                .iter()
+                .any(conflicts);
+        if own { error.by_this_handle() } else { error }
+    }
+}
+
+/// The distinct keys that masters denied, sorted.
+fn conflicting_keys(refusal: &Refusal) -> Vec<Key> {
+    let mut keys: Vec<Key> = refusal
+        .conflicts
+        .iter()
+        .map(|(_, key)| Arc::clone(key))
+        .collect();
+    keys.sort();
+    keys.dedup();
+    keys
+}
+
+/// The hashed token and the remaining TTL of each lock among `found`.
+fn locks(found: &[KeyState]) -> (Vec<u64>, Vec<Duration>) {
+    let lock = |state: &KeyState| match state {
+        KeyState::Held { token, ttl_left } => Some((number_of(token), *ttl_left)),
+        KeyState::Free | KeyState::NotALock | KeyState::Failed(_) => None,
+    };
+    found.iter().filter_map(lock).unzip()
+}
+
+fn occupancy_of(found: &[KeyState], masters: usize) -> Occupancy {
+    let unread = found
+        .iter()
+        .filter(|state| matches!(state, KeyState::Failed(_)));
+    Occupancy::of(&locks(found).0, unread.count(), masters)
+}
+
+/// A request's position in the local queue, its subscription and its pauses.
+struct Waiter<'a> {
+    core: &'a Core,
+    waiting: Waiting,
+    entry: QueueEntry<'a>,
+    subscription: Option<Subscription<'a>>,
+    /// No master was asked, because this handle holds the lock.
+    behind_own: bool,
+    /// When to warn, once, if the holder is this handle: the task may be waiting for itself.
+    warn_at: Moment,
+}
+
+/// How to make the next attempt, or `None` if the caller's time is up.
+type Turn = Result<Option<Approach>, Error>;
+
+impl<'a> Waiter<'a> {
+    fn new(core: &'a Core, request: &AcquireRequest, patience: Patience, now: Moment) -> Self {
+        Self {
+            core,
+            waiting: Waiting::begin(
+                core.settings.retry,
+                patience,
+                core.settings.terms.masters,
+                now,
+            ),
+            entry: core.queue.enter(request.keys.clone()),
+            subscription: None,
+            behind_own: false,
+            warn_at: now.plus(request.lease.ttl()),
+        }
+    }
+
+    async fn first_turn(&mut self, acquisition: &Acquisition<'_>) -> Turn {
+        let deadline = self.waiting.deadline().unwrap_or(Moment::MAX);
+        while !self.entry.is_head() {
+            self.sleep_until(deadline, acquisition).await?;
+            // Also for a new head: waiters that expire together must not each make an attempt.
+            if clock::now() >= deadline {
+                return Ok(None);
+            }
+            drop(self.entry.mailbox.take());
+        }
+        self.behind_own = self.entry.waits_for_own();
+        if self.behind_own
+            && self.waiting.handle_held_here(clock::now(), random::draw()) == Next::GiveUp
+        {
+            return Ok(None);
+        }
+        self.pause(acquisition).await
+    }
+
+    fn handle_refusal(&mut self, refusal: &Refusal, approach: Approach) {
+        self.entry.block(&conflicting_keys(refusal));
+        self.waiting.handle_votes(
+            &refusal.tally,
+            approach,
+            refusal.denied_by_probe,
+            clock::now(),
+        );
+    }
+
+    /// Derives from the conflicting keys when the lock will expire, and who holds it.
+    fn handle_conflicts(&mut self, found: &[KeyState], refusal: &Refusal, keys: usize) {
+        let (tokens, ttls) = locks(found);
+        if let [holder, others @ ..] = &tokens[..]
+            && keys == 1
+            && others.iter().all(|other| other == holder)
+        {
+            self.waiting.handle_holder(*holder);
+        }
+        let (gone, now) = (
+            found
+                .iter()
+                .filter(|state| matches!(state, KeyState::Free))
+                .count(),
+            clock::now(),
+        );
+        let free = gone + refusal.tally.granted().len();
+        let hint = if gone == found.len() {
             Some(now)
         } else {
-            expected_free(&left, free, quorum, now)
+            expected_free(&ttls, free, refusal.tally.quorum(), now)
         };
         self.waiting.handle_hint(hint, now, random::draw());
-        if found.iter().any(KeyFound::is_no_lock) {
+        if found
+            .iter()
+            .any(|state| matches!(state, KeyState::NotALock))
+        {
             self.waiting.handle_strange();
         }
     }
 
-    /// Whose token stands on all masters that were looked at; of a set, any resource may be in the way.
-    fn only_holder<'f>(&self, found: &'f [KeyFound]) -> Option<&'f [u8]> {
-        let mut tokens = found.iter().filter_map(|found| match found {
-            KeyFound::Value(token, _) => Some(token.as_slice()),
-            KeyFound::Free | KeyFound::OtherType | KeyFound::Failed(_) => None,
-        });
-        let first = tokens.next().filter(|_| self.keys.len() == 1)?;
-        tokens.all(|token| token == first).then_some(first)
-    }
-
-    /// Tells those behind what an attempt of this one was told.
-    pub(crate) fn share(&self, refused: &Error) {
-        if let Some(place) = &self.place {
-            place.note_refusal(refused);
+    async fn next_turn(&mut self, refusal: &Refusal, acquisition: &Acquisition<'_>) -> Turn {
+        if let Some(quorum_at) = refusal.quorum_at {
+            self.waiting.handle_barred_until(quorum_at, random::draw());
         }
-    }
-
-    /// Who stands before this request.
-    pub(crate) fn ahead(&self) -> Ahead {
-        self.place.as_ref().map_or(
-            Ahead {
-                waiters: 0,
-                refused: None,
-            },
-            Place::ahead,
-        )
-    }
-
-    pub(crate) fn deadline(&self) -> Option<Moment> {
-        self.waiting.deadline()
-    }
-
-    pub(crate) fn attempts(&self) -> u32 {
-        self.waiting.refusals()
-    }
-
-    pub(crate) fn waited(&self) -> Duration {
-        clock::now().since(self.began)
-    }
-
-    fn attempt(&mut self) -> Turn {
-        self.behind_own = false;
-        if let Some(place) = &self.place {
-            place.asks();
+        self.waiting.handle_pace(refusal.round_time);
+        if self.waiting.handle_refusal(clock::now(), random::draw()) == Next::GiveUp {
+            return Ok(None);
         }
-        Turn::Try(self.waiting.begin_try(clock::now()))
+        let settings = &self.core.settings;
+        if settings.wake_ups && self.waiting.wants_to_listen() {
+            self.waiting
+                .hearing()
+                .set_lead(refusal.probe.filter(|_| settings.retry.one_first()));
+            let subscribe =
+                || Subscription::new(self.core, &acquisition.request.keys, &self.entry.mailbox);
+            self.subscription.get_or_insert_with(subscribe);
+        } else if let Some(subscription) = self.subscription.take() {
+            subscription.cancel_now();
+            self.read_events();
+            self.waiting.handle_deaf();
+        }
+        self.pause(acquisition).await
     }
 
-    async fn pause(&mut self, first: Next, trace: &AcquireTrace) -> Result<Turn, Error> {
-        if first == Next::GiveUp {
-            return Ok(Turn::Over);
-        }
+    /// Sleeps until the next attempt is due.
+    async fn pause(&mut self, acquisition: &Acquisition<'_>) -> Turn {
         loop {
-            self.read_mail();
-            let Next::PauseUntil(wake) = self.waiting.poll_next() else {
-                return Ok(Turn::Over);
-            };
-            if wake <= clock::now() {
-                return Ok(self.attempt());
+            self.read_events();
+            let now = clock::now();
+            match self.waiting.poll_next() {
+                Next::GiveUp => return Ok(None),
+                Next::PauseUntil(due) if due > now => self.sleep_until(due, acquisition).await?,
+                Next::PauseUntil(_) => {
+                    self.behind_own = false;
+                    self.entry.block(acquisition.request.keys.as_slice());
+                    return Ok(Some(self.waiting.begin_try(now)));
+                }
             }
-            let Some(place) = &self.place else {
-                return Ok(Turn::Over);
-            };
-            rest(place, sooner(Some(wake), self.ask_whose_at)).await;
-            self.core.check_open()?;
-            ask_whose(self.core, &self.keys, trace, &mut self.ask_whose_at);
         }
     }
 
-    fn read_mail(&mut self) {
-        let Some(place) = &self.place else {
-            return;
-        };
-        let now = clock::now();
-        for news in place.mailbox.take() {
-            hear(&mut self.waiting, news, now);
-            // A hold of ours that ended, unless another of ours has begun meanwhile.
-            let ended = news == News::Freed || self.behind_own;
-            if ended && !place.waits_for_own() {
+    /// Sleeps until `due` or the next event. Fails if the handle was closed.
+    async fn sleep_until(
+        &mut self,
+        due: Moment,
+        acquisition: &Acquisition<'_>,
+    ) -> Result<(), Error> {
+        let limit = clock::now().until(due.min(self.warn_at));
+        tokio::time::timeout(limit, self.entry.mailbox.posted())
+            .await
+            .unwrap_or(());
+        self.core.check_open()?;
+        if clock::now() >= self.warn_at {
+            self.warn_at = Moment::MAX;
+            if !self.core.queue.held(&acquisition.request.keys).is_empty() {
+                lock(&self.core.attempts).behind_own += 1;
+                acquisition.trace.behind_own();
+            }
+        }
+        Ok(())
+    }
+
+    fn read_events(&mut self) {
+        for event in self.entry.mailbox.take() {
+            let now = clock::now();
+            match event {
+                WaiterEvent::Subscribed(master) => {
+                    self.waiting.hearing().handle_confirmed(master, now)
+                }
+                WaiterEvent::Unsubscribed(master) => self.waiting.handle_lost(master, now),
+                WaiterEvent::Released(master, release) => {
+                    self.waiting
+                        .hearing()
+                        .handle_release(master, release.name, now);
+                    if release.alone {
+                        self.waiting.hearing().handle_alone(master);
+                    }
+                }
+                WaiterEvent::ReleasedLocally | WaiterEvent::Recheck => {}
+            }
+            if (event == WaiterEvent::ReleasedLocally || self.behind_own)
+                && !self.entry.waits_for_own()
+            {
                 self.behind_own = false;
                 self.waiting.hearing().handle_freed(now);
             }
         }
-    }
-
-    fn is_over(&self) -> bool {
-        let reached = |end: Moment| clock::now() >= end;
-        self.waiting.deadline().is_some_and(reached)
-    }
-}
-
-/// After a TTL of waiting, once: is the holder this very handle, and the task perhaps its own?
-fn ask_whose(core: &Core, keys: &Keys, trace: &AcquireTrace, at: &mut Option<Moment>) {
-    if at.is_some_and(|at| clock::now() >= at) {
-        *at = None;
-        if core.queue.is_held(keys) {
-            core.pool.counts.note_behind_own();
-            trace.behind_own();
-        }
-    }
-}
-
-fn sooner(one: Option<Moment>, other: Option<Moment>) -> Option<Moment> {
-    one.into_iter().chain(other).min()
-}
-
-/// Waits until something is told, at most until this moment.
-async fn rest(place: &Place<'_>, until: Option<Moment>) {
-    match until {
-        Some(until) => {
-            let span = clock::now().until(until);
-            // Told or not: the machine is asked again.
-            tokio::time::timeout(span, place.mailbox.came())
-                .await
-                .unwrap_or(());
-        }
-        None => place.mailbox.came().await,
     }
 }

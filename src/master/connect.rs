@@ -10,11 +10,6 @@ use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, ConnectionAddr, PushInfo, PushKind, Value};
 use std::time::Duration;
 
-/// Requests that fit into redis-rs's queue of one connection.
-///
-/// Far above what a lane admits (see `lane.rs`), so that a request is queued by its first poll.
-const QUEUE: usize = 65_536;
-
 /// Who a server says it is; `None` where it does not tell.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Identity {
@@ -83,7 +78,6 @@ pub(super) fn config(timeout: Duration) -> AsyncConnectionConfig {
     AsyncConnectionConfig::new()
         .set_connection_timeout(Some(timeout))
         .set_response_timeout(None)
-        .set_pipeline_buffer_size(QUEUE)
 }
 
 async fn open(

@@ -224,6 +224,13 @@ impl Fault {
         Vote::Failed(self.kind.mending())
     }
 
+    /// Whether the server replied with this error code.
+    pub(crate) fn has_code(&self, code: &str) -> bool {
+        self.source
+            .as_ref()
+            .is_some_and(|error| error.code() == Some(code))
+    }
+
     /// Whether a server answered with an error that is about the command, not about its own state.
     pub(crate) fn is_plain_error(&self) -> bool {
         let code = self.source.as_ref().and_then(|error| error.code());

@@ -5,14 +5,12 @@
 //! Invariant: only a right that is missing, or a script that cannot work there, makes a master
 //! unreadable. What may pass by itself (loading, busy, out of memory) is asked again.
 
-use super::{Fault, FaultKind};
+use super::{Fault, FaultKind, Script, ask};
 use crate::quorum::{
     MARKER_KEY, Marker, Moment, Order, Reading, RunId, ServerFacts, ServerTime, Spoilt,
 };
 use redis::{Cmd, Value};
 use std::time::Duration;
-
-pub(super) const SCRIPT: &str = include_str!("marker.lua");
 
 /// What came of asking a master for its marker.
 #[derive(Clone, Debug)]
@@ -46,8 +44,7 @@ impl ReadingParts {
 
 /// One run of the script.
 pub(crate) fn marker(order: &Order) -> Cmd {
-    let mut cmd = Cmd::with_capacity(8, SCRIPT.len() + 256);
-    cmd.arg("EVAL").arg(SCRIPT).arg(1).arg(MARKER_KEY);
+    let mut cmd = Script::Marker.eval([MARKER_KEY].iter());
     cmd.arg(order.write.as_str());
     match &order.run_id {
         Some(run_id) => cmd.arg(run_id.as_str()),
@@ -57,6 +54,16 @@ pub(crate) fn marker(order: &Order) -> Cmd {
     cmd.arg(millis(order.longest_ttl).unwrap_or(u64::MAX))
         .arg(millis(order.quarantine).unwrap_or(u64::MAX));
     cmd
+}
+
+/// Reads the stored marker without the script.
+pub(crate) fn look_at_marker() -> Cmd {
+    ask(&[b"GET", MARKER_KEY.as_bytes()])
+}
+
+/// Whether a reply is exactly this text.
+pub(crate) fn is_marker(found: &Value, marker: &str) -> bool {
+    bytes(found) == Some(marker.as_bytes())
 }
 
 /// What the answer to [`marker`] says.

@@ -9,10 +9,10 @@ use super::key::LockId;
 use super::locked;
 use super::pool::Pool;
 use super::session::{RESPONSE_TIMEOUT, Session};
-use crate::driver::clock;
 use crate::lock::Released;
 use crate::master::{Fault, FaultKind};
 use crate::quorum::{ExtendOutcome, Fence, Hold, HoldAction, Lease, Loss, ReleaseOutcome, Token};
+use crate::sys::clock;
 use crate::telemetry::{By, HoldTrace};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -107,7 +107,7 @@ impl LockState {
                 },
                 HoldAction::Lose(loss) => {
                     let hold = self.current().clone();
-                    self.trace.lost(loss, Some(hold.lose_at()));
+                    self.trace.lost(loss, Some(hold.lose_at()), Vec::new());
                     self.changes.notify_waiters();
                     // The holder is notified early, and has the rest of the validity to stop.
                     let grace = clock::now().until(hold.valid_until());

@@ -14,6 +14,11 @@ const MOST_LEAD: Duration = Duration::from_millis(5);
 /// The least pause before a failed extension is tried again.
 const LEAST_RETRY: Duration = Duration::from_millis(5);
 
+/// The delay of the first early extension, which gives a contender time to roll back. It doubles.
+const REPAIR_DELAY: Duration = Duration::from_millis(5);
+/// Early extensions per hold. A key that outlasts them all (five seconds) was abandoned.
+const MAX_REPAIRS: u8 = 10;
+
 /// What a holder does next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HoldAction {
@@ -43,6 +48,8 @@ pub struct Hold {
     extend_no_more_at: Option<Moment>,
     /// Extensions that were sent and have not ended: the watchdog's, or by hand.
     under_way: u32,
+    /// How many extensions were brought forward.
+    repairs: u8,
     lost: Option<Loss>,
     told: bool,
     ended: bool,
@@ -65,6 +72,7 @@ impl Hold {
             extend_at: watchdog.then(|| third_after_send(&lease, valid_until)),
             extend_no_more_at: longest.map(|span| now.plus(span)),
             under_way: 0,
+            repairs: 0,
             lost: None,
             told: false,
             ended: false,
@@ -111,6 +119,16 @@ impl Hold {
         let under_way = self.under_way;
         self.handle_extension(outcome, now);
         self.under_way = under_way;
+    }
+
+    /// A master lacks the key but may take it soon. Brings the watchdog's next extension forward,
+    /// since only an extension may repair it, so that the lock does not stay on a bare quorum.
+    pub fn handle_missing_grant(&mut self, now: Moment) {
+        let soon = now.plus(REPAIR_DELAY.saturating_mul(1 << self.repairs));
+        if self.repairs < MAX_REPAIRS && self.extend_at.is_some_and(|due| soon < due) {
+            self.extend_at = Some(soon);
+            self.repairs += 1;
+        }
     }
 
     /// Whether the longest time to hold leaves room for an extension.

@@ -14,6 +14,16 @@ impl Members {
     /// No master.
     pub const NONE: Self = Self(0);
 
+    /// The set whose members are the one bits of `bits`.
+    pub const fn from_bits(bits: u64) -> Self {
+        Self(bits)
+    }
+
+    /// The set as a bit mask, with master 0 in the lowest bit.
+    pub const fn to_bits(self) -> u64 {
+        self.0
+    }
+
     /// Adds a master; an index of [`MOST_MASTERS`] or more is ignored.
     pub fn insert(&mut self, master: usize) {
         self.0 |= bit(master);

@@ -10,6 +10,9 @@
 //! | machine | lives for | decides |
 //! |---|---|---|
 //! | [`AcquireRound`] | one attempt | granted, refused, too slow, undecided; what must be undone (R6–R10) |
+//! | [`Attempt`] | one attempt | what is sent to which master, and when (R6, R13, R23) |
+//! | [`CleanupQueue`] | one master | when an unacknowledged delete is sent again (R9, R21) |
+//! | [`SplitRetry`] | one single try | whether a denial is a holder or a split vote, and when to retry |
 //! | [`ExtendRound`] | one extension | extended, not ours, unsure; what may be healed (R16) |
 //! | [`ReleaseRound`] | one release | was ours, no longer ours, unconfirmed (R22) |
 //! | [`Waiting`] | one wait | when and how to try next, or that the wait is over (R11, R13, R14) |
@@ -32,6 +35,8 @@
 
 mod acquire;
 mod admission;
+mod attempt;
+mod cleanup;
 mod extend;
 mod fence;
 mod hearing;
@@ -44,6 +49,7 @@ mod moment;
 mod pace;
 mod release;
 mod retry;
+mod split;
 mod tally;
 mod token;
 mod waiting;
@@ -54,6 +60,8 @@ pub use admission::{
     Order, Reading, RestartPolicy, Rules, RunId, ServerFacts, ServerTime, Spoilt, Verdict, View,
     Write,
 };
+pub use attempt::{Attempt, Transmit};
+pub use cleanup::CleanupQueue;
 pub use extend::{ExtendOutcome, ExtendRound, Extension};
 pub use fence::{
     AllFenceRules, CounterReading, Fence, FenceRules, FencedRound, Raised, Restoration,
@@ -73,6 +81,7 @@ pub use moment::Moment;
 pub use pace::Pace;
 pub use release::{Deletion, ReleaseOutcome, ReleaseRound};
 pub use retry::Retry;
+pub use split::{Occupancy, SplitAction, SplitRetry};
 pub use tally::{Mending, Standing, Tally, Vote, quorum_of};
 pub use token::Token;
 pub use waiting::{Approach, Next, Patience, Waiting, asked_first, expected_free, number_of};

@@ -13,7 +13,7 @@ mod silence;
 pub use hints::{asked_first, expected_free, number_of};
 
 use super::hearing::Hearing;
-use super::{Moment, Retry};
+use super::{Moment, Retry, Tally};
 use silence::Silence;
 use std::time::Duration;
 
@@ -225,6 +225,26 @@ impl Waiting {
         }
         self.one_first = Some((first, now));
         Approach::OneFirst
+    }
+
+    /// Takes in the votes of a refused attempt, before [`handle_refusal`](Self::handle_refusal).
+    pub fn handle_votes(
+        &mut self,
+        tally: &Tally,
+        approach: Approach,
+        denied_by_probe: bool,
+        now: Moment,
+    ) {
+        if denied_by_probe {
+            for master in tally.denied().iter() {
+                self.hearing.handle_denied_alone(master, now);
+            }
+        } else if !tally.is_denied() {
+            self.handle_failures();
+        }
+        if approach == Approach::OneFirst && !tally.granted().is_empty() {
+            self.handle_lead_lost();
+        }
     }
 
     /// The master that was asked first granted, and the others had gone to somebody else meanwhile.

@@ -1,6 +1,7 @@
 //! What is told, as plain values: no code of the application runs until they are emitted.
 
 use crate::ErrorKind;
+use crate::answer::{Answer, MasterAnswer};
 use crate::master::{Fault, Keys};
 use crate::quorum::{AcquireOutcome, ExtendOutcome, Loss, Members, ReleaseOutcome};
 #[cfg(any(feature = "tracing", feature = "metrics"))]
@@ -37,6 +38,21 @@ pub(crate) struct Votes {
     pub(crate) granted: Members,
     pub(crate) denied: Members,
     pub(crate) faults: Vec<(usize, Fault)>,
+}
+
+impl Votes {
+    pub(crate) fn of(answers: &[Answer]) -> Self {
+        let mut votes = Self::default();
+        for (index, answer) in answers.iter().enumerate() {
+            match answer {
+                Answer::Granted => votes.granted.insert(index),
+                Answer::Denied => votes.denied.insert(index),
+                Answer::Failed(fault) => votes.faults.push((index, fault.clone())),
+                Answer::Unanswered => {}
+            }
+        }
+        votes
+    }
 }
 
 /// How an acquisition ended.
@@ -152,6 +168,8 @@ pub(super) enum Event {
     Lost {
         of: Subject,
         loss: Loss,
+        /// Each master's last answer to a failed extension.
+        answers: Vec<MasterAnswer>,
         /// After the moment it was aimed at; none of a loss that was proved.
         late: Option<Duration>,
         held: Duration,

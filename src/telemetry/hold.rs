@@ -2,9 +2,10 @@
 
 use super::Telemetry;
 use super::event::{By, Event, Level, Subject};
-use crate::driver::clock;
+use crate::answer::MasterAnswer;
 use crate::master::Keys;
 use crate::quorum::{ExtendOutcome, Loss, Moment, ReleaseOutcome};
+use crate::sys::clock;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU8;
 use std::sync::atomic::Ordering::Relaxed;
@@ -64,7 +65,7 @@ impl HoldTrace {
     }
 
     /// The lock was lost. For an expiry, `due` is when the holder should have been notified.
-    pub(crate) fn lost(&self, loss: Loss, due: Option<Moment>) {
+    pub(crate) fn lost(&self, loss: Loss, due: Option<Moment>, answers: Vec<MasterAnswer>) {
         if self
             .phase
             .compare_exchange(HELD, LOST, Relaxed, Relaxed)
@@ -78,6 +79,7 @@ impl HoldTrace {
         self.record(Level::Warning, |of| Event::Lost {
             of,
             loss,
+            answers,
             late: due.map(|due| now.since(due)),
             held: self.age(now),
         });
@@ -86,7 +88,7 @@ impl HoldTrace {
     /// The holder ended the hold, possibly after a `loss` that has not been reported yet.
     pub(crate) fn ended(&self, ttl: Duration, loss: Option<Loss>) {
         if let Some(loss) = loss {
-            self.lost(loss, None);
+            self.lost(loss, None, Vec::new());
         }
         if self.phase.swap(ENDED, Relaxed) != HELD {
             return;

@@ -225,12 +225,17 @@ fn hold(event: &Event) {
         Event::Lost {
             of,
             loss,
+            answers,
             late,
             held,
         } => {
+            let answers = answers
+                .iter()
+                .map(|master| format!("{} {}", master.address(), master.answer()));
+            let answers = answers.reduce(|all, next| all + "; " + &next);
             let (resource, lock) = (Names(Some(&of.names)), of.lock);
             let (late_ms, held_ms) = (late.map(millis), millis(*held));
-            warn!(target: TARGET, parent: ROOT, %resource, lock, reason = %loss, late_ms, held_ms, "lost");
+            warn!(target: TARGET, parent: ROOT, %resource, lock, reason = %loss, answers, late_ms, held_ms, "lost");
         }
         Event::LetGo { of, held, ttl } => {
             let (resource, lock) = (Names(Some(&of.names)), of.lock);

@@ -10,7 +10,7 @@ use quorumlock::quorum::{
 use quorumlock_masters::{Flavour, Reply, Server, Stopwatch, Wire, eventually};
 use std::time::Duration;
 
-const SCRIPT: &str = include_str!("../../src/master/marker.lua");
+const SCRIPT: &str = include_str!("../../src/master/lua/marker.lua");
 const PATIENCE: Duration = Duration::from_secs(10);
 const WRITES: [Write; 6] = [
     Write::Look,

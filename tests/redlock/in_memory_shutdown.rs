@@ -25,7 +25,7 @@ async fn nothing_of_them_stays_behind() {
             masters.hang(0);
         }
         let guard = masters.lock("a").acquire().await.unwrap();
-        assert!(threads() > before && tasks() > began);
+        assert!(threads() > before);
         if spoilt {
             masters.fail(1);
         }

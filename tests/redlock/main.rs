@@ -24,7 +24,10 @@ mod in_memory;
 mod in_memory_shutdown;
 mod lifecycle;
 mod owner;
+mod recovery;
 mod restarts;
+mod split_votes;
+
 mod runtimes;
 mod sets;
 mod stats;

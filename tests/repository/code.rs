@@ -4,15 +4,21 @@ use crate::files::{is_dependencies, read, report, section_keys, sources};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The rooms of `src/` with their floors; a file may name its own room and those below it.
-const ROOMS: [(&str, u8); 8] = [
+const ROOMS: [(&str, u8); 14] = [
     ("quorum", 0),
-    ("master", 1),
-    ("driver", 2),
-    ("lock", 3),
-    ("blocking", 4),
-    ("postgres", 4),
-    ("testing", 4),
-    ("any", 5),
+    ("config", 1),
+    ("master", 2),
+    ("answer", 3),
+    ("error", 4),
+    ("sys", 5),
+    ("guarded", 5),
+    ("telemetry", 6),
+    ("engine", 7),
+    ("lock", 8),
+    ("blocking", 9),
+    ("postgres", 9),
+    ("testing", 9),
+    ("any", 10),
 ];
 
 /// What has no place on floor 0: runtimes, clients, clocks, randomness, the network.
@@ -82,7 +88,7 @@ fn one_file_reads_the_clock() {
         })
         .map(|file| file.path)
         .collect();
-    assert_eq!(readers, ["src/driver/clock.rs"]);
+    assert_eq!(readers, ["src/sys/clock.rs"]);
 }
 
 /// Sets that lack a rule are the laboratory's, which only `quorumlock study` reaches.

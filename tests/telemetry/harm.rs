@@ -2,6 +2,7 @@
 
 use crate::subscriber::Harm;
 use crate::{SOON, Watch, connect, ms, secs, watch};
+use futures_util::{StreamExt, stream};
 use quorumlock::{Loss, Released};
 use quorumlock_masters::{Fleet, Stopwatch, eventually, lateness};
 use std::time::Duration;
@@ -40,16 +41,13 @@ async fn live(watch: Watch, harm: Harm) {
         Harm::Block => MANY,
         Harm::Panic => SOME,
     };
-    for _ in 0..refusals {
-        assert!(
-            redlock
-                .lock("kept")
-                .try_acquire()
-                .await
-                .unwrap_err()
-                .is_held()
-        );
-    }
+    let attempts = stream::iter(0..refusals).map(|_| redlock.lock("kept").try_acquire());
+    assert!(
+        attempts
+            .buffer_unordered(32)
+            .all(async |result| result.unwrap_err().is_held())
+            .await
+    );
     while held_for.elapsed() < TTL * 3 {
         tokio::time::sleep(ms(50)).await;
     }

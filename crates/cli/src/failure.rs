@@ -19,6 +19,8 @@ pub(crate) struct Failure {
     masters: Vec<Value>,
     /// Standard output is for `eval`, which must fail as we do.
     pub(crate) evaluated: bool,
+    /// The vote is split, so no other host is running the job either.
+    split: bool,
 }
 
 impl Failure {
@@ -88,6 +90,7 @@ impl Failure {
             message: message.into(),
             masters: Vec::new(),
             evaluated: false,
+            split: false,
         }
     }
 
@@ -108,7 +111,7 @@ impl Failure {
     /// The same with another status.
     pub(crate) fn with_conflict_exit(self, status: Option<u8>) -> Self {
         match (self.exit, status) {
-            (Exit::NotAcquired, Some(status)) => Failure {
+            (Exit::NotAcquired, Some(status)) if !self.split => Failure {
                 exit: Exit::Status(status),
                 ..self
             },
@@ -135,6 +138,7 @@ impl From<Error> for Failure {
             exit,
             message: message(&error),
             masters: answers(&error),
+            split: error.is_split(),
             evaluated: false,
         }
     }

@@ -99,6 +99,7 @@ The report (--report FILE), one JSON object:
   outcome    exited | signaled | lost | not_started
   status     what COMMAND returned, or null        signal     what ended COMMAND, or null
   lost       why the lock was lost, or null        released   whether a quorum confirmed the release
+  masters    each master's last answer if extensions were failing, otherwise []
   token      the lock's token                      grants     how many masters had granted it
   fence      the fencing number, or null
   fence_may_repeat  whether it may have been given before (masters lost data)

@@ -15,6 +15,8 @@ use crate::waiting::Waiting;
 
 /// What is still on its way (rollbacks, releases) gets this long before the process ends.
 pub(crate) const CLOSE_AT_MOST: Duration = Duration::from_millis(100);
+/// Long enough for healthy masters to follow the quorum; a hung one must not slow every command.
+const CONNECT_GRACE: Duration = Duration::from_millis(3);
 
 /// Connects, asks, prints, closes; or fails with the signal that ended it.
 pub(crate) async fn ask(
@@ -121,7 +123,10 @@ pub(crate) async fn connect_to(
     restarts: Restarts,
     waiting: Option<&Waiting>,
 ) -> Result<Redlock, Failure> {
-    let mut builder = Redlock::builder().masters(masters).restarts(restarts);
+    let mut builder = Redlock::builder()
+        .connect_grace(CONNECT_GRACE)
+        .masters(masters)
+        .restarts(restarts);
     if let Some(prefix) = settings.prefix() {
         builder = builder.prefix(prefix);
     }

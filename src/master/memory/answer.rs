@@ -2,8 +2,8 @@
 //!
 //! And to a few more, by which a test looks into it or spoils it. All others are unknown.
 
-use super::super::commands::Script;
-use super::super::wake::channel;
+use super::super::Script;
+use super::super::channel;
 use super::marker::{Process, wall_clock};
 use super::scripts::{Call, run};
 use super::store::{Answer, Refusal, Store, number_of};
@@ -121,8 +121,8 @@ fn eval(
     };
     let mut told = Vec::new();
     let answer = run(store, script, &Call { keys, args }, server, &mut told);
-    let token = args.first().cloned().unwrap_or_default();
-    messages.extend(told.into_iter().map(|key| (channel(&key), token.clone())));
+
+    messages.extend(told.into_iter().map(|(key, token)| (channel(&key), token)));
     answer
 }
 

@@ -3,7 +3,7 @@
 //! What counting and raising mean is floor 0's [`Stored`], as the search proved it; the marker's
 //! script is in `marker.rs`; the rest is said here once. A script is one indivisible step: the memory is locked while it runs.
 
-use super::super::commands::Script;
+use super::super::Script;
 use super::marker;
 use super::store::{Answer, Refusal, Store, number_of};
 use crate::quorum::{AllFenceRules, Fence, Raised, ServerFacts, Stored};
@@ -39,26 +39,56 @@ pub(super) fn run(
     script: Script,
     call: &Call<'_>,
     server: &ServerFacts,
-    told: &mut Vec<Vec<u8>>,
+    told: &mut Vec<(Vec<u8>, Vec<u8>)>,
 ) -> Answer {
+    let message = |key: &[u8]| (key.to_vec(), call.token().to_vec());
     match script {
         Script::AcquireAll => acquire_all(store, call),
-        Script::HealAll => heal_all(store, call),
+        Script::RepairAll => heal_all(store, call),
         Script::Delete => delete_all(store, call, |_| ()),
-        Script::DeleteAndTell => delete_all(store, call, |key| told.push(key.to_vec())),
+        Script::Release | Script::ReleaseCounted => {
+            delete_all(store, call, |key| told.push(message(key)))
+        }
         Script::DeleteAll => {
             let tells = call.args.len() > 1;
             delete_all(store, call, |key| {
                 if tells {
-                    told.push(key.to_vec());
+                    told.push(message(key));
                 }
             })
         }
-        Script::Count => {
-            told.extend(call.keys.iter().cloned());
+        Script::PublishCounted => {
+            told.extend(call.keys.iter().map(|key| message(key)));
             Ok(Value::Int(1))
         }
         Script::Extend | Script::ExtendAll => extend(store, call),
+        // A key of another type fails the whole batch here; the client then sends each key alone.
+        Script::ExtendBatch => {
+            let calls = call.keys.chunks(1).zip(call.args.chunks(2));
+            calls
+                .map(|(keys, args)| extend(store, &Call { keys, args }))
+                .collect::<Result<_, _>>()
+                .map(Value::Array)
+        }
+        Script::DeleteBatch => {
+            call.keys
+                .iter()
+                .try_for_each(|key| store.get(key).map(drop))?;
+            let calls = call.keys.chunks(1).zip(call.args.chunks(1));
+            let delete = |((keys, args), publish): (_, &u8)| {
+                let script = if *publish == b'1' {
+                    Script::Release
+                } else {
+                    Script::Delete
+                };
+                run(store, script, &Call { keys, args }, server, told)
+            };
+            calls
+                .zip(call.args.last().into_iter().flatten())
+                .map(delete)
+                .collect::<Result<_, _>>()
+                .map(Value::Array)
+        }
         Script::AcquireFenced => acquire_one_fenced(store, call),
         Script::AcquireAllFenced => acquire_fenced(store, call),
         Script::Raise => raise(store, call),

@@ -1,7 +1,7 @@
 //! Masters whose connections break again and again: nobody is refused by what was left of an earlier attempt.
 
-use super::{SOON, connect, faults, ms, secs};
-use quorumlock::{FaultKind, Guard, Redlock, Released};
+use super::{SOON, connect, ms, secs};
+use quorumlock::{Guard, Redlock, Released};
 use quorumlock_masters::{Close, Fleet, Relay, Stopwatch, eventually, pause};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -110,11 +110,8 @@ async fn case_18_an_answer_that_is_cut_leaves_nothing_in_the_way() {
         }
         relays[1].cut_mid_answer(bytes);
         relays[2].cut_mid_answer(bytes);
-        let error = redlock.lock("a").try_acquire().await.unwrap_err();
-        let lost = Some(FaultKind::ConnectionLost);
-        assert_eq!(faults(&error)[1..], [lost, lost], "{bytes} bytes: {error}");
-        // Both have the key now, with a TTL of 30 s; the wait is shorter.
-        let guard = redlock.lock("a").wait(secs(5)).acquire().await.unwrap();
+        // Both keep the key of the first attempt; the retry on the new connections follows its delete.
+        let guard = redlock.lock("a").try_acquire().await.unwrap();
         assert_eq!(release(&guard).await, Released::WasOurs);
         fleet.assert_no_key("a", SOON);
     }

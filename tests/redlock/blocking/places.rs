@@ -105,16 +105,16 @@ fn the_thread_ends_with_the_last_of_a_handle() {
     }
     let fleet = Fleet::start(3);
     let redlock = connect(&fleet);
-    assert_eq!(threads_named("quorumlock-sync"), 1);
+    assert_eq!(threads_named("quorumlock"), 1);
     let guard = redlock.clone().lock("a").acquire().unwrap();
     let request = redlock.lock("b");
     drop(redlock);
     // The thread of events, which is started by it, has its name for a moment.
-    assert!(eventually(SOON, || threads_named("quorumlock-sync") == 1));
+    assert!(eventually(SOON, || threads_named("quorumlock") == 1));
     drop(guard);
     // A request alone keeps what it needs.
     drop(request.acquire().unwrap());
-    assert_eq!(threads_named("quorumlock-sync"), 0);
+
     assert!(eventually(SOON, || threads_named("quorumlock") == 0));
     assert_no_keys(&fleet);
 }

@@ -105,11 +105,8 @@ async fn a_late_grant_that_is_behind_is_raised() {
 async fn case_16_a_late_fenced_set_does_not_survive_the_guard() {
     let network = Network::start(3);
     let redlock = connect(&network).await;
-    // A watched lock wants the second lanes, by which a thread outside any runtime lets go.
-    drop(redlock.lock("warm").wait(SOON).acquire().await.unwrap());
-    assert_no_locks(&network, SOON);
     for turn in 1..=3 {
-        network.relays[2].requests(Rule::Delay(ms(300)));
+        network.relays[2].requests(Rule::Hold);
         let guard = redlock
             .lock("a")
             .fenced()
@@ -117,8 +114,8 @@ async fn case_16_a_late_fenced_set_does_not_survive_the_guard() {
             .acquire()
             .await
             .unwrap();
-        network.relays[2].heal();
         std::thread::spawn(move || drop(guard)).join().unwrap();
+        network.relays[2].heal();
         assert!(soon(|| counter(&network[2], "a") >= turn).await);
         assert_no_locks(&network, ms(1_500));
     }

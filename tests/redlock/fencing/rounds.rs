@@ -80,7 +80,16 @@ async fn in_second_round(network: &Network, meanwhile: impl FnOnce()) -> quoruml
     network.answers(Rule::Hold);
     network.clear_logs();
     let asked = redlock.lock("a").ttl(ms(10_000)).fenced();
-    let attempt = tokio::spawn(asked.try_acquire());
+    // A single try would retry, so take the first refusal of a wait.
+    let (sender, mut refusals) = tokio::sync::mpsc::unbounded_channel();
+    let asked = asked.on_refusal(move |error| sender.send(error.clone()).unwrap());
+    let attempt = tokio::spawn(async move {
+        tokio::select! {
+            biased;
+            error = refusals.recv() => Err(error.unwrap()),
+            result = asked.acquire() => result,
+        }
+    });
     assert!(soon(|| network.counts(counts) == [1; 3]).await);
     assert!(soon(|| counters(network, "a") == [5, 1, 1]).await);
     network.requests(Rule::Hold);

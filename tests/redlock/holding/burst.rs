@@ -3,8 +3,6 @@
 use super::support::{SOON, ms};
 use quorumlock::{Guard, Redlock, Verdict};
 use quorumlock_masters::{Fleet, eventually};
-use std::future::{Future, poll_fn};
-use std::task::Poll;
 use std::time::Duration;
 
 /// More than are sent to a master before it has answered any.
@@ -12,28 +10,12 @@ const MANY: usize = 5_000;
 /// Long enough for any machine to answer them.
 const LONG: Duration = ms(60_000);
 
-/// Begins them all before any answer is read, and waits for each.
+/// Starts all calls at once, and waits for each.
 async fn at_once<F>(calls: impl Iterator<Item = F>) -> Vec<F::Output>
 where
     F: Future<Output: Send> + Send + 'static,
 {
-    let mut begun: Vec<_> = calls.map(Box::pin).collect();
-    poll_fn(|cx| {
-        for call in &mut begun {
-            assert!(
-                call.as_mut().poll(cx).is_pending(),
-                "decided before anything was answered"
-            );
-        }
-        Poll::Ready(())
-    })
-    .await;
-    let tasks: Vec<_> = begun.into_iter().map(tokio::spawn).collect();
-    let mut outputs = Vec::new();
-    for task in tasks {
-        outputs.push(task.await.unwrap());
-    }
-    outputs
+    futures_util::future::join_all(calls).await
 }
 
 /// One master, since it is the handle that has no room.

@@ -161,11 +161,11 @@ async fn a_second_heal_does_not_survive_the_release() {
     let guard = redlock.lock("a").ttl(ms(20_000)).acquire().await.unwrap();
     assert!(eventually(SOON, || third.exists("a")));
     third.clear_log();
-    // Each waits so long before it is done, and the second behind the first.
-    third.reply_to("SET", Fault::Delay(ms(200)));
+    // Both extensions find the key missing; then each repair is delayed, the second behind the first.
+    third.reply_to("EVAL", Fault::Delay(ms(100)));
+    third.reply_to("SET", Fault::Delay(ms(100)));
     third.with_store(|store| store.del(b"a"));
-    guard.extend(ms(20_000)).await.unwrap();
-    guard.extend(ms(20_000)).await.unwrap();
+    tokio::try_join!(guard.extend(ms(20_000)), guard.extend(ms(20_000))).unwrap();
     assert!(eventually(SOON, || third.exists("a")), "nothing was healed");
     let_go(&guard).await;
     pause(ms(400));

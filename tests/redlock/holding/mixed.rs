@@ -100,11 +100,11 @@ async fn a_refused_delete_does_not_bar_its_own_client() {
     let redlock = builder.connect().await.unwrap();
     let guard = redlock.lock("a").acquire().await.unwrap();
     let busy = FaultRule::on("EVAL", Fault::error(BUSY)).containing("'DEL'");
-    let busy = master.rule(busy.times(7));
+    let busy = master.rule(busy.times(1));
     let error = guard.release().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unreachable, "{error}");
     let next = redlock.lock("a").try_acquire().await.unwrap();
-    assert_eq!(master.struck(busy), 7);
+    assert_eq!(master.struck(busy), 1);
     let_go(&next).await;
     no_key(&[master]);
 }

@@ -33,7 +33,7 @@ impl Network {
         redlock
     }
 
-    /// Uses a handle until every master votes, on both its connections; what was sent until then is forgotten.
+    /// Uses a handle until every master votes; what was sent until then is forgotten.
     pub(crate) async fn settle(&self, redlock: &Redlock) {
         let all = self.relays.len();
         let watch = Stopwatch::start();
@@ -51,7 +51,7 @@ impl Network {
             assert!(watch.elapsed() < SOON * 2, "only {grants} masters vote");
         }
         self.assert_no_key("warm", SOON);
-        self.await_both_lanes();
+
         self.clear_logs();
     }
 
@@ -60,16 +60,6 @@ impl Network {
     pub(crate) fn await_everywhere(&self, key: &str) {
         let everywhere = || self.holders(key).len() == self.relays.len();
         assert!(eventually(SOON, everywhere), "only on some masters");
-    }
-
-    /// Waits until both connections that a handle has to every master have said who they are.
-    #[track_caller]
-    fn await_both_lanes(&self) {
-        for relay in &self.relays {
-            let named = |request: &Request| request.text() == "INFO replication";
-            let both = || relay.log().iter().filter(|request| named(request)).count() >= 2;
-            assert!(eventually(SOON * 2, both), "one connection is missing");
-        }
     }
 }
 

@@ -106,9 +106,9 @@ async fn a_hung_master_can_fail_and_be_mended() {
     let pending = masters.lock("a").ttl(Duration::from_secs(10));
     let failing = async {
         masters.fail(0);
-        masters.mend(0);
     };
     let (tried, ()) = tokio::join!(pending.try_acquire(), failing);
+    masters.mend(0);
     let error = tried.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unreachable, "{error}");
     let guard = within("the wait", masters.lock("a").acquire())

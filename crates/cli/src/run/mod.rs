@@ -251,6 +251,15 @@ async fn hold(
     // Once the validity has ended the keys expire by themselves: that they are gone says nothing of COMMAND's time.
     let told_in_time = answered < ending.valid_until;
     let not_ours = matches!(&released, Ok(Released::NoLongerOurs));
+    let last_answers = guard.held().last_answers();
+    if let Some(loss) = &mut ending.loss {
+        for master in last_answers
+            .iter()
+            .filter(|master| matches!(master.answer(), quorumlock::Answer::Failed(_)))
+        {
+            *loss += &format!("; {} {}", master.address(), master.answer());
+        }
+    }
     if ending.loss.is_none() && ending.started && told_in_time && not_ours {
         ending.loss = Some("when it was released, it was no longer ours".to_owned());
     }
@@ -266,6 +275,7 @@ async fn hold(
         released: matches!(&released, Ok(Released::WasOurs)),
         outcome: Outcome::NotStarted,
         lost: ending.loss.clone(),
+        last_answers,
         typed: ending.typed,
         exit: Exit::Other,
         complaints: Vec::new(),

@@ -30,6 +30,7 @@ pub(super) struct Report {
     pub(super) released: bool,
     pub(super) outcome: Outcome,
     pub(super) lost: Option<String>,
+    pub(super) last_answers: Vec<quorumlock::MasterAnswer>,
     /// The signal that was typed at COMMAND alone, and that it died of.
     pub(super) typed: Option<Signal>,
     pub(super) exit: Exit,
@@ -62,6 +63,13 @@ impl Report {
             ("status", json!(status)),
             ("signal", json!(signal)),
             ("lost", json!(self.lost)),
+            (
+                "masters",
+                self.last_answers
+                    .iter()
+                    .map(crate::failure::master)
+                    .collect(),
+            ),
             ("released", json!(self.released)),
             ("token", json!(self.token)),
             ("fence", json!(self.fence)),

@@ -12,6 +12,7 @@ mod help;
 mod masters;
 mod messages;
 mod operating;
+mod outcomes;
 mod postgres;
 mod postgres_env;
 mod published;

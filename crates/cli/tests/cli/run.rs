@@ -294,6 +294,7 @@ fn the_report_goes_where_it_is_asked_for() {
         "held_ms",
         "loss_may_be_late",
         "lost",
+        "masters",
         "outcome",
         "released",
         "resource",

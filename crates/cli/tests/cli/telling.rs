@@ -147,7 +147,7 @@ fn a_system_that_refuses_is_no_bad_configuration() {
         command.env("QUORUMLOCK_MASTERS", fleet.urls().join(","));
         let said = output(command, words("status k"));
         assert_ne!(said.code(), 2, "{files}: {said:?}");
-        if said.err.contains("watchdog") {
+        if said.err.contains("background thread") {
             said.expect(1);
             refused += 1;
         }

@@ -5,13 +5,13 @@
 
 use super::super::message::{Ask, Call, Due, Reply};
 use super::super::outside::Outside;
-use super::trying::Round;
+use super::trying::feed;
 use super::{Client, Releasing, Stage, Trying};
 use crate::history::{Answer, Kind, TokenId, What};
 use crate::rules::Rules;
 use crate::time::Clock;
 use quorumlock::quorum::{
-    ExtendRound, Extension, Fence, Hold, HoldAction, Members, Mending, Moment, Vote,
+    Attempt, ExtendRound, Extension, Fence, Hold, HoldAction, Members, Mending, Moment,
 };
 use std::time::Duration;
 
@@ -20,7 +20,9 @@ pub(super) struct Holding<R: Rules> {
     pub(super) token: TokenId,
     hold: Hold,
     /// The attempt's machine: late grants, and numbers for the other masters.
-    round: Round<R>,
+    attempt: Attempt<R::Fencing>,
+    /// Another client's key is in the way on some master.
+    contested: bool,
     fence: Option<Fence>,
     /// Masters that may hold the key: they are owed a delete.
     sent: Members,
@@ -69,8 +71,9 @@ impl<R: Rules> Holding<R> {
         Stage::Holding(Box::new(Self {
             token: trying.token,
             hold: Hold::begin(client.lease, valid_until, watchdog, None, now),
-            sent: trying.to_undo(),
-            round: trying.round,
+            sent: trying.attempt.to_roll_back(),
+            contested: !trying.tally().denied().is_empty(),
+            attempt: trying.attempt,
             fence,
             extension: None,
             concluded: true,
@@ -90,13 +93,9 @@ impl<R: Rules> Holding<R> {
     }
 
     pub(super) fn handle_answer(&mut self, place: usize, call: Call, reply: Reply, now: Moment) {
+        self.contested |= matches!(reply, Reply::Denied(_) | Reply::Foreign);
         match call.kind {
-            Kind::Set => self.handle_late_vote(place, &reply, now),
-            Kind::Spread => {
-                if let (Round::Fenced(round), Reply::Raised(raised)) = (&mut self.round, reply) {
-                    round.handle_spread(place, raised);
-                }
-            }
+            Kind::Set | Kind::Spread => feed(&mut self.attempt, place, call.kind, &reply, now),
             Kind::Extend if call.round == self.extensions => {
                 if let Some(extension) = &mut self.extension {
                     extension.handle_answer(place, said(&reply), now);
@@ -115,16 +114,6 @@ impl<R: Rules> Holding<R> {
             | Kind::Admit
             | Kind::Listen
             | Kind::Expire => {}
-        }
-    }
-
-    fn handle_late_vote(&mut self, place: usize, reply: &Reply, now: Moment) {
-        match (&mut self.round, reply) {
-            (Round::Fenced(round), Reply::Granted(Some(counter))) => {
-                round.handle_grant(place, &[*counter], now);
-            }
-            (Round::Fenced(round), _) => round.handle_vote(place, Vote::Denied, now),
-            (Round::Plain(_), _) => {}
         }
     }
 
@@ -213,7 +202,10 @@ impl<R: Rules> Client<R> {
     ) -> (Stage<R>, Option<Moment>) {
         holding.conclude(out, &self.clock, now);
         self.heal(out, &mut holding, now);
-        self.spread(out, &mut holding, now);
+        self.transmit(out, &mut holding.attempt, holding.token, Members::NONE, now);
+        if R::HEALS && holding.concluded && std::mem::take(&mut holding.contested) {
+            holding.hold.handle_missing_grant(now);
+        }
         let mut due = match holding.hold.poll(now) {
             HoldAction::Extend => {
                 self.extend(out, &mut holding, now);
@@ -232,7 +224,7 @@ impl<R: Rules> Client<R> {
             HoldAction::WaitUntil(due) => due,
             HoldAction::Over => self.revive(out, &mut holding, now),
         };
-        if let Round::Fenced(round) = &holding.round
+        if let Some(round) = holding.attempt.fencing()
             && now < round.deadline()
         {
             // Who has not granted by then is raised in the background.
@@ -295,19 +287,6 @@ impl<R: Rules> Client<R> {
         Ask::Set {
             ttl: Some(self.lease.ttl()),
             counts: false,
-        }
-    }
-
-    /// Raises the counters of the other masters in the background.
-    fn spread(&self, out: &mut Outside, holding: &mut Holding<R>, now: Moment) {
-        if let Round::Fenced(round) = &mut holding.round {
-            for place in round.due_spreads(now).iter() {
-                round.handle_spread_sent(place);
-                if let Some((_, number)) = round.spread_for(place).first() {
-                    let call = self.call(holding.token, Kind::Spread);
-                    self.ask(out, place, call, Ask::Spread(*number));
-                }
-            }
         }
     }
 

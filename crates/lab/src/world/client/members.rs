@@ -7,7 +7,7 @@ use crate::history::{Kind, TokenId};
 use crate::plan::{ClientPlan, List, MOST_MASTERS, Recipe, Setting};
 use crate::rules::Rules;
 use quorumlock::quorum::{
-    self, Admission, Drift, Known, Moment, Reading, RestartPolicy, ServerTime,
+    self, Admission, CleanupQueue, Drift, Known, Moment, Reading, RestartPolicy, ServerTime,
 };
 use std::time::Duration;
 
@@ -26,8 +26,8 @@ pub(super) struct Members<R: Rules> {
     asked_until: [Option<Moment>; MOST_MASTERS],
     /// For which admission a master's lost counter was raised.
     restored: [Option<ServerTime>; MOST_MASTERS],
-    /// Undos that no master has confirmed: sent again on the next connection.
-    debts: Vec<(usize, TokenId)>,
+    /// Each master's unacknowledged deletes, by attempt number.
+    pub(super) cleanup: [CleanupQueue<u16, Kind>; MOST_MASTERS],
 }
 
 impl<R: Rules> Members<R> {
@@ -65,7 +65,7 @@ impl<R: Rules> Members<R> {
             next_due: Moment::MAX,
             asked_until: [None; MOST_MASTERS],
             restored: [None; MOST_MASTERS],
-            debts: Vec::new(),
+            cleanup: Default::default(),
         }
     }
 
@@ -125,24 +125,15 @@ impl<R: Rules> Members<R> {
         self.is_due = true;
     }
 
-    /// A connection stands: what is owed goes out first.
-    pub(super) fn handle_connected(
-        &mut self,
-        out: &mut Outside,
-        me: u8,
-        list: &List,
-        place: usize,
-    ) {
+    /// A new connection is up, and every unacknowledged delete is due on it.
+    pub(super) fn handle_connected(&mut self, place: usize, now: Moment) {
         self.admission.handle_connected(place);
         self.tried.insert(place);
         self.is_due = true;
-        let owed = |(of, _): &&(usize, TokenId)| *of == place && R::REPEATS_UNDOS;
-        for (_, token) in self.debts.iter().filter(owed) {
-            let call = call(*token, Kind::Undo);
-            let ask = Ask::Delete {
-                compares: R::RELEASE_COMPARES,
-            };
-            out.ask(me, place, list.master(place), call, ask);
+        if R::REPEATS_UNDOS {
+            self.cleanup[place].handle_disconnected(now);
+        } else {
+            self.cleanup[place] = CleanupQueue::default();
         }
     }
 
@@ -162,16 +153,9 @@ impl<R: Rules> Members<R> {
         !is_open || self.tried.len() == masters
     }
 
-    /// An undo is on its way, or could not be sent: it is owed until it is answered.
-    pub(super) fn owe(&mut self, place: usize, token: TokenId) {
-        if !self.debts.contains(&(place, token)) {
-            self.debts.push((place, token));
-        }
-    }
-
     /// A master confirmed an undo.
     pub(super) fn settle(&mut self, place: usize, token: TokenId) {
-        self.debts.retain(|owed| *owed != (place, token));
+        self.cleanup[place].handle_acknowledged(token.attempt);
     }
 
     /// Sends what the machine asks for, and gives up on questions that stay unanswered.

@@ -171,7 +171,9 @@ impl<R: Rules> Client<R> {
                     waiting.hearing().handle_confirmed(place, now);
                 }
             }
-            (Kind::Set | Kind::Raise, Stage::Trying(trying)) if trying.token == call.token => {
+            (Kind::Set | Kind::Raise | Kind::Spread, Stage::Trying(trying))
+                if trying.token == call.token =>
+            {
                 trying.handle_answer(place, call.kind, reply, now);
             }
             (Kind::Count | Kind::Spread, Stage::Restoring(restoring)) => {
@@ -230,8 +232,9 @@ impl<R: Rules> Client<R> {
 
     /// A new connection stands.
     pub(crate) fn handle_connected(&mut self, out: &mut Outside, place: usize) {
-        self.masters
-            .handle_connected(out, self.me, &self.plan.list, place);
+        let now = self.now(out);
+        self.masters.handle_connected(place, now);
+        self.send_deletes(out, place, false, now);
         self.go_on(out);
     }
 

@@ -6,7 +6,7 @@ use super::trying::Trying;
 use super::{Client, Stage};
 use crate::history::{Kind, TokenId};
 use crate::rules::Rules;
-use quorumlock::quorum::{AcquireOutcome, Approach, Members, Moment, Next, expected_free};
+use quorumlock::quorum::{Members, Moment, Next, expected_free};
 use std::time::Duration;
 
 impl<R: Rules> Client<R> {
@@ -15,7 +15,7 @@ impl<R: Rules> Client<R> {
         &mut self,
         out: &mut Outside,
         trying: &Trying<R>,
-        outcome: AcquireOutcome,
+
         now: Moment,
     ) -> Stage<R> {
         let (hint, pause) = (out.draws.any(), out.draws.any());
@@ -23,17 +23,12 @@ impl<R: Rules> Client<R> {
             return Stage::Finished;
         };
         let tally = trying.tally();
-        if trying.stopped {
-            tally.denied().iter().for_each(|place| {
-                waiting.hearing().handle_denied_alone(place, now);
-            });
-        } else if !tally.is_denied() {
-            waiting.handle_failures();
-        }
-        let led = trying.approach == Approach::OneFirst && !tally.granted().is_empty();
-        if led && outcome == AcquireOutcome::Refused {
-            waiting.handle_lead_lost();
-        }
+        waiting.handle_votes(
+            tally,
+            trying.approach,
+            trying.attempt.denied_by_probe(),
+            now,
+        );
         if waiting.wants_hint() && !tally.denied().is_empty() {
             if let [(holder, _), others @ ..] = &trying.in_the_way[..]
                 && others.iter().all(|(other, _)| other == holder)

@@ -23,7 +23,7 @@ impl Releasing {
     ) -> Self {
         let mut round = ReleaseRound::begin(&client.terms, client.lease.ttl(), now);
         for place in 0..client.terms.masters {
-            if !client.undo(out, place, token, Kind::Release) {
+            if !client.undo(out, place, token, Kind::Release, now) {
                 round.handle_answer(place, Deletion::Failed);
             }
             if !sent.contains(place) {

@@ -6,8 +6,8 @@ use super::{Client, HAND_OVER, Holding, Restoring, Stage};
 use crate::history::{Kind, TokenId, What};
 use crate::rules::Rules;
 use quorumlock::quorum::{
-    AcquireOutcome, AcquireRound, Approach, Fence, FencedRound, Lease, Members, Mending, Moment,
-    Standing, Tally, Vote, asked_first, quorum_of,
+    AcquireOutcome, AcquireRound, Approach, Attempt, Fence, FenceRules, FencedRound, Lease,
+    Members, Mending, Moment, Standing, Tally, Transmit, Vote, asked_first, quorum_of,
 };
 use std::time::Duration;
 
@@ -15,23 +15,14 @@ const FAILED: Vote = Vote::Failed(Mending::Passing);
 /// All clients of a history want the same resource.
 pub(super) const RESOURCE: &[u8] = b"payment:4821";
 
-/// One attempt's machine.
-pub(super) enum Round<R: Rules> {
-    Plain(AcquireRound),
-    Fenced(FencedRound<R::Fencing>),
-}
-
 /// One attempt.
 pub(super) struct Trying<R: Rules> {
     pub(super) token: TokenId,
-    pub(super) round: Round<R>,
+    pub(super) attempt: Attempt<R::Fencing>,
     began: Moment,
     counting: Members,
     /// How many masters were connected: what a wrong quorum is counted from.
     reached: usize,
-    first: Option<(usize, Moment)>,
-    /// It denied, and no other was asked.
-    pub(super) stopped: bool,
     /// Granted: until when that is worth something, and when the caller has it.
     won: Option<(Moment, Moment)>,
     pub(super) approach: Approach,
@@ -64,10 +55,10 @@ impl<R: Rules> Client<R> {
         };
         out.record(What::Tries(token));
         let (terms, lease) = (&self.terms, &self.lease);
-        let round = if self.plan.fenced {
+        let mut attempt = if self.plan.fenced {
             let may_count = (0..terms.masters).filter(|place| !barred.contains(*place));
             let may_count = may_count.collect();
-            Round::Fenced(FencedRound::begin(
+            Attempt::fenced(FencedRound::begin(
                 terms,
                 lease,
                 Duration::ZERO,
@@ -77,55 +68,68 @@ impl<R: Rules> Client<R> {
                 now,
             ))
         } else {
-            Round::Plain(AcquireRound::begin(terms, lease, Duration::ZERO, None, now))
+            Attempt::plain(AcquireRound::begin(terms, lease, Duration::ZERO, None, now))
         };
         let counting = self.masters.votes(now);
         let reached = (0..terms.masters).filter(|place| out.link(self.me, *place).is_up);
-        let mut trying = Trying {
+        // A client that miscounts its quorum sends even if the true one is out of reach.
+        for place in
+            (0..terms.masters).filter(|place| R::CONFIGURED_QUORUM && !counting.contains(*place))
+        {
+            attempt.handle_error(place, FAILED, now);
+        }
+        if approach == Approach::OneFirst
+            && let Some(place) = asked_first(RESOURCE, counting, terms.masters)
+        {
+            attempt.probe_first(place, now.plus(self.pace.patience(self.timeout)));
+        }
+        let trying = Trying {
             token,
-            round,
+            attempt,
             began: now,
             counting,
             reached: reached.count(),
-            first: None,
-            stopped: false,
+
             won: None,
             approach,
             in_the_way: Vec::new(),
         };
-        let first = match approach {
-            Approach::Together => None,
-            Approach::OneFirst => asked_first(RESOURCE, counting, terms.masters),
-        };
-        match first {
-            Some(place) => {
-                trying.first = Some((place, now.plus(self.pace.patience(self.timeout))));
-                self.send_sets(out, &mut trying, |other| other == place, now);
-            }
-            None => self.send_sets(out, &mut trying, |_| true, now),
-        }
         Stage::Trying(Box::new(trying))
     }
 
-    fn send_sets(
+    /// Sends what the attempt asks for. SETs go only to the `admitted` masters.
+    pub(super) fn transmit(
         &self,
         out: &mut Outside,
-        trying: &mut Trying<R>,
-        to: impl Fn(usize) -> bool,
+        attempt: &mut Attempt<R::Fencing>,
+        token: TokenId,
+        admitted: Members,
         now: Moment,
     ) {
-        for place in (0..self.terms.masters).filter(|place| to(*place)) {
-            let ask = Ask::Set {
-                ttl: Some(self.lease.ttl()),
-                counts: self.plan.fenced,
-            };
-            let call = self.call(trying.token, Kind::Set);
-            let sent = trying.counting.contains(place) && self.ask(out, place, call, ask);
-            match (&mut trying.round, sent) {
-                (Round::Plain(round), true) => round.handle_sent(place),
-                (Round::Fenced(round), true) => round.handle_sent(place),
-                (Round::Plain(round), false) => round.handle_vote(place, FAILED, now),
-                (Round::Fenced(round), false) => round.handle_vote(place, FAILED, now),
+        let mut send = |place, kind, ask| self.ask(out, place, self.call(token, kind), ask);
+        while let Some(transmit) = attempt.poll_transmit(now) {
+            match transmit {
+                Transmit::Set(places) => {
+                    for place in places.iter() {
+                        let set = Ask::Set {
+                            ttl: Some(self.lease.ttl()),
+                            counts: self.plan.fenced,
+                        };
+                        if !(admitted.contains(place) && send(place, Kind::Set, set)) {
+                            attempt.handle_error(place, FAILED, now);
+                        }
+                    }
+                }
+                Transmit::Raise(place, values) => {
+                    if !send(place, Kind::Raise, Ask::Raise(values[0].1)) {
+                        attempt.handle_raised(place, None, now);
+                    }
+                }
+                Transmit::Spread(place, values) => {
+                    for (_, value) in values {
+                        send(place, Kind::Spread, Ask::Spread(value));
+                    }
+                }
             }
         }
     }
@@ -136,18 +140,8 @@ impl<R: Rules> Client<R> {
         mut trying: Box<Trying<R>>,
         now: Moment,
     ) -> (Stage<R>, Option<Moment>) {
-        self.ask_the_others(out, &mut trying, now);
-        if let Round::Fenced(round) = &mut trying.round {
-            for place in round.due_raises().iter() {
-                round.handle_raise_sent(place);
-                let number = round.raise_for(place).first().map(|(_, number)| *number);
-                let call = self.call(trying.token, Kind::Raise);
-                if !number.is_some_and(|number| self.ask(out, place, call, Ask::Raise(number))) {
-                    round.handle_raised(place, None, now);
-                }
-            }
-        }
-        trying.handle_time(now);
+        self.transmit(out, &mut trying.attempt, trying.token, trying.counting, now);
+        trying.attempt.handle_time(now);
         let mut outcome = trying.outcome(&self.lease, now);
         if let Some(AcquireOutcome::Granted { valid_until }) = outcome {
             let Some((until, hand_over)) = trying.won else {
@@ -177,8 +171,8 @@ impl<R: Rules> Client<R> {
                 if outcome == AcquireOutcome::Refused {
                     self.note_pace(&trying, now);
                 }
-                self.roll_back(out, &trying);
-                (self.after_refusal(out, &trying, outcome, now), None)
+                self.roll_back(out, &trying, now);
+                (self.after_refusal(out, &trying, now), None)
             }
             None => {
                 let due = trying.due();
@@ -187,54 +181,61 @@ impl<R: Rules> Client<R> {
         }
     }
 
-    /// Once the one that was asked first has granted, failed or taken too long.
-    fn ask_the_others(&self, out: &mut Outside, trying: &mut Trying<R>, now: Moment) {
-        let Some((first, until)) = trying.first else {
-            return;
-        };
-        let tally = trying.tally();
-        if tally.denied().contains(first) {
-            trying.first = None;
-            trying.stopped = true;
-            match &mut trying.round {
-                Round::Plain(round) => round.handle_stopped(),
-                Round::Fenced(round) => round.handle_stopped(),
-            }
-        } else if tally.has_voted(first) || now >= until {
-            trying.first = None;
-            self.send_sets(out, trying, |other| other != first, now);
-        }
-    }
-
-    fn roll_back(&mut self, out: &mut Outside, trying: &Trying<R>) {
+    fn roll_back(&mut self, out: &mut Outside, trying: &Trying<R>, now: Moment) {
         if !R::ROLLS_BACK {
             return;
         }
         let granted = trying.tally().granted();
-        for place in trying.to_undo().iter() {
+        for place in trying.attempt.to_roll_back().iter() {
             if R::ROLLS_BACK_UNANSWERED || granted.contains(place) {
-                self.undo(out, place, trying.token, Kind::Undo);
+                self.undo(out, place, trying.token, Kind::Undo, now);
             }
         }
     }
 
-    /// Deletes a key behind whatever may still create it; owed until it is confirmed.
+    /// Queues a delete, and returns whether it was sent at once.
     pub(super) fn undo(
         &mut self,
         out: &mut Outside,
         place: usize,
         token: TokenId,
         kind: Kind,
+        now: Moment,
     ) -> bool {
-        self.masters.owe(place, token);
-        let ask = if kind == Kind::Undo && !R::UNDO_IS_WHOLE {
-            Ask::DeleteByHash
-        } else {
-            Ask::Delete {
-                compares: R::RELEASE_COMPARES,
-            }
-        };
-        self.ask(out, place, self.call(token, kind), ask)
+        let ttl = self.lease.ttl().max(self.extension.ttl());
+        self.masters.cleanup[place].push(token.attempt, kind, ttl, now);
+        self.send_deletes(out, place, true, now)
+    }
+
+    /// Sends the deletes that are due on one master, and returns whether any was sent.
+    pub(super) fn send_deletes(
+        &mut self,
+        out: &mut Outside,
+        place: usize,
+        first_try: bool,
+        now: Moment,
+    ) -> bool {
+        let mut sent = false;
+        while out.link(self.me, place).is_up
+            && let Some((attempt, &kind)) = self.masters.cleanup[place].poll_transmit(now)
+        {
+            let ask = if first_try && kind == Kind::Undo && !R::UNDO_IS_WHOLE {
+                Ask::DeleteByHash
+            } else {
+                Ask::Delete {
+                    compares: R::RELEASE_COMPARES,
+                }
+            };
+            let call = self.call(
+                TokenId {
+                    client: self.me,
+                    attempt,
+                },
+                if first_try { kind } else { Kind::Undo },
+            );
+            sent |= self.ask(out, place, call, ask);
+        }
+        sent
     }
 
     /// The masters' answers decided an attempt.
@@ -250,83 +251,36 @@ impl<R: Rules> Trying<R> {
         if let Reply::Denied(Some((holder, left))) = reply {
             self.in_the_way.push((holder, now.plus(left)));
         }
-        match (&mut self.round, reply) {
-            (Round::Fenced(round), Reply::Raised(raised)) => {
-                round.handle_raised(place, Some(raised), now);
-            }
-            (Round::Plain(round), Reply::Granted(_)) => {
-                round.handle_vote(place, Vote::Granted, now)
-            }
-            (Round::Fenced(round), Reply::Granted(Some(counter))) => {
-                round.handle_grant(place, &[counter], now);
-            }
-            (Round::Plain(round), Reply::Denied(_)) => round.handle_vote(place, Vote::Denied, now),
-            (Round::Fenced(round), Reply::Denied(_)) => round.handle_vote(place, Vote::Denied, now),
-            (Round::Plain(round), Reply::Full) => round.handle_error(place, FAILED, now),
-            (Round::Fenced(round), Reply::Full) if kind == Kind::Raise => {
-                round.handle_raised(place, None, now);
-            }
-            (Round::Fenced(round), Reply::Full) => round.handle_error(place, FAILED, now),
-            (Round::Plain(_) | Round::Fenced(_), other) => {
-                unreachable!("no answer to {kind:?}: {other:?}")
-            }
-        }
+        feed(&mut self.attempt, place, kind, &reply, now);
     }
 
     pub(super) fn handle_broken(&mut self, place: usize, now: Moment) {
-        match &mut self.round {
-            Round::Plain(round) => round.handle_vote(place, FAILED, now),
-            Round::Fenced(round) => {
-                round.handle_vote(place, FAILED, now);
-                round.handle_raised(place, None, now);
-            }
-        }
+        self.attempt.handle_vote(place, FAILED, now);
+        self.attempt.handle_raised(place, None, now);
     }
 
     pub(super) fn tally(&self) -> &Tally {
-        match &self.round {
-            Round::Plain(round) => round.tally(),
-            Round::Fenced(round) => round.tally(),
-        }
-    }
-
-    /// The masters that may hold the key of this attempt.
-    pub(super) fn to_undo(&self) -> Members {
-        match &self.round {
-            Round::Plain(round) => round.to_undo(),
-            Round::Fenced(round) => round.to_undo(),
-        }
+        self.attempt.tally()
     }
 
     pub(super) fn fence(&self) -> Option<Fence> {
-        match &self.round {
-            Round::Plain(_) => None,
-            Round::Fenced(round) => round.fences()?.first().copied(),
-        }
-    }
-
-    fn handle_time(&mut self, now: Moment) {
-        match &mut self.round {
-            Round::Plain(round) => round.handle_time(now),
-            Round::Fenced(round) => round.handle_time(now),
-        }
+        self.attempt.fencing()?.fences()?.first().copied()
     }
 
     fn due(&self) -> Moment {
-        let own = match &self.round {
-            _ if !R::TIMES_OUT => Moment::MAX,
-            Round::Plain(round) => round.deadline(),
-            Round::Fenced(round) => round.deadline(),
-        };
-        self.first.map_or(own, |(_, until)| own.min(until))
+        if R::TIMES_OUT {
+            self.attempt.deadline()
+        } else {
+            self.attempt.probe_deadline().unwrap_or(Moment::MAX)
+        }
     }
 
     /// What the machine says; or what it would say without the rules that are taken away.
     fn outcome(&self, lease: &Lease, now: Moment) -> Option<AcquireOutcome> {
-        let outcome = match &self.round {
-            Round::Plain(round) => round.outcome(),
-            Round::Fenced(round) => return round.outcome(),
-        };
+        let outcome = self.attempt.outcome();
+        if self.attempt.fencing().is_some() {
+            return outcome;
+        }
         let has_quorum = self.tally().standing() == Standing::Won;
         if !R::TIMES_OUT && self.tally().standing() == Standing::Open {
             return None;
@@ -347,5 +301,24 @@ impl<R: Rules> Trying<R> {
             valid_until = valid_until.plus(lease.drift());
         }
         Some(AcquireOutcome::Granted { valid_until })
+    }
+}
+
+/// Passes a master's reply to the attempt that asked for it.
+pub(super) fn feed<F: FenceRules>(
+    attempt: &mut Attempt<F>,
+    place: usize,
+    kind: Kind,
+    reply: &Reply,
+    now: Moment,
+) {
+    match (kind, reply) {
+        (Kind::Spread, Reply::Raised(raised)) => attempt.handle_spread(place, *raised),
+        (Kind::Spread, _) => {}
+        (Kind::Raise, Reply::Raised(raised)) => attempt.handle_raised(place, Some(*raised), now),
+        (Kind::Raise, _) => attempt.handle_raised(place, None, now),
+        (_, Reply::Granted(counter)) => attempt.handle_grant(place, counter.as_slice(), now),
+        (_, Reply::Denied(_)) => attempt.handle_vote(place, Vote::Denied, now),
+        (_, _) => attempt.handle_error(place, FAILED, now),
     }
 }

@@ -1,0 +1,280 @@
+//! Encodes queued requests as one pipeline, and splits its replies among them.
+//!
+//! Consecutive deletes, and consecutive extensions, of single-key locks share one script.
+
+use super::Claim;
+use super::replies::Responder;
+use crate::master::parse::Acquired;
+use crate::master::{Abilities, Fault, FaultKind, NotifyMode, Script, is_marker, look_at_marker};
+use redis::{Cmd, Pipeline, Value};
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Fewer requests are sent singly: a shared script would save next to nothing.
+const MIN_MERGED: usize = 4;
+/// Keeps one script from blocking the server for more than about a millisecond.
+const MAX_MERGED: usize = 256;
+
+/// What a master is asked to do.
+pub(super) enum Command {
+    /// With a `marker`, a grant counts only if the master still stores that restart marker (R25).
+    Acquire {
+        claim: Arc<Claim>,
+        ttl_ms: u64,
+        marker: Option<Arc<str>>,
+    },
+    Repair {
+        claim: Arc<Claim>,
+        ttl_ms: u64,
+    },
+    Extend {
+        claim: Arc<Claim>,
+        ttl_ms: u64,
+    },
+    Delete(u64, Rc<Delete>),
+    One(Cmd),
+    /// Answered by an array, with each error in its command's position.
+    Many(Vec<Cmd>),
+}
+
+/// A compare-and-delete, which lives until the master acknowledges it.
+pub(super) struct Delete {
+    pub(super) claim: Arc<Claim>,
+    pub(super) notify: NotifyMode,
+    /// Receives the first reply.
+    pub(super) responder: RefCell<Option<Responder>>,
+    /// Why the previous transmission failed.
+    pub(super) fault: RefCell<Option<Fault>>,
+    /// Set once it was sent again after an inconclusive reply.
+    pub(super) repeated: Cell<bool>,
+}
+
+/// Whether a request may be sent on a later connection than the current one.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Replay {
+    /// No: the next connection may lead to a server that is not admitted.
+    Never,
+    /// Only if it certainly has not run.
+    IfNotRun,
+    /// Yes: it is idempotent.
+    Always,
+}
+
+pub(super) struct Request {
+    pub(super) command: Command,
+    pub(super) responder: Option<Responder>,
+    pub(super) replay: Replay,
+    /// Keeps the request out of shared scripts, after one was rejected as a whole.
+    pub(super) alone: bool,
+}
+
+impl Request {
+    pub(super) fn claim(&self) -> Option<&Arc<Claim>> {
+        match &self.command {
+            Command::Acquire { claim, .. }
+            | Command::Repair { claim, .. }
+            | Command::Extend { claim, .. } => Some(claim),
+            Command::Delete(_, delete) => Some(&delete.claim),
+            Command::One(_) | Command::Many(_) => None,
+        }
+    }
+
+    /// The claim whose keys this request may create.
+    pub(super) fn creates(&self) -> Option<&Arc<Claim>> {
+        let creates = matches!(
+            self.command,
+            Command::Acquire { .. } | Command::Repair { .. }
+        );
+        self.claim().filter(|_| creates)
+    }
+
+    /// Its share of a connection's backlog: one, and one more per kilobyte of keys.
+    pub(super) fn weight(&self) -> usize {
+        1 + self.claim().map_or(0, |claim| claim.keys.bytes() / 1_024)
+    }
+
+    fn timeout(&self) -> Option<Duration> {
+        match &self.command {
+            Command::Delete(_, delete) => Some(delete.responder.borrow().as_ref()?.timeout),
+            _ => Some(self.responder.as_ref()?.timeout),
+        }
+    }
+
+    fn shared_script(&self) -> Option<Script> {
+        let script = match self.command {
+            Command::Delete(..) => Script::DeleteBatch,
+            Command::Extend { .. } => Script::ExtendBatch,
+            _ => return None,
+        };
+        (!self.alone && self.claim()?.primitive.is_batchable()).then_some(script)
+    }
+
+    fn encode(&self, server: Abilities, out: &mut Pipeline) {
+        match &self.command {
+            Command::Acquire {
+                claim,
+                ttl_ms,
+                marker,
+            } => {
+                out.add_command(claim.primitive.acquire(&claim.keys, &claim.token, *ttl_ms));
+                if marker.is_some() {
+                    out.add_command(look_at_marker());
+                }
+            }
+            Command::Repair { claim, ttl_ms } => {
+                out.add_command(claim.primitive.repair(&claim.keys, &claim.token, *ttl_ms));
+            }
+            Command::Extend { claim, ttl_ms } => {
+                out.add_command(claim.primitive.extend(&claim.keys, &claim.token, *ttl_ms));
+            }
+            Command::Delete(_, delete) => {
+                let claim = &delete.claim;
+                claim
+                    .primitive
+                    .release(&claim.keys, &claim.token, delete.notify, server, out);
+            }
+            Command::One(cmd) => {
+                out.add_command(cmd.clone());
+            }
+            Command::Many(cmds) => {
+                for cmd in cmds {
+                    out.add_command(cmd.clone());
+                }
+            }
+        }
+    }
+
+    /// Consumes the replies to the commands that [`encode`](Self::encode) wrote.
+    fn decode(&self, mut values: impl Iterator<Item = Value>) -> Result<Value, Fault> {
+        if let Command::Many(_) = self.command {
+            return Ok(Value::Array(values.collect()));
+        }
+        let (result, last) = (into_result(values.next()), values.last());
+        if let Command::Acquire {
+            claim,
+            marker: Some(marker),
+            ..
+        } = &self.command
+            && !last.is_some_and(|found| is_marker(&found, marker))
+            && result.is_ok()
+            && !matches!(
+                claim.primitive.parse(&result, &claim.keys),
+                Ok(Acquired::Denied { .. })
+            )
+        {
+            let detail = "its restart marker changed while the client was connected";
+            return Err(Fault::with_detail(FaultKind::NotAdmitted, detail));
+        }
+        result
+    }
+}
+
+/// The requests of one pipeline.
+pub(super) struct Batch {
+    pub(super) requests: Vec<Request>,
+    layout: Vec<Segment>,
+}
+
+enum Segment {
+    /// One request of this many commands.
+    Single(usize),
+    /// One script for this many requests.
+    Merged(usize),
+}
+
+impl Batch {
+    pub(super) fn encode(requests: Vec<Request>, server: Abilities) -> (Self, Pipeline) {
+        let mut pipeline = Pipeline::with_capacity(requests.len());
+        let mut layout = Vec::with_capacity(requests.len());
+        let runs = requests.chunk_by(|a, b| a.shared_script() == b.shared_script());
+        for run in runs.flat_map(|run| run.chunks(MAX_MERGED)) {
+            if let Some(script) = run[0].shared_script().filter(|_| run.len() >= MIN_MERGED) {
+                pipeline.add_command(merge(script, run));
+                layout.push(Segment::Merged(run.len()));
+                continue;
+            }
+            for request in run {
+                let before = pipeline.len();
+                request.encode(server, &mut pipeline);
+                layout.push(Segment::Single(pipeline.len() - before));
+            }
+        }
+        (Self { requests, layout }, pipeline)
+    }
+
+    /// The shortest time that any of its senders waits.
+    pub(super) fn timeout(&self) -> Option<Duration> {
+        self.requests.iter().filter_map(Request::timeout).min()
+    }
+
+    /// Passes each request to `complete` with its result. The result is `None` if its shared script
+    /// failed as a whole, as it does when an ACL forbids any one of its keys.
+    pub(super) fn decode(
+        self,
+        values: Vec<Value>,
+        mut complete: impl FnMut(Request, Option<Result<Value, Fault>>),
+    ) {
+        let (mut requests, mut values) = (self.requests.into_iter(), values.into_iter());
+        for segment in self.layout {
+            match segment {
+                Segment::Single(commands) => {
+                    let Some(request) = requests.next() else {
+                        return;
+                    };
+                    let result = request.decode(values.by_ref().take(commands));
+                    complete(request, Some(result));
+                }
+                Segment::Merged(count) => {
+                    let mut results = match values.next() {
+                        Some(Value::Array(results)) if results.len() == count => {
+                            Some(results.into_iter())
+                        }
+                        _ => None,
+                    };
+                    for request in requests.by_ref().take(count) {
+                        complete(
+                            request,
+                            results.as_mut().map(|results| into_result(results.next())),
+                        );
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn merge(script: Script, requests: &[Request]) -> Cmd {
+    let claims = requests.iter().filter_map(Request::claim);
+    let mut cmd = script.eval(claims.map(|claim| claim.keys.first()));
+    let mut publish = String::new();
+    for request in requests {
+        if let Command::Extend { claim, ttl_ms } = &request.command {
+            cmd.arg(claim.token.as_str()).arg(ttl_ms);
+        } else if let Command::Delete(_, delete) = &request.command {
+            cmd.arg(delete.claim.token.as_str());
+            publish.push(if delete.notify == NotifyMode::Silent {
+                '0'
+            } else {
+                '1'
+            });
+        }
+    }
+    if script == Script::DeleteBatch {
+        cmd.arg(publish);
+    }
+    cmd
+}
+
+/// Turns an error reply, or a missing one, into a fault.
+pub(super) fn into_result(value: Option<Value>) -> Result<Value, Fault> {
+    match value {
+        Some(value @ (Value::Okay | Value::Nil | Value::Int(_))) => Ok(value),
+        Some(value) => value.extract_error().map_err(Fault::from_redis),
+        None => Err(Fault::with_detail(
+            FaultKind::Protocol,
+            "a reply is missing",
+        )),
+    }
+}

@@ -1,0 +1,97 @@
+//! One token's presence on the masters, from its first SET to its last delete.
+
+use crate::master::{Keys, Primitive};
+use crate::quorum::{Members, Token};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::Duration;
+
+/// The keys and token of one attempt, and of the lock that it may become.
+pub(crate) struct Claim {
+    pub(crate) keys: Keys,
+    pub(crate) token: Token,
+    pub(super) primitive: &'static dyn Primitive,
+    /// Masters that were sent a SET, and so need a delete.
+    pub(super) written: AtomicMembers,
+    /// Masters that confirmed having the keys.
+    pub(super) granted: AtomicMembers,
+    /// Masters for which a delete was queued.
+    pub(super) deleting: AtomicMembers,
+    /// Masters that confirmed deleting them. A repeated release finds nothing there.
+    pub(super) deleted: AtomicMembers,
+    /// Set when the lock is handed to another process, which could release it before our last SET
+    /// arrives. `close` therefore waits for those SETs.
+    pub(super) detached: AtomicBool,
+    max_ttl_ms: AtomicU64,
+    ended: AtomicBool,
+}
+
+impl Claim {
+    /// Creates a claim whose keys may already exist on `written`, for at most `ttl_ms`.
+    pub(crate) fn new(
+        primitive: &'static dyn Primitive,
+        keys: Keys,
+        token: Token,
+        ttl_ms: u64,
+        written: Members,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            keys,
+            token,
+            primitive,
+            written: AtomicMembers(AtomicU64::new(written.to_bits())),
+            granted: AtomicMembers::default(),
+            deleting: AtomicMembers::default(),
+            deleted: AtomicMembers::default(),
+            detached: AtomicBool::new(false),
+            max_ttl_ms: AtomicU64::new(ttl_ms),
+            ended: AtomicBool::new(false),
+        })
+    }
+
+    /// Withdraws every SET and extension that is not yet written, and all later ones (R9, R22).
+    pub(super) fn end(&self) {
+        self.ended.store(true, Release);
+    }
+
+    pub(super) fn is_ended(&self) -> bool {
+        self.ended.load(Acquire)
+    }
+
+    pub(super) fn record_ttl(&self, ttl_ms: u64) {
+        self.max_ttl_ms.fetch_max(ttl_ms, Relaxed);
+    }
+
+    /// The longest TTL that any master was given.
+    pub(super) fn max_ttl(&self) -> Duration {
+        Duration::from_millis(self.max_ttl_ms.load(Relaxed))
+    }
+
+    pub(super) fn shares_a_key_with(&self, other: &Self) -> bool {
+        let sorted = other.keys.as_slice();
+        self.keys
+            .iter()
+            .any(|key| sorted.binary_search(key).is_ok())
+    }
+}
+
+/// A set of masters that the engine updates and any thread may read.
+#[derive(Default)]
+pub(super) struct AtomicMembers(AtomicU64);
+
+impl AtomicMembers {
+    pub(super) fn get(&self) -> Members {
+        Members::from_bits(self.0.load(Relaxed))
+    }
+
+    pub(super) fn insert(&self, master: usize) {
+        let mut members = self.get();
+        members.insert(master);
+        self.0.store(members.to_bits(), Relaxed);
+    }
+
+    pub(super) fn take(&self) -> Members {
+        Members::from_bits(self.0.swap(0, Relaxed))
+    }
+}

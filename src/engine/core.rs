@@ -1,0 +1,262 @@
+//! The part of a handle that callers and the engine thread share.
+
+use super::queue::WaitQueues;
+use super::thread::Message;
+use super::{Attempts, Engine, Membership, WakeUps};
+use crate::answer::{Answer, MasterAnswer};
+use crate::error::Error;
+use crate::master::{Key, Keys};
+use crate::quorum::{
+    AdmissionTerms, BadInput, Fence, Lease, Members, RestartPolicy, Retry, Terms, Verdict,
+    check_key, sort_keys,
+};
+use crate::sys::random::Tokens;
+use crate::sys::{clock, lock};
+use crate::telemetry::Telemetry;
+use std::fmt;
+use std::rc::Rc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::sync::mpsc::UnboundedSender;
+use tokio::sync::oneshot;
+
+/// The TTL unless another is asked for, or none so long is allowed.
+///
+/// Long enough that a busy host's pauses do not lose the lock, short enough that a crashed
+/// holder's resource is free again within half a minute.
+const DEFAULT_TTL: Duration = Duration::from_secs(30);
+
+/// A handle's validated settings.
+pub(crate) struct Settings {
+    pub(crate) terms: Terms,
+    pub(crate) admission: AdmissionTerms,
+    /// Whether each grant is followed by a read of the restart marker.
+    pub(crate) watchful: bool,
+    pub(crate) connect_timeout: Duration,
+    pub(crate) wake_ups: bool,
+    pub(crate) prefix: Vec<u8>,
+    pub(crate) retry: Retry,
+}
+
+/// Settings, the channel to the engine, and what the engine publishes for synchronous getters.
+pub(crate) struct Core {
+    pub(crate) settings: Settings,
+    /// The masters' display names, without credentials.
+    pub(crate) addresses: Vec<Arc<str>>,
+    pub(crate) queue: WaitQueues,
+    pub(crate) telemetry: Arc<Telemetry>,
+    pub(crate) attempts: Mutex<Attempts>,
+    pub(crate) wake_ups: Mutex<Vec<WakeUps>>,
+    pub(super) verdicts: Mutex<Vec<Verdict>>,
+    pub(super) tokens: Tokens,
+    pub(super) messages: UnboundedSender<Message>,
+    /// The process that built the handle. A forked child has no engine thread (R30).
+    process: u32,
+    closed: AtomicBool,
+    failed: AtomicBool,
+}
+
+impl Core {
+    pub(super) fn new(
+        settings: Settings,
+        addresses: Vec<String>,
+        messages: UnboundedSender<Message>,
+    ) -> Self {
+        let addresses: Vec<Arc<str>> = addresses.into_iter().map(Arc::from).collect();
+        let wake_ups = if settings.wake_ups {
+            WakeUps::Idle
+        } else {
+            WakeUps::Disabled
+        };
+        let verdict = match settings.admission.policy {
+            RestartPolicy::Off => Verdict::Unwatched,
+            _ => Verdict::Away,
+        };
+        Self {
+            settings,
+            queue: WaitQueues::default(),
+            telemetry: Telemetry::new(addresses.iter().cloned()),
+            attempts: Mutex::default(),
+            wake_ups: Mutex::new(vec![wake_ups; addresses.len()]),
+            verdicts: Mutex::new(vec![verdict; addresses.len()]),
+            addresses,
+            tokens: Tokens::default(),
+            messages,
+            process: std::process::id(),
+            closed: AtomicBool::new(false),
+            failed: AtomicBool::new(false),
+        }
+    }
+
+    /// Runs `job` on the engine thread, after all jobs that were submitted before it.
+    pub(crate) fn submit(&self, job: impl FnOnce(&Rc<Engine>) + Send + 'static) {
+        // If the engine is gone, dropping the job closes its reply channel.
+        drop(self.messages.send(Message::Run(Box::new(job))));
+    }
+
+    /// Runs `task` on the engine thread and returns its result.
+    ///
+    /// # Cancel safety
+    /// Once the future has been polled, the task runs to completion.
+    pub(crate) async fn call<T: Send + 'static>(
+        &self,
+        task: impl AsyncFnOnce(&Rc<Engine>) -> T + Send + 'static,
+    ) -> Result<T, Error> {
+        self.check_process()?;
+        let (caller, result) = oneshot::channel();
+        self.submit(|engine| engine.spawn(async |engine| drop(caller.send(task(engine).await))));
+        result.await.map_err(|_| Self::failed())
+    }
+
+    /// Whether this process is a fork of the one that built the handle.
+    pub(crate) fn is_forked(&self) -> bool {
+        std::process::id() != self.process
+    }
+
+    /// Rejects new acquisitions, and ends those that are waiting.
+    pub(crate) fn close(&self) {
+        self.closed.store(true, Ordering::Release);
+        self.queue.wake_all();
+    }
+
+    pub(super) fn mark_failed(&self) {
+        self.failed.store(true, Ordering::Release);
+        self.queue.wake_all();
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        self.failed.load(Ordering::Acquire)
+    }
+
+    pub(super) fn failed() -> Error {
+        Error::closed("the watchdog has died: nothing would extend a lock or tell its loss")
+    }
+
+    fn check_process(&self) -> Result<(), Error> {
+        if self.is_forked() {
+            return Err(Error::closed(
+                "this process is a fork of the one that built the handle",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Fails if no more locks may be acquired through this handle.
+    pub(crate) fn check_open(&self) -> Result<(), Error> {
+        self.check_process()?;
+        if self.has_failed() {
+            return Err(Self::failed());
+        }
+        if self.closed.load(Ordering::Acquire) {
+            return Err(Error::closed("the handle was closed"));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn all_masters(&self) -> Members {
+        (0..self.addresses.len()).collect()
+    }
+
+    pub(crate) fn memberships(&self) -> Vec<Membership> {
+        let now = clock::now();
+        lock(&self.verdicts)
+            .iter()
+            .map(|verdict| Membership::of(*verdict, now))
+            .collect()
+    }
+
+    /// Attaches each master's index and address to its answer.
+    pub(crate) fn label(&self, answers: Vec<Answer>) -> Vec<MasterAnswer> {
+        let answers = answers.into_iter().enumerate();
+        answers
+            .map(|(index, answer)| MasterAnswer::new(index, &self.addresses[index], answer))
+            .collect()
+    }
+
+    /// The key of a resource, checked (R28).
+    pub(crate) fn key_of(&self, resource: &Key) -> Result<Key, Error> {
+        if resource.is_empty() {
+            return Err(Error::bad_input(BadInput::EmptyResource));
+        }
+        let key = self.prefixed(resource);
+        check_key(&key).map_err(Error::bad_input)?;
+        Ok(key)
+    }
+
+    /// The keys of what is locked as one, checked and in their own order (R20, R28).
+    pub(crate) fn keys_of(&self, resources: &Keys) -> Result<Keys, Error> {
+        if let Keys::One(resource) = resources {
+            return self.key_of(resource).map(Keys::One);
+        }
+        if resources.iter().any(|resource| resource.is_empty()) {
+            return Err(Error::bad_input(BadInput::EmptyResource));
+        }
+        let prefixed = |resource| self.prefixed(resource);
+        let mut keys: Vec<Key> = resources.iter().map(prefixed).collect();
+        sort_keys(&mut keys).map_err(Error::bad_input)?;
+        Ok(Keys::of(keys))
+    }
+
+    /// The resource of a key.
+    pub(crate) fn resource_of(&self, key: &Key) -> Key {
+        if self.settings.prefix.is_empty() {
+            return Arc::clone(key);
+        }
+        Arc::from(key.get(self.settings.prefix.len()..).unwrap_or_default())
+    }
+
+    /// Puts numbers that are in the order of the keys into the caller's.
+    pub(crate) fn in_caller_order(
+        &self,
+        resources: &Keys,
+        keys: &Keys,
+        of: &[Fence],
+    ) -> Box<[Fence]> {
+        let place = |name: &Key| {
+            let name = &**name;
+            let own = |key: &Key| {
+                key.get(self.settings.prefix.len()..)
+                    .unwrap_or_default()
+                    .cmp(name)
+            };
+            keys.as_slice().binary_search_by(own)
+        };
+        let numbers = resources
+            .iter()
+            .filter_map(|name| of.get(place(name).ok()?).copied());
+        numbers.collect()
+    }
+
+    fn prefixed(&self, resource: &Key) -> Key {
+        if self.settings.prefix.is_empty() {
+            Arc::clone(resource)
+        } else {
+            [&*self.settings.prefix, &**resource].concat().into()
+        }
+    }
+
+    /// The TTL of a request that asks for this one, or for none.
+    pub(crate) fn ttl(&self, asked: Option<Duration>) -> Duration {
+        asked.unwrap_or(DEFAULT_TTL.min(self.settings.admission.longest_ttl))
+    }
+
+    /// A TTL, checked (R28).
+    pub(crate) fn lease(&self, ttl: Duration) -> Result<Lease, Error> {
+        Lease::new(
+            ttl,
+            self.settings.admission.drift,
+            self.settings.admission.longest_ttl,
+        )
+        .map_err(Error::bad_input)
+    }
+}
+
+impl fmt::Debug for Core {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Core")
+            .field("masters", &self.addresses)
+            .field("members", &self.memberships())
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,218 @@
+//! Operations that wait for every master: reading keys, forced release, and raising a counter.
+
+use super::Engine;
+use super::batch::{Command, Replay, into_result};
+use super::replies::Replies;
+use crate::answer::Answer;
+use crate::master::{Fault, FaultKind, Key, Keys, ask, channel, parse, spread};
+use crate::quorum::{Fence, Members, Moment};
+use crate::sys::clock;
+use redis::{Cmd, Value};
+use std::sync::Arc;
+use std::time::Duration;
+use std::vec;
+
+/// What one master stores under a resource's key.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum KeyState {
+    /// Nothing.
+    Free,
+    /// A lock.
+    Held {
+        /// The stored owner token.
+        token: Vec<u8>,
+        /// The time until it expires on this master.
+        ttl_left: Duration,
+    },
+    /// A value of another type, or one that never expires.
+    NotALock,
+    /// The master gave no usable answer.
+    Failed(Fault),
+}
+
+/// A key's value and remaining TTL, or `None` if it does not exist.
+pub(crate) type Entry = Result<Option<(Vec<u8>, Option<Duration>)>, Fault>;
+
+impl KeyState {
+    pub(crate) fn of(entry: Entry) -> Self {
+        match entry {
+            Ok(None) => Self::Free,
+            Ok(Some((token, Some(ttl_left)))) => Self::Held { token, ttl_left },
+            Err(fault) if fault.kind() != FaultKind::WrongType => Self::Failed(fault),
+            Ok(Some((_, None))) | Err(_) => Self::NotALock,
+        }
+    }
+}
+
+impl Engine {
+    /// Sends one request to each of `masters`. Results are indexed by master; silence is a timeout.
+    async fn gather(
+        &self,
+        masters: Members,
+        command: impl Fn(usize) -> Command,
+        replay: Replay,
+        timeout: Duration,
+    ) -> Vec<Result<Value, Fault>> {
+        let deadline = clock::now().plus(timeout);
+        // `timeout` may be the last moments of a caller's wait, which say nothing about a socket.
+        let mut replies = Replies::new(timeout.max(crate::quorum::LONGEST_TIMEOUT));
+        for master in masters.iter() {
+            self.connections[master].send(command(master), replay, replies.responder());
+        }
+        let mut results = vec![Err(Fault::new(FaultKind::Timeout)); self.terms.masters];
+        while let Some(reply) = replies.next(deadline).await {
+            results[reply.master] = reply.result;
+        }
+        results
+    }
+
+    /// As [`gather`](Self::gather), with several commands per master.
+    pub(super) async fn gather_many(
+        &self,
+        masters: Members,
+        commands: impl Fn(usize) -> Vec<Cmd>,
+        replay: Replay,
+        timeout: Duration,
+    ) -> Vec<Result<vec::IntoIter<Value>, Fault>> {
+        let results = self
+            .gather(
+                masters,
+                |master| Command::Many(commands(master)),
+                replay,
+                timeout,
+            )
+            .await;
+        let split = |value: Value| value.into_sequence().unwrap_or_default().into_iter();
+        results
+            .into_iter()
+            .map(|result| result.map(split))
+            .collect()
+    }
+
+    /// Sends `cmd` to every master.
+    pub(super) async fn broadcast(
+        &self,
+        cmd: &Cmd,
+        replay: Replay,
+        timeout: Duration,
+    ) -> Vec<Result<Value, Fault>> {
+        self.capacity(Moment::MAX).await;
+        self.gather(
+            self.core.all_masters(),
+            |_| Command::One(cmd.clone()),
+            replay,
+            timeout,
+        )
+        .await
+    }
+
+    /// Reads each `(master, key)` of `targets`, with one request per master. Returns by `deadline`.
+    pub(crate) async fn read(
+        &self,
+        targets: &[(usize, Key)],
+        timeout: Duration,
+        deadline: Moment,
+    ) -> Vec<Entry> {
+        self.capacity(deadline).await;
+        let commands = |master| {
+            let keys = targets.iter().filter(|(index, _)| *index == master);
+            keys.flat_map(|(_, key)| [ask(&[b"GET", key]), ask(&[b"PTTL", key])])
+                .collect()
+        };
+        let masters = targets.iter().map(|(master, _)| *master).collect();
+        let timeout = timeout.min(clock::now().until(deadline));
+        let mut results = self
+            .gather_many(masters, commands, Replay::Always, timeout)
+            .await;
+        let next = |(master, _): &(usize, Key)| {
+            let values = results[*master].as_mut().map_err(|fault| fault.clone())?;
+            parse_entry(values.next(), values.next())
+        };
+        targets.iter().map(next).collect()
+    }
+
+    /// Deletes `key` regardless of its holder, unless any master stores another type under it.
+    pub(crate) async fn force_release(&self, key: &Key, timeout: Duration) -> Vec<Answer> {
+        let targets: Vec<_> = (0..self.terms.masters)
+            .map(|master| (master, Arc::clone(key)))
+            .collect();
+        let entries = self.read(&targets, timeout, Moment::MAX).await;
+        let faults: Vec<_> = entries.into_iter().map(Result::err).collect();
+        if faults
+            .iter()
+            .flatten()
+            .any(|fault| fault.kind() == FaultKind::WrongType)
+        {
+            return faults
+                .into_iter()
+                .map(|fault| fault.map_or(Answer::Unanswered, Answer::Failed))
+                .collect();
+        }
+        let results = self
+            .broadcast(&ask(&[b"DEL", key]), Replay::IfNotRun, timeout)
+            .await;
+        if results
+            .iter()
+            .any(|result| matches!(result, Ok(Value::Int(1..))))
+        {
+            // Waiters wake when a quorum publishes the same token.
+            let token = self.core.tokens.draw();
+            let publish = ask(&[b"PUBLISH", &channel(key), token.as_str().as_bytes()]);
+            self.broadcast(&publish, Replay::Always, timeout).await;
+        }
+        let answer = |result| match result {
+            Ok(Value::Int(0)) => Answer::Denied,
+            Ok(Value::Int(_)) => Answer::Granted,
+            Ok(_) => Answer::Failed(unexpected("DEL")),
+            Err(fault) => Answer::Failed(fault),
+        };
+        results.into_iter().map(answer).collect()
+    }
+
+    /// Raises the fencing counter of `key` to at least `value` on every master that answers.
+    pub(crate) async fn raise_counter(
+        &self,
+        key: Key,
+        value: Fence,
+        timeout: Duration,
+    ) -> Vec<Answer> {
+        self.reachable().await;
+        let results = self
+            .broadcast(
+                &spread(&Keys::One(key), &[(0, value)]),
+                Replay::Always,
+                timeout,
+            )
+            .await;
+        let answer =
+            |result| parse::raised(result).map_or_else(Answer::Failed, |_| Answer::Granted);
+        results.iter().map(answer).collect()
+    }
+}
+
+fn parse_entry(value: Option<Value>, ttl: Option<Value>) -> Entry {
+    let value = match into_result(value)? {
+        Value::Nil => return Ok(None),
+        Value::BulkString(bytes) => bytes,
+        Value::SimpleString(text) => text.into_bytes(),
+        Value::Okay => b"OK".to_vec(),
+        _ => return Err(unexpected("GET")),
+    };
+    match into_result(ttl)? {
+        // The key expired between the two commands.
+        Value::Int(-2) => Ok(None),
+        Value::Int(millis) => Ok(Some((
+            value,
+            u64::try_from(millis).ok().map(Duration::from_millis),
+        ))),
+        _ => Err(unexpected("PTTL")),
+    }
+}
+
+fn unexpected(command: &str) -> Fault {
+    Fault::with_detail(
+        FaultKind::Protocol,
+        format!("unexpected reply to {command}"),
+    )
+}

@@ -1,0 +1,275 @@
+//! The state of one held lock, shared by its guard, its `Held` views and the engine.
+//!
+//! Readers compare the deadline with the clock themselves, so they are right even if the engine
+//! thread is stuck (R15). In a forked child they touch no mutex and report a loss (R30).
+
+use super::{AcquireRequest, Claim, Core};
+use crate::answer::{Answer, MasterAnswer};
+use crate::error::Error;
+use crate::master::Keys;
+use crate::quorum::{ExtendOutcome, Fence, Hold, HoldAction, Lease, Loss, Moment};
+use crate::sys::{clock, lock};
+use crate::telemetry::{By, HoldTrace};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::sync::Notify;
+
+pub(crate) struct LockState {
+    pub(crate) core: Arc<Core>,
+    pub(crate) claim: Arc<Claim>,
+    /// The names in the caller's order.
+    pub(crate) resources: Keys,
+    /// One fencing token per resource, or none.
+    pub(crate) fences: Box<[Fence]>,
+    pub(crate) fence_may_repeat: bool,
+    pub(crate) trace: HoldTrace,
+    inner: Mutex<Inner>,
+    /// Notified when the validity moves, or the lock is lost or released.
+    changed: Notify,
+}
+
+struct Inner {
+    hold: Hold,
+    /// Whether the caller has the lock, and the local wait queue counts it as held.
+    active: bool,
+    /// Its key in the watchdog's timetable.
+    scheduled_at: Option<Moment>,
+    fence_durability: Option<usize>,
+    /// Each master's last answer since extensions began to fail.
+    answers: Box<[Answer]>,
+}
+
+impl LockState {
+    pub(crate) fn new(
+        core: &Arc<Core>,
+        request: &AcquireRequest,
+        claim: Arc<Claim>,
+        valid_until: Moment,
+        now: Moment,
+    ) -> Self {
+        Self {
+            core: Arc::clone(core),
+            claim,
+            resources: request.resources.clone(),
+            fences: Box::default(),
+            fence_may_repeat: false,
+            trace: HoldTrace::new(&core.telemetry, request.resources.clone(), now),
+            inner: Mutex::new(Inner {
+                hold: Hold::begin(
+                    request.lease,
+                    valid_until,
+                    request.watchdog,
+                    request.max_hold,
+                    now,
+                ),
+                active: false,
+                scheduled_at: None,
+                fence_durability: None,
+                answers: Box::default(),
+            }),
+            changed: Notify::new(),
+        }
+    }
+
+    /// Records that the caller has the lock. The watchdog extends it only from now on.
+    pub(crate) fn activate(&self) {
+        self.trace.held(self.fence_may_repeat);
+        self.core.queue.begin_hold(&self.claim.keys);
+        let mut inner = lock(&self.inner);
+        inner.active = true;
+        let loss = inner
+            .hold
+            .loss()
+            .or(self.core.has_failed().then_some(Loss::WatchdogDied));
+        drop(inner);
+        if let Some(loss) = loss {
+            self.lose(loss);
+        }
+    }
+
+    pub(super) fn is_active(&self) -> bool {
+        lock(&self.inner).active
+    }
+
+    pub(crate) fn is_held(&self) -> bool {
+        !self.core.is_forked() && self.is_held_at(clock::now())
+    }
+
+    pub(super) fn is_held_at(&self, now: Moment) -> bool {
+        self.update(|hold| hold.is_held(now))
+    }
+
+    pub(crate) fn remaining(&self) -> Duration {
+        if self.core.is_forked() {
+            return Duration::ZERO;
+        }
+        self.update(|hold| hold.remaining(clock::now()))
+    }
+
+    /// Whether the lock is held with more than `validity` left.
+    pub(crate) fn has_more_than(&self, validity: Duration) -> bool {
+        let (inner, now) = (lock(&self.inner), clock::now());
+        inner.hold.is_held(now) && inner.hold.remaining(now) > validity
+    }
+
+    pub(crate) fn valid_until(&self) -> Moment {
+        self.update(|hold| hold.valid_until())
+    }
+
+    pub(crate) fn lease(&self) -> Lease {
+        self.update(|hold| *hold.lease())
+    }
+
+    /// Whether the holder has released the lock or handed it over.
+    pub(crate) fn is_ended(&self) -> bool {
+        self.update(|hold| hold.is_ended())
+    }
+
+    /// Whether the maximum hold time allows another extension.
+    pub(crate) fn may_extend(&self) -> bool {
+        self.update(|hold| hold.may_extend(clock::now()))
+    }
+
+    /// How many masters have confirmed the lock, late grants and repairs included.
+    pub(crate) fn grants(&self) -> usize {
+        if self.core.is_forked() {
+            0
+        } else {
+            self.claim.granted.get().len()
+        }
+    }
+
+    pub(crate) fn fence_durability(&self) -> Option<usize> {
+        lock(&self.inner).fence_durability
+    }
+
+    pub(super) fn set_fence_durability(&self, durability: Option<usize>) {
+        lock(&self.inner).fence_durability = durability;
+    }
+
+    pub(crate) fn loss(&self) -> Option<Loss> {
+        if self.core.is_forked() {
+            return Some(Loss::Forked);
+        }
+        self.update(|hold| hold.poll_loss(clock::now()))
+            .inspect(|_| self.claim.end())
+    }
+
+    /// Each master's last answer since extensions began to fail; empty while they succeed.
+    pub(crate) fn last_answers(&self) -> Vec<MasterAnswer> {
+        if self.core.is_forked() {
+            return Vec::new();
+        }
+        self.core.label(lock(&self.inner).answers.to_vec())
+    }
+
+    /// The error for a lock that is no longer held.
+    pub(crate) fn lost_error(&self) -> Error {
+        let loss = self.loss().unwrap_or_else(|| {
+            if self.is_ended() {
+                Loss::LetGo
+            } else {
+                Loss::Expired
+            }
+        });
+        Error::lost(loss, &self.resources, self.last_answers())
+    }
+
+    /// Waits until the lock is lost. Never returns if it is released first.
+    pub(crate) async fn lost(&self) -> Loss {
+        loop {
+            let changed = self.changed.notified();
+            if let Some(loss) = self.loss() {
+                return loss;
+            }
+            changed.await;
+        }
+    }
+
+    /// Waits until the validity has moved beyond `seen`, or the lock is lost or released.
+    pub(crate) async fn moved(&self, seen: Moment) {
+        loop {
+            let changed = self.changed.notified();
+            if self.loss().is_some() || self.valid_until() > seen || self.is_ended() {
+                return;
+            }
+            changed.await;
+        }
+    }
+
+    /// Marks the lock as lost for a reason outside the protocol.
+    pub(crate) fn lose(&self, loss: Loss) {
+        self.update(|hold| hold.lose(loss));
+        self.announce_loss(loss, None);
+    }
+
+    /// Returns what the watchdog must do now, and announces a loss.
+    pub(super) fn poll(&self, now: Moment) -> HoldAction {
+        let (action, due) = self.update(|hold| (hold.poll(now), hold.lose_at()));
+        if let HoldAction::Lose(loss) = action {
+            self.announce_loss(loss, Some(due));
+        }
+        action
+    }
+
+    pub(super) fn handle_extension(&self, outcome: ExtendOutcome, by: By, now: Moment) {
+        self.update(|hold| match by {
+            By::Watchdog => hold.handle_extension(outcome, now),
+            By::Hand => hold.handle_extension_by_hand(outcome, now),
+        });
+        self.trace
+            .extended(outcome, by, now.until(self.valid_until()));
+        self.changed.notify_waiters();
+    }
+
+    /// Stores a round's answers. A master that has not answered yet keeps its previous answer.
+    pub(super) fn record_answers(&self, mut answers: Vec<Answer>) {
+        let mut inner = lock(&self.inner);
+        if self.claim.is_ended() && !inner.answers.is_empty() {
+            return;
+        }
+        for (answer, previous) in answers.iter_mut().zip(&inner.answers) {
+            if matches!(answer, Answer::Unanswered) {
+                answer.clone_from(previous);
+            }
+        }
+        inner.answers = answers.into();
+    }
+
+    /// Replaces the lock's key in the watchdog's timetable, and returns the previous one.
+    pub(super) fn reschedule(&self, due: Option<Moment>) -> Option<Moment> {
+        std::mem::replace(&mut lock(&self.inner).scheduled_at, due)
+    }
+
+    /// Ends the hold: no extension or repair is written after this.
+    pub(super) fn end(&self) {
+        self.claim.end();
+        let (ttl, loss) = self.update(|hold| {
+            hold.end();
+            (hold.lease().ttl(), hold.loss())
+        });
+        if let Some(loss) = loss {
+            self.trace.lost(loss, None, self.last_answers());
+        }
+        self.trace.ended(ttl, None);
+        self.changed.notify_waiters();
+    }
+
+    /// Lets the next local waiter try.
+    pub(super) fn leave_queue(&self) {
+        if std::mem::take(&mut lock(&self.inner).active) {
+            self.core.queue.end_hold(&self.claim.keys);
+        }
+    }
+
+    pub(super) fn update<T>(&self, change: impl FnOnce(&mut Hold) -> T) -> T {
+        change(&mut lock(&self.inner).hold)
+    }
+
+    fn announce_loss(&self, loss: Loss, due: Option<Moment>) {
+        self.claim.end();
+        self.trace.lost(loss, due, self.last_answers());
+        self.changed.notify_waiters();
+        self.leave_queue();
+    }
+}

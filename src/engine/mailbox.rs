@@ -1,0 +1,49 @@
+//! Events for one waiter, from the subscribers and from the local wait queue.
+
+use crate::master::Release;
+use crate::sys::lock;
+use std::sync::Mutex;
+use tokio::sync::Notify;
+
+/// Further release notifications are dropped; the waiter has long been woken.
+const MAX_UNREAD: usize = 64;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum WaiterEvent {
+    /// This master will publish the next release to us.
+    Subscribed(usize),
+    /// It no longer will.
+    Unsubscribed(usize),
+    /// This master published a release.
+    Released(usize, Release),
+    /// This handle released the lock, and the deletes are queued.
+    ReleasedLocally,
+    /// The head of the queue changed, or the handle was closed.
+    Recheck,
+}
+
+#[derive(Default)]
+pub(crate) struct Mailbox {
+    events: Mutex<Vec<WaiterEvent>>,
+    posted: Notify,
+}
+
+impl Mailbox {
+    pub(super) fn post(&self, event: WaiterEvent) {
+        let mut events = lock(&self.events);
+        if events.len() < MAX_UNREAD || !matches!(event, WaiterEvent::Released(..)) {
+            events.push(event);
+        }
+        drop(events);
+        self.posted.notify_one();
+    }
+
+    pub(crate) fn take(&self) -> Vec<WaiterEvent> {
+        std::mem::take(&mut *lock(&self.events))
+    }
+
+    /// Waits until an event has been posted since the previous wait.
+    pub(crate) async fn posted(&self) {
+        self.posted.notified().await;
+    }
+}

@@ -1,0 +1,309 @@
+//! First-come, first-served queues of one handle's waiters, one per key (R12).
+//!
+//! Only the head of a queue asks the masters. A waiter for several keys goes when no earlier waiter
+//! blocks any of them, and then blocks only the keys that it is asking or waiting for. Otherwise it
+//! could keep a free key from the very task whose lock it waits for.
+//!
+//! Callers use the queues directly, so that any number of waiters costs the engine thread nothing.
+//!
+//! Invariants:
+//! 1. Waiters are numbered in order of arrival, and wait only for lower numbers.
+//! 2. A waiter is notified as soon as it becomes a head.
+//! 3. Entering and leaving do not visit the other waiters.
+
+use super::mailbox::{Mailbox, WaiterEvent};
+use crate::error::Error;
+use crate::master::{Key, Keys};
+use crate::sys::lock;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::{Arc, Mutex};
+
+#[derive(Default)]
+pub(crate) struct WaitQueues(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    next_id: u64,
+    waiters: BTreeMap<u64, Waiter>,
+    lines: BTreeMap<Key, Line>,
+    /// How often this handle holds each key; more than once only until a loss is announced.
+    holds: BTreeMap<Key, usize>,
+}
+
+struct Waiter {
+    keys: Keys,
+    mailbox: Arc<Mailbox>,
+    /// A multi-key waiter whose turn has not come.
+    parked: bool,
+    /// Its latest refusal, which the waiters behind it report as theirs.
+    refusal: Option<Error>,
+}
+
+/// The waiters for one key.
+#[derive(Default)]
+struct Line {
+    /// Single-key waiters, ascending.
+    singles: VecDeque<u64>,
+    /// Multi-key waiters that block this key.
+    sets: BTreeSet<u64>,
+    /// Multi-key waiters that an earlier waiter blocks here. Each is parked on one line only.
+    parked: BTreeSet<u64>,
+}
+
+/// A waiter's position. Dropping it leaves the queues.
+pub(crate) struct QueueEntry<'a> {
+    queues: &'a WaitQueues,
+    id: u64,
+    keys: Keys,
+    pub(crate) mailbox: Arc<Mailbox>,
+}
+
+/// The waiters ahead of a request, and the latest refusal of the first.
+#[derive(Default)]
+pub(crate) struct Ahead {
+    pub(crate) waiters: usize,
+    pub(crate) refusal: Option<Error>,
+}
+
+impl WaitQueues {
+    /// Joins the queues of `keys`.
+    pub(crate) fn enter(&self, keys: Keys) -> QueueEntry<'_> {
+        let mailbox = Arc::<Mailbox>::default();
+        let mut state = lock(&self.0);
+        let id = state.next_id;
+        state.next_id += 1;
+        let parked = match &keys {
+            Keys::One(key) => {
+                state.line(key).singles.push_back(id);
+                false
+            }
+            Keys::Set(_) => !state.admit_or_park(id, &keys),
+        };
+        state.waiters.insert(
+            id,
+            Waiter {
+                keys: keys.clone(),
+                mailbox: Arc::clone(&mailbox),
+                parked,
+                refusal: None,
+            },
+        );
+        QueueEntry {
+            queues: self,
+            id,
+            keys,
+            mailbox,
+        }
+    }
+
+    /// The waiters that a new request for `keys` would queue behind.
+    pub(crate) fn ahead(&self, keys: &Keys) -> Ahead {
+        lock(&self.0).ahead(keys, u64::MAX)
+    }
+
+    /// Those of `keys` that this handle holds.
+    pub(crate) fn held(&self, keys: &Keys) -> Vec<Key> {
+        lock(&self.0).held(keys)
+    }
+
+    pub(super) fn begin_hold(&self, keys: &Keys) {
+        let mut state = lock(&self.0);
+        for key in keys.iter() {
+            *state.holds.entry(Arc::clone(key)).or_default() += 1;
+        }
+    }
+
+    pub(super) fn end_hold(&self, keys: &Keys) {
+        let mut state = lock(&self.0);
+        for key in keys.iter() {
+            if let Some(count @ 2..) = state.holds.remove(key) {
+                state.holds.insert(Arc::clone(key), count - 1);
+            }
+        }
+        let heads: BTreeSet<u64> = keys.iter().filter_map(|key| state.first(key)).collect();
+        heads
+            .into_iter()
+            .for_each(|id| state.post(id, WaiterEvent::ReleasedLocally));
+    }
+
+    /// Makes every waiter check whether the handle is still open.
+    pub(super) fn wake_all(&self) {
+        for waiter in lock(&self.0).waiters.values() {
+            waiter.mailbox.post(WaiterEvent::Recheck);
+        }
+    }
+}
+
+impl Line {
+    /// The earliest waiter that blocks this key.
+    fn first(&self) -> Option<u64> {
+        self.singles
+            .front()
+            .into_iter()
+            .chain(self.sets.first())
+            .min()
+            .copied()
+    }
+
+    /// The earliest parked waiter, if this key no longer blocks it.
+    fn unblocked(&self) -> Option<u64> {
+        self.parked
+            .first()
+            .copied()
+            .filter(|id| self.first().is_none_or(|first| *id < first))
+    }
+}
+
+impl State {
+    fn line(&mut self, key: &Key) -> &mut Line {
+        self.lines.entry(Arc::clone(key)).or_default()
+    }
+
+    fn first(&self, key: &Key) -> Option<u64> {
+        self.lines.get(key)?.first()
+    }
+
+    fn held(&self, keys: &Keys) -> Vec<Key> {
+        keys.iter()
+            .filter(|key| self.holds.contains_key(*key))
+            .cloned()
+            .collect()
+    }
+
+    fn post(&self, id: u64, event: WaiterEvent) {
+        self.waiters[&id].mailbox.post(event);
+    }
+
+    /// Gives a multi-key waiter its turn and returns true, or parks it on a key that is blocked.
+    fn admit_or_park(&mut self, id: u64, keys: &Keys) -> bool {
+        if let Some(key) = keys
+            .iter()
+            .find(|key| self.first(key).is_some_and(|first| first < id))
+        {
+            self.line(key).parked.insert(id);
+            return false;
+        }
+        for key in keys.iter() {
+            self.line(key).sets.insert(id);
+        }
+        true
+    }
+
+    /// Makes waiter `id` block exactly `blocked` (sorted) of its `keys`, and promotes the next ones.
+    fn set_blocked(&mut self, id: u64, keys: &Keys, blocked: &[Key]) {
+        let mut opened = Vec::new();
+        for key in keys.iter() {
+            let line = self.line(key);
+            if blocked.binary_search(key).is_ok() {
+                line.sets.insert(id);
+                continue;
+            }
+            let was_first = line.first() == Some(id);
+            if let Ok(index) = line.singles.binary_search(&id) {
+                line.singles.remove(index);
+            }
+            line.sets.remove(&id);
+            line.parked.remove(&id);
+            if line.first().is_none() && line.parked.is_empty() {
+                self.lines.remove(key);
+            } else if was_first {
+                opened.push(key);
+            }
+        }
+        self.promote(&opened);
+    }
+
+    /// Notifies the new heads of lines whose first waiter has gone.
+    fn promote(&mut self, opened: &[&Key]) {
+        while let Some((id, key)) = opened
+            .iter()
+            .filter_map(|key| Some((self.lines[*key].unblocked()?, *key)))
+            .min()
+        {
+            self.line(key).parked.remove(&id);
+            if self.admit_or_park(id, &self.waiters[&id].keys.clone()) {
+                self.waiters
+                    .entry(id)
+                    .and_modify(|waiter| waiter.parked = false);
+                self.post(id, WaiterEvent::Recheck);
+            }
+        }
+        for key in opened {
+            match self.first(key) {
+                Some(id) if self.waiters[&id].keys.len() == 1 => {
+                    self.post(id, WaiterEvent::Recheck)
+                }
+                Some(_) => {}
+                None => drop(self.lines.remove(*key)),
+            }
+        }
+    }
+
+    fn ahead(&self, keys: &Keys, id: u64) -> Ahead {
+        let lines = || keys.iter().filter_map(|key| self.lines.get(key));
+        let singles: usize = lines()
+            .map(|line| line.singles.partition_point(|other| *other < id))
+            .sum();
+        let sets: BTreeSet<_> = lines().flat_map(|line| line.sets.range(..id)).collect();
+        let first = lines()
+            .filter_map(Line::first)
+            .min()
+            .filter(|first| *first < id);
+        Ahead {
+            waiters: singles + sets.len(),
+            refusal: first.and_then(|first| self.waiters[&first].refusal.clone()),
+        }
+    }
+}
+
+impl QueueEntry<'_> {
+    /// Whether it is this waiter's turn to ask the masters.
+    pub(crate) fn is_head(&self) -> bool {
+        let state = lock(&self.queues.0);
+        match &self.keys {
+            Keys::One(key) => state.first(key) == Some(self.id),
+            Keys::Set(_) => !state.waiters[&self.id].parked,
+        }
+    }
+
+    /// Whether this handle holds any of the keys. If so, the waiter now blocks only those.
+    pub(crate) fn waits_for_own(&self) -> bool {
+        let mut state = lock(&self.queues.0);
+        let held = state.held(&self.keys);
+        if self.keys.len() > 1 && !held.is_empty() {
+            state.set_blocked(self.id, &self.keys, &held);
+        }
+        !held.is_empty()
+    }
+
+    /// Blocks only `keys` (sorted) for later waiters, unless that is empty.
+    pub(crate) fn block(&self, keys: &[Key]) {
+        if self.keys.len() > 1 && !keys.is_empty() {
+            lock(&self.queues.0).set_blocked(self.id, &self.keys, keys);
+        }
+    }
+
+    pub(crate) fn ahead(&self) -> Ahead {
+        lock(&self.queues.0).ahead(&self.keys, self.id)
+    }
+
+    /// Shares this waiter's latest refusal with those behind it.
+    pub(crate) fn share(&self, refusal: &Error) {
+        let mut state = lock(&self.queues.0);
+        state
+            .waiters
+            .entry(self.id)
+            .and_modify(|waiter| waiter.refusal = Some(refusal.clone()));
+    }
+}
+
+impl Drop for QueueEntry<'_> {
+    fn drop(&mut self) {
+        let mut state = lock(&self.queues.0);
+        state.set_blocked(self.id, &self.keys, &[]);
+        state.waiters.remove(&self.id);
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,106 @@
+//! The order of the wait queues, without a runtime or masters.
+
+use super::*;
+
+/// One key per letter.
+fn keys(names: &str) -> Keys {
+    Keys::of(names.bytes().map(|name| Key::from([name])).collect())
+}
+
+/// Whether the waiter was notified since the last call, which must mean that it is a head.
+fn promoted(entry: &QueueEntry<'_>) -> bool {
+    let notified = entry.mailbox.take().contains(&WaiterEvent::Recheck);
+    assert!(!notified || entry.is_head());
+    notified
+}
+
+#[test]
+fn waiters_are_served_in_order_whoever_gives_up() {
+    let queues = WaitQueues::default();
+    let [first, second, third, fourth] = ["a"; 4].map(|name| queues.enter(keys(name)));
+    assert!(first.is_head() && !second.is_head());
+    assert_eq!(fourth.ahead().waiters, 3);
+    drop(second);
+    assert!(!promoted(&first) && !promoted(&third));
+    assert_eq!(fourth.ahead().waiters, 2);
+    drop(first);
+    assert!(promoted(&third) && !promoted(&fourth));
+}
+
+#[test]
+fn a_set_goes_when_it_is_the_head_of_all_its_keys() {
+    let queues = WaitQueues::default();
+    let [a, b, both, same] = ["a", "b", "ab", "ab"].map(|names| queues.enter(keys(names)));
+    assert_eq!(both.ahead().waiters, 2);
+    drop(a);
+    assert!(!both.is_head());
+    drop(b);
+    assert!(promoted(&both) && !same.is_head());
+    assert_eq!(same.ahead().waiters, 1);
+    drop(both);
+    assert!(promoted(&same));
+}
+
+#[test]
+fn a_set_blocks_only_the_keys_that_it_waits_for() {
+    let queues = WaitQueues::default();
+    let [a, both, b] = ["a", "ab", "b"].map(|names| queues.enter(keys(names)));
+    assert!(b.is_head());
+    drop((b, a));
+    assert!(promoted(&both));
+    let [a, b] = ["a", "b"].map(|name| queues.enter(keys(name)));
+    assert!(!a.is_head() && !b.is_head());
+    both.block(keys("a").as_slice());
+    assert!(promoted(&b) && !promoted(&a));
+    both.block(keys("b").as_slice());
+    assert!(promoted(&a) && !b.is_head());
+    drop(both);
+    assert!(promoted(&b));
+}
+
+#[test]
+fn the_oldest_waiter_can_always_go_and_nothing_is_left_behind() {
+    let sets = ["ab", "bc", "ac", "b", "abc"];
+    for seed in 0..200_usize {
+        let queues = WaitQueues::default();
+        let mut open = Vec::new();
+        for step in 0..40 {
+            let dice = (seed * 31 + step * step * 7 + step) % 11;
+            if dice < 6 {
+                open.push(queues.enter(keys(sets[dice % sets.len()])));
+            } else if !open.is_empty() {
+                drop(open.remove(dice * seed % open.len()));
+            }
+            assert!(
+                open.first().is_none_or(QueueEntry::is_head),
+                "seed {seed}, step {step}"
+            );
+        }
+        drop(open);
+        let state = lock(&queues.0);
+        assert!(state.lines.is_empty() && state.waiters.is_empty());
+    }
+}
+
+#[test]
+fn only_the_head_hears_of_a_local_release() {
+    let queues = WaitQueues::default();
+    let [head, second] = ["a"; 2].map(|name| queues.enter(keys(name)));
+    queues.begin_hold(&keys("a"));
+    assert!(head.waits_for_own());
+    queues.end_hold(&keys("a"));
+    assert!(!head.waits_for_own());
+    assert_eq!(head.mailbox.take(), [WaiterEvent::ReleasedLocally]);
+    assert!(second.mailbox.take().is_empty());
+}
+
+#[test]
+fn later_waiters_report_the_refusal_of_the_head() {
+    let queues = WaitQueues::default();
+    let [head, second] = ["a"; 2].map(|name| queues.enter(keys(name)));
+    assert!(second.ahead().refusal.is_none());
+    head.share(&Error::closed("a sample"));
+    assert!(second.ahead().refusal.unwrap().is_closed());
+    assert!(head.ahead().refusal.is_none());
+    assert_eq!(queues.ahead(&keys("a")).waiters, 2);
+}

@@ -1,0 +1,212 @@
+//! Restores the fencing counters of restarted masters before their grants count again (R25).
+//!
+//! This happens per resource, when a fenced attempt first needs it. A restoration that is certain
+//! leaves a note on the master, so that other clients can trust the counter too.
+//!
+//! Invariants:
+//! 1. Only masters whose quarantine is over are restored, so every attempt from before the data
+//!    loss has ended.
+//! 2. A master counts only if it had the same admission from the start to the end of this step.
+
+mod found;
+
+use self::found::{Found, Plan};
+use super::Engine;
+use super::batch::{Command, Replay};
+use super::replies::{Replies, Reply};
+use crate::master::{Key, Keys, ask, counter_of, is_marker, look_at_marker, note_of, parse};
+use crate::quorum::{Members, Moment};
+use crate::sys::clock;
+use redis::Value;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The cache of restored counters is cleared at this size.
+const MAX_CACHED: usize = 65_536;
+/// How long a slow master is waited for once enough others have answered.
+const GRACE: Duration = Duration::from_millis(10);
+
+/// For each master and key: the admission that it was restored for, and whether tokens may repeat.
+pub(super) type RestoredCounters = BTreeMap<(usize, Key), (Arc<str>, bool)>;
+
+/// The state of some keys' counters across the masters.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Counters {
+    /// The masters whose grants may count in a fenced attempt.
+    pub(super) intact: Members,
+    /// Too many masters lost data at once, so a fencing token may have been issued before.
+    pub(super) may_repeat: bool,
+}
+
+impl Engine {
+    /// Restores the counters of `keys` on as many masters as possible within `timeout`.
+    ///
+    /// # Cancel safety
+    /// A dropped future may have raised counters, which is harmless.
+    pub(super) async fn restore_counters(&self, keys: &Keys, timeout: Duration) -> Counters {
+        let now = clock::now();
+        let voters = self.voters(now);
+        let admissions = (0..self.terms.masters)
+            .map(|master| self.admission.readmission(master))
+            .collect();
+        let run = Run {
+            engine: self,
+            keys,
+            admissions,
+            deadline: now.plus(timeout),
+            timeout,
+        };
+        let mut counters = Counters {
+            intact: voters,
+            may_repeat: false,
+        };
+        let mut trusted = voters;
+        for master in voters.iter() {
+            match run.cached(master) {
+                Some(false) => continue,
+                Some(true) => counters.may_repeat = true,
+                None => counters.intact.remove(master),
+            }
+            trusted.remove(master);
+        }
+        if counters.intact == voters {
+            return counters;
+        }
+        let found = run.read(voters, trusted).await;
+        for master in found.noted.iter() {
+            run.accept(master, false, &mut counters);
+        }
+        if let Some(plan) = found.plan() {
+            let lost = found.answered.without(counters.intact);
+            for master in run.raise(&plan, lost, &found).await.iter() {
+                run.accept(master, plan.may_repeat, &mut counters);
+            }
+        }
+        counters.intact = counters
+            .intact
+            .iter()
+            .filter(|master| run.is_unchanged(*master))
+            .collect();
+        counters
+    }
+}
+
+/// A restoration in progress.
+struct Run<'a> {
+    engine: &'a Engine,
+    keys: &'a Keys,
+    /// The admission of each master that may have lost its counters.
+    admissions: Vec<Option<Arc<str>>>,
+    deadline: Moment,
+    timeout: Duration,
+}
+
+impl Run<'_> {
+    fn is_unchanged(&self, master: usize) -> bool {
+        self.engine.admission.readmission(master) == self.admissions[master]
+    }
+
+    /// Whether this master's tokens may repeat, or `None` if it still needs restoring.
+    fn cached(&self, master: usize) -> Option<bool> {
+        let Some(admission) = &self.admissions[master] else {
+            return Some(false);
+        };
+        let cache = self.engine.restored.borrow();
+        self.keys.iter().try_fold(false, |any, key| {
+            let (restored_for, may_repeat) = cache.get(&(master, Arc::clone(key)))?;
+            (restored_for == admission).then_some(any || *may_repeat)
+        })
+    }
+
+    fn accept(&self, master: usize, may_repeat: bool, counters: &mut Counters) {
+        counters.intact.insert(master);
+        counters.may_repeat |= may_repeat;
+        let mut cache = self.engine.restored.borrow_mut();
+        if cache.len() + self.keys.len() > MAX_CACHED {
+            cache.clear();
+        }
+        if let Some(admission) = &self.admissions[master] {
+            let entry = |key| {
+                (
+                    (master, Arc::clone(key)),
+                    (Arc::clone(admission), may_repeat),
+                )
+            };
+            cache.extend(self.keys.iter().map(entry));
+        }
+    }
+
+    /// Reads the counters on all `voters`, and the notes on those that are not `trusted`.
+    async fn read(&self, voters: Members, trusted: Members) -> Found {
+        let engine = self.engine;
+        let markers: Vec<_> = (0..engine.terms.masters)
+            .map(|master| engine.admission.expected_marker(master))
+            .collect();
+        let mut replies = Replies::new(self.timeout);
+        for master in voters.iter() {
+            let counters = self.keys.iter().map(|key| counter_of(key));
+            let notes = self
+                .keys
+                .iter()
+                .filter(|_| !trusted.contains(master))
+                .map(|key| note_of(key));
+            let reads = counters.chain(notes).map(|key| ask(&[b"GET", &key]));
+            let reads = reads.chain(markers[master].as_ref().map(|_| look_at_marker()));
+            engine.connections[master].send(
+                Command::Many(reads.collect()),
+                Replay::Never,
+                replies.responder(),
+            );
+        }
+        let mut found = Found::new(engine.terms.masters, self.keys.len(), trusted);
+        let mut deadline = self.deadline;
+        while let Some(Reply { master, result, .. }) = replies.next(deadline).await {
+            let Ok(Value::Array(mut values)) = result else {
+                continue;
+            };
+            if let Some(marker) = &markers[master]
+                && !values
+                    .pop()
+                    .is_some_and(|stored| is_marker(&stored, marker))
+            {
+                engine.recheck_admission(master);
+                continue;
+            }
+            found.hear(master, &values, self.admissions[master].as_ref());
+            if let Some(plan) = found.plan() {
+                // If tokens may repeat, the highest surviving counter is worth a longer wait.
+                let wait = if plan.may_repeat {
+                    self.timeout / 2
+                } else {
+                    GRACE
+                };
+                deadline = deadline.min(clock::now().plus(wait));
+            }
+        }
+        found
+    }
+
+    /// Raises the counters on the `lost` masters, and returns those that confirmed it.
+    async fn raise(&self, plan: &Plan, lost: Members, found: &Found) -> Members {
+        let mut replies = Replies::new(self.timeout);
+        for master in lost.iter().filter(|master| self.is_unchanged(*master)) {
+            let note = self.admissions[master]
+                .as_deref()
+                .filter(|_| found.may_note.contains(master));
+            let command = Command::One(plan.raise(self.keys, note));
+            self.engine.connections[master].send(command, Replay::Never, replies.responder());
+        }
+        let (mut raised, mut deadline) = (Members::NONE, self.deadline);
+        loop {
+            if found.answered.without(lost).len() + raised.len() >= self.engine.terms.quorum() {
+                deadline = deadline.min(clock::now().plus(GRACE));
+            }
+            match replies.next(deadline).await {
+                Some(reply) if parse::raised(&reply.result).is_ok() => raised.insert(reply.master),
+                Some(_) => {}
+                None => return raised,
+            }
+        }
+    }
+}

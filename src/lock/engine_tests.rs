@@ -1,0 +1,162 @@
+//! Tests that need to stall or break the engine thread.
+
+use crate::{ErrorKind, Loss, Redlock, Released};
+use futures_util::future::join_all;
+use quorumlock_masters::{Fleet, Network, Server, eventually};
+use std::sync::mpsc;
+use std::time::Duration;
+
+const fn secs(seconds: u64) -> Duration {
+    Duration::from_secs(seconds)
+}
+
+/// Blocks the engine thread until the result is dropped.
+fn stall(redlock: &Redlock) -> mpsc::Sender<()> {
+    let (resume, resumed) = mpsc::channel();
+    redlock.core().submit(move |_| resumed.recv().unwrap_or(()));
+    resume
+}
+
+/// Runs `calls` so that the engine finds them all queued at once.
+async fn together<F: Future>(redlock: &Redlock, calls: impl Iterator<Item = F>) -> Vec<F::Output> {
+    let stalled = stall(redlock);
+    tokio::join!(biased; tokio::task::unconstrained(join_all(calls)), async { drop(stalled) }).0
+}
+
+#[tokio::test]
+async fn a_panic_loses_every_lock_and_closes_the_handle() {
+    let fleet = Fleet::start(3);
+    let redlock = Redlock::connect(fleet.urls()).await.unwrap();
+    let guard = redlock.lock("a").acquire().await.unwrap();
+    assert!(
+        redlock
+            .core()
+            .call::<()>(async |_| panic!("on purpose"))
+            .await
+            .is_err()
+    );
+    assert_eq!(guard.lost().await, Loss::WatchdogDied);
+    let error = redlock.lock("b").try_acquire().await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Closed, "{error}");
+    drop(guard);
+    fleet.assert_no_key("a", secs(10));
+}
+
+#[tokio::test]
+async fn a_guard_expires_on_time_while_the_engine_is_stuck() {
+    let server = Server::start();
+    let redlock = Redlock::connect([server.url()]).await.unwrap();
+    let guard = redlock.lock("a").ttl(secs(1)).acquire().await.unwrap();
+    let _stalled = stall(&redlock);
+    assert!(eventually(secs(10), || !server.exists("a")));
+    assert_eq!(
+        (guard.is_held(), guard.loss()),
+        (false, Some(Loss::Expired))
+    );
+}
+
+#[tokio::test]
+async fn case_09_an_attempt_cancelled_before_it_is_written_sends_nothing() {
+    let network = Network::start(3);
+    let redlock = Redlock::connect(network.relay_urls()).await.unwrap();
+    let stalled = stall(&redlock);
+    assert!(futures_util::FutureExt::now_or_never(redlock.lock("a").acquire()).is_none());
+    drop(stalled);
+    redlock.status("a").await.unwrap();
+    assert!(
+        network
+            .relays
+            .iter()
+            .all(|relay| relay.log_of("SET").is_empty())
+    );
+}
+
+/// More locks than a connection's backlog holds, as after a pause of the host.
+#[tokio::test]
+async fn locks_that_are_all_due_at_once_are_extended_in_shared_scripts() {
+    const LOCKS: usize = 5_000;
+    let network = Network::start(1);
+    let builder = Redlock::builder()
+        .masters(network.relay_urls())
+        .attempt_timeout(secs(20));
+    let redlock = builder.longest_ttl(secs(600)).connect().await.unwrap();
+    let acquire = async |index: usize| {
+        redlock
+            .lock(index.to_string())
+            .ttl(secs(600))
+            .acquire()
+            .await
+            .unwrap()
+    };
+    let guards = join_all((0..LOCKS).map(acquire)).await;
+    let locks: Vec<_> = guards
+        .iter()
+        .map(|guard| std::sync::Arc::clone(guard.state()))
+        .collect();
+    let latest = locks.iter().map(|lock| lock.valid_until()).max().unwrap();
+    redlock
+        .core()
+        .submit(move |engine| locks.iter().for_each(|lock| engine.request_repair(lock)));
+    // A failed extension would be retried only after 30 s.
+    assert!(eventually(secs(25), || guards
+        .iter()
+        .all(|guard| guard.state().valid_until() > latest)));
+    assert!(network.relays[0].log_of("EVAL").len() < LOCKS / 10);
+}
+
+#[tokio::test]
+async fn one_bad_key_does_not_fail_its_neighbours() {
+    let server = Server::start();
+    let builder = Redlock::builder()
+        .master(server.url())
+        .attempt_timeout(secs(20));
+    let redlock = builder.connect().await.unwrap();
+    for kinds in [
+        ["a:good", "a:list", "a:stolen"],
+        ["b:good", "b:list", "forbidden"],
+    ] {
+        server
+            .command(&["ACL", "SETUSER", "default", "allkeys"])
+            .unwrap();
+        let names: Vec<String> = (0..300)
+            .map(|index| format!("{}{index}", kinds[index % 3]))
+            .collect();
+        let guards = join_all(
+            names
+                .iter()
+                .map(async |name| redlock.lock(name).acquire().await.unwrap()),
+        )
+        .await;
+        for names in names.chunks(3) {
+            let spoil = "redis.call('DEL',KEYS[1]) redis.call('LPUSH',KEYS[1],1) redis.call('SET',KEYS[2],1)";
+            server
+                .command(&["EVAL", spoil, "2", &names[1], &names[2]])
+                .unwrap();
+        }
+        server
+            .command(&[
+                "ACL",
+                "SETUSER",
+                "default",
+                "resetkeys",
+                "~?:*",
+                "~quorumlock:*",
+            ])
+            .unwrap();
+        let extended = together(&redlock, guards.iter().map(|guard| guard.extend(secs(40)))).await;
+        assert!(server.pttl(&names[297]).unwrap() > secs(30));
+        let released = together(&redlock, guards.iter().map(|guard| guard.release())).await;
+        for (name, (extended, released)) in names.iter().zip(extended.into_iter().zip(released)) {
+            let expected = match name {
+                _ if name.contains("good") => Some(Released::WasOurs),
+                _ if name.contains("forbidden") => None,
+                _ => Some(Released::NoLongerOurs),
+            };
+            assert_eq!(
+                (extended.is_ok(), released.ok()),
+                (name.contains("good"), expected),
+                "{name}"
+            );
+        }
+    }
+}

@@ -1,0 +1,209 @@
+//! The commands that make up one kind of lock on one master.
+//!
+//! The engine handles quorums, validity, rollback and retries for any [`Primitive`].
+//!
+//! Invariants:
+//! 1. A plain acquisition of one key is exactly `SET key token NX PX ttl` (R6).
+//! 2. Every delete compares the token, and is self-contained: never a script's hash (R9, R21).
+//! 3. An extension never shortens an expiry and never creates a key (R16).
+//! 4. An operation on several keys is one script: all of them or none (R20).
+
+use super::parse::{self, Acquired};
+use super::scripts::Script;
+use super::{Fault, Keys, channel, counter_of};
+use crate::quorum::Token;
+use redis::{Cmd, Pipeline, Value};
+
+/// The command by which a server compares and deletes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Abilities {
+    /// `DELIFEQ key value`, since Valkey 9.
+    DelIfEq,
+    /// `DELEX key IFEQ value`, since Redis 8.4.
+    DelEx,
+    /// A script, on any server.
+    Script,
+}
+
+/// Whether a delete publishes a release notification.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum NotifyMode {
+    /// A rollback: the lock was never held.
+    Silent,
+    Publish,
+    /// Also lets a sole subscriber know that it is the only one. One master does this for all.
+    PublishCounted,
+}
+
+/// One kind of lock.
+pub(crate) trait Primitive: Sync {
+    /// Takes the keys if they are free.
+    fn acquire(&self, keys: &Keys, token: &Token, ttl_ms: u64) -> Cmd;
+
+    /// Parses the reply to [`acquire`](Self::acquire).
+    fn parse(&self, reply: &Result<Value, Fault>, keys: &Keys) -> Result<Acquired, Fault> {
+        parse::acquired(reply, keys)
+    }
+
+    /// Extends the keys if they are ours. [`parse::extend`] reads the reply.
+    fn extend(&self, keys: &Keys, token: &Token, ttl_ms: u64) -> Cmd;
+
+    /// Recreates the missing keys of a held lock. [`parse::acquired`] reads the reply.
+    fn repair(&self, keys: &Keys, token: &Token, ttl_ms: u64) -> Cmd;
+
+    /// Appends the commands that delete the keys if they are ours. [`parse::delete`] reads the
+    /// first reply.
+    fn release(
+        &self,
+        keys: &Keys,
+        token: &Token,
+        notify: NotifyMode,
+        server: Abilities,
+        out: &mut Pipeline,
+    );
+
+    /// Whether the lock is one key that holds just the token, as the batch scripts require.
+    fn is_batchable(&self) -> bool {
+        false
+    }
+}
+
+/// The primitive of an exclusive lock on `keys`.
+pub(crate) fn exclusive(keys: &Keys, fenced: bool) -> &'static dyn Primitive {
+    match (keys, fenced) {
+        (Keys::One(_), false) => &Single,
+        (Keys::One(_), true) => &Fenced(Single, Script::AcquireFenced),
+        (Keys::Set(_), false) => &Multi,
+        (Keys::Set(_), true) => &Fenced(Multi, Script::AcquireAllFenced),
+    }
+}
+
+/// One key, compatible with every other Redlock client.
+struct Single;
+
+impl Primitive for Single {
+    fn acquire(&self, keys: &Keys, token: &Token, ttl_ms: u64) -> Cmd {
+        let mut cmd = Cmd::with_capacity(6, keys.bytes() + 48);
+        cmd.arg("SET").arg(keys.first()).arg(token.as_str());
+        cmd.arg("NX").arg("PX").arg(ttl_ms);
+        cmd
+    }
+
+    fn extend(&self, keys: &Keys, token: &Token, ttl_ms: u64) -> Cmd {
+        with_lease(Script::Extend.eval(keys.iter()), token, ttl_ms)
+    }
+
+    fn repair(&self, keys: &Keys, token: &Token, ttl_ms: u64) -> Cmd {
+        self.acquire(keys, token, ttl_ms)
+    }
+
+    fn release(
+        &self,
+        keys: &Keys,
+        token: &Token,
+        notify: NotifyMode,
+        server: Abilities,
+        out: &mut Pipeline,
+    ) {
+        let (key, token) = (keys.first(), token.as_str());
+        let eval = |script: Script| script.eval(keys.iter());
+        match (server, notify) {
+            (Abilities::DelIfEq, _) => out.cmd("DELIFEQ").arg(key),
+            (Abilities::DelEx, _) => out.cmd("DELEX").arg(key).arg("IFEQ"),
+            (Abilities::Script, NotifyMode::Silent) => out.add_command(eval(Script::Delete)),
+            (Abilities::Script, NotifyMode::Publish) => out.add_command(eval(Script::Release)),
+            (Abilities::Script, NotifyMode::PublishCounted) => {
+                out.add_command(eval(Script::ReleaseCounted))
+            }
+        }
+        .arg(token);
+        match (server, notify) {
+            (Abilities::Script, _) | (_, NotifyMode::Silent) => return,
+            (_, NotifyMode::Publish) => out.cmd("PUBLISH").arg(channel(key)),
+            (_, NotifyMode::PublishCounted) => out.add_command(eval(Script::PublishCounted)),
+        }
+        .arg(token);
+    }
+
+    fn is_batchable(&self) -> bool {
+        true
+    }
+}
+
+/// Several keys as one lock.
+struct Multi;
+
+impl Primitive for Multi {
+    fn acquire(&self, keys: &Keys, token: &Token, ttl_ms: u64) -> Cmd {
+        with_lease(Script::AcquireAll.eval(keys.iter()), token, ttl_ms)
+    }
+
+    fn extend(&self, keys: &Keys, token: &Token, ttl_ms: u64) -> Cmd {
+        with_lease(Script::ExtendAll.eval(keys.iter()), token, ttl_ms)
+    }
+
+    fn repair(&self, keys: &Keys, token: &Token, ttl_ms: u64) -> Cmd {
+        with_lease(Script::RepairAll.eval(keys.iter()), token, ttl_ms)
+    }
+
+    fn release(
+        &self,
+        keys: &Keys,
+        token: &Token,
+        notify: NotifyMode,
+        _: Abilities,
+        out: &mut Pipeline,
+    ) {
+        out.add_command(Script::DeleteAll.eval(keys.iter()))
+            .arg(token.as_str());
+        if notify != NotifyMode::Silent {
+            out.arg("publish");
+        }
+    }
+}
+
+/// A lock that is acquired by a script which also increments each key's fencing counter.
+struct Fenced<P>(P, Script);
+
+impl<P: Primitive> Primitive for Fenced<P> {
+    fn acquire(&self, keys: &Keys, token: &Token, ttl_ms: u64) -> Cmd {
+        let counters = keys.iter().map(|key| counter_of(key).into());
+        with_lease(
+            self.1.eval(keys.iter().cloned().chain(counters)),
+            token,
+            ttl_ms,
+        )
+    }
+
+    fn parse(&self, reply: &Result<Value, Fault>, keys: &Keys) -> Result<Acquired, Fault> {
+        parse::counted(reply, keys)
+    }
+
+    fn extend(&self, keys: &Keys, token: &Token, ttl_ms: u64) -> Cmd {
+        self.0.extend(keys, token, ttl_ms)
+    }
+
+    fn repair(&self, keys: &Keys, token: &Token, ttl_ms: u64) -> Cmd {
+        self.0.repair(keys, token, ttl_ms)
+    }
+
+    fn release(
+        &self,
+        keys: &Keys,
+        token: &Token,
+        notify: NotifyMode,
+        server: Abilities,
+        out: &mut Pipeline,
+    ) {
+        self.0.release(keys, token, notify, server, out);
+    }
+
+    fn is_batchable(&self) -> bool {
+        self.0.is_batchable()
+    }
+}
+
+fn with_lease(mut cmd: Cmd, token: &Token, ttl_ms: u64) -> Cmd {
+    cmd.arg(token.as_str()).arg(ttl_ms);
+    cmd
+}

@@ -1,0 +1,87 @@
+//! The Lua scripts in `lua/`, and their calling conventions.
+//!
+//! Scripts are sent as text with every call, so that none depends on the server's script cache.
+//! That is why they are documented here and not in their files. Each declares every key it touches.
+
+use redis::Cmd;
+
+macro_rules! scripts {
+    ($($(#[$doc:meta])* $name:ident = $file:literal,)*) => {
+        /// One of the scripts that the client sends.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub(crate) enum Script {
+            $($(#[$doc])* $name,)*
+        }
+
+        impl Script {
+            pub(super) fn text(self) -> &'static str {
+                match self {
+                    $(Self::$name => include_str!(concat!("lua/", $file, ".lua")),)*
+                }
+            }
+
+            /// Identifies a script by its text, for the in-memory master.
+            #[cfg(feature = "testing")]
+            pub(super) fn of(text: &[u8]) -> Option<Self> {
+                [$(Self::$name),*].into_iter().find(|script| script.text().as_bytes() == text)
+            }
+        }
+    };
+}
+
+scripts! {
+    /// KEYS: locks. ARGV: token, TTL. Returns 0, or the one-based index of a conflicting key.
+    /// Redis does not roll scripts back, so it deletes what it has set when a SET fails.
+    AcquireAll = "acquire_all",
+    /// KEYS: lock, counter. ARGV: token, TTL. Returns the new counter, or nil. If INCR fails, the
+    /// key stays until the client rolls it back.
+    AcquireFenced = "acquire_fenced",
+    /// KEYS: locks, then counters. ARGV: token, TTL. Returns the new counters, or the one-based
+    /// index of a conflicting key.
+    AcquireAllFenced = "acquire_all_fenced",
+    /// As `AcquireAll`, but a key that already holds the token is extended.
+    RepairAll = "repair_all",
+    /// KEYS: lock. ARGV: token, TTL. Returns 1 if extended, 0 if foreign, -1 if missing.
+    Extend = "extend",
+    /// As `Extend`, for all keys or none. A foreign key outweighs a missing one.
+    ExtendAll = "extend_all",
+    /// `Extend` for unrelated locks. ARGV: token and TTL per key. Returns a result or error per key.
+    ExtendBatch = "extend_batch",
+    /// KEYS: lock. ARGV: token. Returns 1 if deleted, otherwise 0.
+    Delete = "delete",
+    /// As `Delete`, then publishes the token. A failed PUBLISH does not change the result.
+    Release = "release",
+    /// As `Delete`, then `PublishCounted`.
+    ReleaseCounted = "release_counted",
+    /// KEYS: lock. ARGV: token. Counts subscribers with an empty message, then publishes the token,
+    /// followed by `!` if there is only one.
+    PublishCounted = "publish_counted",
+    /// KEYS: locks. ARGV: token, and any second value to publish. Deletes the keys that hold the
+    /// token, even if another key fails. Returns 1 if all did, otherwise 0.
+    DeleteAll = "delete_all",
+    /// `Delete` for unrelated locks. ARGV: a token per key, then a string with a `1` at the index
+    /// of each key whose release is published. Returns a result or error per key.
+    DeleteBatch = "delete_batch",
+    /// KEYS: locks, then counters. ARGV: token, then values. Returns 1 if all counters were raised,
+    /// 0 if a lock is not ours, -1 if a counter is not below its value.
+    Raise = "raise",
+    /// KEYS: counters. ARGV: values. Raises each lower counter. Returns 1 if all were, otherwise -1.
+    Spread = "spread",
+    /// KEYS: counters, then notes. ARGV: values, then the admission that each note records.
+    Restore = "restore",
+    /// Reads and updates the restart marker; see [`Order`](crate::quorum::Order).
+    Marker = "marker",
+}
+
+impl Script {
+    /// Starts an EVAL of this script. The caller appends the arguments.
+    pub(crate) fn eval<K: AsRef<[u8]>>(self, keys: impl Iterator<Item = K> + Clone) -> Cmd {
+        let count = keys.clone().count();
+        let mut cmd = Cmd::with_capacity(3 * count + 4, self.text().len() + 96 * count);
+        cmd.arg("EVAL").arg(self.text()).arg(count);
+        for key in keys {
+            cmd.arg(key.as_ref());
+        }
+        cmd
+    }
+}

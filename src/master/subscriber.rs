@@ -1,0 +1,160 @@
+//! The pub/sub connection to one master, which carries release notifications (R11).
+//!
+//! A notification is only a hint: it may be lost, and anyone may send one. It needs RESP3.
+
+use super::connect::config;
+use super::{Endpoint, Fault, FaultKind, Key, ask};
+use crate::quorum::number_of;
+use redis::aio::MultiplexedConnection;
+use redis::{PushInfo, PushKind, Value};
+use std::time::Duration;
+
+const CHANNEL: &[u8] = b"quorumlock:free:";
+
+/// The channel on which releases of `key` are published.
+pub(crate) fn channel(key: &[u8]) -> Vec<u8> {
+    [CHANNEL, key].concat()
+}
+
+/// An event on a pub/sub connection.
+#[derive(Debug)]
+pub(crate) enum Push {
+    Subscribed(Key),
+    Released(Key, Release),
+    Closed,
+}
+
+/// A release notification.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Release {
+    /// A hash of the released token, which is the same on all masters.
+    pub(crate) name: u64,
+    /// This master has no other subscriber.
+    pub(crate) alone: bool,
+}
+
+/// A pub/sub connection. Dropping it closes the socket.
+pub(crate) struct Subscriber {
+    connection: MultiplexedConnection,
+    timeout: Duration,
+}
+
+impl Subscriber {
+    /// Connects, and passes every event to `on_push`.
+    pub(crate) async fn connect(
+        endpoint: &Endpoint,
+        timeout: Duration,
+        on_push: impl Fn(Push) + Send + Sync + 'static,
+    ) -> Result<Self, Fault> {
+        let config = config(timeout).set_push_sender(move |push: PushInfo| {
+            if let Some(push) = parse_push(push) {
+                on_push(push);
+            }
+            Ok::<(), ()>(())
+        });
+        let connection = endpoint.open_subscriber(&config, timeout).await?;
+        Ok(Self {
+            connection,
+            timeout,
+        })
+    }
+
+    /// Subscribes to the releases of `key`, or unsubscribes.
+    pub(crate) async fn set_subscribed(&self, key: &[u8], subscribed: bool) -> Result<(), Fault> {
+        let cmd = ask(&[
+            if subscribed {
+                b"SUBSCRIBE"
+            } else {
+                b"UNSUBSCRIBE"
+            },
+            &channel(key),
+        ]);
+        let mut connection = self.connection.clone();
+        match tokio::time::timeout(self.timeout, connection.send_packed_command(&cmd)).await {
+            // A forbidden UNSUBSCRIBE only costs unread messages.
+            Ok(Ok(_)) if !subscribed => Ok(()),
+            Ok(reply) => reply
+                .and_then(Value::extract_error)
+                .map(drop)
+                .map_err(Fault::from_redis),
+            Err(_) => Err(Fault::new(FaultKind::Timeout)),
+        }
+    }
+}
+
+pub(crate) fn parse_push(push: PushInfo) -> Option<Push> {
+    let mut data = push.data.into_iter();
+    match push.kind {
+        PushKind::Disconnection => Some(Push::Closed),
+        PushKind::Subscribe => Some(Push::Subscribed(key_of(&data.next()?)?)),
+        PushKind::Message => {
+            let key = key_of(&data.next()?)?;
+            match data.next()? {
+                // One without content only counts who hears it.
+                Value::BulkString(payload) if !payload.is_empty() => {
+                    let token = payload.strip_suffix(b"!");
+                    let alone = token.is_some();
+                    let name = number_of(token.unwrap_or(&payload));
+                    Some(Push::Released(key, Release { name, alone }))
+                }
+                _ => None,
+            }
+        }
+        _ => None,
+    }
+}
+
+fn key_of(channel: &Value) -> Option<Key> {
+    match channel {
+        Value::BulkString(bytes) => bytes.strip_prefix(CHANNEL).map(Key::from),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn bulk(text: &[u8]) -> Value {
+        Value::BulkString(text.to_vec())
+    }
+
+    #[test]
+    fn a_message_names_its_key_and_its_release() {
+        let message = |channel: &[u8]| PushInfo {
+            kind: PushKind::Message,
+            data: vec![bulk(channel), bulk(b"token")],
+        };
+        match parse_push(message(&channel(b"a\xff:"))) {
+            Some(Push::Released(key, release)) => {
+                assert_eq!(&*key, b"a\xff:");
+                assert_eq!(release.name, number_of(b"token"));
+                assert!(!release.alone);
+            }
+            other => panic!("{other:?}"),
+        }
+        assert!(parse_push(message(b"another:channel")).is_none());
+        let mut other = message(&channel(b"a"));
+        other.data[1] = bulk(b"token!");
+        match parse_push(other.clone()) {
+            Some(Push::Released(_, release)) => {
+                let name = number_of(b"token");
+                assert_eq!(release, Release { name, alone: true });
+            }
+            other => panic!("{other:?}"),
+        }
+        other.data[1] = bulk(b"");
+        assert!(parse_push(other).is_none());
+    }
+
+    #[test]
+    fn odd_pushes_are_left_alone() {
+        for kind in [PushKind::Message, PushKind::Subscribe, PushKind::Invalidate] {
+            let push = PushInfo {
+                kind,
+                data: Vec::new(),
+            };
+            assert!(parse_push(push).is_none());
+        }
+    }
+}

@@ -1,0 +1,224 @@
+//! The deletes that one master has not yet acknowledged, and when to send each again (R9, R21).
+//!
+//! Invariants:
+//! 1. A delete is forgotten only when it is acknowledged, when its key must have expired, or when
+//!    [`MAX_UNSENT`] newer ones are waiting for a master that does not take them.
+//! 2. After a disconnect every delete is due at once.
+
+use super::{Mending, Moment};
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+/// Bounds the memory that an unavailable master costs. Older keys are left to their TTL.
+const MAX_UNSENT: usize = 16_384;
+/// How long beyond its TTL a key may live: a SET can arrive late, and a server's clock can be slow.
+const EXPIRY_GRACE: Duration = Duration::from_secs(1);
+/// The backoff after a transient error (BUSY, LOADING) starts here and doubles.
+const MIN_BACKOFF: Duration = Duration::from_millis(50);
+/// The backoff's cap, used at once after a permanent error (NOPERM).
+const MAX_BACKOFF: Duration = Duration::from_secs(2);
+
+/// The unacknowledged deletes of one master, identified by `K` and described by `T`.
+///
+/// While connected, drain [`poll_transmit`](Self::poll_transmit) before sending anything else, and
+/// report each reply. Call [`handle_time`](Self::handle_time) at [`next_retry`](Self::next_retry).
+#[derive(Clone, Debug)]
+pub struct CleanupQueue<K, T> {
+    entries: BTreeMap<K, Entry<T>>,
+    due: VecDeque<K>,
+    /// Rejected deletes, ordered by the end of their backoff.
+    deferred: VecDeque<(Moment, K)>,
+}
+
+#[derive(Clone, Debug)]
+struct Entry<T> {
+    delete: T,
+    expires: Moment,
+    rejections: u32,
+}
+
+impl<K, T> Default for CleanupQueue<K, T> {
+    fn default() -> Self {
+        Self {
+            entries: BTreeMap::new(),
+            due: VecDeque::new(),
+            deferred: VecDeque::new(),
+        }
+    }
+}
+
+impl<K: Copy + Ord, T> CleanupQueue<K, T> {
+    /// Queues a delete for a key that was last given this `ttl`.
+    pub fn push(&mut self, id: K, delete: T, ttl: Duration, now: Moment) {
+        let expires = now.plus(ttl).plus(EXPIRY_GRACE);
+        self.entries.insert(
+            id,
+            Entry {
+                delete,
+                expires,
+                rejections: 0,
+            },
+        );
+        self.due.push_back(id);
+    }
+
+    /// Returns the next delete to send, and records it as in flight.
+    pub fn poll_transmit(&mut self, now: Moment) -> Option<(K, &T)> {
+        loop {
+            let id = self.due.pop_front()?;
+            if self
+                .entries
+                .get(&id)
+                .is_some_and(|entry| entry.expires > now)
+            {
+                return self.entries.get(&id).map(|entry| (id, &entry.delete));
+            }
+            self.entries.remove(&id);
+        }
+    }
+
+    /// The master ran the delete, whether or not it found the key.
+    pub fn handle_acknowledged(&mut self, id: K) {
+        self.entries.remove(&id);
+    }
+
+    /// The master replied with an error. The delete is due again after a backoff.
+    pub fn handle_rejected(&mut self, id: K, class: Mending, now: Moment) {
+        let Some(entry) = self.entries.get_mut(&id) else {
+            return;
+        };
+        let backoff = match class {
+            Mending::Passing => MIN_BACKOFF.saturating_mul(1 << entry.rejections.min(10)),
+            Mending::Lasting => MAX_BACKOFF,
+        };
+        entry.rejections = entry.rejections.saturating_add(1);
+        let retry = now.plus(backoff.min(MAX_BACKOFF));
+        let index = self.deferred.partition_point(|(at, _)| *at <= retry);
+        self.deferred.insert(index, (retry, id));
+        if self.deferred.len() > MAX_UNSENT
+            && let Some((_, oldest)) = self.deferred.pop_front()
+        {
+            self.entries.remove(&oldest);
+        }
+    }
+
+    /// The reply proved nothing. The delete is due again at once.
+    pub fn handle_inconclusive(&mut self, id: K) {
+        self.due.push_back(id);
+    }
+
+    /// The connection ended, or an attempt to connect failed.
+    pub fn handle_disconnected(&mut self, now: Moment) {
+        self.entries.retain(|_, entry| entry.expires > now);
+        while self.entries.len() > MAX_UNSENT {
+            self.entries.pop_first();
+        }
+        self.deferred.clear();
+        self.due = self.entries.keys().copied().collect();
+    }
+
+    /// Ends the backoffs that are over.
+    pub fn handle_time(&mut self, now: Moment) {
+        let over = self.deferred.partition_point(|(at, _)| *at <= now);
+        self.due
+            .extend(self.deferred.drain(..over).map(|(_, id)| id));
+    }
+
+    /// Ends the backoff of the matching deletes, whose keys would deny a new acquisition.
+    pub fn expedite(&mut self, matches: impl Fn(&T) -> bool) {
+        self.deferred.retain(|(_, id)| {
+            let urgent = self
+                .entries
+                .get(id)
+                .is_some_and(|entry| matches(&entry.delete));
+            self.due.extend(urgent.then_some(*id));
+            !urgent
+        });
+    }
+
+    /// When the first backoff ends.
+    pub fn next_retry(&self) -> Option<Moment> {
+        self.deferred.front().map(|(at, _)| *at)
+    }
+
+    /// The deletes that are in a backoff.
+    pub fn rejected(&self) -> impl Iterator<Item = &T> {
+        let entries = self
+            .deferred
+            .iter()
+            .filter_map(|(_, id)| self.entries.get(id));
+        entries.map(|entry| &entry.delete)
+    }
+
+    /// The deletes whose keys may still exist.
+    pub fn pending(&self, now: Moment) -> impl Iterator<Item = &T> {
+        let live = self
+            .entries
+            .values()
+            .filter(move |entry| entry.expires > now);
+        live.map(|entry| &entry.delete)
+    }
+
+    /// How many deletes are ready to be sent.
+    pub fn due(&self) -> usize {
+        self.due.len()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(millis: u64) -> Moment {
+        Moment::from_nanos(millis * 1_000_000)
+    }
+
+    fn sent(queue: &mut CleanupQueue<usize, ()>, now: Moment) -> Vec<usize> {
+        queue.handle_time(now);
+        std::iter::from_fn(|| Some(queue.poll_transmit(now)?.0)).collect()
+    }
+
+    #[test]
+    fn resends_unacknowledged_deletes_after_a_disconnect_until_they_expire() {
+        let mut queue = CleanupQueue::default();
+        for (id, ttl) in [(0, 100), (1, 100), (2, 10)] {
+            queue.push(id, (), Duration::from_millis(ttl), at(0));
+        }
+        assert_eq!(sent(&mut queue, at(0)), [0, 1, 2]);
+        queue.handle_acknowledged(0);
+        assert!(sent(&mut queue, at(1)).is_empty());
+        queue.handle_disconnected(at(2));
+        assert_eq!(sent(&mut queue, at(1_010)), [1]);
+        assert_eq!(queue.pending(at(1_099)).count(), 1);
+        assert_eq!(queue.pending(at(1_100)).count(), 0);
+    }
+
+    #[test]
+    fn backs_off_after_rejections_unless_expedited() {
+        let mut queue = CleanupQueue::default();
+        queue.push(0, (), Duration::MAX, at(0));
+        for (now, class, retry) in [
+            (0, Mending::Passing, 50),
+            (50, Mending::Passing, 150),
+            (150, Mending::Lasting, 2_150),
+        ] {
+            assert_eq!(sent(&mut queue, at(now)), [0]);
+            queue.handle_rejected(0, class, at(now));
+            assert!(sent(&mut queue, at(retry - 1)).is_empty());
+            assert_eq!(queue.next_retry(), Some(at(retry)));
+        }
+        queue.expedite(|()| true);
+        assert_eq!(
+            (sent(&mut queue, at(151)), queue.next_retry()),
+            (vec![0], None)
+        );
+    }
+
+    #[test]
+    fn keeps_only_the_newest_deletes_for_an_unavailable_master() {
+        let mut queue = CleanupQueue::default();
+        (0..MAX_UNSENT + 5).for_each(|id| queue.push(id, (), Duration::MAX, at(0)));
+        queue.handle_disconnected(at(0));
+        assert!(sent(&mut queue, at(0)).into_iter().eq(5..MAX_UNSENT + 5));
+    }
+}

@@ -1,0 +1,16 @@
+//! What the client needs from the operating system: a clock, randomness and threads.
+
+pub(crate) mod clock;
+pub(crate) mod random;
+#[cfg(feature = "postgres")]
+mod thread;
+
+#[cfg(feature = "postgres")]
+pub(crate) use thread::OwnThread;
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// Locks a mutex and ignores poisoning, because cleanup must still run after a panic.
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

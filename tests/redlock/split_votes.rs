@@ -1,0 +1,101 @@
+//! Simultaneous single tries elect a winner, and the winner takes the masters that it missed.
+
+use crate::support::{ms, secs};
+use quorumlock::{ErrorKind, Redlock};
+use quorumlock_masters::{Fleet, Relay, Rule, eventually};
+
+async fn connect(urls: Vec<String>) -> Redlock {
+    let builder = Redlock::builder().masters(urls).longest_ttl(secs(600));
+    let redlock = builder
+        .attempt_timeout(secs(10))
+        .connect_timeout(secs(10))
+        .connect()
+        .await
+        .unwrap();
+    redlock.status("a").await.unwrap();
+    redlock
+}
+
+fn occupy(fleet: &Fleet, tokens: &[&str]) {
+    for (server, token) in fleet.iter().zip(tokens) {
+        server
+            .command(&["SET", "a", token, "PX", "600000"])
+            .unwrap();
+    }
+}
+
+/// Three hosts, each beside one master and 10 ms from the others.
+#[tokio::test]
+async fn every_one_of_a_thousand_ticks_has_a_winner() {
+    let fleet = Fleet::start(3);
+    let (mut hosts, mut relays) = (Vec::new(), Vec::new());
+    for host in 0..3 {
+        let mut urls = fleet.urls();
+        for master in (0..3).filter(|master| *master != host) {
+            let relay = Relay::to(fleet[master].address());
+            relay.both(Rule::Delay(ms(10)));
+            urls[master] = relay.url();
+            relays.push(relay);
+        }
+        hosts.push(connect(urls).await);
+    }
+    let mut jobs = tokio::task::JoinSet::new();
+    for job in 0..50 {
+        let hosts = hosts.clone();
+        jobs.spawn(async move {
+            for tick in 0..20 {
+                let attempt = |host: usize| hosts[host].lock(format!("{job}:{tick}")).try_acquire();
+                let results: [_; 3] = tokio::join!(attempt(0), attempt(1), attempt(2)).into();
+                assert_eq!(results.iter().flatten().count(), 1, "{results:?}");
+            }
+        });
+    }
+    jobs.join_all().await;
+    assert!(hosts.iter().any(|host| host.attempts().split > 0));
+}
+
+#[tokio::test]
+async fn a_holder_costs_one_attempt_and_a_lasting_split_is_named() {
+    let fleet = Fleet::start(3);
+    let redlock = connect(fleet.urls()).await;
+    occupy(&fleet, &["one", "one"]);
+    let error = redlock.lock("a").try_acquire().await.unwrap_err();
+    assert!(error.is_held() && !error.is_split(), "{error}");
+    assert_eq!(redlock.attempts().made, 1);
+
+    occupy(&fleet, &["one", "two"]);
+    for lock in [redlock.lock("a"), redlock.lock_all(["a", "b"]).fenced()] {
+        let error = lock.try_acquire().await.unwrap_err();
+        assert!(
+            error.is_split() && error.kind() == ErrorKind::Held,
+            "{error}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_holder_that_lost_a_master_is_not_a_split() {
+    let fleet = Fleet::start(3);
+    let redlock = connect(fleet.urls()).await;
+    occupy(&fleet, &["one", "one"]);
+    fleet[1].kill();
+    let error = redlock.lock("a").try_acquire().await.unwrap_err();
+    assert!(error.is_held() && !error.is_split(), "{error}");
+}
+
+/// The first regular extension is 200 s away.
+#[tokio::test]
+async fn a_winner_takes_the_masters_that_a_contender_rolled_back() {
+    let fleet = Fleet::start(5);
+    let redlock = connect(fleet.urls()).await;
+    occupy(&fleet, &["contender", "contender"]);
+    let guard = redlock.lock("a").ttl(secs(600)).acquire().await.unwrap();
+    redlock.status("a").await.unwrap();
+    assert_eq!(guard.grants(), 3);
+    for server in &fleet[..2] {
+        server.command(&["DEL", "a"]).unwrap();
+    }
+    assert!(eventually(secs(10), || guard.grants() == 5));
+    fleet[4].kill();
+    guard.extend(secs(1)).await.unwrap();
+}
