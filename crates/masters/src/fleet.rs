@@ -59,7 +59,7 @@ impl Fleet {
         if let ([_, _, .., last], Some(delay)) = (&mut servers[..], configured_delay()?) {
             let relay = Relay::try_to(last.address())?;
             relay.replace_lag(delay);
-            last.delay = Some(relay);
+            last.delay = Some(std::panic::AssertUnwindSafe(relay));
         }
         Ok(Self { servers })
     }

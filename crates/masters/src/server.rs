@@ -5,6 +5,7 @@
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::panic::AssertUnwindSafe;
 use std::path::Path;
 use std::sync::Mutex;
 use std::time::Duration;
@@ -34,7 +35,7 @@ pub struct Server {
     process: Mutex<Process>,
     folder: TempDir,
     /// Stands between clients and a delayed server. The harness's own commands bypass it.
-    pub(crate) delay: Option<Relay>,
+    pub(crate) delay: Option<AssertUnwindSafe<Relay>>,
 }
 
 impl Server {
@@ -68,7 +69,7 @@ impl Server {
     /// The port, the same after a restart.
     #[must_use]
     pub fn port(&self) -> u16 {
-        self.delay.as_ref().map_or(self.recipe.port, Relay::port)
+        self.delay.as_deref().map_or(self.recipe.port, Relay::port)
     }
 
     /// The address on loopback.
