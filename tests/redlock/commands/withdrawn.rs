@@ -1,8 +1,9 @@
 //! A SET that was not yet written when its attempt or hold ended is never written.
 
 use super::ms;
+use crate::support::calls;
 use quorumlock::{Redlock, Released, Restarts};
-use quorumlock_masters::{Fleet, Server};
+use quorumlock_masters::Fleet;
 use std::time::Duration;
 
 const TTL: Duration = Duration::from_secs(30);
@@ -34,12 +35,4 @@ async fn case_21_what_a_hung_master_never_took_is_withdrawn() {
     assert!(deleted >= set, "{deleted} deletes for {set} SETs");
     assert_eq!((calls(&fleet[0], "set"), calls(&fleet[1], "set")), (40, 40));
     assert_eq!(fleet.total_keys(), 0);
-}
-
-/// How often the server has run a command.
-fn calls(server: &Server, command: &str) -> u64 {
-    let stats = server.command(&["INFO", "commandstats"]).unwrap().text();
-    let head = format!("cmdstat_{command}:calls=");
-    let line = stats.lines().find_map(|line| line.strip_prefix(&*head));
-    line.map_or(0, |rest| rest.split(',').next().unwrap().parse().unwrap())
 }

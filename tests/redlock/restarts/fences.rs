@@ -26,7 +26,11 @@ async fn fenced(redlock: &Redlock) -> Guard {
 }
 
 /// Locks until this master has a restored counter; a single acquisition may be decided without it.
-async fn restore_counter(redlock: &Redlock, server: &Server) {
+async fn restore_counter(redlock: &Redlock, network: &Network, master: usize) {
+    // Restoration does not wait for a master that answers later than the others.
+    network.answers(quorumlock_masters::Rule::Delay(ms(25)));
+    network.relays[master].heal();
+    let server = &network[master];
     crate::support::completes(async {
         loop {
             let guard = fenced(redlock).await;
@@ -38,6 +42,7 @@ async fn restore_counter(redlock: &Redlock, server: &Server) {
         }
     })
     .await;
+    network.heal();
 }
 
 /// Restarts these masters, and waits until their votes count again.
@@ -103,7 +108,7 @@ async fn r25_a_lost_counter_gives_no_number_twice() {
     assert!(number.number() > 5, "{number}");
     assert!(!guard.fence_may_repeat());
     drop(guard);
-    restore_counter(&redlock, &fleet[0]).await;
+    restore_counter(&redlock, &fleet, 0).await;
     // It is whole from now on.
     let guard = fenced(&redlock).await;
     assert!(guard.fence().unwrap() > number);
@@ -161,16 +166,16 @@ async fn r25_who_is_let_in_during_a_restoration_counts_only_after_its_own() {
 /// may not note that on the master restores it all the same.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r25_restarts_one_after_the_other_do_not_make_numbers_repeat() {
-    let fleet = Fleet::start(3);
+    let fleet = Network::start(3);
     let mut last = None;
     for round in 0..3 {
-        let redlock = connect(&fleet.urls(), Restarts::Guarded, T).await;
+        let redlock = connect(&fleet.relay_urls(), Restarts::Guarded, T).await;
         let guard = fenced(&redlock).await;
         assert!(!guard.fence_may_repeat(), "after {round} restarts");
         assert!(guard.fence() > last, "after {round} restarts");
         last = guard.fence();
         drop(guard);
-        restore_counter(&redlock, &fleet[(round + 2) % 3]).await;
+        restore_counter(&redlock, &fleet, (round + 2) % 3).await;
         restart(&fleet, &redlock, &[round]).await;
     }
     let no_notes = [
@@ -181,8 +186,8 @@ async fn r25_restarts_one_after_the_other_do_not_make_numbers_repeat() {
     ];
     let user = [&["ACL", "SETUSER", "default"][..], &no_notes].concat();
     fleet[2].command(&user).unwrap();
-    let redlock = connect(&fleet.urls(), Restarts::Guarded, T).await;
-    restore_counter(&redlock, &fleet[2]).await;
+    let redlock = connect(&fleet.relay_urls(), Restarts::Guarded, T).await;
+    restore_counter(&redlock, &fleet, 2).await;
     fleet.assert_no_key("a", SOON);
     fleet[0].pause();
     let guard = fenced(&redlock).await;
