@@ -230,10 +230,13 @@ impl CommandParser {
 }
 
 /// Splits off the first command, if it is complete. A malformed one has no arguments.
-fn split_command(mut bytes: &[u8]) -> Option<(Vec<Vec<u8>>, &[u8])> {
+fn split_command(input: &[u8]) -> Option<(Vec<Vec<u8>>, &[u8])> {
+    // Only complete lines, so that the end of a malformed command does not depend on packet sizes.
+    let end = input.iter().rposition(|byte| *byte == b'\n')? + 1;
+    let mut bytes = &input[..end];
     if *bytes.first()? != b'*' {
         // An inline command is a plain line, not RESP.
-        let (line, rest) = bytes.split_at(bytes.iter().position(|byte| *byte == b'\n')? + 1);
+        let (line, rest) = input.split_at(bytes.iter().position(|byte| *byte == b'\n')? + 1);
         let words = line
             .split(u8::is_ascii_whitespace)
             .filter(|word| !word.is_empty());
@@ -245,7 +248,7 @@ fn split_command(mut bytes: &[u8]) -> Option<(Vec<Vec<u8>>, &[u8])> {
         _ => Vec::new(),
     };
     let args = args.iter().filter_map(Reply::as_bytes).map(Vec::from);
-    Some((args.collect(), bytes))
+    Some((args.collect(), &input[end - bytes.len()..]))
 }
 
 #[cfg(test)]
@@ -323,7 +326,7 @@ mod tests {
     fn commands_are_found_however_the_bytes_are_cut() {
         let odd: &[u8] = b"k\r\n \x00\xff";
         let mut stream = encode_command(&[b"SET".as_slice(), odd, b""]);
-        stream.extend_from_slice(b"PING hello\r\n");
+        stream.extend_from_slice(b"*5\r\nmalformed\r\nPING hello\r\n");
         stream.extend(encode_command(&["GET", "x"]));
         for cut in 1..stream.len() {
             let mut parser = CommandParser::default();
