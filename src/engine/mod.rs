@@ -143,7 +143,11 @@ impl Engine {
 
     /// Waits until `done` holds, at most until `deadline`.
     async fn wait_until(&self, deadline: Moment, done: impl Fn() -> bool) {
-        while !done() && until(deadline, self.progress.notified()).await.is_some() {}
+        while !done()
+            && Box::pin(until(deadline, self.progress.notified()))
+                .await
+                .is_some()
+        {}
     }
 
     fn connect_deadline(&self) -> Moment {

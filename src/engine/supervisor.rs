@@ -38,6 +38,9 @@ const SUSPECT_AFTER: Duration = Duration::from_millis(250);
 /// The further silence after which a master counts as stalled, unless the request's timeout is longer.
 const STALLED_AFTER: Duration = Duration::from_millis(500);
 
+/// From this backlog on, other tasks get one more turn to add to a batch before it is written.
+const BUSY_BACKLOG: usize = 8;
+
 /// An open connection that has completed its handshake.
 struct Socket {
     connected: Connected,
@@ -211,7 +214,7 @@ impl Engine {
                 replies = in_flight.next(), if busy => replies,
                 () = &mut closed => return (Fault::new(FaultKind::ConnectionLost), None),
                 next = &mut silence, if busy && connection.is_up() => return (Fault::new(FaultKind::Unresponsive), Some(next)),
-                _ = until(connection.next_retry(), connection.wake.notified()) => None,
+                () = requests_queued(connection) => None,
             };
             // Another supervisor takes this connection down when it finds the same server.
             if !connection.is_up()
@@ -271,6 +274,14 @@ impl Engine {
             socket = reopen => socket,
             never = stall => never,
         }
+    }
+}
+
+/// Waits until there may be something to write.
+async fn requests_queued(connection: &Connection) {
+    until(connection.next_retry(), connection.wake.notified()).await;
+    if connection.backlog() >= BUSY_BACKLOG {
+        tokio::task::yield_now().await;
     }
 }
 
