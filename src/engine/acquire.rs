@@ -78,6 +78,8 @@ pub(crate) struct Refusal {
     pub(crate) denied_by_probe: bool,
     /// A socket was replaced during the attempt, so that another attempt may fare better.
     pub(crate) reconnected: bool,
+    /// The attempt went ahead without a master that was still connecting.
+    pub(crate) incomplete: bool,
     /// A generous estimate of an attempt's duration.
     pub(crate) round_time: Duration,
     /// The master that the next probe would ask.
@@ -155,6 +157,7 @@ impl Refusal {
             conflicts: Vec::new(),
             denied_by_probe: false,
             reconnected: false,
+            incomplete: false,
             round_time: Duration::ZERO,
             probe: None,
             quorum_at: None,
@@ -254,6 +257,7 @@ struct Run<'a> {
     attempt: Attempt,
     counters: Option<Counters>,
     began: Moment,
+    incomplete: bool,
     round_time: Duration,
     replies: Replies,
     faults: Vec<(usize, Fault)>,
@@ -302,6 +306,7 @@ impl<'a> Run<'a> {
             attempt,
             counters,
             began: now,
+            incomplete: !engine.is_settled(),
             round_time: engine.pace.borrow().patience(timeout),
             replies: Replies::new(timeout),
             faults: Vec::new(),
@@ -583,6 +588,7 @@ impl<'a> Run<'a> {
             tally,
             answers,
             conflicts: self.conflicts,
+            incomplete: self.incomplete,
             denied_by_probe: self.attempt.denied_by_probe(),
             reconnected: engine
                 .connections

@@ -56,32 +56,41 @@ impl Acquisition<'_> {
         }
     }
 
-    /// Does not wait for a holder, but retries after a split vote and once after a reconnect.
+    /// Does not wait for a holder, but retries after a split vote and once if a master
+    /// was connecting or reconnecting.
     async fn try_once(&mut self) -> Result<Arc<LockState>, Error> {
         let ahead = self.core.queue.ahead(&self.request.keys);
         if ahead.waiters > 0 {
             return Err(self.error_behind(ahead));
         }
-        let (mut split, mut reconnected) = (SplitRetry::default(), false);
+        let (mut split, mut retried) = (SplitRetry::default(), false);
         let error = loop {
             let refusal = match self.attempt().await? {
                 Ok(lock) => return Ok(lock),
                 Err(refusal) => refusal,
             };
-            if refusal.kind != ErrorKind::Held {
-                if refusal.reconnected && !std::mem::replace(&mut reconnected, true) {
-                    continue;
-                }
-                break self.error(&refusal, refusal.kind);
+            let found = match refusal.kind {
+                ErrorKind::Held => Some(self.occupancy(&refusal).await?),
+                _ => None,
+            };
+            let unsettled = refusal.reconnected || refusal.incomplete;
+            if unsettled && found != Some(Occupancy::Held) && !std::mem::replace(&mut retried, true)
+            {
+                let limit = self.core.settings.connect_timeout;
+                self.core
+                    .call(async move |engine| engine.settled(limit).await)
+                    .await?;
+                continue;
             }
-            let mut action = SplitAction::Recheck;
+            let Some(found) = found else {
+                break self.error(&refusal, refusal.kind);
+            };
+            let timed_out = refusal.outcome == AcquireOutcome::TimedOut;
+            let mut decide =
+                |found| split.handle_denial(found, timed_out, refusal.round_time, random::draw());
+            let mut action = decide(found);
             while action == SplitAction::Recheck {
-                action = split.handle_denial(
-                    self.occupancy(&refusal).await?,
-                    refusal.outcome == AcquireOutcome::TimedOut,
-                    refusal.round_time,
-                    random::draw(),
-                );
+                action = decide(self.occupancy(&refusal).await?);
             }
             match action {
                 SplitAction::Recheck | SplitAction::ReportHeld => {

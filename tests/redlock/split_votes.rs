@@ -99,3 +99,29 @@ async fn a_winner_takes_the_masters_that_a_contender_rolled_back() {
     fleet[4].kill();
     guard.extend(secs(1)).await.unwrap();
 }
+
+#[tokio::test]
+async fn a_single_try_waits_for_a_connecting_master_that_can_decide_it() {
+    for obstacle in [
+        &["SET", "a", "stale", "PX", "60000"][..],
+        &["CONFIG", "SET", "min-replicas-to-write", "1"],
+    ] {
+        let network = quorumlock_masters::Network::start(3);
+        connect(network.urls()).await;
+        network[0].command(obstacle).unwrap();
+        network.relays[2].both(Rule::Hold);
+        let builder = Redlock::builder()
+            .masters(network.relay_urls())
+            .longest_ttl(secs(600));
+        let redlock = builder.connect_timeout(secs(30)).build().unwrap();
+        let arrive = async {
+            while redlock.attempts().made == 0 {
+                tokio::time::sleep(ms(5)).await;
+            }
+            network.relays[2].both(Rule::Delay(ms(50)));
+        };
+        let _guard = tokio::join!(redlock.lock("a").try_acquire(), arrive)
+            .0
+            .unwrap();
+    }
+}
