@@ -3,12 +3,13 @@
 //! [`Waiting`] and [`SplitRetry`] decide when to try. This runs in the caller's future, so a waiter
 //! that is no longer polled stops competing for the lock.
 
+use crate::answer::Answer;
 use crate::engine::{
     AcquireRequest, Ahead, Core, KeyState, LockState, QueueEntry, Refusal, Subscription,
     WaiterEvent,
 };
 use crate::error::{Error, ErrorKind};
-use crate::master::Key;
+use crate::master::{FaultKind, Key};
 use crate::quorum::{
     AcquireOutcome, Approach, Moment, Next, Occupancy, Patience, SplitAction, SplitRetry, Waiting,
     expected_free, number_of,
@@ -218,14 +219,18 @@ impl Acquisition<'_> {
             if occupancy_of(&found, masters) == Occupancy::Held {
                 return Ok(Occupancy::Held);
             }
-            let others = (0..masters).filter(|master| !read.contains(master));
-            found.extend(
-                self.read(
-                    others.map(|master| (master, Arc::clone(&key))).collect(),
-                    refusal.round_time,
-                )
-                .await?,
-            );
+            let mut others = Vec::new();
+            for (master, answer) in refusal.answers.iter().enumerate() {
+                match answer {
+                    _ if read.contains(&master) => {}
+                    // A master that timed out is not waited for again.
+                    Answer::Failed(fault) if fault.kind() == FaultKind::Timeout => {
+                        found.push(KeyState::Failed(fault.clone()))
+                    }
+                    _ => others.push((master, Arc::clone(&key))),
+                }
+            }
+            found.extend(self.read(others, refusal.round_time).await?);
             strongest = strongest.max(occupancy_of(&found, masters));
         }
         Ok(strongest)
