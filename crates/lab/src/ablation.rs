@@ -176,18 +176,16 @@ const fn rare<R: Rules>(
 
 const BIRTHS: Place = Place::Among(
     World::Births,
-    "it is about the first seconds of a new deployment",
+    "the rule only matters while a new deployment starts",
 );
-const FENCES: Place = Place::Exhaustive(
-    "the number stays right as long as clocks do; the check is for when nothing is assumed of time",
-);
+const FENCES: Place = Place::Exhaustive("the check only matters when the timing assumptions fail");
 
 /// Every rule that can be taken away.
 pub const ABLATIONS: [Ablation; 25] = [
     row::<QuorumOfReached>(
         "configured-quorum",
         "R1",
-        "a majority of the masters that are connected is enough",
+        "the quorum is a majority of the connected masters",
     ),
     rare::<All>(
         "independent-masters",
@@ -203,55 +201,47 @@ pub const ABLATIONS: [Ablation; 25] = [
     row::<StoppingClock>(
         "suspension",
         "R5",
-        "the client's clock stands still while its host is suspended",
+        "the client's clock stops while its host is suspended",
     ),
-    row::<ElapsedForgotten>("elapsed", "R8", "the validity counts from the last answer"),
-    row::<NoDrift>(
-        "drift",
-        "R8",
-        "nothing is allowed for clocks that run at different rates",
-    ),
+    row::<ElapsedForgotten>("elapsed", "R8", "validity is counted from the last reply"),
+    row::<NoDrift>("drift", "R8", "there is no allowance for clock drift"),
     row::<NoLastLook>(
         "last-look",
         "R8",
-        "the validity is not looked at before the lock is handed over",
+        "validity is not rechecked before the lock is returned",
     ),
-    row::<NoRollback>("rollback", "R9", "an attempt that failed leaves its keys"),
+    row::<NoRollback>("rollback", "R9", "a failed attempt leaves its keys"),
     row::<UnansweredLeft>(
         "rollback-unanswered",
         "R9",
-        "only masters that answered are undone",
+        "a rollback skips masters that did not reply",
     ),
     row::<UndoByHash>(
         "rollback-whole",
         "R9",
-        "an undo names its script by a hash, which the server may not know",
+        "a rollback uses EVALSHA, which can fail with NOSCRIPT",
     ),
     row::<UndoneOnce>(
         "rollback-repeated",
         "R9",
-        "what is undone through a connection that breaks is not undone again",
+        "a rollback is not retried after a reconnect",
     ),
-    row::<LossRevoked>(
-        "lost-is-final",
-        "R15",
-        "a lost lock is taken up again by its holder",
-    ),
+    row::<LossRevoked>("lost-is-final", "R15", "a holder resumes a lost lock"),
     row::<BlindExtension>(
         "compare-on-extension",
         "R16",
-        "an extension does not look whose key it is",
+        "an extension does not compare the owner token",
     ),
     rare::<ExtensionShortens>(
         "extension-lengthens",
         "R16",
-        "an extension may bring the expiry nearer",
+        "an extension may shorten the TTL",
         Place::Scenario("short-extension"),
     ),
     rare::<NoHealing>(
         "healing",
         "R16",
-        "a master that lost the key of a held lock stays without it",
+        "an extension does not recreate missing keys",
         Place::Scenario("two-lost-without-healing"),
     ),
     row::<WatchdogInside>(
@@ -262,27 +252,27 @@ pub const ABLATIONS: [Ablation; 25] = [
     row::<BlindRelease>(
         "compare-on-release",
         "R21",
-        "a release does not look whose key it is",
+        "a release does not compare the owner token",
     ),
     rare::<RaisesLate>(
         "fence-used-grants",
         "R23",
-        "a number is also raised where a grant came too late",
+        "the fencing counter is also raised on masters that granted late",
         FENCES,
     ),
     rare::<RaisesEqual>(
         "fence-counter",
         "R23",
-        "a number is accepted where the counter has passed it",
+        "a master accepts a fencing token that its counter has passed",
         FENCES,
     ),
     rare::<RaisesOthers>(
         "fence-lock",
         "R23",
-        "a number is accepted where the lock is somebody else's",
+        "a master accepts a fencing token while another client holds the key",
         FENCES,
     ),
-    row::<NoQuarantine>("quarantine", "R25", "a master that restarted votes at once"),
+    row::<NoQuarantine>("quarantine", "R25", "a restarted master votes immediately"),
     rare::<FirstReading>(
         "second-reading",
         "R25",
@@ -298,13 +288,13 @@ pub const ABLATIONS: [Ablation; 25] = [
     rare::<CountersLost>(
         "restored-counters",
         "R25",
-        "a master that lost its counters counts on from where it is",
-        Place::Among(World::Counters, "it takes counters that differ"),
+        "lost fencing counters are not restored",
+        Place::Among(World::Counters, "the counters must differ between masters"),
     ),
     rare::<All>(
         "one-change-at-a-time",
         "R26",
-        "one master is swapped for another, not added first",
+        "a master is replaced in one step",
         Place::Scenario("list-swapped"),
     ),
 ];
@@ -322,7 +312,11 @@ mod tests {
     fn every_rule_that_chance_can_test_is_missed() {
         for row in &ABLATIONS {
             if let Some(found) = row.search(SEEDS, 2, &|_| {}) {
-                assert!(found.first_break().is_some(), "nobody misses {}", row.name);
+                assert!(
+                    found.first_break().is_some(),
+                    "nothing breaks without {}",
+                    row.name
+                );
             }
         }
     }

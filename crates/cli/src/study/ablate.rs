@@ -41,8 +41,8 @@ pub(super) fn ablate(args: &AblateArgs) -> Result<Answer, Failure> {
         line(
             &mut text,
             &format!(
-                "\nSome rules are missed only once in thousands of histories, and {seeds} may be too few: ask for \
-                 more with --seeds. Until something breaks without each rule the status is 1."
+                "\nSome rules caused no violation in {seeds} histories, so the exit status is 1. \
+                 Some violations take thousands of histories to find: increase --seeds."
             ),
         );
     }
@@ -53,7 +53,7 @@ pub(super) fn ablate(args: &AblateArgs) -> Result<Answer, Failure> {
     line(
         &mut text,
         &format!(
-            "\nAgain: quorumlock study ablate{rule} --seeds {}",
+            "\nReplay: quorumlock study ablate{rule} --seeds {}",
             args.seeds
         ),
     );
@@ -88,11 +88,11 @@ fn study(row: &Ablation, seeds: u64) -> (String, Value) {
         Place::Among(world, why) => format!(" (in '{}': {why})", world.name()),
         Place::Exhaustive(why) => {
             format!(
-                " (`study exhaust {}` tells them; chance does not find them: {why})",
+                " (see `study exhaust {}`; random search misses it: {why})",
                 row.name
             )
         }
-        Place::Scenario(name) => format!(" (`study run {name}` tells it)"),
+        Place::Scenario(name) => format!(" (see `study run {name}`)"),
     };
     let (name, what) = found.broken.unzip();
     let told = format!(
@@ -100,7 +100,7 @@ fn study(row: &Ablation, seeds: u64) -> (String, Value) {
         row.rule,
         row.name,
         row.without,
-        what.as_deref().unwrap_or("nothing broke yet")
+        what.as_deref().unwrap_or("no violation found")
     );
     let value = json!({
         "rule": row.rule,

@@ -12,7 +12,7 @@ use crate::render::Answer;
 /// One search, or those in which nothing is taken away.
 pub(super) fn exhaust(name: Option<&str>) -> Result<Answer, Failure> {
     let wishes: Vec<&Wish> = match name {
-        Some("all") => exhaust::all().collect(),
+        Some("complete") => exhaust::all().collect(),
         Some(name) => match exhaust::find(name) {
             Some(wish) => vec![wish],
             None => {
@@ -41,7 +41,10 @@ pub(super) fn exhaust(name: Option<&str>) -> Result<Answer, Failure> {
         json.push(value(wish, &report));
     }
     let name = name.map_or(String::new(), |name| format!(" {name}"));
-    line(&mut text, &format!("Again: quorumlock study exhaust{name}"));
+    line(
+        &mut text,
+        &format!("Replay: quorumlock study exhaust{name}"),
+    );
     Ok(Answer {
         text,
         json: Some(json!({ "as_expected": right, "searches": json })),
@@ -55,21 +58,21 @@ fn told(wish: &Wish, report: &Report) -> String {
         .iter()
         .for_each(|assumed| line(&mut text, &format!("Assumed: {assumed}")));
     let whole = if report.is_complete {
-        "all"
+        "complete"
     } else {
-        "as far as the break"
+        "stopped at the first violation"
     };
     let (states, depth) = (report.states, report.depth);
     line(
         &mut text,
-        &format!("{states} states, {whole}; the farthest {depth} steps away"),
+        &format!("{states} states, {whole}; maximum depth {depth}"),
     );
     for finding in &report.findings {
         let (what, count) = finding.threat;
         let tried = if finding.steps.is_empty() {
-            format!("({count} times {})", what.sentence())
+            format!("(tested {count} times: {})", what.sentence())
         } else {
-            format!("(it should be that {})", finding.promise.sentence())
+            format!("(property: {})", finding.promise.sentence())
         };
         line(
             &mut text,

@@ -90,10 +90,10 @@ fn unknown<'a>(what: &str, name: &str, names: impl Iterator<Item = &'a str>) -> 
     let meant = likest.filter(|likest| likeness(likest) > 0.6);
     let meant = meant.map_or(String::new(), |meant| format!(" Did you mean '{meant}'?"));
     let there_are = if names.len() > FEW {
-        "`quorumlock study list` has the names".to_owned()
+        "`quorumlock study list` prints the names".to_owned()
     } else {
-        format!("there are {}", names.join(", "))
+        format!("possible values: {}", names.join(", "))
     };
     let name = names::show(name.as_bytes());
-    Failure::bad_input(format!("no {what} is called '{name}'; {there_are}.{meant}"))
+    Failure::bad_input(format!("unknown {what} '{name}'; {there_are}.{meant}"))
 }

@@ -25,15 +25,15 @@ pub(super) fn real(args: &RealArgs) -> Result<Answer, Failure> {
     let Some(scenario) = real::all().find(|scenario| scenario.name == name) else {
         if quorumlock_lab::scenario::find(name).is_some() {
             let message = format!(
-                "'{name}' cannot be staged with real servers; simulated: quorumlock study run {name}"
+                "'{name}' cannot run on real servers; simulate it with: quorumlock study run {name}"
             );
             return Err(Failure::bad_input(message));
         }
         let names = real::all().map(|scenario| scenario.name);
-        return Err(unknown("scenario for real servers", name, names));
+        return Err(unknown("real-server scenario", name, names));
     };
     let outcome = real::run(scenario).map_err(|stuck| {
-        let message = format!("'{name}' could not be staged: {stuck}");
+        let message = format!("'{name}' failed to run: {stuck}");
         Failure::new("system", Exit::Other, message)
     })?;
     let again = format!("quorumlock study real {name}");
@@ -52,7 +52,7 @@ pub(super) fn real(args: &RealArgs) -> Result<Answer, Failure> {
 fn all() -> Answer {
     let scenarios: Vec<&Scenario> = real::all().collect();
     let total = scenarios.len();
-    let progress = Progress::begin("staged", total.try_into().unwrap_or(u64::MAX));
+    let progress = Progress::begin("scenarios", total.try_into().unwrap_or(u64::MAX));
     let staged: Mutex<Vec<Staged<'_>>> = Mutex::default();
     real::run_each(&scenarios, |scenario, outcome| {
         let came = outcome.map(|outcome| outcome.findings);
@@ -80,7 +80,7 @@ fn all() -> Answer {
     }
     line(
         &mut text,
-        &format!("\n{right} of {total} scenarios came to the verdicts expected, on real servers"),
+        &format!("\n{right} of {total} scenarios had the expected verdicts on real servers"),
     );
     Answer {
         text,

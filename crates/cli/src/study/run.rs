@@ -37,7 +37,7 @@ pub(super) fn list() -> Answer {
     }
     line(
         &mut text,
-        "\n* `study real` stages it with real servers, too",
+        "\n* also runs on real servers, with `study real`",
     );
     let json = scenario::all().map(|scenario| {
         json!({
@@ -103,7 +103,7 @@ pub(super) fn told(
     let telling = tell(&outcome.plan, &outcome.history, &outcome.findings);
     let mut text = format!("{}\n\n{}\n", scenario.title, scenario.story);
     line(&mut text, &format!("\nAssumption: {}", scenario.assumption));
-    line(&mut text, &format!("Told first by: {}", scenario.told_by));
+    line(&mut text, &format!("Source: {}", scenario.told_by));
     line(&mut text, &format!("{from}: {}", setting(&outcome.plan)));
     if full {
         text += &every_setting(&outcome.plan);
@@ -124,7 +124,7 @@ pub(super) fn told(
             &format!("{came:8} {} ({note})", claim.sentence()),
         );
     }
-    line(&mut text, &format!("\nAgain: {replay}"));
+    line(&mut text, &format!("\nReplay: {replay}"));
     text
 }
 
@@ -140,7 +140,7 @@ pub(super) fn every_setting(plan: &Plan) -> String {
 
 /// All that happened, as the laboratory itself has it.
 pub(super) fn every_event(history: &History) -> String {
-    let mut text = "Every event:\n".to_owned();
+    let mut text = "All events:\n".to_owned();
     for event in &history.events {
         let at = event.at.to_string();
         line(&mut text, &format!("{at:>14}  {:?}", event.what));
@@ -160,10 +160,10 @@ pub(super) fn all(seed: Option<u64>) -> Answer {
     let all = json.len();
     line(
         &mut text,
-        &format!("\n{right} of {all} scenarios came to the verdicts expected"),
+        &format!("\n{right} of {all} scenarios had the expected verdicts"),
     );
     let seed = seed.map_or(String::new(), |seed| format!(" --seed {seed}"));
-    line(&mut text, &format!("Again: quorumlock study all{seed}"));
+    line(&mut text, &format!("Replay: quorumlock study all{seed}"));
     Answer {
         text,
         json: Some(json!({ "as_expected": right == all, "scenarios": json })),

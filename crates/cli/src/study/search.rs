@@ -65,17 +65,20 @@ pub(super) fn search(args: &SearchArgs) -> Result<Answer, Failure> {
     if found.first_break().is_none() {
         if must_break {
             let hint = rule.and_then(|rule| elsewhere(rule, world));
-            let hint = hint.unwrap_or_else(|| "Ask for more with --seeds".to_owned());
+            let hint = hint.unwrap_or_else(|| "Increase --seeds".to_owned());
             line(
                 &mut text,
-                &format!("\nUntil something breaks the status is 1. {hint}"),
+                &format!("\nExpected a violation but found none, so the exit status is 1. {hint}"),
             );
         }
         if args.page.is_some() {
-            line(&mut text, "\nNothing broke: no page was written.");
+            line(
+                &mut text,
+                "\nNo violation was found, so no page was written.",
+            );
         }
     }
-    line(&mut text, &format!("\nAgain: {replay}"));
+    line(&mut text, &format!("\nReplay: {replay}"));
     json["replay"] = json!(replay);
     let as_expected = must_break == found.first_break().is_some();
     json["as_expected"] = json!(as_expected);
@@ -108,19 +111,20 @@ fn elsewhere(rule: &Ablation, world: World) -> Option<String> {
         Place::Search => format!("--world {}", World::Assumed.name()),
         Place::Among(other, _) if other == world => return None,
         Place::Among(other, _) => format!("--world {}", other.name()),
-        Place::Exhaustive(name) => {
+        Place::Exhaustive(_) => {
+            let name = rule.name;
             return Some(format!(
-                "Chance does not find what this rule is for: quorumlock study exhaust {name}"
+                "Random search cannot find it; use: quorumlock study exhaust {name}"
             ));
         }
         Place::Scenario(name) => {
             return Some(format!(
-                "Chance does not find what this rule is for: quorumlock study run {name}"
+                "Random search cannot find it; use: quorumlock study run {name}"
             ));
         }
     };
     let is_here = rule.found == Place::Search && world == World::Assumed;
-    (!is_here).then(|| format!("What this rule is for is found with {found}"))
+    (!is_here).then(|| format!("For this rule, search with {found}"))
 }
 
 pub(super) fn rule(name: &str) -> Result<&'static Ablation, Failure> {
@@ -134,18 +138,18 @@ fn head(args: &SearchArgs, rule: Option<&Ablation>, found: &Found) -> String {
         1 => format!("Seed {last}"),
         _ => format!("Seeds {} to {last}", args.from),
     };
-    let mut text = format!("{seeds} of the world '{}'", args.world);
+    let mut text = format!("{seeds} in world '{}'", args.world);
     if let Some(rule) = rule {
         text += &format!(", without {} ({}): {}", rule.name, rule.rule, rule.without);
     }
     let each = found.events / found.histories.max(1);
     let histories = match found.histories {
-        1 => format!("1 history, of {each} events"),
-        count => format!("{count} histories, of {each} events each"),
+        1 => format!("1 history, {each} events"),
+        count => format!("{count} histories, {each} events on average"),
     };
     let is_cut_short = found.histories < args.seeds;
     let ended = if is_cut_short {
-        "; the first break ended the search"
+        "; stopped at the first violation"
     } else {
         ""
     };
@@ -182,7 +186,7 @@ fn counts(found: &Found) -> Vec<Value> {
 fn shortest(shrunk: &Shrunk, seed: u64, claim: Claim, full: bool) -> String {
     let telling = tell(&shrunk.plan, &shrunk.history, &shrunk.findings);
     let mut text = format!(
-        "\nSeed {seed} breaks '{}'. The simplest run found that still does, after {} tries:\n\n",
+        "\nSeed {seed} violates '{}'. Smallest counterexample after {} shrinking attempts:\n\n",
         claim.sentence(),
         shrunk.tried
     );
@@ -204,7 +208,7 @@ fn shortest(shrunk: &Shrunk, seed: u64, claim: Claim, full: bool) -> String {
 fn page_of(shrunk: &Shrunk, claim: Claim, replay: &str) -> String {
     page(&PageOf {
         title: broken(claim),
-        story: "Found by a random search, and made as simple as it could be.",
+        story: "A counterexample found by random search, then shrunk.",
         notes: &[],
         plan: &shrunk.plan,
         history: &shrunk.history,

@@ -20,7 +20,9 @@ use crate::render::Answer;
 /// Soaks for as long as was asked for, and says what came of it.
 pub(super) fn soak(args: &SoakArgs) -> Result<Answer, Failure> {
     if args.span.is_zero() {
-        return Err(Failure::bad_input("a soak takes some time: --for 1m"));
+        return Err(Failure::bad_input(
+            "--for must be greater than zero, for example --for 1m",
+        ));
     }
     let progress = Progress::begin("seconds", args.span.as_secs());
     let report = soak::run(args.seed, args.span, |report| {
@@ -28,7 +30,7 @@ pub(super) fn soak(args: &SoakArgs) -> Result<Answer, Failure> {
     });
     drop(progress);
     let report = report.map_err(|stuck| {
-        let message = format!("the soak could not be staged: {stuck}");
+        let message = format!("the soak test failed to run: {stuck}");
         Failure::new("system", Exit::Other, message)
     })?;
     let span = match args.span.subsec_millis() {
@@ -40,7 +42,7 @@ pub(super) fn soak(args: &SoakArgs) -> Result<Answer, Failure> {
     if let Some(broke) = &report.broke {
         text += &what_broke(broke);
     }
-    line(&mut text, &format!("\nAgain: {replay}"));
+    line(&mut text, &format!("\nReplay: {replay}"));
     let mut json = figures(&report);
     json["seed"] = json!(args.seed);
     json["replay"] = json!(replay);
@@ -59,14 +61,14 @@ fn told(seed: u64, report: &Report) -> String {
     let seconds = Duration::from_secs(report.length.as_secs());
     let parts = if report.parts == 1 { "part" } else { "parts" };
     let mut text = format!(
-        "Seed {seed}: {MASTERS} masters and {CLIENTS} clients for {}, in {} {parts}; a TTL of {}\n\n",
+        "Seed {seed}: {MASTERS} masters and {CLIENTS} clients for {}, in {} {parts}; TTL {}\n\n",
         span(seconds),
         report.parts,
         span(TTL)
     );
     let mut count = |count: u64, what: &str| line(&mut text, &format!("{count:>9}  {what}"));
-    count(report.holds, "times somebody held the lock");
-    count(report.hand_overs, "times it passed to another client");
+    count(report.holds, "acquisitions");
+    count(report.hand_overs, "handovers to another client");
     count(report.requests, "requests to masters");
     for (kind, times) in &report.faults {
         count(*times, &format!("times {kind}"));
@@ -74,7 +76,7 @@ fn told(seed: u64, report: &Report) -> String {
     line(
         &mut text,
         &format!(
-            "\nWho wanted the lock had it within {} in half of all cases, {} in 99 of 100, {} at most",
+            "\nWait for the lock: p50 {}, p99 {}, max {}",
             span(report.wait(50)),
             span(report.wait(99)),
             span(report.wait(100))
@@ -91,7 +93,7 @@ fn told(seed: u64, report: &Report) -> String {
         line(
             &mut text,
             &format!(
-                "The client that lived through it all used {} after the first part, {} at the end",
+                "The long-lived client used {} after the first part; {} at the end",
                 used(first),
                 used(last)
             ),
@@ -111,7 +113,7 @@ fn told(seed: u64, report: &Report) -> String {
     line(
         &mut text,
         if report.is_good() {
-            "\nNothing broke."
+            "\nNo violations."
         } else {
             "\nNOT as expected."
         },
@@ -149,7 +151,7 @@ fn what_broke(broke: &Broke) -> String {
         };
         let strike = broke.part.plan.faults[usize::from(place)].strike;
         let ends = if matches!(event.what, What::Mended(_)) {
-            "over: "
+            "ended: "
         } else {
             ""
         };
@@ -163,7 +165,7 @@ fn what_broke(broke: &Broke) -> String {
 
 fn page_of(broke: &Broke, replay: &str) -> String {
     page(&PageOf {
-        title: "What broke in a soak",
+        title: "Soak test failure",
         story: "Real servers and clients, under random faults.",
         notes: &[],
         plan: &broke.part.plan,

@@ -52,7 +52,7 @@ pub(super) fn sweep(args: &SweepArgs) -> Result<Answer, Failure> {
         .map_or(String::new(), |name| format!(" {name}"));
     line(
         &mut text,
-        &format!("Again: quorumlock study sweep{name} --each {}", args.each),
+        &format!("Replay: quorumlock study sweep{name} --each {}", args.each),
     );
     let answer = Answer {
         text,
@@ -60,9 +60,9 @@ pub(super) fn sweep(args: &SweepArgs) -> Result<Answer, Failure> {
         ..Answer::only(Exit::Done)
     };
     let page = || {
-        let intro = "How often something breaks, or how long it takes, as one parameter grows. Each point is the \
-                     share of many simulated histories that differ only in chance.";
-        charts("What the lock promises, and where it ends", intro, &drawn)
+        let intro = "Each chart shows a failure rate or a latency as one parameter varies. Each \
+                     point summarizes many simulated histories that differ only in their seed.";
+        charts("The limits of the lock's guarantees", intro, &drawn)
     };
     Ok(with_page(answer, args.page.as_deref(), page))
 }

@@ -77,6 +77,13 @@ fn a_search_succeeds_if_it_comes_out_as_it_must() {
 }
 
 #[test]
+fn a_search_that_cannot_succeed_suggests_the_model_check() {
+    let said = output(bare(), words("study search --without fence-lock --seeds 1"));
+    let out = &said.expect(1).out;
+    assert!(out.contains("study exhaust fence-lock\n"), "{out}");
+}
+
+#[test]
 fn a_misspelt_name_is_answered_with_the_one_that_was_meant() {
     for (line, meant) in [
         ("study run payment-fence", "payment-fenced"),

@@ -79,16 +79,16 @@ impl Claim {
     /// What it says, in a sentence.
     pub fn sentence(self) -> &'static str {
         match self {
-            Self::OneHolder => "no two clients believe at the same time that they hold the lock",
-            Self::Alive => "no lock is handed over that has already run out",
-            Self::InOrder => "nobody writes after a newer holder has been at the resource",
+            Self::OneHolder => "at most one client at a time believes that it holds the lock",
+            Self::Alive => "an acquired lock has not already expired",
+            Self::InOrder => "no write is accepted after a newer holder has accessed the resource",
             Self::Once => "no job is done twice",
-            Self::FencesGrow => "fencing numbers are unique and grow",
-            Self::OwnKeysOnly => "nobody extends or deletes the key of somebody else",
-            Self::NothingLeft => "keys that nobody holds any more are gone soon",
-            Self::Kept => "a lock under the watchdog is not lost without a reason",
-            Self::AtOnce => "a new deployment whose masters are all there is used at once",
-            Self::Progress => "everybody gets the lock in the end, and finishes",
+            Self::FencesGrow => "fencing tokens are unique and increasing",
+            Self::OwnKeysOnly => "no client extends or deletes a key that it does not own",
+            Self::NothingLeft => "keys of ended attempts and holds are deleted promptly",
+            Self::Kept => "the watchdog keeps a lock unless a fault prevents it",
+            Self::AtOnce => "a new deployment with all masters up is usable immediately",
+            Self::Progress => "every client eventually acquires the lock and finishes",
         }
     }
 }

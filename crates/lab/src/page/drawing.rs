@@ -145,8 +145,8 @@ impl Drawing<'_> {
             let does = match answer {
                 Answer::Accepted if done.insert(job) => "pays",
                 Answer::Accepted => "pays again",
-                Answer::Again => "is told: done already",
-                Answer::Stale => "is turned away",
+                Answer::Again => "is ignored: duplicate",
+                Answer::Stale => "is rejected",
             };
             if broken(place) {
                 bar.kind = "pays wrong";
@@ -195,7 +195,7 @@ impl Drawing<'_> {
             if token.client == client {
                 let mut bar = self.bar(event.at, over, kind, who);
                 bar.say = format!(
-                    "{who} tries to get the lock from {} to {}",
+                    "{who} tries to acquire the lock from {} to {}",
                     exact(event.at),
                     exact(over)
                 );
@@ -206,8 +206,8 @@ impl Drawing<'_> {
             if belief.token.client == client {
                 let mut bar = self.bar(belief.from, belief.until, "holds", who);
                 bar.text = match belief.fence {
-                    0 => whole(&who, "has the lock"),
-                    fence => whole(&who, &format!("has the lock, number {fence}")),
+                    0 => whole(&who, "holds the lock"),
+                    fence => whole(&who, &format!("holds the lock, fence {fence}")),
                 };
                 let (from, until) = (exact(belief.from), exact(belief.until));
                 bar.say = format!("{who} relies on the lock from {from} to {until}");
@@ -232,10 +232,10 @@ impl Drawing<'_> {
             let end = if key.expired {
                 "expires at"
             } else {
-                "is gone at"
+                "is removed at"
             };
             let (from, until) = (exact(key.from), exact(key.until));
-            bar.say = format!("{who} keeps the key of {holder} from {from}; it {end} {until}");
+            bar.say = format!("{who} stores {holder}'s key from {from}; it {end} {until}");
             bars.push(bar);
         }
         for (place, exchange) in self.telling.exchanges.iter().enumerate() {

@@ -267,7 +267,7 @@ fn marks(telling: &Telling, scale: &Scale) -> Vec<Mark> {
             at,
             width: Share::default(),
             kind,
-            text: if has_flag { "here it breaks" } else { "" }.to_owned(),
+            text: if has_flag { "violation" } else { "" }.to_owned(),
         });
     }
     marks
@@ -286,7 +286,7 @@ fn in_words(verdict: &Verdict) -> &'static str {
     match verdict {
         Verdict::Upheld => "✔ upheld",
         Verdict::Broken => "✖ broken",
-        Verdict::Unknown => "– unknown: never put to the test",
+        Verdict::Unknown => "– unknown: not tested",
     }
 }
 

@@ -73,13 +73,12 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "clock-forward",
         family: Family::Clocks,
         twin: "clock-forward-one",
-        title: "All clocks are set forward",
-        story: "The time server of the data centre was a minute slow. Somebody mends it, and the \
-                clocks of all five masters jump forward. A master drops a key when its clock says \
-                so: all of them drop the lock of worker a, which has it for ten milliseconds. \
-                Worker b asks and gets it. Clocks of masters may be corrected slowly, but not set \
-                while locks are held.",
-        assumption: "A3 is broken: the clocks of a majority are set while a lock is held",
+        title: "All clocks are stepped forward",
+        story: "A time server that was a minute slow is corrected, and the clocks of all five \
+                masters jump forward. Redis expires keys by the wall clock, so every master drops \
+                the lock that worker a acquired 10 ms earlier. Worker b then acquires it. Masters' \
+                clocks may be slewed, but must not be stepped while locks are held.",
+        assumption: "A3 is violated: a majority's clocks are stepped while a lock is held",
         told_by: "the Redis manual, on distributed locks",
         plan: || forward(0..5),
         run: run_into::<All>,
@@ -92,11 +91,11 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "clock-forward-one",
         family: Family::Clocks,
         twin: "clock-forward",
-        title: "One clock is set forward",
-        story: "Only one master of five has its clock set forward, and drops the key of worker a. \
-                The other four keep it. So b gets one vote, needs three, and waits until a is \
-                done.",
-        assumption: "A3 is broken for one master, and the lock was on all five",
+        title: "One clock is stepped forward",
+        story: "One of five masters has its clock stepped forward and drops worker a's key. The \
+                other four keep it. Worker b gets one of the three votes it needs and waits until \
+                a finishes.",
+        assumption: "A3 is violated for one master, and the lock was on all five",
         told_by: "the Redis manual, on distributed locks",
         plan: || forward(0..1),
         run: run_into::<All>,
@@ -110,11 +109,11 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         family: Family::Clocks,
         twin: "clock-forward",
         title: "Clocks that show different times",
-        story: "It is noon on one master, ten o'clock on the next, and evening on a third. Nobody has \
-                noticed for years. Each master counts how long a key lives from the moment at which it \
-                got it, by its own clock, and never compares that clock with another. So worker b waits \
-                until a is done, as always. Clocks of masters need not agree; they only have to run.",
-        assumption: "all are kept: nothing is assumed of what time it is",
+        story: "The masters' clocks differ by hours. Each master computes a key's expiry from its \
+                own clock and never compares that clock with another. Worker b therefore waits \
+                until a finishes, as usual. Redlock depends on clock rates, not on synchronized \
+                clocks.",
+        assumption: "all hold: clocks need not be synchronized",
         told_by: "Salvatore Sanfilippo, 2016",
         plan: || {
             let mut plan = forward(0..0);
@@ -131,12 +130,11 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "clock-back",
         family: Family::Clocks,
         twin: "clock-back-one",
-        title: "All clocks are set back",
-        story: "The clocks of all masters are set back by a minute while worker a holds the lock, \
-                and then a crashes. Its keys were to expire within a second; by the new time that \
-                is a minute and a second away. Worker b waits, and nobody works. Nothing is done \
-                twice, but for a minute nothing is done at all.",
-        assumption: "A3 is broken: the clocks of a majority are set while a lock is held",
+        title: "All clocks are stepped back",
+        story: "All masters' clocks are stepped back by a minute while worker a holds the lock, \
+                and then a crashes. Its keys now expire after 61 seconds instead of one. Nothing \
+                is done twice, but worker b is blocked for a minute.",
+        assumption: "A3 is violated: a majority's clocks are stepped while a lock is held",
         told_by: "users of Valkey, issue 2651",
         plan: || back(0..5),
         run: run_into::<All>,
@@ -146,11 +144,11 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "clock-back-one",
         family: Family::Clocks,
         twin: "clock-back",
-        title: "One clock is set back",
-        story: "Only one master has its clock set back, and keeps the key of the crashed worker a \
-                for a minute. The other four drop it after a second, as they should. Worker b has \
-                four votes then, one more than it needs.",
-        assumption: "A3 is broken for one master",
+        title: "One clock is stepped back",
+        story: "One master has its clock stepped back and keeps the crashed worker a's key for a \
+                minute. The other four expire it after a second. Worker b then gets four votes, \
+                one more than it needs.",
+        assumption: "A3 is violated for one master",
         told_by: "users of Valkey, issue 2651",
         plan: || back(0..1),
         run: run_into::<All>,
@@ -160,13 +158,12 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "drift-beyond",
         family: Family::Clocks,
         twin: "drift-within",
-        title: "Clocks that run five per cent fast",
-        story: "The masters run in virtual machines whose clocks make up for lost time, and gain \
-                five per cent. They drop the key of worker a after twenty-eight and a half \
-                seconds, not thirty. Worker a allows for one per cent, and relies on its lock for \
-                more than a second longer. In that second b gets the lock, and both debit the \
-                account.",
-        assumption: "A4 is broken: clocks differ by more than the drift allowance",
+        title: "Clocks that run 5% fast",
+        story: "The masters run in virtual machines whose clocks gain 5% to catch up on lost time. \
+                They expire worker a's key after about 28.5 seconds instead of 30. Worker a allows \
+                for 1% of drift, so it relies on the lock for over a second longer. Worker b \
+                acquires the lock in that second, and both charge the account.",
+        assumption: "A4 is violated: clock drift exceeds the allowance",
         told_by: "Salvatore Sanfilippo, 2014",
         plan: || drift(50_000, ms(29_500)),
         run: run_into::<All>,
@@ -179,13 +176,12 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "drift-within",
         family: Family::Clocks,
         twin: "drift-beyond",
-        title: "Clocks that run nearly one per cent fast",
-        story: "The clocks of the masters gain nine seconds in a thousand, which is far more than \
-                real ones do. They would drop the key of worker a a quarter of a second early, and \
-                a works to the very end. But it stops relying on its lock still a little earlier: \
-                it takes one per cent and two milliseconds off. So a drops its work, and only then \
-                b gets the lock.",
-        assumption: "A4 is kept: clocks differ by less than the drift allowance",
+        title: "Clocks that run 0.9% fast",
+        story: "The masters' clocks gain 0.9%, far more than real clocks do. Worker a works until \
+                its validity ends, and its keys would expire a quarter of a second early. The \
+                drift allowance of 1% plus 2 ms ends the validity earlier still. Worker a \
+                therefore stops before b acquires the lock.",
+        assumption: "A4 holds: clock drift is within the allowance",
         told_by: "Salvatore Sanfilippo, 2014",
         plan: || drift(9_000, ms(30_000)),
         run: run_into::<All>,
@@ -198,12 +194,11 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "suspended-uncounted",
         family: Family::Clocks,
         twin: "suspended-counted",
-        title: "A laptop sleeps, and its clock with it",
-        story: "Worker a runs on a laptop. Somebody closes the lid, and opens it three seconds \
-                later. Meanwhile a's lock has run out, and b has it. The clock that most programs \
-                measure time with stands still while the machine sleeps: for a only a tenth of a \
-                second has passed, and it goes on as the holder. Both debit the account.",
-        assumption: "A5 is broken: the client reads a clock that does not count suspended time",
+        title: "A suspended host whose clock stops",
+        story: "Worker a runs on a laptop that is suspended for three seconds. Meanwhile its lock \
+                expires and b acquires it. The usual monotonic clock stops during suspension, so a \
+                measures only 100 ms and continues as the holder. Both charge the account.",
+        assumption: "A5 is violated: the client's clock does not count suspended time",
         told_by: "users of Rust's Instant, issue 87906",
         plan: || away(Strike::Suspend(0, ms(3_000))),
         run: run_into::<StoppingClock>,
@@ -216,12 +211,12 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "suspended-counted",
         family: Family::Clocks,
         twin: "suspended-uncounted",
-        title: "A laptop sleeps, and its clock goes on",
-        story: "The same lid is closed for the same three seconds. But quorumlock reads a clock \
-                that counts the time in which the machine sleeps; Linux has one beside the usual. \
-                When a wakes up, its first look says that the lock is long over. It drops its \
-                work, waits for b, and finds the account debited.",
-        assumption: "A5 is kept: the client's clock counts suspended time",
+        title: "A suspended host whose clock keeps counting",
+        story: "Worker a's laptop is suspended for three seconds. quorumlock reads a clock that \
+                counts suspended time (CLOCK_BOOTTIME on Linux). On resuming, a sees that the lock \
+                has expired. It abandons its work, waits for b, and finds the payment already \
+                made.",
+        assumption: "A5 holds: the client's clock counts suspended time",
         told_by: "quorumlock, rule R5",
         plan: || away(Strike::Suspend(0, ms(3_000))),
         run: run_into::<All>,
@@ -234,13 +229,13 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "suspended-unseen",
         family: Family::Clocks,
         twin: "suspended-counted",
-        title: "A virtual machine is stopped, and no clock in it knows",
-        story: "Worker a runs in a virtual machine, and its host stops that for three seconds: to \
-                move it, or to save it. All clocks inside stand still, also the one that counts \
-                sleep. So a goes on as the holder, beside b, and both debit the account. Here only \
-                a check at the account itself helps, such as a fencing number.",
-        assumption: "A5 is broken: no clock of the client counts the time",
-        told_by: "the mailing list of QEMU, 2025",
+        title: "A frozen virtual machine whose clocks all stop",
+        story: "The hypervisor freezes worker a's virtual machine for three seconds, for a \
+                migration or a snapshot. All guest clocks stop, including the one that counts \
+                suspension. Worker a continues as the holder alongside b, and both charge the \
+                account. Only a check at the account, such as a fencing token, prevents this.",
+        assumption: "A5 is violated: none of the client's clocks counts the pause",
+        told_by: "the QEMU mailing list, 2025",
         plan: || away(Strike::Freeze(0, ms(3_000))),
         run: run_into::<All>,
         expected: &[

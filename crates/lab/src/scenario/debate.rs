@@ -120,14 +120,13 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         family: Family::Debate,
         twin: "kleppmann-1-fenced",
         title: "Kleppmann 1: a pause after the lock was granted",
-        story: "Client a looks at the account, works out what will be left, and is about to charge \
-                it. It looks at its lock, and is then stopped for ten seconds by its garbage \
-                collector. The lock runs out, and client b looks at the account and charges it. \
-                Client a wakes up, and writes what it worked out before: what b did is lost. This \
-                needs no Redlock: the lock comes from a single master here, and any lock that \
-                expires will do. One more look at the clock would not help, for the pause can \
-                always come after it.",
-        assumption: "A6 is broken: between the last look and the write more time passes than was left",
+        story: "Client a reads the account, computes the new balance and checks its lock. A \
+                garbage collection then pauses it for ten seconds. The lock expires, and client b \
+                reads and charges the account. Client a resumes and writes its stale balance, \
+                overwriting b's update. This affects any lock that expires, not only Redlock: this \
+                run has a single master. Another check would not help, because the pause can \
+                always follow it.",
+        assumption: "A6 is violated: the delay between the last check and the write exceeds the validity",
         told_by: "Martin Kleppmann, 2016",
         plan: || delayed_write(false, true, Strike::Pause(0, ms(10_000))),
         run: run_into::<All>,
@@ -138,11 +137,11 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         family: Family::Debate,
         twin: "kleppmann-1-pause",
         title: "Kleppmann 1, with fencing",
-        story: "The same pause, but each lock comes with a number, and the account remembers the \
-                greatest that it was shown. Client b wrote with 2. When a wakes up and shows its \
-                1, the account refuses. Client a then has to get the lock again, and sees what b \
-                did.",
-        assumption: "A6 is broken, and the resource compares fencing numbers",
+        story: "Client a is paused before its write, but each lock has a fencing token and the \
+                account stores the highest it has seen. Client b writes with token 2. When a \
+                resumes and presents token 1, the account rejects it. Client a must acquire the \
+                lock again, and then sees b's update.",
+        assumption: "A6 is violated, but the resource checks fencing tokens",
         told_by: "Martin Kleppmann, 2016",
         plan: || delayed_write(true, true, Strike::Pause(0, ms(10_000))),
         run: run_into::<All>,
@@ -155,13 +154,14 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "antirez-1-token",
         family: Family::Debate,
         twin: "kleppmann-1-pause",
-        title: "An answer to 1: the token will do",
-        story: "The same pause once more, and no numbers. But every lock has a random token. Whoever \
-                looks at the account leaves its token there, and may write only while it is still \
-                there. Client b left its own when it looked. So the account refuses what a worked out \
-                before, and a has to look again. Numbers do more: with tokens alone a client that has \
-                lost its lock can look again, and push out the one that has it.",
-        assumption: "A6 is broken, and the resource compares tokens",
+        title: "Reply to 1: compare-and-set on the owner token",
+        story: "Client a is paused before its write, and has only the lock's random owner token. A \
+                client stores that token in the account when it reads, and may write only while \
+                the token is still there. Client b's read replaces a's token, so a's write is \
+                rejected and a must read again. Fencing tokens are stronger: with owner tokens \
+                alone, a client that has lost its lock can read again and displace the current \
+                holder.",
+        assumption: "A6 is violated, but the resource checks owner tokens",
         told_by: "Salvatore Sanfilippo, 2016",
         plan: || {
             let mut plan = delayed_write(false, true, Strike::Pause(0, ms(10_000)));
@@ -175,13 +175,13 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "kleppmann-2-packet",
         family: Family::Debate,
         twin: "kleppmann-2-fenced",
-        title: "Kleppmann 2: a write that is late",
-        story: "Client a is never stopped. It holds the lock, and sends its write in good time; \
-                but the network keeps the packet for three seconds, as one at GitHub once did for \
-                a minute and a half. Meanwhile the lock runs out, and the next holder looks at the \
-                account and charges it. Then the packet arrives, and writes over it. The clock of \
-                client a was right all the time.",
-        assumption: "A6 is broken: the write takes longer than the lock lasts",
+        title: "Kleppmann 2: a delayed write",
+        story: "Client a is never paused, and sends its write while it holds the lock. The network \
+                delays the packet for three seconds; in one incident at GitHub the delay was 90 \
+                seconds. Meanwhile the lock expires, and the next holder reads and charges the \
+                account. The packet then arrives and overwrites that update. Client a's clock was \
+                correct throughout.",
+        assumption: "A6 is violated: the write arrives after the lock expires",
         told_by: "Martin Kleppmann, 2016",
         plan: || late_packet(false),
         run: run_into::<All>,
@@ -192,10 +192,10 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         family: Family::Debate,
         twin: "kleppmann-2-packet",
         title: "Kleppmann 2, with fencing",
-        story: "The packet is as late as before, but it carries the number of the lock under which \
-                it was sent. By the time it arrives the account has seen a greater one. It refuses \
-                the write.",
-        assumption: "A6 is broken, and the resource compares fencing numbers",
+        story: "Client a's write is delayed by three seconds, but carries the fencing token of its \
+                lock. By the time it arrives, the account has seen a higher token. The account \
+                rejects the write.",
+        assumption: "A6 is violated, but the resource checks fencing tokens",
         told_by: "Martin Kleppmann, 2016",
         plan: || late_packet(true),
         run: run_into::<All>,
@@ -208,12 +208,12 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "kleppmann-3-clock",
         family: Family::Debate,
         twin: "antirez-3-slewed",
-        title: "Kleppmann 3: the clock of a master jumps",
-        story: "Client a cannot reach the masters M4 and M5, and gets the lock on M1, M2 and M3. \
-                Then somebody sets the clock of M3 forward by a minute. Servers measure the life \
-                of a key by that clock, so M3 drops a's key at once. Client b cannot reach M1 and \
-                M2, but gets M3, M4 and M5: a majority as well. Both hold the lock.",
-        assumption: "A3 is broken: a master's clock is set while a lock is held",
+        title: "Kleppmann 3: a master's clock jumps",
+        story: "Client a cannot reach M4 and M5, and acquires the lock on M1, M2 and M3. M3's \
+                clock is then stepped forward by a minute, so a's key expires there immediately. \
+                Client b cannot reach M1 and M2, but gets a quorum from M3, M4 and M5. Both hold \
+                the lock.",
+        assumption: "A3 is violated: a master's clock is stepped while a lock is held",
         told_by: "Martin Kleppmann, 2016",
         plan: || split_at_m3(masters(5), Some(Strike::SetClock(2, 60_000))),
         run: run_into::<All>,
@@ -223,13 +223,12 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "antirez-3-slewed",
         family: Family::Debate,
         twin: "kleppmann-3-clock",
-        title: "The answer to 3: clocks are slewed, not set",
-        story: "Nobody has to let clocks jump. A time daemon can correct a clock by letting it run \
-                a little faster, here by half a per cent, until it is right. Redlock only needs \
-                clocks that count a second as a second, nearly. The lock is to last for thirty \
-                seconds. M3 drops the key a seventh of a second early, but a stops relying on it \
-                twice as early as that, and drops its work. Only then b gets the lock.",
-        assumption: "A3 and A4 are kept: clocks run at nearly the same rate, and are not set",
+        title: "Reply to 3: slew clocks instead of stepping them",
+        story: "A time daemon can correct a clock by running it slightly faster, here by 0.5%. \
+                Redlock only needs clocks that run at nearly the same rate. With a TTL of 30 \
+                seconds, M3 expires the key 150 ms early, but a's validity ends 300 ms early. \
+                Client a stops working before b acquires the lock.",
+        assumption: "A3 and A4 hold: clocks run at nearly the same rate and are not stepped",
         told_by: "Salvatore Sanfilippo, 2016",
         plan: slewed_m3,
         run: run_into::<All>,
@@ -239,12 +238,12 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "kleppmann-4-restart",
         family: Family::Debate,
         twin: "antirez-4-delayed",
-        title: "Kleppmann 4: a master restarts and has forgotten",
+        title: "Kleppmann 4: a master restarts empty",
         story: "Client a holds the lock on M1, M2 and M3, and cannot reach M4 and M5. M3 crashes \
-                before the key is on its disk, and is back within a millisecond, empty. Client b, \
-                which cannot reach M1 and M2, gets M3, M4 and M5. Both hold the lock: M3 gave its \
-                one vote twice.",
-        assumption: "A2 is broken: a master forgets a key, and votes again at once",
+                before persisting the key and restarts empty within a millisecond. Client b, which \
+                cannot reach M1 and M2, gets M3, M4 and M5. Both hold the lock, because M3 voted \
+                twice.",
+        assumption: "A2 is violated: a master loses a key and votes again immediately",
         told_by: "Martin Kleppmann, 2016",
         plan: || restart_of_m3(Persistence::None, RestartPolicy::Off),
         run: run_into::<All>,
@@ -254,11 +253,11 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "antirez-4-fsync",
         family: Family::Debate,
         twin: "kleppmann-4-restart",
-        title: "An answer to 4: the disk comes first",
-        story: "M3 writes every change to its disk before it answers (appendfsync always). It \
-                crashes and is back as before, but with a's key, and refuses b. The price is that \
-                every command waits for a disk.",
-        assumption: "A2 is kept: masters forget nothing that they answered for",
+        title: "Reply to 4: fsync every write",
+        story: "M3 persists every write before it replies (appendfsync always). It crashes, \
+                restarts with a's key, and refuses b. The cost is that every write waits for the \
+                disk.",
+        assumption: "A2 holds: masters lose no acknowledged write",
         told_by: "Salvatore Sanfilippo, 2016",
         plan: || restart_of_m3(Persistence::Always, RestartPolicy::Off),
         run: run_into::<All>,
@@ -268,13 +267,12 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "antirez-4-delayed",
         family: Family::Debate,
         twin: "kleppmann-4-restart",
-        title: "Another answer to 4: who has forgotten stays away",
-        story: "M3 comes back empty, but does not vote until every lock that it may have forgotten \
-                has run out: one TTL, and a little. Usually whoever starts the server has to see \
-                to that. With quorumlock the clients do: b notices that M3 is not the process it \
-                was, and does not count its vote. So b has only M4 and M5, and waits until a is \
-                done.",
-        assumption: "A2 is kept by the clients: no second master forgets within the longest TTL",
+        title: "Reply to 4: delay a restarted master's vote",
+        story: "M3 restarts empty, but does not vote until every key it may have lost has expired: \
+                slightly more than one TTL. Normally the operator has to enforce that delay. With \
+                quorumlock the clients do: b detects the restart and quarantines M3. That leaves b \
+                with only M4 and M5, so it waits until a finishes.",
+        assumption: "A2 is enforced by quarantine: no second master loses data within the max TTL",
         told_by: "Salvatore Sanfilippo, 2014 and 2016",
         plan: || restart_of_m3(Persistence::None, RestartPolicy::Usual),
         run: run_into::<All>,
@@ -284,13 +282,12 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "kleppmann-5-asking",
         family: Family::Debate,
         twin: "antirez-5-clock",
-        title: "Kleppmann 5: a pause while it asks for the lock",
-        story: "Client a asks all five masters, and all grant. Before it reads a single answer it \
-                is stopped for three seconds. Its keys expire, and client b gets the lock. Then a \
-                goes on, finds five good answers waiting, counts them, and believes that it has \
-                the lock, like b. This client does not look at the clock again once the answers \
-                are there.",
-        assumption: "R7 and R8 are switched off: the client takes no account of the time that passed",
+        title: "Kleppmann 5: a pause during acquisition",
+        story: "All five masters grant the lock to client a, which is paused for three seconds \
+                before it reads any reply. Its keys expire, and client b acquires the lock. Client \
+                a resumes, counts five grants and believes that it holds the lock too. This client \
+                does not check the elapsed time after the replies arrive.",
+        assumption: "R7 and R8 are disabled: the client ignores elapsed time",
         told_by: "Martin Kleppmann, 2016",
         plan: || late_answers(false, &[(ASKING, Strike::Pause(0, ms(3_000)))]),
         run: run_into::<ClockIgnored>,
@@ -300,13 +297,12 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "antirez-5-clock",
         family: Family::Debate,
         twin: "kleppmann-5-asking",
-        title: "The answer to 5: it looks at its clock again",
-        story: "Redlock says what a client does once it has its answers: it looks at the clock \
-                again, and takes the time that has passed off the life of the lock. Three seconds \
-                are more than the one that the lock lives. So a knows that its five good answers \
-                are worth nothing, gives back what it may still have, and waits for b. This is the \
-                step that the fifth schedule left out.",
-        assumption: "A5 is kept: the client's clock counts the pause",
+        title: "Reply to 5: subtract the elapsed time",
+        story: "After collecting the replies, a Redlock client subtracts the elapsed time from the \
+                TTL. The three-second pause exceeds the one-second TTL. Client a therefore \
+                discards its five grants, rolls back and waits for b. Kleppmann's fifth schedule \
+                omits this step.",
+        assumption: "A5 holds: the client's clock counts the pause",
         told_by: "Salvatore Sanfilippo, 2016",
         plan: || late_answers(false, &[(ASKING, Strike::Pause(0, ms(3_000)))]),
         run: run_into::<All>,
@@ -319,12 +315,12 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "kleppmann-6-network",
         family: Family::Debate,
         twin: "antirez-6-clock",
-        title: "Kleppmann 6: answers that take too long",
-        story: "Client a is not stopped this time, but the network is: the answers of all five \
-                masters take three seconds. Meanwhile a's keys expire, and client b gets the lock. \
-                When the answers come, a counts five grants and believes that it has the lock, \
-                too. Again it does not look at the clock.",
-        assumption: "R7 and R8 are switched off: the client takes no account of the time that passed",
+        title: "Kleppmann 6: delayed replies",
+        story: "The network delays all five replies to client a by three seconds. Meanwhile a's \
+                keys expire, and client b acquires the lock. When the replies arrive, a counts \
+                five grants and believes that it holds the lock too. This client does not check \
+                the elapsed time.",
+        assumption: "R7 and R8 are disabled: the client ignores elapsed time",
         told_by: "Martin Kleppmann, 2016",
         plan: || late_answers(false, &slow_network()),
         run: run_into::<ClockIgnored>,
@@ -334,11 +330,11 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "antirez-6-clock",
         family: Family::Debate,
         twin: "kleppmann-6-network",
-        title: "The answer to 6: it looks at its clock again",
-        story: "For a client that watches its clock, answers that are late are no answers. Client \
-                a gives up after a tenth of a second, takes back what it may have been granted, \
-                and tries again until the network is well. Nobody holds the lock beside b.",
-        assumption: "A5 is kept; the network may delay whatever it likes",
+        title: "Reply to 6: time out the attempt",
+        story: "A client that tracks elapsed time ignores late replies. Client a times out after \
+                100 ms, rolls back, and retries until the network recovers. Meanwhile b is the \
+                only holder.",
+        assumption: "A5 holds; network delays are unbounded",
         told_by: "Salvatore Sanfilippo, 2016",
         plan: || late_answers(false, &slow_network()),
         run: run_into::<All>,
@@ -351,14 +347,13 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "antirez-5-frozen",
         family: Family::Debate,
         twin: "antirez-5-frozen-fenced",
-        title: "Where the answer to 5 ends: a frozen virtual machine",
-        story: "Client a runs in a virtual machine, which its host stops while a waits for its \
-                answers, and continues after three seconds. The clock inside was stopped as well: \
-                it shows that no time has passed. So a looks at its clock, as it should, finds the \
-                answers fresh, and believes that it has the lock, beside b. No program in that \
-                machine can know better by itself.",
-        assumption: "A5 is broken: the client's clock does not count the pause",
-        told_by: "the mailing list of QEMU, 2025",
+        title: "The limit of reply 5: a frozen virtual machine",
+        story: "Client a's virtual machine is frozen for three seconds while a waits for replies. \
+                The guest clock stops too. Client a checks the elapsed time, measures almost none, \
+                and believes that it holds the lock that b now holds. No program in the guest can \
+                detect this on its own.",
+        assumption: "A5 is violated: the client's clock does not count the pause",
+        told_by: "the QEMU mailing list, 2025",
         plan: || late_answers(false, &[(ASKING, Strike::Freeze(0, ms(3_000)))]),
         run: run_into::<All>,
         expected: &[
@@ -371,11 +366,11 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         family: Family::Debate,
         twin: "antirez-5-frozen",
         title: "A frozen virtual machine, with fencing",
-        story: "Client a believes in a lock that has run out, and nothing in its machine can tell \
-                it. But its lock has the number 1, and the account has seen b's 2. The account \
-                refuses a, which makes it ask for the lock again. Two holders are still there for \
-                a moment; they do no harm.",
-        assumption: "A5 is broken, and the resource compares fencing numbers",
+        story: "Client a was frozen and cannot detect that its lock has expired. Its fencing token \
+                is 1, however, and the account has seen b's token 2. The account rejects a, which \
+                requests the lock again. There are briefly two holders, but the account stays \
+                correct.",
+        assumption: "A5 is violated, but the resource checks fencing tokens",
         told_by: "Martin Kleppmann, 2016",
         plan: || late_answers(true, &[(ASKING, Strike::Freeze(0, ms(3_000)))]),
         run: run_into::<All>,

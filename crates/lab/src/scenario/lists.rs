@@ -54,12 +54,11 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         family: Family::Lists,
         twin: "listed-once",
         title: "One server is listed twice",
-        story: "Somebody set up three masters, but two of the names in the list lead to the same \
-                server. A key can be taken there only once, so that server gives one vote, not \
-                two. To have two votes of three, a worker needs both servers. When one of them \
-                dies, nobody gets the lock any more: three names, and less safety than with one. \
-                This is why quorumlock refuses such a list.",
-        assumption: "A1 is broken: two entries are one server, and nobody refused the list",
+        story: "Two of three configured masters are the same server. A key can be created there \
+                only once, so that server casts one vote, and a quorum needs both servers. When \
+                either fails, no client can acquire the lock: availability is lower than with a \
+                single master. quorumlock rejects such a list.",
+        assumption: "A1 is violated: two entries are the same server, and the list was not rejected",
         told_by: "quorumlock, rule R2",
         plan: || one_dies([0, 0, 1]),
         run: run_into::<All>,
@@ -69,10 +68,10 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "listed-once",
         family: Family::Lists,
         twin: "listed-twice",
-        title: "Three servers, and one dies",
-        story: "The three names lead to three servers. One dies, and the other two are a majority. \
-                Both workers get the lock, one after the other.",
-        assumption: "A1 is kept: the masters are independent",
+        title: "Three servers, one of which fails",
+        story: "The three configured masters are distinct servers. One fails, and the other two \
+                form a quorum. Both workers acquire the lock in turn.",
+        assumption: "A1 holds: the masters are independent",
         told_by: "quorumlock, rule R2",
         plan: || one_dies([0, 1, 2]),
         run: run_into::<All>,
@@ -82,13 +81,12 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "listed-twice-extended",
         family: Family::Lists,
         twin: "listed-once-extended",
-        title: "One server is listed twice, and confirms twice",
-        story: "Only worker a has the wrong list: the server M1 twice, and M2. It gets the lock on \
-                both, and then loses its connection to M2. Its watchdog asks for more time. M1 \
-                says yes, and says yes once more under its other name: two of three, so a believes \
-                that a majority has agreed. M2 drops the key after a second, and worker b, whose \
-                list is right, gets the lock on M2 and M3.",
-        assumption: "A1 is broken: two entries are one server, and nobody refused the list",
+        title: "A server listed twice confirms an extension twice",
+        story: "Worker a's list contains M1 twice, and M2. It acquires the lock on both servers, \
+                then loses its connection to M2. M1 confirms each extension once per entry, which \
+                a counts as a quorum. The key on M2 expires after a second, and worker b, whose \
+                list is correct, acquires the lock on M2 and M3.",
+        assumption: "A1 is violated: two entries are the same server, and the list was not rejected",
         told_by: "quorumlock, rule R2",
         plan: || one_unseen([0, 0, 1]),
         run: run_into::<All>,
@@ -98,11 +96,11 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "listed-once-extended",
         family: Family::Lists,
         twin: "listed-twice-extended",
-        title: "Three servers, and one is out of sight",
-        story: "Worker a has the right list, too, and holds the lock on M1, M2 and M3 when it \
-                loses its connection to M2. M1 and M3 give it more time. M2 drops the key, and \
-                offers its vote to b, which needs another one and does not get it.",
-        assumption: "A1 is kept: the masters are independent",
+        title: "Three servers, one of which is unreachable",
+        story: "Worker a has the correct list and holds the lock on M1, M2 and M3 when it loses \
+                its connection to M2. M1 and M3 keep confirming its extensions. The key on M2 \
+                expires, but that gives b only one of the two votes it needs.",
+        assumption: "A1 holds: the masters are independent",
         told_by: "quorumlock, rule R2",
         plan: || one_unseen([0, 1, 2]),
         run: run_into::<All>,
@@ -113,12 +111,12 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         family: Family::Lists,
         twin: "list-one-added",
         title: "One master is swapped for another",
-        story: "M3 is replaced by M4. Worker b has the new list, M1, M2 and M4; worker a still has \
-                M1, M2 and M3. Worker a does not reach M2 just now, and holds the lock on M1 and \
-                M3. Worker b gets M2 and M4: a majority of its list. The two majorities have no \
-                master in common, and both work.",
-        assumption: "all clients have the same masters, or lists that differ by one more or less: broken",
-        told_by: "Diego Ongaro, 2014, on the members of a Raft cluster",
+        story: "M3 is replaced by M4. Worker b has the new list (M1, M2, M4), while a still has \
+                the old one (M1, M2, M3). Worker a cannot reach M2 and holds the lock on M1 and \
+                M3. Worker b gets M2 and M4, a majority of its own list. The quorums do not \
+                intersect, so both hold the lock.",
+        assumption: "violated: master lists differ by at most one added or removed master",
+        told_by: "Diego Ongaro, 2014, on Raft membership changes",
         plan: || changed(&[0, 1, 3]),
         run: run_into::<All>,
         expected: &[(Claim::OneHolder, Verdict::Broken)],
@@ -128,11 +126,11 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         family: Family::Lists,
         twin: "list-one-added",
         title: "Two masters are added at once",
-        story: "Three masters become five. Worker a still has the old list, does not reach M2, and \
-                holds the lock on M1 and M3: two of three. Worker b has the new list, and gets M2, \
-                M4 and M5: three of five. Again no master was asked by both.",
-        assumption: "all clients have the same masters, or lists that differ by one more or less: broken",
-        told_by: "Diego Ongaro, 2014, on the members of a Raft cluster",
+        story: "The deployment grows from three masters to five. Worker a has the old list, cannot \
+                reach M2, and holds the lock on M1 and M3: two of three. Worker b has the new list \
+                and gets M2, M4 and M5: three of five. The quorums do not intersect.",
+        assumption: "violated: master lists differ by at most one added or removed master",
+        told_by: "Diego Ongaro, 2014, on Raft membership changes",
         plan: || changed(&[0, 1, 2, 3, 4]),
         run: run_into::<All>,
         expected: &[(Claim::OneHolder, Verdict::Broken)],
@@ -142,12 +140,12 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         family: Family::Lists,
         twin: "list-swapped",
         title: "One master is added at a time",
-        story: "To replace M3 by M4, add M4 first: M1, M2, M3 and M4, of which it takes three. \
+        story: "To replace M3 with M4, first add M4, which raises the quorum to three of four. \
                 Worker a, with the old list, holds the lock on M1 and M3. Worker b gets M2 and M4, \
-                and needs one more: whichever it asks, a was there before. Once every client has \
-                the four, and the longest TTL has passed, M3 can be taken away.",
-        assumption: "lists differ by one master more: kept",
-        told_by: "Diego Ongaro, 2014, on the members of a Raft cluster",
+                but both remaining masters have a's key. M3 can be removed once every client lists \
+                all four and the maximum TTL has passed.",
+        assumption: "holds: master lists differ by one added master",
+        told_by: "Diego Ongaro, 2014, on Raft membership changes",
         plan: || changed(&[0, 1, 2, 3]),
         run: run_into::<All>,
         expected: &[(Claim::OneHolder, Verdict::Upheld)],

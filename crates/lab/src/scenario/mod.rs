@@ -88,10 +88,7 @@ impl Scenario {
         page(&PageOf {
             title: self.title,
             story: self.story,
-            notes: &[
-                ("Assumption", self.assumption),
-                ("Told first by", self.told_by),
-            ],
+            notes: &[("Assumption", self.assumption), ("Source", self.told_by)],
             plan: &outcome.plan,
             history: &outcome.history,
             findings: &outcome.findings,

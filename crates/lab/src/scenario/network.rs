@@ -101,12 +101,12 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "split-votes-left",
         family: Family::Network,
         twin: "split-votes",
-        title: "Split votes that nobody takes back",
-        story: "Three clients ask three masters at the same moment, and each is the first at \
-                another master. So each has one vote, and nobody has the two that it takes. These \
-                clients leave their keys where they are. For a whole second nobody can get the \
-                lock, and nobody holds it. Then the keys expire, and it may well begin anew.",
-        assumption: "R9 is switched off: an attempt that failed is not undone",
+        title: "Split votes without rollback",
+        story: "Three clients ask three masters simultaneously, and each reaches a different \
+                master first. Each gets one vote, short of the quorum of two. These clients do not \
+                delete their keys, so for a full second the lock is neither held nor available. \
+                After the keys expire, the votes may split again.",
+        assumption: "R9 is disabled: failed attempts are not rolled back",
         told_by: "Salvatore Sanfilippo, 2014",
         plan: split,
         run: run_into::<NoRollback>,
@@ -116,12 +116,11 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "split-votes",
         family: Family::Network,
         twin: "split-votes-left",
-        title: "A storm of split votes",
-        story: "Again each of three clients has one vote of three. But whoever fails takes its key \
-                back at once, and waits for a moment that chance decides, so that they do not all \
-                come again together. One of them is first, and gets the lock. Each has three \
-                things to do, so they meet again and again; all of them get to the end.",
-        assumption: "all are kept",
+        title: "Split votes with rollback and jitter",
+        story: "Three clients each get one of three votes. Each rolls back immediately and retries \
+                after a random delay, so one of them arrives first and acquires the lock. With \
+                three jobs each they contend repeatedly, and all of them finish.",
+        assumption: "all hold",
         told_by: "Salvatore Sanfilippo, 2014",
         plan: split,
         run: run_into::<All>,
@@ -135,13 +134,12 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "late-set",
         family: Family::Network,
         twin: "late-set-in-order",
-        title: "A SET that arrives after it was undone",
-        story: "Client a asks for the lock, and its connections break while the requests are under \
-                way. It connects again, and takes back what it may have been granted: there is \
-                nothing yet. It gets the lock, does its work and goes. Two seconds later the first \
-                requests come out of some buffer in the network, and the masters grant them. Now \
-                there are keys that nobody knows of, and client b is refused until they expire.",
-        assumption: "what was sent through a broken connection is gone: broken",
+        title: "A SET that arrives after its rollback",
+        story: "Client a's connections break while its SETs are in flight. It reconnects and rolls \
+                back, but there is nothing to delete yet. It then acquires the lock, works and \
+                exits. Two seconds later the original SETs leave a network buffer and succeed. The \
+                orphaned keys block client b until they expire.",
+        assumption: "violated: requests on a broken connection are never delivered later",
         told_by: "users of RustFS, issue 7962",
         plan: || {
             late_set(&each(0..3, When::Sends(0, Kind::Set), |master| {
@@ -158,12 +156,12 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "late-set-in-order",
         family: Family::Network,
         twin: "late-set",
-        title: "A SET that is late, and its undo behind it",
-        story: "The requests of client a take two seconds again, but its connections hold. What \
-                undoes a request is sent through the same connection, behind it, and cannot \
-                overtake. So each master sets the key, and deletes it with the next command. \
-                Client b finds nothing in its way.",
-        assumption: "all are kept: the network may delay whatever it likes",
+        title: "A delayed SET followed by its rollback",
+        story: "Client a's SETs are delayed by two seconds, but its connections stay open. Each \
+                rollback follows on the same connection and cannot overtake its SET. Every master \
+                therefore creates the key and deletes it with the next command. Client b is not \
+                blocked.",
+        assumption: "all hold: network delays are unbounded",
         told_by: "quorumlock, rule R9",
         plan: || late_set(&each(0..3, AT_ONCE, cut(0, Way::Requests, ms(2_000)))),
         run: run_into::<All>,
@@ -176,12 +174,12 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "late-undo-same-token",
         family: Family::Network,
         twin: "late-undo-fresh-token",
-        title: "An undo that arrives late, and one token for all",
-        story: "The first attempt of worker a fails, and its connections break while the requests \
-                that undo it are under way. The next attempt succeeds, with the same token as the \
-                first. Then the old requests arrive: delete the key, if it has this token. It has, \
-                and the lock of a is gone while it works. Worker b gets it.",
-        assumption: "R4 is switched off: a client uses one token for all its attempts",
+        title: "A delayed rollback with a reused token",
+        story: "Worker a's first attempt fails, and its connections break while the rollback is in \
+                flight. The next attempt succeeds with the same owner token. The old rollback then \
+                arrives, matches the token, and deletes the lock while a is working. Worker b \
+                acquires it.",
+        assumption: "R4 is disabled: a client reuses one token for all its attempts",
         told_by: "quorumlock, rule R4",
         plan: late_undo,
         run: run_into::<StaleToken>,
@@ -194,11 +192,11 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "late-undo-fresh-token",
         family: Family::Network,
         twin: "late-undo-same-token",
-        title: "An undo that arrives late, and a token for each attempt",
-        story: "The same requests arrive as late as before. But every attempt has a token of its \
-                own, and the key has that of the attempt that succeeded. The masters compare the \
-                two, and leave the key alone.",
-        assumption: "all are kept: the network may delay whatever it likes",
+        title: "A delayed rollback with a fresh token per attempt",
+        story: "The rollback of worker a's first attempt arrives after a later attempt has \
+                succeeded. Each attempt has its own owner token. The tokens do not match, so the \
+                masters keep the key.",
+        assumption: "all hold: network delays are unbounded",
         told_by: "quorumlock, rule R4",
         plan: late_undo,
         run: run_into::<All>,
@@ -211,13 +209,12 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "ghost-script",
         family: Family::Network,
         twin: "ghost-script-whole",
-        title: "A ghost lock, from a script that the server has not got",
-        story: "All masters grant client a the lock, but their answers are late. It gives up after \
-                a tenth of a second, and tells them to run the script that deletes its keys. To \
-                save bytes it names the script by its hash. The masters were started today, and \
-                have never seen that script: they say so, to a client that no longer listens. The \
-                keys stay, and bar everybody for a second, client a included.",
-        assumption: "R9 is switched off: an undo relies on what the server remembers",
+        title: "Orphaned keys after a rollback fails with NOSCRIPT",
+        story: "All masters grant the lock to client a, but their replies are delayed. It times \
+                out after 100 ms and rolls back with EVALSHA. The masters have not cached the \
+                script and reply NOSCRIPT, which the client no longer waits for. The keys block \
+                every client, including a, for a second.",
+        assumption: "R9 is disabled: a rollback depends on the server's script cache",
         told_by: "quorumlock, rule R9",
         plan: unheard,
         run: run_into::<UndoByHash>,
@@ -227,11 +224,11 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "ghost-script-whole",
         family: Family::Network,
         twin: "ghost-script",
-        title: "No ghost lock: the whole script is sent",
-        story: "The answers are as late as before, and client a gives up as before. But what it \
-                sends to undo its attempt is complete, and needs nothing that the server may have \
-                forgotten. The keys are gone a moment later.",
-        assumption: "all are kept",
+        title: "A self-contained rollback leaves no keys",
+        story: "The grants are delayed, and client a times out. Its rollback contains the whole \
+                script, so it does not depend on the script cache. The keys are deleted \
+                immediately.",
+        assumption: "all hold",
         told_by: "quorumlock, rule R9",
         plan: unheard,
         run: run_into::<All>,
@@ -242,12 +239,11 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         family: Family::Network,
         twin: "short-extension-kept",
         title: "An extension that shortens the lock",
-        story: "Worker a has the lock for three seconds. After one it extends it, for half a \
-                second from now, and the masters do just that: the keys will be gone after one and \
-                a half. But their answers are lost. Worker a has heard of no change, and relies on \
-                the three seconds that it was promised. After two seconds b gets the lock. An \
-                extension must never bring the end nearer.",
-        assumption: "R16 is switched off: an extension sets the expiry, whatever it was",
+        story: "Worker a acquires the lock for three seconds. After one second it extends the lock \
+                to 500 ms from now, which moves the expiry to 1.5 seconds. The replies are lost, \
+                so a still relies on the original three seconds. Worker b acquires the lock after \
+                two. An extension must never shorten the TTL.",
+        assumption: "R16 is disabled: an extension overwrites the expiry unconditionally",
         told_by: "quorumlock, rule R16",
         plan: short_extension,
         run: run_into::<ExtensionShortens>,
@@ -258,10 +254,10 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         family: Family::Network,
         twin: "short-extension",
         title: "An extension that only lengthens",
-        story: "Worker a asks for the same half a second, and hears as little. But the masters \
-                look first: the keys live for two more seconds anyway, so they leave them as they \
-                are. What a believes stays true, whether the answers come or not. Worker b waits.",
-        assumption: "all are kept: any answer may be lost",
+        story: "Worker a extends its lock to 500 ms from now, and the replies are lost. The keys \
+                have two seconds left, so the masters leave them unchanged. Worker a's validity is \
+                correct whether or not the replies arrive. Worker b waits.",
+        assumption: "all hold: any reply may be lost",
         told_by: "quorumlock, rule R16",
         plan: short_extension,
         run: run_into::<All>,
@@ -272,11 +268,11 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         family: Family::Network,
         twin: "minority-cut",
         title: "Three of five masters are cut off",
-        story: "A cable is cut, and nobody reaches three of the five masters. Two votes are left, \
-                and it takes three: nobody gets the lock for as long as that lasts. This is the \
-                price of never having two holders: the other three may have given the lock to \
-                somebody on their side.",
-        assumption: "a majority of the masters can be reached: broken",
+        story: "A network partition separates the clients from three of the five masters. Two \
+                votes are short of a quorum, so no client acquires the lock while the partition \
+                lasts. That is the cost of mutual exclusion: the other three may have granted the \
+                lock to a client on their side.",
+        assumption: "violated: a majority of the masters is reachable",
         told_by: "Salvatore Sanfilippo, 2014",
         plan: || cut_off(2),
         run: run_into::<All>,
@@ -287,9 +283,9 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         family: Family::Network,
         twin: "majority-cut",
         title: "Two of five masters are cut off",
-        story: "Only two masters cannot be reached. The other three are a majority. Both workers \
-                get the lock, one after the other, and hardly notice.",
-        assumption: "all are kept: a minority may be away",
+        story: "Two masters are unreachable. The other three form a quorum. Both workers acquire \
+                the lock in turn, with little delay.",
+        assumption: "all hold: a minority may be unreachable",
         told_by: "Salvatore Sanfilippo, 2014",
         plan: || cut_off(3),
         run: run_into::<All>,

@@ -56,12 +56,12 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         family: Family::Payment,
         twin: "payment-watchdog",
         title: "No lock at all",
-        story: "A payment was put into the queue twice, and two workers take it at the same \
-                moment. Each asks the account whether it has been debited, and it has not. Each \
-                works on it for a while, then debits the account: the customer pays twice. Looking \
-                first did not help, because both looked before either wrote. A lock would have \
-                made one of them wait, look, and find it done.",
-        assumption: "none is made: nobody locks",
+        story: "A queue delivers one payment twice, and two workers pick it up simultaneously. \
+                Each reads the account and finds the payment outstanding. Each then charges the \
+                account, so the customer pays twice. The check did not help, because both read \
+                before either wrote. A lock would have made one of them wait and find the payment \
+                already made.",
+        assumption: "none: there is no lock",
         told_by: "Edsger W. Dijkstra, 1965",
         plan: || {
             let worker = |starts| ClientPlan {
@@ -77,13 +77,12 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "payment-no-ttl",
         family: Family::Payment,
         twin: "payment-one-command",
-        title: "A lock without an end",
-        story: "Worker a takes the lock by setting a key with SETNX, which only one can do, and \
-                means to delete it when it is done. It crashes in the middle of the payment. \
-                Nobody deletes the key: worker b asks for it again and again, and would do so for \
-                ever. The payment is not made until a person finds the key. Had the key an expiry, \
-                the wait would end by itself.",
-        assumption: "holders live until they let go: broken by a crash",
+        title: "A lock without a TTL",
+        story: "Worker a acquires the lock with SETNX and intends to delete the key when it \
+                finishes. It crashes in the middle of the payment. Worker b retries indefinitely, \
+                and the payment is stuck until an operator deletes the key. A TTL would have ended \
+                the wait.",
+        assumption: "violated: holders do not crash before they release",
         told_by: "the Redis manual, on SETNX",
         plan: || crash(Expiry::Never, When::Holds(0, ms(20))),
         run: run_into::<All>,
@@ -97,11 +96,10 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         family: Family::Payment,
         twin: "payment-one-command",
         title: "SETNX, then EXPIRE",
-        story: "Worker a knows that the key needs an expiry, and sends two commands: SETNX takes \
-                the key, EXPIRE lets it live for a second. It crashes between the two. The key is \
-                there, will never expire, and worker b waits for ever. What must not be torn apart \
-                has to be one command, and the server has it: SET with NX and PX.",
-        assumption: "nobody crashes between two commands: broken",
+        story: "Worker a creates the key with SETNX and intends to set a one-second TTL with \
+                EXPIRE. It crashes between the two commands. The key never expires, and worker b \
+                waits forever. SET with NX and PX does both steps atomically.",
+        assumption: "violated: clients do not crash between two commands",
         told_by: "users of celerybeatredis, issue 11",
         plan: || crash(Expiry::Afterwards, When::Granted(0, 1)),
         run: run_into::<All>,
@@ -115,10 +113,10 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         family: Family::Payment,
         twin: "payment-two-commands",
         title: "One command: SET NX PX",
-        story: "Worker a takes the key together with its expiry, in one command, and crashes at \
-                the same moment as before. The key lives for its second, then the server drops it. \
-                Worker b, which has been asking all the time, gets it and makes the payment.",
-        assumption: "all are kept: a holder may crash",
+        story: "Worker a creates the key and its TTL in one command, then crashes. The key expires \
+                after a second. Worker b, which has been retrying, acquires the lock and makes the \
+                payment.",
+        assumption: "all hold: a holder may crash",
         told_by: "the Redis manual, on SET",
         plan: || crash(Expiry::AtOnce, When::Granted(0, 1)),
         run: run_into::<All>,
@@ -131,14 +129,13 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "payment-blind-delete",
         family: Family::Payment,
         twin: "payment-token",
-        title: "Deleting whatever is there",
-        story: "The key lives for one second, and worker a needs one and a half. So worker b gets \
-                the key while a is still at work. Then a is done and deletes the key, as it always \
-                does; but by now it is b's. Worker c, which comes next, gets the lock in the \
-                middle of b's work, and from here on everybody lets the next one in. If each key \
-                had a random value, and a had compared it before deleting, b's lock would have \
-                stayed.",
-        assumption: "work ends before the TTL does: broken",
+        title: "Releasing with a plain DEL",
+        story: "The TTL is one second and worker a needs 1.5, so worker b acquires the lock while \
+                a is still working. When a finishes it deletes the key, which now belongs to b. \
+                Worker c then acquires the lock during b's work, and the pattern repeats. Storing \
+                a random token in the key and comparing it before the delete would have protected \
+                b's lock.",
+        assumption: "violated: the work finishes within the TTL",
         told_by: "the Redis manual, on SET",
         plan: || {
             let worker = |starts| by_hand(Expiry::AtOnce, false, ms(starts), ms(1_500));
@@ -154,14 +151,13 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "payment-token",
         family: Family::Payment,
         twin: "payment-watchdog",
-        title: "A key of one's own, and work that outlives it",
-        story: "Now every key has a random value, a token, and a worker deletes only the key with \
-                its own. The work still takes longer than the key lives. Worker a ends, sees a \
-                token that is not its own, and leaves the key alone. But b has had the lock since \
-                a's key expired, and found the account not yet debited: both debit it. The token \
-                protects b's lock, not the account; for that, the lock has to last as long as the \
-                work.",
-        assumption: "work ends before the TTL does: broken",
+        title: "Owner tokens, with work that outlasts the TTL",
+        story: "Each key stores a random owner token, and a worker deletes the key only if the \
+                token matches. The work takes longer than the TTL. Worker a finishes, finds b's \
+                token and leaves the key alone. But b acquired the lock when a's key expired and \
+                found the payment outstanding, so both charge the account. The token protects b's \
+                lock; to protect the account, the lock must last as long as the work.",
+        assumption: "violated: the work finishes within the TTL",
         told_by: "users of celery-once, issue 36",
         plan: || play(masters(1), vec![careful(0, 1_500), careful(5, 1_500)], &[]),
         run: run_into::<All>,
@@ -176,13 +172,12 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         family: Family::Payment,
         twin: "payment-token",
         title: "A watchdog that extends the lock",
-        story: "While worker a works, a timer beside it, the watchdog, pushes the expiry of its \
-                key back three times a second. The work takes three seconds and the key still \
-                lives for one: b gets it when a is done, looks at the account, and finds it \
-                debited. If a crashed, its timer would stop too, and the key would be gone within \
-                a second.",
-        assumption: "the watchdog runs in time: kept",
-        told_by: "the makers of Redisson",
+        story: "While worker a works, a watchdog timer extends its key three times a second. The \
+                lock survives three seconds of work with a one-second TTL. Worker b acquires it \
+                afterwards and finds the payment already made. If a crashed, the watchdog would \
+                stop too and the key would expire within a second.",
+        assumption: "holds: the watchdog runs on time",
+        told_by: "the Redisson developers",
         plan: || {
             let watched = |starts| ClientPlan {
                 watchdog: true,
@@ -200,13 +195,12 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "payment-watchdog-starved",
         family: Family::Payment,
         twin: "payment-watchdog-apart",
-        title: "A watchdog that starves",
-        story: "The watchdog is a timer among the threads that do the work. Worker a blocks them \
-                all for two seconds, with a long calculation or a call that does not return. The \
-                timer cannot run, the key expires, and b gets it and debits the account. Then a \
-                goes on where it was, and debits it again. A watchdog on a thread of its own would \
-                have gone on extending.",
-        assumption: "the watchdog runs in time: broken by the application's own threads",
+        title: "A starved watchdog",
+        story: "The watchdog runs on the application's threads. Worker a blocks them all for two \
+                seconds with a long computation or a blocking call. The key expires, and b \
+                acquires the lock and charges the account. Worker a then resumes and charges it \
+                again. A watchdog on a dedicated thread would have kept extending the lock.",
+        assumption: "violated by blocked application threads: the watchdog runs on time",
         told_by: "users of Redisson, issue 5698",
         plan: || {
             let watched = |starts| ClientPlan {
@@ -225,11 +219,11 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "payment-watchdog-apart",
         family: Family::Payment,
         twin: "payment-watchdog-starved",
-        title: "A watchdog on a thread of its own",
-        story: "Worker a blocks all its threads for the same two seconds, but now it locks with \
-                quorumlock, whose watchdog does not run among them. It extends the lock all the \
-                while. Worker b waits, gets the lock after a, and finds the account debited.",
-        assumption: "the watchdog runs in time: kept, whatever the application's threads do",
+        title: "A watchdog on a dedicated thread",
+        story: "Worker a blocks all its threads for two seconds. quorumlock's watchdog has its own \
+                thread and keeps extending the lock. Worker b acquires the lock after a and finds \
+                the payment already made.",
+        assumption: "holds even with blocked application threads: the watchdog runs on time",
         told_by: "quorumlock, rule R17",
         plan: || {
             let worker = |starts| worker(1, ms(starts), ms(100));
@@ -246,14 +240,12 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "payment-failover",
         family: Family::Payment,
         twin: "payment-five-masters",
-        title: "One server, and a replica that takes over",
-        story: "If the one server died that keeps the key, nobody could lock; so it has a replica, \
-                which is told of every change a moment later. Worker a gets the key, and the \
-                server dies within that moment. The replica takes over, knows of no key, and gives \
-                it to worker b: both debit the account. A replica copies, and what it has not \
-                copied yet is lost. Servers that are asked one by one, and of which more than half \
-                have to agree, would have remembered.",
-        assumption: "A2 is broken: the only master forgets a key",
+        title: "One master with failover to a replica",
+        story: "A single master has an asynchronous replica for availability. Worker a acquires \
+                the lock, and the master fails before replicating the key. The promoted replica \
+                grants the lock to worker b, and both charge the account. A quorum of independent \
+                masters would have retained the lock.",
+        assumption: "A2 is violated: the only master loses a key",
         told_by: "Salvatore Sanfilippo, 2014",
         plan: || {
             play(
@@ -273,11 +265,11 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         family: Family::Payment,
         twin: "payment-failover",
         title: "Five masters",
-        story: "There are five servers now, and none copies from another. Whoever gets the key on \
-                at least three has the lock: this is Redlock. One of them dies right after it gave \
-                its key to worker a, and a replica that knows nothing takes its place, as before. \
-                The other four remember, so worker b is refused until a is done.",
-        assumption: "all are kept: one master of five may forget",
+        story: "In Redlock, a client holds the lock if it creates the key on at least three of \
+                five independent masters. One master fails just after granting the lock to worker \
+                a, and a replica without the key takes over. The other four still have it, so \
+                worker b is refused until a finishes.",
+        assumption: "all hold: one of five masters may lose its data",
         told_by: "Salvatore Sanfilippo, 2014",
         plan: || {
             let clients = vec![worker(5, ms(0), ms(500)), worker(5, ms(100), ms(100))];
@@ -293,14 +285,13 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "payment-paused-holder",
         family: Family::Payment,
         twin: "payment-fenced",
-        title: "Five masters, and a holder that is paused",
-        story: "Worker a looks at its lock one last time, finds it valid, and is stopped before it \
-                can write: by its garbage collector, by the scheduler, by a laptop that goes to \
-                sleep. The lock runs out, as it must, and passes to b, which debits the account. \
-                Then a wakes up and sends what it was about to send. No lock that expires can \
-                prevent that write, and one that does not expire hangs after a crash. Only the \
-                account itself can refuse it.",
-        assumption: "A6 is broken: between the last look and the write more time passes than was left",
+        title: "Five masters and a paused holder",
+        story: "Worker a checks that its lock is valid, but is paused before it can write, for \
+                example by garbage collection, the scheduler or a suspended host. The lock expires \
+                and passes to b, which charges the account. Worker a then resumes and sends its \
+                write. No lock that expires can prevent that write, and one that never expires \
+                stays held after a crash. Only the account can reject it.",
+        assumption: "A6 is violated: the delay between the last check and the write exceeds the validity",
         told_by: "Martin Kleppmann, 2016",
         plan: || paused(false, Barrier::default()),
         run: run_into::<All>,
@@ -314,12 +305,12 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "payment-fenced",
         family: Family::Payment,
         twin: "payment-paused-holder",
-        title: "The same, with fencing",
-        story: "With every lock comes a number that is greater than all before it, and whoever \
-                writes shows it. Worker a has 1. While it is paused, b gets the lock with 2 and \
-                debits the account, which remembers the 2. Then a wakes up and writes with its 1: \
-                the account has seen somebody newer, and refuses.",
-        assumption: "A6 is broken, and the resource compares fencing numbers",
+        title: "A paused holder, with fencing",
+        story: "Each lock has a fencing token, higher than all earlier ones, which accompanies \
+                every write. Worker a has token 1. While a is paused, b acquires the lock with \
+                token 2 and charges the account, which stores that token. When a resumes and \
+                writes with token 1, the account rejects it.",
+        assumption: "A6 is violated, but the resource checks fencing tokens",
         told_by: "Martin Kleppmann, 2016",
         plan: || {
             let compares = Barrier {
@@ -339,14 +330,13 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "payment-idempotency-key",
         family: Family::Payment,
         twin: "payment-paused-holder",
-        title: "The same, with an idempotency key",
-        story: "Not every account can compare numbers. But this payment has a name of its own, and \
-                the account keeps the names of all that it has done. When a wakes up and sends the \
-                payment that b has made meanwhile, the account knows the name and does nothing. \
-                That helps against doing one thing twice; it does not stop an old write that \
-                undoes a newer one.",
-        assumption: "A6 is broken, and the resource knows what it has done",
-        told_by: "makers of payment interfaces, which ask for such a key",
+        title: "A paused holder, with an idempotency key",
+        story: "Not every resource can check fencing tokens. Here the payment has a unique key, \
+                and the account records the keys it has processed. When a resumes and submits the \
+                payment that b has already made, the account ignores it. This prevents duplicates, \
+                but not a stale write that overwrites a newer one.",
+        assumption: "A6 is violated, but the resource checks idempotency keys",
+        told_by: "payment APIs, which commonly take such a key",
         plan: || {
             let remembers = Barrier {
                 idempotency_key: true,

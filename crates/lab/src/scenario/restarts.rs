@@ -40,13 +40,12 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "restart-without-quarantine",
         family: Family::Restarts,
         twin: "restart-with-quarantine",
-        title: "Update day: masters restart one after the other",
-        story: "There are three masters, and they keep nothing on disk. While worker a holds the \
-                lock on all three, an update restarts the first, and a moment later the second. \
-                Both come back empty. Worker b asks: two of three have never heard of a, and two \
-                are a majority. Both debit the account. Had the masters that came back kept silent \
-                until a's lock had run out, b would have waited.",
-        assumption: "A2 is broken: masters forget keys, and vote again at once",
+        title: "A rolling restart without quarantine",
+        story: "Worker a holds the lock on three masters without persistence. An upgrade restarts \
+                two of them in quick succession, and both come back empty. They form a quorum for \
+                worker b, and both workers charge the account. If the restarted masters had not \
+                voted until a's lock expired, b would have waited.",
+        assumption: "A2 is violated: masters lose keys and vote again immediately",
         told_by: "Salvatore Sanfilippo, 2014",
         plan: || restarts(RestartPolicy::Off, ROLLING),
         run: run_into::<All>,
@@ -59,14 +58,14 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "restart-with-quarantine",
         family: Family::Restarts,
         twin: "restart-without-quarantine",
-        title: "The same update, with quarantine",
-        story: "The same two masters restart. But each keeps a note of the process that was \
-                admitted to vote, and after the restart the note is gone, or names another \
-                process. Every client that connects sees that, and does not count the votes of \
-                such a master until the longest TTL has passed. Worker b has one vote left, and \
-                waits. By the time it gets the lock, a has long made the payment.",
-        assumption: "A2 is broken for two masters of three, and the clients keep them out",
-        told_by: "Salvatore Sanfilippo, 2014; kept by the clients: quorumlock, rule R25",
+        title: "A rolling restart with quarantine",
+        story: "Two of three masters restart empty. Each master stores a marker naming the process \
+                that was admitted to vote, and after a restart the marker is missing or stale. \
+                Clients detect that on connecting and quarantine the master for the maximum TTL. \
+                Only one master can vote, so worker b waits. By the time it acquires the lock, a \
+                has made the payment.",
+        assumption: "A2 is violated for two of three masters, but clients quarantine them",
+        told_by: "Salvatore Sanfilippo, 2014; client-side quarantine: quorumlock, rule R25",
         plan: || restarts(RestartPolicy::Usual, ROLLING),
         run: run_into::<All>,
         expected: &[
@@ -78,13 +77,12 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "restart-of-all",
         family: Family::Restarts,
         twin: "restart-of-all-strict",
-        title: "A power cut: all masters forget at once",
-        story: "This time the power fails, and all three masters come back empty at the same \
-                moment. Their notes are gone, too. To worker b this looks exactly like three \
-                servers that were installed a minute ago, and those have to be usable at once. So \
-                it takes them for new, and gets the lock that a still holds. Nobody can tell the \
-                two cases apart without waiting or asking a person.",
-        assumption: "A2 is broken beyond what the clients can notice: no master remembers",
+        title: "A power failure: all masters restart empty",
+        story: "All three masters restart at once, losing their keys and their markers. To worker \
+                b they look like a new deployment, which must be usable immediately. It admits \
+                them and acquires the lock that a still holds. Clients cannot distinguish the two \
+                cases, so the alternatives are to wait or to ask an operator.",
+        assumption: "A2 is violated undetectably: every master loses its data",
         told_by: "quorumlock, rule R25",
         plan: || restarts(RestartPolicy::Usual, TOGETHER),
         run: run_into::<All>,
@@ -97,12 +95,12 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "restart-of-all-strict",
         family: Family::Restarts,
         twin: "restart-of-all",
-        title: "The same power cut, with strict clients",
-        story: "The clients are set to strict: they never take a master for new. Whoever has no \
-                note waits for the longest TTL, or for a person who admits it by hand. After the \
-                power cut nobody gets the lock for that time. Then nothing is left that could have \
-                been forgotten, and work goes on.",
-        assumption: "A2 is broken, and nobody counts on masters being new",
+        title: "A power failure with the strict restart policy",
+        story: "Strict clients never assume that a deployment is new. A master without a marker is \
+                quarantined for the maximum TTL, unless an operator admits it. After the power \
+                failure, no client acquires the lock for that long. By then every lost lock has \
+                expired, and work resumes.",
+        assumption: "A2 is violated, but clients never assume a new deployment",
         told_by: "quorumlock, rule R25",
         plan: || restarts(RestartPolicy::Strict, TOGETHER),
         run: run_into::<All>,
@@ -115,13 +113,13 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "two-lost-without-healing",
         family: Family::Restarts,
         twin: "two-lost-with-healing",
-        title: "Two masters lost, one after the other",
-        story: "Worker a has eight seconds of work, and extends its lock on three masters all the \
-                time. After one and a half seconds the first master restarts, empty; two are left, \
-                which is enough. After four seconds the second restarts. Now only the third has \
-                a's key, and the lock is lost with half of the work, although never more than one \
-                master was in trouble. Nobody had given the first its key back.",
-        assumption: "A2 is kept by the clients; R16 is switched off: a master that lost the key stays without",
+        title: "Two masters lose the key in turn",
+        story: "Worker a has eight seconds of work and keeps extending its lock on three masters. \
+                The first master restarts empty after 1.5 seconds, which leaves a quorum of two. \
+                The second restarts after four seconds. The key was never recreated on the first, \
+                so the lock is lost halfway through the work, although only one master was down at \
+                a time.",
+        assumption: "A2 is enforced by quarantine; R16 is disabled: missing keys are not recreated",
         told_by: "quorumlock, rule R16",
         plan: two_lost,
         run: run_into::<NoHealing>,
@@ -131,12 +129,12 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "two-lost-with-healing",
         family: Family::Restarts,
         twin: "two-lost-without-healing",
-        title: "The same, and the key is given back",
-        story: "The same two masters restart at the same times. But when a extends its lock, and a \
-                majority has confirmed that it is still a's, the master that lost the key is given \
-                it again. So when the second restarts, the first has long been whole, and a keeps \
-                its lock to the end.",
-        assumption: "A2 is kept by the clients: no second master forgets within the longest TTL",
+        title: "Two masters lose the key, and extensions recreate it",
+        story: "Two of three masters restart empty, 2.5 seconds apart. Whenever a quorum confirms \
+                an extension, worker a recreates its key on masters that lost it. The first master \
+                has the key again before the second restarts, so a keeps the lock until it \
+                finishes.",
+        assumption: "A2 is enforced by quarantine: no second master loses data within the max TTL",
         told_by: "quorumlock, rule R16",
         plan: two_lost,
         run: run_into::<All>,

@@ -47,7 +47,7 @@ fn what_a_story_says_of_a_rule_is_wrong_without_the_rule() {
 /// Where all that is assumed holds, nothing breaks: not only what the story looks at.
 #[test]
 fn where_all_assumptions_are_kept_nothing_at_all_breaks() {
-    let kept = all().filter(|scenario| scenario.assumption.starts_with("all are kept"));
+    let kept = all().filter(|scenario| scenario.assumption.starts_with("all hold"));
     let mut count = 0;
     for scenario in kept {
         for seed in 0..50 {

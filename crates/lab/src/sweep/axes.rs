@@ -18,12 +18,13 @@ const TTL_MS: u64 = 1_000;
 pub(super) const SWEEPS: &[Sweep] = &[
     Sweep {
         name: "pause",
-        title: "A holder that pauses before it writes",
-        story: "A holder looks at its lock, needs 50 ms more, and writes. Somewhere in between its process \
-                stands still. Once the pause outlasts what is left of the lock, the write comes after the next \
-                holder's, however many masters there are. A resource that compares fencing numbers refuses it.",
-        x: "pause, in per cent of the TTL",
-        y: "late writes that were accepted, in per cent of runs",
+        title: "Stale writes by length of pause",
+        story: "A holder checks its lock and writes 50 ms later, but its process is paused in \
+                between. If the pause exceeds the remaining validity, the write lands after the \
+                next holder's, regardless of the number of masters. A resource that checks fencing \
+                tokens rejects it.",
+        x: "pause, % of TTL",
+        y: "stale write accepted, % of runs",
         values: &[0, 25, 50, 75, 100, 125, 150, 200, 300],
         lines: &["without fencing", "with fencing"],
         plan: pause,
@@ -32,13 +33,14 @@ pub(super) const SWEEPS: &[Sweep] = &[
     },
     Sweep {
         name: "suspension",
-        title: "A suspended host, by the clock that its client reads",
-        story: "The host of a holder is suspended. A clock that counts that time tells the holder at once that \
-                its lock is over; one that does not lets it believe, while somebody else holds it.",
-        x: "suspension, in per cent of the TTL",
-        y: "two holders, in per cent of runs",
+        title: "Host suspension by type of clock",
+        story: "The holder's host is suspended. With a clock that counts suspended time, the \
+                holder detects the expiry as soon as it resumes. With one that does not, it relies \
+                on a lock that another client now holds.",
+        x: "suspension, % of TTL",
+        y: "two holders, % of runs",
         values: &[0, 25, 50, 75, 100, 125, 150, 200, 300],
-        lines: &["a clock that stands still", "a clock that counts on"],
+        lines: &["clock stops", "clock counts suspension"],
         plan: suspension,
         run: |line| match line {
             0 => run_into::<StoppingClock>,
@@ -48,33 +50,34 @@ pub(super) const SWEEPS: &[Sweep] = &[
     },
     Sweep {
         name: "restart",
-        title: "A master that restarts empty, by how long it stays away",
-        story: "Three of five masters granted the lock when one of them restarts without its memory. If it is back \
-                before the lock has expired, it votes a second time, and a second client has a majority. Kept out for \
-                the longest TTL, by its operator or by the clients, it cannot.",
-        x: "time until it is back, in per cent of the TTL",
-        y: "two holders, in per cent of runs",
+        title: "An empty restart by downtime",
+        story: "Three of five masters grant the lock, and one of them restarts without its data. \
+                If it returns before the lock expires, it votes again and a second client reaches \
+                a quorum. Excluding it for the maximum TTL, by a delayed restart or by quarantine, \
+                prevents that.",
+        x: "downtime, % of TTL",
+        y: "two holders, % of runs",
         values: &[1, 10, 25, 50, 75, 90, 100, 110, 150],
-        lines: &["it votes as soon as it is back", "clients keep it out"],
+        lines: &["without quarantine", "with quarantine"],
         plan: restart,
         run: |_| run_into::<All>,
         measure: Measure::Broken(Claim::OneHolder),
     },
     Sweep {
         name: "crashes",
-        title: "Masters that crash, by how often and for how long",
-        story: "A client holds the lock of five masters for nearly a TTL, and another waits for it. Each master may crash \
-                once in that time, and has forgotten everything when it is back. Once three have forgotten, there are \
-                two holders. The longer a master stays away, the more of them have to crash early; after a whole TTL \
-                there is nothing left that it could have forgotten.",
-        x: "masters that crash within a TTL, in per cent",
-        y: "two holders, in per cent of runs",
+        title: "Master crashes by probability and downtime",
+        story: "One client holds a lock on five masters for nearly a TTL while another waits. Each \
+                master may crash once in that time and restart empty. Once three are back without \
+                the key, there are two holders. With longer downtime only early crashes matter, \
+                and after a full TTL every lost key would have expired anyway.",
+        x: "masters that crash within a TTL, %",
+        y: "two holders, % of runs",
         values: &[0, 5, 10, 20, 40, 60, 80, 100],
         lines: &[
-            "back at once",
+            "back immediately",
             "back after half a TTL",
             "back after a TTL",
-            "at once, but clients keep it out",
+            "back immediately, quarantined",
         ],
         plan: crashes,
         run: |_| run_into::<All>,
@@ -82,26 +85,27 @@ pub(super) const SWEEPS: &[Sweep] = &[
     },
     Sweep {
         name: "forgetting",
-        title: "Masters that forget, by how many there are",
-        story: "While a client holds the lock, each master may restart without its memory, and votes again at once. A \
-                second client gets the lock when a majority has forgotten the first. Of odd numbers, more make that rarer as \
-                long as each is more likely to remember than not; otherwise they make it more frequent.",
+        title: "Data loss by number of masters",
+        story: "While a client holds the lock, each master may restart empty and vote again \
+                immediately. A second client acquires the lock once a majority has lost the key. \
+                For odd counts, more masters make that rarer if each loses its data with a \
+                probability below 50%, and more frequent above it.",
         x: "number of masters",
-        y: "two holders, in per cent of runs",
+        y: "two holders, % of runs",
         values: &[1, 2, 3, 4, 5, 6, 7],
-        lines: &["each forgets in 10 % of runs", "in 30 %", "in 60 %"],
+        lines: &["10% chance of data loss each", "30%", "60%"],
         plan: forgetting,
         run: |_| run_into::<All>,
         measure: Measure::Broken(Claim::OneHolder),
     },
     Sweep {
         name: "clock",
-        title: "Clocks that run at different rates",
-        story: "All masters count time faster than the holder does, which works until its validity ends. The drift \
-                allowance covers one per cent of the TTL and two milliseconds; beyond that keys are gone while their \
-                holder still believes in them.",
-        x: "difference of the rates, in thousandths",
-        y: "two holders, in per cent of runs",
+        title: "Clock drift",
+        story: "All masters' clocks run faster than the holder's, and the holder works until its \
+                validity ends. The drift allowance covers 1% of the TTL plus 2 ms. Beyond that, \
+                keys expire while the holder still relies on them.",
+        x: "clock drift, ms per second",
+        y: "two holders, % of runs",
         values: &[0, 5, 10, 12, 15, 20, 30, 50, 100],
         lines: &["TTL 0.2 s", "TTL 1 s", "TTL 10 s"],
         plan: clock,
@@ -110,12 +114,12 @@ pub(super) const SWEEPS: &[Sweep] = &[
     },
     Sweep {
         name: "masters",
-        title: "More masters",
-        story: "Each master is down with the same probability, and a client wants the lock. One master is as good as \
-                its host; of three, one may be down, of five two, of seven three. An even number adds a vote that is \
-                needed and none that may fail.",
+        title: "Availability by number of masters",
+        story: "A client requests the lock, and each master is down with the same probability. One \
+                master tolerates no failure, three tolerate one, five two, and seven three. An \
+                even count raises the quorum without tolerating another failure.",
         x: "number of masters",
-        y: "no lock within a second, in per cent of runs",
+        y: "no lock within 1 s, % of runs",
         values: &[1, 2, 3, 4, 5, 6, 7],
         lines: &["each down 5 % of the time", "each down 20 % of the time"],
         plan: masters,
@@ -124,11 +128,12 @@ pub(super) const SWEEPS: &[Sweep] = &[
     },
     Sweep {
         name: "contenders",
-        title: "Time to acquire against contenders",
-        story: "So many processes want one lock at the same moment, and each holds it for a short while. The wait of the \
-                one in the middle grows with those before it, by little more than their holds: a release wakes who waits.",
+        title: "Acquire latency by number of contenders",
+        story: "Several processes request one lock simultaneously, and each holds it briefly. The \
+                median wait is little more than the sum of the preceding hold times, because a \
+                release notifies the waiters.",
         x: "contenders",
-        y: "half of them have it within, in milliseconds",
+        y: "median wait, ms",
         values: &[1, 2, 3, 4, 6, 8, 12, 16],
         lines: &["held for 5 ms", "held for 20 ms"],
         plan: contenders,

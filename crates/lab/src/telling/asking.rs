@@ -39,16 +39,13 @@ impl Tale<'_> {
         let asked = votes.iter().flat_map(|(_, masters)| masters);
         let asked: Vec<u8> = asked.copied().collect();
         if asked.is_empty() {
-            return format!("{a} wants the lock, but too few masters can vote");
+            return format!("{a} cannot request the lock: too few masters can vote");
         }
         let (is_one, whom) = (asked.len() == 1, self.masters(asked));
         let told = match (is_one && self.plan.setting.masters > 1, &votes[..]) {
             // One is asked first: what it says is not yet what all say.
             (true, [(Vote::Denied(Some(holder)), _)]) => {
-                format!(
-                    "{a} asks {whom} first, which has given the lock to {}",
-                    client(*holder)
-                )
+                format!("{a} probes {whom} first: held by {}", client(*holder))
             }
             _ => format!("{a} asks {whom} for the lock: {}", result(self, &votes)),
         };
@@ -59,15 +56,15 @@ impl Tale<'_> {
             .map(|(_, masters)| masters.len());
         let granted: usize = granted.sum();
         let why = match self.outcome(bundle) {
-            Some(AcquireOutcome::Refused) if granted > 0 => "That is no majority",
-            Some(AcquireOutcome::TooSlow) => "That took too long to be safe",
-            Some(AcquireOutcome::TimedOut) => "Too few answer in time",
-            Some(AcquireOutcome::CutShort) => "It waits no longer",
+            Some(AcquireOutcome::Refused) if granted > 0 => "No quorum",
+            Some(AcquireOutcome::TooSlow) => "Too little validity remains",
+            Some(AcquireOutcome::TimedOut) => "The attempt times out",
+            Some(AcquireOutcome::CutShort) => "The wait deadline passes",
             Some(AcquireOutcome::Refused | AcquireOutcome::Granted { .. }) | None => return told,
         };
         let takes_back = self.exchanges(bundle, Kind::Undo).next().is_some();
         match granted > 0 && takes_back {
-            true => format!("{told}. {why}: {a} takes its requests back"),
+            true => format!("{told}. {why}: {a} rolls back"),
             false => format!("{told}. {why}"),
         }
     }
@@ -76,11 +73,11 @@ impl Tale<'_> {
     pub(super) fn decision(&self, bundle: &Bundle, token: TokenId) -> String {
         let a = client(token.client);
         match self.outcome(bundle) {
-            Some(AcquireOutcome::TooSlow) => format!(
-                "{a} sees that it took too long to get the lock, and takes its requests back"
-            ),
+            Some(AcquireOutcome::TooSlow) => {
+                format!("{a} finds that acquiring took too long and rolls back")
+            }
             Some(AcquireOutcome::Granted { .. }) | None => format!("{a} is granted the lock"),
-            Some(_) => format!("{a} sees that it has not got the lock"),
+            Some(_) => format!("{a} finds that its attempt failed"),
         }
     }
 
@@ -141,8 +138,8 @@ impl Tale<'_> {
         for event in self.events(bundle) {
             match event.what {
                 What::LetsGo(_) => lets_go = true,
-                What::Finished(_) => finished = ", and is done",
-                What::GivesUp(_) => finished = ", and leaves the payment to others",
+                What::Finished(_) => finished = " and finishes",
+                What::GivesUp(_) => finished = " and gives up on the payment",
                 _ => {}
             }
         }
@@ -158,7 +155,7 @@ impl Tale<'_> {
         let deletes = by_deed(deletes.map(|delete| (deletion(delete), delete.message.master)));
         let told = match lets_go {
             true => format!("{a} releases the lock{finished}"),
-            false => format!("{a} has its key deleted wherever it is left{finished}"),
+            false => format!("{a} deletes its remaining keys{finished}"),
         };
         let done = deletes
             .iter()
@@ -182,14 +179,14 @@ impl Tale<'_> {
         match deletion {
             Deletion::Deleted => format!("{who} delete{s} the key"),
             Deletion::DeletedAnothers(other) => {
-                format!("{who} delete{s} the key of {}", client(other))
+                format!("{who} delete{s} {}'s key", client(other))
             }
-            Deletion::Missing if is_all => "no master has it any more".to_owned(),
+            Deletion::Missing if is_all => "no master has the key".to_owned(),
             Deletion::Missing => format!("{who} no longer {has} it"),
-            Deletion::Kept(Some(other)) => format!("{who} keep{s} the key of {}", client(other)),
-            Deletion::Kept(None) => format!("{who} keep{s} the key of somebody else"),
-            Deletion::Silent if is_all => "no master answers".to_owned(),
-            Deletion::Silent => format!("{who} {does} not answer"),
+            Deletion::Kept(Some(other)) => format!("{who} keep{s} {}'s key", client(other)),
+            Deletion::Kept(None) => format!("{who} keep{s} another client's key"),
+            Deletion::Silent if is_all => "no master replies".to_owned(),
+            Deletion::Silent => format!("{who} {does} not reply"),
         }
     }
 
@@ -205,9 +202,9 @@ impl Tale<'_> {
         let told = match sent {
             Some(sent) if sent < bundle.at => {
                 let sent = moment(sent);
-                format!("What {a} sent at {sent} reaches {masters} only now")
+                format!("A request that {a} sent at {sent} reaches {masters} late")
             }
-            _ => format!("{a} tells {masters} once more to delete its old key"),
+            _ => format!("{a} retries deleting its old key on {masters}"),
         };
         let harm =
             exchanges().filter(|exchange| matches!(exchange.done, Some((_, Deed::ToAnother(_)))));
@@ -229,8 +226,8 @@ impl Tale<'_> {
         let left = exchanges().filter(leaves_key);
         let left: Vec<u8> = left.map(|exchange| exchange.message.master).collect();
         match left.is_empty() {
-            true => format!("{told}, and leaves no key behind{harm}"),
-            false => format!("{told}, and leaves a key on {}{harm}", self.masters(left)),
+            true => format!("{told}, leaving no key{harm}"),
+            false => format!("{told}, leaving a key on {}{harm}", self.masters(left)),
         }
     }
 }
@@ -249,13 +246,13 @@ fn result(tale: &Tale<'_>, votes: &Deeds<Vote>) -> String {
         };
         match vote {
             Vote::Granted => format!("{who} grant{s} it"),
-            Vote::Unheard => format!("{who} grant{s} it, but that is not heard in time"),
-            Vote::Denied(Some(holder)) if is_all => format!("{} has it", client(*holder)),
-            Vote::Denied(Some(holder)) => format!("{who} {has} given it to {}", client(*holder)),
+            Vote::Unheard => format!("{who} grant{s} it, but the reply does not arrive in time"),
+            Vote::Denied(Some(holder)) if is_all => format!("held by {}", client(*holder)),
+            Vote::Denied(Some(holder)) => format!("{who} {has} granted it to {}", client(*holder)),
             Vote::Denied(None) => format!("{who} refuse{s}"),
-            Vote::Full => format!("{who} {has} no memory left"),
-            Vote::Silent if is_all => "no answer".to_owned(),
-            Vote::Silent => format!("{who} {does} not answer"),
+            Vote::Full => format!("{who} {has} run out of memory"),
+            Vote::Silent if is_all => "no reply".to_owned(),
+            Vote::Silent => format!("{who} {does} not reply"),
         }
     });
     said.collect::<Vec<_>>().join("; ")

@@ -161,12 +161,12 @@ impl Exchange {
         let m = master(self.message.master);
         let request = self.request();
         Sentence::read(&match (self.done, self.heard) {
-            (None, _) => format!("{a} {request}. That never arrives."),
+            (None, _) => format!("{a} {request}. The request never arrives."),
             (Some((done, _)), heard) => {
                 let (done, deed) = (exact(done), self.deed());
                 let heard = match heard {
-                    Some(heard) => format!("hears it at {}", exact(heard)),
-                    None => "never hears it".to_owned(),
+                    Some(heard) => format!("receives the reply at {}", exact(heard)),
+                    None => "never receives the reply".to_owned(),
                 };
                 format!("{a} {request}. At {done} {m} {deed}; {a} {heard}.")
             }
@@ -178,54 +178,54 @@ impl Exchange {
         let m = master(self.message.master);
         match self.message.kind {
             Kind::Set => format!("asks {m} for the lock"),
-            Kind::Heal => format!("offers {m} the key again"),
-            Kind::Extend => format!("asks {m} for more time"),
-            Kind::Release => format!("tells {m} to delete its key"),
-            Kind::Undo => format!("takes back what it asked of {m}"),
-            Kind::Raise | Kind::Spread => format!("tells {m} the new number"),
-            Kind::Count => format!("asks {m} for its latest number"),
-            Kind::Admit => format!("asks {m} whether it may vote"),
-            Kind::Listen => format!("asks {m} to say when the lock is free"),
-            Kind::Expire => format!("tells {m} when the key is to expire"),
+            Kind::Heal => format!("asks {m} to recreate its key"),
+            Kind::Extend => format!("asks {m} to extend the lock"),
+            Kind::Release => format!("asks {m} to delete its key"),
+            Kind::Undo => format!("sends a rollback to {m}"),
+            Kind::Raise | Kind::Spread => format!("sends the new fencing token to {m}"),
+            Kind::Count => format!("reads the fencing counter on {m}"),
+            Kind::Admit => format!("checks whether {m} may vote"),
+            Kind::Listen => format!("subscribes to release notifications on {m}"),
+            Kind::Expire => format!("sends EXPIRE to {m}"),
         }
     }
 
     /// What the master did, as in "M3 …".
     pub(super) fn deed(&self) -> String {
         let Some((_, deed)) = self.done else {
-            return "hears nothing of it".to_owned();
+            return "never receives it".to_owned();
         };
         let whose = match self.holder {
             Some(holder) => client(holder.client).to_string(),
-            None => "somebody else".to_owned(),
+            None => "another client".to_owned(),
         };
         let until = match self.until {
-            Some(Time::NEVER) => ", for ever".to_owned(),
-            Some(until) => format!(", until {}", moment(until)),
+            Some(Time::NEVER) => " without expiry".to_owned(),
+            Some(until) => format!(" until {}", moment(until)),
             None => String::new(),
         };
         match (self.message.kind, deed) {
             (Kind::Set, Deed::Yes) => format!("grants it{until}"),
-            (Kind::Set, Deed::Foreign) => format!("refuses: {whose} has it"),
-            (Kind::Heal, Deed::Yes) => format!("takes it{until}"),
-            (Kind::Heal, Deed::Foreign) => format!("refuses: it has a key of {whose}"),
-            (Kind::Extend | Kind::Expire, Deed::Yes) => format!("agrees{until}"),
+            (Kind::Set, Deed::Foreign) => format!("refuses: held by {whose}"),
+            (Kind::Heal, Deed::Yes) => format!("recreates it{until}"),
+            (Kind::Heal, Deed::Foreign) => format!("refuses: held by {whose}"),
+            (Kind::Extend | Kind::Expire, Deed::Yes) => format!("keeps the key{until}"),
             (Kind::Release | Kind::Undo, Deed::Yes) => "deletes the key".to_owned(),
-            (Kind::Raise | Kind::Spread, Deed::Yes) => "writes it down".to_owned(),
-            (Kind::Count | Kind::Admit | Kind::Listen, Deed::Yes) => "answers".to_owned(),
+            (Kind::Raise | Kind::Spread, Deed::Yes) => "stores it".to_owned(),
+            (Kind::Count | Kind::Admit | Kind::Listen, Deed::Yes) => "replies".to_owned(),
             (Kind::Raise, Deed::Foreign) => {
-                "refuses: the lock is gone, or a greater number there".to_owned()
+                "refuses: the lock is gone or the counter is higher".to_owned()
             }
             (Kind::Extend | Kind::Expire, Deed::ToAnother(other)) => {
-                format!("extends the key of {} instead{until}", client(other.client))
+                format!("extends {}'s key instead{until}", client(other.client))
             }
             (_, Deed::ToAnother(other)) => {
-                format!("deletes the key of {} instead", client(other.client))
+                format!("deletes {}'s key instead", client(other.client))
             }
             (_, Deed::Foreign) => format!("leaves the key alone: it belongs to {whose}"),
-            (_, Deed::Missing) => "has no such key any more".to_owned(),
-            (_, Deed::NoScript) => "cannot: it does not know that script".to_owned(),
-            (_, Deed::Full) => "cannot: its memory is full".to_owned(),
+            (_, Deed::Missing) => "no longer has the key".to_owned(),
+            (_, Deed::NoScript) => "fails: unknown script (NOSCRIPT)".to_owned(),
+            (_, Deed::Full) => "fails: out of memory (OOM)".to_owned(),
         }
     }
 }

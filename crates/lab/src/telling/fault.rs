@@ -1,6 +1,6 @@
 //! Faults in plain words: what strikes whom, and what its end is like.
 
-use super::sentence::{Sentence, Who, client, list, masters_among, span};
+use super::sentence::{Sentence, Who, client, list, master, masters_among, span};
 use crate::plan::{FOR_GOOD, Persistence, Plan, Strike, Way};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -91,8 +91,11 @@ impl Struck {
     }
 
     fn everybody(&self) -> String {
-        let both = [self.clients(), self.masters()];
-        list(both.into_iter().filter(|names| !names.is_empty()))
+        if self.clients.is_empty() {
+            return self.masters();
+        }
+        let clients = self.clients.iter().copied().map(client);
+        list(clients.chain(self.masters.iter().copied().map(master)))
     }
 
     /// The form of a verb that fits how many there are.
@@ -108,7 +111,7 @@ impl Struck {
 pub(super) fn strike(strikes: &[Strike], masters: usize) -> String {
     let who = Struck::by(strikes, masters);
     let Some(first) = strikes.first() else {
-        return "Something changes on a master".to_owned();
+        return "A key changes on a master".to_owned();
     };
     let (all, is, has) = (
         who.everybody(),
@@ -118,44 +121,46 @@ pub(super) fn strike(strikes: &[Strike], masters: usize) -> String {
     let (s, es) = (who.form("s", ""), who.form("es", ""));
     match *first {
         Strike::Pause(_, length) => format!("{all} {is} paused for {}", span(length)),
-        Strike::Suspend(_, length) => format!("The machine of {all} sleeps for {}", span(length)),
+        Strike::Suspend(_, length) => {
+            format!("The host of {all} is suspended for {}", span(length))
+        }
         Strike::Freeze(_, length) => {
             let length = span(length);
-            format!("The machine of {all} is frozen for {length}, its clock too")
+            format!("The host of {all} is frozen for {length}, including its clock")
         }
-        Strike::Block(_, length) => format!("{all} {is} stuck in its work for {}", span(length)),
-        Strike::Crash(_) => format!("{all} crash{es} and never come{s} back"),
+        Strike::Block(_, length) => format!(
+            "{all} {is} blocked in application code for {}",
+            span(length)
+        ),
+        Strike::Crash(_) => format!("{all} crash{es} and stay{s} down"),
         Strike::Restart(_, length) => {
-            format!("{all} crash{es}, and {is} gone for {}", span(length))
+            format!("{all} crash{es} and {is} down for {}", span(length))
         }
         Strike::Failover(_, lag) => {
             let lag = span(lag);
-            format!("{all} fail{s}, and a copy takes over that has not seen the last {lag}")
+            format!("{all} fail{s} over to a replica that lags by {lag}")
         }
         Strike::SetClock(_, by_ms) => {
             let clock = who.form("clock", "clocks");
-            format!("Somebody sets the {clock} of {all} {}", step(by_ms))
+            format!("The {clock} of {all} {is} stepped {}", step(by_ms))
         }
-        Strike::Full(_, length) => format!("{all} {has} no memory left for {}", span(length)),
+        Strike::Full(_, length) => format!("{all} {has} no free memory for {}", span(length)),
         Strike::Cut {
             way, span: length, ..
         } => {
             format!("For {} {}", span(length), cuts(strikes, way, masters))
         }
         Strike::Part { span: length, .. } => {
-            format!(
-                "{all} {is} cut off from everybody else for {}",
-                span(length)
-            )
+            format!("{all} {is} partitioned from the rest for {}", span(length))
         }
         Strike::Strand(_, _, by) => {
             let (clients, masters) = (who.clients(), who.masters());
             let then = match by < FOR_GOOD {
-                true => format!("takes {}", span(by)),
-                false => "is lost".to_owned(),
+                true => format!("are delayed by {}", span(by)),
+                false => "are lost".to_owned(),
             };
             format!(
-                "The connection between {clients} and {masters} breaks, and what was on its way {then}"
+                "The connection between {clients} and {masters} breaks, and in-flight requests {then}"
             )
         }
         Strike::Break(..) => {
@@ -167,7 +172,7 @@ pub(super) fn strike(strikes: &[Strike], masters: usize) -> String {
         }
         Strike::DelayWrites(_, by) => {
             format!(
-                "What {all} now write{s} to the account takes {} longer",
+                "Writes from {all} to the account are delayed by {}",
                 span(by)
             )
         }
@@ -198,8 +203,8 @@ fn cuts(strikes: &[Strike], way: Way, all: usize) -> String {
                 let is = if is_one { "is" } else { "are" };
                 format!("{clients} {is} cut off from {masters}")
             }
-            Way::Requests => format!("requests of {clients} to {masters} are held up"),
-            Way::Answers => format!("answers of {masters} to {clients} are held up"),
+            Way::Requests => format!("requests from {clients} to {masters} are delayed"),
+            Way::Answers => format!("replies from {masters} to {clients} are delayed"),
         }
     });
     let mut told: Vec<String> = told.collect();
@@ -226,35 +231,35 @@ pub(super) fn mend(plan: &Plan, strikes: &[Strike]) -> String {
     );
     let (s, es) = (who.form("s", ""), who.form("es", ""));
     let Some(first) = strikes.first() else {
-        return "Something is mended".to_owned();
+        return "A fault ends".to_owned();
     };
     match *first {
         Strike::Pause(..) | Strike::Block(..) | Strike::Crash(_) | Strike::DelayWrites(..) => {
-            format!("{all} go{es} on")
+            format!("{all} resume{s}")
         }
-        Strike::Suspend(..) | Strike::Freeze(..) => format!("The machine of {all} goes on"),
+        Strike::Suspend(..) | Strike::Freeze(..) => format!("The host of {all} resumes"),
         Strike::Restart(..) => {
             let memory = match plan.setting.persistence {
-                Persistence::None => format!("{has} forgotten everything"),
+                Persistence::None => format!("{has} lost all data"),
                 Persistence::EverySecond => {
-                    format!("remember{s} what was saved at the last full second")
+                    format!("{has} the data of the last once-a-second fsync")
                 }
-                Persistence::Always => format!("remember{s} everything"),
+                Persistence::Always => format!("{has} lost no data"),
             };
-            format!("{all} {is} back, and {memory}")
+            format!("{all} {is} back up and {memory}")
         }
-        Strike::Full(..) => format!("{all} {has} memory again"),
+        Strike::Full(..) => format!("{all} {has} free memory again"),
         Strike::Cut { .. } | Strike::Break(..) => {
-            format!("{} can talk to {} again", who.clients(), who.masters())
+            format!("{} can reach {} again", who.clients(), who.masters())
         }
         // They have long had another one.
         Strike::Strand(..) => format!(
-            "The old connection between {} and {} lets go of what it held",
+            "The old connection between {} and {} delivers any delayed requests",
             who.clients(),
             who.masters()
         ),
         Strike::Part { .. } => format!("{all} reach{es} the others again"),
-        Strike::Failover(..) | Strike::SetClock(..) => format!("{all} {is} well again"),
+        Strike::Failover(..) | Strike::SetClock(..) => format!("{all} {has} recovered"),
     }
 }
 
@@ -272,21 +277,21 @@ pub fn label(strikes: &[Strike], seen_by: Who) -> String {
     match strikes.first() {
         None => String::new(),
         Some(Strike::Pause(..)) => "paused".to_owned(),
-        Some(Strike::Suspend(..)) => "asleep".to_owned(),
+        Some(Strike::Suspend(..)) => "suspended".to_owned(),
         Some(Strike::Freeze(..)) => "frozen".to_owned(),
-        Some(Strike::Block(..)) => "stuck".to_owned(),
+        Some(Strike::Block(..)) => "blocked".to_owned(),
         Some(Strike::Crash(_)) => "crashed".to_owned(),
         Some(Strike::Restart(..)) => "down".to_owned(),
-        Some(Strike::Failover(..)) => "replaced by an older copy".to_owned(),
-        Some(Strike::SetClock(_, by_ms)) => format!("clock set {}", step(*by_ms)),
-        Some(Strike::Full(..)) => "memory full".to_owned(),
+        Some(Strike::Failover(..)) => "failover to a lagging replica".to_owned(),
+        Some(Strike::SetClock(_, by_ms)) => format!("clock stepped {}", step(*by_ms)),
+        Some(Strike::Full(..)) => "out of memory".to_owned(),
         Some(Strike::Cut { .. }) => format!("cut off from {others}"),
-        Some(Strike::Part { .. }) => "cut off from the others".to_owned(),
+        Some(Strike::Part { .. }) => "partitioned".to_owned(),
         Some(Strike::Break(..)) => format!("connection to {others} breaks"),
         Some(Strike::Strand(..)) => match seen_by {
-            Who::Client(_) => format!("old messages to {others} stuck"),
-            Who::Master(_) | Who::Account => format!("old messages of {others} stuck"),
+            Who::Client(_) => format!("old requests to {others} delayed"),
+            Who::Master(_) | Who::Account => format!("old requests from {others} delayed"),
         },
-        Some(Strike::DelayWrites(..)) => "writes are slow".to_owned(),
+        Some(Strike::DelayWrites(..)) => "writes delayed".to_owned(),
     }
 }

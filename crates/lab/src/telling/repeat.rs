@@ -121,19 +121,19 @@ fn tell_run(tale: &Tale<'_>, run: &[Bundle], again: &[Again]) -> String {
         .filter(|_| !is_in_vain && holders.len() == 1);
     let why = match holder {
         Some(holder) if tale.holds_at(*holder, run[0].at) => {
-            format!(": {} still has the lock", client(*holder))
+            format!(": {} still holds the lock", client(*holder))
         }
-        Some(holder) => format!(": {} is still in the way", client(*holder)),
-        None => ", in vain".to_owned(),
+        Some(holder) => format!(": {}'s key still exists", client(*holder)),
+        None => ", without success".to_owned(),
     };
     let own = extenders
         .iter()
         .eq(holder.map(|holder| client(*holder)).iter());
     let also = match (extended, own) {
         (0, _) => String::new(),
-        (_, true) => format!(", and has it extended {}", times(extended)),
+        (_, true) => format!(" and extends it {}", times(extended)),
         (_, false) => format!(
-            "; {} has the lock extended {}",
+            "; {} extends the lock {}",
             list(&extenders),
             times(extended)
         ),
@@ -146,18 +146,16 @@ fn extensions(who: &str, (extended, failed): (usize, usize), last: &str) -> Stri
     match (extended, failed) {
         (_, 0) => {
             let times = times(extended);
-            format!("{who} has the lock extended {times}, the last time at {last}")
+            format!("{who} extends the lock {times}, most recently at {last}")
         }
-        (0, 1) => format!("{who} asks for more time again, in vain"),
+        (0, 1) => format!("{who} fails to extend the lock again"),
         (0, _) => {
             let times = number(failed);
-            format!("{who} asks for more time {times} more times until {last}, in vain")
+            format!("{who} fails to extend the lock {times} more times until {last}")
         }
         (_, _) => {
             let (times, all) = (number(extended), number(extended + failed));
-            format!(
-                "{who} asks for more time {all} more times until {last}, and gets it {times} times"
-            )
+            format!("{who} attempts {all} more extensions until {last}, {times} of them successful")
         }
     }
 }

@@ -16,7 +16,7 @@ use std::time::Duration;
 pub fn setting(plan: &Plan) -> String {
     let (setting, usual) = (&plan.setting, Setting::default());
     let mut told = match lasting(plan) {
-        None => vec!["nobody locks".to_owned()],
+        None => vec!["no lock".to_owned()],
         Some(_) => masters(plan),
     };
     let mut tell = |is_told: bool, words: String| told.extend(is_told.then_some(words));
@@ -25,18 +25,15 @@ pub fn setting(plan: &Plan) -> String {
         true => millis(least),
         false => format!("{}–{}", millis(least), millis(most)),
     };
-    tell(true, format!("messages take {delay} ms"));
+    tell(true, format!("one-way latency {delay} ms"));
     let barrier = setting.resource;
     let (fences, remembers) = (barrier.fence, barrier.idempotency_key);
-    tell(fences, "the account compares fencing numbers".to_owned());
-    tell(barrier.token, "the account compares tokens".to_owned());
-    tell(
-        remembers,
-        "the account knows which payments were made".to_owned(),
-    );
+    tell(fences, "the account checks fencing tokens".to_owned());
+    tell(barrier.token, "the account checks owner tokens".to_owned());
+    tell(remembers, "the account checks idempotency keys".to_owned());
     let ends = setting.ends;
     let latest = span(ends.since(Time::ZERO));
-    tell(ends != usual.ends, format!("ends after {latest} at most"));
+    tell(ends != usual.ends, format!("time limit {latest}"));
     told.join(", ")
 }
 
@@ -51,31 +48,28 @@ fn masters(plan: &Plan) -> Vec<String> {
     let mut told = vec![format!("{} master{s}", setting.masters), ttl];
     let mut tell = |is_told: bool, words: String| told.extend(is_told.then_some(words));
     let longest = setting.longest_ttl;
-    tell(
-        longest != setting.ttl,
-        format!("longest TTL {}", span(longest)),
-    );
+    tell(longest != setting.ttl, format!("max TTL {}", span(longest)));
     if let Some(extension) = setting.extension {
-        tell(true, format!("extensions ask for {}", span(extension)));
+        tell(true, format!("extension TTL {}", span(extension)));
     }
     let kept = match setting.persistence {
-        Persistence::None => "nothing persists",
-        Persistence::EverySecond => "what is a second old persists",
-        Persistence::Always => "everything persists",
+        Persistence::None => "no persistence",
+        Persistence::EverySecond => "appendfsync everysec",
+        Persistence::Always => "appendfsync always",
     };
     tell(true, kept.to_owned());
     let restarts = match setting.restarts {
         RestartPolicy::Usual => "",
-        RestartPolicy::Strict => "clients take no master for new",
-        RestartPolicy::ReadOnly => "clients only look at markers",
-        RestartPolicy::Off => "masters that restarted vote at once",
+        RestartPolicy::Strict => "strict restart policy",
+        RestartPolicy::ReadOnly => "read-only restart policy",
+        RestartPolicy::Off => "no restart quarantine",
     };
     tell(!restarts.is_empty(), restarts.to_owned());
-    tell(setting.is_new, "nobody has used the masters yet".to_owned());
+    tell(setting.is_new, "new deployment".to_owned());
     let age = setting.age;
     let run = match age.is_zero() {
         true => "masters have just started".to_owned(),
-        false => format!("masters have run for {}", span(age)),
+        false => format!("master uptime {}", span(age)),
     };
     tell(age != usual.age, run);
     let clocks = &setting.clocks_ppm[..setting.masters];
@@ -96,7 +90,7 @@ fn masters(plan: &Plan) -> Vec<String> {
         format!("masters' clocks {} h ahead", hours.join("/")),
     );
     for (place, by) in (1..).zip(&setting.slow_by[..setting.masters]) {
-        let late = format!("M{place} answers {} late", span(*by));
+        let late = format!("M{place} replies {} late", span(*by));
         tell(!by.is_zero(), late);
     }
     let counters = &setting.counters[..setting.masters];
@@ -132,15 +126,15 @@ pub fn details(plan: &Plan) -> Vec<Sentence> {
 fn one_client(plan: &Plan, of: &ClientPlan) -> String {
     let usual = ClientPlan::default();
     let at = |from: Duration| match from.is_zero() {
-        true => "at once".to_owned(),
+        true => "immediately".to_owned(),
         false => format!("at {}", span(from)),
     };
-    let mut told = vec![format!("begins {}", at(of.starts))];
+    let mut told = vec![format!("starts {}", at(of.starts))];
     let mut tell = |is_told: bool, words: String| told.extend(is_told.then_some(words));
     let connects = of.connects;
     tell(!connects.is_zero(), format!("connects {}", at(connects)));
     let lists = list((0..of.list.len()).map(|place| master(of.list.master(place))));
-    tell(!is_whole(&of.list, plan), format!("asks {lists}"));
+    tell(!is_whole(&of.list, plan), format!("uses {lists}"));
     let locks = match of.recipe {
         Recipe::Quorumlock => "",
         Recipe::None => "does not lock",
@@ -158,7 +152,7 @@ fn one_client(plan: &Plan, of: &ClientPlan) -> String {
             ..
         }
     );
-    tell(is_blind, "deletes whatever is there".to_owned());
+    tell(is_blind, "releases with a plain DEL".to_owned());
     let jobs = match of.jobs {
         Jobs::Own(1) => "a payment of its own".to_owned(),
         Jobs::Own(count) => format!("{} payments of its own", number(count.into())),
@@ -171,10 +165,13 @@ fn one_client(plan: &Plan, of: &ClientPlan) -> String {
     };
     tell(true, format!("works for {work} on {jobs}"));
     let gap = span(of.gap);
-    tell(of.gap != usual.gap, format!("writes {gap} after its look"));
+    tell(
+        of.gap != usual.gap,
+        format!("writes {gap} after checking the lock"),
+    );
     tell(of.once, "takes the lock at most once".to_owned());
     tell(of.watchdog, "has a watchdog".to_owned());
-    tell(of.fenced, "shows fencing numbers".to_owned());
+    tell(of.fenced, "uses fencing tokens".to_owned());
     let rate = rate(of.clock_ppm);
     tell(of.clock_ppm != 0, format!("has a clock {rate}"));
     told.join(", ")
@@ -188,12 +185,12 @@ fn moment_of(when: When) -> String {
     };
     match when {
         When::At(time) => format!("at {}", super::moment(time)),
-        When::Chance(often) => format!("at the beginning, in {often} runs of 1000"),
-        When::Holds(of, span) => after(span, format!("{} got the lock", client(of))),
-        When::Tries(of, span) => after(span, format!("{} first asked", client(of))),
-        When::Checks(of) => format!("when {} has looked at its lock", client(of)),
+        When::Chance(often) => format!("at the start, in {often} of 1000 runs"),
+        When::Holds(of, span) => after(span, format!("{} acquires the lock", client(of))),
+        When::Tries(of, span) => after(span, format!("{} starts its first attempt", client(of))),
+        When::Checks(of) => format!("when {} has checked its lock", client(of)),
         When::Wins(of) => format!("when {} is granted the lock", client(of)),
-        When::Loses(of) => format!("when {} hears that it lost the lock", client(of)),
+        When::Loses(of) => format!("when {} detects the loss of its lock", client(of)),
         When::Granted(of, count) => {
             let have = if count == 1 {
                 "master has"
@@ -211,13 +208,13 @@ fn moment_of(when: When) -> String {
 fn sends(kind: Kind) -> &'static str {
     match kind {
         Kind::Set => "asks for the lock",
-        Kind::Heal => "gives a key back",
-        Kind::Extend | Kind::Expire => "asks for more time",
+        Kind::Heal => "recreates a key",
+        Kind::Extend | Kind::Expire => "extends the lock",
         Kind::Release => "releases the lock",
-        Kind::Undo => "takes requests back",
-        Kind::Raise | Kind::Spread => "tells a new number",
-        Kind::Count => "asks for numbers",
-        Kind::Admit => "looks up who may vote",
+        Kind::Undo => "rolls back",
+        Kind::Raise | Kind::Spread => "stores a fencing token",
+        Kind::Count => "reads fencing counters",
+        Kind::Admit => "checks which masters may vote",
         Kind::Listen => "waits for a release",
     }
 }
@@ -226,9 +223,9 @@ fn sends(kind: Kind) -> &'static str {
 pub(super) fn masters_wanted(plan: &Plan) -> Option<String> {
     let ttl = span(plan.setting.ttl);
     let lasts = match lasting(plan)? {
-        Expiry::Never => "until it is deleted".to_owned(),
-        Expiry::Afterwards => format!("for {ttl} if a second command says so"),
-        Expiry::AtOnce => format!("for {ttl} at a time"),
+        Expiry::Never => "with no TTL".to_owned(),
+        Expiry::Afterwards => format!("with a TTL of {ttl} set by a second command"),
+        Expiry::AtOnce => format!("with a TTL of {ttl}"),
     };
     let votes = |count: usize| number(quorum_of(count));
     if plan
@@ -237,10 +234,10 @@ pub(super) fn masters_wanted(plan: &Plan) -> Option<String> {
         .all(|client| is_whole(&client.list, plan))
     {
         return Some(match plan.setting.masters {
-            1 => format!("One master keeps it, {lasts}"),
+            1 => format!("One master grants it {lasts}"),
             all => {
                 let (all, most) = (capital_number(all), votes(all));
-                format!("{all} masters vote on it, {lasts}; {most} have to agree")
+                format!("{all} masters grant it {lasts}; the quorum is {most}")
             }
         });
     }
@@ -256,10 +253,10 @@ pub(super) fn masters_wanted(plan: &Plan) -> Option<String> {
         let clients = list(clients.iter().copied().map(client));
         let votes = votes(masters.len());
         let masters = list((0..masters.len()).map(|place| master(masters.master(place))));
-        format!("{clients} need{s} {votes} votes of {masters}")
+        format!("{clients} need{s} {votes} votes from {masters}")
     });
     let needs: Vec<String> = needs.collect();
-    Some(format!("It is given {lasts}: {}", needs.join("; ")))
+    Some(format!("It is granted {lasts}: {}", needs.join("; ")))
 }
 
 /// How keys end in this run; `None` if nobody locks.

@@ -30,21 +30,24 @@ const HEADLINES: [(Claim, &str); Claim::ALL.len()] = [
     ),
     (
         Claim::InOrder,
-        "A client wrote after a newer holder had been there",
+        "The resource accepted a write from a stale holder",
     ),
     (
         Claim::Alive,
-        "A client was given a lock that had already run out",
+        "A client acquired a lock that had already expired",
     ),
     (
         Claim::OwnKeysOnly,
-        "A client touched a key that was not its own",
+        "A client modified a key that it did not own",
     ),
-    (Claim::FencesGrow, "Numbers that must grow did not"),
+    (Claim::FencesGrow, "Fencing tokens did not increase"),
     (Claim::NothingLeft, "A key was left behind"),
-    (Claim::Kept, "A lock was lost without a reason"),
-    (Claim::AtOnce, "A new deployment could not be used at once"),
-    (Claim::Progress, "Somebody got on too late, or never"),
+    (Claim::Kept, "A lock was lost without a sufficient fault"),
+    (Claim::AtOnce, "A new deployment was not usable immediately"),
+    (
+        Claim::Progress,
+        "A client made progress too late or not at all",
+    ),
 ];
 
 /// What a claim means when it is broken, in a few words.
@@ -65,8 +68,8 @@ pub(super) fn summary(tale: &Tale<'_>, findings: &Findings) -> Summary {
         .any(|claim| findings.is_tested(claim));
     let headline = match broken.first() {
         Some((claim, _)) => self::broken(*claim),
-        None if tested => "Everything that was put to the test held",
-        None => "Nothing was put to the test",
+        None if tested => "All tested claims were upheld",
+        None => "No claim was tested",
     };
     let mut causes = BTreeSet::new();
     let breaks = broken.into_iter().map(|(claim, broken)| {
@@ -90,12 +93,9 @@ impl Tale<'_> {
         let clients = self.plan.clients.len();
         let kept = masters_wanted(self.plan);
         let who = match (clients, &kept) {
-            (_, None) => format!(
-                "{} clients are at work, and nobody locks",
-                capital_number(clients)
-            ),
-            (1, _) => "One client wants a lock".to_owned(),
-            _ => format!("{} clients want the same lock", capital_number(clients)),
+            (_, None) => format!("{} clients work without a lock", capital_number(clients)),
+            (1, _) => "One client requests a lock".to_owned(),
+            _ => format!("{} clients compete for one lock", capital_number(clients)),
         };
         let strikes = self.strikes_at_once().into_iter();
         let strikes = strikes.map(|(at, strikes)| {
@@ -132,15 +132,17 @@ impl Tale<'_> {
         let other = with.and_then(|with| Some((name(whose(with.what)?), moment(with.at))));
         match (claim, other) {
             (Claim::OneHolder, Some((other, since))) => format!(
-                "{at} has the lock, although {other} has had it since {since} and still relies on it"
+                "{at} holds the lock, although {other} has held it since {since} and still relies on it"
             ),
-            (Claim::Alive, _) => format!("{at} is given a lock whose time is already up"),
+            (Claim::Alive, _) => format!("{at} acquires a lock that has already expired"),
             (Claim::InOrder, Some((other, since))) if other == who => {
-                format!("{at} writes to the account, although it got a newer lock at {since}")
+                format!(
+                    "{at} writes under an old lock, although it acquired a newer one at {since}"
+                )
             }
             (Claim::InOrder, Some((other, since))) => {
                 format!(
-                    "{at} writes to the account, although {other} got the lock after it, at {since}"
+                    "{at} writes to the account, although {other} acquired the lock after it, at {since}"
                 )
             }
             (Claim::Once, Some((other, before))) => {
@@ -148,41 +150,43 @@ impl Tale<'_> {
                 format!("{at} charges the account for a payment that {other} made at {before}")
             }
             (Claim::FencesGrow, Some((other, before))) => {
-                format!("{at} gets a number that {other} got at {before}")
+                format!("{at} receives the fencing token that {other} received at {before}")
             }
             (Claim::FencesGrow, None) => {
-                format!("{at} gets a number that is not above all earlier ones")
+                format!("{at} receives a fencing token that does not exceed all earlier ones")
             }
             (Claim::OwnKeysOnly, _) => match event.what {
                 What::Done(message, Deed::ToAnother(owner)) => {
                     let (at, m, owner) = (moment(event.at), master(message.master), name(owner));
                     match owner == who {
                         true => {
-                            format!("At {at} an old request of {who} changes its new key on {m}")
+                            format!(
+                                "At {at} a stale request from {who} modifies its new key on {m}"
+                            )
                         }
-                        false => format!("At {at} {who} changes the key of {owner} on {m}"),
+                        false => format!("At {at} {who} modifies {owner}'s key on {m}"),
                     }
                 }
-                _ => format!("{at} changes a key that is not its own"),
+                _ => format!("{at} modifies a key that it does not own"),
             },
             (Claim::NothingLeft, _) => self.left(event.at, event.what),
             (Claim::Kept, _) => format!("{at} loses the lock, although it was being extended"),
             (Claim::AtOnce, _) => {
-                "Nobody has the lock for half a TTL, although every master is there".to_owned()
+                "No client acquires the lock for half a TTL, although all masters are up".to_owned()
             }
             (Claim::Progress, _) => {
                 let unfinished = self.unfinished();
                 if unfinished.is_empty() {
                     return format!(
-                        "Until {} nobody gets on, though nothing is wrong",
+                        "No client makes progress until {}, although no fault is active",
                         moment(event.at)
                     );
                 }
                 let (end, late) = (moment(self.history.ended), list(unfinished));
-                format!("When the run ends, at {end}, there is still work left for {late}")
+                format!("The run ends at {end} with work left for {late}")
             }
             (Claim::OneHolder | Claim::InOrder | Claim::Once, None) => {
-                format!("{at} does what it must not")
+                format!("{at} violates the claim")
             }
         }
     }
@@ -193,15 +197,15 @@ impl Tale<'_> {
             _ => false,
         });
         let Some(key) = key else {
-            return "A master keeps a key that nobody needs".to_owned();
+            return "A master keeps an orphaned key".to_owned();
         };
         let (m, a) = (master(key.master), name(key.holder));
         match key.until < self.history.ended {
             true => {
                 let until = moment(key.until);
-                format!("{m} keeps the key of {a} until {until}, although nobody needs it any more")
+                format!("{m} keeps {a}'s orphaned key until {until}")
             }
-            false => format!("{m} keeps the key of {a}, although nobody needs it any more"),
+            false => format!("{m} keeps {a}'s orphaned key"),
         }
     }
 
@@ -235,7 +239,7 @@ impl Tale<'_> {
         };
         let (at, strikes) = before().find(concerns).or_else(|| before().next())?;
         Some(format!(
-            "It began at {}: {}",
+            "Preceding fault at {}: {}",
             moment(*at),
             within(&fault::strike(strikes, self.plan.setting.masters))
         ))

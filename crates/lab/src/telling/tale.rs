@@ -39,7 +39,7 @@ impl Tale<'_> {
             Topic::Admission(of) => self.admission(bundle, of),
             Topic::Restoring(of) => {
                 let a = client(of);
-                format!("{a} has the latest number written down where it was lost")
+                format!("{a} restores lost fencing counters")
             }
             Topic::Strike => {
                 let strike = fault::strike(&self.strikes(bundle), self.plan.setting.masters);
@@ -50,7 +50,7 @@ impl Tale<'_> {
                 let gives_up = |event: &Event| event.what == What::GivesUp(of);
                 let does = match self.events(bundle).any(gives_up) {
                     true => "gives up",
-                    false => "is done",
+                    false => "finishes",
                 };
                 format!("{} {does}", client(of))
             }
@@ -82,7 +82,7 @@ impl Tale<'_> {
         let asked = self.exchanges(bundle, Kind::Admit);
         let masters = self.masters(asked.map(|exchange| exchange.message.master).collect());
         let a = client(of);
-        format!("{a} looks up whether {masters} may vote")
+        format!("{a} checks whether {masters} may vote")
     }
 
     fn holds(&self, bundle: &Bundle, token: TokenId) -> String {
@@ -93,18 +93,18 @@ impl Tale<'_> {
         let (until, fence) = held.unwrap_or((bundle.until, 0));
         let numbered = match fence {
             0 => String::new(),
-            fence => format!(" with number {fence}"),
+            fence => format!(" with fencing token {fence}"),
         };
         if until <= bundle.at {
             let (a, until) = (client(token.client), moment(until));
-            return format!("{a} is given the lock{numbered}, although its time was up at {until}");
+            return format!("{a} acquires the lock{numbered}, although it expired at {until}");
         }
         let (a, rely, rivals) = (
             client(token.client),
             rely(until),
             self.rivals(token, bundle.at),
         );
-        format!("{a} has the lock{numbered}, {rely}{rivals}")
+        format!("{a} acquires the lock{numbered}, {rely}{rivals}")
     }
 
     /// Who else relies on a lock at this time.
@@ -115,7 +115,7 @@ impl Tale<'_> {
         let rivals = list(rivals.map(|belief| client(belief.token.client)));
         match rivals.is_empty() {
             true => rivals,
-            false => format!(". But {rivals} has it too, and relies on it"),
+            false => format!(". It is also held by {rivals}"),
         }
     }
 
@@ -127,13 +127,16 @@ impl Tale<'_> {
         });
         let asked = self.exchanges(bundle, Kind::Extend).next().is_some();
         let told = match (until.last(), asked) {
-            (Some(until), true) => format!("{a} has the lock extended, {}", rely(until)),
+            (Some(until), true) => format!("{a} extends the lock, {}", rely(until)),
             // Its clock was changed, or it takes up again what it had lost.
             (Some(until), false) => {
-                format!("By its own clock {a} has the lock until {}", moment(until))
+                format!(
+                    "By its own clock, {a} holds the lock until {}",
+                    moment(until)
+                )
             }
-            (None, _) if self.has_extended(bundle) => format!("{a} has the key extended"),
-            (None, _) => format!("{a} asks for more time, and too few masters agree"),
+            (None, _) if self.has_extended(bundle) => format!("{a} extends the key"),
+            (None, _) => format!("{a} fails to extend the lock: no quorum"),
         };
         let healed = self.exchanges(bundle, Kind::Heal);
         let healed = healed.filter(|exchange| exchange.until.is_some());
@@ -149,7 +152,7 @@ impl Tale<'_> {
         };
         match healed.is_empty() {
             true => format!("{told}{rivals}"),
-            false => format!("{told}; {healed} had lost the key, and {gets} it back{rivals}"),
+            false => format!("{told}; {healed} had lost the key and {gets} it back{rivals}"),
         }
     }
 
@@ -182,12 +185,12 @@ impl Tale<'_> {
             _ => None,
         });
         let why = match loss {
-            Some(Loss::Expired) | None => "its time is up",
-            Some(Loss::HeldTooLong) => "it has had it for as long as it may",
+            Some(Loss::Expired) | None => "it expired",
+            Some(Loss::HeldTooLong) => "the maximum hold time was reached",
             Some(Loss::NotOurs { .. }) => "too many masters no longer have its key",
-            Some(Loss::WatchdogDied) => "its watchdog has died",
-            Some(Loss::Forked) => "it is a copy of the process that got it",
-            Some(_) => "it can no longer be sure",
+            Some(Loss::WatchdogDied) => "the watchdog stopped",
+            Some(Loss::Forked) => "the process forked",
+            Some(_) => "ownership cannot be confirmed",
         };
         let over = self
             .beliefs
@@ -196,11 +199,11 @@ impl Tale<'_> {
             .find(|belief| belief.token == token);
         let late = patience(self.plan);
         let now = match over.is_some_and(|over| bundle.at > over.until.plus(late)) {
-            true => " only now",
+            true => " belatedly",
             false => "",
         };
         format!(
-            "{} learns{now} that it has lost the lock: {why}",
+            "{}{now} detects that it has lost the lock: {why}",
             client(token.client)
         )
     }
@@ -218,11 +221,11 @@ impl Tale<'_> {
         };
         let asleep = lasting(self.troubles, belief.until).find_map(stands_still);
         let notices = match asleep {
-            Some(asleep) => format!("cannot notice: it is {asleep}"),
+            Some(asleep) => format!("is {asleep} and cannot notice"),
             None => "does not notice".to_owned(),
         };
         let a = client(holder);
-        format!("The time is up for which {a} may rely on the lock. It {notices}")
+        format!("{a}'s validity ends, but it {notices}")
     }
 
     fn expiry(&self, bundle: &Bundle, token: TokenId) -> String {
@@ -236,8 +239,8 @@ impl Tale<'_> {
             belief.token == token && belief.from <= bundle.at && bundle.at < belief.until
         });
         match relies {
-            true => format!("The key of {a} expires on {masters}, while {a} still relies on it"),
-            false => format!("The key of {a} expires on {masters}"),
+            true => format!("{a}'s key expires on {masters} while {a} still relies on it"),
+            false => format!("{a}'s key expires on {masters}"),
         }
     }
 
@@ -297,7 +300,7 @@ impl Tale<'_> {
         let whose: BTreeSet<_> = gone.map(|key| client(key.holder.client)).collect();
         match whose.is_empty() {
             true => String::new(),
-            false => format!(". The key of {} is gone there", list(whose)),
+            false => format!(", losing the key of {}", list(whose)),
         }
     }
 
@@ -340,7 +343,7 @@ impl Tale<'_> {
 fn rely(until: Time) -> String {
     match until {
         // Who locks by hand looks at no clock.
-        Time::NEVER => "and relies on it until it is done".to_owned(),
-        until => format!("and may rely on it until {}", moment(until)),
+        Time::NEVER => "without tracking its expiry".to_owned(),
+        until => format!("valid until {}", moment(until)),
     }
 }

@@ -53,11 +53,11 @@ fn the_paused_holder_is_told_in_two_dozen_sentences() {
     let lines = lines(&telling);
     for line in [
         "a asks all five masters for the lock: all grant it",
-        "a has the lock, and may rely on it until 988 ms",
-        "b asks all five masters for the lock: a has it",
+        "a acquires the lock, valid until 988 ms",
+        "b asks all five masters for the lock: held by a",
         "a is paused for 3 s",
-        "The time is up for which a may rely on the lock. It cannot notice: it is paused",
-        "The key of a expires on all five masters",
+        "a's validity ends, but it is paused and cannot notice",
+        "a's key expires on all five masters",
         "a charges the account for the payment again: b did so at 1,108 ms",
     ] {
         assert!(lines.iter().any(|other| other == line), "{line}\n{telling}");
@@ -79,7 +79,7 @@ fn the_paused_holder_is_told_in_two_dozen_sentences() {
             .collect::<Vec<_>>(),
         [
             "At 3,102 ms a charges the account for a payment that b made at 1,108 ms",
-            "It began at 102 ms: a is paused for 3 s",
+            "Preceding fault at 102 ms: a is paused for 3 s",
         ]
     );
 }
@@ -111,10 +111,10 @@ fn who_has_connected_again_is_not_told_to_be_cut_off() {
     let (_, _, telling) = story(LONG, vec![strand]);
     let lines = lines(&telling);
     assert!(
-        !lines.iter().any(|line| line.contains("can talk")),
+        !lines.iter().any(|line| line.contains("can reach")),
         "{telling}"
     );
-    let told = "The old connection between a and M1 lets go of what it held";
+    let told = "The old connection between a and M1 delivers any delayed requests";
     assert!(lines.iter().any(|line| line == told), "{telling}");
 }
 
@@ -133,8 +133,8 @@ fn what_strikes_all_masters_is_told_of_many() {
     });
     let (_, _, telling) = story(LONG, clocks.chain(crashes).collect());
     for begin in [
-        "Somebody sets the clocks of all five masters forward by 5 s",
-        "All five masters crash, and are gone for 5 ms",
+        "The clocks of all five masters are stepped forward by 5 s",
+        "All five masters crash and are down for 5 ms",
         "All five masters are back",
     ] {
         let told = lines(&telling).iter().any(|line| line.starts_with(begin));
@@ -155,9 +155,7 @@ fn two_holders_at_once_are_named_where_it_happens() {
         .find(|step| step.breaks.contains(&Claim::OneHolder));
     let step = step.expect("two hold the lock at once");
     assert!(
-        step.text
-            .to_string()
-            .ends_with("But a has it too, and relies on it"),
+        step.text.to_string().ends_with("It is also held by a"),
         "{telling}"
     );
     assert_eq!(
@@ -217,8 +215,8 @@ fn what_is_said_of_a_run_is_true_of_it() {
     check(
         "payment-no-lock",
         &[
-            "nobody locks, messages take 0.1–1 ms\nThe same job was done twice.\n",
-            "Two clients are at work, and nobody locks. No fault was injected.\n",
+            "no lock, one-way latency 0.1–1 ms\nThe same job was done twice.\n",
+            "Two clients work without a lock. No fault was injected.\n",
         ],
         &["the lock"],
     );
@@ -226,28 +224,28 @@ fn what_is_said_of_a_run_is_true_of_it() {
         "payment-no-ttl",
         &[
             "1 master, no TTL, ",
-            "keeps it, until it is deleted.",
+            "grants it with no TTL.",
             "21 ms !! a crashes",
         ],
-        &["for 1 s", "0 ms !!"],
+        &["TTL of 1 s", "0 ms !!"],
     );
     check(
         "list-swapped",
-        &["a needs two votes of M1, M2 and M3; b needs two votes of M1, M2 and M4."],
+        &["a needs two votes from M1, M2 and M3; b needs two votes from M1, M2 and M4."],
         &["Five masters"],
     );
     check(
         "late-set",
         &[
-            "13 ms    a tells M1 once more to delete its old key, and leaves no key behind",
-            "reaches all three masters only now, and leaves a key on M2 and M3",
+            "13 ms    a retries deleting its old key on M1, leaving no key",
+            "reaches all three masters late, leaving a key on M2 and M3",
         ],
         &[],
     );
     check(
         "antirez-4-fsync",
-        &["everything persists", "remembers everything"],
-        &["is gone there"],
+        &["appendfsync always", "has lost no data"],
+        &["losing the key"],
     );
 }
 
@@ -276,10 +274,10 @@ fn a_late_request_leaves_a_key_only_where_it_arrived() {
     let told = tell(&plan, &history, &findings);
     let late = lines(&told)
         .into_iter()
-        .find(|line| line.contains("only now"));
+        .find(|line| line.contains(" late, "));
     let late = late.expect("a request is late");
     assert!(
-        late.ends_with("reaches M3 only now, and leaves a key on M3"),
+        late.ends_with("reaches M3 late, leaving a key on M3"),
         "{told}"
     );
 }

@@ -14,7 +14,7 @@ impl Tale<'_> {
             .events(bundle)
             .any(|event| matches!(event.what, What::Checks(_)));
         let checks = match checks || matches!(bundle.topic, Topic::Check(_)) {
-            true => "sees that it still has the lock, and ",
+            true => "finds its lock still valid and ",
             false => "",
         };
         for place in &bundle.events {
@@ -36,13 +36,13 @@ impl Tale<'_> {
         let work = work.filter(|client| client.more_work.is_zero());
         let work = work.map_or(Duration::ZERO, |client| client.work);
         let found = match answer {
-            Answer::Accepted if work.is_zero() => ": not yet".to_owned(),
-            Answer::Accepted => format!(": not yet. It works on it for {}", span(work)),
-            Answer::Again => ": it was".to_owned(),
-            Answer::Stale => ", and is turned away: a newer holder has been there".to_owned(),
+            Answer::Accepted if work.is_zero() => ": unpaid".to_owned(),
+            Answer::Accepted => format!(": unpaid. It works for {}", span(work)),
+            Answer::Again => ": already paid".to_owned(),
+            Answer::Stale => ": rejected as a stale holder".to_owned(),
         };
         format!(
-            "{} asks whether {} was made{found}",
+            "{} reads the status of {}{found}",
             client(token.client),
             self.job(job)
         )
@@ -69,14 +69,14 @@ impl Tale<'_> {
                 format!("charges the account for {job} again: {b} did so at {at}")
             }
             (Answer::Again, _) => {
-                format!("wants to charge the account for {job}, which sees that this was done")
+                format!("submits {job}, which the account ignores as a duplicate")
             }
             (Answer::Stale, _) => {
                 let why = match self.plan.setting.resource.token {
-                    true => "which has the token of another",
-                    false => "which has seen a newer number",
+                    true => "which stores another owner token",
+                    false => "which has seen a higher fencing token",
                 };
-                format!("is turned away by the account, {why}")
+                format!("is rejected by the account, {why}")
             }
         }
     }

@@ -83,16 +83,13 @@ fn write(name: &str, text: &str) -> PathBuf {
 const RUNS: [(&str, &str); 3] = [
     (
         "payment-paused-holder",
-        "The same job was done twice as this run is there to show",
+        "The same job was done twice as expected",
     ),
     (
         "clock-forward",
-        "Two clients held the lock at the same time as this run is there to show",
+        "Two clients held the lock at the same time as expected",
     ),
-    (
-        "payment-five-masters",
-        "Everything that was put to the test held",
-    ),
+    ("payment-five-masters", "All tested claims were upheld"),
 ];
 
 /// The page that `quorumlock study run NAME --page FILE` writes.
