@@ -9,7 +9,7 @@
 #   docker compose --profile demo --profile faults down -v  nothing is left
 #
 # Five masters on one machine are there to be looked at: they fail together. In production each is
-# on a machine of its own, with the same settings: docs/masters.md says how.
+# on a machine of its own, with the same settings: docs/operating.md says how.
 
 x-master: &master
   image: redis:8

@@ -1,19 +1,16 @@
-//! The Rust code in the README and on the pages under `docs/` compiles: each is a doctest.
+//! Compiles the Rust examples in the README and under `docs/` as doctests.
 //!
-//! It is there for `cargo test --doc` only. Pages whose code needs a feature are compiled with it.
+//! A page that needs a feature is included only when that feature is enabled.
 
 #[doc = include_str!("../README.md")]
 mod readme {}
 
-#[doc = include_str!("../docs/changing.md")]
-mod changing {}
+#[doc = include_str!("../docs/comparison.md")]
+mod comparison {}
 
-#[doc = include_str!("../docs/reentrancy.md")]
-mod reentrancy {}
-
-#[doc = include_str!("../docs/start.md")]
-mod start {}
+#[doc = include_str!("../docs/fencing.md")]
+mod fencing {}
 
 #[cfg(feature = "testing")]
-#[doc = include_str!("../docs/testing.md")]
-mod testing {}
+#[doc = include_str!("../docs/library.md")]
+mod library {}

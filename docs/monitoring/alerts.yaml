@@ -1,9 +1,9 @@
 # Prometheus alerts for services that use quorumlock with its feature `metrics`.
-# What each means, and what to do: https://github.com/quorumlock/quorumlock/blob/main/docs/monitoring.md
+# docs/observability.md explains each alert and its remedy.
 groups:
   - name: quorumlock
     rules:
-      # A master counts as failing when nine of ten of its votes are no usable answers.
+      # A master counts as failing when over 90 % of its votes fail.
       - record: quorumlock:failing_masters
         expr: |
           count by (job) (
@@ -20,7 +20,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.job }} can get no lock: {{ $value }} of its masters fail"
+          summary: "{{ $labels.job }} has no quorum: {{ $value }} masters are failing"
 
       - alert: QuorumlockMasterFails
         expr: |
@@ -31,9 +31,9 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.master }} gives {{ $labels.job }} no usable answers"
+          summary: "{{ $labels.master }} is failing requests from {{ $labels.job }}"
 
-      # A counter that appears has not increased yet, as Prometheus sees it: hence the second half.
+      # increase() misses the first sample of a new counter; the second half catches it.
       - alert: QuorumlockLockLost
         expr: |
           sum by (job, reason) (increase(quorumlock_losses_total[10m])) > 0
@@ -42,7 +42,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.job }} lost a lock in the middle of its work: {{ $labels.reason }}"
+          summary: "{{ $labels.job }} lost a lock during its work: {{ $labels.reason }}"
 
       - alert: QuorumlockExtensionsUnsure
         expr: |
@@ -53,7 +53,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.job }} cannot extend one of ten locks at the first try; it loses them next"
+          summary: "over 10% of the lock extensions of {{ $labels.job }} reach no quorum"
 
       - alert: QuorumlockFencesMayRepeat
         expr: |
@@ -63,7 +63,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "fencing numbers of {{ $labels.job }} may repeat: most masters restarted since the resource was locked last"
+          summary: "fencing tokens of {{ $labels.job }} may repeat: most masters restarted since the resource was last locked"
 
       - alert: QuorumlockHeldForLong
         expr: |
@@ -72,4 +72,4 @@ groups:
         labels:
           severity: info
         annotations:
-          summary: "one of a hundred locks of {{ $labels.job }} is held for more than half of its TTL"
+          summary: "the p99 hold time of {{ $labels.job }} exceeds half of the TTL"

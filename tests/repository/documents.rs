@@ -36,13 +36,13 @@ fn the_readme_tells_the_manifest() {
             )
         })
         .collect();
-    let told: BTreeMap<String, String> = rows_below(&readme, "## Features")
+    let told: BTreeMap<String, String> = rows_below(&read("docs/library.md"), "## Features")
         .into_iter()
         .filter_map(|row| Some((backticked(&row[0]).first()?.clone(), row.get(1)?.clone())))
         .collect();
     assert_eq!(
         told, features,
-        "README's feature table (left) is not Cargo.toml's (right)"
+        "the documented feature table (left) is not Cargo.toml's (right)"
     );
 }
 
@@ -59,17 +59,17 @@ fn the_readme_tells_the_exit_statuses() {
         !numbers.is_empty(),
         "no numbers found in crates/cli/src/exit.rs"
     );
-    let mut told: BTreeSet<String> = rows_below(&read("README.md"), "| exit status |")
+    let mut told: BTreeSet<String> = rows_below(&read("docs/languages.md"), "| exit status |")
         .iter()
         .flat_map(|row| backticked(&row[0]))
         .collect();
     assert!(
         told.remove("128+n"),
-        "README does not tell the status after a signal"
+        "docs/languages.md lacks the status after a signal"
     );
     assert_eq!(
         told, numbers,
-        "README's exit statuses (left) are not the command's (right)"
+        "the documented exit statuses (left) are not the command's (right)"
     );
 }
 
@@ -110,7 +110,7 @@ fn every_guarantee_names_tests_that_exist() {
 
 #[test]
 fn every_tested_case_is_told() {
-    let told: BTreeSet<u32> = rows_below(&read("docs/cases.md"), "| case |")
+    let told: BTreeSet<u32> = rows_below(&read("docs/verification.md"), "| case |")
         .iter()
         .filter_map(|row| row[0].parse().ok())
         .collect();
@@ -121,13 +121,13 @@ fn every_tested_case_is_told() {
     report(
         &tested
             .difference(&told)
-            .map(|case| format!("docs/cases.md: nothing about case {case}, which is tested"))
+            .map(|case| format!("docs/verification.md: nothing about case {case}, which is tested"))
             .collect::<Vec<_>>(),
     );
     report(
         &told
             .difference(&tested)
-            .map(|case| format!("docs/cases.md: case {case} has no test"))
+            .map(|case| format!("docs/verification.md: case {case} has no test"))
             .collect::<Vec<_>>(),
     );
 }

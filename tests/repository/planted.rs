@@ -1,4 +1,4 @@
-//! Mistakes planted in the machines: what `docs/mistakes.md` says of each is true.
+//! Mistakes planted in the machines: what `docs/verification.md` says of each is true.
 //!
 //! Always: each can be planted as the page has it, and its tests are there. With `--ignored`, each is planted in a
 //! copy and every test named for it must fail. `QUORUMLOCK_PLANT=FILE` limits that to one source file.
@@ -24,7 +24,7 @@ struct Mistake {
 }
 
 fn mistakes() -> Vec<Mistake> {
-    let rows = rows_below(&read("docs/mistakes.md"), "| mistake |");
+    let rows = rows_below(&read("docs/verification.md"), "| mutation |");
     let code = |cell: &str| backticked(cell).concat();
     let mistake = |row: Vec<String>| Mistake {
         what: row[0].clone(),
@@ -63,7 +63,7 @@ fn every_planted_mistake_is_possible_and_has_its_tests() {
             faults.push(format!("{path} has `{right}` {places} times, not once"));
         }
         let gone = mistake.tests.iter().filter(|of| target_of(of).is_none());
-        faults.extend(gone.map(|test| format!("docs/mistakes.md: no test `{test}`")));
+        faults.extend(gone.map(|test| format!("docs/verification.md: no test `{test}`")));
         if mistake.tests.is_empty() {
             faults.push(format!("no test catches: {}", mistake.what));
         }

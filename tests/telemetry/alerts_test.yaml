@@ -18,7 +18,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: pay, severity: critical}
             exp_annotations:
-              summary: "pay can get no lock: 2 of its masters fail"
+              summary: "pay has no quorum: 2 masters are failing"
   - name: one of three masters is down, and others hold the lock
     interval: 30s
     input_series:
@@ -37,7 +37,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: pay, master: c, severity: warning}
             exp_annotations:
-              summary: "c gives pay no usable answers"
+              summary: "c is failing requests from pay"
   - name: the very first loss is told, and forgotten later
     interval: 30s
     input_series:
@@ -52,7 +52,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: pay, reason: expired, severity: warning}
             exp_annotations:
-              summary: "pay lost a lock in the middle of its work: expired"
+              summary: "pay lost a lock during its work: expired"
       - eval_time: 20m
         alertname: QuorumlockLockLost
         exp_alerts: []
@@ -77,16 +77,16 @@ tests:
         exp_alerts:
           - exp_labels: {job: pay, severity: warning}
             exp_annotations:
-              summary: "pay cannot extend one of ten locks at the first try; it loses them next"
+              summary: "over 10% of the lock extensions of pay reach no quorum"
       - eval_time: 20m
         alertname: QuorumlockFencesMayRepeat
         exp_alerts:
           - exp_labels: {job: pay, severity: critical}
             exp_annotations:
-              summary: "too many masters of pay lost their counters: fencing numbers may repeat"
+              summary: "fencing tokens of pay may repeat: most masters restarted since the resource was last locked"
       - eval_time: 80m
         alertname: QuorumlockHeldForLong
         exp_alerts:
           - exp_labels: {job: pay, severity: info}
             exp_annotations:
-              summary: "one of a hundred locks of pay is held for more than half of its TTL"
+              summary: "the p99 hold time of pay exceeds half of the TTL"

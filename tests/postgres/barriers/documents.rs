@@ -1,4 +1,4 @@
-//! What `docs/once.md` tells people to copy does what the page says, from psql, a shell and Python.
+//! What `docs/fencing.md` tells people to copy does what the page says, from psql, a shell and Python.
 
 use super::books::Books;
 use quorumlock::postgres::barriers;
@@ -7,7 +7,7 @@ use std::process::{Command, Output};
 
 /// The blocks of the page in this language, in order.
 fn blocks(language: &str) -> Vec<String> {
-    let page = include_str!("../../../docs/once.md");
+    let page = include_str!("../../../docs/fencing.md");
     let begin = format!("\n```{language}\n");
     let blocks = page.split(&begin).skip(1);
     let ended = |block: &str| block.split_once("\n```").unwrap().0.to_owned();

@@ -6,9 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Component, Path, PathBuf};
 
-/// How the book, which has its pages alone, links to any other file of the repository.
-const REPOSITORY: &str = "https://github.com/quorumlock/quorumlock/blob/main/";
-
 #[test]
 fn every_link_leads_somewhere() {
     let pages = pages();
@@ -72,16 +69,13 @@ fn follow(
     target: &str,
     anchors: &BTreeMap<PathBuf, BTreeSet<String>>,
 ) -> Result<(), &'static str> {
-    let in_repository = target.strip_prefix(REPOSITORY);
-    if in_repository.is_none() && target.contains("://") {
+    if target.contains("://") {
         let plain = target.starts_with("http") && !target.contains(char::is_whitespace);
         return plain.then_some(()).ok_or("neither an address nor a file");
     }
-    let target = in_repository.unwrap_or(target);
     let (file, anchor) = target.split_once('#').unwrap_or((target, ""));
     let from = Path::new(&page.path);
     let path = match file {
-        file if in_repository.is_some() => PathBuf::from(file),
         "" => from.to_owned(),
         file => resolved(&from.with_file_name(file)),
     };
@@ -89,8 +83,8 @@ fn follow(
         return Err("no such file");
     }
     let leaves_the_book = from.starts_with("docs") && !path.starts_with("docs");
-    if leaves_the_book && in_repository.is_none() {
-        return Err("the book has no such page: give its address in the repository");
+    if leaves_the_book {
+        return Err("the book has no such page: name the path instead of linking to it");
     }
     let known = anchors.get(&path);
     if !anchor.is_empty() && known.is_none_or(|known| !known.contains(anchor)) {

@@ -1,4 +1,4 @@
-//! The tables of `docs/choosing.md`, computed again by the machines that ship, and by the binomial law.
+//! The tables of `docs/configuration.md`, computed again by the machines that ship, and by the binomial law.
 
 use super::root;
 use quorumlock::quorum::{Drift, Hold, HoldAction, LONGEST_TTL, Lease, Moment, Terms, quorum_of};
@@ -11,7 +11,7 @@ const YEAR_IN_HOURS: f64 = 8766.0;
 
 /// The rows of the table with this first cell in its head.
 fn rows(head: &str) -> Vec<String> {
-    let page = fs::read_to_string(root().join("docs/choosing.md")).unwrap();
+    let page = fs::read_to_string(root().join("docs/configuration.md")).unwrap();
     let mut lines = page.lines().skip_while(|line| !line.starts_with(head));
     assert!(lines.next().is_some(), "no table begins with {head}");
     let rows = lines.skip(1).take_while(|line| line.starts_with('|'));
