@@ -1,12 +1,11 @@
-//! What a master that hangs, or is gone, costs those who lock: next to nothing.
+//! Latency and throughput while one master is hung or dead.
 //!
-//! One of three is stopped (SIGSTOP) or killed while locks are acquired and released one after
-//! another; one of five is stopped under 64 tasks, also for so long that its connections are
-//! given up. Healthy and hit phases of one run alternate, and are compared with each other.
-//! `--check` turns bounds into exit 1.
+//! One of three masters is stopped (SIGSTOP) or killed during sequential cycles. One of five is
+//! stopped under 64 tasks, once for long enough to force reconnects. Healthy and faulty phases
+//! alternate within a run and are compared. `--check` exits with 1 if a target is missed.
 
-#![expect(clippy::unwrap_used, reason = "a benchmark that cannot go on panics")]
-#![expect(clippy::print_stdout, reason = "what it measured is its output")]
+#![expect(clippy::unwrap_used, reason = "a benchmark panics on failure")]
+#![expect(clippy::print_stdout, reason = "prints its results")]
 #![expect(clippy::cast_precision_loss, reason = "counts far below 2^52")]
 
 #[path = "support/numbers.rs"]
@@ -26,11 +25,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// Phases of each kind, healthy and hit in turn.
+/// The number of pairs of healthy and faulty phases.
 const ROUNDS: usize = 5;
-/// Locks acquired one after another in one phase; all phases together make 2,000.
+/// Sequential cycles per phase; 2,000 over all rounds.
 const SINGLE: usize = 400;
-/// The first so many of a phase are those whose p99 is bounded.
+/// The p99 target applies to this many cycles at the start of a phase.
 const FIRST: usize = 200;
 const TASKS: usize = 64;
 const PHASE: Duration = Duration::from_millis(1_500);
@@ -94,15 +93,15 @@ async fn single(redlock: &Redlock, name: &str, into: &mut Times) {
     }
 }
 
-/// How long it takes until all these masters vote again; a second at most is allowed.
+/// The time until all masters grant again.
 ///
-/// Told by the guards themselves: a connection of our own for each look would now and then wait a
-/// second for its first packet to be repeated, where a firewall remembers an earlier one.
+/// This asks the guards instead of probing the servers. A new connection per probe would sometimes
+/// wait a second for a SYN retransmission, when a firewall still tracks an earlier connection.
 async fn serve_again(redlock: &Redlock, masters: usize) -> Duration {
     let watch = Stopwatch::start();
     for i in 0.. {
         let guard = redlock.lock(format!("serves:{i}")).acquire().await.unwrap();
-        // In between, so that the runtime goes on: it is what reconnects.
+        // Leave time for the reconnect and for late grants.
         for _ in 0..20 {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
@@ -117,7 +116,7 @@ async fn serve_again(redlock: &Redlock, masters: usize) -> Duration {
 
 async fn one_of_three(trouble: Trouble, report: &mut Report) {
     let fleet = Fleet::start(3);
-    // A master that restarted empty is kept out for the longest TTL; here it is to vote at once.
+    // Disable the quarantine, so that the restarted master votes at once.
     let builder = Redlock::builder()
         .masters(fleet.urls())
         .restarts(Restarts::Off);
@@ -142,7 +141,7 @@ async fn one_of_three(trouble: Trouble, report: &mut Report) {
     let (good, bad) = (healthy.p50(), hit.p50());
     let worst = |values: &[f64]| values.iter().copied().fold(0.0, f64::max);
     println!(
-        "one of three {trouble:?}: p50 in us, acquire and release, healthy {good:.0?}, hit {bad:.0?}"
+        "one of three {trouble:?}: acquire and release p50 in us, healthy {good:.0?}, faulty {bad:.0?}"
     );
     report.at_most(
         "acquire p99 of the first 200, worst phase, ms",
@@ -155,16 +154,16 @@ async fn one_of_three(trouble: Trouble, report: &mut Report) {
         10.0,
     );
     report.at_most(
-        "acquire p50 of 2,000, to the healthy one",
+        "acquire p50 of 2,000, ratio to healthy",
         bad[0] / good[0],
         1.5,
     );
     report.at_most(
-        "release p50 of 2,000, to the healthy one",
+        "release p50 of 2,000, ratio to healthy",
         bad[1] / good[1],
         1.5,
     );
-    report.at_most("serves again after, s, worst phase", worst(&again), 1.0);
+    report.at_most("recovery time, worst phase, s", worst(&again), 1.0);
     report.at_most(
         "keys left",
         if quiet {
@@ -176,14 +175,14 @@ async fn one_of_three(trouble: Trouble, report: &mut Report) {
     );
 }
 
-/// What 64 tasks did in a phase.
+/// The result of one load phase.
 struct Load {
     per_second: f64,
-    /// The most connections to the watched master that were seen.
+    /// The peak number of connections to the watched master.
     connections: usize,
 }
 
-/// Runs 64 tasks for so long; looks at the connections to a master meanwhile.
+/// Runs 64 tasks for `span`, sampling the connections to `watched`.
 async fn load(redlock: &Redlock, name: &str, span: Duration, watched: &Server) -> Load {
     let over = Arc::new(AtomicBool::new(false));
     let watch = Stopwatch::start();
@@ -216,7 +215,7 @@ async fn load(redlock: &Redlock, name: &str, span: Duration, watched: &Server) -
     }
 }
 
-/// Sockets of this machine that are connected, or connecting, to a port of it.
+/// Counts the established and connecting TCP sockets to `port`.
 fn connections_to(port: u16) -> usize {
     let remote = format!(":{port:04X}");
     std::fs::read_to_string("/proc/self/net/tcp")
@@ -230,7 +229,7 @@ fn connections_to(port: u16) -> usize {
         .count()
 }
 
-/// How many commands of locks this master has run.
+/// The number of SET and EVAL commands that the master has executed.
 fn commands_run(master: &Server) -> f64 {
     let reply = master.command(&["INFO", "commandstats"]).unwrap();
     let stats = String::from_utf8(reply.as_bytes().unwrap().to_vec()).unwrap();
@@ -242,10 +241,10 @@ fn commands_run(master: &Server) -> f64 {
         .sum()
 }
 
-/// What came of stopping one of five for a while under load.
+/// The result of stopping one of five masters under load.
 struct Hang {
     load: Load,
-    /// Commands the stopped master had to run when it went on.
+    /// The commands that the master executed after resuming.
     backlog: f64,
     serves_again: f64,
     quiet: bool,
@@ -283,21 +282,17 @@ async fn one_of_five(report: &mut Report) {
     let healthy = median(&healthy);
     let rates: Vec<f64> = hit.iter().map(|hang| hang.load.per_second).collect();
     println!(
-        "one of five stopped, {TASKS} tasks: cycles/s healthy {healthy:.0}, hit {:.0}, for {LONG:?} {:.0}",
+        "one of five stopped, {TASKS} tasks: cycles/s healthy {healthy:.0}, faulty {:.0}, for {LONG:?} {:.0}",
         median(&rates),
         long.load.per_second
     );
+    report.at_least("cycles/s, ratio to healthy", median(&rates) / healthy, 0.9);
     report.at_least(
-        "cycles/s, to the healthy ones",
-        median(&rates) / healthy,
-        0.9,
-    );
-    report.at_least(
-        "cycles/s of the long phase, to the healthy ones",
+        "cycles/s in the long phase, ratio to healthy",
         long.load.per_second / healthy,
         0.9,
     );
-    report.at_most("resident memory grown by the long phase, MB", grown, 32.0);
+    report.at_most("resident memory growth in the long phase, MB", grown, 32.0);
     let all: Vec<Hang> = hit.into_iter().chain([long]).collect();
     let worst = |of: fn(&Hang) -> f64| all.iter().map(of).fold(0.0, f64::max);
     report.at_most(
@@ -306,15 +301,11 @@ async fn one_of_five(report: &mut Report) {
         2.0,
     );
     report.at_most(
-        "commands it had outstanding",
+        "command backlog on the stopped master",
         worst(|hang| hang.backlog),
         OUTSTANDING,
     );
-    report.at_most(
-        "serves again after, s",
-        worst(|hang| hang.serves_again),
-        1.0,
-    );
+    report.at_most("recovery time, s", worst(|hang| hang.serves_again), 1.0);
     report.at_most(
         "phases that left a key",
         worst(|hang| f64::from(u8::from(!hang.quiet))),

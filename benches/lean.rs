@@ -1,11 +1,11 @@
-//! What 100,000 locks leave behind: nothing, neither on the masters nor in the process.
+//! Checks that 100,000 lock cycles leak nothing, on the masters or in the process.
 //!
-//! First one resource is acquired and released back to back, where each SET must come behind the
-//! delete before it on every master; then distinct resources, where memory, connections, tasks
-//! and threads are counted. `--check` turns bounds into exit 1.
+//! First, one resource is cycled back to back, so each SET must follow the previous delete on every
+//! master. Then distinct resources are cycled while memory, connections, tasks and threads are
+//! counted. `--check` exits with 1 if a target is missed.
 
-#![expect(clippy::unwrap_used, reason = "a benchmark that cannot go on panics")]
-#![expect(clippy::print_stdout, reason = "what it measured is its output")]
+#![expect(clippy::unwrap_used, reason = "a benchmark panics on failure")]
+#![expect(clippy::print_stdout, reason = "prints its results")]
 #![expect(clippy::cast_precision_loss, reason = "counts far below 2^52")]
 
 #[path = "support/report.rs"]
@@ -26,7 +26,7 @@ const BACK_TO_BACK: usize = 20_000;
 const WARM_UP: usize = 100_000;
 const CYCLES: usize = 100_000;
 const TASKS: usize = 64;
-/// Shorter than a master may be silent before it gets no more locks to vote on (500 ms).
+/// A pause short enough that the master keeps receiving requests.
 const HICCUP: Duration = Duration::from_millis(400);
 const SOON: Duration = Duration::from_secs(5);
 
@@ -44,12 +44,12 @@ async fn back_to_back(report: &mut Report) {
         }
     }
     let rate = BACK_TO_BACK as f64 / watch.elapsed().as_secs_f64();
-    println!("{BACK_TO_BACK} cycles back to back on one resource, {rate:.0} a second");
+    println!("{BACK_TO_BACK} cycles back to back on one resource, {rate:.0} cycles/s");
     report.at_most("refused", f64::from(refused), 0.0);
     report.at_most("masters that keep the key", keys_left(&fleet), 0.0);
 }
 
-/// How many keys are left when there has been time to delete them.
+/// The number of keys left after waiting for cleanup.
 fn keys_left(fleet: &Fleet) -> f64 {
     if eventually(SOON, || fleet.total_keys() == 0) {
         return 0.0;
@@ -57,7 +57,7 @@ fn keys_left(fleet: &Fleet) -> f64 {
     fleet.total_keys() as f64
 }
 
-/// So many cycles on distinct resources, shared out among tasks.
+/// Runs `cycles` cycles on distinct resources, spread over the tasks.
 async fn distinct(redlock: &Redlock, name: &str, cycles: usize) {
     let tasks: Vec<_> = (0..TASKS)
         .map(|task| {
@@ -75,7 +75,7 @@ async fn distinct(redlock: &Redlock, name: &str, cycles: usize) {
     }
 }
 
-/// Warms up, with a hiccup of each master: what a queue once needed, the allocator keeps.
+/// Warms up while pausing each master in turn, because the allocator retains peak queue memory.
 async fn warm_up(redlock: &Redlock, fleet: &Fleet) {
     let hiccup = async {
         for master in fleet.iter() {
@@ -91,7 +91,7 @@ async fn warm_up(redlock: &Redlock, fleet: &Fleet) {
 async fn many(report: &mut Report) {
     let fleet = Fleet::start(MASTERS);
     let redlock = Redlock::connect(fleet.urls()).await.unwrap();
-    // Extended all the time, so that the connections of the watchdog are there as well.
+    // Keep the watchdog active throughout.
     let watched = redlock.lock("watched").ttl(Duration::from_secs(2));
     let watched = watched.acquire().await.unwrap();
     warm_up(&redlock, &fleet).await;
@@ -99,8 +99,8 @@ async fn many(report: &mut Report) {
     distinct(&redlock, "many", CYCLES).await;
     let rate = CYCLES as f64 / watch.elapsed().as_secs_f64();
     let grown = (resident_bytes() - resident) / 1e6;
-    println!("{CYCLES} cycles on distinct resources, {TASKS} tasks, {rate:.0} a second");
-    report.at_most("resident memory grown, MB", grown, 5.0);
+    println!("{CYCLES} cycles on distinct resources, {TASKS} tasks, {rate:.0} cycles/s");
+    report.at_most("resident memory growth, MB", grown, 5.0);
     report.at_most(
         "connections to a master",
         most_connections(&fleet) as f64,
@@ -117,14 +117,14 @@ async fn many(report: &mut Report) {
     let metrics = Handle::current().metrics();
     let ended = || metrics.num_alive_tasks() + threads() + most_connections(&fleet) == 0;
     if !eventually(SOON, ended) {
-        println!("  something goes on after the handle was dropped");
+        println!("  background work outlived the handle");
     }
     report.at_most("tasks left", metrics.num_alive_tasks() as f64, 0.0);
     report.at_most("threads left", threads() as f64, 0.0);
     report.at_most("connections left", most_connections(&fleet) as f64, 0.0);
 }
 
-/// The most clients that a master has, without the one that asks.
+/// The highest connection count on any master, excluding this query's own.
 fn most_connections(fleet: &Fleet) -> usize {
     let clients = fleet.iter().map(|master| {
         let reply = master.command(&["CLIENT", "LIST"]).unwrap();

@@ -1,13 +1,12 @@
-//! One handle that holds 100,000 locks at once, also during bursts of acquisitions, and many
-//! waiters that give up together.
+//! One handle holding 100,000 locks, also during acquisition bursts, and mass timeouts of waiters.
 //!
-//! They are held for three minutes with the default TTL: none may be lost, and an extension may be late
-//! by a tenth of the TTL at most. The memory a lock is what each more of them takes, the caller's guard
-//! too, but not what the commands under way once needed. `--check` turns bounds into exit 1, `--quick`
-//! holds them for less than a minute.
+//! The locks are held for three minutes with the default TTL. None may be lost, and no extension
+//! may be more than a tenth of the TTL late. Memory per lock is the marginal cost including the
+//! guard, but excluding buffers for in-flight commands. `--check` exits with 1 if a target is
+//! missed; `--quick` holds the locks for under a minute.
 
-#![expect(clippy::unwrap_used, reason = "a benchmark that cannot go on panics")]
-#![expect(clippy::print_stdout, reason = "what it measured is its output")]
+#![expect(clippy::unwrap_used, reason = "a benchmark panics on failure")]
+#![expect(clippy::print_stdout, reason = "prints its results")]
 #![expect(clippy::cast_precision_loss, reason = "counts far below 2^52")]
 
 #[path = "support/report.rs"]
@@ -27,11 +26,11 @@ const COUNT: usize = 100_000;
 const WARM_UP: usize = 20_000;
 const BURST: usize = 20_000;
 const TASKS: usize = 64;
-/// The library's default, said here since the bounds follow from it.
+/// The library's default, repeated here because the targets depend on it.
 const TTL: Duration = Duration::from_secs(30);
 const EVERY: Duration = Duration::from_millis(250);
 
-/// So many locks at once, acquired by several tasks.
+/// Acquires and holds `count` locks, using `tasks` tasks.
 async fn acquire(
     redlock: &Redlock,
     prefix: &'static str,
@@ -58,7 +57,7 @@ async fn acquire(
     guards
 }
 
-/// The least time that any of them had left, and how many were held at the worst moment.
+/// Returns the minimum remaining validity and the minimum number of held locks during `span`.
 async fn watch_over(guards: &[Guard], span: Duration) -> (Duration, usize) {
     let watch = Stopwatch::start();
     let (mut least, mut held) = (Duration::MAX, guards.len());
@@ -74,7 +73,7 @@ async fn watch_over(guards: &[Guard], span: Duration) -> (Duration, usize) {
 async fn hold(count: usize, span: Duration, report: &mut Report) {
     let fleet = Fleet::start(MASTERS);
     let redlock = Redlock::connect(fleet.urls()).await.unwrap();
-    // What connections, and commands under way at full speed, once needed, the allocator keeps.
+    // Warm up, because the allocator retains the peak memory of connections and in-flight commands.
     drop(acquire(&redlock, "held", WARM_UP, TASKS).await);
     assert!(eventually(TTL, || fleet.total_keys() == 0));
     let (resident, watch) = (resident_bytes(), Stopwatch::start());
@@ -84,22 +83,25 @@ async fn hold(count: usize, span: Duration, report: &mut Report) {
         watch.elapsed()
     );
     let full = guards.iter().map(Guard::remaining).max().unwrap();
-    // An extension is due a third of the TTL after the round that the validity comes from.
+    // An extension is due a third of the TTL after the previous round.
     let late = |left: Duration| {
         full.saturating_sub(TTL / 3)
             .saturating_sub(left)
             .as_secs_f64()
     };
-    // Whoever acquires at full speed on the masters' own machine leaves the watchdog little of it.
+    // Acquiring at full speed on the masters' host starves the watchdog, so let it catch up.
     let (least, mut held) = watch_over(&guards, TTL).await;
-    println!("  latest extension due meanwhile: {:.1} s", late(least));
+    println!(
+        "  maximum extension delay during ramp-up: {:.1} s",
+        late(least)
+    );
     let (cpu, watch) = (engine_cpu_micros(), Stopwatch::start());
     let (least, still) = watch_over(&guards, span).await;
     held = held.min(still);
     let share = (engine_cpu_micros() - cpu) as f64 / watch.elapsed().as_micros() as f64;
     let bytes = (resident_bytes() - resident) / count as f64;
     println!(
-        "  CPU of the background thread, of one core: {:.1} %",
+        "  background thread CPU: {:.1} % of one core",
         share * 100.0
     );
     // Long enough for every held lock to need an extension meanwhile.
@@ -109,13 +111,13 @@ async fn hold(count: usize, span: Duration, report: &mut Report) {
     }
     let (after_burst, still) = watch_over(&guards, EVERY).await;
     let (least, held) = (least.min(after_burst), held.min(still));
-    report.at_least("held all the time", held as f64, count as f64);
+    report.at_least("locks held throughout", held as f64, count as f64);
     report.at_most(
-        "latest extension, s after its time",
+        "maximum extension delay, s",
         late(least),
         TTL.as_secs_f64() / 10.0,
     );
-    report.at_most("memory a lock, bytes", bytes, 1_000.0);
+    report.at_most("memory per lock, bytes", bytes, 1_000.0);
     drop(guards);
     let left = redlock.close(TTL).await;
     assert!(left.is_empty(), "{left:?}");

@@ -1,16 +1,16 @@
-//! Locks over PostgreSQL beside the bare statements, and how soon a waiting process has the lock.
+//! PostgreSQL locks against the bare statements, and the hand-over latency between processes.
 //!
-//! Both sides use prepared statements on warm connections, in turns; medians are compared. A
-//! hand-over is timed from before the release here until a line of the other process is read.
-//! `--check` turns a missed hand-over bound into exit 1.
+//! Both sides use prepared statements on warm connections and take turns; medians are compared. A
+//! hand-over is timed from before the release until the waiter's output line is read. `--check`
+//! exits with 1 if the hand-over target is missed.
 
-#![expect(clippy::unwrap_used, reason = "a benchmark that cannot go on panics")]
-#![expect(clippy::print_stdout, reason = "what it measured is its output")]
+#![expect(clippy::unwrap_used, reason = "a benchmark panics on failure")]
+#![expect(clippy::print_stdout, reason = "prints its results")]
 
 #[path = "support/numbers.rs"]
 mod numbers;
 #[path = "support/report.rs"]
-#[expect(dead_code, reason = "no bound here is one from below")]
+#[expect(dead_code, reason = "this benchmark has no lower bounds")]
 mod report;
 
 use numbers::{median, percentile};
@@ -25,10 +25,10 @@ use tokio::runtime::Builder;
 const RUNS: usize = 9;
 const CYCLES: usize = 1_000;
 const HAND_OVERS: usize = 1_000;
-/// The word by which this program knows that it is the waiting process.
+/// The argument that starts this program as the waiting process.
 const WAITER: &str = "--waiter";
 
-/// The two statements without anything around them.
+/// The baseline: only the lock and unlock statements.
 struct Bare {
     client: Client,
     lock: Statement,
@@ -48,7 +48,7 @@ impl Bare {
         }
     }
 
-    /// The p50 of a pair, in microseconds.
+    /// The p50 of a lock and unlock, in microseconds.
     async fn measure(&self) -> f64 {
         let mut took = Vec::with_capacity(CYCLES);
         for _ in 0..CYCLES {
@@ -75,7 +75,7 @@ async fn measure(locks: &Locks) -> f64 {
     percentile(&mut took, 50)
 }
 
-/// Waits for the lock again and again, and says so each time that it has it.
+/// Acquires once per input line, and prints a line after each acquisition.
 async fn wait_for_ever(url: &str) {
     let locks = Locks::connect(url).await.unwrap();
     let mut input = BufReader::new(std::io::stdin()).lines();

@@ -1,19 +1,16 @@
-//! Waiting for one lock: hand-over, tasks of a process, many processes, the load of those who wait.
+//! Contention on one lock: hand-over latency, throughput, fairness and the load from waiters.
 //!
-//! Processes are this very program, started again as workers; all of them share the clock of the
-//! machine. The hold is a blocking sleep of one millisecond; what it really took is measured and
-//! taken out of the rates, so that they tell how long a lock lies idle between two holders. Both
-//! ways of asking a crowd of waiters are measured: one master first, and all together.
-//! `--check` turns bounds into exit 1, `--quick` measures for a shorter time, and the name of a part
-//! (`hand-over`, `tasks`, `processes`, `load`) measures that alone.
+//! Workers are copies of this program and share the host's clock. A hold is a blocking sleep of 1
+//! ms. Its measured duration is subtracted, so the rates reflect only the idle time between
+//! holders. Both fan-out strategies are measured: probing one master first, and all at once.
+//!
+//! `--check` exits with 1 if a target is missed, `--quick` shortens the run, and `hand-over`,
+//! `tasks`, `processes` or `load` selects one part.
 
-#![expect(clippy::unwrap_used, reason = "a benchmark that cannot go on panics")]
-#![expect(clippy::print_stdout, reason = "what it measured is its output")]
+#![expect(clippy::unwrap_used, reason = "a benchmark panics on failure")]
+#![expect(clippy::print_stdout, reason = "prints its results")]
 #![expect(clippy::cast_precision_loss, reason = "counts far below 2^52")]
-#![expect(
-    clippy::disallowed_methods,
-    reason = "the hold is a blocking sleep, as of work that blocks its thread"
-)]
+#![expect(clippy::disallowed_methods, reason = "the hold models blocking work")]
 
 #[path = "support/masters.rs"]
 mod masters;
@@ -39,7 +36,7 @@ const MASTERS: usize = 5;
 const HOLD: Duration = Duration::from_millis(1);
 /// How long a lock was held before it is handed over.
 const HELD: Duration = Duration::from_millis(500);
-/// How many of them each way makes before the next has its turn.
+/// Consecutive hand-overs per strategy before the next takes its turn.
 const IN_A_ROW: usize = 10;
 const TASKS: usize = 16;
 const CROWDS: [usize; 5] = [1, 2, 4, 16, 64];
@@ -90,9 +87,9 @@ fn main() -> ExitCode {
     report.finish()
 }
 
-/// From the call that releases to the next holder's guard, in two processes that take turns.
+/// The latency from the release call to the next holder's guard, between two processes.
 ///
-/// All ways have their turn again and again: how long a core takes to wake up changes with the hour.
+/// The strategies are interleaved, because CPU wake-up latency varies over time.
 fn hand_over(times: &Times, report: &mut Report) {
     println!("hand-over between two processes, held {HELD:?}");
     let start = |way| {
@@ -112,13 +109,17 @@ fn hand_over(times: &Times, report: &mut Report) {
         println!("  {way}: p50 {p50:.0} us, p99 {p99:.0} us");
         (p50, p99)
     });
-    // Where the first is broken, the second tells whether the machine or the library is slow.
+    // If the absolute target is missed, the ratio shows whether the host or the library is slow.
     report.at_most("hand-over p50, us", ours.0, 1_000.0);
-    report.at_most("hand-over p50, to the raw limit", ours.0 / raw.0, 1.25);
+    report.at_most(
+        "hand-over p50, ratio to the redis-rs baseline",
+        ours.0 / raw.0,
+        1.25,
+    );
     report.at_most("hand-over p99, us", ours.1, 5_000.0);
 }
 
-/// One lock, one cycle after another: how often, and how long it was held.
+/// Cycles on one lock for `span`.
 async fn cycles(redlock: Redlock, span: Duration) -> Tally {
     let mut tally = Tally::default();
     let watch = Stopwatch::start();
@@ -138,14 +139,14 @@ fn work(guard: &Guard, tally: &mut Tally) {
     tally.cycles += 1;
 }
 
-/// Cycles a second while nobody held.
+/// Cycles per second of time in which the lock was not held.
 fn rate(tallies: &[Tally], span: Duration) -> f64 {
     let held: Duration = tallies.iter().map(|tally| tally.held).sum();
     let cycles: u64 = tallies.iter().map(|tally| tally.cycles).sum();
     cycles as f64 / span.saturating_sub(held).as_secs_f64()
 }
 
-/// Tasks of one process: together nearly as fast as one alone, and each as often as the others.
+/// Throughput and fairness among the tasks of one process.
 fn tasks(times: &Times, report: &mut Report) {
     println!("{TASKS} tasks of one process on one lock");
     let fleet = Fleet::start(MASTERS);
@@ -173,11 +174,15 @@ fn tasks(times: &Times, report: &mut Report) {
     let served = together.iter().map(|tally| tally.cycles);
     let (least, most) = (served.clone().min().unwrap(), served.max().unwrap());
     println!("  one alone {one:.0} cycles/s, {TASKS} together {all:.0}");
-    report.at_least("rate of all, to that of one alone", all / one, 0.7);
-    report.at_least("least served, to the most", least as f64 / most as f64, 0.9);
+    report.at_least("throughput, ratio to one task", all / one, 0.7);
+    report.at_least(
+        "fairness, min/max cycles per task",
+        least as f64 / most as f64,
+        0.9,
+    );
 }
 
-/// Processes on one lock, by both ways.
+/// Throughput and fairness among processes, for both fan-out strategies.
 fn processes(times: &Times, report: &mut Report) {
     println!("processes on one lock");
     let mut alone = 0.0;
@@ -207,14 +212,22 @@ fn processes(times: &Times, report: &mut Report) {
                 median(&served),
             );
             if crowd == 16 && way == Way::OneFirst {
-                report.at_least("16 processes, to one alone", rate / alone, 0.25);
-                report.at_most("longest wait of 16, s", longest.as_secs_f64(), 2.0);
+                report.at_least(
+                    "throughput of 16 processes, ratio to one",
+                    rate / alone,
+                    0.25,
+                );
+                report.at_most(
+                    "maximum wait among 16 processes, s",
+                    longest.as_secs_f64(),
+                    2.0,
+                );
             }
         }
     }
 }
 
-/// How many commands a server has carried out, those of scripts included.
+/// The number of commands that a server has executed, including those in scripts.
 fn all_calls(server: &Server) -> u64 {
     let info = server.command(&["INFO", "commandstats"]).unwrap().text();
     let calls = info.lines().filter_map(|line| {
@@ -224,7 +237,7 @@ fn all_calls(server: &Server) -> u64 {
     calls.sum()
 }
 
-/// What processes that wait cost a master while somebody holds for long.
+/// The load that waiting processes put on a master during a long hold.
 fn load(times: &Times, report: &mut Report) {
     println!(
         "{WAITING} processes wait while one holds for {:?}",
@@ -249,7 +262,10 @@ fn load(times: &Times, report: &mut Report) {
             let spans = after.iter().zip(from).map(|(after, before)| after - before);
             spans.max().unwrap() as f64 / times.load.as_secs_f64()
         };
-        println!("  with their connecting: {:.1} commands/s", most(&before));
+        println!(
+            "  including connection setup: {:.1} commands/s",
+            most(&before)
+        );
         report.at_most("commands/s on the busiest master", most(&waiting), 50.0);
     });
 }

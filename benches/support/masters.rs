@@ -1,4 +1,4 @@
-//! Five masters as redis-rs speaks to them, with no lock logic: what others are measured against.
+//! A baseline quorum client: plain redis-rs with no lock logic.
 
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, Client, Cmd, IntoConnectionInfo, RedisResult, Value};
@@ -9,13 +9,13 @@ use std::task::Poll;
 
 type Answer = Pin<Box<dyn Future<Output = RedisResult<Value>> + Send>>;
 
-/// One connection to each.
+/// One connection per master.
 pub(crate) struct Masters {
     masters: Vec<MultiplexedConnection>,
     pub(crate) quorum: usize,
 }
 
-/// The client of one master, as the library sets it up.
+/// A client with RESP3 and `TCP_NODELAY`, like the library's connections.
 pub(crate) fn client(url: &str) -> Client {
     let info = url.into_connection_info().unwrap();
     let tcp = info.tcp_settings().clone().set_nodelay(true);
@@ -39,7 +39,7 @@ impl Masters {
         }
     }
 
-    /// Sends to all; goes on when a quorum says yes, or can do so no more.
+    /// Sends to all masters, and returns once a quorum has agreed or no longer can.
     pub(crate) async fn ask(&self, cmd: Cmd) -> bool {
         let cmd = Arc::new(cmd);
         let ask = |mut master: MultiplexedConnection| {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// The duration below which so many hundredths of the samples lie, in microseconds.
+/// The given percentile (below 100) of the samples, in microseconds.
 pub(crate) fn percentile(samples: &mut [Duration], share: usize) -> f64 {
     samples.sort_unstable();
     samples[samples.len() * share / 100].as_secs_f64() * 1e6

@@ -1,7 +1,7 @@
-//! The raw limit of a hand-over: the same commands by redis-rs with no lock logic behind them.
+//! The hand-over baseline: the same commands through redis-rs, with no lock logic.
 //!
-//! Who waits subscribes, sleeps until a quorum of masters has told of the release, and sends its SETs to all
-//! at once, all on one thread. It checks no time, undoes nothing and survives nothing.
+//! A waiter subscribes, sleeps until a quorum has published the release, and sends all its SETs at
+//! once, on one thread. It has no validity check, rollback or error handling.
 
 use crate::masters::{Masters, client};
 use redis::aio::MultiplexedConnection;
@@ -15,10 +15,10 @@ const DELETE: &str = "if redis.call('GET',KEYS[1])==ARGV[1] then \
     redis.pcall('PUBLISH','raw:free:'..KEYS[1],ARGV[1]) \
     return n end return 0";
 
-/// One client: its connections, and the messages that came.
+/// A baseline client.
 pub(crate) struct Raw {
     masters: Masters,
-    /// Kept open: what they hear arrives in `told`.
+    /// Kept open, so that each published release adds a permit to the semaphore.
     _ears: Vec<MultiplexedConnection>,
     told: Arc<Semaphore>,
 }
@@ -52,7 +52,7 @@ impl Raw {
 
     pub(crate) async fn acquire(&self, token: &str) {
         loop {
-            // What is told from now on is news.
+            // Discard earlier notifications.
             self.told.forget_permits(usize::MAX >> 4);
             let mut cmd = redis::cmd("SET");
             cmd.arg("one").arg(token).arg("NX").arg("PX").arg(30_000);
@@ -60,7 +60,7 @@ impl Raw {
                 return;
             }
             let quorum = u32::try_from(self.masters.quorum).unwrap();
-            // Votes that were split are tried again.
+            // The timeout retries after a split vote.
             let told = self.told.acquire_many(quorum);
             drop(tokio::time::timeout(Duration::from_secs(1), told).await);
         }

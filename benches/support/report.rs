@@ -1,8 +1,8 @@
-//! What was measured beside its bound, as a table; `--check` turns a broken bound into exit 1.
+//! Prints measurements next to their targets. With `--check`, a missed target exits with 1.
 
 use std::process::ExitCode;
 
-/// The bounds of one benchmark, printed as they are measured.
+/// The results of one benchmark, printed as they are measured.
 pub(crate) struct Report {
     broken: Vec<String>,
 }
@@ -12,18 +12,18 @@ impl Report {
         Self { broken: Vec::new() }
     }
 
-    /// A line of the table whose value must not be above its bound.
+    /// Reports a value with an upper bound.
     pub(crate) fn at_most(&mut self, what: &str, value: f64, bound: f64) {
         self.line(what, value, "<=", bound, value <= bound);
     }
 
-    /// A line of the table whose value must not be below its bound.
+    /// Reports a value with a lower bound.
     pub(crate) fn at_least(&mut self, what: &str, value: f64, bound: f64) {
         self.line(what, value, ">=", bound, value >= bound);
     }
 
     fn line(&mut self, what: &str, value: f64, sign: &str, bound: f64, kept: bool) {
-        let mark = if kept { "" } else { "  BROKEN" };
+        let mark = if kept { "" } else { "  MISSED" };
         println!("  {what:<58} {value:>10.2} {sign} {bound}{mark}");
         if !kept {
             self.broken
@@ -31,10 +31,10 @@ impl Report {
         }
     }
 
-    /// Success, unless `--check` was asked for and a bound was broken.
+    /// Fails only if `--check` was given and a target was missed.
     pub(crate) fn finish(self) -> ExitCode {
         for broken in &self.broken {
-            println!("not kept: {broken}");
+            println!("target missed: {broken}");
         }
         let check = std::env::args().any(|arg| arg == "--check");
         if check && !self.broken.is_empty() {

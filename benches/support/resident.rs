@@ -1,6 +1,6 @@
 //! The resident memory of this process.
 
-/// What `/proc/self/status` calls `VmRSS`.
+/// `VmRSS` from `/proc/self/status`.
 pub(crate) fn resident_bytes() -> f64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let line = status.lines().find(|line| line.starts_with("VmRSS:"));

@@ -1,4 +1,4 @@
-//! Worker processes: this program started again, told what to do by its arguments and its input.
+//! Worker processes: copies of this program, controlled through arguments and stdin.
 
 use crate::raw::Raw;
 use quorumlock::Redlock;
@@ -8,19 +8,19 @@ use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
-/// How waiters that are woken together ask.
+/// The fan-out strategy of waiters that wake together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Way {
     OneFirst,
     Together,
-    /// The same commands without a lock's logic.
+    /// The redis-rs baseline.
     Raw,
 }
 
 impl Way {
     const ALL: [Self; 3] = [Self::OneFirst, Self::Together, Self::Raw];
 
-    /// Its name among the arguments of a worker.
+    /// The name used in a worker's arguments.
     fn word(self) -> &'static str {
         match self {
             Self::OneFirst => "one-first",
@@ -33,14 +33,14 @@ impl Way {
 impl fmt::Display for Way {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::OneFirst => "one first",
-            Self::Together => "together ",
-            Self::Raw => "raw limit",
+            Self::OneFirst => "probe first",
+            Self::Together => "all at once",
+            Self::Raw => "baseline   ",
         })
     }
 }
 
-/// What one worker has counted.
+/// One worker's counters.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Tally {
     pub(crate) cycles: u64,
@@ -50,7 +50,7 @@ pub(crate) struct Tally {
     pub(crate) split: u64,
 }
 
-/// What a worker is started with.
+/// A worker's arguments.
 pub(crate) struct Order {
     job: String,
     way: Way,
@@ -59,7 +59,7 @@ pub(crate) struct Order {
 }
 
 impl Order {
-    /// The order in these arguments, if this process is a worker.
+    /// Parses the arguments, or returns `None` if this process is not a worker.
     pub(crate) fn read(args: &[String]) -> Option<Self> {
         let rest = args
             .split_first()
@@ -83,7 +83,7 @@ fn shared_clock() -> u64 {
     u64::try_from(time.tv_sec).unwrap() * 1_000_000_000 + u64::try_from(time.tv_nsec).unwrap()
 }
 
-/// Works as a worker until its input ends.
+/// Runs the worker until stdin closes.
 pub(crate) fn serve(order: &Order) {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -123,7 +123,7 @@ async fn hear() -> Option<String> {
     (!line.is_empty()).then(|| line.trim().to_owned())
 }
 
-/// Acquires when told, says when it had the lock, holds it, says when it let go.
+/// For each input line, acquires, holds and releases, printing both timestamps.
 async fn turns(redlock: &Redlock, hold: Duration) {
     say("ready");
     while hear().await.is_some() {
@@ -137,7 +137,7 @@ async fn turns(redlock: &Redlock, hold: Duration) {
     }
 }
 
-/// The same by the raw limit.
+/// Like [`turns`], with the baseline client.
 async fn raw_turns(raw: &Raw, hold: Duration) {
     say("ready");
     let token = std::process::id().to_string();
@@ -151,7 +151,7 @@ async fn raw_turns(raw: &Raw, hold: Duration) {
     }
 }
 
-/// One cycle after another for as long as it is told, then its tally.
+/// For each input line, cycles for that many milliseconds and prints the counters.
 async fn crowd(redlock: &Redlock, hold: Duration) {
     say("ready");
     while let Some(line) = hear().await {
@@ -196,7 +196,6 @@ async fn wait(redlock: &Redlock) {
     }
 }
 
-/// Several workers.
 pub(crate) struct Crew(Vec<Worker>);
 
 struct Worker {
@@ -206,7 +205,7 @@ struct Worker {
 }
 
 impl Crew {
-    /// Starts so many, and waits until all are ready.
+    /// Starts `count` workers and waits until all are ready.
     pub(crate) fn start(
         count: usize,
         urls: &[String],
@@ -236,7 +235,7 @@ impl Crew {
         Self(workers)
     }
 
-    /// Lets two take turns; says how long each hand-over took.
+    /// Alternates the lock between two workers, and returns each hand-over's latency.
     pub(crate) fn hand_overs(&mut self, count: usize) -> Vec<Duration> {
         let mut waits = Vec::new();
         self.0[0].tell("go");
@@ -253,7 +252,7 @@ impl Crew {
         waits
     }
 
-    /// Lets all work on one lock for so long.
+    /// Makes all workers contend for one lock during `span`.
     pub(crate) fn crowd(&mut self, span: Duration) -> Vec<Tally> {
         let millis = span.as_millis().to_string();
         for worker in &mut self.0 {
@@ -273,7 +272,7 @@ impl Crew {
         self.0.iter_mut().map(read).collect()
     }
 
-    /// Ends them all.
+    /// Closes each worker's stdin and waits for it to exit.
     pub(crate) fn end(self) {
         for worker in self.0 {
             let Worker {

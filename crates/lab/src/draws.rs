@@ -1,23 +1,23 @@
-//! Random numbers from a seed: the same on every machine, for ever.
+//! Seeded random numbers that are stable across platforms and versions.
 //!
-//! The generator's algorithm is published (xoshiro256++, seeded by `SplitMix64`), and how a number
-//! is brought into a range is written here, so that no version of a library can change a history.
+//! The generator is xoshiro256++, seeded by `SplitMix64`. Range reduction is implemented here, so
+//! that a dependency update cannot change a history.
 
 use rand_xoshiro::Xoshiro256PlusPlus;
 use rand_xoshiro::rand_core::{Rng, SeedableRng};
 use std::time::Duration;
 
-/// A stream of random numbers that follows from its seed alone.
+/// A deterministic random number generator.
 #[derive(Clone, Debug)]
 pub struct Draws(Xoshiro256PlusPlus);
 
 impl Draws {
-    /// The stream of this seed.
+    /// Creates a generator from a seed.
     pub fn new(seed: u64) -> Self {
         Self(Xoshiro256PlusPlus::seed_from_u64(seed))
     }
 
-    /// Any number.
+    /// A uniformly distributed `u64`.
     pub fn any(&mut self) -> u64 {
         self.0.next_u64()
     }
@@ -28,22 +28,22 @@ impl Draws {
         u64::try_from(wide >> 64).unwrap_or(0)
     }
 
-    /// Whether something happens that happens so many times in a thousand.
+    /// Returns `true` with a probability of `per_mille` / 1000.
     pub fn happens(&mut self, per_mille: u32) -> bool {
         self.below(1_000) < u64::from(per_mille)
     }
 
-    /// A span from `least` up to `most`, in whole microseconds.
+    /// A duration from `least` to `most` inclusive, in steps of a microsecond.
     pub fn span(&mut self, least: Duration, most: Duration) -> Duration {
         let micros = |span: Duration| u64::try_from(span.as_micros()).unwrap_or(u64::MAX);
         let room = micros(most).saturating_sub(micros(least));
         least + Duration::from_micros(self.below(room.saturating_add(1)))
     }
 
-    /// One of these.
+    /// Picks a random element.
     ///
     /// # Panics
-    /// If there is none.
+    /// If `choices` is empty.
     pub fn one_of<T: Copy>(&mut self, choices: &[T]) -> T {
         let place = self.below(u64::try_from(choices.len()).unwrap_or(u64::MAX));
         choices[usize::try_from(place).unwrap_or(0)]
@@ -54,7 +54,7 @@ impl Draws {
 mod tests {
     use super::*;
 
-    /// A change here would change every history that was ever named by its seed.
+    /// A change here would change the history of every published seed.
     #[test]
     fn the_first_numbers_of_a_seed_are_these_for_ever() {
         let mut draws = Draws::new(1);

@@ -1,13 +1,11 @@
-//! What happened, in true time: plain data that claims, pages and people read.
-//!
-//! One history comes from one plan, whether it was simulated or staged with real servers.
+//! The events of one run, in true time. Simulated and real runs produce the same format.
 
 use crate::time::Time;
 use quorumlock::quorum::{AcquireOutcome, Loss, ReleaseOutcome};
 use std::fmt;
 use std::time::Duration;
 
-/// Which attempt of which client: what the random token is to real masters.
+/// Identifies an attempt. It stands in for the random owner token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TokenId {
     /// The client, counted from zero.
@@ -27,156 +25,156 @@ pub fn name(client: u8) -> char {
     char::from(b'a' + client % 26)
 }
 
-/// Something that happened, and when.
+/// A timestamped event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Event {
     /// When, in true time.
     pub at: Time,
-    /// What.
+    /// The kind of event and its details.
     pub what: What,
 }
 
-/// What can happen. Masters are counted from zero, in the order of the deployment.
+/// The kinds of event. Masters are indexed from zero, in deployment order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum What {
     /// A client begins an attempt.
     Tries(TokenId),
     /// A client sends a master a request.
     Sent(Message),
-    /// A master carries a request out.
+    /// A master executes a request.
     Done(Message, Deed),
-    /// A client hears a master's answer.
+    /// A client receives a master's reply.
     Heard(Message, Deed),
-    /// A key changed: who holds it there from now on, and until when if nothing happens.
+    /// The owner or expiry of a master's key changed.
     Key {
         /// The master.
         master: u8,
-        /// Whose token it stores; none once it is gone.
+        /// The owner, or `None` if the key is gone.
         holder: Option<TokenId>,
-        /// When the key expires, by that master's clock as it runs now.
+        /// When the key expires, unless the master's clock is changed.
         until: Time,
     },
     /// An attempt ended without a lock.
     Refused(TokenId, AcquireOutcome),
     /// A client's attempt was granted; its caller does not know yet.
     Wins(TokenId),
-    /// A client holds the lock, and believes so until then unless it hears otherwise.
+    /// A client acquired the lock, and considers it held until it expires or is lost.
     Holds {
         /// Its attempt.
         token: TokenId,
-        /// The end of its validity, by its own clock as it runs now.
+        /// The end of the validity, unless the client's clock is changed.
         until: Time,
-        /// Its fencing number; zero without.
+        /// The fencing token, or zero if the lock is not fenced.
         fence: u64,
     },
     /// The end of a validity moved.
     Extended(TokenId, Time),
-    /// A client learnt that it can no longer be sure.
+    /// A client detected the loss of its lock.
     Lost(TokenId, Loss),
-    /// A client lets go: it no longer claims the lock.
+    /// A client starts to release, and no longer considers the lock held.
     LetsGo(TokenId),
-    /// What a release came to.
+    /// The outcome of a release.
     Released(TokenId, ReleaseOutcome),
-    /// The application looked at its lock before it writes, and found it held.
+    /// The application checked its lock before writing, and found it held.
     Checks(TokenId),
     /// The resource was asked whether a job is done.
     Looked {
-        /// Who asked.
+        /// The reader's attempt.
         token: TokenId,
-        /// Which job.
+        /// The job's ID.
         job: u8,
-        /// Whether the resource let it in.
+        /// The resource's reply.
         answer: Answer,
     },
-    /// The resource was told to do a job: to charge an account.
+    /// The resource received a job's write, which charges an account.
     Charged {
-        /// By whom.
+        /// The writer's attempt.
         token: TokenId,
-        /// Which job.
+        /// The job's ID.
         job: u8,
-        /// What the resource made of it.
+        /// The resource's reply.
         answer: Answer,
     },
     /// A client has done all its jobs.
     Finished(u8),
-    /// A client that takes the lock at most once leaves what it has not done.
+    /// A client that makes only one attempt abandons its remaining jobs.
     GivesUp(u8),
-    /// A fault of the plan strikes; its place in the list.
+    /// The fault with this index in the plan starts.
     Struck(u8),
-    /// What a fault did is over.
+    /// The fault with this index ends.
     Mended(u8),
 }
 
-/// A request, by who sent it to whom for which attempt.
+/// A request from an attempt to a master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Message {
     /// The attempt that it belongs to.
     pub token: TokenId,
     /// The master.
     pub master: u8,
-    /// What is asked.
+    /// The kind of request.
     pub kind: Kind,
 }
 
-/// What a client asks of a master.
+/// The kinds of request to a master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// Set the key if it is missing.
     Set,
-    /// The same to give a held lock back to a master that lost it.
+    /// Recreate the key of a held lock on a master that lacks it.
     Heal,
-    /// Push the expiry if the key is ours.
+    /// Extend the expiry if the owner token matches.
     Extend,
-    /// Delete the key if it is ours, to release.
+    /// Release: delete the key if the owner token matches.
     Release,
-    /// The same to undo an attempt.
+    /// Roll back a failed attempt, with the same compare-and-delete.
     Undo,
-    /// Raise the fencing counter while the lock is ours.
+    /// Raise the fencing counter if the owner token matches.
     Raise,
     /// Raise the fencing counter in the background.
     Spread,
     /// Read the fencing counter.
     Count,
-    /// Look at, or change, the marker of the master's admission.
+    /// Read or write the admission marker.
     Admit,
-    /// Tell when the lock is released.
+    /// Subscribe to release notifications.
     Listen,
-    /// Expire the key after a time, whoever holds it.
+    /// Set the key's TTL without checking its owner.
     Expire,
 }
 
-/// What a master made of a request.
+/// The result of a request on a master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Deed {
-    /// It did what was asked.
+    /// The request succeeded.
     Yes,
-    /// The key was somebody's, or another's.
+    /// The request was denied because of another attempt's key or counter value.
     Foreign,
     /// There was no key.
     Missing,
-    /// It did it to the key of somebody else.
+    /// The request modified the key of this other attempt.
     ToAnother(TokenId),
-    /// It answered with an error: its memory was full.
+    /// An OOM error.
     Full,
-    /// It answered with an error: it had no script of the hash that was sent.
+    /// A NOSCRIPT error.
     NoScript,
 }
 
-/// What the resource made of a request.
+/// The protected resource's reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// Done, or let in.
+    /// The read or write was accepted.
     Accepted,
     /// The job had been done already.
     Again,
-    /// Refused: a newer holder has been there.
+    /// Rejected, because the resource has seen a newer holder.
     Stale,
 }
 
-/// One history and what it came from.
+/// The record of one run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History {
-    /// All that happened, in order.
+    /// All events, in order.
     pub events: Vec<Event>,
     /// When it ended.
     pub ended: Time,
@@ -188,18 +186,18 @@ impl History {
         self.ended.since(Time::ZERO)
     }
 
-    /// A number that is another one for nearly every other history, and the same on every machine.
+    /// A hash of the events that is the same on every platform.
     pub fn fingerprint(&self) -> u64 {
         let mut hash = Fingerprint(0xcbf2_9ce4_8422_2325);
         for event in &self.events {
-            // Nothing that is only hashed fails to be written.
+            // Writing to the hasher cannot fail.
             fmt::write(&mut hash, format_args!("{event:?}\n")).unwrap_or_default();
         }
         hash.0
     }
 }
 
-/// FNV-1a, which is a few lines and gives the same everywhere.
+/// FNV-1a, chosen for being short and platform-independent.
 struct Fingerprint(u64);
 
 impl fmt::Write for Fingerprint {

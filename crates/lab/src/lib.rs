@@ -1,8 +1,8 @@
-//! The laboratory of quorumlock: see, run and break what Redlock promises.
+//! A simulator and model checker for studying Redlock's guarantees and their limits.
 //!
-//! It runs the machines that decide for the library ([`quorumlock::quorum`]) as clients in virtual
-//! time, on modelled masters, clocks and networks, and judges what happened by true time, which
-//! only it knows. One plan gives one history, byte for byte, on every machine.
+//! The library's own state machines ([`quorumlock::quorum`]) run in virtual time against modelled
+//! masters, clocks and networks. The resulting history is checked against true time, which no
+//! participant can read. A plan produces the same history, byte for byte, on every machine.
 //!
 //! ```
 //! use quorumlock_lab::claims::{Claim, Verdict};
@@ -15,18 +15,19 @@
 //! # Ok::<(), &str>(())
 //! ```
 //!
-//! | module | for |
+//! | module | job |
 //! |---|---|
-//! | [`scenario`] | named stories, each with the verdict that it must come to |
-//! | [`search`] | random plans over many seeds, and the shortest history that breaks something |
-//! | [`exhaust`] | every interleaving of the machines, for three masters and two clients |
-//! | [`ablation`] | one rule taken away at a time |
-//! | [`sweep`] | how often something breaks, along one parameter |
-//! | [`plan`], [`history`], [`claims`] | what goes in, what comes out, what it is judged by |
-//! | [`telling`], [`page`] | a history in words, and drawn |
-//! | `real`, a feature | the same scenarios on real servers |
+//! | [`scenario`] | named scenarios with their expected verdicts |
+//! | [`search`] | randomized search over seeds, and shrinking of counterexamples |
+//! | [`exhaust`], also `model_check` | model checking with three masters and two clients |
+//! | [`ablation`] | disabling one rule at a time |
+//! | [`sweep`] | violation rates as a function of one parameter |
+//! | [`plan`], [`history`], [`claims`] | a run's input, output and checked properties |
+//! | [`telling`], also `narrative` | a history as text |
+//! | [`page`] | a history as an HTML timeline |
+//! | `real` (a feature) | the same scenarios on real servers |
 //!
-//! No rule can be taken away from the library: sets that lack one are types of this crate.
+//! The rule sets that disable a rule exist only in this crate, not in the library.
 
 pub mod ablation;
 pub mod claims;

@@ -1,58 +1,57 @@
-//! The rules of the lock as constants of a type, so that the laboratory can take one away.
+//! The protocol's rules as associated constants, so that an ablation can disable one.
 //!
-//! Nothing here reaches the shipped path: the library knows only its own full set. What its
-//! machines decide by themselves is taken away around them, in the laboratory's client; the
-//! checks of fencing and admission are types of the machines already.
+//! The library never uses this module. Most rules are disabled in the laboratory's client, outside
+//! the state machines. Fencing and admission rules are type parameters of the machines.
 
 use quorumlock::quorum::{self, AllFenceRules, FenceRules, Full};
 
-/// One rule each; a set of rules is a type that nobody can change at run time.
+/// A compile-time rule set. Every rule is enabled by default.
 pub trait Rules: 'static {
-    /// A fresh token for every attempt (R4).
+    /// Every attempt uses a fresh owner token.
     const FRESH_TOKEN: bool = true;
-    /// The client's clock counts the time in which its host was suspended (R5).
+    /// The client's clock counts time spent in suspension.
     const COUNTS_SUSPENSION: bool = true;
-    /// The quorum is that of the configured masters, not of those that are connected (R1).
+    /// The quorum is a majority of the configured masters, not of the connected ones.
     const CONFIGURED_QUORUM: bool = true;
-    /// The time that the attempt took is taken off the validity (R8).
+    /// The attempt's duration is subtracted from the validity.
     const COUNTS_ELAPSED: bool = true;
-    /// An allowance for clock rates is taken off the validity (R8).
+    /// A drift allowance is subtracted from the validity.
     const ALLOWS_DRIFT: bool = true;
-    /// An attempt ends in time, whatever becomes of the answers (R7, R8).
+    /// An attempt times out if replies do not arrive.
     const TIMES_OUT: bool = true;
-    /// The validity is looked at once more before the lock is handed over (R8).
+    /// The validity is checked again before the lock is returned to the caller.
     const CHECKS_HAND_OVER: bool = true;
-    /// An attempt that is no lock is undone where a master granted it (R9).
+    /// A failed attempt is rolled back on the masters that granted it.
     const ROLLS_BACK: bool = true;
-    /// It is undone also where the answer had not come yet (R9).
+    /// A failed attempt is also rolled back on masters that have not replied.
     const ROLLS_BACK_UNANSWERED: bool = true;
-    /// An undo carries its script with it, and does not name it by a hash (R9).
+    /// A rollback sends its script's text (EVAL), not its hash (EVALSHA).
     const UNDO_IS_WHOLE: bool = true;
-    /// An undo that no master confirmed is sent again on the next connection (R9).
+    /// An unacknowledged delete is resent on the next connection.
     const REPEATS_UNDOS: bool = true;
-    /// An extension compares the token (R16).
+    /// An extension compares the owner token.
     const EXTENSION_COMPARES: bool = true;
-    /// An extension never brings an expiry nearer (R16).
+    /// An extension never shortens the expiry.
     const EXTENSION_LENGTHENS: bool = true;
-    /// Masters that lost the key of a held lock are given it again (R16).
+    /// A held lock's key is recreated on masters that lack it.
     const HEALS: bool = true;
-    /// A lock that is lost is never taken up again by its holder (R15, R16).
+    /// A lost lock is never revived.
     const LOST_IS_FINAL: bool = true;
-    /// The watchdog goes on while the application blocks (R17).
+    /// The watchdog keeps running while the application blocks.
     const WATCHDOG_APART: bool = true;
-    /// A release compares the token (R21).
+    /// A release compares the owner token.
     const RELEASE_COMPARES: bool = true;
-    /// Masters that may have forgotten are kept out (R25).
+    /// Masters that may have lost data are quarantined.
     const QUARANTINE: bool = true;
-    /// A counter that a master lost is raised to what the others know before it counts (R25).
+    /// A lost fencing counter is restored from the other masters before it is used.
     const RESTORES_COUNTERS: bool = true;
-    /// The checks of a fencing number (R23).
+    /// The rules for issuing fencing tokens.
     type Fencing: FenceRules;
-    /// The rules of admission (R25).
+    /// The rules for admitting masters.
     type Admission: quorum::Rules;
 }
 
-/// All rules: what ships.
+/// The full rule set, as implemented by the library.
 #[derive(Clone, Copy, Debug)]
 pub enum All {}
 

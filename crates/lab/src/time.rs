@@ -1,12 +1,11 @@
-//! True time, and the clocks that show it wrongly.
+//! True time and imperfect clocks.
 //!
-//! Only the laboratory knows true time: every verdict is given by it. Participants read a
-//! [`Clock`] of their own.
+//! Verdicts use true time. Participants can only read their own [`Clock`].
 
 use std::fmt;
 use std::time::Duration;
 
-/// True time since the history began; only the laboratory knows it.
+/// True time since the start of the history.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Time(u64);
 
@@ -16,12 +15,12 @@ impl Time {
     /// Beyond the end of every history.
     pub const NEVER: Self = Self(u64::MAX);
 
-    /// So many nanoseconds after the beginning.
+    /// The time `nanos` nanoseconds after the start.
     pub const fn from_nanos(nanos: u64) -> Self {
         Self(nanos)
     }
 
-    /// So many milliseconds after the beginning.
+    /// The time `millis` milliseconds after the start.
     pub const fn from_millis(millis: u64) -> Self {
         Self(millis.saturating_mul(1_000_000))
     }
@@ -44,35 +43,35 @@ impl Time {
 }
 
 impl fmt::Display for Time {
-    /// In milliseconds, with three places.
+    /// Formats as milliseconds with three decimals.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let micros = self.0 / 1_000;
         f.pad(&format!("{}.{:03} ms", micros / 1_000, micros % 1_000))
     }
 }
 
-/// A span in whole nanoseconds; the longest there is for what does not fit.
+/// Converts to nanoseconds, saturating.
 pub(crate) fn nanos(span: Duration) -> u64 {
     u64::try_from(span.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// One participant's clock: what it shows at a true time.
+/// A participant's clock, which maps true time to a reading in nanoseconds.
 ///
-/// It counts nanoseconds from a beginning of its own, faster or slower than true time, and can be
-/// set, or stand still. Good for histories of up to five hours.
+/// It has its own origin and rate, and can be stepped or frozen. The arithmetic is valid for
+/// histories of up to five hours.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
-    /// What it showed at `from`.
+    /// The reading at `from`.
     shown: u64,
     from: Time,
-    /// Millionths of its seconds that pass in a true second.
+    /// Clock microseconds per true second.
     rate: u64,
 }
 
 const MILLION: u64 = 1_000_000;
 
 impl Clock {
-    /// A clock that shows this at the beginning, and runs so many millionths too fast.
+    /// A clock that starts at `shown` and runs fast by `ppm` parts per million.
     pub fn new(shown: u64, ppm: i32) -> Self {
         Self {
             shown,
@@ -81,26 +80,26 @@ impl Clock {
         }
     }
 
-    /// What it shows.
+    /// The reading at a true time.
     pub fn at(&self, time: Time) -> u64 {
         let passed = time.0.saturating_sub(self.from.0);
         self.shown + passed.saturating_mul(self.rate) / MILLION
     }
 
-    /// The first true time at which it shows this, if nobody sets it meanwhile.
+    /// The first true time at which the clock reads `shown`, unless it is changed before.
     pub fn when(&self, shown: u64) -> Time {
         let left = shown.saturating_sub(self.shown);
         Time((left.saturating_mul(MILLION).div_ceil(self.rate)).saturating_add(self.from.0))
     }
 
-    /// Somebody sets it, by so many milliseconds.
+    /// Steps the clock by `by_ms` milliseconds.
     pub fn step(&mut self, now: Time, by_ms: i64) {
         let shown = self.at(now);
         self.shown = shown.saturating_add_signed(by_ms.saturating_mul(1_000_000));
         self.from = now;
     }
 
-    /// It stands still until a true time.
+    /// Freezes the clock until the true time `until`.
     pub fn stand_still(&mut self, now: Time, until: Time) {
         self.shown = self.at(now);
         self.from = until;

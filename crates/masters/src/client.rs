@@ -1,7 +1,7 @@
-//! A client in a process of its own: one test of the running binary, started once more.
+//! Runs a client in its own process, by re-executing one test of the current binary.
 //!
-//! It serves what a test cannot do to a client beside it: stop it, kill it, have several that share nothing. What the
-//! client does is the test's to say; here it is only started, heard and ended.
+//! Such a client can be paused or killed, and shares no state with others. The test defines its
+//! behaviour; this module only starts it, exchanges lines with it and stops it.
 
 use std::env;
 use std::io::{self, BufRead, BufReader, Write};
@@ -15,12 +15,12 @@ use rustix::process::Signal;
 use crate::fail;
 use crate::process::Process;
 
-/// What stands before each line that is said, since the test runner writes lines of its own.
+/// Distinguishes the client's lines from the test runner's output.
 const SAID: &str = "> ";
-/// After this long a client that says nothing hangs.
+/// A client that is silent for this long is considered hung.
 const SILENCE: Duration = Duration::from_secs(60);
 
-/// One test of this binary as a process of its own, killed when dropped.
+/// One test of this binary, run as a child process that is killed on drop.
 #[derive(Debug)]
 pub struct ClientProcess {
     process: Process,
@@ -29,9 +29,9 @@ pub struct ClientProcess {
 }
 
 impl ClientProcess {
-    /// Starts this test, and no other, with these variables: by one of them it knows that it is the client.
+    /// Runs only `test`, given by its full module path, with extra environment variables.
     ///
-    /// The name is the test's full one, with its modules.
+    /// The test should use one of the variables to detect that it is the client.
     ///
     /// # Panics
     /// No process can be started.
@@ -73,37 +73,39 @@ impl ClientProcess {
         })
     }
 
-    /// Waits for the next thing that it [says](say); `None` once it has ended.
+    /// Waits for the next line that the client sends with [`say`]. Returns `None` after it exits.
     ///
     /// # Panics
-    /// It says nothing for a minute, and does not end.
+    /// The client neither sends a line nor exits within a minute.
     #[track_caller]
     pub fn line(&mut self) -> Option<String> {
         match self.said.recv_timeout(SILENCE) {
             Ok(line) => Some(line),
             Err(RecvTimeoutError::Disconnected) => None,
-            Err(RecvTimeoutError::Timeout) => fail("a client neither says anything nor ends"),
+            Err(RecvTimeoutError::Timeout) => {
+                fail("the client process sent nothing for 60 s and did not exit")
+            }
         }
     }
 
-    /// Tells it a line, which it [hears](hear) when it asks; one that is stopped does so once it goes on.
+    /// Sends a line for the client to read with [`hear`]. A paused client reads it after resuming.
     ///
-    /// So it learns that it was stopped, without a look at any clock: a gap in its time is missed where it was stopped
-    /// before it looked, and seen where a busy machine made one.
+    /// Use this to inform a client that it was paused. Looking for a gap on its clock is
+    /// unreliable: that misses a pause before the first reading, and mistakes host load for one.
     ///
     /// # Panics
-    /// It has ended.
+    /// The client has exited.
     #[track_caller]
     pub fn tell(&mut self, line: &str) {
         if let Err(error) = writeln!(self.told, "{line}") {
-            fail(&format!("telling a client: {error}"));
+            fail(&format!("writing to the client process: {error}"));
         }
     }
 
     /// Stops the process (SIGSTOP), and returns once it has stopped.
     ///
     /// # Panics
-    /// It is not running.
+    /// The process is not running.
     #[track_caller]
     pub fn pause(&mut self) {
         if let Err(error) = self.process.pause() {
@@ -111,32 +113,32 @@ impl ClientProcess {
         }
     }
 
-    /// Lets a stopped process go on (SIGCONT).
+    /// Resumes a paused process (SIGCONT).
     ///
     /// # Panics
-    /// It is not running.
+    /// The process is not running.
     #[track_caller]
     pub fn resume(&mut self) {
         if let Err(error) = self.process.signal(Signal::CONT) {
-            fail(&format!("letting a client go on: {error}"));
+            fail(&format!("resuming the client process: {error}"));
         }
     }
 
-    /// Kills the process (SIGKILL) and waits for its end; what it said before can still be read.
+    /// Kills the process (SIGKILL) and waits for it. Its earlier output can still be read.
     pub fn kill(&mut self) {
         self.process.kill();
     }
 }
 
-/// Says a line to whoever started this process as a [`ClientProcess`].
+/// Sends a line from a [`ClientProcess`] to its parent.
 pub fn say(line: &str) {
     let mut out = io::stdout();
-    // Nobody hears it any more once the other process has ended, and then this one ends, too.
+    // This fails only if the parent has exited, in which case this process is killed too.
     drop(writeln!(out, "\n{SAID}{line}").and_then(|()| out.flush()));
 }
 
-/// Waits for the next line that whoever started this process as a [`ClientProcess`] [tells](ClientProcess::tell) it;
-/// `None` once that one has ended.
+/// Reads the next line that the parent sent with [`ClientProcess::tell`]. Returns `None` once the
+/// parent has exited.
 #[must_use]
 pub fn hear() -> Option<String> {
     io::stdin().lines().next()?.ok()

@@ -1,10 +1,10 @@
-//! Reads the clock and pauses, the only file of this crate that does either.
+//! The crate's only access to the clock and to sleeping.
 //!
-//! It is the monotonic clock of the machine that tests: no server's clock, and it does not count suspended time.
+//! It uses the host's monotonic clock, which does not count suspension.
 
 use std::time::{Duration, Instant};
 
-/// A moment to measure from.
+/// Measures elapsed time.
 #[derive(Debug, Clone, Copy)]
 pub struct Stopwatch(Instant);
 
@@ -26,14 +26,14 @@ impl Stopwatch {
     }
 }
 
-/// The time since this machine was started: one clock for all processes on it.
+/// The time since boot, which is comparable across processes.
 #[must_use]
 pub fn since_boot() -> Duration {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
     Duration::try_from(time).unwrap_or_default()
 }
 
-/// Blocks the thread for a while; for a time that is itself the input of a test, never to synchronise.
+/// Sleeps. Use it only where the delay is a test's input, never for synchronization.
 #[expect(
     clippy::disallowed_methods,
     reason = "the one place of this crate that sleeps"
@@ -42,18 +42,18 @@ pub fn pause(time: Duration) {
     std::thread::sleep(time);
 }
 
-/// The present moment for the timers of a relay.
+/// The current time for a relay's timers.
 pub(crate) fn timer_now() -> tokio::time::Instant {
     tokio::time::Instant::now()
 }
 
-/// Asks again and again until the condition holds; false when the time is over.
+/// Polls until the condition holds. Returns `false` on timeout.
 #[must_use]
 pub fn eventually(within: Duration, mut condition: impl FnMut() -> bool) -> bool {
     poll(within, || condition().then_some(())).is_some()
 }
 
-/// Asks again and again until there is a value; at least once, and once more at the end.
+/// Polls until there is a value, at least once and a last time after the timeout.
 pub(crate) fn poll<T>(within: Duration, mut ask: impl FnMut() -> Option<T>) -> Option<T> {
     let watch = Stopwatch::start();
     let mut step = Duration::from_millis(1);

@@ -1,6 +1,4 @@
-//! Several servers at once, started side by side.
-//!
-//! They share nothing but the machine; they are no cluster and know nothing of each other.
+//! A group of independent servers, started in parallel.
 
 use std::ops::Deref;
 use std::thread;
@@ -25,7 +23,7 @@ impl Fleet {
     /// Starts this many default servers in parallel.
     ///
     /// # Panics
-    /// One does not start; [`Fleet::with`] gives the error instead.
+    /// Start-up fails; [`Fleet::with`] returns the error instead.
     #[must_use]
     #[track_caller]
     pub fn start(count: usize) -> Self {
@@ -35,7 +33,7 @@ impl Fleet {
     /// Starts this many servers in parallel, each with the settings given for its index.
     ///
     /// # Errors
-    /// The first error of [`ServerBuilder::start`]; the others are ended.
+    /// The first error of [`ServerBuilder::start`]; the other servers are killed.
     pub fn with(
         count: usize,
         settings: impl Fn(usize) -> ServerBuilder,
@@ -51,7 +49,7 @@ impl Fleet {
                 .map(|thread| {
                     thread
                         .join()
-                        .unwrap_or_else(|_| fail("a server's starter panicked"))
+                        .unwrap_or_else(|_| fail("a server's start-up thread panicked"))
                 })
                 .collect()
         });

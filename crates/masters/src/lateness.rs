@@ -1,8 +1,8 @@
-//! How late this machine wakes a thread, measured while the tests run.
+//! Measures the host's scheduling latency while tests run.
 //!
-//! A bound of a test that is wide enough for a busy machine catches nothing on a quiet one. So
-//! such a bound is what is promised, and a little, and a few times what the machine was late by
-//! itself meanwhile. It measures only; what a bound may be is said in the tests.
+//! A time limit that is loose enough for a busy host catches nothing on an idle one. Tests
+//! therefore allow the guaranteed time, a small margin, and a multiple of the latency measured
+//! here.
 
 use crate::clock::{Stopwatch, pause};
 use std::sync::OnceLock;
@@ -11,21 +11,21 @@ use std::time::Duration;
 
 /// How long the meter sleeps at a time.
 const NAP: Duration = Duration::from_millis(2);
-/// How long one slot collects.
+/// The time that one slot covers.
 const SLOT: Duration = Duration::from_secs(2);
-/// What is remembered: eight slots, longer than any single wait that a test judges.
+/// The window length in slots. It exceeds any single wait that a test asserts on.
 const SLOTS: usize = 8;
 
 struct Meter {
     since: Stopwatch,
-    /// The worst lateness of each slot in microseconds, and the slot's number above it.
+    /// Per slot: its number in the high 32 bits, its worst latency in µs in the low 32.
     worst: [AtomicU64; SLOTS],
 }
 
-/// The worst lateness of a sleeping thread of this process in the last quarter of a minute.
+/// The worst wake-up latency of a sleeping thread in about the last 16 seconds.
 ///
-/// The first call starts the meter, a thread that ends with the process: call it before what is
-/// to be judged begins.
+/// The first call starts a measuring thread that runs until the process exits, so call this once
+/// before the timed operation.
 pub fn lateness() -> Duration {
     static METER: OnceLock<&'static Meter> = OnceLock::new();
     METER.get_or_init(start).worst()
@@ -43,7 +43,7 @@ fn start() -> &'static Meter {
             meter.note(watch.elapsed().saturating_sub(NAP));
         }
     };
-    // Without a thread nothing is ever late, and the bounds are the narrow ones.
+    // Without the thread the latency stays zero, which gives the tightest limits.
     drop(
         std::thread::Builder::new()
             .name("lateness".to_owned())
@@ -53,7 +53,7 @@ fn start() -> &'static Meter {
 }
 
 impl Meter {
-    /// The number of the present slot; it grows for ever.
+    /// The current slot's sequence number.
     fn slot(&self) -> u64 {
         self.since.elapsed().as_secs() / SLOT.as_secs()
     }

@@ -1,14 +1,14 @@
-//! Masters to lock on: real servers, a relay that spoils the network, and a scripted master.
+//! A test harness with real Redis and PostgreSQL servers and fault injection.
 //!
-//! Everything here blocks and needs no async runtime, so it serves tests of any kind, also while their own runtime is
-//! stuck. It knows nothing of locks, tokens or quorums: it starts servers, breaks them, and says what they were sent.
+//! The API is blocking and needs no async runtime, so it also works while a test's own runtime is
+//! blocked. It has no lock logic: it starts servers, injects faults and records requests.
 //!
-//! * [`Server`] and [`Fleet`]: processes of the caller's own, in their own folders, gone when dropped; their wall clocks
-//!   can be made to jump ([`Shift`]);
-//! * [`ClientProcess`]: a client that can be stopped and killed;
-//! * [`Relay`]: a TCP proxy that delays, holds, drops and cuts, and logs each request;
+//! * [`Server`] and [`Fleet`]: server processes in temporary directories, removed on drop, with
+//!   optionally adjustable wall clocks ([`Shift`]);
+//! * [`ClientProcess`]: a client that can be paused and killed;
+//! * [`Relay`]: a TCP proxy that logs requests and can delay, hold or drop traffic;
 //! * [`ScriptedMaster`]: a real server behind a proxy that replaces chosen replies;
-//! * [`Postgres`] and [`Database`]: the database that an application already has, and [`PgBouncer`] before it;
+//! * [`Postgres`], [`Database`] and [`PgBouncer`]: a PostgreSQL server and a connection pooler;
 //! * [`local`]: throwaway masters that outlive the process that started them.
 //!
 //! ```no_run
@@ -25,10 +25,10 @@
 //! fleet.assert_no_key("payment:4821", Duration::from_millis(500));
 //! ```
 //!
-//! Invariants
-//! 1. No process started by [`Server`] or [`ClientProcess`] outlives the process that started it, not even when that one is killed.
-//! 2. No call waits without an end: every wait has a deadline, and its failure says what was waited for.
-//! 3. Keys, values and commands are bytes, any bytes.
+//! Invariants:
+//! 1. A [`Server`] or [`ClientProcess`] never outlives its parent, even if the parent is killed.
+//! 2. Every wait has a deadline, and its failure names what was awaited.
+//! 3. Keys, values and commands are arbitrary bytes.
 
 mod client;
 mod clock;
@@ -70,23 +70,23 @@ pub use start::{ServerBuilder, StartError, TlsFiles};
 pub use wallclock::Shift;
 pub use wire::{CommandError, Wire};
 
-/// The key under which lock clients keep what they know of a master itself.
+/// The key in which lock clients store a master's admission state.
 ///
-/// It stays when every lock is gone, so that what counts keys leaves it out.
+/// It outlives all locks, so the methods that list or count keys exclude it.
 pub const MARKER: &[u8] = b"quorumlock:member";
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// Locks a mutex, also after a thread panicked while holding it: a failing test must still clean up.
+/// Locks a mutex and ignores poisoning, because a failing test must still clean up.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Ends a test with what went wrong; for the calls whose documentation says that they panic.
+/// Fails the test. Only for functions that document the panic.
 #[track_caller]
 #[expect(
     clippy::panic,
-    reason = "a harness call that cannot do its work fails its test; each such call documents it"
+    reason = "a harness failure fails the test; each caller documents the panic"
 )]
 pub(crate) fn fail(why: &str) -> ! {
     panic!("{why}")

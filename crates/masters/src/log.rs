@@ -1,4 +1,4 @@
-//! Requests as they were seen on their way to a master, and the journal that numbers them.
+//! The log of requests to a master.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use crate::clock::Stopwatch;
 /// One request, as the relay or the scripted master received it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Request {
-    /// Grows by one with every request, over all connections.
+    /// A sequence number across all connections.
     pub seq: u64,
     /// Which connection it came on, counted from 1.
     pub connection: u64,
@@ -18,7 +18,7 @@ pub struct Request {
 }
 
 impl Request {
-    /// The command's name in capitals.
+    /// The command name in upper case.
     #[must_use]
     pub fn name(&self) -> String {
         self.args
@@ -47,7 +47,7 @@ impl Request {
     }
 }
 
-/// Numbers and keeps requests.
+/// A request log that assigns sequence numbers.
 #[derive(Debug)]
 pub(crate) struct Journal {
     watch: Stopwatch,

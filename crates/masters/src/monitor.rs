@@ -1,7 +1,7 @@
-//! Collects what a real server is sent, by its MONITOR command.
+//! Records a server's commands with MONITOR.
 //!
-//! It sees commands as the server runs them, those inside scripts included (marked `lua` by the server); it sees
-//! nothing of commands that were refused before they ran, such as those without authentication.
+//! Commands inside scripts are included and marked `lua`. Commands that are rejected before
+//! execution, for example for lack of authentication, are not.
 
 use std::net::{Shutdown, TcpStream};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,11 +19,11 @@ const SYNC: Duration = Duration::from_secs(5);
 
 static MARKS: AtomicU64 = AtomicU64::new(0);
 
-/// Every command of one server from a moment on, in the server's own notation.
+/// A recording of one server's commands, in MONITOR's format.
 #[derive(Debug)]
 pub struct Monitor {
     socket: TcpStream,
-    /// A second connection, on which marks are sent so that a reader knows how far the lines reach.
+    /// A second connection, for the ECHO barriers that show how far the feed has been read.
     side: Mutex<Wire>,
     lines: Arc<Mutex<Vec<String>>>,
     thread: Option<JoinHandle<()>>,
@@ -51,7 +51,7 @@ impl Monitor {
         })
     }
 
-    /// The lines so far; whatever the server ran before this call is among them, if it still answers.
+    /// The lines so far. If the server is responsive, they include every earlier command.
     #[must_use]
     pub fn lines(&self) -> Vec<String> {
         self.catch_up();
@@ -62,7 +62,7 @@ impl Monitor {
             .collect()
     }
 
-    /// The lines that name this command, in any spelling of its case.
+    /// The lines for one command, matched case-insensitively.
     #[must_use]
     pub fn lines_of(&self, command: &str) -> Vec<String> {
         let quoted = format!("\"{}\"", command.to_ascii_uppercase());
@@ -72,13 +72,13 @@ impl Monitor {
             .collect()
     }
 
-    /// Forgets the lines so far.
+    /// Discards the lines so far.
     pub fn clear(&self) {
         self.catch_up();
         lock(&self.lines).clear();
     }
 
-    /// Ends it, and gives the lines.
+    /// Stops recording and returns the lines.
     #[must_use]
     pub fn stop(self) -> Vec<String> {
         self.lines()
@@ -87,7 +87,7 @@ impl Monitor {
     fn catch_up(&self) {
         let mark = format!("{MARK}-{}", MARKS.fetch_add(1, Ordering::Relaxed));
         if lock(&self.side).call(&["ECHO", &mark]).is_ok() {
-            // Where the mark does not come, the server is gone: the lines are all there will be.
+            // If the barrier never arrives, the server is gone and no more lines will follow.
             let _came = eventually(SYNC, || {
                 lock(&self.lines)
                     .iter()

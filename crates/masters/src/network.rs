@@ -1,6 +1,4 @@
-//! Masters behind relays: real servers whose network a test delays, loses, cuts and reads.
-//!
-//! It knows nothing of clients: a test connects its own to the relays.
+//! Real servers behind fault-injecting relays. Tests connect their clients to the relays.
 
 use std::ops::Deref;
 use std::time::Duration;
@@ -11,29 +9,29 @@ use crate::log::Request;
 use crate::relay::{Close, Relay, Rule};
 use crate::{MARKER, fail};
 
-/// Real masters, each behind a relay; used as the [`Fleet`] that it is.
+/// Real masters, each behind a [`Relay`]. Dereferences to their [`Fleet`].
 #[derive(Debug)]
 pub struct Network {
-    /// One before each master, in the same order.
+    /// One relay per master, in the same order.
     pub relays: Vec<Relay>,
     fleet: Fleet,
 }
 
 impl Network {
-    /// Starts this many default servers, with a relay before each.
+    /// Starts `count` default servers, each behind a relay.
     ///
     /// # Panics
-    /// One does not start.
+    /// Start-up fails.
     #[must_use]
     #[track_caller]
     pub fn start(count: usize) -> Self {
         Self::around(Fleet::start(count))
     }
 
-    /// Puts a relay before each of these servers.
+    /// Puts a relay in front of each server.
     #[must_use]
     pub fn around(fleet: Fleet) -> Self {
-        // The meter runs before anything is judged by it.
+        // Start measuring scheduling latency before any test depends on it.
         lateness();
         let relays = fleet.iter().map(|server| {
             let relay = Relay::to(server.address());
@@ -55,17 +53,17 @@ impl Network {
         self.relays.iter().map(Relay::url).collect()
     }
 
-    /// What becomes of all requests from now on.
+    /// Sets the rule for requests on every relay.
     pub fn requests(&self, rule: Rule) {
         self.relays.iter().for_each(|relay| relay.requests(rule));
     }
 
-    /// What becomes of all answers from now on.
+    /// Sets the rule for replies on every relay.
     pub fn answers(&self, rule: Rule) {
         self.relays.iter().for_each(|relay| relay.answers(rule));
     }
 
-    /// Lets everything pass again.
+    /// Clears the faults on every relay.
     pub fn heal(&self) {
         self.relays.iter().for_each(Relay::heal);
     }
@@ -75,14 +73,12 @@ impl Network {
         self.relays.iter().for_each(|relay| relay.cut(Close::Reset));
     }
 
-    /// Forgets what was sent so far.
+    /// Clears every relay's request log.
     pub fn clear_logs(&self) {
         self.relays.iter().for_each(Relay::clear_log);
     }
 
-    /// What was sent to any master and is like this, as text.
-    ///
-    /// What asks for a master's marker belongs to no lock, and is passed over.
+    /// The matching requests to all masters as text, excluding those for the admission marker.
     #[must_use]
     pub fn sent(&self, like: impl Fn(&Request) -> bool) -> Vec<String> {
         let logs = self.relays.iter().flat_map(Relay::log);
@@ -90,22 +86,22 @@ impl Network {
         of_locks.map(|request| request.text()).collect()
     }
 
-    /// How many requests like this each master was sent.
+    /// The number of matching requests per master.
     #[must_use]
     pub fn counts(&self, like: impl Fn(&Request) -> bool) -> Vec<usize> {
         let count = |relay: &Relay| relay.log().iter().filter(|sent| like(sent)).count();
         self.relays.iter().map(count).collect()
     }
 
-    /// Waits until every master was sent something like this.
+    /// Waits until every master has been sent a matching request.
     ///
     /// # Panics
-    /// One was not, within this time.
+    /// On timeout.
     #[track_caller]
     pub fn all_were_sent(&self, within: Duration, like: impl Fn(&Request) -> bool) {
         for (index, relay) in self.relays.iter().enumerate() {
             if relay.wait_for(within, &like).is_none() {
-                fail(&format!("master {index} was not sent it"));
+                fail(&format!("master {index} was sent no matching request"));
             }
         }
     }

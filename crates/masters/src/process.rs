@@ -1,12 +1,12 @@
-//! One child process that cannot outlive its parent.
+//! A child process that cannot outlive its parent.
 //!
-//! Beside each child stands a watcher, a shell that waits for the end of a pipe whose other end this process holds.
-//! When this process ends, however it ends, the pipe closes and the watcher kills the child and removes its folder. (A parent-death signal
-//! would need code between fork and exec, which is unsafe.) Child and watcher are in process groups of their own, so
-//! that an interrupt from the terminal reaches neither.
+//! Each child has a watcher: a shell that reads from a pipe held by this process. However this
+//! process exits, the pipe closes, and the watcher kills the child and removes its directory. (A
+//! parent-death signal would need unsafe code between fork and exec.) Child and watcher have their
+//! own process groups, so a terminal interrupt reaches neither.
 //!
-//! Invariant: a signal goes only to a child that has not been waited for, so it cannot meet a process that was given
-//! the same number later; the watcher is ended before the child is waited for.
+//! Invariant: only an unreaped child is signalled, so a reused PID is never hit. The watcher is
+//! killed before the child is reaped.
 
 use std::io;
 use std::os::unix::process::CommandExt;
@@ -29,10 +29,9 @@ pub struct Process {
 }
 
 impl Process {
-    /// Starts it in a process group of its own.
+    /// Spawns the command in its own process group.
     ///
-    /// If this process dies, the child is killed and the folder, if it has one, removed: nobody else is
-    /// left to do that.
+    /// If the current process dies, the child is killed and `folder` is removed.
     ///
     /// # Errors
     /// The program, or the shell that watches it, cannot be started.
@@ -40,7 +39,7 @@ impl Process {
         Self::spawn_watched(command, folder, WATCH)
     }
 
-    /// The same with a watcher's shell script of the caller's, which gets the process number and the folder.
+    /// Like `spawn`, with a custom watcher script whose arguments are the PID and the directory.
     pub(crate) fn spawn_watched(
         command: &mut Command,
         folder: Option<&Path>,
@@ -69,23 +68,23 @@ impl Process {
         }
     }
 
-    /// Its process number.
+    /// The process ID.
     #[must_use]
     pub fn id(&self) -> u32 {
         self.child.id()
     }
 
-    /// What it writes, if its command said that it goes into a pipe; once.
+    /// Takes the child's stdout, if it is piped.
     pub(crate) fn take_output(&mut self) -> Option<ChildStdout> {
         self.child.stdout.take()
     }
 
-    /// What it reads, if its command said that it comes from a pipe; once.
+    /// Takes the child's stdin, if it is piped.
     pub(crate) fn take_input(&mut self) -> Option<ChildStdin> {
         self.child.stdin.take()
     }
 
-    /// Whether it lives; a paused one does.
+    /// Whether the process is alive. A paused process counts as alive.
     pub fn is_running(&mut self) -> bool {
         if self.ended {
             return false;
@@ -104,7 +103,7 @@ impl Process {
     /// Sends SIGSTOP, and returns once the process has stopped.
     ///
     /// # Errors
-    /// It is not running.
+    /// The process is not running.
     pub fn pause(&mut self) -> io::Result<()> {
         self.signal(Signal::STOP)?;
         let stopped = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
@@ -112,10 +111,10 @@ impl Process {
         Ok(())
     }
 
-    /// Lets a paused process go on (SIGCONT).
+    /// Resumes a paused process (SIGCONT).
     ///
     /// # Errors
-    /// It is not running.
+    /// The process is not running.
     pub fn resume(&mut self) -> io::Result<()> {
         self.signal(Signal::CONT)
     }
@@ -130,16 +129,16 @@ impl Process {
         Ok(kill_process(self.pid(), signal)?)
     }
 
-    /// Kills at once and waits for the end; harmless when it has ended.
+    /// Kills the process (SIGKILL) and waits for it. Does nothing if it has exited.
     pub fn kill(&mut self) {
         if self.is_running() {
-            // An error can only mean that it ended in between; the wait below is right then, too.
+            // This fails only if the process has just exited, and it must be reaped either way.
             let _ended_meanwhile = kill_process(self.pid(), Signal::KILL);
             self.reap();
         }
     }
 
-    /// Asks it to end, and kills it when it has not done so in time.
+    /// Sends SIGTERM, then SIGKILL after the timeout.
     pub(crate) fn terminate(&mut self, within: Duration) {
         drop(self.signal(Signal::TERM));
         if !eventually(within, || !self.is_running()) {

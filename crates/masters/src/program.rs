@@ -1,4 +1,4 @@
-//! Finds the server programs. It starts none.
+//! Locates the server binaries.
 
 use std::env;
 use std::path::{Path, PathBuf};
@@ -20,10 +20,10 @@ pub enum Flavour {
 }
 
 impl Flavour {
-    /// What a server is where nothing else is said: as `QUORUMLOCK_TEST_SERVER` has it, or else Redis.
+    /// The default server: the one named by `QUORUMLOCK_TEST_SERVER`, or else Redis.
     ///
-    /// `redis-8` and `valkey-9` name the newer ones, anything else is the path of a program. So every test that
-    /// does not ask for a server of its own can be run on another one.
+    /// The variable is `redis-8`, `valkey-9` or the path of a binary. It applies to every test that
+    /// does not request a specific server.
     #[must_use]
     pub fn usual() -> Self {
         let named = env::var_os(USUAL).filter(|value| !value.is_empty());
@@ -34,7 +34,7 @@ impl Flavour {
         })
     }
 
-    /// The program, or none where it cannot be had: a test then says so instead of failing.
+    /// The path of the binary, or `None` if it is not installed.
     #[must_use]
     pub fn available(&self) -> Option<PathBuf> {
         match self {

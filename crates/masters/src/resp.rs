@@ -1,4 +1,4 @@
-//! The wire format of Redis and Valkey: replies to read and write, commands to write and to parse.
+//! RESP encoding and decoding of commands and replies.
 //!
 //! redis-rs does the decoding. It cannot encode replies, so that is done here.
 
@@ -6,24 +6,24 @@ use std::io::{self, BufRead, Read};
 
 use redis::Value;
 
-/// What a master answers.
+/// A RESP reply.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reply {
     /// No value.
     Nil,
     /// A status line such as `OK`.
     Simple(String),
-    /// An error line, with its code in front.
+    /// An error reply, with its code in front.
     Error(String),
-    /// A number.
+    /// An integer.
     Int(i64),
-    /// Bytes.
+    /// A bulk string.
     Bulk(Vec<u8>),
-    /// A list.
+    /// An array.
     Array(Vec<Reply>),
-    /// Pairs; in RESP2 a flat list.
+    /// A map; in RESP2, a flat array.
     Map(Vec<(Reply, Reply)>),
-    /// A message out of turn (publish/subscribe); in RESP2 a list.
+    /// A push message (pub/sub); in RESP2, an array.
     Push(Vec<Reply>),
 }
 
@@ -34,13 +34,13 @@ impl Reply {
         Self::Simple("OK".to_owned())
     }
 
-    /// Bytes, from anything that has some.
+    /// Creates a bulk string.
     #[must_use]
     pub fn bulk(bytes: impl AsRef<[u8]>) -> Self {
         Self::Bulk(bytes.as_ref().to_vec())
     }
 
-    /// The number, if it is one.
+    /// The value of an integer reply.
     #[must_use]
     pub fn as_int(&self) -> Option<i64> {
         if let Self::Int(number) = self {
@@ -79,7 +79,7 @@ impl Reply {
         }
     }
 
-    /// The bytes that go over the wire, in RESP3 or RESP2.
+    /// Encodes the reply as RESP3 or RESP2.
     #[must_use]
     pub fn encode(&self, resp3: bool) -> Vec<u8> {
         let mut out = Vec::new();
@@ -111,11 +111,11 @@ impl Reply {
         }
     }
 
-    /// Reads one reply; an error line is a value here, not a failure.
+    /// Reads one reply. A server error is returned as `Ok(Reply::Error(..))`.
     ///
     /// # Errors
     /// * the stream fails or ends before the reply does;
-    /// * the bytes are no RESP (`InvalidData`).
+    /// * the bytes are not valid RESP (`InvalidData`).
     pub fn read(from: &mut impl BufRead) -> io::Result<Self> {
         let mut lines = Lines { from, error: None };
         match redis::Parser::new().parse_value(&mut lines) {
@@ -123,7 +123,7 @@ impl Reply {
             Err(error) => Err(lines.error.unwrap_or_else(|| {
                 io::Error::new(
                     io::ErrorKind::InvalidData,
-                    format!("no RESP: {}", error.to_string().escape_debug()),
+                    format!("invalid RESP: {}", error.to_string().escape_debug()),
                 )
             })),
         }
@@ -177,7 +177,7 @@ impl Read for Lines<'_> {
     }
 }
 
-/// Writes a command as a list of byte strings.
+/// Encodes a command as an array of bulk strings.
 pub(crate) fn encode_command<A: AsRef<[u8]>>(args: &[A]) -> Vec<u8> {
     let mut out = Vec::new();
     line(&mut out, b'*', &args.len().to_string());
@@ -206,14 +206,14 @@ fn list(out: &mut Vec<u8>, sign: u8, items: &[Reply], resp3: bool) {
     }
 }
 
-/// Cuts a stream of bytes into commands, however the bytes are divided.
+/// An incremental parser that splits a byte stream into commands.
 #[derive(Debug, Default)]
 pub struct CommandParser {
     pending: Vec<u8>,
 }
 
 impl CommandParser {
-    /// Takes further bytes, and gives the commands that are complete with them.
+    /// Appends bytes and returns the commands that they complete.
     pub fn push(&mut self, bytes: &[u8]) -> Vec<Vec<Vec<u8>>> {
         self.pending.extend_from_slice(bytes);
         let mut commands = Vec::new();
@@ -302,7 +302,7 @@ mod tests {
         }
     }
 
-    /// Whoever answers on a port need not be a server.
+    /// The peer need not be a Redis server, so announced lengths cannot be trusted.
     #[test]
     fn what_is_announced_and_never_comes_costs_nothing() {
         let deep = b"*1\r\n".repeat(100_000);

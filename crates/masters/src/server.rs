@@ -1,7 +1,7 @@
-//! One real server of the test's own, to look into and to break.
+//! A real Redis or Valkey server that a test can inspect, pause and kill.
 //!
-//! It knows nothing of quorums. All methods take `&self`, so that a server can be broken while others use it.
-//! Its folder, its log and its process go when it is dropped; the log is printed first if the test is failing.
+//! All methods take `&self`, so faults can be injected while the server is in use. Dropping it
+//! kills the process and removes its directory, after printing its log if the test is failing.
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -22,12 +22,12 @@ use crate::wallclock::Shift;
 use crate::wire::CommandError;
 use crate::{MARKER, fail, lock};
 
-/// How long a command of the harness waits for its answer.
+/// The timeout for the harness's own commands.
 const ANSWER: Duration = Duration::from_secs(5);
-/// Valkey 9.1 asks for the wall clock once a millisecond, and counts on by itself in between.
+/// The wait after a clock step. Valkey 9.1 rereads the wall clock only once per millisecond.
 const SEEN: Duration = Duration::from_millis(2);
 
-/// A running server process on loopback, gone when dropped.
+/// A server process on loopback, killed on drop.
 #[derive(Debug)]
 pub struct Server {
     recipe: Recipe,
@@ -41,7 +41,7 @@ impl Server {
     /// Starts a default server: no persistence, a free port, no password.
     ///
     /// # Panics
-    /// It does not start; [`ServerBuilder::start`] gives the error instead.
+    /// Start-up fails; [`ServerBuilder::start`] returns the error instead.
     #[must_use]
     #[track_caller]
     pub fn start() -> Self {
@@ -50,7 +50,7 @@ impl Server {
             .unwrap_or_else(|error| fail(&error.to_string()))
     }
 
-    /// A server with other settings.
+    /// Returns a builder for a server with custom settings.
     #[must_use]
     pub fn builder() -> ServerBuilder {
         ServerBuilder::default()
@@ -89,7 +89,7 @@ impl Server {
         format!("redis://{password}{}", self.address())
     }
 
-    /// `rediss://localhost:PORT` of the TLS port, if it was asked for.
+    /// `rediss://localhost:PORT`, if TLS is enabled.
     #[must_use]
     pub fn tls_url(&self) -> Option<String> {
         self.recipe
@@ -97,40 +97,40 @@ impl Server {
             .map(|port| format!("rediss://localhost:{port}"))
     }
 
-    /// The Unix socket, if it was asked for.
+    /// The path of the Unix socket, if enabled.
     #[must_use]
     pub fn socket(&self) -> Option<&Path> {
         self.recipe.socket.as_deref()
     }
 
-    /// The folder with its log and data.
+    /// The directory with its log and data.
     #[must_use]
     pub fn folder(&self) -> &Path {
         self.folder.path()
     }
 
-    /// The process number of the server itself.
+    /// The process ID.
     #[must_use]
     pub fn pid(&self) -> u32 {
         lock(&self.process).id()
     }
 
-    /// Whether the process lives; a paused one does.
+    /// Whether the process is alive. A paused process counts as alive.
     #[must_use]
     pub fn is_running(&self) -> bool {
         lock(&self.process).is_running()
     }
 
-    /// All it has logged, over restarts too.
+    /// The server's log, across restarts.
     #[must_use]
     pub fn log(&self) -> String {
         String::from_utf8_lossy(&fs::read(&self.recipe.log).unwrap_or_default()).into_owned()
     }
 
-    /// Stops the process (SIGSTOP): connections stay, nothing is answered. Returns once it has stopped.
+    /// Sends SIGSTOP and waits until the process has stopped. Connections stay open but silent.
     ///
     /// # Panics
-    /// It is not running.
+    /// The process is not running.
     #[track_caller]
     pub fn pause(&self) {
         if let Err(error) = lock(&self.process).pause() {
@@ -138,10 +138,10 @@ impl Server {
         }
     }
 
-    /// Lets a paused process go on (SIGCONT).
+    /// Resumes a paused process (SIGCONT).
     ///
     /// # Panics
-    /// It is not running.
+    /// The process is not running.
     #[track_caller]
     pub fn resume(&self) {
         if let Err(error) = lock(&self.process).resume() {
@@ -149,33 +149,36 @@ impl Server {
         }
     }
 
-    /// Sets the server's wall clock against the machine's, also for its next start.
+    /// Sets the offset of the server's wall clock from the host's. It persists across restarts.
     ///
-    /// The next command meets the new time. A server's keys expire by its wall clock, so a step ahead ends them early,
-    /// and a step back makes them last. What it times otherwise goes on as before, but for blocking commands, which
-    /// time out by the wall clock, too.
+    /// The next command sees the new time. Keys expire by the wall clock, so a forward step expires
+    /// them early and a backward step prolongs them. Timeouts of blocking commands are also
+    /// affected; other timers are not.
     ///
     /// # Panics
     /// * it was started without [`ServerBuilder::shifted_clock`];
-    /// * its folder cannot be written to.
+    /// * its directory cannot be written to.
     #[track_caller]
     pub fn shift_clock(&self, shift: Shift) {
         let Some(clock) = &self.recipe.clock else {
-            fail("a server's clock can be shifted if it was started with `shifted_clock()`");
+            fail("shift_clock requires a server started with `shifted_clock()`");
         };
         if let Err(error) = clock.shift(shift) {
-            fail(&format!("the clock of {}: {error}", self.address()));
+            fail(&format!(
+                "shifting the clock of {}: {error}",
+                self.address()
+            ));
         }
         pause(SEEN);
     }
 
-    /// Kills the process (SIGKILL) and waits for its end; harmless when it has ended.
+    /// Kills the process (SIGKILL) and waits for it. Does nothing if it has exited.
     pub fn kill(&self) {
         self.refuse_connections(true);
         lock(&self.process).kill();
     }
 
-    /// Asks the process to end (SIGTERM) and waits; after 5 s it is killed.
+    /// Sends SIGTERM and waits. Kills the process after 5 s.
     pub fn shutdown(&self) {
         self.refuse_connections(true);
         let mut process = lock(&self.process);
@@ -183,20 +186,21 @@ impl Server {
         process.terminate(ANSWER);
     }
 
-    /// Kills it if it runs, and starts it again: same port, same folder, empty unless persistent.
+    /// Kills the server if it is running, and restarts it with the same port and directory. It
+    /// loses its data unless it is persistent.
     ///
     /// # Panics
-    /// It does not come up again; [`Server::try_restart`] gives the error instead.
+    /// The restart fails; [`Server::try_restart`] returns the error instead.
     #[track_caller]
     pub fn restart(&self) {
         self.try_restart()
             .unwrap_or_else(|error| fail(&error.to_string()));
     }
 
-    /// As [`Server::restart`], with an error instead of a panic.
+    /// Like [`Server::restart`], but returns an error instead of panicking.
     ///
     /// # Errors
-    /// As [`ServerBuilder::start`]; a taken port is tried again for 5 s.
+    /// As [`ServerBuilder::start`]; a port in use is retried for 5 s.
     pub fn try_restart(&self) -> Result<(), StartError> {
         let mut process = lock(&self.process);
         process.kill();
@@ -215,13 +219,13 @@ impl Server {
         }
     }
 
-    /// Runs one command on a connection of its own, with at most 5 s for the answer.
+    /// Runs one command on a new connection, with a timeout of 5 s.
     ///
     /// The arguments are text or bytes: `&["GET", "k"]`, `&[b"GET".as_slice(), key]`.
     ///
     /// # Errors
     /// * the server is down, paused or slow;
-    /// * it answered with an error line.
+    /// * it answered with an error reply.
     pub fn command<A: AsRef<[u8]>>(&self, args: &[A]) -> Result<Reply, CommandError> {
         self.recipe.wire(ANSWER)?.call(args)
     }
@@ -248,7 +252,7 @@ impl Server {
         self.expect_answer(&[b"EXISTS", key.as_ref()]) == Reply::Int(1)
     }
 
-    /// The time the key has left; none for a missing key and for one that never expires.
+    /// The key's remaining TTL, or `None` if it is missing or never expires.
     ///
     /// # Panics
     /// The server does not answer.
@@ -260,7 +264,7 @@ impl Server {
             .map(Duration::from_millis)
     }
 
-    /// Every key, sorted; without the marker of its admission (see [`MARKER`]).
+    /// All keys except [`MARKER`], sorted.
     ///
     /// # Panics
     /// The server does not answer.
@@ -280,7 +284,7 @@ impl Server {
         keys
     }
 
-    /// Watches every command the server is sent from now on.
+    /// Starts recording the server's commands.
     ///
     /// # Errors
     /// The server does not answer, or forbids MONITOR.
@@ -303,7 +307,7 @@ impl Server {
 impl Drop for Server {
     #[expect(
         clippy::print_stderr,
-        reason = "a failing test shows what the server said"
+        reason = "a failing test prints the server's log"
     )]
     fn drop(&mut self) {
         if std::thread::panicking() {

@@ -1,6 +1,6 @@
-//! How a server is to be started, and the starting itself.
+//! Configures and starts a Redis or Valkey server.
 //!
-//! It waits for an answered PING of *this* process, not for an open port: the port may be somebody else's.
+//! Start-up waits for a reply from this very process, because an open port could belong to another.
 
 use std::ffi::{OsStr, OsString};
 use std::fmt;
@@ -19,33 +19,33 @@ use crate::server::Server;
 use crate::wallclock::WallClock;
 use crate::wire::{CommandError, Wire};
 
-/// Generous, since a loaded machine starts many servers at once; a failed start is found much sooner.
+/// The start-up timeout, generous for loaded hosts. An early exit is detected at once.
 const START: Duration = Duration::from_secs(20);
 const ASK: Duration = Duration::from_millis(500);
 
-/// The files of a server that also speaks TLS.
+/// The certificate files of a TLS server.
 #[derive(Debug, Clone)]
 pub struct TlsFiles {
     /// The server's certificate.
     pub cert: PathBuf,
-    /// Its key.
+    /// The server's private key.
     pub key: PathBuf,
-    /// The authority that signed it.
+    /// The CA certificate.
     pub ca: PathBuf,
 }
 
 /// Why a server did not start.
 #[derive(Debug)]
 pub enum StartError {
-    /// This program is not installed here.
+    /// This program is not installed.
     NoProgram(Flavour),
-    /// PostgreSQL or PgBouncer is not installed here.
+    /// PostgreSQL or PgBouncer is not installed.
     NoPostgres,
-    /// The port was taken, again and again if it was ours to choose.
+    /// The fixed port, or every automatically chosen one, was in use.
     PortTaken(u16),
-    /// The server ended, or did not answer in time; with the end of its log.
+    /// The server exited or did not reply in time. Contains the end of its log.
     NotReady(String),
-    /// Its clock cannot be shifted here; why.
+    /// An adjustable clock could not be set up, for the given reason.
     NoClock(String),
     /// A file or process operation failed.
     Io(io::Error),
@@ -58,14 +58,14 @@ impl fmt::Display for StartError {
                 write!(f, "no server program for {flavour:?} on this machine")
             }
             Self::NoPostgres => f.write_str(
-                "no PostgreSQL on this machine: Debian's packages are postgresql and pgbouncer, \
-                 and QUORUMLOCK_POSTGRES names the folder of other programs",
+                "PostgreSQL or PgBouncer is not installed (hint: `apt install postgresql \
+                 pgbouncer`, or set QUORUMLOCK_POSTGRES to the directory of the binaries)",
             ),
-            Self::PortTaken(port) => write!(f, "port {port} is taken"),
+            Self::PortTaken(port) => write!(f, "port {port} is already in use"),
             Self::NotReady(log) => {
-                write!(f, "the server did not come up; its log ends with:\n{log}")
+                write!(f, "the server failed to start; its log ends with:\n{log}")
             }
-            Self::NoClock(why) => write!(f, "no clock that can be shifted: {why}"),
+            Self::NoClock(why) => write!(f, "cannot set up an adjustable clock: {why}"),
             Self::Io(error) => write!(f, "starting the server: {error}"),
         }
     }
@@ -79,10 +79,10 @@ impl From<io::Error> for StartError {
     }
 }
 
-/// How to start a [`Server`].
+/// A builder for [`Server`].
 #[derive(Debug, Clone, Default)]
 pub struct ServerBuilder {
-    /// [`Flavour::usual`] unless told.
+    /// Defaults to [`Flavour::usual`].
     flavour: Option<Flavour>,
     args: Vec<OsString>,
     envs: Vec<(OsString, OsString)>,
@@ -93,14 +93,14 @@ pub struct ServerBuilder {
 }
 
 impl ServerBuilder {
-    /// The server program; [`Flavour::usual`] unless told otherwise.
+    /// Selects the server binary. Defaults to [`Flavour::usual`].
     #[must_use]
     pub fn flavour(mut self, flavour: Flavour) -> Self {
         self.flavour = Some(flavour);
         self
     }
 
-    /// Further arguments, such as `["--maxmemory", "1mb"]`; a later one beats an earlier one.
+    /// Adds arguments such as `["--maxmemory", "1mb"]`. Later ones override earlier ones.
     #[must_use]
     pub fn args<A: AsRef<OsStr>>(mut self, args: impl IntoIterator<Item = A>) -> Self {
         self.args
@@ -114,7 +114,7 @@ impl ServerBuilder {
         self.args(["--appendonly", "yes"])
     }
 
-    /// Demands this password; [`Server::url`] then carries it.
+    /// Requires a password, which [`Server::url`] then includes.
     #[must_use]
     pub fn password(self, password: &str) -> Self {
         self.args(["--requirepass", password])
@@ -135,37 +135,38 @@ impl ServerBuilder {
         self
     }
 
-    /// Listens on a Unix socket in its folder, too.
+    /// Listens on a Unix socket in its directory, too.
     #[must_use]
     pub fn unix_socket(mut self) -> Self {
         self.socket = true;
         self
     }
 
-    /// Speaks TLS on a second port, too; client certificates are not asked for.
+    /// Also serves TLS on a second port, without requiring client certificates.
     #[must_use]
     pub fn tls(mut self, files: TlsFiles) -> Self {
         self.tls = Some(files);
         self
     }
 
-    /// Has a wall clock of its own, which [`Server::shift_clock`] steps; 64-bit Linux only.
+    /// Enables [`Server::shift_clock`]. Works only on 64-bit Linux.
     ///
-    /// Its allocator's thread is off: it waits until moments of the wall clock, and would be busy after a step back.
+    /// This disables jemalloc's background thread, which sleeps until wall-clock deadlines and
+    /// would spin after a backward step.
     #[must_use]
     pub fn shifted_clock(mut self) -> Self {
         self.shifted_clock = true;
         self
     }
 
-    /// Starts it, and returns once it has answered a PING.
+    /// Starts the server and waits until it answers a PING.
     ///
     /// # Errors
-    /// * the program is not installed here;
-    /// * the given port is taken;
-    /// * the server refused its arguments or did not answer within 20 s;
-    /// * its clock was to be shifted, and there is no C compiler `cc`, or the server does not load what it made;
-    /// * its folder or process could not be made.
+    /// * the binary is not installed;
+    /// * the given port is in use;
+    /// * the server rejects its arguments or does not reply within 20 s;
+    /// * the library for an adjustable clock cannot be compiled with `cc`, or is not loaded;
+    /// * the directory or process cannot be created.
     pub fn start(self) -> Result<Server, StartError> {
         let flavour = self.flavour.clone().unwrap_or_else(Flavour::usual);
         let program = flavour.available();
@@ -265,7 +266,7 @@ pub(crate) struct Recipe {
     args: Vec<OsString>,
     envs: Vec<(OsString, OsString)>,
     pub(crate) password: Option<String>,
-    /// Kept over a restart, and its shift with it.
+    /// Retained, with its offset, across restarts.
     pub(crate) clock: Option<WallClock>,
     folder: PathBuf,
     pub(crate) log: PathBuf,
@@ -299,7 +300,7 @@ impl Recipe {
         if came_up == Some(true) {
             return match &self.clock {
                 Some(clock) if !clock.is_read_by(process.id()) => Err(StartError::NoClock(
-                    "the server did not load the library".to_owned(),
+                    "the server did not load the LD_PRELOAD library".to_owned(),
                 )),
                 _ => Ok(process),
             };
@@ -321,7 +322,7 @@ impl Recipe {
         Ok(wire)
     }
 
-    /// Whether this very process answers: INFO names it; where INFO is barred, its own log says that it is ready.
+    /// Whether process `pid` is serving. Uses INFO, or the process's log if INFO is denied.
     fn is_ready(&self, pid: u32, log_from: usize) -> bool {
         let Ok(mut wire) = self.wire(ASK) else {
             return false;
@@ -346,7 +347,7 @@ impl Recipe {
     }
 }
 
-/// The last lines of a log, enough to see why.
+/// The last 40 lines of a log.
 pub(crate) fn tail(log: &str) -> String {
     let lines: Vec<_> = log.lines().collect();
     lines

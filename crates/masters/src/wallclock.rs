@@ -1,11 +1,13 @@
-//! The wall clock of one server, which a test can step forwards and back while the server runs.
+//! An adjustable wall clock for one server.
 //!
-//! A small library in C (`shim/wallclock.c`) is preloaded into the server and adds an offset to what it is told of the
-//! wall clock. It touches no other clock, neither of the server nor of the machine. 64-bit Linux only, with a C compiler.
+//! A small C library (`shim/wallclock.c`), loaded with `LD_PRELOAD`, adds an offset to the server's
+//! wall-clock readings. Other clocks and processes are unaffected. It requires 64-bit Linux and a C
+//! compiler.
 //!
-//! Invariants
-//! 1. An offset takes effect whole and at once: it is written where nobody reads, and one byte says that it counts.
-//! 2. A library that is there under its name is complete: it gets the name only then, and the name tells its source.
+//! Invariants:
+//! 1. An offset changes atomically: it is written to the inactive slot, and one byte activates it.
+//! 2. The library is renamed into place only when complete, and its name contains its source's
+//!    hash.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -19,20 +21,18 @@ use crate::lock;
 
 const SOURCE: &str = include_str!("../shim/wallclock.c");
 const COMPILER: &str = "cc";
-/// Where the library looks for the path of the file.
+/// The environment variable that gives the library the path of the offset file.
 const VARIABLE: &str = "QUORUMLOCK_WALLCLOCK";
 
-/// Where a server's wall clock stands, against the machine's.
-///
-/// More than 292 years are as good as 292.
+/// The offset of a server's wall clock from the host's. It saturates at about 292 years.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Shift {
-    /// With it.
+    /// No offset.
     #[default]
     None,
-    /// So far in its future.
+    /// Ahead of the host.
     Ahead(Duration),
-    /// So far in its past.
+    /// Behind the host.
     Behind(Duration),
 }
 
@@ -52,18 +52,18 @@ impl Shift {
 pub(crate) struct WallClock {
     path: PathBuf,
     file: File,
-    /// How often the offset has changed: its parity says which of the file's two slots counts.
+    /// The change counter, whose parity selects the active slot.
     changes: Mutex<u8>,
     library: PathBuf,
 }
 
 impl WallClock {
-    /// Makes the file in the server's folder, and the library where it can be kept.
+    /// Creates the offset file in the server's directory, and builds the library if needed.
     pub(crate) fn set_up(folder: &Path) -> Result<Self, String> {
         let path = folder.join("wallclock");
         let in_vain = |error: io::Error| format!("{}: {error}", path.display());
         let file = File::create(&path).map_err(in_vain)?;
-        // As many bytes as the library maps: two slots, the number of changes, and what fills its last word.
+        // The library maps 24 bytes: two slots, the change counter and padding.
         file.write_all_at(&[0; 24], 0).map_err(in_vain)?;
         let program = std::env::current_exe().ok();
         let library = library(program.as_deref().and_then(Path::parent), folder)?;
@@ -75,13 +75,13 @@ impl WallClock {
         })
     }
 
-    /// Preloads the library into the program that this will start.
+    /// Configures the command to preload the library.
     pub(crate) fn preload(&self, command: &mut Command) {
         command.env("LD_PRELOAD", &self.library);
         command.env(VARIABLE, &self.path);
     }
 
-    /// Whether a process reads the file: not where the loader preloads nothing, or cannot load this.
+    /// Whether the process has mapped the offset file, which shows that preloading worked.
     pub(crate) fn is_read_by(&self, pid: u32) -> bool {
         let maps = fs::read_to_string(format!("/proc/{pid}/maps")).unwrap_or_default();
         let path = fs::canonicalize(&self.path).unwrap_or_else(|_| self.path.clone());
@@ -89,7 +89,7 @@ impl WallClock {
             .any(|line| line.ends_with(&*path.to_string_lossy()))
     }
 
-    /// The server reads this the next time it asks.
+    /// Sets the offset for the server's next clock reading.
     pub(crate) fn shift(&self, shift: Shift) -> io::Result<()> {
         let mut changes = lock(&self.changes);
         let next = changes.wrapping_add(1);
@@ -101,23 +101,25 @@ impl WallClock {
     }
 }
 
-/// The library, beside the running program: what runs from there can be loaded from there, too.
+/// Builds the library next to the current executable, where execution is known to be allowed.
 ///
-/// A program that is installed where its user cannot write gets one in the server's folder.
+/// Falls back to the server's directory if that location is not writable.
 fn library(beside: Option<&Path>, folder: &Path) -> Result<PathBuf, String> {
     let kept = beside.filter(|beside| tempfile::tempfile_in(beside).is_ok());
     let library = build(COMPILER, kept.unwrap_or(folder))?;
     let told = library.to_string_lossy();
-    // The loader would split it, and say no more than a line in the server's log.
+    // The loader would split such a path and only log a warning.
     if told.contains([':', ' ', char::REPLACEMENT_CHARACTER]) {
-        return Err(format!("{told}: a path that cannot be preloaded from"));
+        return Err(format!(
+            "{told}: LD_PRELOAD needs a UTF-8 path without spaces or colons"
+        ));
     }
     Ok(library)
 }
 
-/// Compiles the library unless it is there; several threads and processes may do so at once.
+/// Compiles the library unless it exists. Safe to call from concurrent threads and processes.
 fn build(compiler: &str, folder: &Path) -> Result<PathBuf, String> {
-    /// Spares a fleet, whose servers start side by side, all but one run of the compiler.
+    /// Avoids one compilation per server when a fleet starts.
     static ONE: Mutex<()> = Mutex::new(());
     let _one = lock(&ONE);
     let hash = sha1_smol::Sha1::from(SOURCE).digest().to_string();
@@ -137,7 +139,7 @@ fn build(compiler: &str, folder: &Path) -> Result<PathBuf, String> {
 }
 
 fn compile(compiler: &str, into: &Path) -> Result<(), String> {
-    let in_vain = |error: io::Error| format!("the C compiler `{compiler}`: {error}");
+    let in_vain = |error: io::Error| format!("running the C compiler `{compiler}`: {error}");
     let mut running = Command::new(compiler)
         .args(["-O2", "-fPIC", "-shared", "-x", "c", "-", "-o"])
         .arg(into)
@@ -146,7 +148,7 @@ fn compile(compiler: &str, into: &Path) -> Result<(), String> {
         .stderr(Stdio::piped())
         .spawn()
         .map_err(in_vain)?;
-    // A compiler that ends before it has read all says why.
+    // If the compiler exits early, its stderr explains more than the write error.
     let written = running
         .stdin
         .take()
@@ -156,7 +158,7 @@ fn compile(compiler: &str, into: &Path) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "the C compiler `{compiler}` ended with {}: {}",
+        "the C compiler `{compiler}` failed with {}: {}",
         done.status,
         String::from_utf8_lossy(&done.stderr)
     ))
@@ -185,7 +187,7 @@ mod tests {
         assert!(built.iter().all(|path| *path == built[0]));
         assert_eq!(names(folder.path()).len(), 1);
         assert!(fs::read(&built[0]).unwrap().starts_with(b"\x7fELF"));
-        // Once it is there, no compiler is asked.
+        // A cached library needs no compiler.
         assert_eq!(build("no-such-compiler", folder.path()).unwrap(), built[0]);
     }
 

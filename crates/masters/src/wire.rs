@@ -1,6 +1,6 @@
-//! A minimal blocking client: one connection, one command, one answer.
+//! A minimal blocking Redis client.
 //!
-//! It never reconnects, never retries and pipelines nothing; a test must see what happened.
+//! It never reconnects, retries or pipelines, so a test sees every failure.
 
 use std::io::{self, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use crate::resp::{Reply, encode_command};
 
-/// Why a command got no answer that can be used.
+/// The error of a failed command.
 #[derive(Debug)]
 pub enum CommandError {
-    /// The server was not reached, did not answer in time, or answered no RESP.
+    /// A connection error, a timeout or invalid RESP.
     Io(io::Error),
-    /// The server answered with an error line.
+    /// An error reply from the server.
     Server(String),
 }
 
@@ -48,7 +48,7 @@ pub struct Wire {
 }
 
 impl Wire {
-    /// Connects; every later read and write is bounded by the same time.
+    /// Connects. `timeout` also applies to every later read and write.
     ///
     /// # Errors
     /// The connection is refused or not made in time.
@@ -66,7 +66,7 @@ impl Wire {
     ///
     /// # Errors
     /// * the connection failed, or the answer did not come in time;
-    /// * the server answered with an error line.
+    /// * the server answered with an error reply.
     pub fn call<A: AsRef<[u8]>>(&mut self, args: &[A]) -> Result<Reply, CommandError> {
         self.send(&encode_command(args))?;
         match self.receive()? {
@@ -75,7 +75,7 @@ impl Wire {
         }
     }
 
-    /// Sends bytes as they are.
+    /// Sends raw bytes.
     ///
     /// # Errors
     /// The connection failed.
@@ -83,10 +83,10 @@ impl Wire {
         self.stream.get_mut().write_all(bytes)
     }
 
-    /// Reads one answer; an error line is a value here.
+    /// Reads one reply. A server error is returned as `Ok(Reply::Error(..))`.
     ///
     /// # Errors
-    /// The connection failed or ended, the answer did not come in time, or it is no RESP.
+    /// The connection failed or ended, the answer did not come in time, or it is not valid RESP.
     pub fn receive(&mut self) -> io::Result<Reply> {
         Reply::read(&mut self.stream)
     }
@@ -96,7 +96,7 @@ impl Wire {
         self.stream.get_ref().try_clone()
     }
 
-    /// Waits for answers without an end; whoever calls this must shut the socket down.
+    /// Removes the read timeout. The caller must shut the socket down to unblock a read.
     pub(crate) fn wait_for_ever(&self) -> io::Result<()> {
         self.stream.get_ref().set_read_timeout(None)
     }

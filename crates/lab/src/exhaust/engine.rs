@@ -1,27 +1,27 @@
-//! Breadth first through every state that can be reached: the first way to a break is a shortest one.
+//! Breadth-first search of all reachable states, so counterexamples are as short as possible.
 //!
-//! It knows no locks: a [`World`] says what can happen, and judges it. Of each state it keeps a key of
-//! a few words, and from which state it was reached: some 50 bytes in all, and twice that for a moment
-//! when the list grows. The states themselves live only until their steps have been taken.
+//! The engine knows nothing about locks; a [`World`] supplies transitions and properties. For each
+//! state it keeps only a compact key and the parent's index: about 50 bytes, briefly twice that
+//! while the table grows. Full states are dropped once they have been expanded.
 
 use super::report::{Counts, Happened, Promise};
 use indexmap::IndexMap;
 use indexmap::map::Entry;
 use std::hash::Hash;
 
-/// What is searched: a first state, the steps from each, and what to think of them.
+/// A model: its initial state, transitions and properties.
 pub(super) trait World {
-    /// Everything on which the future depends.
+    /// Everything that can affect later transitions.
     type State: Clone;
-    /// A state as plain numbers, the same for all that differ only in names.
+    /// A compact encoding that is equal for symmetric states.
     type Key: Copy + Eq + Hash;
-    /// Something that can happen.
+    /// A transition of the model.
     type Step: Copy;
     /// Names a property that can be violated.
     type Property: Copy + Eq;
 
     fn first(&self) -> Self::State;
-    /// Adds everything that can happen next to the list.
+    /// Appends the enabled transitions to `found`.
     fn steps(&self, state: &Self::State, found: &mut Vec<Self::Step>);
     fn after(
         &mut self,
@@ -33,21 +33,19 @@ pub(super) trait World {
         None
     }
     fn key(&mut self, state: &Self::State) -> Self::Key;
-    /// The step as a sentence, in the names of this state.
     fn told(&mut self, state: &Self::State, step: Self::Step) -> String;
 }
 
-/// What a step leads to.
+/// The result of a transition.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct After<S, P = Promise> {
     pub(super) state: S,
-    /// What it brought about, for the count of what was tried.
+    /// The coverage events that it triggered.
     pub(super) happened: Happened,
     pub(super) broken: Option<P>,
 }
 
 impl<S: Clone, P> After<S, P> {
-    /// Nothing has happened yet.
     pub(super) fn from(state: &S) -> Self {
         Self {
             state: state.clone(),
@@ -57,23 +55,23 @@ impl<S: Clone, P> After<S, P> {
     }
 }
 
-/// What a search found.
+/// The result of a search.
 #[derive(Debug)]
 pub(super) struct Found<P = Promise> {
     pub(super) states: u64,
-    /// The most steps that a state is away from the first one.
+    /// The largest distance, in steps, from the initial state.
     pub(super) depth: u32,
     pub(super) counts: Counts,
-    /// For each promise that was broken a shortest way there.
+    /// A shortest counterexample for each violated property.
     pub(super) broken: Vec<(P, Vec<String>)>,
-    /// Nothing is left to look at.
+    /// Whether every reachable state was explored.
     pub(super) is_complete: bool,
 }
 
-/// How many states are found between two reports of the progress.
+/// The number of new states between progress reports.
 const REPORTED: u32 = 1 << 16;
 
-/// Searches everything, or until all of these promises are broken, if there are any.
+/// Explores every state. If `until` is not empty, stops once all its properties are violated.
 pub(super) fn search<W: World>(
     world: &mut W,
     until: &[W::Property],
@@ -111,14 +109,14 @@ pub(super) fn search<W: World>(
 
 struct Search<'a, W: World> {
     world: &'a mut W,
-    /// The states in the order in which they were found, each with the place of the one before it.
+    /// States in discovery order, each with its parent's index.
     known: IndexMap<W::Key, u32, foldhash::fast::FixedState>,
     found: Found<W::Property>,
     steps: Vec<W::Step>,
 }
 
 impl<W: World> Search<'_, W> {
-    /// Takes every step from this state, and keeps the states that nobody had found.
+    /// Takes every transition from `state` and adds the new states to `next`.
     fn look_at(
         &mut self,
         place: u32,
@@ -162,9 +160,10 @@ impl<W: World> Search<'_, W> {
         self.found.broken.iter().any(|(other, _)| *other == promise)
     }
 
-    /// Describes a shortest path to this state, and returns the state.
+    /// Describes a shortest path to state `end`, and returns that state.
     ///
-    /// Keys do not say who is called what: the way is walked once more, with names that stay.
+    /// Keys erase the identities of masters and clients, so the path is replayed to name them
+    /// consistently.
     fn way_to(&mut self, end: u32) -> (Vec<String>, W::State) {
         let mut keys = Vec::new();
         let mut place = end;
@@ -184,7 +183,7 @@ impl<W: World> Search<'_, W> {
     }
 }
 
-/// Takes the first step that leads where it should, and tells it.
+/// Takes the first transition that satisfies the predicate, and appends its description.
 fn walk<W: World>(
     world: &mut W,
     state: W::State,
@@ -200,9 +199,9 @@ fn walk<W: World>(
             return after.state;
         }
     }
-    unreachable!("a state that was reached by no step")
+    unreachable!("every recorded state is reachable from its parent")
 }
 
 fn number(place: usize) -> u32 {
-    u32::try_from(place).unwrap_or_else(|_| unreachable!("no memory has room for 2^32 states"))
+    u32::try_from(place).unwrap_or_else(|_| unreachable!("2^32 states do not fit in memory"))
 }

@@ -1,47 +1,43 @@
-//! The shipped machines behind small numbers: each state of them is made once and then looked up.
+//! Interns the states of the library's machines and memoizes their transitions.
 //!
-//! A search meets a machine's few thousand states millions of times. Every state that is reached is
-//! kept, with what came of each input that was tried on it: the machine itself runs once per pair of
-//! both, and what the search sees is what the machine said. Two states are one if everything in them
-//! is equal, as their `Debug` text tells it.
+//! A search visits a machine's few thousand states millions of times, so the real machine runs only
+//! once per pair of state and input. States are compared by their `Debug` output.
 
 use super::names::{WAYS, Way};
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::marker::PhantomData;
 
-/// A client's machines, carried by what a driver does between them and the network.
-///
-/// `R` are the rules under which it is searched.
+/// A client's state machines and their driver, under the rules `R`.
 pub(super) trait Machine<R>: Clone + Debug {
     type Input: Input;
-    /// What is sent, and what there is to tell, because of one input.
+    /// The requests and events that one input causes.
     type Output: Copy;
-    /// What it says of itself.
+    /// The observable state.
     type Facts: Copy;
 
     fn tell(&mut self, input: Self::Input) -> Self::Output;
     fn facts(&self) -> Self::Facts;
 }
 
-/// What a client is told.
+/// An event for a client.
 pub(super) trait Input: Copy {
-    /// How many there are.
+    /// The number of distinct inputs.
     const COUNT: usize;
-    /// Its number among them.
+    /// A unique index below `COUNT`.
     fn code(self) -> usize;
-    /// The same input where the masters have other names.
+    /// The input with the masters permuted.
     fn renamed(self, way: Way) -> Self;
 }
 
-/// The number of a state of a machine.
+/// The index of an interned state.
 pub(super) type Place = u16;
 
 /// All states of a machine that were reached.
 pub(super) struct Machines<M: Machine<R>, R> {
     all: Vec<Entry<M, M::Facts, M::Input>>,
     known: BTreeMap<String, Place>,
-    /// By state and input.
+    /// Memoized transitions, indexed by state and input.
     steps: Vec<Option<(Place, M::Output)>>,
     rules: PhantomData<fn() -> R>,
 }
@@ -51,12 +47,12 @@ struct Entry<M, F, I> {
     facts: F,
     /// The state and the input from which it was first reached; none for the first one.
     origin: Option<(Place, I)>,
-    /// The same state where the masters have other names, once it was asked for.
+    /// This state under each permutation of the masters, computed lazily.
     renamed: [Option<Place>; WAYS.len()],
 }
 
 impl<M: Machine<R>, R> Machines<M, R> {
-    /// The first state has the number zero, and is the same whatever masters are called.
+    /// Interns `first` as state zero. It must be symmetric in the masters.
     pub(super) fn new(first: M) -> Self {
         let mut machines = Self {
             all: Vec::new(),
@@ -68,7 +64,7 @@ impl<M: Machine<R>, R> Machines<M, R> {
         machines
     }
 
-    /// The state after this input, and what came of it.
+    /// Returns the next state and the output for `input`.
     pub(super) fn tell(&mut self, place: Place, input: M::Input) -> (Place, M::Output) {
         let step = usize::from(place) * M::Input::COUNT + input.code();
         if let Some(known) = self.steps[step] {
@@ -81,7 +77,7 @@ impl<M: Machine<R>, R> Machines<M, R> {
         (after, output)
     }
 
-    /// The same state where the masters have other names.
+    /// The state with the masters permuted.
     pub(super) fn renamed(&mut self, place: Place, way: Way) -> Place {
         let entry = &self.all[usize::from(place)];
         if let Some(known) = entry.renamed[way] {
@@ -104,7 +100,7 @@ impl<M: Machine<R>, R> Machines<M, R> {
 
     fn place_of(&mut self, machine: M, origin: Option<(Place, M::Input)>) -> Place {
         let Ok(next) = Place::try_from(self.all.len()) else {
-            unreachable!("a machine of few attempts has few states");
+            unreachable!("too many machine states for a u16 index");
         };
         let place = *self.known.entry(format!("{machine:?}")).or_insert(next);
         if place == next {

@@ -1,14 +1,13 @@
-//! Masters and clients are interchangeable: worlds that differ only in who is called what are one.
+//! Sets and permutations of masters, for symmetry reduction.
 
 use quorumlock::quorum::Members;
 
-/// How many masters there are in every search.
 pub(super) const MASTERS: usize = 3;
 /// A set of masters, one bit each.
 pub(super) type Set = u8;
-/// All of them.
+/// The set of all masters.
 pub(super) const ALL: Set = 0b111;
-/// Every way to give three masters other names: the new place of each.
+/// All permutations of three masters, as each master's new index.
 pub(super) const WAYS: [[u8; MASTERS]; 6] = [
     [0, 1, 2],
     [0, 2, 1],
@@ -18,10 +17,10 @@ pub(super) const WAYS: [[u8; MASTERS]; 6] = [
     [2, 1, 0],
 ];
 
-/// One of [`WAYS`], by its place there.
+/// An index into [`WAYS`].
 pub(super) type Way = usize;
 
-/// The masters by their place, as numbers of the width that states have.
+/// The indices of all masters.
 pub(super) const PLACES: [u8; MASTERS] = [0, 1, 2];
 
 /// The set of this master alone.
@@ -29,12 +28,11 @@ pub(super) fn only(master: u8) -> Set {
     1 << master
 }
 
-/// Whether the master is in the set.
 pub(super) fn has(set: Set, master: u8) -> bool {
     set & only(master) != 0
 }
 
-/// The masters of a set of the library's.
+/// Converts the library's set type.
 pub(super) fn to_set(members: Members) -> Set {
     let members = PLACES
         .into_iter()
@@ -42,23 +40,22 @@ pub(super) fn to_set(members: Members) -> Set {
     members.fold(0, |all, master| all | only(master))
 }
 
-/// A master's name in sentences.
 pub(super) fn master(place: u8) -> String {
     format!("M{}", place + 1)
 }
 
-/// What a master is called under other names.
+/// Applies a permutation to a master's index.
 pub(super) fn renamed(master: u8, way: Way) -> u8 {
     WAYS[way][usize::from(master)]
 }
 
-/// What a set of masters is under other names.
+/// Applies a permutation to a set of masters.
 pub(super) fn renamed_set(set: Set, way: Way) -> Set {
     let members = PLACES.into_iter().filter(|master| has(set, *master));
     members.fold(0, |all, master| all | only(renamed(master, way)))
 }
 
-/// What belongs to each master, in the order of their other names.
+/// Applies a permutation to per-master values.
 pub(super) fn reordered<T: Copy>(of: &[T; MASTERS], way: Way) -> [T; MASTERS] {
     let mut all = *of;
     for (master, place) in WAYS[way].into_iter().enumerate() {

@@ -1,18 +1,18 @@
-//! What a search says: verdicts, shortest ways to a break, and how often each threat was tried.
+//! The result of a model check: verdicts, counterexamples and coverage counts.
 
 use super::engine::Found;
 use super::wish::Wish;
 use crate::claims::{Claim, Verdict};
 use std::fmt;
 
-/// What must hold in every state of a search.
+/// A safety property that must hold in every state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Promise {
-    /// One that histories are judged by as well.
+    /// A claim that is also checked on simulated histories.
     Of(Claim),
-    /// Who can no longer be sure of a lock never believes in it again.
+    /// A lost lock is never considered held again.
     LostIsFinal,
-    /// On every master the numbers are in the order in which the lock was passed on there.
+    /// On every master, fencing tokens follow the order in which the lock was granted.
     LockOrder,
 }
 
@@ -26,18 +26,18 @@ impl Promise {
         }
     }
 
-    /// What it says, in a sentence.
+    /// A one-line statement of the property.
     pub fn sentence(self) -> &'static str {
         match self {
             Self::Of(claim) => claim.sentence(),
-            Self::LostIsFinal => "who can no longer be sure of a lock never believes in it again",
+            Self::LostIsFinal => "a lost lock is never considered held again",
             Self::LockOrder => {
-                "fencing numbers are in the order in which the lock was passed on, on every master"
+                "on every master, fencing tokens follow the order in which the lock was granted"
             }
         }
     }
 
-    /// What has to happen for it to be in danger at all.
+    /// The event without which the property would hold vacuously.
     fn threat(self) -> Sometimes {
         match self {
             Self::Of(Claim::OneHolder) => Sometimes::Outlived,
@@ -57,17 +57,17 @@ impl fmt::Display for Promise {
 
 macro_rules! sometimes {
     ($($(#[$doc:meta])* $name:ident = $sentence:literal,)+) => {
-        /// What has to happen at times: a promise that holds for want of trying shows nothing.
+        /// A coverage event. Counting them shows that a property did not hold vacuously.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Sometimes {
-            $(#[doc = concat!("It happened that ", $sentence, ".")] $name,)+
+            $(#[doc = concat!("Counted when ", $sentence, ".")] $name,)+
         }
 
         impl Sometimes {
-            /// All of them.
+            /// All coverage events.
             pub const ALL: [Self; [$($sentence),+].len()] = [$(Self::$name),+];
 
-            /// What happened, in words.
+            /// A one-line description.
             pub fn sentence(self) -> &'static str {
                 match self {
                     $(Self::$name => $sentence,)+
@@ -78,25 +78,25 @@ macro_rules! sometimes {
 }
 
 sometimes! {
-    Denied = "a SET met the key of another client",
+    Denied = "a SET found another client's key",
     TooSlow = "a quorum granted too late",
     Expired = "a key expired",
-    Outlived = "a client got the lock while the holder before had not let go",
-    Defended = "a lock was found to be its holder's own while another client wanted it",
+    Outlived = "a client acquired before the previous holder had released",
+    Defended = "ownership was confirmed under contention",
     Extended = "an extension succeeded",
     ExtendedLate = "an extension succeeded after the lock was lost",
-    Healed = "a master that lacked the key was given it again",
-    MetAnother = "a delete or an extension met the key of another client",
-    Restarted = "a master restarted empty",
-    Returned = "a master that had been kept out voted again",
-    Late = "a SET took effect that came late, or once more",
-    Raised = "a second round made a fencing number valid",
+    Healed = "a missing key was recreated",
+    MetAnother = "a delete or an extension found another client's key",
+    Restarted = "a master restarted and lost its data",
+    Returned = "a master left quarantine",
+    Late = "a late or duplicate SET took effect",
+    Raised = "a second round made a fencing token valid",
     Refused = "a master refused to raise a counter",
-    Compared = "two fencing numbers were valid, and could be compared",
-    Succeeded = "a fencing number was valid before another attempt began",
+    Compared = "two valid fencing tokens were compared",
+    Succeeded = "a fencing token was valid before another attempt began",
 }
 
-/// What one step brought about.
+/// The coverage events of one transition, as a bit set.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Happened(u32);
 
@@ -110,7 +110,7 @@ impl Happened {
     }
 }
 
-/// By what happened: how many states were first reached by such a step.
+/// The number of transitions that triggered each coverage event.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Counts([u64; Sometimes::ALL.len()]);
 
@@ -128,33 +128,33 @@ impl Counts {
     }
 }
 
-/// What became of one promise.
+/// The result for one property.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// Which.
+    /// The property.
     pub promise: Promise,
-    /// What became of it; unknown if nothing threatened it, or if the search ended before.
+    /// The verdict; unknown if the property was never threatened or the search stopped early.
     pub verdict: Verdict,
-    /// What threatens it, and how many states were reached by such a step.
+    /// The event that threatens the property, and how many transitions triggered it.
     pub threat: (Sometimes, u64),
-    /// A shortest way to the break, step by step; empty unless it is broken.
+    /// A shortest counterexample; empty unless the property was violated.
     pub steps: Vec<String>,
 }
 
-/// What a search came to.
+/// The result of a search.
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// What was searched.
+    /// The check that was run.
     pub wish: Wish,
-    /// How many states there are; those that differ only in names are one.
+    /// The number of states, counting symmetric ones once.
     pub states: u64,
-    /// How many steps the last of them is away from the first.
+    /// The largest distance, in steps, from the initial state.
     pub depth: u32,
-    /// Whether every state was looked at; a search ends early once everything expected is broken.
+    /// Whether every state was explored. A search stops once all expected violations are found.
     pub is_complete: bool,
-    /// What became of each promise that was looked at.
+    /// The result for each checked property.
     pub findings: Vec<Finding>,
-    /// How many states were first reached by a step that brought this about.
+    /// The number of transitions that triggered each coverage event.
     pub sometimes: Vec<(Sometimes, u64)>,
 }
 
@@ -197,7 +197,7 @@ impl Report {
             .all(|(promise, verdict)| self.verdict(promise) == verdict)
     }
 
-    /// What became of a promise; unknown if this search does not look at it.
+    /// The verdict for a property; unknown if this search does not check it.
     pub fn verdict(&self, promise: Promise) -> Verdict {
         let finding = self
             .findings

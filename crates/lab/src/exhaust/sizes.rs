@@ -1,11 +1,11 @@
-//! How many states the longer searches find: what their progress is measured by.
+//! The state counts of the longer checks, for progress reporting.
 //!
-//! They follow from the machines and the bounds. Where one of those changes, the test that runs the
-//! searches says the number that belongs here.
+//! They depend on the state machines and the bounds. When those change, the failing test prints the
+//! new count.
 
 use super::Wish;
 
-/// Those that take more than a moment, and are run whole each time.
+/// The checks that take noticeable time and always run to completion.
 const SIZES: [(&str, u64); 3] = [
     ("lock", 2_438_544),
     ("fences", 994_461),
@@ -13,7 +13,7 @@ const SIZES: [(&str, u64); 3] = [
 ];
 
 impl Wish {
-    /// How many states it finds, if that is known and worth waiting for.
+    /// The expected number of states, known only for the longer regular checks.
     pub fn states(&self) -> Option<u64> {
         let size = SIZES.iter().find(|(name, _)| *name == self.name);
         size.map(|(_, states)| *states)

@@ -1,8 +1,7 @@
-//! Every search comes to what it must. A release build runs them whole; in debug those that would
-//! take a minute are made smaller.
+//! Every check must reach its expected verdicts. Debug builds shrink the slow ones.
 #![expect(
     clippy::print_stdout,
-    reason = "state counts and ways are read by people, with `--nocapture`"
+    reason = "state counts and traces, for `--nocapture`"
 )]
 
 use super::report::{Promise, Report};
@@ -14,10 +13,7 @@ use crate::claims::{Claim, Verdict};
 fn run(wish: &Wish) -> Report {
     let report = exhaust(wish, &mut |_| {});
     println!("{}: {}\n  {}", wish.name, wish.title, wish.bounds());
-    println!(
-        "  {} states, at most {} steps away",
-        report.states, report.depth
-    );
+    println!("  {} states, depth {}", report.states, report.depth);
     for finding in &report.findings {
         let (what, count) = finding.threat;
         println!(
@@ -35,7 +31,7 @@ fn wish(name: &str) -> Wish {
     *find(name).expect("a search of this name")
 }
 
-/// The same search in a space of seconds, even without optimisation; none if there is no such one.
+/// Shrinks the bounds so that a debug build takes seconds, or returns `None` if that is impossible.
 fn smaller(wish: &Wish) -> Option<Wish> {
     let space = match wish.space {
         Space::Lock(bounds, run) => Space::Lock(
@@ -81,7 +77,7 @@ fn every_search_comes_to_what_it_must() {
     }
 }
 
-/// What the search of the lock is there for happened in it, and not just once.
+/// Asserts that each coverage event of the lock model occurred often.
 fn assert_threatened(report: &Report) {
     let is_possible = |what: &&Sometimes| **what <= Sometimes::Returned;
     for what in Sometimes::ALL.iter().filter(is_possible) {
@@ -106,7 +102,7 @@ fn a_promise_that_nothing_threatens_is_unknown() {
     assert_eq!(report.verdict(Promise::LockOrder), Verdict::Unknown);
 }
 
-/// The way to the break of this promise is this one, and there is no shorter one.
+/// Asserts that `expected` is the shortest counterexample found for the property.
 fn breaks(name: &str, promise: Promise, expected: &[&str]) {
     let report = run(&wish(name));
     let finding = report
@@ -123,14 +119,14 @@ fn a_clock_that_is_set_forward_makes_two_holders() {
         Promise::Of(Claim::OneHolder),
         &[
             "a begins attempt a1: SET to M1, M2, M3",
-            "M1 grants a1, who hears it",
+            "M1 grants a1 (reply delivered)",
             "M2 grants a1",
-            "a hears that M2 granted: it holds the lock",
+            "a learns that M2 granted: it holds the lock",
             "b begins attempt b1: SET to M1, M2, M3",
-            "M3 grants b1, who hears it",
+            "M3 grants b1 (reply delivered)",
             "the key of a1 on M1 expires",
             "M1 grants b1",
-            "b hears that M1 granted: it holds the lock, and so does a",
+            "b learns that M1 granted: it holds the lock, and so does a",
         ],
     );
 }
@@ -142,14 +138,14 @@ fn a_master_that_forgot_and_votes_at_once_makes_two_holders() {
         Promise::Of(Claim::OneHolder),
         &[
             "a begins attempt a1: SET to M1, M2, M3",
-            "M1 grants a1, who hears it",
+            "M1 grants a1 (reply delivered)",
             "M2 grants a1",
-            "a hears that M2 granted: it holds the lock",
-            "M1 restarts, and has forgotten everything",
+            "a learns that M2 granted: it holds the lock",
+            "M1 restarts and loses its data",
             "b begins attempt b1: SET to M1, M2, M3",
-            "M1 grants b1, who hears it",
+            "M1 grants b1 (reply delivered)",
             "M3 grants b1",
-            "b hears that M3 granted: it holds the lock, and so does a",
+            "b learns that M3 granted: it holds the lock, and so does a",
         ],
     );
 }
@@ -161,15 +157,15 @@ fn a_validity_from_the_last_answer_makes_two_holders() {
         Promise::Of(Claim::OneHolder),
         &[
             "a begins attempt a1: SET to M1, M2, M3",
-            "M1 grants a1, who hears it",
+            "M1 grants a1 (reply delivered)",
             "M2 grants a1",
-            "the validity of a1 ends, and a does not look",
-            "a hears that M2 granted: it holds the lock",
+            "the validity of a1 ends, unnoticed by a",
+            "a learns that M2 granted: it holds the lock",
             "b begins attempt b1: SET to M1, M2, M3",
-            "M3 grants b1, who hears it",
+            "M3 grants b1 (reply delivered)",
             "the key of a1 on M1 expires",
             "M1 grants b1",
-            "b hears that M1 granted: it holds the lock, and so does a",
+            "b learns that M1 granted: it holds the lock, and so does a",
         ],
     );
 }
@@ -181,10 +177,10 @@ fn a_release_that_does_not_compare_deletes_what_is_not_its_own() {
         Promise::Of(Claim::OwnKeysOnly),
         &[
             "a begins attempt a1: SET to M1, M2, M3",
-            "a waits no longer, and undoes a1 everywhere",
+            "a times out and rolls back a1",
             "b begins attempt b1: SET to M1, M2, M3",
-            "M1 grants b1, who hears it",
-            "the delete of a1 reaches M1 late, or once more, and deletes the key of b1",
+            "M1 grants b1 (reply delivered)",
+            "a late or duplicate delete of a1 reaches M1 and deletes the key of b1",
         ],
     );
 }
@@ -197,7 +193,7 @@ fn one_search_gives_one_report() {
     assert_eq!(first.sometimes, second.sometimes);
 }
 
-/// What is taken away here and in the simulation has one name, and one number in the guarantees.
+/// A rule has the same name and number here as in the simulator's ablations.
 #[test]
 fn rules_are_called_as_in_the_ablations() {
     let rules = all().filter(|wish| wish.without.is_some_and(|rule| rule.starts_with('R')));
@@ -212,5 +208,5 @@ fn rules_are_called_as_in_the_ablations() {
         );
         count += 1;
     }
-    assert_eq!(count, 10, "rules are taken away");
+    assert_eq!(count, 10, "ablated rules");
 }

@@ -1,6 +1,6 @@
-//! The searches: one with every rule and assumption, and one for each that can be taken away.
+//! The catalogue of model checks: with all rules and assumptions, and without each one.
 //!
-//! Rules are taken away by the types of [`ablation`](crate::ablation), under the same names.
+//! Rules are disabled through the types in [`ablation`](crate::ablation), under the same names.
 
 use super::engine::{Found, search};
 use super::fence::Fences;
@@ -11,56 +11,56 @@ use crate::ablation as without;
 use crate::claims::{Claim, Verdict};
 use crate::rules::{All, Rules};
 
-/// A search: what is assumed and what is taken away, and what it must come to.
+/// The specification of a model check: assumptions, disabled rule and expected verdicts.
 #[derive(Clone, Copy, Debug)]
 pub struct Wish {
-    /// Its name on the command line: that of the rule or assumption that is taken away, if any is.
+    /// The command-line name. An ablation is named after the rule or assumption that it removes.
     pub name: &'static str,
-    /// What is searched, or what is done without the rule, in a few words.
+    /// A short description of the check, or of the behaviour without the rule.
     pub title: &'static str,
-    /// The number, in the guarantees, of what is taken away; none where nothing is.
+    /// The ID of the removed rule or assumption in `docs/guarantees.md`, if any.
     pub without: Option<&'static str>,
-    /// What is assumed, a sentence each.
+    /// The assumptions, one sentence each.
     pub assumed: &'static [&'static str],
-    /// The verdicts that it must come to; it ends once every broken one is found.
+    /// The expected verdicts. The search stops once every expected violation is found.
     pub expected: &'static [(Promise, Verdict)],
     pub(super) space: Space,
 }
 
-/// The world that is searched: how far, and under which rules.
+/// A model with its bounds and rules.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Space {
-    /// Two clients and the lock, in time.
+    /// The lock model, with abstract time.
     Lock(LockBounds, Run<LockBounds>),
-    /// Two clients and their fencing numbers, without time.
+    /// The fencing model, which has no time.
     Fences(FenceBounds, Run<FenceBounds>),
 }
 
-/// Searches a world under one set of rules, until these promises are broken.
+/// Runs a model under one rule set until the given properties are violated.
 type Run<B> = fn(B, &[Promise], &mut dyn FnMut(u64)) -> Found;
 
-/// How far the lock is searched.
+/// The bounds of the lock model.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LockBounds {
-    /// How often each client tries.
+    /// Attempts per client.
     pub(super) attempts: u8,
     pub(super) extensions: u8,
-    /// How many masters restart, each having forgotten everything.
+    /// Restarts with total data loss.
     pub(super) restarts: u8,
-    /// How many SETs or deletes come late, or once more.
+    /// Late or duplicate SETs and deletes.
     pub(super) late: u8,
-    /// Whether no key expires before the validity that rests on it has ended.
+    /// Whether every key outlives the validity that depends on it.
     pub(super) keys_outlive_validity: bool,
 }
 
-/// How far fencing numbers are searched.
+/// The bounds of the fencing model.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct FenceBounds {
-    /// How many SETs come late, or once more.
+    /// Late or duplicate SETs.
     pub(super) late: u8,
     /// How many masters lose their counters.
     pub(super) losses: u8,
-    /// What the counters stand at in the beginning.
+    /// The initial counter values.
     pub(super) counters: [u8; MASTERS],
     /// How many attempts there are, at most two at a time.
     pub(super) attempts: u8,
@@ -71,38 +71,38 @@ pub(super) struct FenceBounds {
 }
 
 impl Wish {
-    /// What can happen in it, and how often.
+    /// Describes the bounds of the search.
     pub fn bounds(&self) -> String {
         let (first, parts) = match self.space {
             Space::Lock(bounds, _) => (
                 format!(
-                    "3 masters, 2 clients that try {} times each",
+                    "3 masters, 2 clients with {} attempts each",
                     bounds.attempts
                 ),
                 [
-                    (bounds.extensions, "extended with healing"),
-                    (bounds.restarts, "a master restarts empty"),
-                    (bounds.late, "a SET or delete comes late or twice"),
+                    (bounds.extensions, "extensions with key repair"),
+                    (bounds.restarts, "restarts with data loss"),
+                    (bounds.late, "late or duplicate SETs or deletes"),
                 ],
             ),
             Space::Fences(bounds, _) => (
                 format!(
-                    "3 masters with counters at {:?}, 2 clients with {} attempts in all",
+                    "3 masters with counters at {:?}, 2 clients with {} attempts in total",
                     bounds.counters, bounds.attempts
                 ),
                 [
-                    (bounds.late, "a SET comes late or twice"),
-                    (bounds.losses, "a master loses its counters"),
+                    (bounds.late, "late or duplicate SETs"),
+                    (bounds.losses, "counter losses"),
                     (0, ""),
                 ],
             ),
         };
         let parts = parts.into_iter().filter(|(count, _)| *count > 0);
         let parts = parts.map(|(count, what)| format!("; {what}: {count}"));
-        parts.fold(first, |all, part| all + &part) + "; keys end at any step"
+        parts.fold(first, |all, part| all + &part) + "; keys can expire at any step"
     }
 
-    /// Searches until every promise that it expects to be broken is.
+    /// Runs the search, stopping once all expected violations are found.
     pub(super) fn search(&self, progress: &mut dyn FnMut(u64)) -> Found {
         let broken = self
             .expected
@@ -115,7 +115,7 @@ impl Wish {
         }
     }
 
-    /// What is looked at in every state of it.
+    /// The properties that are checked in every state.
     pub(super) fn promises(&self) -> &'static [Promise] {
         match self.space {
             Space::Lock(..) => &[ONE_HOLDER, OWN_KEYS, KEPT, Promise::LostIsFinal],
@@ -135,7 +135,7 @@ fn fences<R: Rules, const N: usize>(
 ) -> Found {
     assert!(
         usize::from(bounds.attempts) == N,
-        "a world of {N}: {bounds:?}"
+        "expected {N} attempts: {bounds:?}"
     );
     search(&mut Fences::<R, N>::new(bounds), until, progress)
 }
@@ -145,13 +145,12 @@ const OWN_KEYS: Promise = Promise::Of(Claim::OwnKeysOnly);
 const KEPT: Promise = Promise::Of(Claim::Kept);
 const GROW: Promise = Promise::Of(Claim::FencesGrow);
 
-const CLOCKS: &str = "no key expires before the validity that rests on it has ended (A3, A4, A5)";
-const RESTARTS: &str =
-    "one master at most restarts within the longest TTL, and what it had is lost (A2)";
-const COUNTERS: &str = "masters keep their counters (A2); nothing is assumed of time";
+const CLOCKS: &str = "no key expires before the validity that depends on it has ended (A3, A4, A5)";
+const RESTARTS: &str = "at most one master restarts and loses its data within the maximum TTL (A2)";
+const COUNTERS: &str = "masters keep their counters (A2); no timing assumptions";
 
 pub(super) const EVEN: [u8; MASTERS] = [0; MASTERS];
-/// What refused attempts and masters that were away leave behind.
+/// Counters diverge through failed attempts and unreachable masters.
 pub(super) const DIVERGED: [u8; MASTERS] = [3, 0, 1];
 
 const LOCK: LockBounds = LockBounds {
@@ -170,7 +169,7 @@ const FENCES: FenceBounds = FenceBounds {
     durability: None,
 };
 
-/// The lock without one rule; everything that is assumed holds.
+/// The lock model without one rule, under all assumptions.
 const fn rule<R: Rules>(
     name: &'static str,
     rule: &'static str,
@@ -187,7 +186,7 @@ const fn rule<R: Rules>(
     }
 }
 
-/// Fencing without one rule, in the least space in which that shows.
+/// The fencing model without one rule, with the smallest bounds that expose the violation.
 const fn fence_rule<R: Rules>(
     name: &'static str,
     title: &'static str,
@@ -206,11 +205,11 @@ const fn fence_rule<R: Rules>(
     }
 }
 
-/// Every search, those in which nothing is taken away first.
+/// All regular checks, starting with those that remove nothing.
 pub(super) const ALL: [Wish; 16] = [
     Wish {
         name: "lock",
-        title: "acquiring, extending, healing, losing and releasing",
+        title: "acquisition, extension, key repair, loss and release",
         without: None,
         assumed: &[CLOCKS, RESTARTS],
         space: Space::Lock(LOCK, lock::<All>),
@@ -223,7 +222,7 @@ pub(super) const ALL: [Wish; 16] = [
     },
     Wish {
         name: "fences",
-        title: "fencing numbers, with one more attempt for who was refused",
+        title: "fencing tokens, with one retry after a refusal",
         without: None,
         assumed: &[COUNTERS],
         space: Space::Fences(
@@ -242,7 +241,7 @@ pub(super) const ALL: [Wish; 16] = [
     },
     Wish {
         name: "fences-late",
-        title: "fencing numbers from counters that differ, with a SET that comes late",
+        title: "fencing tokens, with diverged counters and a late SET",
         without: None,
         assumed: &[COUNTERS],
         space: Space::Fences(FENCES, fences::<All, 2>),
@@ -253,7 +252,7 @@ pub(super) const ALL: [Wish; 16] = [
     },
     Wish {
         name: "clocks",
-        title: "a master's clock is set forward, or a client sleeps and does not notice",
+        title: "a master's clock jumps forward, or a client's clock misses a suspension",
         without: Some("A3, A4, A5"),
         assumed: &[RESTARTS],
         space: Space::Lock(
@@ -267,7 +266,7 @@ pub(super) const ALL: [Wish; 16] = [
     },
     Wish {
         name: "one-restart",
-        title: "all masters restart empty within the longest TTL, and look like new ones",
+        title: "all masters lose their data within the maximum TTL and look like a new deployment",
         without: Some("A2"),
         assumed: &[CLOCKS],
         space: Space::Lock(
@@ -300,66 +299,66 @@ pub(super) const ALL: [Wish; 16] = [
     rule::<without::QuorumOfReached>(
         "configured-quorum",
         "R1",
-        "a majority of the masters that are connected is enough",
+        "the quorum is a majority of the connected masters only",
         &[(ONE_HOLDER, Verdict::Broken)],
     ),
     rule::<without::StaleToken>(
         "fresh-token",
         "R4",
-        "a client uses one token for all its attempts",
+        "a client reuses one owner token for all its attempts",
         &[(ONE_HOLDER, Verdict::Broken)],
     ),
     rule::<without::ElapsedForgotten>(
         "elapsed",
         "R8",
-        "the validity counts from the last answer",
+        "the validity is measured from the last reply",
         &[(ONE_HOLDER, Verdict::Broken)],
     ),
     rule::<without::LossRevoked>(
         "lost-is-final",
         "R15",
-        "a lock that was lost is taken up again when an extension succeeds",
+        "a successful extension revives a lost lock",
         &[(Promise::LostIsFinal, Verdict::Broken)],
     ),
     rule::<without::BlindExtension>(
         "compare-on-extension",
         "R16",
-        "an extension does not look whose key it is",
+        "an extension does not compare the owner token",
         &[(OWN_KEYS, Verdict::Broken)],
     ),
     rule::<without::BlindRelease>(
         "compare-on-release",
         "R21",
-        "a release does not look whose key it is",
+        "a release does not compare the owner token",
         &[(OWN_KEYS, Verdict::Broken), (ONE_HOLDER, Verdict::Broken)],
     ),
     rule::<without::NoQuarantine>(
         "quarantine",
         "R25",
-        "a master that restarted votes at once",
+        "a restarted master votes without quarantine",
         &[(ONE_HOLDER, Verdict::Broken)],
     ),
     fence_rule::<without::RaisesLate>(
         "fence-used-grants",
-        "a number is also raised where a grant came too late",
+        "a counter is also raised on a master that granted too late",
         (DIVERGED, 0),
         &[(Promise::LockOrder, Verdict::Broken)],
     ),
     fence_rule::<without::RaisesEqual>(
         "fence-counter",
-        "a number is accepted where the counter has passed it",
+        "a raise is accepted although the counter has passed the fencing token",
         (EVEN, 1),
         &[(GROW, Verdict::Broken)],
     ),
     fence_rule::<without::RaisesOthers>(
         "fence-lock",
-        "a number is accepted where the lock is somebody else's",
+        "a raise is accepted although another client holds the key",
         (DIVERGED, 0),
         &[(Promise::LockOrder, Verdict::Broken)],
     ),
 ];
 
-/// The same further out, with nothing taken away: minutes each, and up to two gigabytes.
+/// Checks of the full rules with wider bounds. Each needs minutes and up to 2 GB.
 pub(super) const LONG: [Wish; 3] = [
     Wish {
         name: "lock-two-extensions",
@@ -374,7 +373,7 @@ pub(super) const LONG: [Wish; 3] = [
     },
     Wish {
         name: "lock-two-restarts",
-        title: "two masters restart empty, one soon after the other",
+        title: "two masters lose their data in quick succession",
         assumed: &[CLOCKS],
         space: Space::Lock(
             LockBounds {
@@ -387,7 +386,7 @@ pub(super) const LONG: [Wish; 3] = [
     },
     Wish {
         name: "fences-retry-late",
-        title: "fencing numbers with one more attempt, and a SET that comes late",
+        title: "fencing tokens, with one retry and a late SET",
         space: Space::Fences(
             FenceBounds {
                 attempts: 3,

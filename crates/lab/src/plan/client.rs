@@ -1,34 +1,34 @@
-//! Who wants the lock, how, and what for.
+//! The clients of a plan: their locking strategies and jobs.
 
 use super::MOST_MASTERS;
 use std::time::Duration;
 
-/// One client: a process that wants the lock for its jobs, one after the other.
+/// A client process that runs its jobs in sequence, each under the lock.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ClientPlan {
-    /// How it locks.
+    /// The locking strategy.
     pub recipe: Recipe,
     /// The masters in its configuration.
     pub list: List,
     /// When its process starts and connects; at zero it is connected already.
     pub connects: Duration,
-    /// When it first wants the lock.
+    /// When it starts its first acquisition.
     pub starts: Duration,
-    /// What it has to do.
+    /// A client's jobs.
     pub jobs: Jobs,
     /// How long the work on a job takes.
     pub work: Duration,
-    /// Up to how much longer it may take, by chance, each time anew.
+    /// The maximum random time added to `work`, drawn for each job.
     pub more_work: Duration,
-    /// How long the application needs between its last look at the lock and its write.
+    /// The time between the application's last lock check and its write.
     pub gap: Duration,
-    /// How fast its clock runs, in millionths too fast.
+    /// How fast its clock runs, in parts per million above true time.
     pub clock_ppm: i32,
-    /// Whether it takes the lock at most once, and leaves the job to others if it is refused or loses it.
+    /// Whether it makes only one attempt, and gives up after a refusal or loss.
     pub once: bool,
-    /// Whether it is extended while it works.
+    /// Whether a watchdog extends the lock during the work.
     pub watchdog: bool,
-    /// Whether it asks for a fencing number, and shows it to the resource.
+    /// Whether it requests a fencing token and presents it to the resource.
     pub fenced: bool,
 }
 
@@ -52,14 +52,14 @@ impl Default for ClientPlan {
     }
 }
 
-/// How a client locks.
+/// A client's locking strategy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Recipe {
-    /// By the machines of quorumlock.
+    /// quorumlock's state machines.
     Quorumlock,
-    /// Not at all.
+    /// No lock.
     None,
-    /// By hand on the first master of its list, as it is often written.
+    /// A naive single-server lock on the first master of the list.
     ByHand {
         /// How the key gets its TTL.
         expiry: Expiry,
@@ -68,7 +68,7 @@ pub enum Recipe {
     },
 }
 
-/// How a key that is set by hand gets its TTL.
+/// How a naive lock sets its TTL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expiry {
     /// It has none: `SETNX`.
@@ -79,34 +79,34 @@ pub enum Expiry {
     AtOnce,
 }
 
-/// What a client has to do.
+/// A client's jobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Jobs {
-    /// So many jobs that nobody else has.
+    /// This many jobs that no other client has.
     Own(u8),
-    /// So many jobs that every client was given: a queue that delivers more than once.
+    /// This many jobs that every client receives, as from an at-least-once queue.
     Shared(u8),
 }
 
 impl Jobs {
-    /// How many.
+    /// The number of jobs.
     pub fn count(self) -> u8 {
         match self {
             Self::Own(count) | Self::Shared(count) => count,
         }
     }
 
-    /// The name of a client's job, by its place.
+    /// The ID of the client's job at index `place`.
     pub fn id(self, client: u8, place: u8) -> u8 {
         match self {
-            // The sixteenth client comes round to the first numbers, which only shared jobs have otherwise.
+            // The sixteenth client wraps around to the IDs that otherwise only shared jobs use.
             Self::Own(_) => (client + 1).wrapping_mul(16).wrapping_add(place),
             Self::Shared(_) => place,
         }
     }
 }
 
-/// A client's list of masters: places in the deployment, in the order of its configuration.
+/// A client's configured masters, as indices into the deployment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct List {
     masters: [u8; MOST_MASTERS],
@@ -114,7 +114,7 @@ pub struct List {
 }
 
 impl List {
-    /// This list; entries beyond [`MOST_MASTERS`] are left out.
+    /// Creates a list. Entries beyond [`MOST_MASTERS`] are ignored.
     pub fn of(masters: impl IntoIterator<Item = u8>) -> Self {
         let mut list = Self {
             masters: [0; MOST_MASTERS],
@@ -137,12 +137,12 @@ impl List {
         self.length == 0
     }
 
-    /// The master at this place of the list.
+    /// The master at index `place` of the list.
     pub fn master(&self, place: usize) -> u8 {
         self.masters[place]
     }
 
-    /// The places at which this master stands.
+    /// The indices at which `master` appears in the list.
     pub fn places(&self, master: u8) -> impl Iterator<Item = usize> + use<> {
         let list = *self;
         (0..list.len()).filter(move |place| list.masters[*place] == master)

@@ -1,99 +1,98 @@
-//! What goes wrong, and when.
+//! The faults of a plan and their triggers.
 
 use crate::history::Kind;
 use crate::time::Time;
 use std::time::Duration;
 
-/// One thing that goes wrong.
+/// A scheduled fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fault {
-    /// When it strikes.
+    /// The trigger.
     pub when: When,
-    /// What it is.
+    /// The kind of fault.
     pub strike: Strike,
 }
 
-/// When a fault strikes: at a time, or once at the first such event.
+/// A fault's trigger: a time, or the first occurrence of an event. The first `u8` is a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum When {
     /// At this time.
     At(Time),
-    /// At the beginning, so many times in a thousand; else never.
+    /// At the start, with this probability per thousand; otherwise never.
     Chance(u32),
-    /// So long after this client got the lock for the first time.
+    /// This long after the client's first acquisition.
     Holds(u8, Duration),
-    /// So long after this client began its first attempt.
+    /// This long after the start of the client's first attempt.
     Tries(u8, Duration),
-    /// At once after this client looked at its lock for the last time before it writes.
+    /// Right after the client's last lock check before a write.
     Checks(u8),
-    /// At once after this client's first attempt was granted, before its caller has the lock.
+    /// Right after the client first wins a quorum, before the application receives the lock.
     Wins(u8),
-    /// At once after this client heard that it lost the lock.
+    /// Right after the client detects the loss of its lock.
     Loses(u8),
-    /// As soon as so many masters have granted this client's first attempt, heard or not.
+    /// Once this many masters have granted one of the client's attempts, even if it has no reply
+    /// yet.
     Granted(u8, u8),
-    /// At once after this client first sent such requests, before any of them arrives.
+    /// Right after the client first sends requests of this kind, before any arrives.
     Sends(u8, Kind),
 }
 
-/// What goes wrong.
+/// The kinds of fault. A `u8` field is the index of the affected client or master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Strike {
-    /// A process stands still: stopped, swapped out, collecting garbage.
+    /// A client process is paused, as by SIGSTOP, swapping or garbage collection.
     Pause(u8, Duration),
-    /// Its host is suspended: only some clocks count that.
+    /// A client's host is suspended, which only some clocks count.
     Suspend(u8, Duration),
-    /// Its virtual machine is stopped and continued, and no clock in it sees the gap.
+    /// A client's virtual machine is frozen, and none of its clocks counts the gap.
     Freeze(u8, Duration),
-    /// The application blocks its threads, while the process as such runs.
+    /// A client's application threads block while the rest of its process runs.
     Block(u8, Duration),
     /// A client dies.
     Crash(u8),
-    /// A master dies, and is there again after a time with what it had saved.
+    /// A master crashes, and restarts after this time with its persisted data.
     Restart(u8, Duration),
-    /// A master is replaced by its replica, which was so far behind.
+    /// A master fails over to a replica with this replication lag.
     Failover(u8, Duration),
-    /// Somebody sets a master's wall clock, by so many milliseconds.
+    /// A master's wall clock is stepped by this many milliseconds.
     SetClock(u8, i64),
     /// A master's memory is full.
     Full(u8, Duration),
-    /// A client and a master do not reach each other, or one way only.
+    /// Traffic between a client and a master is blocked in one or both directions.
     Cut {
         /// The client.
         client: u8,
         /// The master.
         master: u8,
-        /// Which way.
+        /// The blocked direction.
         way: Way,
-        /// For how long.
+        /// The duration.
         span: Duration,
     },
-    /// The network falls apart: these clients and masters on one side, all others on the other.
-    ///
-    /// Sets of clients and of masters, one bit for each.
+    /// A network partition between these clients and masters, given as bit sets, and all others.
     Part {
         /// The clients on this side.
         clients: u8,
         /// The masters on this side.
         masters: u8,
-        /// Whether connections across break, or stand and carry nothing.
+        /// Whether connections across the partition break, rather than stall.
         breaks: bool,
-        /// For how long.
+        /// The duration.
         span: Duration,
     },
-    /// The connection between a client and a master breaks; what was under way may still arrive.
+    /// The connection between a client and a master breaks. In-flight messages may still arrive.
     Break(u8, u8),
-    /// The same, and answers under way are lost, and requests arrive only after so long.
+    /// Like `Break`, but in-flight replies are lost and in-flight requests arrive after this delay.
     ///
-    /// So they come behind what the client sends meanwhile through its next connection; or never, if
-    /// that is [`FOR_GOOD`](super::FOR_GOOD).
+    /// They therefore arrive after those sent meanwhile on the next connection or, with
+    /// [`FOR_GOOD`](super::FOR_GOOD), never.
     Strand(u8, u8, Duration),
-    /// The next write that a client sends to the resource takes so much longer.
+    /// The client's next write to the resource is delayed by this time.
     DelayWrites(u8, Duration),
 }
 
 impl Strike {
-    /// How long it lasts; zero for what is done at once.
+    /// The fault's duration; zero if it is instantaneous.
     pub fn lasts(&self) -> Duration {
         match *self {
             Self::Pause(_, span)
@@ -114,13 +113,13 @@ impl Strike {
     }
 }
 
-/// The way that messages do not get through.
+/// The direction in which traffic is blocked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Way {
-    /// Requests are held up.
+    /// From the client to the master.
     Requests,
-    /// Answers are held up.
+    /// From the master to the client.
     Answers,
-    /// Both are.
+    /// Both directions.
     Both,
 }

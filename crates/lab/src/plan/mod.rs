@@ -1,6 +1,4 @@
-//! A plan: everything that a history follows from, but for the rules.
-//!
-//! Plain data, so that it can be drawn, printed, compared and made smaller.
+//! The input of a run. It is plain data, so it can be generated, printed, compared and shrunk.
 
 mod client;
 mod fault;
@@ -12,22 +10,22 @@ use crate::time::Time;
 use quorumlock::quorum::RestartPolicy;
 use std::time::Duration;
 
-/// The most masters in one history, and the most entries in a client's list.
+/// The maximum number of masters in a plan, and of entries in a client's list.
 pub const MOST_MASTERS: usize = 8;
 
-/// Longer than any history: what lasts so long does not end, and what is so late never comes.
+/// A duration longer than any history, for permanent faults and lost messages.
 pub const FOR_GOOD: Duration = Duration::from_secs(120);
 
-/// Everything that a history follows from, but for the rules.
+/// The input of a run. Together with a rule set, it determines the history.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Plan {
-    /// What delays, pauses and random choices are drawn from.
+    /// The seed for delays, backoff and other random choices.
     pub seed: u64,
     /// The masters, the network and the resource.
     pub setting: Setting,
-    /// Who wants the lock.
+    /// The competing clients.
     pub clients: Vec<ClientPlan>,
-    /// What goes wrong.
+    /// The faults to inject.
     pub faults: Vec<Fault>,
 }
 
@@ -36,62 +34,62 @@ pub struct Plan {
 pub struct Setting {
     /// How many masters there are.
     pub masters: usize,
-    /// How fast each master's wall clock runs, in millionths too fast.
+    /// How fast each master's wall clock runs, in parts per million above true time.
     pub clocks_ppm: [i32; MOST_MASTERS],
-    /// By how many hours each is ahead.
+    /// Each master's wall-clock offset, in hours.
     pub clocks_ahead: [i32; MOST_MASTERS],
-    /// How much longer than usual each master takes to answer.
+    /// Each master's extra reply latency.
     pub slow_by: [Duration; MOST_MASTERS],
-    /// What a master still has after a crash.
+    /// The data that survives a master's crash.
     pub persistence: Persistence,
-    /// Whether the masters were admitted long ago, or nobody has seen them yet.
+    /// Whether the deployment is new, rather than admitted long ago.
     pub is_new: bool,
-    /// How long the masters' processes have been running when the history begins.
+    /// The masters' uptime at the start.
     pub age: Duration,
-    /// What each master's fencing counter stands at: refused attempts leave them apart.
+    /// Each master's initial fencing counter. Failed attempts make real counters diverge.
     pub counters: [u8; MOST_MASTERS],
-    /// What clients do about masters that restarted.
+    /// The clients' policy for restarted masters.
     pub restarts: RestartPolicy,
     /// The TTL of all locks.
     pub ttl: Duration,
-    /// What extensions ask for, where that is not the TTL again.
+    /// The TTL that extensions request, if it differs from `ttl`.
     pub extension: Option<Duration>,
-    /// The longest TTL in use, for as long as a master that restarted is kept out.
+    /// The maximum TTL, which is also the length of the restart quarantine.
     pub longest_ttl: Duration,
-    /// The shortest time that a message takes, one way.
+    /// The minimum one-way network delay.
     pub least_delay: Duration,
-    /// The longest, as long as nothing is wrong.
+    /// The maximum one-way network delay without faults.
     pub most_delay: Duration,
-    /// How long a key may be left that nobody needs, when nothing is in the way of its undo.
+    /// How long an orphaned key may remain when no fault obstructs its deletion.
     pub soon: Duration,
-    /// Whether a SET may come out of a broken connection after all that undid it: its key then stays
-    /// until its TTL (R9).
+    /// Whether a SET from a broken connection may arrive after its rollback, leaving a key that
+    /// stays until it expires.
     pub late_sets: bool,
     /// What the protected resource checks.
     pub resource: Barrier,
-    /// When the history ends, whatever is still going on.
+    /// The time limit of the run.
     pub ends: Time,
 }
 
-/// What a master still has after a crash.
+/// The data that survives a master's crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Persistence {
     /// Nothing.
     None,
-    /// What it had at the last whole second (`appendfsync everysec`, and a power cut).
+    /// The data as of the last whole second (`appendfsync everysec` with a power failure).
     EverySecond,
-    /// Everything that it had answered for (`appendfsync always`).
+    /// Every acknowledged write (`appendfsync always`).
     Always,
 }
 
 /// What the protected resource checks before it does a job.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Barrier {
-    /// The pair of fencing number and token: who is older than the newest seen is refused.
+    /// Rejects a pair of fencing token and owner token that is older than the newest seen.
     pub fence: bool,
-    /// The job's own key: a job that is done is not done again.
+    /// Deduplicates writes by job ID.
     pub idempotency_key: bool,
-    /// The token alone: who looks leaves its own, and may write as long as that is still there.
+    /// Check-and-set: a read stores the owner token, and a write requires it to be unchanged.
     pub token: bool,
 }
 

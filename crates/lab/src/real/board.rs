@@ -1,7 +1,7 @@
-//! Where all clients stand: the director reads it, and lets them go on or not.
+//! The coordinator's view of the client processes, and the breakpoints at which they wait.
 //!
-//! The account is here, too: what clients look up and charge there happens one after the other, under one lock, and
-//! is stamped there.
+//! It also hosts the protected resource, an account. Reads and charges are serialized and
+//! timestamped under one mutex.
 
 use super::clock::Stamp;
 use super::talk::{Line, Reply, Said, Step};
@@ -14,7 +14,7 @@ use std::os::unix::net::UnixStream;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// What the director knows of all clients.
+/// The shared state of all clients.
 pub(super) struct Board {
     state: Mutex<State>,
     changed: Condvar,
@@ -24,15 +24,15 @@ struct State {
     notes: Vec<Note>,
     actors: Vec<Actor>,
     account: Resource,
-    /// Jobs that clients are told when they want the lock; none where they know their own.
+    /// The jobs to hand out, or `None` if clients take theirs from the plan.
     queue: Option<Queue>,
-    /// How long clients waited for the lock that were told a job.
+    /// The times from assigning a job to acquiring the lock.
     waits: Vec<Duration>,
-    /// The greatest fencing number that anybody had when it was opened.
+    /// The highest fencing token issued before the last call to `open`.
     fence_before: u64,
 }
 
-/// Jobs that are handed out in order, each to [so many](GIVEN) clients: a queue that delivers more than once.
+/// An at-least-once queue: jobs are handed out in order, each to [`GIVEN`] clients.
 #[derive(Debug, Default)]
 struct Queue {
     handed_out: u16,
@@ -49,27 +49,27 @@ impl Queue {
     }
 }
 
-/// Something that a client said, or that the account answered it.
+/// A logged client message or account operation.
 #[derive(Clone, Debug)]
 pub(super) struct Note {
     pub(super) at: Stamp,
     pub(super) client: u8,
     pub(super) said: Said,
-    /// What the account made of it, if it was asked.
+    /// The account's reply, for an account operation.
     pub(super) answer: Option<Answer>,
 }
 
-/// One client, as the director sees it.
+/// The coordinator's record of one client.
 struct Actor {
     to: UnixStream,
-    /// What it waits for an answer to.
+    /// The message that awaits a reply.
     stands: Option<Said>,
-    /// Where it is not let go on by itself.
+    /// The client's next breakpoint.
     stops_at: Option<Step>,
-    /// How often it got the lock, and the number of the last.
+    /// The number of acquisitions and the latest fencing token.
     holds: (u16, Option<Fence>),
     has_finished: bool,
-    /// When it was told a job that it has not had the lock for yet.
+    /// When the current job was assigned; cleared on acquisition.
     told: Option<Stamp>,
     /// Its process has ended.
     is_gone: bool,
@@ -94,9 +94,9 @@ impl Board {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes in a client, tells it its masters, and listens to it from a thread.
+    /// Registers a client, sends it its masters, and starts a thread that reads its messages.
     ///
-    /// It is the next one, or takes the place of one that [is gone](Self::is_gone).
+    /// `client` is either the next index or that of a client that [has exited](Self::is_gone).
     pub(super) fn admit(
         self: &Arc<Self>,
         client: u8,
@@ -131,7 +131,7 @@ impl Board {
     fn listen(&self, client: u8, stream: UnixStream) {
         let lines = BufReader::new(stream).lines().map_while(Result::ok);
         for line in lines {
-            // A client that is killed in the middle of a line has not said it.
+            // A killed client can leave a partial line, which is ignored.
             if let Ok(line) = serde_json::from_str(&line) {
                 self.state().hear(client, line);
                 self.changed.notify_all();
@@ -141,19 +141,19 @@ impl Board {
         self.changed.notify_all();
     }
 
-    /// Lets a client go on, up to this step or to the end.
+    /// Resumes a client until `up_to`, or to the end.
     pub(super) fn let_go(&self, client: u8, up_to: Option<Step>) {
         let mut state = self.state();
         state.actor(client).stops_at = up_to;
         state.answer(client, None);
     }
 
-    /// Answers a client that stands still, and leaves its next stop as it is.
+    /// Replies to a waiting client without changing its breakpoint.
     pub(super) fn answer(&self, client: u8, reply: Reply) {
         self.state().answer(client, Some(reply));
     }
 
-    /// Begins anew with a full queue of jobs, none of them done, and lets everybody go on.
+    /// Resets the log and the job queue, and resumes all clients.
     pub(super) fn open(&self) {
         let mut state = self.state();
         state.notes.clear();
@@ -168,12 +168,12 @@ impl Board {
         }
     }
 
-    /// The greatest fencing number that anybody had when it was opened.
+    /// The highest fencing token issued before the last call to `open`.
     pub(super) fn fence_before(&self) -> u64 {
         self.state().fence_before
     }
 
-    /// Hands out no more jobs: everybody does what it has, and then stands where it wants the lock.
+    /// Stops handing out jobs. Each client finishes its current one and waits before acquiring.
     pub(super) fn close(&self) {
         let mut state = self.state();
         for client in state.everybody() {
@@ -181,12 +181,12 @@ impl Board {
         }
     }
 
-    /// How long clients waited for the lock since it was opened.
+    /// The acquisition latencies since the last call to `open`.
     pub(super) fn waits(&self) -> Vec<Duration> {
         self.state().waits.clone()
     }
 
-    /// Notes that this client has done all that it was told.
+    /// Logs that the client has finished its assigned jobs.
     pub(super) fn note_finished(&self, client: u8) {
         self.state().notes.push(Note {
             at: Stamp::now(),
@@ -196,25 +196,25 @@ impl Board {
         });
     }
 
-    /// There are no jobs any more: clients that want one are done.
+    /// Removes the queue, so that clients exit when they ask for a job.
     pub(super) fn end(&self) {
         self.state().queue = None;
     }
 
-    /// Waits for news, at most so long.
+    /// Waits for a client message or the timeout.
     pub(super) fn wait(&self, at_most: Duration) {
         let state = self.state();
         drop(self.changed.wait_timeout(state, at_most));
     }
 
-    /// Whether a client waits for an answer at this step.
+    /// Whether the client is waiting at `step`.
     pub(super) fn is_at(&self, client: u8, step: Step) -> bool {
         let mut state = self.state();
         let stands = state.actor(client).stands.as_ref().and_then(Said::step);
         stands.is_some_and(|stands| stands.is_like(step))
     }
 
-    /// Whether a client's process has ended, as far as its socket tells.
+    /// Whether the client's socket has closed.
     pub(super) fn is_gone(&self, client: u8) -> bool {
         self.state().actor(client).is_gone
     }
@@ -231,18 +231,18 @@ impl Board {
         actor.is_gone && !actor.has_finished
     }
 
-    /// Where a client stands, for a message.
+    /// Describes the client's position for an error message.
     pub(super) fn place(&self, client: u8) -> String {
         let mut state = self.state();
         let actor = state.actor(client);
         match (&actor.stands, actor.has_finished) {
             (_, true) => "has finished".to_owned(),
             (Some(said), _) => format!("waits at {said:?}"),
-            (None, _) => "is on its way".to_owned(),
+            (None, _) => "is running".to_owned(),
         }
     }
 
-    /// All that was said so far.
+    /// The log so far.
     pub(super) fn notes(&self) -> Vec<Note> {
         self.state().notes.clone()
     }
@@ -284,11 +284,11 @@ impl State {
         }
     }
 
-    /// Answers what a client waits for; what it asks the account reaches it now.
+    /// Replies to the client's pending message. An account operation takes effect at this point.
     fn answer(&mut self, client: u8, mut reply: Option<Reply>) {
         let actor = self.actor(client);
         if reply == Some(Reply::Stuck) {
-            // It goes on waiting.
+            // The client keeps waiting.
             return tell(actor, Reply::Stuck);
         }
         let Some(said) = actor.stands.take() else {
@@ -296,7 +296,7 @@ impl State {
         };
         if let (Said::At(Step::Wants), Some(queue)) = (&said, &mut self.queue) {
             let Some(job) = queue.next() else {
-                // It stands there until there is more to do.
+                // The client waits until there are more jobs.
                 self.actor(client).stands = Some(said);
                 return;
             };
@@ -308,7 +308,7 @@ impl State {
             Said::At(Step::Charges(job)) => Some(self.ask_account(client, job, true)),
             _ => None,
         };
-        // What it says at the first step is noted again when it goes on: from then on it wants the lock.
+        // Log the first step again on resuming, because the acquisition only starts now.
         if answer.is_some() || said == Said::At(Step::Wants) {
             self.notes.push(Note {
                 at: Stamp::now(),
@@ -333,7 +333,7 @@ impl State {
 }
 
 fn tell(actor: &mut Actor, reply: Reply) {
-    // A client that is gone needs no answer.
+    // The client may have exited.
     let _told = write_line(&mut actor.to, &reply);
 }
 

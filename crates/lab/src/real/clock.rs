@@ -1,6 +1,6 @@
-//! The one file of the laboratory that reads a clock; what it shows is the same for all processes of a host.
+//! The laboratory's only real clock, shared by all processes on the host.
 //!
-//! It counts the time in which the host is suspended, as the validity of a lock does.
+//! Like a lock's validity, it counts time spent in suspension.
 
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
@@ -11,7 +11,7 @@ const CLOCK: ClockId = ClockId::Boottime;
 #[cfg(not(any(target_os = "linux", target_os = "android")))]
 const CLOCK: ClockId = ClockId::Monotonic;
 
-/// An instant of this host, as any of its processes may write it down.
+/// A timestamp that is comparable across the host's processes.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -27,12 +27,10 @@ impl Stamp {
         Self(seconds.saturating_mul(1_000_000_000).saturating_add(nanos))
     }
 
-    /// So much later.
     pub(super) fn plus(self, span: Duration) -> Self {
         Self(self.0.saturating_add(crate::time::nanos(span)))
     }
 
-    /// So much earlier.
     pub(super) fn minus(self, span: Duration) -> Self {
         Self(self.0.saturating_sub(crate::time::nanos(span)))
     }

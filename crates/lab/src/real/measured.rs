@@ -1,7 +1,7 @@
-//! The plan of a scenario with the times that it took on the stage.
+//! Rewrites a scenario's plan with the durations measured in a real run.
 //!
-//! A simulation follows its plan to the microsecond. A play goes by events, and what was planned as a hundred
-//! milliseconds lasted as long as it had to; who reads of it wants to know how long that was.
+//! A simulation follows its plan exactly. A real run is driven by events, so the planned durations
+//! would mislead in a report.
 
 use crate::history::{Answer, History, What};
 use crate::plan::{Jobs, Plan, Recipe, Strike, When};
@@ -33,19 +33,19 @@ pub(super) fn measured(plan: &Plan, history: &History) -> Plan {
         });
         client.work = match client.jobs {
             Jobs::Own(1) | Jobs::Shared(1) => worked(history, me, client.recipe),
-            // Each took its own time.
+            // Several jobs have no single duration.
             Jobs::Own(_) | Jobs::Shared(_) => Duration::ZERO,
         };
     }
     measured
 }
 
-/// Adds how long messages usually took, one way: half of what masters needed for their answers.
+/// Sets the plan's one-way delays to half of the measured response times.
 pub(super) fn measure_delays(plan: &mut Plan, exchanges: &[Exchange]) {
     let taken = |one: &Exchange| Some(one.done?.0.since(one.sent?) / 2);
     let mut taken: Vec<Duration> = exchanges.iter().filter_map(taken).collect();
     taken.sort_unstable();
-    // What was held up on purpose is not usual.
+    // The median ignores injected delays.
     let usual = taken.get(taken.len() / 2).copied().unwrap_or_default();
     let tenth = |span: Duration| {
         let tenths = span.as_micros().div_ceil(100).max(1);
@@ -55,7 +55,7 @@ pub(super) fn measure_delays(plan: &mut Plan, exchanges: &[Exchange]) {
     plan.setting.most_delay = tenth(usual).max(plan.setting.least_delay);
 }
 
-/// From the first look at the account that found something to do until it was done.
+/// The time from the first read that found a pending job to the end of the work.
 fn worked(history: &History, me: u8, recipe: Recipe) -> Duration {
     let looked = history.events.iter().find(|event| {
         matches!(event.what, What::Looked { token, answer: Answer::Accepted, .. } if token.client == me)
@@ -65,7 +65,7 @@ fn worked(history: &History, me: u8, recipe: Recipe) -> Duration {
     };
     let done = history.events.iter().find(|event| match event.what {
         What::Checks(token) => token.client == me,
-        // Who locks by hand looks at no lock before it writes.
+        // A naive client does not check its lock before writing.
         What::Charged { token, .. } => token.client == me && recipe != Recipe::Quorumlock,
         _ => false,
     });
@@ -74,7 +74,7 @@ fn worked(history: &History, me: u8, recipe: Recipe) -> Duration {
     })
 }
 
-/// The same fault for so long.
+/// The fault with its duration replaced by `span`.
 fn lasting(strike: Strike, span: Duration) -> Strike {
     match strike {
         Strike::Pause(client, _) => Strike::Pause(client, span),
@@ -114,7 +114,7 @@ fn lasting(strike: Strike, span: Duration) -> Strike {
     }
 }
 
-/// Not a moment less: what a fault excuses, it excuses to its end.
+/// Rounds up, so that the claims excuse a fault's effects for its whole duration.
 fn whole_millis(span: Duration) -> Duration {
     let millis = span.as_micros().div_ceil(1_000);
     Duration::from_millis(u64::try_from(millis).unwrap_or(u64::MAX))

@@ -1,21 +1,22 @@
-//! The same scenarios on real servers: real processes that are stopped and killed, real networks that are cut.
+//! Runs scenarios on real servers, with real process and network faults.
 //!
-//! A play stages what a scenario's plan says, with `redis-server` as masters and processes of this very program as
-//! clients, and moves by what it sees, not by the clock. What comes of it is a [`History`](crate::history::History) like a simulated one, judged
-//! by the same claims. Some scenarios cannot be staged: those that take a rule away from the library, and those that
-//! need a host to be suspended, or clocks that run at another rate.
+//! The masters are `redis-server` processes and the clients are copies of the current executable.
+//! The calling process coordinates them, advancing on observed events rather than on time. The
+//! result is a [`History`](crate::history::History) that is checked against the same claims as a
+//! simulated one. Scenarios that disable a rule, suspend a host or change a clock's rate can only
+//! be simulated.
 //!
-//! | file | what it is |
+//! | file | job |
 //! |---|---|
-//! | `plays.rs`, `plays/` | which scenarios can be staged, and how |
-//! | `stage.rs`, `strike.rs` | servers, relays, processes, and what is done to them |
-//! | `board.rs`, `talk.rs` | where clients stand, and what is said |
-//! | `client/` | the clients' processes |
-//! | `tape.rs`, `record.rs`, `record/` | from what was seen to a history |
-//! | `measured.rs` | the plan with the times that it took |
-//! | [`soak`] | no scenario, but chance, for as long as one likes |
+//! | `plays.rs`, `plays/` | the script for each supported scenario |
+//! | `testbed.rs`, `inject.rs` | servers, relays and client processes; fault injection |
+//! | `coordinator.rs`, `protocol.rs` | client breakpoints and the control protocol |
+//! | `client/` | the client processes |
+//! | `capture.rs`, `record.rs`, `record/` | building a history from captured traffic |
+//! | `measured.rs` | the plan with measured durations |
+//! | [`soak`] | random faults for any duration |
 //!
-//! Whoever uses this has to begin its `main` with [`hidden_mode`].
+//! A program that uses this module must call [`hidden_mode`] at the start of `main`.
 
 mod board;
 mod client;
@@ -44,10 +45,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 /// The hidden first argument of a client's process.
 const HIDDEN: &str = "@laboratory-client";
 
-/// Runs this process as a client of a play, if its arguments say so; call it first in `main`.
+/// Runs this process as a scenario's client if the arguments request it. Call it first in `main`.
 #[expect(
     clippy::print_stderr,
-    reason = "the standard error of a client is its log, which the director reads"
+    reason = "a client's stderr is the log that the coordinator reads"
 )]
 pub fn hidden_mode(arguments: &[OsString]) -> Option<ExitCode> {
     if arguments.get(1)? != HIDDEN {
@@ -62,19 +63,20 @@ pub fn hidden_mode(arguments: &[OsString]) -> Option<ExitCode> {
     })
 }
 
-/// The scenarios that can be staged, in the order in which they are best read.
+/// The scenarios that can run on real servers, in reading order.
 pub fn all() -> impl Iterator<Item = &'static Scenario> {
     crate::scenario::all().filter(|scenario| find(scenario.name).is_some())
 }
 
-/// Stages a scenario, if it is one of [`all`].
+/// Runs a scenario on real servers.
 ///
 /// # Errors
-/// It could not be staged: a program is missing, or something did not happen that had to. That says nothing of the lock.
+/// The scenario is not in [`all`], a program is missing, or an expected event did not occur. An
+/// error is not a verdict on the lock.
 pub fn run(scenario: &Scenario) -> Result<Outcome, Stuck> {
     let staged = find(scenario.name).ok_or_else(|| {
         Stuck::new(format!(
-            "{} cannot be staged with real servers",
+            "{} cannot run on real servers; it can only be simulated",
             scenario.name
         ))
     })?;
@@ -93,13 +95,13 @@ pub fn run(scenario: &Scenario) -> Result<Outcome, Stuck> {
     })
 }
 
-/// How many scenarios are staged at a time: most of the time they wait for something to run out.
+/// The number of concurrent scenarios. They mostly wait for keys to expire.
 const AT_ONCE: usize = 8;
 
-/// Stages scenarios side by side, and hands over what comes of each as soon as it is known.
+/// Runs scenarios concurrently and calls `heard` with each result as it completes.
 ///
 /// # Panics
-/// `heard` does.
+/// If `heard` panics.
 pub fn run_each(scenarios: &[&Scenario], heard: impl Fn(&Scenario, Result<Outcome, Stuck>) + Sync) {
     let next = AtomicUsize::new(0);
     let work = || {
@@ -119,24 +121,24 @@ fn find(name: &str) -> Option<&'static Staged> {
 }
 
 impl Staged {
-    /// The scenario's own plan, with TTLs that a busy host keeps.
+    /// The scenario's plan, with TTLs long enough for a busy host.
     fn plan(&self) -> Plan {
         #[expect(
             clippy::expect_used,
-            reason = "a test sees to it that there is one for each"
+            reason = "a test checks that every script has a scenario"
         )]
-        let scenario = crate::scenario::find(self.name).expect("plays are named like scenarios");
+        let scenario = crate::scenario::find(self.name).expect("a scenario with the script's name");
         let mut plan = (scenario.plan)();
         plan.setting.ttl = self.ttl;
         plan.setting.longest_ttl = self.ttl;
         plan.setting.soon = plays::SOON;
-        // A play ends when it has shown what it is for.
+        // A real run ends with its script, not at the planned time.
         plan.setting.ends = Setting::default().ends;
         plan
     }
 }
 
-/// Why a scenario could not be staged.
+/// An error that prevented a run on real servers from completing.
 #[derive(Clone, Debug)]
 pub struct Stuck(String);
 

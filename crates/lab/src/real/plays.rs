@@ -1,7 +1,7 @@
-//! How scenarios are staged: who goes on up to where, what strikes then, and what is waited for.
+//! The scripts that drive scenarios on real servers: breakpoints, faults and awaited events.
 //!
-//! A play waits for what it sees. Where a lock must not run out its TTL is [`LONG`], and the play is over long before;
-//! where one has to, it is [`SHORT`], and what must come before that has at least a second.
+//! Where a lock must not expire, its TTL is [`LONG`] and the script ends well before that. Where it
+//! must expire, its TTL is [`SHORT`], which leaves at least a second for the preceding steps.
 
 mod debate;
 mod network;
@@ -16,33 +16,31 @@ use crate::history::Kind;
 use crate::plan::When;
 use std::time::Duration;
 
-/// A scenario that can be staged.
 pub(super) struct Staged {
     /// The scenario's name.
     pub(super) name: &'static str,
-    /// The TTL of its locks, and the longest in use.
+    /// The TTL of its locks, also used as the maximum TTL.
     pub(super) ttl: Duration,
-    /// What happens once every client is ready.
+    /// The script, which starts once every client is ready.
     pub(super) play: fn(&mut Stage) -> Result<(), Stuck>,
 }
 
-/// The TTL where nothing may run out.
+/// The TTL of locks that must not expire.
 const LONG: Duration = Duration::from_secs(30);
-/// The TTL where something has to.
+/// The TTL of locks that must expire.
 const SHORT: Duration = Duration::from_secs(2);
-/// The TTL where restarted masters, or late keys, are waited for.
+/// The TTL for scripts that wait out a quarantine or a late key.
 const KEPT: Duration = Duration::from_secs(3);
-/// The TTL where a lock is kept by extension: there are four seconds for each.
+/// The TTL of extended locks. It leaves four seconds for each extension.
 const EXTENDED: Duration = Duration::from_secs(6);
-/// How long an undo may take: no key that is left behind is gone by itself so soon.
+/// The time allowed for a rollback. It is below every TTL, so expiry cannot hide a leaked key.
 pub(super) const SOON: Duration = Duration::from_secs(1);
 
-/// The first client of every plan, and the others.
 const A: u8 = 0;
 const B: u8 = 1;
 const C: u8 = 2;
 
-/// All plays.
+/// All scripts.
 pub(super) fn all() -> impl Iterator<Item = &'static Staged> {
     let all = [
         payment::PLAYS,
@@ -54,12 +52,12 @@ pub(super) fn all() -> impl Iterator<Item = &'static Staged> {
 }
 
 impl Stage {
-    /// The places of all faults that did not strike at the very beginning.
+    /// The indices of the faults that are triggered by an event rather than a time.
     fn later(&self) -> Vec<u8> {
         self.faults(|when| !matches!(when, When::At(_)))
     }
 
-    /// Lets a client go on, and waits until it has asked for something like this.
+    /// Resumes a client and waits until it has sent a matching request.
     fn run_until(&self, client: u8, what: &str, like: impl Fn(&Seen) -> bool) -> Result<(), Stuck> {
         let from = Stamp::now();
         self.run(client);
@@ -70,19 +68,19 @@ impl Stage {
         self.wait_for(what, |stage| {
             has_asked() || stage.board.has_finished(client)
         })?;
-        // Who is done asks no more.
+        // A finished client sends no further requests.
         match has_asked() {
             true => Ok(()),
             false => Err(self.stuck(what)),
         }
     }
 
-    /// Lets a client ask for the lock, and waits until a master has told it that somebody has it.
+    /// Resumes a client and waits until a master denies its SET.
     fn refuse(&self, client: u8) -> Result<(), Stuck> {
         self.run_until(client, "a refusal", Seen::is_denied)
     }
 
-    /// The same, but so much later: for the whole time somebody had the lock.
+    /// Waits for a denial at least `span` from now, which shows that the lock stayed taken.
     fn refuse_for(&self, client: u8, span: Duration) -> Result<(), Stuck> {
         let from = Stamp::now().plus(span);
         self.run_until(client, "a late refusal", |seen| {
@@ -90,16 +88,16 @@ impl Stage {
         })
     }
 
-    /// Lets a client ask for the lock for the first time, and waits until it takes back what it asked.
+    /// Starts a client's first attempt and waits for its rollback.
     fn give_up(&self, client: u8) -> Result<(), Stuck> {
         self.run(client);
-        self.wait_for("an undo", |stage| {
+        self.wait_for("a rollback", |stage| {
             let asked = stage.asked_by(client);
             asked.iter().any(|seen| seen.asked.kind == Kind::Release)
         })
     }
 
-    /// Lets that time pass: it is what the play is about.
+    /// Waits for `span`, for scenarios in which elapsed time is the point.
     fn let_pass(&self, span: Duration) -> Result<(), Stuck> {
         let until = Stamp::now().plus(span);
         self.wait_for("time to pass", |_| Stamp::now() >= until)

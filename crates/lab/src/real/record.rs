@@ -1,7 +1,7 @@
-//! A history from what was seen on the stage: what clients said, what relays carried, what the director did.
+//! Builds a history from client messages, captured traffic and injected faults.
 //!
-//! All stamps are of one clock, which all processes of a host share, so that true time is known here, too. Who is not
-//! asked is not believed: tokens are numbered as relays saw them, and keys are what masters answered.
+//! All timestamps come from one host-wide clock, which serves as true time. Attempts and keys are
+//! derived from the traffic rather than from the clients' own reports.
 
 mod keys;
 mod tokens;
@@ -23,31 +23,31 @@ use std::time::Duration;
 /// Extensions that are sent to several masters within this time are one round.
 const ROUND: Duration = Duration::from_millis(200);
 
-/// Who sends its first request so much later than it could was kept out: no master was to vote.
+/// A first request that is delayed by more than this is attributed to a quarantine.
 const KEPT_OUT: Duration = Duration::from_millis(100);
 
-/// Events as they are found, and the order of those that have the same stamp.
+/// Collects events before they are sorted.
 struct Record<'a> {
     stage: &'a Stage,
     tokens: Tokens,
     events: Vec<(Stamp, Rank, What)>,
 }
 
-/// What comes first at one moment.
+/// Orders events with equal timestamps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Rank {
-    /// An attempt ends before it is taken back.
+    /// An attempt is decided before its rollback.
     Decision,
     /// An attempt begins before anything is sent for it.
     Beginning,
     Request,
     Other,
-    /// A key changes by what was done just before.
+    /// A command is executed before its key changes.
     Deed,
     Key,
 }
 
-/// Everything that happened on the stage until now.
+/// The history of the run so far.
 pub(super) fn history(stage: &Stage) -> History {
     let ended = Stamp::now();
     let mut seen: Vec<Seen> = stage
@@ -100,7 +100,7 @@ impl Record<'_> {
         }
     }
 
-    /// What clients said, and what the account answered.
+    /// Records client messages and account operations.
     fn note_news(&mut self) {
         let mut holds: Vec<Option<TokenId>> = vec![None; self.stage.plan.clients.len()];
         for note in self.stage.board.notes() {
@@ -109,7 +109,7 @@ impl Record<'_> {
             if let Said::Holds { token, .. } = &note.said {
                 *held = self.tokens.id(token);
             }
-            // Who does not lock has no token, and is at its first attempt.
+            // A client without a lock has no owner token and counts as attempt 1.
             let token = held.unwrap_or(TokenId { client, attempt: 1 });
             let what = match (&note.said, note.answer) {
                 (Said::Holds { until, fence, .. }, _) => What::Holds {
@@ -145,7 +145,7 @@ impl Record<'_> {
         }
     }
 
-    /// When attempts began, and when those were over that came to nothing.
+    /// Records the start of each attempt and the end of each failed one.
     fn note_attempts(&mut self, seen: &[Seen]) {
         for attempt in self.tokens.attempts(seen) {
             let own = &self.stage.plan.clients[usize::from(attempt.token.client)];
@@ -159,7 +159,7 @@ impl Record<'_> {
         }
     }
 
-    /// An attempt without a request, if a client wanted the lock long before its first one.
+    /// Records a refused attempt without requests if the client's first request was long delayed.
     fn note_kept_out(&mut self, client: u8, asked: Stamp) {
         let wants = |note: &&Note| note.client == client && note.said == Said::At(Step::Wants);
         let notes = self.stage.board.notes();
@@ -172,7 +172,7 @@ impl Record<'_> {
         }
     }
 
-    /// Requests and answers, and what became of keys.
+    /// Records requests, replies and key changes.
     fn note_messages(&mut self, seen: &[Seen]) {
         let mut round: Vec<(TokenId, Stamp)> = Vec::new();
         let mut done = Vec::new();
@@ -194,7 +194,7 @@ impl Record<'_> {
             if let Some((at, deed)) = one.done {
                 done.push((at, message, deed, one));
                 if let Some(heard) = one.heard {
-                    // It is heard behind the deed, also where both have one stamp.
+                    // Order the reply after the execution even if their timestamps are equal.
                     let heard = heard.max(at).plus(Duration::from_nanos(1));
                     self.add(heard, Rank::Other, What::Heard(message, deed));
                 }
@@ -238,7 +238,7 @@ impl Record<'_> {
         self.add(at, Rank::Key, what);
     }
 
-    /// What a request is in the history's words.
+    /// Converts a captured request to a history message.
     fn message(&self, seen: &Seen) -> Option<Message> {
         let by_hand =
             self.stage.plan.clients[usize::from(seen.client)].recipe != Recipe::Quorumlock;
@@ -251,7 +251,7 @@ impl Record<'_> {
             None => self.tokens.latest(seen.client, seen.sent)?,
         };
         let kind = match seen.asked.kind {
-            // Only who has been extended gives keys back.
+            // A SET after an extension recreates a missing key.
             Kind::Set if self.tokens.was_extended(token, seen.sent) => Kind::Heal,
             Kind::Release if !by_hand && !self.tokens.was_held(token, seen.sent) => Kind::Undo,
             kind => kind,
@@ -264,9 +264,10 @@ impl Record<'_> {
     }
 }
 
-/// Leaves out deletes that were only sent once more, on the next connection or on both that lead to a master.
+/// Filters out retransmitted deletes.
 ///
-/// Of those of one token on one master the one counts that deleted something, or was answered first.
+/// For each token and master, keeps the delete that removed the key, or else the first one
+/// answered.
 fn without_repeats(seen: &[Seen]) -> impl Iterator<Item = &Seen> {
     let delete = |one: &Seen| {
         let token = one.asked.token.clone()?;

@@ -1,7 +1,8 @@
-//! The stage: real servers, a relay between each client and each of its masters, and the clients' processes.
+//! The testbed: real servers, client processes, and a relay for each pair of client and master.
 //!
-//! A play moves by what it sees, never by the clock: it lets a client go on up to a step, waits until something was
-//! asked or refused, strikes, and goes on. All of it ends with the stage, also when this process is killed.
+//! Scripts advance on observed events: they run a client to a breakpoint, wait for a request or a
+//! denial, inject a fault and continue. All processes end with the testbed, even if this process is
+//! killed.
 
 use super::board::Board;
 use super::client::RESOURCE;
@@ -24,14 +25,14 @@ use std::sync::Arc;
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// Whatever a play waits for has come by then, or never will.
+/// The timeout for every wait in a script.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// How often it looks at what the relays saw.
+/// The interval for polling the relays' logs.
 const LOOK: Duration = Duration::from_millis(10);
 
-/// One scenario on real servers, while it is played.
+/// The processes and state of one running scenario.
 ///
-/// Clients come first here, so that they end before their servers do.
+/// Clients are declared before servers, so that they are dropped first.
 pub(super) struct Stage {
     pub(super) plan: Plan,
     pub(super) clients: Vec<Process>,
@@ -41,23 +42,23 @@ pub(super) struct Stage {
     pub(super) masters: Fleet,
     /// When the history begins.
     pub(super) began: Stamp,
-    /// Faults that struck, or ended, and when.
+    /// For each start (`true`) or end of a fault: the time and the fault's index.
     pub(super) strikes: Vec<(Stamp, u8, bool)>,
-    /// Clients that were killed, as planned, and that nobody has taken the place of.
+    /// Clients that a fault killed and that have not been replaced.
     pub(super) killed: BTreeSet<u8>,
     /// How far each master's wall clock is ahead of the host's, in milliseconds.
     pub(super) shifts: Vec<i64>,
-    /// Keys that the director found on masters: whose token, and how long it lives.
+    /// The results of direct key lookups on the masters.
     pub(super) found: Vec<Found>,
-    /// How long messages to each master take besides.
+    /// The extra latency of each master.
     pub(super) slowness: Vec<Duration>,
-    /// What clients are told to play.
+    /// The scenario name passed to clients.
     name: String,
     /// The clients' logs.
     folder: TempDir,
 }
 
-/// A key that was looked up on a master, or found to be gone.
+/// A key lookup: the owner token and remaining TTL, or `None` if the key is absent.
 #[derive(Clone, Debug)]
 pub(super) struct Found {
     pub(super) at: Stamp,
@@ -66,11 +67,13 @@ pub(super) struct Found {
 }
 
 impl Stage {
-    /// Starts servers, relays and clients; the history begins when all clients may ask.
+    /// Starts servers, relays and clients. The history begins once all clients are ready.
     pub(super) fn set(name: &str, plan: Plan) -> Result<Self, Stuck> {
         let mut strikes = plan.faults.iter().map(|fault| fault.strike);
         if let Some(strike) = strikes.find(|strike| !can_be_staged(*strike)) {
-            return Err(Stuck::new(format!("there is no way to stage {strike:?}")));
+            return Err(Stuck::new(format!(
+                "cannot inject {strike:?} on real servers"
+            )));
         }
         let masters = Fleet::with(plan.setting.masters, |master| server(&plan, master))
             .map_err(|error| Stuck::new(error.to_string()))?;
@@ -115,7 +118,7 @@ impl Stage {
         Ok(stage)
     }
 
-    /// Starts a client's process, which connects and then waits to be let go.
+    /// Starts a client process, which connects and waits at its first breakpoint.
     pub(super) fn start_client(&self, client: u8) -> Result<Process, Stuck> {
         let (here, there) = UnixStream::pair()?;
         let log = File::create(self.log_of(client))?;
@@ -139,19 +142,18 @@ impl Stage {
         self.folder.path().join(format!("client-{client}"))
     }
 
-    /// All clients, by number.
     pub(super) fn everybody(&self) -> std::ops::Range<u8> {
         0..u8::try_from(self.plan.clients.len()).unwrap_or(u8::MAX)
     }
 
-    /// The places of the faults that strike at such a moment.
+    /// The indices of the faults whose trigger matches.
     pub(super) fn faults(&self, when: impl Fn(When) -> bool) -> Vec<u8> {
         let faults = (0_u8..).zip(&self.plan.faults);
         let due = faults.filter(|(_, fault)| when(fault.when));
         due.map(|(place, _)| place).collect()
     }
 
-    /// Waits until that is so.
+    /// Waits for a condition. Fails on timeout or if a client exits unexpectedly.
     pub(super) fn wait_for(&self, what: &str, is_so: impl Fn(&Self) -> bool) -> Result<(), Stuck> {
         let watch = Stopwatch::start();
         while !is_so(self) {
@@ -164,17 +166,17 @@ impl Stage {
         Ok(())
     }
 
-    /// Whether a client ended before it was done, and nobody killed it.
+    /// Whether a client exited early without being killed.
     fn has_failed(&self, client: u8) -> bool {
         !self.has_crashed(client) && self.board.has_failed(client)
     }
 
-    /// Whether it was killed, as planned.
+    /// Whether a fault killed the client.
     pub(super) fn has_crashed(&self, client: u8) -> bool {
         self.killed.contains(&client)
     }
 
-    /// What did not come, and where everybody stands instead.
+    /// An error that names the awaited event, with each client's position and log.
     pub(super) fn stuck(&self, what: &str) -> Stuck {
         let clients = self.everybody().map(|client| {
             let log = fs::read_to_string(self.log_of(client)).unwrap_or_default();
@@ -182,10 +184,13 @@ impl Stage {
             format!("{} {place}. {}", crate::history::name(client), log.trim())
         });
         let clients: Vec<String> = clients.collect();
-        Stuck::new(format!("waited in vain for {what}: {}", clients.join("; ")))
+        Stuck::new(format!(
+            "gave up waiting for {what}: {}",
+            clients.join("; ")
+        ))
     }
 
-    /// Lets a client go on until it stands at this step.
+    /// Resumes a client and waits until it reaches `step`.
     pub(super) fn run_to(&self, client: u8, step: Step) -> Result<(), Stuck> {
         self.board.let_go(client, Some(step));
         self.wait_for(&format!("{step:?}"), |stage| {
@@ -193,27 +198,27 @@ impl Stage {
         })
     }
 
-    /// Lets a client go on, and does not wait for it.
+    /// Resumes a client without waiting.
     pub(super) fn run(&self, client: u8) {
         self.board.let_go(client, None);
     }
 
-    /// Lets a client go on until all its jobs are done.
+    /// Resumes a client and waits until all its jobs are done.
     pub(super) fn finish_one(&self, client: u8) -> Result<(), Stuck> {
         self.run(client);
-        self.wait_for("the end of a client", |stage| {
+        self.wait_for("a client to finish", |stage| {
             stage.board.has_finished(client)
         })
     }
 
-    /// Lets everybody go on who lives, until all jobs are done.
+    /// Resumes all live clients and waits until all jobs are done.
     pub(super) fn finish(&self) -> Result<(), Stuck> {
         let living = || self.everybody().filter(|client| !self.has_crashed(*client));
         living().for_each(|client| self.run(client));
         living().try_for_each(|client| self.finish_one(client))
     }
 
-    /// Has a holder that is at work ask for more time; it is at work again afterwards.
+    /// Makes a working holder extend its lock, and waits until it is working again.
     pub(super) fn extend(&self, client: u8) -> Result<(), Stuck> {
         self.board.answer(client, Reply::Extend);
         self.wait_for("an extension", |stage| {
@@ -221,21 +226,21 @@ impl Stage {
         })
     }
 
-    /// What lies between this client and its masters.
+    /// The relays between a client and its masters.
     pub(super) fn relays_of(&self, client: u8) -> impl Iterator<Item = &Relay> {
         let own = self.relays.iter();
         let own = own.filter(move |((of, _), _)| *of == client);
         own.map(|(_, relay)| relay)
     }
 
-    /// What this client asked of masters so far.
+    /// The client's captured requests.
     pub(super) fn asked_by(&self, client: u8) -> Vec<Seen> {
         let own = self.relays.iter().filter(|((of, _), _)| *of == client);
         own.flat_map(|((client, master), relay)| exchanges(*client, *master, relay))
             .collect()
     }
 
-    /// Whose key a master has now, and how long it lives.
+    /// The owner token and remaining TTL of the key on a master.
     pub(super) fn look_up(&self, master: u8) -> Option<(String, Option<Duration>)> {
         let server = &self.masters[usize::from(master)];
         let holder = server.get(RESOURCE)?;
@@ -244,7 +249,7 @@ impl Stage {
     }
 }
 
-/// A master as the plan has it.
+/// The server settings for one master of the plan.
 fn server(plan: &Plan, master: usize) -> ServerBuilder {
     let is_set =
         |strike: Strike| matches!(strike, Strike::SetClock(of, _) if usize::from(of) == master);
@@ -258,7 +263,7 @@ fn server(plan: &Plan, master: usize) -> ServerBuilder {
     server
 }
 
-/// Admits all masters by hand: the deployment is an old one.
+/// Admits all masters manually, to model an established deployment.
 fn admit(plan: &Plan, masters: &Fleet) -> Result<(), Stuck> {
     if plan.setting.restarts == RestartPolicy::Off {
         return Ok(());
@@ -280,8 +285,6 @@ fn admit(plan: &Plan, masters: &Fleet) -> Result<(), Stuck> {
     });
     match admitted {
         Ok(_) => Ok(()),
-        Err(error) => Err(Stuck::new(format!(
-            "the masters were not admitted: {error}"
-        ))),
+        Err(error) => Err(Stuck::new(format!("cannot admit the masters: {error}"))),
     }
 }

@@ -1,4 +1,4 @@
-//! Faults on the stage: signals, restarts, clocks that are set, relays that hold everything up.
+//! Fault injection on the testbed: signals, restarts, clock steps and relay rules.
 
 use super::Stuck;
 use super::clock::Stamp;
@@ -8,7 +8,7 @@ use crate::plan::{Fault, Recipe, Strike, Way};
 use quorumlock_masters::{Close, Relay, Rule, Shift};
 use std::time::Duration;
 
-/// Whether there is a way to stage this for real.
+/// Whether the fault can be injected on real servers.
 pub(super) fn can_be_staged(strike: Strike) -> bool {
     match strike {
         Strike::Pause(..)
@@ -29,7 +29,7 @@ pub(super) fn can_be_staged(strike: Strike) -> bool {
 }
 
 impl Stage {
-    /// Has these faults of the plan strike now, all at once.
+    /// Injects the plan's faults with these indices, all at once.
     pub(super) fn strike(&mut self, faults: &[u8]) -> Result<(), Stuck> {
         self.strike_at(Stamp::now(), faults)
     }
@@ -67,9 +67,9 @@ impl Stage {
                     None => self.each_way(strike, |_, relay| relay.both(Rule::Hold)),
                 },
                 Strike::Strand(..) => self.each_way(strike, |_, relay| relay.strand()),
-                // The play does not let the message arrive.
+                // The script delays the write with a breakpoint.
                 Strike::DelayWrites(..) => {}
-                // The stage was not set for these.
+                // Rejected when the testbed is created.
                 Strike::Suspend(..)
                 | Strike::Freeze(..)
                 | Strike::Failover(..)
@@ -132,9 +132,9 @@ impl Stage {
         self.mend(faults)
     }
 
-    /// Kills a master; its connections are closed at every client when this returns.
+    /// Kills a master and closes all client connections to it before returning.
     ///
-    /// So nobody takes a master for running that is down, when another one is back already.
+    /// Otherwise a client could still consider it up after another master has already restarted.
     fn take_down(&self, master: u8) {
         self.masters[usize::from(master)].kill();
         let relays = self.relays.iter();
@@ -142,7 +142,7 @@ impl Stage {
         relays.for_each(|(_, relay)| relay.cut(Close::Reset));
     }
 
-    /// Starts them side by side, so that clients find all of them at nearly the same time.
+    /// Restarts masters in parallel, so that they return at nearly the same time.
     fn start_again(&self, masters: &[u8]) -> Result<(), Stuck> {
         std::thread::scope(|scope| {
             let start = |master: &u8| {
@@ -165,9 +165,10 @@ impl Stage {
         faults.iter().map(strike).collect()
     }
 
-    /// The application's threads are stuck: those of a client that waits are so already.
+    /// Blocks the application's threads.
     ///
-    /// Only who locks by hand does anything else with them, and has to be told.
+    /// A client at a breakpoint is already blocked. Only a naive client, which runs its watchdog on
+    /// that thread, needs a message.
     fn block(&self, client: u8) {
         if self.plan.clients[usize::from(client)].recipe != Recipe::Quorumlock {
             self.board.answer(client, Reply::Stuck);
@@ -179,12 +180,12 @@ impl Stage {
         self.found.push(Found { at, master, key });
     }
 
-    /// The faults that have struck and are not over.
+    /// The faults that are still active.
     fn open(&self) -> impl Iterator<Item = Strike> {
         open(&self.plan.faults, &self.strikes)
     }
 
-    /// Lets what is between a client and a master carry all that no other fault holds up, as slowly as it is.
+    /// Restores a relay to the master's usual latency, except where another fault is still active.
     pub(super) fn heal(&self, between: (u8, u8), relay: &Relay) {
         let usual = match self.slowness[usize::from(between.1)] {
             Duration::ZERO => Rule::Pass,
@@ -200,7 +201,7 @@ impl Stage {
         }
     }
 
-    /// Does that to every relay that a cut or a parting concerns.
+    /// Calls `act` for every relay that a network fault affects.
     fn each_way(&self, strike: Strike, act: impl Fn((u8, u8), &Relay)) {
         for (between, relay) in &self.relays {
             if concerns(strike, *between) {
@@ -210,7 +211,7 @@ impl Stage {
     }
 }
 
-/// The faults of which the last that happened is that they struck.
+/// The faults that are still active.
 fn open(faults: &[Fault], strikes: &[(Stamp, u8, bool)]) -> impl Iterator<Item = Strike> {
     let lasts = |fault: u8| {
         let mut strikes = strikes.iter().rev();
@@ -221,7 +222,7 @@ fn open(faults: &[Fault], strikes: &[(Stamp, u8, bool)]) -> impl Iterator<Item =
     faults.filter_map(move |(place, fault)| lasts(place).then_some(fault.strike))
 }
 
-/// Whether a fault of the network lies between this client and this master.
+/// Whether a network fault affects this pair of client and master.
 fn concerns(strike: Strike, (client, master): (u8, u8)) -> bool {
     match strike {
         Strike::Cut {
@@ -237,7 +238,7 @@ fn concerns(strike: Strike, (client, master): (u8, u8)) -> bool {
     }
 }
 
-/// Whether a fault holds up what goes this way between them.
+/// Whether a fault blocks this direction between the pair.
 fn holds(strike: Strike, between: (u8, u8), way: Way) -> bool {
     let is_held = match strike {
         Strike::Cut { way: held, .. } => held == Way::Both || held == way,
@@ -247,7 +248,7 @@ fn holds(strike: Strike, between: (u8, u8), way: Way) -> bool {
     is_held && concerns(strike, between)
 }
 
-/// The master that everybody is parted from, if it is one: its process is stopped, which nobody can tell apart.
+/// The master that a partition isolates, if it is just one. Pausing its process is equivalent.
 fn alone(strike: Strike) -> Option<u8> {
     match strike {
         Strike::Part {

@@ -1,78 +1,78 @@
-//! What a client tells the director, and what it is answered: lines of JSON on a socket.
+//! The control protocol between clients and the coordinator: JSON lines on a socket.
 //!
-//! A client stamps what it believes from inside of it: after it got the lock, and before it lets it go. So beliefs
-//! that overlap on paper overlapped in truth. At each [`Step`] it waits for an answer; there the director stops it,
-//! for as long as it takes to stage what is to happen meanwhile.
+//! A client takes its timestamps after acquiring and before releasing, so holds that overlap in the
+//! history really overlapped. At each [`Step`] it waits for a reply, which the coordinator can
+//! withhold as a breakpoint.
 
 use super::clock::Stamp;
 use quorumlock::quorum::{Loss, ReleaseOutcome};
 use serde::{Deserialize, Serialize};
 
-/// What a client says, and when it was so.
+/// A timestamped client message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Line {
     pub(super) at: Stamp,
     pub(super) said: Said,
 }
 
-/// What a client says.
+/// A message from a client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Said {
-    /// It stands at a step of its work, and waits for an answer.
+    /// The client reached a step and awaits a reply.
     At(Step),
-    /// It got the lock, and waits for an answer.
+    /// The client acquired the lock and awaits a reply.
     Holds {
         token: String,
-        /// The end of the validity; none of a lock that is set by hand.
+        /// The end of the validity; `None` for a naive lock.
         until: Option<Stamp>,
-        /// Its fencing number; zero without.
+        /// The fencing token, or zero if the lock is not fenced.
         fence: u64,
     },
-    /// The validity of the lock with this token has moved.
+    /// The lock with this owner token was extended.
     Extended { token: String, until: Stamp },
     /// The lock with this token is lost.
     Lost { token: String, why: Why },
-    /// What a release came to.
+    /// The outcome of a release.
     Released(How),
-    /// All is done.
+    /// All jobs are done.
     Finished,
 }
 
-/// Where a client waits until the director lets it go on.
+/// A point at which a client waits for the coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Step {
-    /// It is connected, and wants the lock now.
+    /// Connected and about to acquire.
     Wants,
-    /// By hand: the server gave it the key, and nobody acts on that yet.
+    /// Naive lock only: the key was just set.
     Granted,
-    /// It has the lock.
+    /// The lock was acquired.
     Holds,
-    /// It asks the account whether this job is done.
+    /// Asking the account whether this job is done.
     Looks(u8),
-    /// It is at work.
+    /// Working.
     Works,
-    /// It looked at its lock for the last time before it writes.
+    /// Past the last lock check before the write.
     Checks,
-    /// It tells the account to do this job; until that is answered, the message is under way.
+    /// Charging the account for this job. The write is in flight until the coordinator replies.
     Charges(u8),
-    /// It is about to let the lock go.
+    /// About to release.
     LetsGo,
 }
 
-/// What the director answers.
+/// A reply from the coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Reply {
-    /// Go on.
+    /// Continue.
     GoOn,
-    /// All threads of the application are stuck; another answer follows.
+    /// Block all application threads until the next reply.
     Stuck,
-    /// Ask for more time, then stand at the same step again.
+    /// Extend the lock, then wait at the same step again.
     Extend,
-    /// The account did it, or lets the client in.
+    /// The account accepted the read or charge.
     Accepted,
-    /// The account: that was done already.
+    /// The account reports that the job is already done.
     Again,
-    /// The account: a newer holder has been there.
+    /// The account has seen a newer holder.
     Stale,
     /// Do this job next.
     Do(u8),
@@ -86,7 +86,7 @@ pub(super) enum Why {
     Otherwise,
 }
 
-/// What a release came to.
+/// The outcome of a release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum How {
     WasOurs,
@@ -130,7 +130,7 @@ impl From<Why> for Loss {
         match why {
             Why::Expired => Self::Expired,
             Why::NotOurs { missing, foreign } => Self::NotOurs { missing, foreign },
-            // Nothing here holds for longer than it may, or forks.
+            // These clients neither fork nor exceed a maximum hold time.
             Why::Otherwise => Self::WatchdogDied,
         }
     }

@@ -1,14 +1,14 @@
-//! What went between a client and a master, as the relay between them saw it.
+//! Decodes the traffic that a relay captured between a client and a master.
 //!
-//! Commands are known by their words, and scripts by their text. What belongs to no lock is left out: greetings, and
-//! what waiters do to be woken.
+//! Commands are recognized by name and scripts by their text. Handshakes and subscriptions are
+//! ignored.
 
 use super::clock::Stamp;
 use crate::history::{Deed, Kind};
 use quorumlock_masters::{Exchange, Relay, Reply, Request};
 use std::time::Duration;
 
-/// A request of one client to one master, and what became of it.
+/// A captured request and its reply.
 #[derive(Clone, Debug)]
 pub(super) struct Seen {
     pub(super) client: u8,
@@ -16,24 +16,23 @@ pub(super) struct Seen {
     pub(super) asked: Asked,
     /// When the request reached the relay.
     pub(super) sent: Stamp,
-    /// When the answer came from the master, and what it says.
+    /// When the reply reached the relay, and its meaning.
     pub(super) done: Option<(Stamp, Deed)>,
-    /// When the answer went on to the client.
+    /// When the reply was forwarded to the client.
     pub(super) heard: Option<Stamp>,
 }
 
-/// What was asked, as far as its words tell.
+/// A decoded request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Asked {
-    /// A set may be one that heals, and a release one that undoes.
+    /// On the wire, a key repair looks like `Set` and a rollback like `Release`.
     pub(super) kind: Kind,
-    /// The token in it; there is none in what is done blindly.
+    /// The owner token; `None` for an unconditional command.
     pub(super) token: Option<String>,
-    /// How long the key is to live.
     pub(super) ttl: Option<Duration>,
 }
 
-/// All that went through this relay and belongs to a lock, in the order in which it was sent.
+/// The lock requests that passed through a relay, in order.
 pub(super) fn exchanges(client: u8, master: u8, relay: &Relay) -> Vec<Seen> {
     let began = Stamp::now().minus(relay.elapsed());
     let read = |Exchange { request, answer }: Exchange| {
@@ -56,12 +55,12 @@ pub(super) fn exchanges(client: u8, master: u8, relay: &Relay) -> Vec<Seen> {
 }
 
 impl Seen {
-    /// Whether this asked for the lock, and somebody had it.
+    /// Whether this is a SET that was denied.
     pub(super) fn is_denied(&self) -> bool {
         self.asked.kind == Kind::Set && matches!(self.done, Some((_, Deed::Foreign)))
     }
 
-    /// Whether this asked for the lock, and the master gave it.
+    /// Whether this is a SET that was granted.
     pub(super) fn is_granted(&self) -> bool {
         self.asked.kind == Kind::Set && matches!(self.done, Some((_, Deed::Yes)))
     }
@@ -91,7 +90,7 @@ fn read(request: &Request) -> Option<Asked> {
     }
 }
 
-/// What a script of a lock is for; none that only counts or writes numbers down.
+/// Classifies a script. Returns `None` for one that only reads or writes counters.
 fn script(text: &str) -> Option<Kind> {
     let text = text.to_ascii_uppercase();
     let has = |word: &str| text.contains(word);
@@ -107,7 +106,7 @@ fn script(text: &str) -> Option<Kind> {
         .find_map(|(is_it, kind)| is_it.then_some(kind))
 }
 
-/// What the answer says; whose key it was, it does not.
+/// Interprets a reply, which does not reveal the key's owner.
 fn deed(asked: &Asked, reply: &Reply) -> Option<Deed> {
     let number = match reply {
         Reply::Error(text) if text.starts_with("OOM") => return Some(Deed::Full),

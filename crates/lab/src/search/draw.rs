@@ -1,4 +1,4 @@
-//! How a seed becomes a plan: which faults there are, how often, and what is assumed.
+//! Generates random plans from seeds.
 
 use crate::draws::Draws;
 use crate::history::Kind;
@@ -8,26 +8,26 @@ use crate::plan::{
 use crate::time::Time;
 use std::time::Duration;
 
-/// A distribution of plans: what can go wrong in them, and which assumptions they keep.
+/// A distribution of plans: the faults that can occur and the assumptions that hold.
 ///
-/// The first three keep all that quorumlock assumes (docs/guarantees.md, A1 to A6): nothing may
-/// break in them. They differ in what happens often.
+/// All but `Careless` keep the assumptions in `docs/guarantees.md`, so no claim may be violated in
+/// them. They differ in which situations are frequent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum World {
     /// Five masters and everything that the assumptions allow. The default.
     Assumed,
-    /// Three masters whose fencing counters differ, and messages that are late.
+    /// Three masters with diverged fencing counters, and late messages.
     Counters,
-    /// Three masters that nobody has used before, and processes that start in the middle.
+    /// A new deployment of three masters, with clients that start at different times.
     Births,
-    /// A holder may pause between its last look and its write, and nobody is fenced.
+    /// A holder can pause between its last lock check and its write, without fencing.
     Careless,
-    /// The same, with fencing.
+    /// Like `Careless`, but with fencing.
     Fenced,
 }
 
 impl World {
-    /// All of them.
+    /// All distributions.
     pub const ALL: [Self; 5] = [
         Self::Assumed,
         Self::Counters,
@@ -47,7 +47,7 @@ impl World {
         }
     }
 
-    /// Whether all that quorumlock assumes holds in it, so that nothing may break.
+    /// Whether all of quorumlock's assumptions hold, so that any violation is a bug.
     pub fn keeps_assumptions(self) -> bool {
         match self {
             Self::Assumed | Self::Counters | Self::Births | Self::Fenced => true,
@@ -63,20 +63,20 @@ impl World {
     }
 }
 
-/// How fast or slow a clock may run, in millionths.
+/// The maximum clock rate error in parts per million.
 const MOST_PPM: i32 = 4_500;
 
 const TTL: Duration = Duration::from_secs(1);
 
-/// How much goes wrong in a history at most, unless it is said; masters that restart come on top.
+/// The default maximum number of faults per plan, not counting master restarts.
 pub const FAULTS: u8 = 4;
 
-/// The plan that follows from a seed.
+/// Generates the plan for a seed.
 pub fn draw(world: World, seed: u64) -> Plan {
     draw_with(world, FAULTS, seed)
 }
 
-/// The same where more or less goes wrong at most.
+/// Like [`draw`], with another maximum number of faults.
 pub fn draw_with(world: World, faults: u8, seed: u64) -> Plan {
     let mut draws = Draws::new(seed);
     let fenced = match world {
@@ -85,7 +85,7 @@ pub fn draw_with(world: World, faults: u8, seed: u64) -> Plan {
         World::Fenced | World::Counters => true,
     };
     let setting = setting(&mut draws, world, fenced);
-    // A queue may deliver a job to more than one.
+    // A queue may deliver a job to several clients.
     let jobs: fn(u8) -> Jobs = if draws.happens(300) {
         Jobs::Shared
     } else {
@@ -116,14 +116,14 @@ pub fn draw_with(world: World, faults: u8, seed: u64) -> Plan {
             restarts(&mut draws, &mut plan, 2);
         }
         World::Assumed | World::Careless | World::Fenced => restarts(&mut draws, &mut plan, 2),
-        // Where two forget before the next attempt, numbers may repeat, and are said to.
+        // Fencing tokens are documented to repeat if two masters lose data between attempts.
         World::Counters => restarts(&mut draws, &mut plan, 1),
     }
     plan
 }
 
 fn setting(draws: &mut Draws, world: World, fenced: bool) -> Setting {
-    // Hosts of one make run alike: now and then all masters are as fast as can be.
+    // Identical hardware drifts alike, so sometimes give all masters the same extreme rate.
     let alike = draws
         .happens(200)
         .then(|| draws.one_of(&[-MOST_PPM, MOST_PPM]));
@@ -149,7 +149,7 @@ fn setting(draws: &mut Draws, world: World, fenced: bool) -> Setting {
     for ppm in &mut setting.clocks_ppm {
         *ppm = alike.unwrap_or_else(|| rate(draws));
     }
-    // Nothing is assumed of what time it is on a master, and one of them may take its time.
+    // The lock assumes neither synchronized wall clocks nor equally fast masters.
     if draws.happens(100) {
         for ahead in &mut setting.clocks_ahead {
             *ahead = i32::try_from(draws.below(25)).unwrap_or(0) - 12;
@@ -172,7 +172,7 @@ fn setting(draws: &mut Draws, world: World, fenced: bool) -> Setting {
     setting
 }
 
-/// Rates that differ by less than the drift allowance, one per cent, whichever two are compared.
+/// Draws a clock rate. Any two differ by less than the drift allowance of 1%.
 fn rate(draws: &mut Draws) -> i32 {
     match draws.below(4) {
         0 => -MOST_PPM,
@@ -184,7 +184,7 @@ fn rate(draws: &mut Draws) -> i32 {
 fn client(draws: &mut Draws, world: World, fenced: bool, jobs: fn(u8) -> Jobs) -> ClientPlan {
     let watchdog = draws.happens(500);
     let longest = if watchdog { 1_000 } else { 500 };
-    // Processes that meet a new deployment at the same moment, or much later.
+    // Clients reach a new deployment either almost simultaneously or far apart.
     let connects = match world {
         World::Births => draws.one_of(&[2, 10, 10, 1_500]),
         World::Assumed | World::Counters | World::Careless | World::Fenced => 0,
@@ -196,7 +196,7 @@ fn client(draws: &mut Draws, world: World, fenced: bool, jobs: fn(u8) -> Jobs) -
         starts: connects + draws.span(Duration::ZERO, Duration::from_millis(20)),
         jobs: jobs(draws.one_of(&[1, 1, 2])),
         work: draws.span(Duration::ZERO, Duration::from_millis(longest)),
-        // Now and then the work outlasts a TTL that nobody extends.
+        // The work sometimes outlasts an unextended TTL.
         more_work: Duration::from_millis(700),
         clock_ppm: rate(draws),
         watchdog,
@@ -250,7 +250,7 @@ fn fault(draws: &mut Draws, plan: &Plan, pauses: bool) -> Fault {
     }
 }
 
-/// At any time, or between any two steps of a client.
+/// Draws a trigger: a fixed time or a step of the client.
 fn when(draws: &mut Draws, client: u8, after: Duration) -> When {
     match draws.below(8) {
         0 => When::Tries(client, after / 100),
@@ -266,7 +266,7 @@ fn when(draws: &mut Draws, client: u8, after: Duration) -> When {
     }
 }
 
-/// A connection breaks, and what was under way arrives, is lost, or is late.
+/// Draws a connection break whose in-flight requests arrive, are lost, or arrive late.
 fn broken(draws: &mut Draws, client: u8, master: u8, span: Duration) -> Strike {
     match draws.below(3) {
         0 => Strike::Break(client, master),
@@ -275,7 +275,7 @@ fn broken(draws: &mut Draws, client: u8, master: u8, span: Duration) -> Strike {
     }
 }
 
-/// The network falls in two: for long, or for a moment in which an attempt may still be decided.
+/// Draws a partition: either long, or short enough for an attempt to survive it.
 fn part(draws: &mut Draws, span: Duration) -> Strike {
     let mut side = |bits: u32| u8::try_from(draws.below(1 << bits)).unwrap_or(0);
     let (clients, masters) = (side(3), side(5));
@@ -288,14 +288,14 @@ fn part(draws: &mut Draws, span: Duration) -> Strike {
     }
 }
 
-/// Masters forget one at a time: never two within the longest TTL (A2).
+/// Adds restarts and failovers, never two within the maximum TTL (A2).
 fn restarts(draws: &mut Draws, plan: &mut Plan, most: u64) {
     let mut at = Time::ZERO.plus(draws.span(Duration::ZERO, Duration::from_millis(1_500)));
     for _ in 0..draws.below(most + 1) {
         let masters = u64::try_from(plan.setting.masters).unwrap_or(1);
         let master = u8::try_from(draws.below(masters)).unwrap_or(0);
         let down = draws.span(Duration::from_millis(1), Duration::from_millis(500));
-        // As good as a restart: a replica that is behind has forgotten something as well.
+        // A failover to a lagging replica loses data, like a restart.
         let strike = match draws.below(4) {
             0 => Strike::Failover(master, down),
             _ => Strike::Restart(master, down),

@@ -1,7 +1,7 @@
-//! Random plans over many seeds: what breaks, how often, and at which seed first.
+//! Randomized search: simulates many seeds and counts the violations of each claim.
 //!
-//! The same seeds give the same answer on any number of threads, and no history is kept: memory
-//! stays flat however many there are.
+//! The result does not depend on the number of threads. Histories are not kept, so memory use is
+//! constant.
 
 mod draw;
 pub mod shrink;
@@ -20,51 +20,51 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// Seeds that one thread takes at a time.
 const BLOCK: u64 = 256;
 
-/// What to search.
+/// The parameters of a search.
 #[derive(Clone, Debug)]
 pub struct Search {
-    /// How seeds become plans.
+    /// The distribution of plans.
     pub world: World,
-    /// How much goes wrong in each at most: [`FAULTS`], or another number.
+    /// The maximum number of faults per plan, usually [`FAULTS`].
     pub faults: u8,
-    /// The rules that they run under.
+    /// The simulator, instantiated with a rule set.
     pub run: fn(&Plan, &mut History),
     /// The seeds, in order.
     pub seeds: Range<u64>,
-    /// Whether the first break ends the search.
+    /// Whether to stop at the first violation.
     pub stops_at_break: bool,
-    /// How many threads take part.
+    /// The number of worker threads.
     pub threads: usize,
 }
 
-/// What a search found.
+/// The results of a search.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Found {
-    /// How many histories there were.
+    /// The number of simulated histories.
     pub histories: u64,
-    /// How many events in all.
+    /// The total number of events.
     pub events: u64,
     counts: [Count; Claim::ALL.len()],
 }
 
-/// What a search found of one claim.
+/// The results for one claim.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Count {
-    /// In how many histories something threatened it.
+    /// The number of histories that threatened the claim.
     pub tested: u64,
-    /// In how many it broke.
+    /// The number of histories that violated the claim.
     pub broken: u64,
-    /// The first seed at which it broke.
+    /// The lowest seed that violated the claim.
     pub first: Option<u64>,
 }
 
 impl Found {
-    /// What was found of this claim.
+    /// The counts for one claim.
     pub fn of(&self, claim: Claim) -> Count {
         self.counts[claim as usize]
     }
 
-    /// The first seed at which any claim broke, and which.
+    /// The lowest seed that violated any claim, and that claim.
     pub fn first_break(&self) -> Option<(u64, Claim)> {
         let first = |claim: Claim| Some((self.of(claim).first?, claim));
         Claim::ALL.into_iter().filter_map(first).min()
@@ -94,14 +94,14 @@ impl Found {
     }
 }
 
-/// What blocks of seeds found, put together in the order of their seeds.
+/// Merges the results of blocks in seed order.
 struct Merging {
     found: Found,
     /// The first seed of the block that comes next.
     next: u64,
-    /// Blocks that were done before an earlier one, and whether the first break ended them.
+    /// Blocks that finished out of order, and whether a violation ended each.
     early: BTreeMap<u64, (Found, bool)>,
-    /// The first break was merged: nothing behind it counts.
+    /// The first violation has been merged, so later blocks are ignored.
     over: bool,
 }
 
@@ -119,12 +119,12 @@ impl Merging {
 }
 
 impl Search {
-    /// Runs it; `progress` hears now and then how many histories are done.
+    /// Runs the search, periodically calling `progress` with the number of finished histories.
     ///
-    /// A search that stops at its first break has looked at every seed below it.
+    /// A search that stops at a violation has checked every lower seed.
     pub fn run(&self, progress: &(dyn Fn(u64) + Sync)) -> Found {
         let next = AtomicU64::new(self.seeds.start);
-        // Nothing from here on is of interest any more.
+        // Lowered to the seed of the first violation, if that stops the search.
         let end = AtomicU64::new(self.seeds.end);
         let merging = Mutex::new(Merging {
             found: Found::default(),
@@ -181,10 +181,11 @@ mod tests {
     use crate::run_into;
     use quorumlock::quorum::number_of;
 
-    /// What the first seeds of each world come to: a number for their histories, and one for their verdicts.
+    /// Hashes of the histories and of the verdicts for each world's first seeds.
     ///
-    /// Who changes what is drawn or how clients behave changes the first, who changes how that is judged the second:
-    /// both then stand here anew, as the failed test says them. Who only makes it faster changes neither.
+    /// The first changes with plan generation or client behaviour, the second with the checker.
+    /// After an intended change, copy the new values from the failing test. An optimization must
+    /// change neither.
     const KNOWN: [(&str, u64, u64); World::ALL.len()] = [
         (
             "assumed",
@@ -250,7 +251,7 @@ mod tests {
         let blind = blind.expect("a row").run;
         let found = search(1, blind, true);
         let (seed, _) = found.first_break().expect("it breaks");
-        assert_eq!(found.histories, seed + 1, "nothing behind the break counts");
+        assert_eq!(found.histories, seed + 1, "later seeds must not count");
         assert_eq!(found, search(3, blind, true));
     }
 

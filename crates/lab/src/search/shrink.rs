@@ -1,7 +1,7 @@
-//! Makes a plan that breaks a claim smaller, for as long as the claim still breaks.
+//! Minimizes a plan while preserving its violation of a claim.
 //!
-//! What is left is what the break needs: each client, fault, span and odd clock that could go is
-//! gone. No chance is drawn but the plan's own: the same plan shrinks to the same plan.
+//! Clients, faults, delays and clock errors that the violation does not need are removed. Shrinking
+//! is deterministic.
 
 use crate::claims::{Claim, Findings, Judge};
 use crate::history::History;
@@ -9,20 +9,20 @@ use crate::plan::{Fault, Jobs, MOST_MASTERS, Persistence, Plan, Strike, When};
 use crate::time::Time;
 use std::time::Duration;
 
-/// A smaller plan that breaks the same claim, and how many were tried.
+/// A minimized plan that violates the same claim.
 #[derive(Clone, Debug)]
 pub struct Shrunk {
     /// The smallest plan found.
     pub plan: Plan,
     /// Its history.
     pub history: History,
-    /// What that says.
+    /// The verdicts for that history.
     pub findings: Findings,
-    /// How many plans were run on the way.
+    /// The number of plans tried.
     pub tried: usize,
 }
 
-/// Makes the plan smaller while it breaks this claim under these rules.
+/// Minimizes `plan` while it still violates `claim` when simulated by `run`.
 pub fn shrink(plan: &Plan, run: fn(&Plan, &mut History), claim: Claim) -> Shrunk {
     let mut shrinker = Shrinker {
         run,
@@ -35,7 +35,7 @@ pub fn shrink(plan: &Plan, run: fn(&Plan, &mut History), claim: Claim) -> Shrunk
     loop {
         let smaller = candidates(&best).into_iter().find_map(|candidate| {
             let found = shrinker.length(&candidate)?;
-            // A simpler plan may take a little longer, or two that are equal would take turns.
+            // Accept a simpler plan even if its history is somewhat longer.
             (found <= length.saturating_mul(2)).then_some((candidate, found))
         });
         let Some((plan, found)) = smaller else {
@@ -61,7 +61,7 @@ struct Shrinker {
 }
 
 impl Shrinker {
-    /// How long the history is, if it breaks the claim.
+    /// The number of events in the plan's history, if it violates the claim.
     fn length(&mut self, plan: &Plan) -> Option<usize> {
         self.tried += 1;
         let mut history = History::default();
@@ -71,7 +71,7 @@ impl Shrinker {
     }
 }
 
-/// Plans that are simpler in one respect, the greatest steps first; each can be taken only once.
+/// Plans that are simpler in one respect, largest change first. Each change is idempotent.
 fn candidates(plan: &Plan) -> Vec<Plan> {
     let mut all = Vec::new();
     let mut add = |change: &dyn Fn(&mut Plan)| {
@@ -120,7 +120,7 @@ fn one_job(jobs: Jobs) -> Jobs {
     }
 }
 
-/// The same, easier to read: down to the next of 1, 2 or 5 with zeros.
+/// Rounds down to 1, 2 or 5 times a power of ten, for readability.
 fn rounded(span: Duration) -> Duration {
     let mut unit = Duration::from_millis(1);
     let mut best = Duration::ZERO;
@@ -137,7 +137,7 @@ fn rounded(span: Duration) -> Duration {
 
 fn simpler(fault: Fault) -> Fault {
     let when = match fault.when {
-        // Rounded, two masters could forget within the longest TTL: that breaks something by itself.
+        // Rounding could put two restarts within the maximum TTL, which breaks an assumption.
         at if matches!(fault.strike, Strike::Restart(..) | Strike::Failover(..)) => at,
         When::At(time) => When::At(Time::ZERO.plus(rounded(time.since(Time::ZERO)))),
         When::Holds(client, after) => When::Holds(client, rounded(after)),
@@ -168,7 +168,7 @@ fn span_of(strike: &mut Strike) -> Option<&mut Duration> {
     }
 }
 
-/// Takes a client out; the others move up, and faults of its own go with it.
+/// Removes a client and its faults, and renumbers the other clients.
 fn drop_client(plan: &mut Plan, gone: usize) {
     plan.clients.remove(gone);
     let gone = u8::try_from(gone).unwrap_or(u8::MAX);
@@ -220,7 +220,7 @@ mod tests {
     use crate::rules::All;
     use crate::run_into;
 
-    /// Restarts that are well apart stay so: a break that needs two of them at once is another one.
+    /// Moving two restarts closer together could produce a different violation.
     #[test]
     fn masters_that_forget_one_at_a_time_go_on_doing_so() {
         let restart = |at_ms| Fault {

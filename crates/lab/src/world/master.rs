@@ -1,7 +1,7 @@
-//! A modelled master: keys that expire by its own wall clock, and what a crash leaves of them.
+//! A simulated master, with wall-clock key expiry and persistence.
 //!
-//! What its scripts do with counters and markers is the library's own meaning of them
-//! ([`Stored`], [`Order::result_under`]); the rest are the five commands of a lock.
+//! Scripts for counters and markers use the library's own models ([`Stored`],
+//! [`Order::result_under`]). The basic lock commands are modelled here.
 
 use super::message::{Ask, Reply};
 use crate::history::{Deed, TokenId};
@@ -14,7 +14,7 @@ use quorumlock::quorum::{
 };
 use std::time::Duration;
 
-/// What right wall clocks show when a history begins: long after every process was started.
+/// The initial reading of a correct wall clock, larger than any uptime.
 const DAWN: u64 = 1_000_000_000_000_000;
 
 /// What a master stores.
@@ -29,32 +29,31 @@ pub(crate) struct Memory {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Key {
     pub(crate) holder: TokenId,
-    /// In milliseconds of this master's wall clock; never, without a TTL.
+    /// In milliseconds of this master's wall clock; `None` without a TTL.
     expires: Option<u64>,
 }
 
-/// A modelled master.
 #[derive(Clone, Debug)]
 pub(crate) struct Master {
     index: u8,
     pub(crate) clock: Clock,
     pub(crate) memory: Memory,
-    /// How much longer than usual it takes to answer.
+    /// Extra reply latency.
     pub(crate) slow_by: Duration,
     persistence: Persistence,
-    /// What is on disk, and the second of the wall clock up to which it is complete.
+    /// The persisted data, and the wall-clock second up to which it is complete.
     saved: (Memory, u64),
-    /// What it stored before, for a replica that is behind; kept only where one takes over.
+    /// Earlier snapshots for a lagging replica, kept only if the plan has a failover.
     past: Option<Vec<(Time, Memory)>>,
-    /// Which process this is; none runs while it is down.
+    /// The process generation, incremented on each start.
     pub(crate) process: u16,
     pub(crate) is_up: bool,
     started: u64,
     promoted: bool,
     pub(crate) full_until: Time,
-    /// It was sent the script of a comparing delete, and can run it by its hash.
+    /// Whether the compare-and-delete script is cached for EVALSHA.
     has_script: bool,
-    /// Who listens for releases, by client and place.
+    /// The connections that subscribe to releases.
     pub(crate) listeners: Vec<super::message::Line>,
 }
 
@@ -94,7 +93,7 @@ impl Master {
         master
     }
 
-    /// Carries a request out. Says what it answers, and what that was.
+    /// Executes a request. Returns the reply and the effect to record.
     pub(crate) fn handle<R: Rules>(
         &mut self,
         token: TokenId,
@@ -112,9 +111,9 @@ impl Master {
         (reply, deed)
     }
 
-    /// Whether it takes a `SET` or an `INCR`, which a server without memory refuses.
+    /// Whether the request needs a `SET` or `INCR`, which fail with OOM on a full server.
     ///
-    /// A plain `SET` it refuses unseen, whoever has the key; a script's, once the script comes to it.
+    /// A plain `SET` fails even if the key exists. A script fails only once it reaches its write.
     fn has_written(&self, ask: &Ask, before: &Memory) -> bool {
         let Memory {
             counter, marker, ..
@@ -195,7 +194,7 @@ impl Master {
         if compares && !is_same::<R>(key.holder, token) {
             return (Reply::Foreign, Deed::Foreign);
         }
-        // Ours never bring an expiry nearer (R16); a key without one gets one.
+        // quorumlock's extension never shortens an expiry, but sets a missing one.
         let before = key.expires.filter(|_| lengthens);
         key.expires = Some(before.map_or(expires, |before| before.max(expires)));
         (Reply::Done, deed(token, key.holder))
@@ -238,7 +237,7 @@ impl Master {
         Reply::Marker(Box::new(self.reading(now)))
     }
 
-    /// What a look at it would say now; when the client has it is filled in there.
+    /// The result of reading the marker now. The client fills in the time of receipt.
     pub(crate) fn reading(&self, now: Time) -> Reading {
         Reading {
             server: self.facts(now),
@@ -268,11 +267,11 @@ impl Master {
         let text = str::from_utf8(&text).unwrap_or("M");
         match text.parse() {
             Ok(run_id) => run_id,
-            Err(_) => unreachable!("four printable characters are a name"),
+            Err(_) => unreachable!("four printable characters are a valid run ID"),
         }
     }
 
-    /// The process ends.
+    /// Kills the process, keeping only persisted data.
     pub(crate) fn crash(&mut self, now: Time) {
         self.save(now);
         self.is_up = false;
@@ -283,7 +282,7 @@ impl Master {
         };
     }
 
-    /// Another process takes its place, with what was saved.
+    /// Starts a new process.
     pub(crate) fn start(&mut self, now: Time) {
         self.is_up = true;
         self.process += 1;
@@ -293,10 +292,10 @@ impl Master {
         self.listeners.clear();
     }
 
-    /// Its replica, which was so far behind, takes its place.
+    /// Promotes a replica that is `lag` behind.
     pub(crate) fn fail_over(&mut self, lag: Duration, now: Time) {
         let seen = |(at, _): &&(Time, Memory)| now.since(*at) >= lag;
-        // A replica that is behind by more than the history knows what stood before it.
+        // A lag longer than the history gives the initial state.
         let past = self
             .past
             .as_ref()
@@ -315,7 +314,7 @@ impl Master {
         self.memory.key.take_if(is_over);
     }
 
-    /// When the present key expires in true time, if nobody sets the clock.
+    /// The key's expiry in true time, unless the clock is stepped.
     pub(crate) fn expires_at(&self, key: Key) -> Time {
         let Some(expires) = key.expires else {
             return Time::NEVER;
@@ -334,7 +333,7 @@ impl Master {
         self.clock.at(now) / 1_000_000
     }
 
-    /// Writes down what stood before the present second, and what a replica would have seen.
+    /// Takes the snapshots for `appendfsync everysec` and for the replica.
     fn save(&mut self, now: Time) {
         if self.persistence == Persistence::EverySecond {
             let second = self.wall_ms(now) / 1_000;
@@ -350,7 +349,7 @@ impl Master {
     }
 }
 
-/// The terms under which a client of this deployment judges markers.
+/// The admission settings for a client of this deployment.
 pub(crate) fn admission_terms(setting: &Setting, masters: usize, drift: Drift) -> AdmissionTerms {
     AdmissionTerms {
         masters,

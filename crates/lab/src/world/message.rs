@@ -1,38 +1,38 @@
-//! What goes over the modelled network, and everything else that can be due at some time.
+//! The simulator's network messages and scheduled events.
 
 use crate::history::{Kind, TokenId};
 use quorumlock::quorum::{Fence, Order, Raised, Reading};
 use std::time::Duration;
 
-/// What a request is for, so that its answer finds its way.
+/// Routes a reply back to the operation that sent the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Call {
     pub(crate) token: TokenId,
     pub(crate) kind: Kind,
-    /// Which extension of this hold, which release: answers to older ones are late.
+    /// The extension's sequence number, used to ignore stale replies.
     pub(crate) round: u16,
 }
 
-/// What a master is to do.
+/// A command for a master.
 #[derive(Clone, Debug)]
 pub(crate) enum Ask {
-    /// `SET NX`, with `PX` if there is a TTL; `counts` also counts the fencing counter.
+    /// `SET NX`, with `PX` if there is a TTL. `counts` also increments the fencing counter.
     Set {
         ttl: Option<Duration>,
         counts: bool,
     },
-    /// `PEXPIRE`, whoever holds the key.
+    /// `PEXPIRE`, without checking the owner.
     Expire(Duration),
     Extend {
         ttl: Duration,
         compares: bool,
-        /// Never brings the expiry nearer.
+        /// Never shorten the expiry.
         lengthens: bool,
     },
     Delete {
         compares: bool,
     },
-    /// The same by a script that is only named, by its hash.
+    /// A compare-and-delete through EVALSHA.
     DeleteByHash,
     Raise(Fence),
     Spread(Fence),
@@ -41,13 +41,13 @@ pub(crate) enum Ask {
     Listen,
 }
 
-/// What a master answers.
+/// A master's reply.
 #[derive(Clone, Debug)]
 pub(crate) enum Reply {
     Granted(Option<Fence>),
-    /// This one holds it, for so long if nothing happens.
+    /// Denied, with the current owner and its remaining TTL if known.
     Denied(Option<(TokenId, Duration)>),
-    /// Extended, deleted, expired: done.
+    /// An extension, delete or `PEXPIRE` succeeded.
     Done,
     Missing,
     Foreign,
@@ -57,34 +57,34 @@ pub(crate) enum Reply {
     Listening,
     /// Out of memory.
     Full,
-    /// Nothing was done: the server has not got the script.
+    /// The script is not cached, so nothing was executed.
     NoScript,
 }
 
-/// One end of a connection: a client, and a place in its list of masters.
+/// Identifies a connection by its client and an index into that client's master list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Line {
     pub(crate) client: u8,
     pub(crate) place: u8,
-    /// Which connection: a broken one's answers are nobody's.
+    /// The connection's generation. Replies on older generations are dropped.
     pub(crate) epoch: u16,
 }
 
-/// Everything that can be due.
+/// An entry in the event queue.
 #[derive(Debug)]
 pub(crate) enum Due {
     /// A request reaches a master, if the process that it was sent to still runs.
     Request(Line, u16, Call, Ask),
     Answer(Line, Call, Reply),
-    /// A master tells of a release.
+    /// A release notification reaches a client.
     Told(Line, TokenId),
     /// A client notices that its connection is gone.
     Broken(Line),
     /// A client tries to connect again.
     Connect(u8, u8),
-    /// A client looks at its clock.
+    /// A client's timer fires.
     Wake(u8),
-    /// The application writes, after it has looked at its lock.
+    /// The application writes, after its lock check.
     Write(TokenId),
     /// A request reaches the resource.
     Resource {
@@ -99,14 +99,14 @@ pub(crate) enum Due {
         answer: crate::history::Answer,
         charged: bool,
     },
-    /// A fault strikes.
+    /// The fault with this index in the plan starts.
     Strike(u8),
-    /// What it did is over.
+    /// The fault with this index ends.
     Mend(u8),
 }
 
 impl Due {
-    /// Whether it reaches a client also while the application blocks its threads.
+    /// Whether the event is delivered even while the application is blocked.
     pub(crate) fn is_for_watchdog(&self) -> bool {
         match self {
             Self::Answer(_, call, _) => {
@@ -117,7 +117,7 @@ impl Due {
         }
     }
 
-    /// The client that has to be awake for it, if one has.
+    /// The client that must be running to handle the event, if any.
     pub(crate) fn client(&self) -> Option<u8> {
         match self {
             Self::Answer(line, ..) | Self::Told(line, _) | Self::Broken(line) => Some(line.client),

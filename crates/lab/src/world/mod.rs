@@ -1,8 +1,7 @@
-//! The simulation: masters, clients, a network and a resource in virtual time.
+//! A discrete-event simulation of masters, clients, a network and a protected resource.
 //!
-//! One loop takes what is due next, moves true time there, and hands it to whom it concerns. No
-//! thread, no real clock, no order but that of the times and of their making: one plan, one
-//! history, byte for byte.
+//! One loop pops the next event, advances true time and dispatches it. Events are ordered by time
+//! and then by insertion. There are no threads or real clocks, so a run is fully deterministic.
 
 mod client;
 mod master;
@@ -21,17 +20,18 @@ use crate::plan::{Plan, Recipe, Strike};
 use crate::rules::Rules;
 use crate::time::Time;
 
-/// Runs a plan under these rules.
+/// Simulates a plan under the rules `R`.
 ///
 /// # Panics
-/// If the plan is impossible: a TTL that its drift eats, a client without masters.
+/// If the plan is invalid, for example if a TTL does not exceed its drift allowance or a client has
+/// no masters.
 pub fn run<R: Rules>(plan: &Plan) -> History {
     let mut history = History::default();
     run_into::<R>(plan, &mut history);
     history
 }
 
-/// The same, into a history whose memory is used again.
+/// Like [`run`], but reuses the allocation of `history`.
 ///
 /// # Panics
 /// As [`run`].
@@ -40,12 +40,12 @@ pub fn run_into<R: Rules>(plan: &Plan, history: &mut History) {
     events.clear();
     let mut world = World::<R>::new(plan, events);
     world.go();
-    // What was due after that never came.
+    // Events past the time limit were not executed.
     history.ended = world.out.now.min(plan.setting.ends);
     history.events = world.out.events;
 }
 
-/// A history with more events goes round in circles: it is ended, and made no progress.
+/// A run with more events is considered livelocked and is stopped.
 const MOST_EVENTS: usize = 20_000;
 
 struct World<'p, R: Rules> {
@@ -54,9 +54,9 @@ struct World<'p, R: Rules> {
     masters: Vec<Master>,
     clients: Vec<Client<R>>,
     resource: Resource,
-    /// Faults that wait for an event, by their place.
+    /// The indices of the faults whose trigger event has not occurred yet.
     expected: Vec<u8>,
-    /// Events up to here were looked at by them.
+    /// The number of events already checked against those triggers.
     looked_at: usize,
 }
 
@@ -87,7 +87,7 @@ impl<'p, R: Rules> World<'p, R> {
         world
     }
 
-    /// A client is woken for the first time; one whose process starts later connects first.
+    /// Schedules a client's first timer and, if it starts late, its connections.
     fn begin(&mut self, me: u8) {
         self.out.at(Time::ZERO, Due::Wake(me));
         let plan = &self.plan.clients[usize::from(me)];
@@ -111,7 +111,8 @@ impl<'p, R: Rules> World<'p, R> {
         }
     }
 
-    /// What reaches a process that stands still is seen when it goes on; what is stuck, later.
+    /// Returns the event if it can be handled now. Reschedules it for a paused client or a stalled
+    /// connection, and drops it for a dead client.
     fn postpone(&mut self, due: Due) -> Option<Due> {
         if let Due::Request(line, ..) = &due
             && let Some(until) = self.out.stuck_until(*line)
@@ -192,7 +193,7 @@ impl<'p, R: Rules> World<'p, R> {
         }
     }
 
-    /// A master carries out a request, if the process that it was sent to still runs.
+    /// Executes a request, unless the master has crashed since it was sent.
     fn serve(&mut self, line: Line, process: u16, call: Call, ask: &Ask) {
         let index = self.plan.clients[usize::from(line.client)]
             .list
@@ -258,7 +259,7 @@ impl<'p, R: Rules> World<'p, R> {
     }
 }
 
-/// What a client learns from an answer.
+/// The result of a request as the client sees it.
 fn deed(reply: &message::Reply) -> Deed {
     use message::Reply;
     match reply {

@@ -1,7 +1,7 @@
-//! What all participants share: true time, what is due when, the network, and the history.
+//! The environment that all participants share: true time, event queue, network and history.
 //!
-//! A connection keeps the order of its messages in each direction, as TCP does; what is cut off
-//! arrives when the cut is over.
+//! As in TCP, each direction of a connection preserves order, and blocked messages arrive once the
+//! fault ends.
 
 use super::message::{Ask, Call, Due, Line, Reply};
 use crate::draws::Draws;
@@ -13,28 +13,29 @@ use std::time::Duration;
 /// One connection between a client and a master.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Link {
-    /// Whether the client believes that it stands.
+    /// Whether the client considers the connection open.
     pub(crate) is_up: bool,
     pub(crate) epoch: u16,
-    /// The master process that it was made to.
+    /// The generation of the master process at the other end.
     pub(crate) process: u16,
-    /// No request, and no answer, arrives before these: their order, and cuts.
+    /// The earliest arrival time in each direction, which enforces order and network faults.
     requests_from: Time,
     answers_from: Time,
-    /// What is under way on this connection, by its epoch, is stuck until then.
+    /// In-flight requests of this epoch are held until this time.
     stranded: (u16, Time),
 }
 
-/// True time, what is due, the network, and the history.
+/// True time, the event queue, the network and the history.
 pub(crate) struct Outside {
     pub(crate) now: Time,
     pub(crate) draws: Draws,
     pub(crate) events: Vec<Event>,
-    /// What is due, the latest first: nearly everything that is new comes soon, and so near the end.
+    /// The event queue, latest first. Most new events are due soon and so are inserted near the
+    /// end.
     due: Vec<(Time, Due)>,
     least_delay: Duration,
     most_delay: Duration,
-    /// How many delays there are, a microsecond apart.
+    /// The number of possible delays, in steps of a microsecond.
     delays: u64,
     links: Vec<Link>,
     /// How much longer each client's next write to the resource takes.
@@ -81,13 +82,13 @@ impl Outside {
 
     pub(crate) fn at(&mut self, at: Time, due: Due) {
         let at = at.max(self.now);
-        // Behind what is due later; what is due at the same time was there first.
+        // Events with equal times are popped in insertion order.
         let later = self.due.iter().rposition(|(other, _)| *other > at);
         self.due
             .insert(later.map_or(0, |place| place + 1), (at, due));
     }
 
-    /// The next thing that is due; moves true time there.
+    /// Pops the next event and advances true time to it.
     pub(crate) fn next(&mut self) -> Option<Due> {
         let (at, due) = self.due.pop()?;
         self.now = at;
@@ -120,7 +121,7 @@ impl Outside {
         true
     }
 
-    /// A master has carried a request out; its answer takes so much longer than others' do.
+    /// Records a request's execution and schedules its reply, with `slow_by` extra latency.
     pub(crate) fn answer(
         &mut self,
         line: Line,
@@ -146,7 +147,7 @@ impl Outside {
         link.answers_from
     }
 
-    /// Holds up what is sent one way, or both, until then.
+    /// Blocks requests, replies or both until `until`.
     pub(crate) fn cut(&mut self, client: u8, place: usize, ways: (bool, bool), until: Time) {
         let link = self.link(client, place);
         if ways.0 {
@@ -157,14 +158,14 @@ impl Outside {
         }
     }
 
-    /// The connection is gone; the client notices after a delay, and what was sent may arrive.
+    /// Breaks a connection. The client notices after a delay; in-flight messages may still arrive.
     pub(crate) fn sever(&mut self, client: u8, place: usize) {
         let at = self.now.plus(self.delay());
         let at = at.max(self.link(client, place).answers_from);
         self.break_off(client, place, at);
     }
 
-    /// The same, but requests that were sent through it arrive only after that, and answers never.
+    /// Breaks a connection, holding in-flight requests until `until` and losing their replies.
     pub(crate) fn strand(&mut self, client: u8, place: usize, until: Time) {
         let at = self.now.plus(self.delay());
         let link = self.link(client, place);
@@ -172,7 +173,7 @@ impl Outside {
         self.break_off(client, place, at);
     }
 
-    /// The client notices then that its connection is gone.
+    /// Schedules the client's detection of a disconnect.
     fn break_off(&mut self, client: u8, place: usize, at: Time) {
         let link = self.link(client, place);
         if link.is_up {
@@ -181,19 +182,19 @@ impl Outside {
         }
     }
 
-    /// Whether what comes through this connection is still heard.
+    /// Whether this is still the client's open connection.
     pub(crate) fn is_heard(&mut self, line: Line) -> bool {
         let link = self.link(line.client, line.place.into());
         link.is_up && link.epoch == line.epoch
     }
 
-    /// Until when a request of this connection is stuck, if it is.
+    /// The time until which this connection's requests are held, if they are.
     pub(crate) fn stuck_until(&mut self, line: Line) -> Option<Time> {
         let (epoch, until) = self.link(line.client, line.place.into()).stranded;
         (epoch == line.epoch && self.now < until).then_some(until)
     }
 
-    /// A connection to this process of a master stands.
+    /// Opens a connection to the given generation of a master.
     pub(crate) fn connect(&mut self, client: u8, place: usize, process: u16) {
         let link = self.link(client, place);
         link.is_up = true;
@@ -201,7 +202,7 @@ impl Outside {
         link.process = process;
     }
 
-    /// Whether a message would get through at once, and its answer within this time.
+    /// Whether neither direction is blocked for longer than the normal latency.
     pub(crate) fn is_reachable(&mut self, client: u8, place: usize, slow_by: Duration) -> bool {
         let soon = self.now.plus(self.most_delay + slow_by);
         let link = self.link(client, place);

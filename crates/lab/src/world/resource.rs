@@ -1,16 +1,15 @@
-//! The protected resource: an account that is charged, with the barriers it was given.
+//! The protected resource: an account with configurable checks on its writers.
 
 use crate::history::{Answer, TokenId};
 use crate::plan::Barrier;
 use quorumlock::quorum::{Fence, check_fence};
 
-/// The protected resource.
 #[derive(Debug)]
 pub(crate) struct Resource {
     barrier: Barrier,
-    /// The newest holder that was let in.
+    /// The newest holder that was accepted.
     seen: Option<(Fence, TokenId)>,
-    /// The token that the last one who looked has left.
+    /// The owner token of the last reader.
     left: Option<TokenId>,
     done: Vec<u8>,
 }
@@ -25,13 +24,13 @@ impl Resource {
         }
     }
 
-    /// Begins anew with other jobs; whom it has let in, it still knows.
+    /// Clears the completed jobs, but keeps the fencing state.
     #[cfg(feature = "real")]
     pub(crate) fn forget_jobs(&mut self) {
         self.done.clear();
     }
 
-    /// Somebody looks whether a job is done, or does it.
+    /// Handles a read of a job's status or, if `charges` is set, its write.
     pub(crate) fn handle(
         &mut self,
         token: TokenId,
@@ -63,7 +62,7 @@ impl Resource {
     }
 
     fn lets_in(&mut self, token: TokenId, fence: Option<Fence>) -> bool {
-        // Who shows no number is no newer than anybody.
+        // A missing fencing token counts as the lowest one.
         let number = fence.unwrap_or(Fence::FIRST);
         let seen = self.seen.as_ref().map(|(number, token)| (*number, token));
         let passes = check_fence(seen, (number, &token)).is_ok();

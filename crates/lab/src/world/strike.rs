@@ -1,4 +1,4 @@
-//! Faults: when they strike, and what they do to whom.
+//! Fault triggers and fault injection in the simulator.
 
 use super::World;
 use super::message::Due;
@@ -9,7 +9,7 @@ use crate::time::Time;
 use std::time::Duration;
 
 impl<R: Rules> World<'_, R> {
-    /// Faults with a time of their own are due then; the others wait for their event.
+    /// Schedules timed faults and registers event-triggered ones.
     pub(super) fn expect_faults(&mut self) {
         for (place, fault) in self.plan.faults.iter().enumerate() {
             let place = u8::try_from(place).unwrap_or(u8::MAX);
@@ -25,7 +25,7 @@ impl<R: Rules> World<'_, R> {
         }
     }
 
-    /// Lets faults that wait for an event see what has happened since.
+    /// Schedules the faults that new events have triggered.
     pub(super) fn notice_events(&mut self) {
         if self.expected.is_empty() {
             return;
@@ -40,7 +40,7 @@ impl<R: Rules> World<'_, R> {
         }
     }
 
-    /// The first of the faults that wait for this event, and how long after it that strikes.
+    /// The first pending fault that `event` triggers, with its delay.
     fn awaited(&self, event: &Event) -> Option<(usize, Duration)> {
         let mut expected = self.expected.iter().enumerate();
         expected.find_map(|(waits, fault)| {
@@ -49,7 +49,7 @@ impl<R: Rules> World<'_, R> {
         })
     }
 
-    /// How long after this event the fault strikes, if it is the one that it waits for.
+    /// The fault's delay if `event` matches its trigger.
     fn after(&self, when: When, event: &Event) -> Option<Duration> {
         match (when, event.what) {
             (When::Holds(client, after), What::Holds { token, .. }) if token.client == client => {
@@ -154,7 +154,7 @@ impl<R: Rules> World<'_, R> {
         }
     }
 
-    /// What a fault did ends by itself, but for a master that has to be started again.
+    /// Ends a fault. Only a restart needs action; other faults expire by themselves.
     pub(super) fn mend(&mut self, fault: u8) {
         self.out.record(What::Mended(fault));
         if let Strike::Restart(master, _) = self.plan.faults[usize::from(fault)].strike {
@@ -169,13 +169,13 @@ impl<R: Rules> World<'_, R> {
         }
     }
 
-    /// Whether a client is extended also while its application blocks all threads of its own.
+    /// Whether the client's watchdog runs independently of the application's threads.
     fn has_watchdog_apart(&self, client: u8) -> bool {
         let recipe = self.plan.clients[usize::from(client)].recipe;
         R::WATCHDOG_APART && recipe == Recipe::Quorumlock
     }
 
-    /// Where this master stands in the client's list.
+    /// The indices of a master in the client's list.
     fn places(&self, client: u8, master: u8) -> impl Iterator<Item = usize> + use<R> {
         let list = self.plan.clients[usize::from(client)].list;
         list.places(master)

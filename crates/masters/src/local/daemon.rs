@@ -1,4 +1,4 @@
-//! Starts, recognises and ends the server processes of one folder.
+//! Starts, identifies and stops the server processes of one state directory.
 
 use std::ffi::OsString;
 use std::fs;
@@ -22,10 +22,10 @@ const UP: Duration = Duration::from_secs(20);
 const DOWN: Duration = Duration::from_secs(3);
 const ASK: Duration = Duration::from_millis(500);
 
-/// Redis that is older lacks commands that locks are made of; every Valkey has them.
+/// Older Redis versions lack commands that locks need. Every Valkey version has them.
 const OLDEST: (u32, u32) = (6, 2);
 
-/// Refuses a program whose servers would get no vote. One that does not tell its version is tried.
+/// Rejects a server binary that is too old. An unknown version is accepted.
 pub(super) fn refuse_old(program: &Path) -> Result<(), LocalError> {
     let said = Command::new(program)
         .arg("--version")
@@ -45,7 +45,7 @@ pub(super) fn refuse_old(program: &Path) -> Result<(), LocalError> {
     }
 }
 
-/// Starts all, recording each before and after; on an error all are ended again, and the record removed.
+/// Starts `count` servers, saving the state before and after each. Rolls back on error.
 pub(super) fn start(dir: &Path, program: PathBuf, count: usize) -> Result<State, LocalError> {
     let mut state = State::new(program);
     state.write(dir)?;
@@ -93,7 +93,7 @@ fn start_one(dir: &Path, state: &mut State) -> Result<(), LocalError> {
     Ok(())
 }
 
-/// Starts those on these ports again, each in its own folder; on an error the others run on.
+/// Restarts the servers on `ports`. An error leaves the others running.
 pub(super) fn revive(dir: &Path, state: &mut State, ports: &[u16]) -> Result<(), LocalError> {
     for index in 0..state.masters.len() {
         let record = &mut state.masters[index];
@@ -104,7 +104,7 @@ pub(super) fn revive(dir: &Path, state: &mut State, ports: &[u16]) -> Result<(),
         record.process = None;
         state.write(dir)?;
         fs::create_dir_all(&home).map_err(LocalError::io(&home))?;
-        // What the log says of an earlier start is of no use here.
+        // Truncate the log, so that old errors are not attributed to this start.
         let log = home.join("log");
         fs::write(&log, "").map_err(LocalError::io(&log))?;
         let process = launch(&state.program, port, &home)?.map_err(|log| LocalError::NotReady {
@@ -117,7 +117,7 @@ pub(super) fn revive(dir: &Path, state: &mut State, ports: &[u16]) -> Result<(),
     Ok(())
 }
 
-/// Starts one in a session of its own; its log if it does not come up.
+/// Starts one server as a daemon. The inner error is its log.
 fn launch(program: &Path, port: u16, home: &Path) -> Result<Result<Identity, String>, LocalError> {
     let log = home.join("log");
     let mut args: Vec<OsString> = [
@@ -151,7 +151,7 @@ fn launch(program: &Path, port: u16, home: &Path) -> Result<Result<Identity, Str
     let text = || fs::read_to_string(&log).unwrap_or_default();
     if !began.success() {
         return Ok(Err(format!(
-            "{} ended with {began}\n{}",
+            "{} failed with {began}\n{}",
             program.display(),
             text()
         )));
@@ -163,7 +163,7 @@ fn launch(program: &Path, port: u16, home: &Path) -> Result<Result<Identity, Str
     Ok(up.flatten().ok_or_else(text))
 }
 
-/// The server on this port, if it says that it lives in this folder.
+/// Identifies the server on `port`, provided that its working directory is `home`.
 fn recognise(port: u16, home: &Path) -> Option<Identity> {
     let mut wire = Wire::connect(address(port), ASK).ok()?;
     let Reply::Array(dir) = wire.call(&["CONFIG", "GET", "dir"]).ok()? else {
@@ -182,7 +182,7 @@ fn recognise(port: u16, home: &Path) -> Option<Identity> {
     })
 }
 
-/// Every master of the record, as it is now.
+/// The current status of every recorded master.
 pub(super) fn look(dir: &Path, state: &State) -> Vec<LocalMaster> {
     state
         .masters
@@ -210,7 +210,7 @@ fn look_at(dir: &Path, state: &State, record: &Record) -> LocalMaster {
     }
 }
 
-/// Ends every process of the record that is still the one that was started.
+/// Stops every recorded process whose PID has not been reused.
 pub(super) fn end(dir: &Path, state: &State) -> Result<(), LocalError> {
     let found = state.masters.iter().filter_map(|record| {
         record
@@ -237,7 +237,7 @@ fn signal(process: &Identity, signal: Signal) {
     if let Some(pid) = i32::try_from(process.pid).ok().and_then(Pid::from_raw)
         && lives(process)
     {
-        // It fails only for a process that has just ended, which is what was wanted.
+        // This fails only if the process has already exited.
         let _ended_meanwhile = kill_process(pid, signal);
     }
 }
@@ -250,7 +250,7 @@ fn address(port: u16) -> SocketAddr {
     SocketAddr::from((Ipv4Addr::LOCALHOST, port))
 }
 
-/// When a living process started: the boot and the tick (`/proc/PID/stat`, field 22), or else what ps says.
+/// A live process's start time: boot ID and field 22 of `/proc/PID/stat`, or else from `ps`.
 fn start_time(pid: u32) -> Option<String> {
     if !cfg!(target_os = "linux") {
         let said = Command::new("ps")
@@ -262,7 +262,7 @@ fn start_time(pid: u32) -> Option<String> {
             .filter(|text| !text.is_empty());
     }
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // The second field is the name in parentheses, which may itself contain both; the third is the state.
+    // Field 2 is the name in parentheses, which can contain parentheses. Field 3 is the state.
     let mut fields = stat.get(stat.rfind(')')? + 1..)?.split_whitespace();
     if ["Z", "X"].contains(&fields.next()?) {
         return None;

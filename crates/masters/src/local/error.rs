@@ -1,64 +1,64 @@
-//! Why local masters could not be started, stopped or looked at.
+//! The error type for local masters.
 
 use std::fmt;
 use std::io;
 use std::path::PathBuf;
 
-/// What went wrong with local masters.
+/// An error from starting, stopping or inspecting local masters.
 #[derive(Debug)]
 pub enum LocalError {
     /// No server program is installed.
     NoProgram,
-    /// The server program is one that no lock can be kept on.
+    /// The server is older than Redis 6.2.
     TooOld {
         /// The program.
         program: PathBuf,
-        /// What it says of itself.
+        /// The version that it reports.
         version: String,
     },
     /// The count is out of range.
     BadCount {
-        /// What was asked for.
+        /// The requested count.
         count: usize,
-        /// The most that is started.
+        /// The maximum count.
         most: usize,
     },
-    /// The folder went away again and again while it was being locked.
+    /// The directory was repeatedly removed while it was being locked.
     Missing(PathBuf),
-    /// The folder belongs to another user.
+    /// The directory belongs to another user.
     ForeignFolder(PathBuf),
-    /// The path is a symbolic link or no folder.
+    /// The path is a symbolic link or not a directory.
     NoFolder(PathBuf),
-    /// The folder could be written by others, so what it holds cannot be trusted.
+    /// The directory is writable by other users, so its contents cannot be trusted.
     NotPrivate(PathBuf),
-    /// The folder holds other things.
+    /// The directory contains unrelated files.
     InUse(PathBuf),
-    /// The lock was not free within the time.
+    /// Timed out waiting for the directory's lock.
     Busy(PathBuf),
-    /// The state file is not one of ours.
+    /// The state file is invalid.
     BadState {
         /// The file.
         file: PathBuf,
         /// What is wrong with it.
         why: String,
     },
-    /// A server did not come up.
+    /// A server failed to start.
     NotReady {
         /// Its port.
         port: u16,
         /// The end of its log.
         log: String,
     },
-    /// A process did not end.
+    /// A process did not exit after SIGKILL.
     Stubborn {
-        /// Its number.
+        /// The process ID.
         pid: u32,
     },
     /// A file operation failed.
     Io {
-        /// On what.
+        /// The affected path.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         error: io::Error,
     },
 }
@@ -84,16 +84,16 @@ impl fmt::Display for LocalError {
                 "{} is Redis {version}, which is too old for locks; install Redis 6.2 or newer, or any Valkey",
                 program.display()
             ),
-            Self::BadCount { count, most } => write!(f, "cannot start {count} masters: between 1 and {most}"),
-            Self::Missing(path) => write!(f, "the folder {} keeps going away", path.display()),
-            Self::ForeignFolder(path) => write!(f, "the folder {} belongs to another user; name another with --dir", path.display()),
-            Self::NoFolder(path) => write!(f, "{} is a symbolic link or no folder; name another with --dir", path.display()),
-            Self::NotPrivate(path) => write!(f, "others may write to {}; name another folder with --dir", path.display()),
-            Self::InUse(path) => write!(f, "the folder {} holds other things; name a new or empty one with --dir", path.display()),
-            Self::Busy(path) => write!(f, "another start or stop is at work in {}", path.display()),
-            Self::BadState { file, why } => write!(f, "{} is no list of masters: {why}", file.display()),
-            Self::NotReady { port, log } => write!(f, "the server on port {port} did not come up; its log ends with:\n{log}"),
-            Self::Stubborn { pid } => write!(f, "the process {pid} did not end, not even when killed"),
+            Self::BadCount { count, most } => write!(f, "cannot start {count} masters: the count must be between 1 and {most}"),
+            Self::Missing(path) => write!(f, "cannot lock the directory {}: another process keeps removing it", path.display()),
+            Self::ForeignFolder(path) => write!(f, "the directory {} belongs to another user (hint: choose another with --dir)", path.display()),
+            Self::NoFolder(path) => write!(f, "{} is a symbolic link or not a directory (hint: choose another with --dir)", path.display()),
+            Self::NotPrivate(path) => write!(f, "the directory {} is writable by other users (hint: choose another with --dir)", path.display()),
+            Self::InUse(path) => write!(f, "the directory {} contains unrelated files (hint: choose a new or empty one with --dir)", path.display()),
+            Self::Busy(path) => write!(f, "timed out waiting for another `masters start` or `masters stop` in {}", path.display()),
+            Self::BadState { file, why } => write!(f, "invalid state file {}: {why}", file.display()),
+            Self::NotReady { port, log } => write!(f, "the server on port {port} failed to start; its log ends with:\n{log}"),
+            Self::Stubborn { pid } => write!(f, "process {pid} did not exit after SIGKILL"),
             Self::Io { path, error } => write!(f, "{}: {error}", path.display()),
         }
     }

@@ -1,7 +1,7 @@
-//! The private folder of one user's local masters, and its lock.
+//! The private state directory of a user's local masters, and its lock.
 //!
-//! The lock is on the folder itself, so there is no lock file to leave behind; since a stop removes the folder, whoever
-//! has waited for the lock looks whether the path still means the folder that it locked.
+//! The directory itself is locked with `flock`, so no lock file is left behind. A stop removes the
+//! directory, so after acquiring the lock we check that the path still names the same inode.
 
 use std::env;
 use std::fs::{self, DirBuilder, File, Metadata, Permissions};
@@ -18,10 +18,10 @@ use super::state::STATE;
 use crate::clock::poll;
 
 const NAME: &str = "quorumlock-masters";
-/// Longer than a start of many servers on a loaded machine.
+/// The lock timeout, longer than starting many servers on a loaded host.
 const LOCK: Duration = Duration::from_secs(60);
 
-/// The folder used when none is named: in `XDG_RUNTIME_DIR`, or else in the temporary directory.
+/// The default state directory, under `XDG_RUNTIME_DIR` or else the temporary directory.
 #[must_use]
 pub fn default_dir() -> PathBuf {
     let run_time = env::var_os("XDG_RUNTIME_DIR")
@@ -33,7 +33,7 @@ pub fn default_dir() -> PathBuf {
     )
 }
 
-/// The locked folder; the lock ends with it.
+/// A locked directory, unlocked on drop.
 #[derive(Debug)]
 pub(super) struct Folder {
     path: PathBuf,
@@ -41,7 +41,7 @@ pub(super) struct Folder {
 }
 
 impl Folder {
-    /// Locks the folder, and makes it first if asked to; none if it is not there.
+    /// Locks the directory, creating it first if `make` is set. Returns `None` if it is missing.
     pub(super) fn lock(path: &Path, make: bool) -> Result<Option<Self>, LocalError> {
         for _ in 0..100 {
             if make {
@@ -79,13 +79,13 @@ impl Folder {
         &self.path
     }
 
-    /// Removes it if it is empty by now; what is not ours keeps it.
+    /// Removes the directory unless unrelated files remain in it.
     pub(super) fn remove(self) {
         drop(fs::remove_dir(&self.path));
     }
 }
 
-/// Whether the folder is there; an error if it is not for us to use.
+/// Whether the directory exists. Fails if the path is not a directory of the current user.
 pub(super) fn is_ours(path: &Path) -> Result<bool, LocalError> {
     let found = match fs::symlink_metadata(path) {
         Ok(found) => found,
@@ -117,7 +117,7 @@ fn create(path: &Path) -> Result<(), LocalError> {
     }
 }
 
-/// Refuses a folder with other things in it, and closes one of ours to others.
+/// Restricts the directory to its owner. Fails if it has unrelated or untrusted contents.
 fn make_private(path: &Path) -> Result<(), LocalError> {
     let empty = fs::read_dir(path)
         .map_err(LocalError::io(path))?

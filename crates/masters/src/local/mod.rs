@@ -1,13 +1,14 @@
-//! Throwaway masters that outlive the process that started them: the backend of `quorumlock masters`.
+//! Throwaway masters that outlive their parent: the backend of `quorumlock masters`.
 //!
-//! Real server processes on loopback, without persistence, one set a folder. Nothing here is for production, and
-//! nothing watches them: a server that died is started again by the next start, not before.
+//! They are real servers on loopback, without persistence, one set per state directory. They are
+//! not for production and are not supervised: a dead server is restarted only by the next start.
 //!
-//! Invariants
-//! 1. A signal goes only to a process that was started from this folder: its number and its start time, or the folder
-//!    that it names itself, must match what was recorded.
-//! 2. The folder is private to its user; one that is not, or that holds other things, is refused untouched.
-//! 3. Whoever starts or stops holds the folder's lock; a server is recorded before it is started.
+//! Invariants:
+//! 1. Only processes started from this directory are signalled. Their PID and start time, or the
+//!    working directory that they report, must match the state file.
+//! 2. The directory is private to its user. One that is not, or that contains unrelated files, is
+//!    rejected unchanged.
+//! 3. Starting and stopping hold the directory's lock, and a server is recorded before it starts.
 
 mod daemon;
 mod error;
@@ -24,48 +25,48 @@ pub use self::folder::default_dir;
 use self::state::State;
 use crate::program::Flavour;
 
-/// More would be a mistake of typing; each is a process.
+/// Each master is a process, so a larger count is probably a typo.
 const COUNT_MAX: usize = 99;
 
-/// One recorded master, as it is now.
+/// The current status of a local master.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct LocalMaster {
     /// Its port on 127.0.0.1.
     pub port: u16,
-    /// Its process number.
+    /// The process ID.
     pub pid: u32,
     /// `redis://127.0.0.1:PORT`.
     pub url: String,
     /// The server program it runs.
     pub program: PathBuf,
-    /// Whether the very process that was started lives.
+    /// Whether the process that was started is still running.
     pub alive: bool,
     /// Whether it answered a PING just now.
     pub answering: bool,
 }
 
-/// What a start has found or made.
+/// The result of [`start`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Started {
-    /// False if masters were running already; these are then reported, whatever count was asked for.
+    /// `false` if masters were already running, in which case the requested count was ignored.
     pub fresh: bool,
-    /// The ports of masters that had died while others ran, and were started again: empty, on those ports.
+    /// The ports of dead masters that were restarted, with no data.
     pub revived: Vec<u16>,
-    /// The folder.
+    /// The state directory.
     pub dir: PathBuf,
     /// Every recorded master.
     pub masters: Vec<LocalMaster>,
 }
 
-/// Starts this many masters, or says which run already, and starts those of them again that died.
+/// Starts `count` masters. If some are already running, only restarts the dead ones.
 ///
 /// # Errors
 /// * neither `redis-server` nor `valkey-server` is on `PATH`, or it is older than Redis 6.2;
 /// * the count is zero or above 99;
-/// * the folder is somebody else's, a symbolic link, not private or in use for other things;
+/// * the directory is another user's, a symbolic link, not private, or has unrelated files;
 /// * another start or stop takes longer than a minute;
-/// * a server does not come up: those started with it are ended again;
-/// * a file operation failed.
+/// * a server fails to start, in which case the other new servers are stopped;
+/// * a file operation fails.
 pub fn start(count: usize, dir: Option<&Path>) -> Result<Started, LocalError> {
     start_program(Flavour::Redis.available(), count, dir)
 }
@@ -118,12 +119,12 @@ fn start_program(
     }
 }
 
-/// Ends the recorded masters and removes the folder; gives those that were alive.
+/// Stops the recorded masters, removes the directory, and returns those that were running.
 ///
 /// # Errors
-/// * the folder is somebody else's, a symbolic link or in use for other things;
+/// * the directory is another user's, a symbolic link, or has unrelated files;
 /// * another start or stop takes longer than a minute;
-/// * a process did not end, or a file operation failed.
+/// * a process does not exit, or a file operation fails.
 pub fn stop(dir: Option<&Path>) -> Result<Vec<LocalMaster>, LocalError> {
     let Some(folder) = Folder::lock(&chosen(dir), false)? else {
         return Ok(Vec::new());
@@ -139,10 +140,10 @@ pub fn stop(dir: Option<&Path>) -> Result<Vec<LocalMaster>, LocalError> {
     Ok(masters)
 }
 
-/// Every recorded master, as it is now; none if nothing was started.
+/// The current status of every recorded master; empty if none was started.
 ///
 /// # Errors
-/// * the folder is somebody else's or a symbolic link;
+/// * the directory is another user's or a symbolic link;
 /// * its state file cannot be read.
 pub fn status(dir: Option<&Path>) -> Result<Vec<LocalMaster>, LocalError> {
     let path = chosen(dir);

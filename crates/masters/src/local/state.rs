@@ -1,4 +1,4 @@
-//! The record of what was started: one JSON file, replaced whole.
+//! The JSON state file, which is replaced atomically.
 
 use std::fs;
 use std::io;
@@ -9,24 +9,22 @@ use serde::{Deserialize, Serialize};
 use super::error::LocalError;
 use super::folder::owned;
 
-/// The name of the record in its folder.
 pub(super) const STATE: &str = "masters.json";
 const STATE_NEW: &str = "masters.json.new";
 const VERSION: u32 = 1;
 
-/// One master as it was started.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Record {
     pub(super) port: u16,
-    /// None while it is being started: it is then known by the folder that it names.
+    /// `None` during start-up, when the server is identified by its working directory.
     pub(super) process: Option<Identity>,
 }
 
-/// A process that cannot be mistaken for a later one with the same number.
+/// Identifies a process even if its PID is later reused.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Identity {
     pub(super) pid: u32,
-    /// When it started, in the system's own notation.
+    /// The start time, in a platform-specific format.
     pub(super) started: String,
 }
 
@@ -56,7 +54,9 @@ impl State {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(LocalError::io(file)(error)),
             Ok(found) if !found.is_file() || !owned(&found) => {
-                return Err(bad("not a file of this user".to_owned()));
+                return Err(bad(
+                    "not a regular file owned by the current user".to_owned()
+                ));
             }
             Ok(_) => {}
         }
@@ -65,7 +65,7 @@ impl State {
         if state.version == VERSION {
             Ok(Some(state))
         } else {
-            Err(bad(format!("version {}", state.version)))
+            Err(bad(format!("unsupported version {}", state.version)))
         }
     }
 
@@ -77,7 +77,7 @@ impl State {
         fs::rename(&new, dir.join(STATE)).map_err(LocalError::io(&new))
     }
 
-    /// Removes the record and the folder of each master.
+    /// Removes the state file and each master's directory.
     pub(super) fn remove(&self, dir: &Path) -> Result<(), LocalError> {
         for record in &self.masters {
             let home = record.home(dir);
@@ -93,7 +93,7 @@ impl State {
 }
 
 impl Record {
-    /// The folder of this master alone.
+    /// This master's working directory.
     pub(super) fn home(&self, dir: &Path) -> PathBuf {
         dir.join(format!("master-{}", self.port))
     }

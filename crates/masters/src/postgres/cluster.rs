@@ -1,6 +1,6 @@
-//! Finds PostgreSQL's programs, and makes the data that a server begins with.
+//! Finds the PostgreSQL binaries and creates data directories.
 //!
-//! `initdb` takes seconds. So its result is kept in `target/servers`, for each version and user, and copied from there.
+//! `initdb` takes seconds, so its output is cached in `target/servers` per version and user.
 
 use std::env;
 use std::fs::{self, File};
@@ -21,17 +21,17 @@ const INITDB: [&str; 8] = [
     "--locale=C",
     "--no-sync",
     "--no-instructions",
-    // Files of one megabyte: a new server is copied sooner.
+    // Small WAL segments make the cached cluster quicker to copy.
     "--wal-segsize=1",
     "--pgdata",
 ];
 
-/// The folder of one version's programs.
+/// The directory of one version's programs.
 #[derive(Debug, Clone)]
 pub(crate) struct Programs(PathBuf);
 
 impl Programs {
-    /// `QUORUMLOCK_POSTGRES`, else the newest of Debian's versions, else what `PATH` has.
+    /// Tries `QUORUMLOCK_POSTGRES` if set, otherwise Debian's newest version and then `PATH`.
     pub(crate) fn find() -> Result<Self, StartError> {
         let named = env::var_os("QUORUMLOCK_POSTGRES").map(PathBuf::from);
         let on_path = env::var_os("PATH")
@@ -71,7 +71,7 @@ impl Programs {
     }
 }
 
-/// Newest first.
+/// Debian's binary directories, newest version first.
 fn debian() -> Vec<PathBuf> {
     let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten();
     let mut versions: Vec<_> = versions
@@ -85,7 +85,7 @@ fn debian() -> Vec<PathBuf> {
     versions.into_iter().rev().map(|(_, path)| path).collect()
 }
 
-/// Whom the server runs as; it refuses to run as root.
+/// The user that runs the server, which refuses to run as root.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct User {
     uid: u32,
@@ -94,7 +94,7 @@ pub(crate) struct User {
 }
 
 impl User {
-    /// Ourselves; as root, `postgres`, or else `nobody`.
+    /// The current user or, for root, `postgres` or else `nobody`.
     pub(crate) fn find() -> io::Result<Self> {
         let uid = rustix::process::geteuid();
         if !uid.is_root() {
@@ -113,7 +113,7 @@ impl User {
             })
     }
 
-    /// Has the command run as this user, in a folder that it may enter.
+    /// Configures the command to run as this user, in a directory that the user can access.
     pub(crate) fn run(self, command: &mut Command, folder: &Path) {
         command.current_dir(folder);
         if self.is_other {
@@ -146,7 +146,7 @@ pub(crate) fn make(programs: &Programs, user: User, folder: &Path) -> Result<(),
         return initdb(programs, user, folder);
     };
     let kept = store.join(format!("postgres-{}-{}", programs.version()?, user.uid));
-    // One at a time: several test programs begin at once, and one of them makes it for all.
+    // Test binaries start concurrently, and only one should fill the cache.
     let guard = File::create(store.join("postgres.lock"))?;
     rustix::fs::flock(&guard, FlockOperation::LockExclusive).map_err(io::Error::from)?;
     if !kept.join("PG_VERSION").is_file() {
@@ -161,7 +161,7 @@ pub(crate) fn make(programs: &Programs, user: User, folder: &Path) -> Result<(),
     copy(&kept, &data)
 }
 
-/// `target/servers` above this package, if there is a `target` of ours to keep things in.
+/// The cache directory `target/servers`, if an ancestor has a `target` owned by this user.
 fn store() -> Option<PathBuf> {
     let here = env::var_os("CARGO_MANIFEST_DIR").map(PathBuf::from);
     let starts = here
@@ -198,7 +198,7 @@ fn initdb(programs: &Programs, user: User, folder: &Path) -> Result<(), StartErr
     Err(StartError::NotReady(format!("initdb: {said}")))
 }
 
-/// Owners and modes are kept: the server refuses data that others could read.
+/// Preserves owners and modes, because the server rejects data that others can read.
 fn copy(from: &Path, to: &Path) -> Result<(), StartError> {
     let output = Command::new("cp").arg("-a").arg(from).arg(to).output()?;
     if output.status.success() {

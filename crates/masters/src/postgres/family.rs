@@ -1,7 +1,7 @@
-//! All processes of one server: each session has one, and each of them leads a group and a session of its own.
+//! Signals the whole process tree of a PostgreSQL server.
 //!
-//! Signals to the first process reach none of the others, so they are looked up by their parent. That is done while the
-//! parent stands still, since only the parent makes new ones.
+//! Each backend has its own session and process group, so signals to the postmaster do not reach
+//! it. Backends are found by parent PID while the postmaster is stopped and cannot fork.
 
 use std::fs;
 use std::path::Path;
@@ -13,7 +13,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::clock::eventually;
 use crate::process::Process;
 
-/// Does the same as [`kill`] and [`free_memory`] when the process that tests is gone.
+/// The shell equivalent of [`kill`] and [`free_memory`], run if the test process dies.
 pub(crate) const WATCH: &str = r#"
 read line
 kill -STOP "$1"
@@ -32,12 +32,12 @@ const DONE: Duration = Duration::from_secs(10);
 
 pub(crate) fn signal_children(parent: u32, signal: Signal) {
     for child in children(parent) {
-        // One that has ended needs no signal.
+        // This fails only if the process has already exited.
         let _ended_meanwhile = kill_process(child, signal);
     }
 }
 
-/// Returns once they stand still.
+/// Sends SIGSTOP to all children and waits until they have stopped.
 pub(crate) fn stop_children(parent: u32) {
     let children = children(parent);
     signal_children(parent, Signal::STOP);
@@ -45,7 +45,7 @@ pub(crate) fn stop_children(parent: u32) {
     let _all_of_them = eventually(DONE, || children.iter().all(stopped));
 }
 
-/// Kills them all, so that none is left to notice that another is gone.
+/// Kills the whole tree without letting the postmaster react to a backend's death.
 pub(crate) fn kill(process: &mut Process) {
     if process.pause().is_err() {
         process.kill();
@@ -54,12 +54,12 @@ pub(crate) fn kill(process: &mut Process) {
     let children = children(process.id());
     signal_children(process.id(), Signal::KILL);
     let gone = |child: &Pid| matches!(state(*child), None | Some('Z'));
-    // Their memory is what a restart would find in use.
+    // A restart fails while a backend is still attached to the shared memory.
     let _all_of_them = eventually(DONE, || children.iter().all(gone));
     process.kill();
 }
 
-/// Removes the few bytes of shared memory by which a server knows that it runs once; a killed one leaves them.
+/// Removes the System V shared memory segment that a killed server leaks.
 pub(crate) fn free_memory(folder: &Path) {
     let record = fs::read_to_string(folder.join("data/postmaster.pid")).unwrap_or_default();
     let id = record
@@ -69,7 +69,7 @@ pub(crate) fn free_memory(folder: &Path) {
     if let Some(id) = id {
         let mut command = Command::new("ipcrm");
         command.args(["-m", id]).stdin(Stdio::null());
-        // Without the program they stay until the machine restarts.
+        // Without `ipcrm`, the few bytes stay until reboot.
         drop(command.stdout(Stdio::null()).stderr(Stdio::null()).status());
     }
 }
@@ -87,7 +87,7 @@ fn state(pid: Pid) -> Option<char> {
     stat(pid).map(|(state, _)| state)
 }
 
-/// Its state and its parent. They stand behind its name, which may hold anything but ends with the last bracket.
+/// A process's state and parent PID. They follow its name, which ends at the last parenthesis.
 fn stat(pid: Pid) -> Option<(char, u32)> {
     let text = fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero())).ok()?;
     let mut fields = text.rsplit_once(") ")?.1.split(' ');

@@ -1,11 +1,11 @@
-//! Throwaway PostgreSQL servers, to look into and to break.
+//! Throwaway PostgreSQL servers with fault injection.
 //!
-//! A server has a folder, a port on loopback and processes of its own, and is gone when dropped. Most tests need no
-//! server of their own, only data of their own: [`Postgres::shared`] is one server for the whole test program, and
-//! [`Postgres::database`] an empty database on it. Sessions and advisory locks of two databases never meet.
+//! Each server has its own directory and loopback port, and is removed on drop. Most tests only
+//! need isolated data: [`Postgres::shared`] is one server per test process, and
+//! [`Postgres::database`] creates an empty database on it. Advisory locks in different databases
+//! never conflict.
 //!
-//! What is committed survives [`Postgres::kill`], as on any machine that stays up: it is with the system, though not
-//! forced to disk.
+//! Although `fsync` is off, commits survive [`Postgres::kill`] in the page cache.
 
 mod cluster;
 mod family;
@@ -35,10 +35,10 @@ use crate::{fail, lock};
 use cluster::Programs;
 use start::Recipe;
 
-/// How long a server may take to end when it is asked to.
+/// The timeout for a graceful shutdown.
 const END: Duration = Duration::from_secs(10);
 
-/// A running PostgreSQL server on loopback, gone when dropped.
+/// A PostgreSQL server on loopback, killed and removed on drop.
 #[derive(Debug)]
 pub struct Postgres {
     recipe: Recipe,
@@ -48,10 +48,10 @@ pub struct Postgres {
 }
 
 impl Postgres {
-    /// Starts a server of the caller's own.
+    /// Starts a dedicated server.
     ///
     /// # Panics
-    /// It does not start; [`PostgresBuilder::start`] gives the error instead.
+    /// Start-up fails; [`PostgresBuilder::start`] returns the error instead.
     #[must_use]
     #[track_caller]
     pub fn start() -> Self {
@@ -60,16 +60,16 @@ impl Postgres {
             .unwrap_or_else(|error| fail(&error.to_string()))
     }
 
-    /// A server with other settings.
+    /// Returns a builder for a server with custom settings.
     #[must_use]
     pub fn builder() -> PostgresBuilder {
         PostgresBuilder::default()
     }
 
-    /// The one server of this process, started by whoever asks first; not to be stopped or broken.
+    /// The lazily started server that this process shares. Do not stop it or inject faults.
     ///
     /// # Panics
-    /// It does not start.
+    /// Start-up fails.
     #[track_caller]
     pub fn shared() -> &'static Self {
         static SHARED: OnceLock<Postgres> = OnceLock::new();
@@ -126,45 +126,45 @@ impl Postgres {
         format!("postgres://postgres@{}/{database}", self.address())
     }
 
-    /// The folder with its log and data; it belongs to the user that the server runs as.
+    /// The directory with its log and data; it belongs to the user that the server runs as.
     #[must_use]
     pub fn folder(&self) -> &Path {
         self.folder.path()
     }
 
-    /// The folder with `psql`, `pg_dump` and the like.
+    /// The directory with `psql`, `pg_dump` and the like.
     #[must_use]
     pub fn programs(&self) -> &Path {
         self.recipe.programs.folder()
     }
 
-    /// The process number of the server's first process.
+    /// The postmaster's process ID.
     #[must_use]
     pub fn pid(&self) -> u32 {
         lock(&self.process).id()
     }
 
-    /// Whether the server lives; a paused one does.
+    /// Whether the process is alive. A paused process counts as alive.
     #[must_use]
     pub fn is_running(&self) -> bool {
         lock(&self.process).is_running()
     }
 
-    /// All it has logged, over restarts too.
+    /// The server's log, across restarts.
     #[must_use]
     pub fn log(&self) -> String {
         read(&self.recipe.log)
     }
 
-    /// Runs SQL by `psql`, in the database `postgres`; gives rows as lines, columns parted by `|`.
+    /// Runs SQL with `psql` in the database `postgres`. Returns one `|`-separated line per row.
     ///
     /// # Errors
-    /// What `psql` said, if a statement failed or the server cannot be reached.
+    /// The output of `psql`, if a statement failed or the server cannot be reached.
     pub fn sql(&self, text: &str) -> Result<String, SqlError> {
         self.recipe.programs.sql(&self.url(), text)
     }
 
-    /// Has it take connections with TLS too, by this certificate and its key, as PEM.
+    /// Enables TLS with a PEM certificate and key. Plain connections remain allowed.
     ///
     /// # Panics
     /// The files cannot be written, or the server refuses them.
@@ -174,37 +174,40 @@ impl Postgres {
             .recipe
             .keep_secret(&[("server.crt", certificate), ("server.key", key)])
         {
-            fail(&format!("the certificate of {}: {error}", self.address()));
+            fail(&format!(
+                "writing the certificate for {}: {error}",
+                self.address()
+            ));
         }
         let offered = self.sql("ALTER SYSTEM SET ssl = on; SELECT pg_reload_conf()");
         let offers = || self.sql("SHOW ssl").is_ok_and(|shown| shown == "on");
         if offered.is_err() || !eventually(END, offers) {
             fail(&format!(
-                "{} offers no TLS: {}",
+                "cannot enable TLS on {}: {}",
                 self.address(),
                 tail(&self.log())
             ));
         }
     }
 
-    /// Stops all its processes (SIGSTOP): connections stay, nothing is answered.
+    /// Pauses all server processes (SIGSTOP). Connections stay open but get no replies.
     ///
     /// # Panics
-    /// It is not running.
+    /// The process is not running.
     #[track_caller]
     pub fn pause(&self) {
         let mut process = lock(&self.process);
-        // The first one alone makes new ones: once it stands still, the others can be counted.
+        // Stop the postmaster first, so that no new backend can appear.
         if let Err(error) = process.pause() {
             fail(&format!("pausing {}: {error}", self.address()));
         }
         family::stop_children(process.id());
     }
 
-    /// Lets a paused server go on (SIGCONT).
+    /// Resumes a paused server (SIGCONT).
     ///
     /// # Panics
-    /// It is not running.
+    /// The process is not running.
     #[track_caller]
     pub fn resume(&self) {
         let mut process = lock(&self.process);
@@ -214,12 +217,12 @@ impl Postgres {
         }
     }
 
-    /// Kills all its processes at once (SIGKILL) and waits for their end; harmless when it has ended.
+    /// Kills all server processes (SIGKILL) and waits for them. Does nothing if they have exited.
     pub fn kill(&self) {
         family::kill(&mut lock(&self.process));
     }
 
-    /// Asks it to end: sessions are told so, and data is written out; after 10 s it is killed.
+    /// Performs a fast shutdown (SIGINT), and kills the server if that takes more than 10 s.
     pub fn stop(&self) {
         let mut process = lock(&self.process);
         family::signal_children(process.id(), Signal::CONT);
@@ -230,20 +233,20 @@ impl Postgres {
         }
     }
 
-    /// Kills it if it runs, and starts it again: same port, same data.
+    /// Kills the server if it is running, and restarts it with the same port and data.
     ///
     /// # Panics
-    /// It does not come up again; [`Postgres::try_restart`] gives the error instead.
+    /// The restart fails; [`Postgres::try_restart`] returns the error instead.
     #[track_caller]
     pub fn restart(&self) {
         self.try_restart()
             .unwrap_or_else(|error| fail(&error.to_string()));
     }
 
-    /// As [`Postgres::restart`], with an error instead of a panic.
+    /// Like [`Postgres::restart`], but returns an error instead of panicking.
     ///
     /// # Errors
-    /// As [`PostgresBuilder::start`]; a taken port is tried again for 10 s.
+    /// As [`PostgresBuilder::start`]; a port in use is retried for 10 s.
     pub fn try_restart(&self) -> Result<(), StartError> {
         let mut process = lock(&self.process);
         family::kill(&mut process);
@@ -264,9 +267,9 @@ impl Drop for Postgres {
     }
 }
 
-/// An empty database of the caller's own.
+/// A dedicated, initially empty database.
 ///
-/// It goes with its server. When the test that has it fails, the end of the server's log is printed.
+/// It is removed with its server. If dropped during a panic, it prints the end of the server's log.
 #[derive(Debug)]
 pub struct Database {
     url: String,
@@ -281,10 +284,10 @@ impl Database {
         &self.url
     }
 
-    /// Runs SQL in it by `psql`; gives rows as lines, columns parted by `|`.
+    /// Runs SQL with `psql`. Returns one `|`-separated line per row.
     ///
     /// # Errors
-    /// What `psql` said, if a statement failed or the server cannot be reached.
+    /// The output of `psql`, if a statement failed or the server cannot be reached.
     pub fn sql(&self, text: &str) -> Result<String, SqlError> {
         self.programs.sql(&self.url, text)
     }
@@ -296,7 +299,7 @@ impl Drop for Database {
     }
 }
 
-/// What `psql` said when it failed.
+/// The error output of `psql`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SqlError(pub String);
 
@@ -309,12 +312,12 @@ impl fmt::Display for SqlError {
 impl std::error::Error for SqlError {}
 
 impl Programs {
-    /// Each statement is a transaction of its own, unless the text says otherwise; the first error ends it.
+    /// Runs the statements in autocommit mode, stopping at the first error.
     fn sql(&self, url: &str, text: &str) -> Result<String, SqlError> {
         self.psql(url, text, Some("-cstatement_timeout=30s"))
     }
 
-    /// The options are the session's; poolers refuse any.
+    /// `options` sets `PGOPTIONS`, which poolers reject.
     fn psql(&self, url: &str, text: &str, options: Option<&str>) -> Result<String, SqlError> {
         let output = Command::new(self.program("psql"))
             .args(["-XAtq", "-v", "ON_ERROR_STOP=1", "-f", "-", url])
@@ -343,7 +346,7 @@ impl Programs {
 
 #[expect(
     clippy::print_stderr,
-    reason = "a failing test shows what the server said"
+    reason = "a failing test prints the server's log"
 )]
 fn show_if_failing(log: &Path) {
     if std::thread::panicking() {

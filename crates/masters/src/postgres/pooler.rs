@@ -1,4 +1,4 @@
-//! A real PgBouncer before a server: what an application's connections often go through.
+//! A real PgBouncer in front of a test server.
 
 use std::fs;
 use std::io;
@@ -20,7 +20,7 @@ use crate::{fail, lock};
 
 const START: Duration = Duration::from_secs(20);
 
-/// A running PgBouncer on loopback, gone when dropped.
+/// A PgBouncer on loopback, killed on drop.
 #[derive(Debug)]
 pub struct PgBouncer {
     port: u16,
@@ -32,19 +32,19 @@ impl PgBouncer {
     /// Starts one in this pool mode: `session`, `transaction` or `statement`.
     ///
     /// # Panics
-    /// It does not start; [`PgBouncer::try_start`] gives the error instead.
+    /// Start-up fails; [`PgBouncer::try_start`] returns the error instead.
     #[must_use]
     #[track_caller]
     pub fn start(server: &Postgres, pool_mode: &str) -> Self {
         Self::try_start(server, pool_mode, &[]).unwrap_or_else(|error| fail(&error.to_string()))
     }
 
-    /// The same with further settings of its section `[pgbouncer]`.
+    /// Like [`PgBouncer::start`], with extra settings for the `[pgbouncer]` section.
     ///
     /// # Errors
-    /// * it is not installed here;
+    /// * it is not installed;
     /// * it refused its settings, or no query went through it within 20 s;
-    /// * its folder or process could not be made.
+    /// * its directory or process could not be created.
     pub fn try_start(
         server: &Postgres,
         pool_mode: &str,
@@ -83,13 +83,13 @@ impl PgBouncer {
         SocketAddr::from((Ipv4Addr::LOCALHOST, self.port))
     }
 
-    /// The URL of the server's database `postgres`, by way of the pooler.
+    /// The URL of the database `postgres` through the pooler.
     #[must_use]
     pub fn url(&self) -> String {
         url(self.port)
     }
 
-    /// All it has logged.
+    /// The pooler's log.
     #[must_use]
     pub fn log(&self) -> String {
         read(&self.folder.path().join("log"))
@@ -107,7 +107,7 @@ fn url(port: u16) -> String {
     format!("postgres://postgres@127.0.0.1:{port}/postgres")
 }
 
-/// Debian has it in a folder that only root's `PATH` names.
+/// Debian installs it in `/usr/sbin`, which is only on root's `PATH`.
 fn find() -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path)
@@ -116,7 +116,7 @@ fn find() -> Option<PathBuf> {
         .find(|file| file.is_file())
 }
 
-/// Everybody is let in, as the server's superuser, and into any of its databases.
+/// A configuration that connects any client to any database as the superuser.
 fn configuration(
     server: &Postgres,
     port: u16,

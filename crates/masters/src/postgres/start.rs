@@ -1,6 +1,6 @@
-//! How a PostgreSQL server is to be started, and the starting itself.
+//! Configures and starts a PostgreSQL server.
 //!
-//! It waits until *this* process has written that it takes connections, which is what `pg_ctl` waits for.
+//! Like `pg_ctl`, it waits until `postmaster.pid` reports that this very process is ready.
 
 use std::fs::{self, OpenOptions, Permissions};
 use std::io;
@@ -16,10 +16,10 @@ use crate::ports::free_port;
 use crate::process::Process;
 use crate::start::{StartError, tail};
 
-/// Generous, since a loaded machine starts many servers at once; a failed start is found much sooner.
+/// The start-up timeout, generous for loaded hosts. An early exit is detected at once.
 const START: Duration = Duration::from_secs(30);
 
-/// Nothing is forced to disk, and nothing runs in the background that a test did not ask for.
+/// Disables syncing to disk and background work.
 const SETTINGS: [(&str, &str); 13] = [
     ("listen_addresses", "127.0.0.1"),
     ("unix_socket_directories", ""),
@@ -31,14 +31,14 @@ const SETTINGS: [(&str, &str); 13] = [
     ("jit", "off"),
     ("shared_buffers", "16MB"),
     ("max_connections", "200"),
-    // In its folder, and gone with it, whatever ends the server.
+    // Keep shared memory in the data directory, so that it is removed even after a kill.
     ("dynamic_shared_memory_type", "mmap"),
     ("log_line_prefix", "%m [%p] "),
-    // Its data are older than its locks: without this it gave none for a minute.
+    // The cached data directory looks like a restart, which would block locks for a minute.
     ("quorumlock.longest_ttl", "0"),
 ];
 
-/// How to start a [`Postgres`].
+/// A builder for [`Postgres`].
 #[derive(Debug, Clone, Default)]
 pub struct PostgresBuilder {
     settings: Vec<(String, String)>,
@@ -46,7 +46,7 @@ pub struct PostgresBuilder {
 }
 
 impl PostgresBuilder {
-    /// A setting of `postgresql.conf`, such as `("log_statement", "all")`; a later one beats an earlier one.
+    /// Adds a `postgresql.conf` setting such as `("log_statement", "all")`. The last value wins.
     #[must_use]
     pub fn setting(mut self, name: &str, value: &str) -> Self {
         self.settings.push((name.to_owned(), value.to_owned()));
@@ -60,13 +60,13 @@ impl PostgresBuilder {
         self
     }
 
-    /// Starts it, and returns once it takes connections.
+    /// Starts the server and waits until it accepts connections.
     ///
     /// # Errors
-    /// * PostgreSQL is not installed here;
-    /// * the given port is taken;
+    /// * PostgreSQL is not installed;
+    /// * the given port is in use;
     /// * the server refused its settings or was not ready within 30 s;
-    /// * its folder, data or process could not be made.
+    /// * its directory, data or process could not be created.
     pub fn start(self) -> Result<Postgres, StartError> {
         let programs = Programs::find()?;
         let user = User::find()?;
@@ -106,7 +106,7 @@ pub(crate) struct Recipe {
 }
 
 impl Recipe {
-    /// Writes files into the data folder that only the server may read.
+    /// Writes files into the data directory that only the server may read.
     pub(super) fn keep_secret(&self, files: &[(&str, &str)]) -> io::Result<()> {
         for (name, text) in files {
             let path = self.folder.join("data").join(name);
@@ -161,7 +161,7 @@ impl Recipe {
     }
 }
 
-/// The server's own record: its number in the first line, its state in the eighth.
+/// Checks `postmaster.pid`, which has the PID on line 1 and the status on line 8.
 fn is_ready(folder: &Path, pid: u32) -> bool {
     let record = fs::read_to_string(folder.join("data/postmaster.pid")).unwrap_or_default();
     let mut lines = record.lines().map(str::trim);

@@ -1,4 +1,4 @@
-//! Accepts connections, joins each with one to the master, and closes them when told to.
+//! Accepts client connections, pairs each with an upstream connection, and closes them on demand.
 
 use std::convert::Infallible;
 use std::io;
@@ -14,7 +14,7 @@ use super::pipe::pipe;
 use super::rules::{Close, Rules, Shared, Way};
 use crate::lock;
 
-/// Serves until the rules say the end, or the relay is gone.
+/// Accepts connections until the relay shuts down.
 pub(super) async fn serve(
     listener: std::net::TcpListener,
     shared: Arc<Shared>,
@@ -97,7 +97,7 @@ async fn connection(
     close(&target, how);
 }
 
-/// Ends the connection for the client alone, once that is wanted; what it sent goes its way.
+/// On request, closes only the client's side. Its queued requests can still be delivered.
 async fn strand(id: u64, client: &TcpStream, mut rules: watch::Receiver<Rules>) -> Infallible {
     if rules
         .wait_for(|rules| rules.stranded_through >= id)
@@ -110,7 +110,7 @@ async fn strand(id: u64, client: &TcpStream, mut rules: watch::Receiver<Rules>) 
     std::future::pending().await
 }
 
-/// Runs both directions until both have ended; some when one of them was told to close all.
+/// Forwards both directions to their end. Returns `Some` if the connection must be cut.
 async fn joined(
     id: u64,
     client: &TcpStream,
@@ -144,7 +144,7 @@ async fn joined(
     tokio::try_join!(requests, answers).err()
 }
 
-/// Prepares the kind of close that follows when the stream is dropped.
+/// Selects FIN or RST for when the stream is dropped.
 fn close(stream: &TcpStream, how: Close) {
     if how == Close::Reset {
         // It fails only for a socket that is closed already.

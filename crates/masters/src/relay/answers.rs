@@ -1,7 +1,7 @@
-//! Answers as they went through a relay, and the requests that they belong to.
+//! Records the replies that pass through a relay and pairs them with their requests.
 //!
-//! On one connection the n-th answer belongs to the n-th request. Messages out of turn (publish/subscribe) belong to
-//! none, and neither do requests that only they answer; so pairing is right for clients that subscribe in RESP3.
+//! On each connection the n-th reply belongs to the n-th request. Push messages and subscription
+//! commands are skipped, so the pairing requires subscribers to use RESP3.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Cursor;
@@ -10,27 +10,27 @@ use std::time::Duration;
 use crate::log::Request;
 use crate::resp::Reply;
 
-/// A request, and what became of it as far as the relay saw.
+/// A request and its reply, as seen by the relay.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Exchange {
     /// What the client sent, and when it reached the relay.
     pub request: Request,
-    /// What the master answered.
+    /// The master's reply, if one has arrived.
     pub answer: Option<Answer>,
 }
 
 /// An answer that reached the relay.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Answer {
-    /// What the master said.
+    /// The decoded reply.
     pub reply: Reply,
     /// When its last byte came from the master, since the relay started.
     pub at: Duration,
-    /// When its last byte went on to the client, if it did.
+    /// When its last byte was forwarded to the client, if it was.
     pub passed_on: Option<Duration>,
 }
 
-/// The answers of all connections, once somebody wants them: reading them costs time.
+/// The replies of all connections. Recording is opt-in, because parsing takes time.
 #[derive(Debug, Default)]
 pub(super) struct Answers {
     pub(super) are_wanted: bool,
@@ -40,18 +40,18 @@ pub(super) struct Answers {
 /// The answers of one connection.
 #[derive(Debug, Default)]
 struct Stream {
-    /// The beginning of an answer that is not complete yet.
+    /// The bytes of an incomplete reply.
     pending: Vec<u8>,
-    /// How many bytes the answers so far had.
+    /// The total length of the complete replies.
     length: usize,
-    /// How many bytes went on to the client.
+    /// The number of bytes forwarded to the client.
     passed_on: usize,
-    /// Each with the length of all up to its end.
+    /// Each reply with its end offset in the stream.
     answers: Vec<(Answer, usize)>,
 }
 
 impl Answers {
-    /// Further bytes came from the master.
+    /// Records bytes received from the master.
     pub(super) fn note_came(&mut self, connection: u64, bytes: &[u8], at: Duration) {
         if !self.are_wanted {
             return;
@@ -60,7 +60,7 @@ impl Answers {
         stream.pending.extend_from_slice(bytes);
         let mut rest = Cursor::new(stream.pending.as_slice());
         let mut used = 0;
-        // What cannot be read yet is the beginning of an answer.
+        // Bytes that do not parse yet are an incomplete reply.
         while let Ok(reply) = Reply::read(&mut rest) {
             let end = usize::try_from(rest.position()).unwrap_or(usize::MAX);
             stream.length += end - used;
@@ -77,7 +77,7 @@ impl Answers {
         stream.pending.drain(..used);
     }
 
-    /// So many bytes more went on to the client.
+    /// Records that `count` more bytes were forwarded to the client.
     pub(super) fn note_passed_on(&mut self, connection: u64, count: usize, at: Duration) {
         let Some(stream) = self.connections.get_mut(&connection) else {
             return;
@@ -92,7 +92,7 @@ impl Answers {
         }
     }
 
-    /// Gives each of these requests its answer.
+    /// Pairs each request with its reply.
     pub(super) fn pair(&self, requests: &[Request]) -> Vec<Exchange> {
         let mut places: BTreeMap<u64, usize> = BTreeMap::new();
         let pair = |request: &Request| {
@@ -110,9 +110,9 @@ impl Answers {
         requests.iter().map(pair).collect()
     }
 
-    /// Drops every request that was answered, with its answer, and all of connections that are `live` no more.
+    /// Drops completed exchanges, and everything from connections that are not in `live`.
     ///
-    /// What is left still pairs: of each connection the oldest requests go, as many as it has answers.
+    /// Each connection loses as many requests as replies, so the rest still pair up.
     pub(super) fn forget(&mut self, requests: &mut Vec<Request>, live: &BTreeSet<u64>) {
         self.connections.retain(|id, _| live.contains(id));
         let mut answered: BTreeMap<u64, usize> = BTreeMap::new();
@@ -130,7 +130,7 @@ impl Answers {
     }
 }
 
-/// Whether an answer belongs to it, and not only messages out of turn.
+/// Whether the request gets a regular reply rather than only push messages.
 fn is_answered(request: &Request) -> bool {
     !request.name().ends_with("SUBSCRIBE")
 }

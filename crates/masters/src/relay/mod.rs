@@ -1,13 +1,13 @@
-//! A TCP proxy in front of one master, whose network can be spoilt at run time.
+//! A fault-injecting TCP proxy in front of one master.
 //!
-//! It runs on a thread and a runtime of its own, so it works for blocking and async tests alike, also while the runtime
-//! of the test is stuck. It delays, holds, loses and cuts bytes; it never changes or reorders them, and knows nothing
-//! of what the commands mean.
+//! It has its own thread and runtime, so it serves blocking and async tests, even while the test's
+//! runtime is blocked. It delays, holds and drops bytes and closes connections, but never modifies
+//! bytes or interprets commands.
 //!
-//! Invariants
-//! 1. Bytes of one direction of one connection leave in the order in which they came, whatever the rules were.
-//! 2. A direction that has lost bytes delivers nothing any more on that connection, as TCP would not.
-//! 3. A closed client does not take back what it sent: requests under way are still delivered.
+//! Invariants:
+//! 1. Each direction of a connection preserves byte order under any rules.
+//! 2. A direction that has dropped bytes delivers nothing more, because TCP streams have no gaps.
+//! 3. In-flight requests are still delivered after the client closes its connection.
 
 mod accept;
 mod answers;
@@ -31,10 +31,10 @@ use crate::log::Request;
 use crate::ports::free_listener;
 use crate::{fail, lock};
 
-/// Bounds the waits for the relay's own thread, which has nothing else to do.
+/// The timeout for the relay's thread to apply a change.
 const OBEY: Duration = Duration::from_secs(10);
 
-/// A proxy on a port of its own; faults are switched while it runs.
+/// A TCP proxy whose faults can be switched at run time.
 #[derive(Debug)]
 pub struct Relay {
     port: u16,
@@ -44,20 +44,20 @@ pub struct Relay {
 }
 
 impl Relay {
-    /// Starts a relay that passes everything on to this address.
+    /// Starts a relay that forwards to `target`.
     ///
     /// # Panics
-    /// There is no free port or no thread; [`Relay::try_to`] gives the error instead.
+    /// There is no free port or no thread; [`Relay::try_to`] returns the error instead.
     #[must_use]
     #[track_caller]
     pub fn to(target: SocketAddr) -> Self {
         Self::try_to(target).unwrap_or_else(|error| fail(&format!("starting a relay: {error}")))
     }
 
-    /// As [`Relay::to`], with an error instead of a panic.
+    /// Like [`Relay::to`], but returns an error instead of panicking.
     ///
     /// # Errors
-    /// There is no free port, or no thread or runtime could be made.
+    /// There is no free port, or no thread or runtime could be created.
     pub fn try_to(target: SocketAddr) -> io::Result<Self> {
         let (listener, port) = free_listener().ok_or_else(|| io::Error::other("no free port"))?;
         listener.set_nonblocking(true)?;
@@ -79,12 +79,12 @@ impl Relay {
         })
     }
 
-    /// Rules what the client sends from now on.
+    /// Sets the rule for traffic from the client.
     pub fn requests(&self, rule: Rule) {
         self.rules.send_modify(|rules| rules.requests = rule);
     }
 
-    /// Rules what the master answers from now on.
+    /// Sets the rule for traffic from the master.
     pub fn answers(&self, rule: Rule) {
         self.rules.send_modify(|rules| rules.answers = rule);
     }
@@ -96,20 +96,20 @@ impl Relay {
         lag
     }
 
-    /// Rules both directions.
+    /// Sets the rule for both directions.
     pub fn both(&self, rule: Rule) {
         self.rules
             .send_modify(|rules| (rules.requests, rules.answers) = (rule, rule));
     }
 
-    /// Passes both directions on again and accepts connections; bytes that were held are released in order.
+    /// Resumes forwarding and accepting connections. Held bytes are delivered in order.
     pub fn heal(&self) {
         self.both(Rule::Pass);
         self.deliver_stranded();
         self.refuse(false);
     }
 
-    /// Closes every present connection on both sides, with all that is delayed or held there.
+    /// Closes both sides of every current connection, discarding delayed and held bytes.
     pub fn cut(&self, how: Close) {
         let through = lock(&self.shared.connections).total;
         self.rules
@@ -123,28 +123,28 @@ impl Relay {
         });
     }
 
-    /// Ends every present connection at the client, and keeps what that had sent until [`Relay::deliver_stranded`].
+    /// Disconnects all clients, but holds their requests until [`Relay::deliver_stranded`].
     ///
-    /// So requests reach the master behind what the client sends through its next connection.
+    /// This lets old requests reach the master after those sent on a client's next connection.
     pub fn strand(&self) {
         let through = lock(&self.shared.connections).total;
         self.rules
             .send_modify(|rules| rules.stranded_through = through);
     }
 
-    /// Lets what [`Relay::strand`] has kept go its way; the rules stay as they are.
+    /// Releases the requests held by [`Relay::strand`], without changing the rules.
     pub fn deliver_stranded(&self) {
         self.rules.send_modify(|rules| rules.stranded_through = 0);
     }
 
-    /// Lets this many further bytes of answers through, then closes the connection that carried them (once).
+    /// Forwards `bytes` more bytes of replies, then closes that one connection.
     ///
-    /// Zero closes it in place of the next answer: the effect is done and the answer is lost.
+    /// With zero, the next command takes effect but its reply is lost.
     pub fn cut_mid_answer(&self, bytes: usize) {
         *lock(&self.shared.answer_budget) = Some(bytes);
     }
 
-    /// Whether new connections are refused, as by a closed port; present ones stay.
+    /// Closes or reopens the listening port. Existing connections are unaffected.
     pub fn refuse(&self, refuse: bool) {
         self.rules.send_modify(|rules| rules.refuse = refuse);
         self.await_thread("opening or closing the port", || {
@@ -152,27 +152,27 @@ impl Relay {
         });
     }
 
-    /// Keeps answers from now on, for [`Relay::exchanges`]; to be called before the first client connects.
+    /// Starts recording replies for [`Relay::exchanges`]. Call it before any client connects.
     pub fn keep_answers(&self) {
         lock(&self.shared.answers).are_wanted = true;
     }
 
-    /// Every request so far, each with its answer, if answers are [kept](Relay::keep_answers) and the log is whole.
+    /// Every request with its reply. Requires [`Relay::keep_answers`] and an uncleared log.
     #[must_use]
     pub fn exchanges(&self) -> Vec<Exchange> {
         let requests = self.log();
         lock(&self.shared.answers).pair(&requests)
     }
 
-    /// Forgets every exchange that is complete; what is under way still finds its answer.
+    /// Discards completed exchanges. In-flight requests are still paired with their replies.
     pub fn forget_exchanges(&self) {
         let live = lock(&self.shared.connections).live.clone();
-        // The same order as in `exchanges`: the log first.
+        // Lock order, as in `exchanges`: the log first.
         let mut log = lock(&self.shared.log);
         lock(&self.shared.answers).forget(&mut log.requests, &live);
     }
 
-    /// Forgets the requests so far; their numbers go on.
+    /// Clears the request log. Sequence numbers keep counting.
     pub fn clear_log(&self) {
         lock(&self.shared.log).requests.clear();
     }
@@ -195,13 +195,13 @@ impl Relay {
         format!("redis://{}", self.address())
     }
 
-    /// Every request so far, in the order of arrival, whether it was passed on or not.
+    /// Every request in arrival order, whether or not it was forwarded.
     #[must_use]
     pub fn log(&self) -> Vec<Request> {
         lock(&self.shared.log).requests.clone()
     }
 
-    /// The requests of one command, its name in any case.
+    /// The logged requests for one command, matched case-insensitively.
     #[must_use]
     pub fn log_of(&self, command: &str) -> Vec<Request> {
         self.log()
@@ -210,7 +210,7 @@ impl Relay {
             .collect()
     }
 
-    /// Waits for a request like this, and gives the first; also one that came before.
+    /// Returns the first matching request in the log, waiting up to `within` for one.
     #[must_use]
     pub fn wait_for(&self, within: Duration, like: impl Fn(&Request) -> bool) -> Option<Request> {
         poll(within, || {
@@ -222,13 +222,13 @@ impl Relay {
         })
     }
 
-    /// The time on the clock of the log.
+    /// The time since the start, comparable with [`Request::at`].
     #[must_use]
     pub fn elapsed(&self) -> Duration {
         lock(&self.shared.log).elapsed()
     }
 
-    /// How many connections clients have open, and have made in all.
+    /// The numbers of open and of all accepted connections.
     #[must_use]
     pub fn connections(&self) -> Connections {
         let connections = lock(&self.shared.connections);
@@ -240,10 +240,7 @@ impl Relay {
 
     fn await_thread(&self, what: &str, done: impl Fn() -> bool) {
         if !eventually(OBEY, done) && !std::thread::panicking() {
-            fail(&format!(
-                "the relay on port {} is stuck in {what}",
-                self.port
-            ));
+            fail(&format!("the relay on port {} timed out {what}", self.port));
         }
     }
 }

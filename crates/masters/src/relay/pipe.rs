@@ -1,6 +1,6 @@
-//! One direction of one connection: a reader that never waits for the writer, and a writer that obeys the rules.
+//! One direction of a connection: a reader and a writer with an unbounded queue between them.
 //!
-//! The reader asks the rule when bytes arrive (a delay counts from then), the writer when they are due (holding).
+//! A delay is applied when bytes arrive, and a hold when they are due to be written.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -21,9 +21,9 @@ enum Part {
     End,
 }
 
-/// Moves bytes until the source has ended and all is delivered.
+/// Forwards bytes until EOF and until the queue is drained.
 ///
-/// An error says that the whole connection is to be closed, and how.
+/// An error means that the whole connection must be closed in the given way.
 pub(super) async fn pipe(
     id: u64,
     from: &TcpStream,
@@ -128,7 +128,7 @@ async fn write(
         if rule == Rule::Drop {
             lost.store(true, Ordering::Relaxed);
         }
-        // A receiver that is gone does not stop the other direction, so the rest is drained.
+        // Keep draining, because a closed receiver must not stop the other direction.
         if broken || lost.load(Ordering::Relaxed) {
             continue;
         }
@@ -155,7 +155,7 @@ async fn write(
     Ok(())
 }
 
-/// How much of an answer may still pass, and whether the connection is closed behind it.
+/// Returns the bytes that fit the reply budget, and whether to close the connection after them.
 fn within_budget<'a>(shared: &Shared, bytes: &'a [u8]) -> (&'a [u8], bool) {
     let mut budget = lock(&shared.answer_budget);
     match *budget {
@@ -171,7 +171,7 @@ fn within_budget<'a>(shared: &Shared, bytes: &'a [u8]) -> (&'a [u8], bool) {
     }
 }
 
-/// Writes all; true if the other side is gone.
+/// Writes all bytes. Returns `true` if the peer is gone.
 async fn write_all(to: &TcpStream, mut bytes: &[u8]) -> bool {
     while !bytes.is_empty() {
         match to
@@ -187,7 +187,7 @@ async fn write_all(to: &TcpStream, mut bytes: &[u8]) -> bool {
     false
 }
 
-/// Passes the end of the stream on; true if the other side is gone.
+/// Forwards EOF. Returns `true` if the peer is gone.
 fn shut(to: &TcpStream) -> bool {
     rustix::net::shutdown(to, Shutdown::Write).is_err()
 }

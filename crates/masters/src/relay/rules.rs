@@ -1,4 +1,4 @@
-//! What a relay is told to do, and what it has seen.
+//! A relay's fault rules and shared state.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -12,28 +12,28 @@ use crate::log::Journal;
 /// What happens to the bytes of one direction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Rule {
-    /// They go on at once.
+    /// Forward immediately.
     #[default]
     Pass,
-    /// They go on this much later; the delays of successive bytes overlap, their order stays.
+    /// Add latency. Order is preserved, and delays do not accumulate.
     Delay(Duration),
-    /// They are kept, in order, until another rule comes.
+    /// Buffer until the rule changes.
     Hold,
-    /// They are swallowed; the connection then never delivers anything again in this direction.
+    /// Discard. The connection never delivers anything in this direction again.
     Drop,
 }
 
 /// How a connection is closed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Close {
-    /// In order, by FIN.
+    /// Gracefully, with FIN.
     #[default]
     Finish,
     /// By RST; the other side may lose what it has not read yet.
     Reset,
 }
 
-/// How many connections there are and have been.
+/// A relay's connection counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Connections {
     /// Those that the client has not closed and that were not cut.
@@ -49,10 +49,10 @@ pub(super) struct Rules {
     pub(super) refuse: bool,
     /// How long requests stay unread, before the log and the other rules see them.
     pub(super) lag: Duration,
-    /// Connections up to this number are to close.
+    /// Connections up to this ID must close.
     pub(super) cut_through: u64,
     pub(super) cut_how: Close,
-    /// What clients sent on connections up to this number is kept, and their own ends are closed.
+    /// Connections up to this ID are closed on the client's side, and their requests are held.
     pub(super) stranded_through: u64,
     pub(super) end: bool,
 }
@@ -71,7 +71,7 @@ impl Rules {
         }
     }
 
-    /// Whether bytes of this direction of this connection stay here for now.
+    /// Whether this direction of the connection is currently held.
     pub(super) fn keep(&self, id: u64, way: Way) -> bool {
         self.of(way) == Rule::Hold || (way == Way::Requests && id <= self.stranded_through)
     }
@@ -81,7 +81,7 @@ impl Rules {
 pub(super) struct Known {
     pub(super) total: u64,
     pub(super) open: usize,
-    /// Those whose sockets exist, on either side; a client that left may have requests under way.
+    /// Connections with a socket on either side. A departed client can have requests in flight.
     pub(super) live: BTreeSet<u64>,
 }
 

@@ -1,42 +1,43 @@
-//! What a scripted master does instead of the honest thing, and when.
+//! The faults of a scripted master, and the rules that trigger them.
 
 use std::time::Duration;
 
 use crate::resp::Reply;
 
-/// A dishonest way to treat a command.
+/// A faulty response to a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Fault {
-    /// Answers with this error line, such as `BUSY …`, `LOADING …`, `NOPERM …`.
+    /// Answers with this error reply, such as `BUSY …`, `LOADING …`, `NOPERM …`.
     Error(String),
     /// Answers with this instead.
     Answer(Reply),
     /// Sends these bytes instead of an answer.
     Garbage(Vec<u8>),
-    /// Does the effect, sends the first half of the answer, and never says anything again on this connection.
+    /// Executes the command, sends half of the reply, and then leaves the connection silent.
     HalfThenSilence,
-    /// Does the effect, sends the first half of the answer, and closes the connection.
+    /// Executes the command, sends half of the reply, and closes the connection.
     HalfThenCut,
-    /// Never says anything again on this connection.
+    /// Never replies on this connection again.
     Silence,
     /// Closes the connection.
     Cut,
-    /// Waits before it does the effect, or after that with [`FaultRule::after_effect`]; later commands on the connection wait, too.
+    /// Delays execution or, with [`FaultRule::after_effect`], only the reply. Later commands on the
+    /// connection wait too.
     Delay(Duration),
 }
 
 impl Fault {
-    /// An error line, from any text.
+    /// Creates a [`Fault::Error`].
     #[must_use]
     pub fn error(text: impl Into<String>) -> Self {
         Self::Error(text.into())
     }
 }
 
-/// When a fault strikes.
+/// Selects the commands to which a fault applies.
 #[derive(Debug, Clone)]
 pub struct FaultRule {
-    /// In capitals; none for every command.
+    /// In upper case; `None` matches every command.
     command: Option<String>,
     containing: Option<Vec<u8>>,
     skip: u64,
@@ -47,7 +48,7 @@ pub struct FaultRule {
 }
 
 impl FaultRule {
-    /// Strikes this command always, in place of its effect. EVAL stands for EVALSHA, too.
+    /// Applies the fault to every call of `command` instead of executing it. EVAL includes EVALSHA.
     #[must_use]
     pub fn on(command: &str, fault: Fault) -> Self {
         Self {
@@ -56,7 +57,7 @@ impl FaultRule {
         }
     }
 
-    /// Strikes every command, the first HELLO included.
+    /// Applies the fault to every command, including the initial HELLO.
     #[must_use]
     pub fn any(fault: Fault) -> Self {
         Self {
@@ -70,35 +71,35 @@ impl FaultRule {
         }
     }
 
-    /// Strikes only where an argument, or the text of the script that is run, contains these bytes.
+    /// Matches only if an argument or the script's text contains these bytes.
     #[must_use]
     pub fn containing(mut self, bytes: impl AsRef<[u8]>) -> Self {
         self.containing = Some(bytes.as_ref().to_vec());
         self
     }
 
-    /// Strikes this many times, then no more.
+    /// Triggers at most `times` times.
     #[must_use]
     pub fn times(mut self, times: u64) -> Self {
         self.times = times;
         self
     }
 
-    /// Lets this many pass first.
+    /// Skips the first `count` matches.
     #[must_use]
     pub fn skip(mut self, count: u64) -> Self {
         self.skip = count;
         self
     }
 
-    /// Does the effect first: the command was carried out, and only its answer is spoilt.
+    /// Executes the command first, so that only its reply is affected.
     #[must_use]
     pub fn after_effect(mut self) -> Self {
         self.after_effect = true;
         self
     }
 
-    /// Whether it strikes now; counts what it lets pass and what it strikes.
+    /// Returns whether the rule triggers on this command, and updates its counters.
     pub(super) fn strikes(&mut self, name: &str, args: &[Vec<u8>], script: Option<&str>) -> bool {
         let named = self
             .command

@@ -1,11 +1,12 @@
-//! A master that does what the test says.
+//! A master with scriptable faults.
 //!
-//! It is a proxy in front of its own real server, which holds the keys and runs the Lua. Rules turn single commands into
-//! errors, silence, garbage or lost replies. It has one database, and accepts (and logs) every password.
+//! It is a proxy in front of its own real server, which holds the keys and runs the Lua. Rules turn
+//! single commands into errors, silence, garbage or lost replies. It has one database, and accepts
+//! (and logs) every password.
 //!
-//! Invariants
-//! 1. Every command is logged before anything is done about it.
-//! 2. A command has its effect entirely or not at all, and commands do not interleave.
+//! Invariants:
+//! 1. Every command is logged before it is handled.
+//! 2. Commands are atomic and do not interleave.
 
 mod answer;
 mod fault;
@@ -31,11 +32,11 @@ use crate::ports::free_listener;
 use crate::resp::Reply;
 use crate::{MARKER, Server, Wire, fail, lock};
 
-/// Names a rule, to lift it or to ask how often it struck.
+/// Identifies a rule, to remove it or read its trigger count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RuleId(u64);
 
-/// A listener that speaks RESP2 and RESP3, honest until told otherwise.
+/// A RESP2 and RESP3 server that behaves normally until fault rules are added.
 #[derive(Debug)]
 pub struct ScriptedMaster {
     port: u16,
@@ -45,10 +46,10 @@ pub struct ScriptedMaster {
 }
 
 impl ScriptedMaster {
-    /// Starts an honest one on a free port.
+    /// Starts a master with no rules on a free port.
     ///
     /// # Panics
-    /// It cannot be started; [`ScriptedMaster::try_start`] gives the error instead.
+    /// It cannot be started; [`ScriptedMaster::try_start`] returns the error instead.
     #[must_use]
     #[track_caller]
     pub fn start() -> Self {
@@ -56,7 +57,7 @@ impl ScriptedMaster {
             .unwrap_or_else(|error| fail(&format!("starting a scripted master: {error}")))
     }
 
-    /// As [`ScriptedMaster::start`], with an error instead of a panic.
+    /// Like [`ScriptedMaster::start`], but returns an error instead of panicking.
     ///
     /// # Errors
     /// The server behind it does not start, or no port or thread is available.
@@ -78,29 +79,29 @@ impl ScriptedMaster {
         })
     }
 
-    /// Strikes a command always, in place of its effect; shorthand for [`ScriptedMaster::rule`].
+    /// Shorthand for [`ScriptedMaster::rule`] with [`FaultRule::on`].
     pub fn reply_to(&self, command: &str, fault: Fault) -> RuleId {
         self.rule(FaultRule::on(command, fault))
     }
 
-    /// Adds a rule; of several that strike, the newest does.
+    /// Adds a rule. If several match, the newest applies.
     pub fn rule(&self, rule: FaultRule) -> RuleId {
         RuleId(lock(&self.world).add_rule(rule))
     }
 
-    /// Lifts one rule.
+    /// Removes a rule.
     pub fn lift(&self, id: RuleId) {
         lock(&self.world).rules.remove(&id.0);
     }
 
-    /// Lifts every rule, those for new connections too.
+    /// Removes all rules, including the connect fault.
     pub fn lift_all(&self) {
         let mut world = lock(&self.world);
         world.rules.clear();
         world.on_connect = None;
     }
 
-    /// How often a rule has struck; zero for one that was lifted.
+    /// How often a rule has triggered; zero once it is removed.
     #[must_use]
     pub fn struck(&self, id: RuleId) -> u64 {
         lock(&self.world)
@@ -109,12 +110,12 @@ impl ScriptedMaster {
             .map_or(0, |rule| rule.struck)
     }
 
-    /// How new connections are treated from now on; none for honestly.
+    /// Sets or clears the fault for new connections.
     pub fn on_connect(&self, fault: Option<ConnectFault>) {
         lock(&self.world).on_connect = fault;
     }
 
-    /// Runs this in place of every script whose text is liked; of several, the first registered.
+    /// Runs `effect` instead of any script whose text matches. The first registered match applies.
     pub fn on_script(
         &self,
         likes: impl Fn(&str) -> bool + Send + 'static,
@@ -140,17 +141,17 @@ impl ScriptedMaster {
         lock(&self.world).set_info(field, value);
     }
 
-    /// Looks into the memory, or changes it.
+    /// Reads or modifies the stored keys directly.
     pub fn with_store<T>(&self, look: impl FnOnce(&mut Store) -> T) -> T {
         look(&mut lock(&self.world).store)
     }
 
-    /// Closes every present connection.
+    /// Closes all current connections.
     pub fn cut_all(&self) {
         lock(&self.world).cut_all();
     }
 
-    /// Forgets the commands so far; their numbers go on.
+    /// Clears the request log. Sequence numbers keep counting.
     pub fn clear_log(&self) {
         lock(&self.world).journal.requests.clear();
     }
@@ -179,7 +180,7 @@ impl ScriptedMaster {
         lock(&self.world).journal.requests.clone()
     }
 
-    /// The commands of one name, in any case.
+    /// The logged requests for one command, matched case-insensitively.
     #[must_use]
     pub fn commands_of(&self, command: &str) -> Vec<Request> {
         self.commands()
@@ -188,7 +189,7 @@ impl ScriptedMaster {
             .collect()
     }
 
-    /// Waits for a command like this, and gives the first; also one that came before.
+    /// Returns the first matching request in the log, waiting up to `within` for one.
     #[must_use]
     pub fn wait_for(&self, within: Duration, like: impl Fn(&Request) -> bool) -> Option<Request> {
         poll(within, || {
@@ -201,13 +202,13 @@ impl ScriptedMaster {
         })
     }
 
-    /// The time on the clock of the log.
+    /// The time since the start, comparable with [`Request::at`].
     #[must_use]
     pub fn elapsed(&self) -> Duration {
         lock(&self.world).journal.elapsed()
     }
 
-    /// Every key, sorted; without the marker of its admission (see [`MARKER`]).
+    /// All keys except [`MARKER`], sorted.
     #[must_use]
     pub fn keys(&self) -> Vec<Vec<u8>> {
         let mut keys = self.with_store(Store::keys);
@@ -215,7 +216,7 @@ impl ScriptedMaster {
         keys
     }
 
-    /// The string at a key; none if it is missing or no string.
+    /// The key's value, or `None` if it is missing or not a string.
     #[must_use]
     pub fn get(&self, key: impl AsRef<[u8]>) -> Option<Vec<u8>> {
         self.with_store(|store| store.get(key.as_ref()).ok().flatten())
@@ -240,7 +241,7 @@ impl Drop for ScriptedMaster {
         world.end = true;
         world.cut_all();
         drop(world);
-        // Wakes the thread out of accept; where that fails, it is left waiting rather than the test.
+        // Unblock `accept`. If that fails, leak the thread rather than hang the test.
         if TcpStream::connect(self.address()).is_ok()
             && let Some(thread) = self.thread.take()
         {

@@ -38,7 +38,7 @@ impl Scripts {
         self.registered.push((likes, effect));
     }
 
-    /// The text that EVAL brings or EVALSHA names, if it is known.
+    /// The script text of an EVAL, or of an EVALSHA with a known hash.
     pub(super) fn text_of(&self, name: &str, args: &[Vec<u8>]) -> Option<String> {
         let first = String::from_utf8_lossy(args.get(1)?).into_owned();
         match name {

@@ -1,4 +1,4 @@
-//! One connection of a scripted master: reads, logs, strikes or answers.
+//! One connection of a scripted master: logs each command, then executes it or applies a fault.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
@@ -13,7 +13,7 @@ use crate::clock::pause;
 use crate::lock;
 use crate::resp::CommandParser;
 
-/// A client that does not read must not stop others for long.
+/// The write timeout, so that a client that does not read cannot block others for long.
 const WRITE: Duration = Duration::from_secs(2);
 
 struct Session {
@@ -21,18 +21,18 @@ struct Session {
     socket: TcpStream,
     writer: Arc<Mutex<TcpStream>>,
     world: Arc<Mutex<World>>,
-    /// Commands are still read and logged, and nothing else is done about them.
+    /// Commands are logged but neither executed nor answered.
     silent: bool,
 }
 
-/// Whether a connection goes on.
+/// Whether the connection stays open.
 #[derive(PartialEq, Eq)]
 enum Next {
     Go,
     Close,
 }
 
-/// Serves the client on a thread of its own; gives it back if that cannot be.
+/// Serves the client on a new thread. Returns the socket if setup fails.
 pub(super) fn start(
     client: TcpStream,
     server: SocketAddr,
@@ -71,7 +71,7 @@ pub(super) fn start(
         session.greet(fault);
         session.serve();
     };
-    // A thread that cannot be made drops the session, which closes the connection.
+    // If spawning fails, the session is dropped, which closes the connection.
     drop(std::thread::Builder::new().name(name).spawn(run));
     Ok(())
 }
@@ -149,10 +149,9 @@ impl Session {
         }
     }
 
-    /// Does what an honest master does, and gives the bytes of its answer.
+    /// Executes a command normally and returns the encoded reply.
     ///
-    /// What came on a connection that was cut meanwhile is not done any more: a server takes its
-    /// commands one after the other, and none after the end of their connection.
+    /// Like a real server, it executes nothing for a connection that has been closed.
     fn honest(&self, name: &str, args: &[Vec<u8>]) -> Vec<u8> {
         let mut world = lock(&self.world);
         if !world.connections.contains_key(&self.id) {

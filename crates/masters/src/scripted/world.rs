@@ -9,7 +9,7 @@ use super::store::Store;
 use super::upstream::Upstream;
 use crate::log::Journal;
 
-/// One connection, as others see it.
+/// The shared state of one connection.
 #[derive(Debug)]
 pub(super) struct Peer {
     /// For closing, which must not wait for a write in progress.
@@ -58,7 +58,7 @@ impl World {
         self.next_rule
     }
 
-    /// The fault that strikes this command, and whether its effect comes first.
+    /// The fault for this command, and whether the command is executed first.
     pub(super) fn fault_for(&mut self, name: &str, args: &[Vec<u8>]) -> Option<(Fault, bool)> {
         let script = self.scripts.text_of(name, args);
         self.rules.values_mut().rev().find_map(|rule| {

@@ -303,7 +303,10 @@ fn connections_can_be_closed_silent_or_garbage() {
     for (fault, said) in [
         (ConnectFault::Close, ""),
         (ConnectFault::Silence, ""),
-        (ConnectFault::Garbage(b"SSH-2.0-x\r\n".to_vec()), "no RESP"),
+        (
+            ConnectFault::Garbage(b"SSH-2.0-x\r\n".to_vec()),
+            "invalid RESP",
+        ),
     ] {
         master.on_connect(Some(fault.clone()));
         let error = wire(&master, MS_100).call(&["PING"]).unwrap_err();

@@ -1,4 +1,4 @@
-//! The same searches without one rule each: every one of them ends in a break.
+//! Ablations: each check removes an admission rule and must find a counterexample.
 
 use super::claims::{back_after_t, one_holder, usable_at_once};
 use super::model::{Bounds, Found, Premise, search};
@@ -20,17 +20,17 @@ macro_rules! without {
 }
 
 without! {
-    /// A *seen* counts only once it is a member.
+    /// A *seen* marker counts only after it has been rewritten as *member*.
     WithoutAgedSeen: AGED_SEEN_COUNTS;
-    /// A quorum without a member is a new deployment.
+    /// A quorum with no member is treated as a new deployment.
     FreshByQuorum: FRESH_BY_ALL;
-    /// The same, and a claim ends a quarantine.
+    /// Like `FreshByQuorum`, and a claim also ends a quarantine.
     FreshByQuorumOverQuarantine: FRESH_BY_ALL, CLAIM_SPARES_QUARANTINE;
-    /// A promoted replica is as old as its process.
+    /// A promoted replica's age is its process uptime.
     WithoutPromotion: PROMOTED_IS_YOUNG;
 }
 
-/// The same with one kind of restart.
+/// [`ONE_RESTART`], limited to the given kinds of restart.
 const fn with(restarts: &'static [Restart]) -> Bounds {
     Bounds {
         restarts,
@@ -41,7 +41,7 @@ const fn with(restarts: &'static [Restart]) -> Bounds {
 fn breaks(name: &str, found: &Found, expected: &[&str]) {
     let told = found.broken.as_deref().expect("a violation");
     println!(
-        "{name}, after {} worlds:\n    {}",
+        "{name}, after {} states:\n    {}",
         found.states,
         told.join("\n    ")
     );
@@ -140,9 +140,9 @@ fn a_promoted_replica_is_younger_than_its_process() {
     );
 }
 
-/// With all rules a quarantine that a late claim meets is of a master that forgot nothing, and S
-/// holds without this rule. It is what the weaker promise S' rests on, where a quorum without a
-/// member is enough for a claim: searched from where a late claim is about to be made.
+/// Under the full rules, a late claim can only meet the quarantine of a master that lost no data,
+/// so S holds without this rule. The weaker property S', where a quorum with no member suffices for
+/// a claim, depends on it. The search starts just before a late claim.
 #[test]
 fn a_claim_may_not_end_a_quarantine() {
     let bounds = Bounds {

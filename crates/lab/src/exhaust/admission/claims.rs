@@ -1,4 +1,4 @@
-//! What is claimed of every world: safety, and that time or a single client is enough to go on.
+//! The safety (S) and liveness (L) properties that are checked in every state.
 
 use super::model::Bounds;
 use super::world::{CLIENTS, Client, HERE, State, T};
@@ -9,7 +9,7 @@ pub(super) fn one_holder<R: Rules>(world: &State<R>, _: &Bounds) -> bool {
     !world.clients.iter().all(|client| client.holds())
 }
 
-/// L1: a client that is let alone gets a quorum without any time passing, a new one too.
+/// L1: any client running alone, including a new one, reaches a quorum without time passing.
 pub(super) fn usable_at_once<R: Rules>(world: &State<R>, bounds: &Bounds) -> bool {
     (0..CLIENTS).all(|c| {
         let mut present = world.clone();
@@ -23,7 +23,7 @@ pub(super) fn usable_at_once<R: Rules>(world: &State<R>, bounds: &Bounds) -> boo
     })
 }
 
-/// L2: after T every master that can be reached votes, whatever happened to it.
+/// L2: after T, every reachable master votes, whatever its history.
 pub(super) fn back_after_t<R: Rules>(world: &State<R>, bounds: &Bounds) -> bool {
     let mut later = world.clone();
     later.clients[0] = Client::new(bounds.policy);
@@ -36,7 +36,7 @@ pub(super) fn back_after_t<R: Rules>(world: &State<R>, bounds: &Bounds) -> bool 
     later.clients[0].machine.votes(HERE).len() == bounds.reachable
 }
 
-/// L3: nobody counts a master that could vote, restarted, and has not been back for T.
+/// L3: no client counts a voting master that restarted less than T ago.
 pub(super) fn quarantine_respected<R: Rules>(world: &State<R>, bounds: &Bounds) -> bool {
     (0..CLIENTS).all(|c| {
         (0..bounds.reachable).all(|m| {
@@ -46,7 +46,7 @@ pub(super) fn quarantine_respected<R: Rules>(world: &State<R>, bounds: &Bounds) 
     })
 }
 
-/// This client alone does whatever it wants to do now.
+/// Runs client `c` alone until it has nothing left to send.
 fn alone<R: Rules>(world: &mut State<R>, c: usize, reachable: usize) {
     for m in 0..reachable {
         if world.clients[c].machine.view(m).known == Known::Away {
@@ -72,5 +72,5 @@ fn alone<R: Rules>(world: &mut State<R>, c: usize, reachable: usize) {
             return;
         }
     }
-    panic!("a client asks for ever");
+    panic!("the client never became idle");
 }

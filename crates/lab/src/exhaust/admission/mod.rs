@@ -28,7 +28,7 @@ const ALL: &[Restart] = &[
     Restart::Promoted,
 ];
 
-/// A new deployment, one restart of any kind, no time: S with the least that breaks it.
+/// A new deployment, one restart of any kind, no ticks: the smallest bounds that threaten S.
 const ONE_RESTART: Bounds = Bounds {
     policy: RestartPolicy::Usual,
     start: &[],
@@ -41,7 +41,7 @@ const ONE_RESTART: Bounds = Bounds {
     premise: Premise::OneWithinT,
 };
 
-/// A deployment in which everything was admitted, and nobody is there.
+/// Admits every master and leaves no client connected.
 const DEPLOYED: &[Action] = &[
     Action::Connect(0, 0),
     Action::Connect(0, 1),
@@ -57,7 +57,7 @@ const DEPLOYED: &[Action] = &[
     Action::Crash(0),
 ];
 
-/// The same under *strict*: nothing is claimed, and T has passed.
+/// Like [`DEPLOYED`] under the strict policy, which waits for T instead of claiming.
 const WAITED_FOR: &[Action] = &[
     Action::Connect(0, 0),
     Action::Connect(0, 1),
@@ -83,7 +83,7 @@ const TWO_RESTARTS: Bounds = Bounds {
     ..ONE_RESTART
 };
 
-/// Clients of a new deployment, with everything up and no time.
+/// Clients meet a new deployment; all masters are up and no time passes.
 const BIRTH: Bounds = Bounds {
     left: [0, 1, 0],
     locks: false,
@@ -91,7 +91,7 @@ const BIRTH: Bounds = Bounds {
     ..ONE_RESTART
 };
 
-/// Restarts of any kind, at the same time or after each other; one master was never reached.
+/// Simultaneous or consecutive restarts of any kind, with one master unreachable throughout.
 const TWO_REACHED: Bounds = Bounds {
     left: [2, 0, 2],
     reachable: 2,
@@ -99,7 +99,7 @@ const TWO_REACHED: Bounds = Bounds {
 };
 
 fn is_upheld(name: &str, found: &Found) {
-    println!("{name}: {} worlds, {:?}", found.states, found.sometimes);
+    println!("{name}: {} states, {:?}", found.states, found.sometimes);
     let way = found.broken.as_ref().map(|way| format!("{way:#?}"));
     assert!(
         found.broken.is_none(),
@@ -115,7 +115,7 @@ fn no_two_holders_after_a_restart_of_any_kind() {
     assert!(found.sometimes.contended, "never contended");
     assert!(
         found.sometimes.forgot_while_held,
-        "never held by what forgot"
+        "no master lost a held key"
     );
     assert!(found.sometimes.claim_raced, "never claimed by both");
 }
@@ -127,9 +127,9 @@ fn no_two_holders_when_restarts_follow_each_other() {
     assert!(found.sometimes.contended, "never contended");
     assert!(
         found.sometimes.forgot_while_held,
-        "never held by what forgot"
+        "no master lost a held key"
     );
-    assert!(found.sometimes.came_back, "nobody came back");
+    assert!(found.sometimes.came_back, "no quarantine ended");
 }
 
 #[test]
@@ -159,12 +159,12 @@ fn one_shot_clients_respect_a_quarantine() {
     };
     let found = search::<Full>(&bounds, quarantine_respected);
     is_upheld("one-shot clients", &found);
-    assert!(found.sometimes.came_back, "nobody came back");
+    assert!(found.sometimes.came_back, "no quarantine ended");
 }
 
 #[test]
 fn strict_holds_whatever_is_forgotten() {
-    // No claim, so that no deployment is taken for a new one: no premise is needed.
+    // The strict policy never treats a deployment as new, so it needs no premise.
     let bounds = Bounds {
         policy: RestartPolicy::Strict,
         start: WAITED_FOR,
@@ -177,9 +177,9 @@ fn strict_holds_whatever_is_forgotten() {
     assert!(found.sometimes.contended, "never contended");
     assert!(
         found.sometimes.forgot_while_held,
-        "never held by what forgot"
+        "no master lost a held key"
     );
-    assert!(found.sometimes.came_back, "nobody came back");
+    assert!(found.sometimes.came_back, "no quarantine ended");
 }
 
 #[test]

@@ -7,42 +7,41 @@ use quorumlock::quorum::{Admission, Known, Members, RestartPolicy, Rules, Verdic
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// What can happen in the worlds of one search.
+/// The bounds of one search.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Bounds {
     pub(super) policy: RestartPolicy,
-    /// What has happened before the search begins.
+    /// Actions that lead to the initial state.
     pub(super) start: &'static [Action],
     /// Restarts, crashes and ticks; [`ENDLESS`] for any number.
     pub(super) left: [u8; 3],
     pub(super) restarts: &'static [Restart],
-    /// Whether a write can be overtaken by everything else once it was sent.
+    /// Whether other actions can happen between sending a write and applying it.
     pub(super) late_writes: bool,
     /// Whether a connect and the first reading are two steps.
     pub(super) split_connect: bool,
     /// Whether clients lock the resource.
     pub(super) locks: bool,
-    /// Masters that can be reached, the first so many.
+    /// Only masters with a lower index are reachable.
     pub(super) reachable: usize,
-    /// Which losses of memory are assumed not to happen.
     pub(super) premise: Premise,
 }
 
-/// For what is not counted.
+/// An unlimited budget.
 pub(super) const ENDLESS: u8 = u8::MAX;
 
-/// What is assumed of masters that forget.
+/// The assumed limit on data loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Premise {
-    /// Nothing.
+    /// No limit.
     Anything,
-    /// No second one within T of another (S).
+    /// No two masters lose data within T (property S).
     OneWithinT,
-    /// The same, and a master that is no member beside one that is counts as one that forgot (S').
+    /// Like `OneWithinT`, but once a member exists, non-members count as having lost data (S').
     OneWithinTOrNoMember,
 }
 
-/// What happened at least once: a claim that holds for want of trying shows nothing.
+/// Coverage flags, which show that a property did not hold vacuously.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Sometimes {
     pub(super) contended: bool,
@@ -51,11 +50,11 @@ pub(super) struct Sometimes {
     pub(super) claim_raced: bool,
 }
 
-/// How a search ended.
+/// The result of a search.
 #[derive(Debug)]
 pub(super) struct Found {
     pub(super) states: u64,
-    /// The shortest way to a world in which the claim does not hold.
+    /// A shortest counterexample, if there is one.
     pub(super) broken: Option<Vec<String>>,
     pub(super) sometimes: Sometimes,
 }
@@ -125,7 +124,7 @@ impl<R: Rules> World for Model<R> {
     }
 }
 
-/// Lets equal machines be one: the edge of a search is what fills the memory.
+/// Interns equal state machines, because the search frontier dominates memory use.
 fn share<R: Rules>(
     world: &mut State<R>,
     machines: &mut BTreeMap<[View; MASTERS], Rc<Admission<R>>>,
@@ -146,7 +145,6 @@ fn started<R: Rules>(bounds: &Bounds) -> State<R> {
     world
 }
 
-/// Everything that can happen next.
 fn actions<R: Rules>(world: &State<R>, bounds: &Bounds, found: &mut Vec<Action>) {
     for c in 0..CLIENTS {
         let client = &world.clients[c];
@@ -201,7 +199,7 @@ fn perform<R: Rules>(
         Action::Send(c, m, write) => {
             world.send(c, m);
             let sent = world.clients[c].sent[m];
-            assert_eq!(sent, Some(write), "another write than was announced");
+            assert_eq!(sent, Some(write), "the client sent an unexpected write");
             if !bounds.late_writes {
                 sometimes.claim_raced |= world.apply(c, m);
             }
@@ -251,13 +249,13 @@ fn kept_out<R: Rules>(world: &State<R>) -> [Members; CLIENTS] {
     [0, 1].map(|c| (0..MASTERS).filter(|m| waits(c, m)).collect())
 }
 
-/// Whether this world is among those that the claim is about.
+/// Whether the state satisfies the premise.
 fn is_assumed<R: Rules>(world: &State<R>, premise: Premise) -> bool {
     let forgot = world.servers.iter().filter(|s| s.forgot.is_some());
     premise == Premise::Anything || forgot.count() <= 1
 }
 
-/// Whether this master may forget now.
+/// Whether the premise allows master `m` to lose its data now.
 fn may_forget<R: Rules>(world: &State<R>, m: usize, premise: Premise) -> bool {
     let admitted = world.servers.iter().any(Server::is_member);
     let mut others = (0..MASTERS).filter(|other| *other != m);

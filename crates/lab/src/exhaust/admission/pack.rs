@@ -1,8 +1,8 @@
-//! A world as one number, the same for worlds that differ only in who is called what.
+//! Packs a state into one integer, which is equal for symmetric states.
 //!
-//! It is exact: every field that a step can depend on has bits of its own. Names are left out
-//! (there are two processes of a master at most), as are the `since` of a marker that nobody
-//! looks at and the marker that a machine keeps for comparison.
+//! The packing is exact: every field that can affect a transition has its own bits. It omits run
+//! IDs (a master has at most two), the `since` of markers where it is never read, and the copy of
+//! the marker that a client keeps for comparison.
 
 use super::world::{CLIENTS, MASTERS, NOW, Server, Started, State, T, TICK, run_id};
 use quorumlock::quorum::{Known, Marker, MarkerState, Moment, Rules, View, Write};
@@ -11,9 +11,9 @@ use quorumlock::quorum::{Known, Marker, MarkerState, Moment, Rules, View, Write}
 const MASTER_BITS: u32 = 13 + 2 * CLIENT_BITS;
 const CLIENT_BITS: u32 = 11;
 
-/// The least packing over all ways to name masters and clients.
+/// The smallest packing over all permutations of masters and clients.
 ///
-/// Masters that cannot be reached are not interchangeable with those that can.
+/// Reachable and unreachable masters are not interchangeable.
 pub(super) fn key<R: Rules>(world: &State<R>, reachable: usize) -> u128 {
     named(world, reachable, [0, 1]).min(named(world, reachable, [1, 0]))
 }
@@ -80,7 +80,7 @@ fn marker(marker: Option<Marker>) -> u64 {
     }
 }
 
-/// What client `c` knows of master `m`, and has on its way to it.
+/// Packs client `c`'s view of master `m` and its in-flight requests to it.
 fn seen_by<R: Rules>(world: &State<R>, c: usize, m: usize) -> u64 {
     let client = &world.clients[c];
     let View {
@@ -88,7 +88,7 @@ fn seen_by<R: Rules>(world: &State<R>, c: usize, m: usize) -> u64 {
         current,
         asked,
     } = client.machine.view(m);
-    // Only what is missing is judged by whether readings are current.
+    // `current` only matters while some master's marker may be missing.
     let mut others = (0..MASTERS).map(|other| client.machine.view(other).known);
     let is_judged = others.any(|o| matches!(o, Known::Unread | Known::Missing | Known::Seen(_)));
     let current = current && is_judged;
@@ -100,7 +100,7 @@ fn seen_by<R: Rules>(world: &State<R>, c: usize, m: usize) -> u64 {
         Known::Inherited => 4,
         Known::Seen(due) => 5 + ticks(due),
         Known::Member(from) => 8 + ticks(from),
-        Known::Unreadable | Known::Spoilt(_) => unreachable!("not in this world"),
+        Known::Unreadable | Known::Spoilt(_) => unreachable!("not modelled"),
     };
     let asked = asked.map_or(0, |asked| {
         let write = match asked.write {
@@ -108,7 +108,9 @@ fn seen_by<R: Rules>(world: &State<R>, c: usize, m: usize) -> u64 {
             Write::Commit => 2,
             Write::Quarantine => 3,
             Write::Seen => 4,
-            Write::Look | Write::AdmitByHand => unreachable!("answered at once, or by hand"),
+            Write::Look | Write::AdmitByHand => {
+                unreachable!("reads complete at once; manual admission is not modelled")
+            }
         };
         write << 1 | u64::from(asked.overtaken)
     });
@@ -119,7 +121,7 @@ fn seen_by<R: Rules>(world: &State<R>, c: usize, m: usize) -> u64 {
     (known << 4 | asked) << 3 | flags
 }
 
-/// How many ticks it is until a moment, two at most.
+/// The number of ticks until `due`, at most two.
 fn ticks(due: Moment) -> u64 {
     let nanos = u128::from(due.as_nanos());
     let ticks = nanos.div_ceil(TICK.as_nanos());

@@ -1,14 +1,14 @@
-//! The world that is searched: three masters, two clients of one resource, and what befalls them.
+//! The state of the admission model: three masters and two clients that want one resource.
 //!
-//! A client is the shipped machine; a master applies the shipped meaning of the script. Connecting,
-//! reading, sending a write, its taking effect, and each SET are steps of their own, in any order;
-//! a crash makes a new client in the place of the old one. What is left out: releases (a crash is
-//! less), extensions (not barred), clocks that are set.
+//! Clients run the library's state machine, and masters run its model of the marker script.
+//! Connecting, reading, sending a write, applying it and each SET are separate steps that
+//! interleave freely. A crash replaces a client with a new one. Not modelled: releases (clients
+//! crash instead), extensions (quarantine does not block them) and clock steps.
 //!
 //! Invariants:
-//! 1. The present is always [`NOW`] and [`HERE`]: a tick moves the past instead, so that worlds
-//!    that differ only in age are equal.
-//! 2. What lies further back than T is forgotten.
+//! 1. The current time is always [`NOW`] and [`HERE`]. A tick shifts timestamps back instead, so
+//!    states that differ only in absolute time are equal.
+//! 2. Anything older than T, the maximum TTL, is discarded.
 
 use quorumlock::quorum::{
     Admission, AdmissionTerms, Drift, Marker, MarkerState, Members, Moment, Order, Reading,
@@ -20,13 +20,13 @@ use std::time::Duration;
 
 pub(super) const MASTERS: usize = 3;
 pub(super) const CLIENTS: usize = 2;
-/// The present on every server's clock, and on every client's.
+/// The current time on the servers' clocks; [`HERE`] is that on the clients' clocks.
 pub(super) const NOW: ServerTime = ServerTime::from_millis(1_000_000);
 pub(super) const HERE: Moment = Moment::ZERO;
-/// One tick: two of them are just more than T and the drift of 2 ms.
+/// Two ticks just exceed T plus the drift allowance of 2 ms.
 pub(super) const TICK: Duration = Duration::from_millis(1_002);
 pub(super) const LONGEST_TTL: Duration = Duration::from_millis(2_000);
-/// T in ticks: what is this old has expired.
+/// The maximum TTL in ticks.
 pub(super) const T: u8 = 2;
 
 pub(super) fn terms(policy: RestartPolicy) -> AdmissionTerms {
@@ -38,24 +38,24 @@ pub(super) fn terms(policy: RestartPolicy) -> AdmissionTerms {
     }
 }
 
-/// The process that runs, and the one before it: no third is ever told apart.
+/// The run ID of the current process, or the one shared by all earlier processes.
 pub(super) fn run_id(present: bool) -> RunId {
     let text = if present { "present" } else { "before" };
     text.parse().expect("a run_id")
 }
 
-/// How a master comes back.
+/// The data that a master has after a restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Restart {
-    /// With nothing.
+    /// None.
     Empty,
-    /// With all that it had.
+    /// All of it.
     Whole,
-    /// With its marker, without the lock.
+    /// The marker, but not the lock.
     WithoutLock,
-    /// As it was before it was admitted.
+    /// A snapshot from before its admission.
     Earlier,
-    /// As an empty replica that was promoted: its process is old.
+    /// None, but with a long uptime: an empty replica was promoted.
     Promoted,
 }
 
@@ -69,10 +69,10 @@ pub(super) enum Started {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Server {
     pub(super) marker: Option<Marker>,
-    /// The age of the key, whosesoever it is.
+    /// The age of the lock's key, whichever client owns it.
     pub(super) lock: Option<u8>,
     pub(super) started: Started,
-    /// How long ago it lost memory, if that is less than T.
+    /// Ticks since it lost data, if fewer than T.
     pub(super) forgot: Option<u8>,
     /// How long ago it restarted while it could vote, if that is less than T.
     pub(super) barred: Option<u8>,
@@ -83,7 +83,7 @@ impl Server {
         self.marker.is_some_and(|m| m.state == MarkerState::Member)
     }
 
-    /// As good as without a marker.
+    /// Whether the marker is absent or treated as absent.
     pub(super) fn is_missing(&self) -> bool {
         self.marker.is_none_or(|m| match m.state {
             MarkerState::Seen => true,
@@ -111,16 +111,16 @@ impl Server {
 pub(super) struct Attempt {
     /// Ticks since the first SET.
     pub(super) age: u8,
-    /// SETs on their way.
+    /// In-flight SETs.
     pub(super) pending: Members,
     pub(super) granted: Members,
 }
 
 #[derive(Clone, Debug)]
 pub(super) struct Client<R: Rules> {
-    /// Shared between worlds, of which there are many more than machines that differ.
+    /// Shared, because there are far more model states than distinct machine states.
     pub(super) machine: Rc<Admission<R>>,
-    /// Writes on their way.
+    /// In-flight writes.
     pub(super) sent: [Option<Write>; MASTERS],
     pub(super) attempt: Option<Attempt>,
 }
@@ -140,7 +140,7 @@ impl<R: Rules> Client<R> {
     }
 }
 
-/// One step of the world.
+/// A transition of the model.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Action {
     Connect(usize, usize),
@@ -182,12 +182,12 @@ impl fmt::Debug for Action {
 pub(super) struct State<R: Rules> {
     pub(super) servers: [Server; MASTERS],
     pub(super) clients: [Client<R>; CLIENTS],
-    /// Restarts, crashes and ticks that may still happen, where they are bounded.
+    /// The remaining budgets of restarts, crashes and ticks.
     pub(super) left: [u8; 3],
 }
 
 impl<R: Rules> State<R> {
-    /// Nothing but masters whose processes have this age.
+    /// Empty masters that have just started, and disconnected clients.
     pub(super) fn new(policy: RestartPolicy, left: [u8; 3]) -> Self {
         let server = Server {
             marker: None,
@@ -207,15 +207,15 @@ impl<R: Rules> State<R> {
         Rc::make_mut(&mut self.clients[c].machine).handle_connected(m);
     }
 
-    /// What the client would ask this master now.
+    /// The client's next request to this master.
     pub(super) fn question(&self, c: usize, m: usize) -> Option<Order> {
         Admission::clone(&self.clients[c].machine).poll(m, HERE)
     }
 
-    /// Asks and answers a look, which changes nothing, in one step.
+    /// Reads the marker. A read changes nothing, so request and reply are one step.
     pub(super) fn look(&mut self, c: usize, m: usize) {
         let machine = Rc::make_mut(&mut self.clients[c].machine);
-        let order = machine.poll(m, HERE).expect("a look");
+        let order = machine.poll(m, HERE).expect("a pending read");
         self.answer(c, m, &order);
     }
 
@@ -227,10 +227,10 @@ impl<R: Rules> State<R> {
         client.sent[m] = Some(order.write);
     }
 
-    /// A write takes effect; says whether the master had been claimed before.
+    /// Applies the in-flight write. Returns whether it was a claim on an already claimed master.
     pub(super) fn apply(&mut self, c: usize, m: usize) -> bool {
         let write = self.clients[c].sent[m].take();
-        let order = written(write.expect("a write on its way"));
+        let order = written(write.expect("an in-flight write"));
         let raced = order.write == Write::Claim && !self.servers[m].is_missing();
         self.answer(c, m, &order);
         raced
@@ -256,7 +256,7 @@ impl<R: Rules> State<R> {
         }
     }
 
-    /// A SET takes effect; says whether it was denied.
+    /// Applies a SET and returns whether it was denied.
     pub(super) fn set(&mut self, c: usize, m: usize) -> bool {
         let client = &mut self.clients[c];
         let attempt = client.attempt.get_or_insert_with(|| Attempt {
@@ -264,7 +264,7 @@ impl<R: Rules> State<R> {
             pending: client.machine.votes(HERE),
             granted: Members::NONE,
         });
-        // A client that has begun to lock does nothing else any more.
+        // Once a client starts locking, it takes no further admission steps.
         client.machine = Rc::new(Admission::new(terms(RestartPolicy::Usual)));
         client.sent = [None; MASTERS];
         attempt.pending.remove(m);
@@ -277,7 +277,7 @@ impl<R: Rules> State<R> {
         false
     }
 
-    /// Whoever can no longer win makes room for a new client: its SETs could only be denials.
+    /// Replaces clients that can no longer reach a quorum; their SETs could only block others.
     pub(super) fn give_up(&mut self, policy: RestartPolicy) {
         for client in &mut self.clients {
             let is_over = |a: Attempt| a.granted.len() + a.pending.len() < 2;
@@ -355,12 +355,12 @@ impl<R: Rules> State<R> {
     }
 }
 
-/// The order of a write to the process that runs.
+/// The request that applies `write` to the current process.
 fn written(write: Write) -> Order {
     Order::new(write, Some(run_id(true)), &terms(RestartPolicy::Usual))
 }
 
-/// What is older than T has the same effect as what was always so.
+/// Normalizes timestamps older than T, which all have the same effect.
 fn since_long_ago(since: ServerTime) -> ServerTime {
     if since <= NOW.minus(TICK * u32::from(T)) {
         ServerTime::ZERO

@@ -1,6 +1,6 @@
-//! One fenced attempt: the shipped machine, and what a driver does between it and the network.
+//! One fenced attempt: the library's state machine with a minimal driver.
 //!
-//! No time passes for it: its keys may end at any moment, and it never hears of that.
+//! Its clock never advances, so its keys can expire at any point without its knowledge.
 
 use super::super::machines::{self, Machine};
 use super::super::names::{MASTERS, Set, Way, renamed, to_set};
@@ -11,20 +11,20 @@ use quorumlock::quorum::{
 };
 use std::time::Duration;
 
-/// One attempt in one state.
+/// The state of one attempt.
 #[derive(Clone, Debug)]
 pub(super) struct Attempt<F: FenceRules> {
     /// None before it begins.
     round: Option<FencedRound<F>>,
-    /// The masters whose grants gave the number: the round does not name them afterwards.
+    /// The masters whose grants determined the fencing token. The round does not expose them later.
     used: Set,
 }
 
-/// What an attempt is told; masters by their number.
+/// An event for an attempt. The first field is a master's index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Input {
     Begins,
-    /// A grant with what the counter stands at since.
+    /// A grant, with the counter's new value.
     Granted(u8, u8),
     Denied(u8),
     Raised(u8),
@@ -34,24 +34,24 @@ pub(super) enum Input {
     Spread(u8, bool),
 }
 
-/// The masters that are sent the second round, and the raise in the background.
+/// The masters that get a second-round raise, and those that get a background raise.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Output {
     pub(super) raises: Set,
     pub(super) spreads: Set,
 }
 
-/// What an attempt says of itself.
+/// The observable state of an attempt.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Facts {
     pub(super) has_begun: bool,
     /// It ended without a lock.
     pub(super) is_over: bool,
     pub(super) is_valid: bool,
-    /// Its number, from the quorum's last grant on; zero before.
+    /// The fencing token; zero until a quorum has granted.
     pub(super) number: u8,
     pub(super) used: Set,
-    /// How many masters may lose their data without the number being repeated.
+    /// How many masters can lose their data without the token being issued again.
     pub(super) durability: usize,
 }
 
@@ -93,13 +93,13 @@ impl<R: Rules> Machine<R> for Attempt<R::Fencing> {
         raises
             .iter()
             .for_each(|master| round.handle_raise_sent(master));
-        // When the first round's time is over, whoever is still silent is raised as well.
+        // At the first round's deadline, masters that have not replied are raised too.
         let spreads = round.due_spreads(round.deadline());
         spreads
             .iter()
             .for_each(|master| round.handle_spread_sent(master));
         if let Some((chosen, now)) = chosen.zip(number_of(round)) {
-            assert_eq!(chosen, now, "a round never changes its number");
+            assert_eq!(chosen, now, "a round never changes its fencing token");
         }
         if self.used == 0 && number_of(round).is_some() {
             self.used = to_set(round.tally().granted());
@@ -129,7 +129,7 @@ impl<R: Rules> Machine<R> for Attempt<R::Fencing> {
 fn begin<F: FenceRules>() -> FencedRound<F> {
     let lease = match Lease::new(Duration::from_secs(30), Drift::default(), LONGEST_TTL) {
         Ok(lease) => lease,
-        Err(wrong) => unreachable!("thirty seconds are a TTL: {wrong}"),
+        Err(wrong) => unreachable!("30 s is a valid TTL: {wrong}"),
     };
     let terms = Terms {
         masters: MASTERS,
@@ -141,21 +141,21 @@ fn begin<F: FenceRules>() -> FencedRound<F> {
     round
 }
 
-/// The number that the quorum's grants gave: the round says it when it is valid, or in a raise.
+/// The token chosen from the grants. The round exposes it only once valid, or inside a raise.
 fn number_of<F: FenceRules>(round: &FencedRound<F>) -> Option<Fence> {
     let valid = round.fences().and_then(|numbers| numbers.first().copied());
     let raised = (0..MASTERS).find_map(|master| Some(round.raise_for(master).first()?.1));
     valid.or(raised)
 }
 
-/// The most that a counter comes to in a search, and one more.
+/// The exclusive upper bound of counter values in a search.
 const COUNTERS: u8 = 16;
 
-/// A number as it stands in a state.
+/// Narrows a fencing token for storage in a state.
 pub(super) fn small(fence: Fence) -> u8 {
     match u8::try_from(fence.number()) {
         Ok(number) if number < COUNTERS => number,
-        _ => unreachable!("more than a few attempts can count: {fence}"),
+        _ => unreachable!("fencing token {fence} exceeds the model's bound"),
     }
 }
 

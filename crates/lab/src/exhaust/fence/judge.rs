@@ -1,12 +1,12 @@
-//! What must hold of two fencing numbers that are valid.
+//! The properties of any two valid fencing tokens.
 //!
-//! - They differ; and one that was valid before the other attempt began is the smaller one.
-//! - On every master whose grants both have used, they are in the order in which the lock was passed
-//!   on there: in that of the placements of the two keys on which the numbers rely. That is the one
-//!   that stood when the master accepted the number; where it had to accept none, the one that
-//!   brought the grant.
+//! - They differ, and a token that was valid before the other attempt began is the smaller one.
+//! - On every master whose grant both used, their order matches the order of the key placements
+//!   that they rely on. A token relies on the placement that was current when the master accepted
+//!   its raise or, if no raise was needed, on the one that produced the grant.
 //!
-//! An exposed number promises nothing; the order is promised only if neither is exposed.
+//! An *exposed* token (see `State::exposed`) guarantees nothing, and lock order is checked only if
+//! neither token is exposed.
 
 use super::super::engine::After;
 use super::super::names::{PLACES, has};
@@ -17,7 +17,7 @@ use crate::claims::Claim;
 use crate::rules::Rules;
 
 impl<R: Rules, const N: usize> Fences<R, N> {
-    /// An attempt's number has just become valid: compares it with all others.
+    /// Compares a token that has just become valid with all other valid tokens.
     pub(super) fn judge(&self, after: &mut After<State<N>>, attempt: u8) {
         let others = Self::attempts().filter(|other| *other != attempt);
         for other in others.filter(|other| self.facts(&after.state, *other).is_valid) {

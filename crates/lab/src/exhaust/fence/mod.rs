@@ -1,9 +1,9 @@
-//! Fencing numbers: attempts that overlap in every way, in a world in which no clock can be trusted.
+//! The fencing model: arbitrarily overlapping attempts, with no assumption about clocks.
 //!
-//! Any SET, raise or raise in the background may be carried out at any time or never, and its answer
-//! heard at any time or never; any key may end at any time. What a master does is
-//! [`Stored`], what an attempt does is the shipped machine. Two clients: at most two attempts are under way or
-//! hold a number at a time, and whoever was refused tries again, as long as there are attempts left.
+//! Every SET, raise, background raise and reply can arrive at any time or never, and any key can
+//! expire at any time. Masters follow [`Stored`]; attempts run the library's state machine. There
+//! are two clients, so at most two attempts are in progress or hold a token at once. A refused
+//! client retries while attempts remain.
 
 mod attempt;
 mod judge;
@@ -22,32 +22,32 @@ use super::wish::FenceBounds;
 use crate::rules::Rules;
 use quorumlock::quorum::{Fence, Raised, Stored};
 
-/// The world of one search of `N` attempts, under the rules `R`.
+/// The model of `N` attempts under the rules `R`.
 pub(super) struct Fences<R: Rules, const N: usize> {
     machines: Machines<Attempt<R::Fencing>, R>,
     bounds: FenceBounds,
-    /// Every order of the attempts: they are interchangeable.
+    /// All permutations of the attempts, for symmetry reduction.
     orders: Vec<[usize; N]>,
 }
 
-/// One step of the world; the first number is an attempt, the last a master.
+/// A transition. Where there are two fields, they index an attempt and a master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// An attempt begins: its SET leaves for all masters.
+    /// An attempt sends its SET to all masters.
     Begins(u8),
-    /// A master carries out a SET.
+    /// A master executes a SET.
     Sets(u8, u8),
-    /// A SET comes late, or once more; nobody reads the answer.
+    /// A late or duplicate SET arrives; its reply is not read.
     SetsLate(u8, u8),
-    /// The attempt hears that it was granted.
+    /// The attempt receives a grant.
     Hears(u8, u8),
-    /// A master carries out a raise of the second round.
+    /// A master executes a second-round raise.
     Raises(u8, u8),
     HearsRaise(u8, u8),
-    /// A master carries out a raise in the background.
+    /// A master executes a background raise.
     Spreads(u8, u8),
     HearsSpread(u8, u8),
-    /// A key ends: it expires, or is deleted.
+    /// A master's key expires or is deleted.
     Ends(u8),
     /// A master loses all its data.
     Forgets(u8),
@@ -55,7 +55,7 @@ pub(super) enum Step {
 
 impl<R: Rules, const N: usize> Fences<R, N> {
     pub(super) fn new(bounds: FenceBounds) -> Self {
-        // The ways to name three, as far as they leave alone who is not there.
+        // The permutations of three elements that fix every index from N on.
         let is_fixed = |way: &&[u8; 3]| (N..3).all(|place| usize::from(way[place]) == place);
         let order = |way: &[u8; 3]| std::array::from_fn(|place| way[place].into());
         Self {
@@ -73,7 +73,7 @@ impl<R: Rules, const N: usize> Fences<R, N> {
         (0..u8::MAX).take(N)
     }
 
-    /// How many attempts are as is asked.
+    /// Counts the attempts that satisfy the predicate.
     fn count(&self, state: &State<N>, is: fn(&Facts) -> bool) -> usize {
         Self::attempts()
             .filter(|attempt| is(self.facts(state, *attempt)))
@@ -108,7 +108,7 @@ impl<R: Rules, const N: usize> Fences<R, N> {
         }
     }
 
-    /// Whether the attempt has a valid number with the durability that the bounds require.
+    /// Whether the attempt has a valid token with the durability that the bounds require.
     fn is_durable(&self, state: &State<N>, attempt: u8) -> bool {
         let facts = self.facts(state, attempt);
         facts.is_valid && facts.durability >= self.bounds.durability.map_or(0, usize::from)
@@ -121,7 +121,7 @@ impl<R: Rules, const N: usize> Fences<R, N> {
             || state.masters.iter().filter(denied).count() > MASTERS / 2
     }
 
-    /// Tells an attempt something, and sends what it wants sent.
+    /// Feeds an input to an attempt and sends the resulting requests.
     fn tell(&mut self, after: &mut After<State<N>>, attempt: u8, input: Input) {
         let was_valid = self.facts(&after.state, attempt).is_valid;
         let place = &mut after.state.attempts[usize::from(attempt)];
@@ -145,7 +145,7 @@ impl<R: Rules, const N: usize> Fences<R, N> {
         }
     }
 
-    /// Forgets what no number can rely on any more, and what nobody hears.
+    /// Drops placements that no token can rely on and replies that will not be read.
     fn settle(&self, state: &mut State<N>, attempt: u8) {
         let facts = *self.facts(state, attempt);
         for master in PLACES {
@@ -170,7 +170,7 @@ impl<R: Rules, const N: usize> Fences<R, N> {
         }
     }
 
-    /// The fenced SET as the master carries it out: the counter after it, unless it is denied.
+    /// Executes a fenced SET. Returns the new counter, or `None` if it is denied.
     fn place(state: &mut State<N>, attempt: u8, master: u8) -> Option<Fence> {
         let at = state.master(master);
         let mut stored = at.stored();
@@ -225,7 +225,6 @@ impl<R: Rules, const N: usize> Fences<R, N> {
         }
     }
 
-    /// The number of an attempt, as a raise names it.
     fn number(&self, state: &State<N>, attempt: u8) -> Vec<(usize, Fence)> {
         let number = Fence::new(self.facts(state, attempt).number.into());
         number.map(|number| (0, number)).into_iter().collect()
@@ -260,7 +259,7 @@ impl<R: Rules, const N: usize> World for Fences<R, N> {
             .count();
         let decided = over + self.count(state, |facts| facts.is_valid);
         if decided == N || N - over < 2 {
-            // No promise is left that could be broken: each is about two numbers.
+            // Every property compares two tokens, so none can be violated from here.
             return;
         }
         let busy = self.count(state, |facts| facts.has_begun && !facts.is_over);
@@ -351,7 +350,7 @@ impl<R: Rules, const N: usize> World for Fences<R, N> {
         after
     }
 
-    /// The least packing over all ways to name masters and attempts.
+    /// The smallest packing over all permutations of masters and attempts.
     fn key(&mut self, state: &State<N>) -> [u64; 4] {
         let mut least = [u64::MAX; 4];
         for order in &self.orders {

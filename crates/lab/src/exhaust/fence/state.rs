@@ -1,28 +1,28 @@
-//! A state of `N` fenced attempts: what masters store, what is under way, and what promises need.
+//! The state of the fencing model: stored data, in-flight messages and data for the properties.
 //!
-//! A master counts how often its key was given to somebody, as far as that still matters: a number
-//! relies on one of these placements on each master that it comes from.
+//! Each successful SET on a master is a *placement*. Placements are numbered in order, and a
+//! fencing token relies on one placement on each master that contributed to it.
 
 use super::super::machines::Place;
 use super::super::names::MASTERS;
 use super::attempt::small;
 use quorumlock::quorum::{Fence, Stored};
 
-/// Everything on which the future depends.
+/// Everything that can affect later transitions.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct State<const N: usize> {
     pub(super) masters: [Master<N>; MASTERS],
     pub(super) attempts: [Place; N],
-    /// By attempt, as bits: whose numbers were valid before it began.
+    /// Per attempt, a bit set of the attempts whose tokens were valid before it began.
     pub(super) earlier: [u8; N],
     /// By attempt: a master lost its data before the token was durable enough to survive that.
     pub(super) exposed: [bool; N],
-    /// How often a SET may still come late, and a master lose its data.
+    /// The remaining budget of late SETs; `losses` is that of data losses.
     pub(super) late: u8,
     pub(super) losses: u8,
 }
 
-/// One master, with what is under way between it and each attempt.
+/// One master and its in-flight messages.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Master<const N: usize> {
     pub(super) holder: Option<u8>,
@@ -30,29 +30,29 @@ pub(super) struct Master<const N: usize> {
     pub(super) lines: [Line; N],
 }
 
-/// What is under way between an attempt and a master.
+/// The messages in flight between an attempt and a master.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Line {
     pub(super) set: Set,
-    /// The counter in a grant that has not been heard.
+    /// The counter value in an undelivered grant.
     pub(super) granted: Option<Fence>,
     pub(super) raise: Raise,
     /// The background raise.
     pub(super) spread: Raise,
-    /// Which placement its key was the last time; zero once nothing can come to rely on it.
+    /// The attempt's latest placement; zero once nothing can come to rely on it.
     pub(super) latest: u8,
-    /// On which placement its number relies.
+    /// The placement that its token relies on.
     pub(super) relies: u8,
 }
 
-/// The SET's way to one master and back.
+/// The progress of a SET to one master.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Set {
     #[default]
     None,
     Sent,
     Granted,
-    /// Carried out, and heard if there was anything to hear.
+    /// Executed, with no reply pending.
     Done,
     /// Denied, and the reply never arrives.
     Denied,
@@ -91,7 +91,7 @@ impl<const N: usize> Master<N> {
         (self.holder, self.counter) = (stored.holder, stored.counter);
     }
 
-    /// Counts the placements that are left from one: states that differ in nothing else are one.
+    /// Renumbers the remaining placements from one, so that equivalent states compare equal.
     pub(super) fn count_anew(&mut self) {
         let mut next = 1;
         for old in 1..=u8::MAX {
@@ -112,13 +112,13 @@ impl<const N: usize> Master<N> {
         }
     }
 
-    /// How often the key was given to somebody, as far as that still matters.
+    /// The highest placement that is still referenced.
     pub(super) fn placements(&self) -> u8 {
         let latest = self.lines.iter().map(|line| line.latest.max(line.relies));
         latest.max().unwrap_or(0)
     }
 
-    /// Everything in it as a number, with the attempts in this order.
+    /// Packs the master into an integer, with the attempts in the given order.
     pub(super) fn packed(&self, order: &[usize; N]) -> u64 {
         let counter = |fence: Option<Fence>| u64::from(fence.map_or(0, small));
         let place = |holder| {

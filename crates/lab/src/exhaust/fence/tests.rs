@@ -142,20 +142,20 @@ fn fences_hold_within_wider_bounds() {
 fn without_only_used_grants_a_lost_lock_overtakes_its_successor() {
     let trace = "a begins
         M1 grants a: 4
-        a hears that M1 granted
+        a learns that M1 granted
         M2 grants a: 1
-        a hears that M2 granted: its number is 4, once a quorum holds it
+        a learns that M2 granted: fencing token 4, pending a quorum
         b begins
         M3 grants b: 2
-        b hears that M3 granted
-        the key of a on M2 ends
+        b learns that M3 granted
+        the key of a on M2 expires
         M2 grants b: 2
-        b hears that M2 granted: 2 is valid
-        the key of b on M3 ends
+        b learns that M2 granted: 2 is valid
+        the key of b on M3 expires
         M3 grants a: 3
-        a hears that M3 granted
+        a learns that M3 granted
         M3 accepts 4 from a
-        a hears that M3 accepted: 4 is valid";
+        a learns that M3 accepted: 4 is valid";
     assert_broken::<RaisesLate>(with_duplicates(DIVERGED, 0), Promise::LockOrder, trace);
 }
 
@@ -163,23 +163,23 @@ fn without_only_used_grants_a_lost_lock_overtakes_its_successor() {
 fn without_the_counter_check_one_number_is_given_twice() {
     let trace = "a begins
         M1 grants a: 1
-        a hears that M1 granted
+        a learns that M1 granted
         M2 grants a: 1
         b begins
         M3 grants b: 1
-        b hears that M3 granted
-        the key of a on M2 ends
+        b learns that M3 granted
+        the key of a on M2 expires
         M2 grants b: 2
-        b hears that M2 granted: its number is 2, once a quorum holds it
-        the key of b on M3 ends
+        b learns that M2 granted: fencing token 2, pending a quorum
+        the key of b on M3 expires
         M3 grants a: 2
-        a hears that M3 granted: its number is 2, once a quorum holds it
+        a learns that M3 granted: fencing token 2, pending a quorum
         M1 accepts 2 from a
-        a hears that M1 accepted: 2 is valid
-        the key of a on M3 ends
-        the SET of b reaches M3 late, or once more, and is granted: 3
+        a learns that M1 accepted: 2 is valid
+        the key of a on M3 expires
+        a late or duplicate SET of b reaches M3 and is granted: 3
         M3 accepts 2 from b
-        b hears that M3 accepted: 2 is valid";
+        b learns that M3 accepted: 2 is valid";
     assert_broken::<RaisesEqual>(with_duplicates(EVEN, 1), GROW, trace);
 }
 
@@ -187,17 +187,17 @@ fn without_the_counter_check_one_number_is_given_twice() {
 fn without_the_lock_check_a_stale_client_fences_the_holder_off() {
     let trace = "a begins
         M1 grants a: 4
-        a hears that M1 granted
+        a learns that M1 granted
         M2 grants a: 1
-        a hears that M2 granted: its number is 4, once a quorum holds it
+        a learns that M2 granted: fencing token 4, pending a quorum
         b begins
         M3 grants b: 2
-        b hears that M3 granted
-        the key of a on M2 ends
+        b learns that M3 granted
+        the key of a on M2 expires
         M2 grants b: 2
         M2 accepts 4 from a
-        a hears that M2 accepted: 4 is valid
-        b hears that M2 granted: 2 is valid";
+        a learns that M2 accepted: 4 is valid
+        b learns that M2 granted: 2 is valid";
     assert_broken::<RaisesOthers>(with_duplicates(DIVERGED, 0), Promise::LockOrder, trace);
 }
 
@@ -205,15 +205,15 @@ fn without_the_lock_check_a_stale_client_fences_the_holder_off() {
 fn a_number_of_durability_zero_does_not_survive_one_wiped_master() {
     let trace = "a begins
         M1 grants a: 1
-        a hears that M1 granted
+        a learns that M1 granted
         M2 grants a: 1
-        a hears that M2 granted: 1 is valid
+        a learns that M2 granted: 1 is valid
         b begins
         M3 grants b: 1
-        b hears that M3 granted
+        b learns that M3 granted
         M1 loses its data
         M1 grants b: 1
-        b hears that M1 granted: 1 is valid";
+        b learns that M1 granted: 1 is valid";
     assert_broken::<All>(with_losses(EVEN, 1, 0), GROW, trace);
 }
 
@@ -221,17 +221,17 @@ fn a_number_of_durability_zero_does_not_survive_one_wiped_master() {
 fn a_number_of_durability_zero_can_be_followed_by_a_smaller_one() {
     let trace = "a begins
         M1 grants a: 4
-        a hears that M1 granted
+        a learns that M1 granted
         M3 grants a: 2
-        a hears that M3 granted: its number is 4, once a quorum holds it
+        a learns that M3 granted: fencing token 4, pending a quorum
         M3 accepts 4 from a
-        a hears that M3 accepted: 4 is valid
+        a learns that M3 accepted: 4 is valid
         b begins
         M2 grants b: 1
-        b hears that M2 granted
+        b learns that M2 granted
         M1 loses its data
         M1 grants b: 1
-        b hears that M1 granted: 1 is valid";
+        b learns that M1 granted: 1 is valid";
     assert_broken::<All>(with_losses(DIVERGED, 1, 0), GROW, trace);
 }
 
@@ -239,17 +239,17 @@ fn a_number_of_durability_zero_can_be_followed_by_a_smaller_one() {
 fn a_number_of_durability_one_does_not_survive_two_wiped_masters() {
     let trace = "a begins
         M1 grants a: 1
-        a hears that M1 granted
+        a learns that M1 granted
         M2 grants a: 1
-        a hears that M2 granted: 1 is valid
+        a learns that M2 granted: 1 is valid
         M3 grants a: 1
-        a hears that M3 granted
+        a learns that M3 granted
         b begins
         M1 loses its data
         M1 grants b: 1
-        b hears that M1 granted
+        b learns that M1 granted
         M2 loses its data
         M2 grants b: 1
-        b hears that M2 granted: 1 is valid";
+        b learns that M2 granted: 1 is valid";
     assert_broken::<All>(with_losses(EVEN, 2, 1), GROW, trace);
 }

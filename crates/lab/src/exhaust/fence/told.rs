@@ -1,4 +1,4 @@
-//! The steps of fenced attempts as sentences: attempts are `a`, `b` and `c`.
+//! Describes fencing transitions for counterexamples. Attempts are named `a`, `b` and `c`.
 
 use super::super::engine::World;
 use super::super::names::master;
@@ -21,12 +21,16 @@ impl<R: Rules, const N: usize> Fences<R, N> {
             },
             Step::SetsLate(attempt, at) => {
                 let counter = counter(after.master(at).counter);
-                let what = format!("the SET of {} reaches {}", name(attempt), master(at));
-                format!("{what} late, or once more, and is granted: {counter}")
+                let what = format!(
+                    "a late or duplicate SET of {} reaches {}",
+                    name(attempt),
+                    master(at)
+                );
+                format!("{what} and is granted: {counter}")
             }
             Step::Hears(attempt, at) => {
                 format!(
-                    "{} hears that {} granted{ending}",
+                    "{} learns that {} granted{ending}",
                     name(attempt),
                     master(at)
                 )
@@ -43,27 +47,27 @@ impl<R: Rules, const N: usize> Fences<R, N> {
             Step::HearsRaise(attempt, at) => {
                 let is_raised = { *state }.line(attempt, at).raise == Raise::Raised;
                 let did = if is_raised { "accepted" } else { "refused" };
-                format!("{} hears that {} {did}{ending}", name(attempt), master(at))
+                format!("{} learns that {} {did}{ending}", name(attempt), master(at))
             }
             Step::HearsSpread(attempt, at) => format!(
-                "{} hears of the background raise on {}",
+                "{} receives the background raise reply of {}",
                 name(attempt),
                 master(at)
             ),
             Step::Spreads(attempt, at) => {
                 let counter = counter(after.master(at).counter);
                 let what = format!("{} is raised in the background", master(at));
-                format!("{what} for {}, and stands at {counter}", name(attempt))
+                format!("{what} for {}: counter is {counter}", name(attempt))
             }
             Step::Ends(at) => {
                 let holder = state.masters[usize::from(at)].holder.map_or('-', name);
-                format!("the key of {holder} on {} ends", master(at))
+                format!("the key of {holder} on {} expires", master(at))
             }
             Step::Forgets(at) => format!("{} loses its data", master(at)),
         }
     }
 
-    /// Which attempt a step is about; the first where it is about none.
+    /// The attempt that a step belongs to, or 0 if it belongs to none.
     pub(super) fn subject(step: Step) -> u8 {
         match step {
             Step::Begins(attempt)
@@ -78,15 +82,15 @@ impl<R: Rules, const N: usize> Fences<R, N> {
         }
     }
 
-    /// What a step has decided, as the end of a sentence.
+    /// A suffix that states what the step decided.
     fn ending(&self, before: &State<N>, after: &State<N>, step: Step) -> String {
         let [was, is] = [before, after].map(|state| self.facts(state, Self::subject(step)));
         if is.is_valid && !was.is_valid {
             format!(": {} is valid", is.number)
         } else if is.is_over && !was.is_over {
-            ": it gets no lock".to_owned()
+            ": the attempt fails".to_owned()
         } else if is.number != 0 && was.number == 0 {
-            format!(": its number is {}, once a quorum holds it", is.number)
+            format!(": fencing token {}, pending a quorum", is.number)
         } else {
             String::new()
         }

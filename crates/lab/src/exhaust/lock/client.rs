@@ -1,8 +1,8 @@
-//! A client: the shipped machines of its attempts, and what a driver does between them.
+//! A client of the lock model: the library's state machines with a minimal driver.
 //!
-//! Its clock knows few moments: the beginning of an attempt, the last one at which an extension can
-//! begin, when it is told of a loss, and the ends of both validities. A rule that is taken away is so
-//! around the machines, as in the simulation.
+//! Its clock takes only a few values: the start of an attempt, the last moment to start an
+//! extension, the loss notification, and the ends of both validities. As in the simulator, a rule
+//! is disabled outside the state machines.
 
 use super::super::machines::Machine;
 use super::super::names::{ALL, MASTERS, PLACES, Set, has, to_set};
@@ -15,7 +15,7 @@ use quorumlock::quorum::{
 };
 use std::time::Duration;
 
-/// One client in one state.
+/// The state of one client.
 #[derive(Clone, Debug)]
 pub(super) struct Client {
     attempts: u8,
@@ -28,11 +28,11 @@ enum Stage {
     Resting,
     Trying {
         round: AcquireRound,
-        /// To how many masters its SET was sent: what a wrong quorum is counted from.
+        /// The number of masters reached, from which the ablated quorum is computed.
         reached: usize,
     },
     Holding(Holding),
-    /// It has let go in time, and hears what became of that.
+    /// Released within its validity, and waiting for the replies.
     Releasing(ReleaseRound),
 }
 
@@ -40,11 +40,11 @@ enum Stage {
 struct Holding {
     hold: Hold,
     extension: Option<ExtendRound>,
-    /// The hold has taken in how that ended.
+    /// Whether the extension's outcome has been passed to the hold.
     concluded: bool,
-    /// The end of the validity that follows the attempt's own.
+    /// The end of the second validity, usually that of the extension.
     second_end: Option<Moment>,
-    /// At some moment it could not believe in its lock.
+    /// Whether the lock ever stopped being held.
     was_lost: bool,
 }
 
@@ -57,11 +57,10 @@ const TERMS: Terms = Terms {
 fn lease() -> Lease {
     match Lease::new(Duration::from_secs(30), Drift::default(), LONGEST_TTL) {
         Ok(lease) => lease,
-        Err(wrong) => unreachable!("thirty seconds are a TTL: {wrong}"),
+        Err(wrong) => unreachable!("30 s is a valid TTL: {wrong}"),
     }
 }
 
-/// The end of the validity that an attempt gives by itself.
 fn first_end() -> Moment {
     lease().valid_until(BEGINNING)
 }
@@ -162,7 +161,7 @@ impl Client {
         self.conclude::<R>()
     }
 
-    /// Takes the lock, or has the attempt undone, once the round has ended.
+    /// Once the round is decided, takes the lock or rolls the attempt back.
     fn conclude<R: Rules>(&mut self) -> Output {
         let Stage::Trying { round, reached } = &self.stage else {
             return Output::default();
@@ -196,7 +195,7 @@ impl Client {
         }
     }
 
-    /// The ends of its validities, in their order.
+    /// The ends of the client's validities, in order.
     fn ends(&self) -> [Option<Moment>; 2] {
         match &self.stage {
             Stage::Resting | Stage::Releasing(_) => [None, None],
@@ -238,7 +237,7 @@ impl Client {
             let action = holding.hold.poll(self.now);
             assert!(
                 matches!(action, HoldAction::Lose(_)),
-                "told in time: {action:?}"
+                "expected a loss notification: {action:?}"
             );
         }
         Output::default()
@@ -282,7 +281,7 @@ impl Client {
     }
 }
 
-/// What the machine says; or what it would say without the rules that are taken away.
+/// The round's outcome, adjusted for disabled rules.
 fn outcome<R: Rules>(round: &AcquireRound, reached: usize, now: Moment) -> Option<AcquireOutcome> {
     let tally = round.tally();
     let granted = tally.granted().len() >= quorum_of(reached) && now < first_end();
@@ -297,8 +296,8 @@ fn outcome<R: Rules>(round: &AcquireRound, reached: usize, now: Moment) -> Optio
 }
 
 impl Holding {
-    /// The last moment at which the watchdog extends: answers can come before and after the end
-    /// of the validity that is to be followed by another.
+    /// The last moment at which the watchdog extends. Replies can then arrive both before and after
+    /// the end of the current validity.
     fn last_chance(&self) -> Moment {
         self.hold.lose_at().minus(Duration::from_nanos(1))
     }
@@ -326,7 +325,7 @@ impl Holding {
         }
     }
 
-    /// The hold takes in how the extension ended.
+    /// Passes the extension's outcome to the hold.
     fn conclude<R: Rules>(&mut self, outcome: ExtendOutcome, now: Moment) -> News {
         self.concluded = true;
         self.hold.handle_extension(outcome, now);

@@ -1,7 +1,7 @@
-//! What masters do with what reaches them, and what clients make of the answers.
+//! How masters execute requests, and how clients process the replies.
 //!
-//! The rules by which this world is smaller than the real one, and the same to every promise, are
-//! argued at the head of [`exhaust`](super::super).
+//! The documentation of [`exhaust`](super::super) explains why the state-space reductions used here
+//! preserve every property.
 
 use super::super::engine::After;
 use super::super::names::{PLACES, has};
@@ -13,7 +13,7 @@ use crate::claims::Claim;
 use crate::rules::Rules;
 
 impl Extension {
-    /// What the client is told of it.
+    /// The reply as a client input, if there is one.
     pub(super) fn answer(self, master: u8) -> Option<Input> {
         match self {
             Self::None | Self::Sent => None,
@@ -25,7 +25,7 @@ impl Extension {
 }
 
 impl<R: Rules> Locks<R> {
-    /// Tells a client something, and sends what it wants sent.
+    /// Feeds an input to a client and sends the resulting requests.
     pub(super) fn tell(&mut self, after: &mut After<State>, client: u8, input: Input) {
         let place = &mut after.state.clients[usize::from(client)];
         let output;
@@ -67,7 +67,7 @@ impl<R: Rules> Locks<R> {
         }
     }
 
-    /// Undoes an attempt, or releases a lock; the client hears what became of that.
+    /// Executes a rollback or release, and delivers the replies at once.
     fn delete(&mut self, after: &mut After<State>, client: u8, output: &Output) {
         for master in PLACES
             .into_iter()
@@ -106,7 +106,7 @@ impl<R: Rules> Locks<R> {
         }
     }
 
-    /// Forgets of keys and restarts what makes no difference any more.
+    /// Clears constraints on key expiry and quarantine that no longer apply.
     fn settle(&self, state: &mut State, client: u8) {
         let facts = *self.facts(state, client);
         for master in &mut state.masters {
@@ -208,7 +208,7 @@ impl<R: Rules> Locks<R> {
         }
     }
 
-    /// Its process ends, and another one begins with nothing.
+    /// Restarts a master with no data.
     pub(super) fn restart(&self, after: &mut After<State>, master: u8) {
         after.happened.note(Sometimes::Restarted);
         let state = &mut after.state;
@@ -227,7 +227,7 @@ impl<R: Rules> Locks<R> {
             }
         }
         if state.masters.iter().all(|master| master.is_out) {
-            // Nobody is left who could tell it from a new deployment: all vote at once.
+            // This is indistinguishable from a new deployment, so all masters vote at once.
             state
                 .masters
                 .iter_mut()
@@ -241,7 +241,7 @@ impl<R: Rules> Locks<R> {
         }
     }
 
-    /// Lets a client hear at once every answer that changes nothing that others could see.
+    /// Delivers at once every reply that has no effect visible to others.
     fn hear_what_is_idle(&mut self, state: &mut State, client: u8) {
         for master in PLACES {
             let line = *state.line(client, master);
@@ -273,7 +273,7 @@ impl<R: Rules> Locks<R> {
         }
     }
 
-    /// Whether a master that compares tokens takes this key for that of the attempt.
+    /// Whether the key's owner token matches that of the attempt.
     fn is_own(key: Key, client: u8, attempt: u8) -> bool {
         let is_of = |(holder, of)| holder == client && (of == attempt || !R::FRESH_TOKEN);
         key.holder().is_some_and(is_of)

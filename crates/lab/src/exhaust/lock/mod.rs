@@ -1,7 +1,6 @@
-//! The lock itself: two clients and three masters, and everything that can come between them.
+//! The transitions of the lock model, with two clients and three masters.
 //!
-//! What the clients do is said by the shipped machines, in `client.rs`; what masters do is in
-//! `masters.rs`. Here is what can happen next.
+//! `client.rs` drives the library's state machines, and `masters.rs` executes requests.
 
 mod client;
 mod masters;
@@ -19,40 +18,40 @@ use super::report::{Promise, Sometimes};
 use super::wish::LockBounds;
 use crate::rules::Rules;
 
-/// The world of one search, under the rules `R`.
+/// The lock model under the rules `R`.
 pub(super) struct Locks<R: Rules> {
     machines: Machines<Client, R>,
     bounds: LockBounds,
 }
 
-/// One step of the world; the first number is a client, the last a master.
+/// A transition. Where both occur, the first field indexes a client and the last a master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// A client begins an attempt: its SET leaves for these masters.
+    /// A client starts an attempt by sending SET to these masters.
     Begins(u8, names::Set),
-    /// A master carries out a SET.
+    /// A master executes a SET.
     Sets(u8, u8),
-    /// The client hears that it was granted.
+    /// The client receives a grant.
     Hears(u8, u8),
     GivesUp(u8),
-    /// The next of a client's validities ends, whatever the client does.
+    /// The client's next validity ends, whether or not it notices.
     Ends(u8),
     Extends(u8),
-    /// A master carries out an extension.
+    /// A master executes an extension.
     ExtendsAt(u8, u8),
     HearsExtension(u8, u8),
-    /// A master is given the key again.
+    /// A missing key is recreated on a master.
     Heals(u8, u8),
-    /// The hold tells in time that the lock is about to run out.
+    /// The client is notified that its lock is about to expire.
     IsTold(u8),
     LetsGo(u8),
-    /// A SET comes late, or once more; the number in the middle is its attempt.
+    /// A late or duplicate SET arrives. The middle field is the attempt.
     SetsLate(u8, u8, u8),
-    /// The same for a delete.
+    /// A late or duplicate delete arrives.
     DeletesLate(u8, u8, u8),
     Expires(u8),
     Restarts(u8),
-    /// A master that restarted votes again.
+    /// A master's quarantine ends.
     Returns(u8),
 }
 
@@ -61,7 +60,7 @@ impl<R: Rules> Locks<R> {
         let counts = [bounds.extensions, bounds.restarts, bounds.late];
         assert!(
             bounds.attempts <= 2 && counts.iter().all(|count| *count <= 3),
-            "a state has no room for more: {bounds:?}"
+            "bounds exceed the packed state: {bounds:?}"
         );
         Self {
             machines: Machines::new(Client::new()),
@@ -81,7 +80,7 @@ impl<R: Rules> Locks<R> {
                     .into_iter()
                     .filter(|m| !state.masters[usize::from(*m)].is_out);
                 let voting = voting.fold(0, |all, master| all | only(master));
-                // Who cannot be reached is slow: it needs no step, but where the quorum is wrong.
+                // An unreachable master acts like a slow one, unless the quorum rule is disabled.
                 let reached = if R::CONFIGURED_QUORUM { ALL } else { 1 };
                 let reached = (reached..=ALL).map(|some| some & voting);
                 found.extend(
@@ -94,7 +93,7 @@ impl<R: Rules> Locks<R> {
             StageName::Trying => found.push(Step::GivesUp(client)),
             StageName::Holding => {
                 found.push(Step::LetsGo(client));
-                // Without an extension under way this is the same as letting go.
+                // Without an extension in flight, this is equivalent to a release.
                 if facts.believes && facts.has_extended {
                     found.push(Step::IsTold(client));
                 }
@@ -144,7 +143,7 @@ impl<R: Rules> Locks<R> {
 }
 
 impl<R: Rules> Locks<R> {
-    /// Everything in a state as one number: the masters as they are packed, and the clients.
+    /// Packs the state into one integer, given the already packed masters.
     fn joined(&mut self, state: &State, masters: [u32; MASTERS], order: Order, way: Way) -> u128 {
         let mut all = u128::from(state.left.packed());
         for master in masters {
@@ -239,7 +238,7 @@ impl<R: Rules> World for Locks<R> {
         after
     }
 
-    /// The least packing over all ways to name masters and clients.
+    /// The smallest packing over all permutations of masters and clients.
     fn key(&mut self, state: &State) -> u128 {
         let mut least = u128::MAX;
         for order in [[0, 1], [1, 0]] {
@@ -267,7 +266,7 @@ mod tests {
     use crate::rules::All;
     use std::collections::BTreeSet;
 
-    /// The same world in which names do make a difference.
+    /// The model without symmetry reduction.
     struct Named {
         world: Locks<All>,
         without_names: BTreeSet<u128>,
@@ -302,11 +301,10 @@ mod tests {
         }
     }
 
-    /// Were two states taken for one that differ in more than names, what follows from one of them
-    /// alone would be missing.
+    /// If the reduction merged two asymmetric states, the successors of one would be missing.
     #[test]
     fn what_is_searched_without_names_is_all_there_is() {
-        // Without optimisation the whole takes a minute.
+        // The full bounds take a minute in a debug build.
         let more = u8::from(!cfg!(debug_assertions));
         let bounds = LockBounds {
             attempts: 1,

@@ -1,19 +1,19 @@
-//! A state of the world: what masters store, what is under way, and in which states the clients are.
+//! The state of the lock model: stored keys, in-flight messages and client states.
 
 use super::super::machines::Place;
 use super::super::names::MASTERS;
 
-/// Everything on which the future depends.
+/// Everything that can affect later transitions.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct State {
     pub(super) masters: [Master; MASTERS],
     pub(super) clients: [Place; 2],
-    /// By client: which of its validities has to end before a master that restarted votes again.
+    /// Per client, which validity must end before a restarted master may vote.
     pub(super) owed: [u8; 2],
     pub(super) left: Left,
 }
 
-/// How often what is bounded may still happen.
+/// The remaining budgets of bounded transitions.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Left {
     pub(super) extensions: u8,
@@ -25,7 +25,7 @@ pub(super) struct Left {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Master {
     pub(super) key: Key,
-    /// It restarted, and does not vote yet.
+    /// Quarantined after a restart.
     pub(super) is_out: bool,
     pub(super) lines: [Line; 2],
 }
@@ -33,9 +33,9 @@ pub(crate) struct Master {
 /// The key of the lock on one master.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Key {
-    /// Zero for nobody; else one more than the client, and two more for its second attempt.
+    /// Zero if absent, otherwise `1 + client + 2 * attempt`.
     holder: u8,
-    /// Which validity of its holder has to end before it may expire; zero if it may.
+    /// Which of the holder's validities must end before the key may expire; zero for none.
     pub(super) rests: u8,
 }
 
@@ -52,7 +52,7 @@ impl Key {
         }
     }
 
-    /// The client that set it, and in which of its attempts.
+    /// The client and attempt that set the key.
     pub(super) fn holder(self) -> Option<(u8, u8)> {
         let code = self.holder.checked_sub(1)?;
         Some((code % 2, code / 2))
@@ -63,17 +63,17 @@ impl Key {
     }
 }
 
-/// What is under way between a client and a master.
+/// The messages in flight between a client and a master.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Line {
     pub(super) set: Set,
     pub(super) heal: bool,
     pub(super) extension: Extension,
-    /// By attempt, a bit each: what was sent to this process of the master can come late.
+    /// A bit set of the attempts whose commands can still reach this server process late.
     pub(super) sent: u8,
 }
 
-/// The SET's way to one master and back; a denial is heard at once.
+/// The progress of a SET to one master. Denials are delivered at once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Set {
     #[default]
@@ -82,7 +82,7 @@ pub(super) enum Set {
     Granted,
 }
 
-/// An extension's way to one master and back.
+/// The progress of an extension on one master.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Extension {
     #[default]
@@ -103,14 +103,14 @@ impl State {
     }
 }
 
-/// The clients in some order.
+/// A permutation of the clients.
 pub(super) type Order = [usize; 2];
 
-/// The bits of a master.
+/// The width of a packed master.
 pub(super) const MASTER_BITS: u32 = 22;
 
 impl Master {
-    /// Everything in it as a number, with the clients in this order.
+    /// Packs the master into an integer, with the clients in the given order.
     pub(super) fn packed(&self, order: Order) -> u32 {
         let holder = match self.key.holder {
             0 => 0,

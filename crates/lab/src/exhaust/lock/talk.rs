@@ -1,25 +1,25 @@
-//! What a client is told, what it sends because of that, and what it says of itself.
+//! The inputs, outputs and observable state of a modelled client.
 
 use super::super::machines;
 use super::super::names::{Set, Way, renamed, renamed_set};
 
-/// What a client is told; masters by their number.
+/// An event for a client. A `u8` field is a master's index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Input {
-    /// It begins an attempt, and sends the SET to these masters.
+    /// Start an attempt by sending SET to these masters.
     Begins(Set),
     Granted(u8),
     Denied(u8),
-    /// It waits no longer for answers.
+    /// The attempt times out.
     GivesUp,
-    /// The next end of a validity passes, whether it looks at its clock or not.
+    /// The client's next validity ends, whether or not it notices.
     Ends,
     /// The watchdog extends.
     Extends,
     Extended(u8),
     Missing(u8),
     Foreign(u8),
-    /// It is told in time that its lock is about to run out.
+    /// The client is notified that its lock is about to expire.
     IsTold,
     LetsGo,
     Deleted(u8),
@@ -62,7 +62,7 @@ impl machines::Input for Input {
     }
 }
 
-/// What a client sends to which masters because of an input, and what news there is of it.
+/// The requests and the status change that an input causes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Output {
     pub(super) sets: Set,
@@ -80,16 +80,16 @@ pub(super) enum News {
     Holds,
     /// Its attempt ended without a lock.
     Refused,
-    /// The same, although a quorum granted: the validity had ended.
+    /// A quorum granted, but after the validity had ended.
     TooSlow,
     Extended,
     /// An extension succeeded when the lock was lost already.
     ExtendedLate,
-    /// It let go in time, and the lock was its own.
+    /// A timely release found the lock still owned.
     WasOurs,
-    /// While its validity lasted, the masters said that the lock was not its own.
+    /// The masters denied ownership within the validity.
     NotOurs,
-    /// It believes again in a lock that was lost.
+    /// A lost lock is considered held again.
     Revived,
 }
 
@@ -102,13 +102,13 @@ impl News {
     }
 }
 
-/// What a client says of itself.
+/// The observable state of a client.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Facts {
     /// How many attempts it has begun.
     pub(super) attempts: u8,
     pub(super) stage: StageName,
-    /// Its attempt can still become a lock, or it believes in the one it has.
+    /// The attempt can still succeed, or the client considers the lock held.
     pub(super) is_hopeful: bool,
     pub(super) believes: bool,
     pub(super) may_extend: bool,
@@ -127,12 +127,12 @@ pub(super) enum StageName {
 }
 
 impl Facts {
-    /// Its present attempt, counted from zero.
+    /// The zero-based index of the current attempt.
     pub(super) fn attempt(&self) -> u8 {
         self.attempts.saturating_sub(1)
     }
 
-    /// Whether an attempt is under way or a lock not let go, believed in or not.
+    /// Whether the client is acquiring or has an unreleased lock, even a lost one.
     pub(super) fn is_busy(&self) -> bool {
         self.stage != StageName::Resting
     }

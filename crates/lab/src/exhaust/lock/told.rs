@@ -1,4 +1,4 @@
-//! The steps of a lock as sentences: clients are `a` and `b`, their attempts `a1` and `a2`.
+//! Describes lock transitions for counterexamples. Client `a` makes attempts `a1` and `a2`.
 
 use super::super::engine::World;
 use super::super::names::{PLACES, Set, has, master};
@@ -19,36 +19,32 @@ impl<R: Rules> Locks<R> {
             Step::Sets(client, at) => self.voting(state, &after, client, at),
             Step::Hears(client, at) => {
                 format!(
-                    "{} hears that {} granted{}",
+                    "{} learns that {} granted{}",
                     name(client),
                     master(at),
                     news(client)
                 )
             }
             Step::GivesUp(client) => {
-                format!(
-                    "{} waits no longer, and undoes {} everywhere",
-                    name(client),
-                    own(client)
-                )
+                format!("{} times out and rolls back {}", name(client), own(client))
             }
             Step::Ends(client) => self.ending(state, client),
             Step::Extends(client) => format!("{} extends {}", name(client), own(client)),
             Step::ExtendsAt(client, at) => extending::<R>(client, &own(client), key(at), at),
             Step::HearsExtension(client, at) => {
                 format!(
-                    "{} hears the answer of {}{}",
+                    "{} receives the reply of {}{}",
                     name(client),
                     master(at),
                     news(client)
                 )
             }
             Step::Heals(client, at) => {
-                format!("{} is given the key of {} again", master(at), own(client))
+                format!("{} recreates the key of {}", master(at), own(client))
             }
             Step::IsTold(client) => {
                 format!(
-                    "{} is told in time that {} runs out",
+                    "{} is notified that {} is about to expire",
                     name(client),
                     own(client)
                 )
@@ -57,12 +53,12 @@ impl<R: Rules> Locks<R> {
                 let has = |master: &&Master| master.key.is_of(client);
                 let left = state.masters.iter().filter(has).count();
                 let (who, own) = (name(client), own(client));
-                format!("{who} lets go of {own}, which {left} of 3 masters still have")
+                format!("{who} releases {own}, which {left} of 3 masters still have")
             }
             Step::SetsLate(client, attempt, at) => {
                 let set = token(client, attempt);
                 format!(
-                    "the SET of {set} reaches {} late, or once more: granted",
+                    "a late or duplicate SET of {set} reaches {} and is granted",
                     master(at)
                 )
             }
@@ -73,8 +69,8 @@ impl<R: Rules> Locks<R> {
             Step::Expires(at) => {
                 format!("the key of {} on {} expires", holder(key(at)), master(at))
             }
-            Step::Restarts(at) => format!("{} restarts, and has forgotten everything", master(at)),
-            Step::Returns(at) => format!("{} votes again", master(at)),
+            Step::Restarts(at) => format!("{} restarts and loses its data", master(at)),
+            Step::Returns(at) => format!("{} leaves quarantine", master(at)),
         }
     }
 
@@ -85,7 +81,7 @@ impl<R: Rules> Locks<R> {
         format!("{} begins attempt {attempt}: SET to {to}", name(client))
     }
 
-    /// A master grants or denies; what decides nothing is heard in the same step.
+    /// Describes a grant or denial. A reply that decides nothing is delivered in the same step.
     fn voting(&self, before: &State, after: &State, client: u8, at: u8) -> String {
         let attempt = token(client, self.facts(before, client).attempt());
         let key = before.masters[usize::from(at)].key;
@@ -97,7 +93,7 @@ impl<R: Rules> Locks<R> {
                 holder(key)
             )
         } else if before.clients[place] != after.clients[place] {
-            format!("{} grants {attempt}, who hears it", master(at))
+            format!("{} grants {attempt} (reply delivered)", master(at))
         } else {
             format!("{} grants {attempt}", master(at))
         }
@@ -108,12 +104,12 @@ impl<R: Rules> Locks<R> {
         let which = if facts.ended == 0 { "" } else { "extended " };
         let attempt = token(client, facts.attempt());
         format!(
-            "the {which}validity of {attempt} ends, and {} does not look",
+            "the {which}validity of {attempt} ends, unnoticed by {}",
             name(client)
         )
     }
 
-    /// What a step has changed for a client, as the end of a sentence.
+    /// A suffix that states how the step changed the client.
     fn news(&self, before: &State, after: &State, client: u8) -> String {
         let [was, is] = [before, after].map(|state| self.facts(state, client));
         let change = match (was.stage, is.stage) {
@@ -121,7 +117,7 @@ impl<R: Rules> Locks<R> {
             (StageName::Trying, StageName::Resting) if was.ended > 0 => ": too late",
             (StageName::Trying, StageName::Resting) => ": it is refused",
             _ if was.believes && !is.believes => ": it has lost the lock",
-            _ if is.believes && !was.believes => ": it believes in its lock again",
+            _ if is.believes && !was.believes => ": it considers the lock held again",
             _ => "",
         };
         if is.believes && self.facts(after, 1 - client).believes {
@@ -132,7 +128,7 @@ impl<R: Rules> Locks<R> {
     }
 }
 
-/// What a master does when it is asked to extend.
+/// Describes how a master handles an extension.
 fn extending<R: Rules>(client: u8, attempt: &str, key: Key, at: u8) -> String {
     let (at, whose) = (master(at), holder(key));
     if key == Key::NONE {
@@ -149,9 +145,7 @@ fn extending<R: Rules>(client: u8, attempt: &str, key: Key, at: u8) -> String {
 fn late_delete(attempt: &str, at: u8, key: Key, is_gone: bool) -> String {
     let (does, whose) = (if is_gone { "deletes" } else { "spares" }, holder(key));
     let at = master(at);
-    format!(
-        "the delete of {attempt} reaches {at} late, or once more, and {does} the key of {whose}"
-    )
+    format!("a late or duplicate delete of {attempt} reaches {at} and {does} the key of {whose}")
 }
 
 fn token(client: u8, attempt: u8) -> String {

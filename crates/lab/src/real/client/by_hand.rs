@@ -1,7 +1,7 @@
-//! A client that locks by hand on one server, in the ways that go wrong.
+//! A client with a naive single-server lock, which demonstrates common mistakes.
 //!
-//! Who got the key believes in it until it lets go: it looks at no clock. Its watchdog, if it has one, is a timer on
-//! the very thread that works.
+//! It assumes that it holds the lock until it releases it, and never checks a clock. Its optional
+//! watchdog is a timer on the worker thread.
 
 use super::voice::Voice;
 use super::{Failure, RESOURCE, jobs, released};
@@ -11,9 +11,9 @@ use crate::real::talk::{Said, Step};
 use quorumlock_masters::{Reply, Wire, pause};
 use std::time::Duration;
 
-/// Between two attempts.
+/// The delay between attempts.
 const PAUSE: Duration = Duration::from_millis(30);
-/// Within this the server has to answer.
+/// The timeout for each server reply.
 const ANSWER: Duration = Duration::from_secs(10);
 const DELETE: &str =
     "if redis.call('get',KEYS[1])==ARGV[1] then return redis.call('del',KEYS[1]) end return 0";
@@ -28,7 +28,7 @@ pub(super) fn work(
     masters: &[String],
     (expiry, compares): (Expiry, bool),
 ) -> Result<(), Failure> {
-    let address = masters.first().ok_or("no master")?.parse()?;
+    let address = masters.first().ok_or("the master list is empty")?.parse()?;
     let mut server = Wire::connect(address, ANSWER)?;
     let ttl = plan.setting.ttl;
     let millis = ttl.as_millis().to_string();

@@ -1,7 +1,7 @@
-//! A client process: it does its jobs under the lock, and says at each step where it stands.
+//! A client process, which runs jobs under the lock and reports each step.
 //!
-//! It is this very program in a hidden mode. Its standard input is a socket to the director, which stops it where the
-//! scenario wants it stopped. When the director is gone, the socket ends, and so does the client.
+//! It is the current executable in a hidden mode. Its stdin is a socket to the coordinator, which
+//! holds it at the scenario's breakpoints. The client exits when that socket closes.
 
 mod by_hand;
 mod quorum;
@@ -14,16 +14,15 @@ use crate::plan::{Plan, Recipe};
 use std::error::Error;
 use std::ffi::OsString;
 
-/// What is locked.
 pub(super) const RESOURCE: &str = "payment:4821";
 
-/// What can go wrong in a client; the director sees it in the client's log.
+/// A client error. The coordinator reads it from the client's log.
 type Failure = Box<dyn Error + Send + Sync>;
 
-/// Runs the client that these arguments name: a scenario, and its place in the plan.
+/// Runs a client. The arguments are the scenario's name and the client's index in the plan.
 pub(super) fn main(arguments: &[OsString]) -> Result<(), Failure> {
     let word = |place: usize| arguments.get(place).and_then(|word| word.to_str());
-    let me: u8 = word(1).ok_or("no client is named")?.parse()?;
+    let me: u8 = word(1).ok_or("missing client index")?.parse()?;
     if let Some(seed) = word(0).and_then(|name| name.strip_prefix(super::soak::NAME)) {
         return soak::work(Voice::new()?, seed.parse()?, me);
     }
@@ -43,7 +42,7 @@ pub(super) fn main(arguments: &[OsString]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Does every job, and looks at each before.
+/// Runs every job that is not done yet, without locking.
 fn without_a_lock(voice: &mut Voice, plan: &Plan, me: u8) -> Result<(), Failure> {
     voice.stand(Step::Wants)?;
     for job in jobs(plan, me) {
@@ -55,13 +54,13 @@ fn without_a_lock(voice: &mut Voice, plan: &Plan, me: u8) -> Result<(), Failure>
     Ok(())
 }
 
-/// The names of a client's jobs.
+/// The IDs of a client's jobs.
 fn jobs(plan: &Plan, me: u8) -> impl Iterator<Item = u8> + use<> {
     let jobs = plan.clients[usize::from(me)].jobs;
     (0..jobs.count()).map(move |place| jobs.id(me, place))
 }
 
-/// What a delete of a key by hand says.
+/// The message for the result of a naive lock's delete.
 fn released(deleted: bool) -> Said {
     Said::Released(match deleted {
         true => How::WasOurs,

@@ -1,7 +1,7 @@
-//! A client that locks with quorumlock, as an application does that blocks while it works.
+//! A quorumlock client that behaves like an application with blocking work.
 //!
-//! The runtime has one thread, and that thread stands still at every step. What the lock needs meanwhile is done by
-//! the library's own watchdog (R17).
+//! Its single-threaded runtime blocks at every step, so only the library's background watchdog
+//! keeps the lock alive.
 
 use super::voice::{News, Voice};
 use super::{Failure, RESOURCE, jobs};
@@ -15,21 +15,21 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
 
-/// How long a master may take to answer: long enough for a busy host.
+/// The attempt timeout, generous enough for a busy host.
 const ANSWER: Duration = Duration::from_millis(500);
-/// The longest pause of a waiter: what is told of a release may be cut off.
+/// The maximum retry delay, in case a fault blocks the release notification.
 const PAUSE: Duration = Duration::from_millis(250);
-/// How often it looks whether all masters have been admitted.
+/// The polling interval for admission, and the smallest extension that is reported.
 const LOOK: Duration = Duration::from_millis(5);
-/// What is left to be deleted at the end may take so long.
+/// The timeout for pending deletes at shutdown.
 pub(super) const CLOSE: Duration = Duration::from_secs(1);
 
-/// What the work on a job is like, besides what the director makes of it.
+/// The simulated work of a job, in addition to any wait at a breakpoint.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Toil {
     /// How long it takes.
     pub(super) span: Duration,
-    /// Whether the only thread of the application does nothing else meanwhile.
+    /// Whether the work blocks the application's only thread.
     pub(super) blocks: bool,
 }
 
@@ -53,10 +53,10 @@ pub(super) fn work(
         let redlock = connect(plan, masters).await?;
         voice.stand(Step::Wants)?;
         for job in jobs(plan, me) {
-            // Who was refused by the account has to get the lock again.
+            // A client that the account rejects must acquire the lock again.
             while !one_job(voice, &redlock, plan, me, (job, Toil::default())).await? {}
         }
-        // What is left then lies behind a cut, or on a master that is down.
+        // Anything still pending is for a master that is down or partitioned away.
         let _left = redlock.close(CLOSE).await;
         Ok(())
     })
@@ -91,7 +91,7 @@ pub(super) async fn connect(plan: &Plan, masters: &[String]) -> Result<Redlock, 
     Ok(redlock)
 }
 
-/// Gets the lock, and does a job under it; whether it is done now.
+/// Acquires the lock and runs a job. Returns whether the job is now done.
 pub(super) async fn one_job(
     voice: &mut Voice,
     redlock: &Redlock,
@@ -103,7 +103,7 @@ pub(super) async fn one_job(
     let guard = ask_for(redlock, plan, own).acquire().await?;
     let (now, left) = (Stamp::now(), guard.remaining());
     if left.is_zero() {
-        // This process stood still behind the handing over: it never believed in the lock.
+        // The process was paused right after acquiring, so it never considered the lock held.
         return Ok(false);
     }
     let until = now.plus(left);
@@ -113,7 +113,7 @@ pub(super) async fn one_job(
         until: Some(until),
         fence: guard.fence().map_or(0, |fence| fence.number()),
     };
-    // Of the moment at which it was so: this process may have stood still since.
+    // Use the earlier timestamp, because the process may have been paused since.
     voice.ask_of(now, holds)?;
     let done = do_job(voice, &guard, plan, (job, toil)).await?;
     if guard.loss().is_none() {
@@ -136,7 +136,7 @@ pub(super) fn ask_for(redlock: &Redlock, plan: &Plan, own: &ClientPlan) -> quoru
     if own.fenced { lock.fenced() } else { lock }
 }
 
-/// Look, work, look at the lock, write; and nothing of that is awaited.
+/// Reads the account, works, checks the lock and writes. Each step blocks the thread.
 async fn do_job(
     voice: &mut Voice,
     guard: &Guard,
@@ -149,7 +149,7 @@ async fn do_job(
     }
     while voice.stand(Step::Works)? == Reply::Extend {
         let span = plan.setting.extension.unwrap_or(plan.setting.ttl);
-        // Its answers may be lost: then the lock is what it was.
+        // If the replies are lost, the validity stays unchanged.
         let _unheard = guard.extend(span).await;
     }
     toil.endure().await;
@@ -160,7 +160,7 @@ async fn do_job(
     voice.charge(job)
 }
 
-/// Tells from a thread of its own what becomes of the validity, until the lock is let go.
+/// Reports extensions and loss from a separate thread, until the returned flag is set.
 fn watch(held: Held, mut until: Stamp, news: News) -> Arc<AtomicBool> {
     let is_over = Arc::new(AtomicBool::new(false));
     let over = Arc::clone(&is_over);
@@ -184,7 +184,7 @@ fn watch(held: Held, mut until: Stamp, news: News) -> Arc<AtomicBool> {
         }
     };
     std::thread::spawn(move || {
-        // When the director is gone there is nobody left to be told.
+        // The coordinator may have exited.
         let _told = runtime().and_then(|runtime| runtime.block_on(watch));
     });
     is_over

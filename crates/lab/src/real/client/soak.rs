@@ -1,6 +1,6 @@
-//! A client of a soak: it does what it is told for as long as there is something to do, and never looks up.
+//! A soak test client, which runs the jobs that the coordinator assigns.
 //!
-//! Now and then it begins to ask for the lock and thinks better of it, which has to leave nothing behind (R9).
+//! It occasionally cancels an acquisition, which must leave no key behind.
 
 use super::Failure;
 use super::quorum::{CLOSE, Toil, ask_for, connect, one_job, runtime};
@@ -12,7 +12,7 @@ use crate::real::talk::{Reply, Said, Step};
 use quorumlock::Redlock;
 use std::time::Duration;
 
-/// Does every job that the director has.
+/// Runs jobs until the coordinator has no more.
 pub(super) fn work(mut voice: Voice, seed: u64, me: u8) -> Result<(), Failure> {
     let plan = soak::plan(seed);
     let mut draws = Draws::new(seed.wrapping_add(me.into()));
@@ -23,19 +23,21 @@ pub(super) fn work(mut voice: Voice, seed: u64, me: u8) -> Result<(), Failure> {
             if draws.happens(150) {
                 think_better(&redlock, &plan, me, &mut draws).await;
             }
-            // Who lost the lock, or was refused by the account, has to get it again, and may be quicker then: without a
-            // watchdog some work never fits into a TTL.
+            // Retry after a lost lock or a rejected write. Draw a new duration each time, because
+            // without a watchdog some work never fits into a TTL.
             while !one_job(&mut voice, &redlock, &plan, me, (job, toil(&mut draws))).await? {}
         }
         match redlock.close(CLOSE).await.is_empty() {
             true => Ok::<(), Failure>(()),
-            false => Err("something was left undone at the end, with nothing in its way".into()),
+            false => {
+                Err("cleanup was still pending at shutdown although no fault was active".into())
+            }
         }
     })?;
     voice.tell(Said::Finished)
 }
 
-/// Drops an acquisition that may be anywhere: not begun, asked for, waiting, or won.
+/// Cancels an acquisition at a random stage: not started, in flight, waiting or granted.
 async fn think_better(redlock: &Redlock, plan: &Plan, me: u8, draws: &mut Draws) {
     let own = &plan.clients[usize::from(me)];
     let patience = draws.span(Duration::ZERO, Duration::from_millis(20));
@@ -43,7 +45,7 @@ async fn think_better(redlock: &Redlock, plan: &Plan, me: u8, draws: &mut Draws)
     drop(tokio::time::timeout(patience, asked).await);
 }
 
-/// Mostly short; now and then longer than a lock lives that nobody extends.
+/// Draws work that is usually short but occasionally exceeds the TTL.
 fn toil(draws: &mut Draws) -> Toil {
     let most = match draws.below(100) {
         0 => soak::TTL * 3 / 2,

@@ -1,4 +1,4 @@
-//! A client's end of the socket to the director.
+//! The client's end of the control socket.
 
 use super::Failure;
 use crate::real::clock::Stamp;
@@ -9,23 +9,23 @@ use std::os::unix::net::UnixStream;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// Speaks to the director, and hears its answers.
+/// Sends messages to the coordinator and reads its replies.
 pub(super) struct Voice {
     news: News,
     answers: BufReader<UnixStream>,
 }
 
-/// Only speaks: for threads that wait for no answer.
+/// The sending half, for threads that expect no reply.
 #[derive(Clone)]
 pub(super) struct News(Arc<Mutex<UnixStream>>);
 
 impl News {
-    /// Says something that is so now.
+    /// Sends a message with the current time.
     pub(super) fn tell(&self, said: Said) -> Result<(), Failure> {
         self.tell_of(Stamp::now(), said)
     }
 
-    /// Says something that was so then.
+    /// Sends a message with the given timestamp.
     pub(super) fn tell_of(&self, at: Stamp, said: Said) -> Result<(), Failure> {
         let mut line = serde_json::to_vec(&Line { at, said })?;
         line.push(b'\n');
@@ -36,7 +36,7 @@ impl News {
 }
 
 impl Voice {
-    /// The socket that this process was given as its standard input.
+    /// Opens the socket that was passed as stdin.
     pub(super) fn new() -> Result<Self, Failure> {
         let socket = io::stdin().as_fd().try_clone_to_owned()?;
         let stream = UnixStream::from(socket);
@@ -46,34 +46,34 @@ impl Voice {
         })
     }
 
-    /// The addresses of the masters in this client's list: the first that the director says.
+    /// Reads the masters' addresses, which the coordinator sends first.
     pub(super) fn masters(&mut self) -> Result<Vec<String>, Failure> {
         let mut line = String::new();
         self.answers.read_line(&mut line)?;
         Ok(serde_json::from_str(&line)?)
     }
 
-    /// For a thread that only speaks.
+    /// Clones the sending half.
     pub(super) fn news(&self) -> News {
         self.news.clone()
     }
 
-    /// Says something, and goes on.
+    /// Sends a message without waiting for a reply.
     pub(super) fn tell(&self, said: Said) -> Result<(), Failure> {
         self.news.tell(said)
     }
 
-    /// Stands at a step until the director answers; this thread does nothing else meanwhile.
+    /// Reports a step and blocks until the coordinator replies.
     pub(super) fn stand(&mut self, step: Step) -> Result<Reply, Failure> {
         self.ask(Said::At(step))
     }
 
-    /// The same with something to say.
+    /// Sends a message and blocks until the reply.
     pub(super) fn ask(&mut self, said: Said) -> Result<Reply, Failure> {
         self.ask_of(Stamp::now(), said)
     }
 
-    /// The same with something that was so then.
+    /// Sends a message with the given timestamp and blocks until the reply.
     pub(super) fn ask_of(&mut self, at: Stamp, said: Said) -> Result<Reply, Failure> {
         self.news.tell_of(at, said)?;
         loop {
@@ -84,7 +84,7 @@ impl Voice {
         }
     }
 
-    /// The same, but does something each time so much time has passed; until it is stuck.
+    /// Waits at a step, calling `act` periodically until the coordinator sends [`Reply::Stuck`].
     pub(super) fn stand_and(
         &mut self,
         step: Step,
@@ -102,24 +102,24 @@ impl Voice {
         }
     }
 
-    /// Asks the account whether there is still something to do.
+    /// Asks the account whether the job is still pending.
     pub(super) fn is_to_be_done(&mut self, job: u8) -> Result<bool, Failure> {
         Ok(self.stand(Step::Looks(job))? == Reply::Accepted)
     }
 
-    /// Has the account do a job; whether it is done now.
+    /// Charges the account. Returns whether the job is now done.
     pub(super) fn charge(&mut self, job: u8) -> Result<bool, Failure> {
         Ok(self.stand(Step::Charges(job))? != Reply::Stale)
     }
 
-    /// The next answer; none if it does not come in time.
+    /// Reads the next reply, or returns `None` on timeout.
     fn answer(&mut self, within: Option<Duration>) -> Result<Option<Reply>, Failure> {
         self.answers.get_ref().set_read_timeout(within)?;
         let mut line = String::new();
         match self.answers.read_line(&mut line) {
-            Ok(0) => Err("the director is gone".into()),
+            Ok(0) => Err("the coordinator closed the control socket".into()),
             Ok(_) => Ok(Some(serde_json::from_str(&line)?)),
-            // An answer is one small write: it comes whole, or not at all.
+            // A reply is one small write, so a timeout never splits it.
             Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(None),
             Err(error) => Err(error.into()),
         }

@@ -1,4 +1,4 @@
-//! The debate of 2016 on real servers.
+//! The scenarios of the 2016 debate between Kleppmann and antirez.
 
 use super::{A, B, KEPT, LONG, SHORT, Staged};
 use crate::history::Kind;
@@ -8,7 +8,7 @@ use crate::real::talk::Step;
 use quorumlock::quorum::quorum_of;
 use quorumlock_masters::Rule;
 
-/// The holder is stopped between its last look at the lock and its write.
+/// The holder is paused between its last lock check and its write.
 fn paused(stage: &mut Stage) -> Result<(), Stuck> {
     stage.run_to(A, Step::Checks)?;
     stage.strike(&[0])?;
@@ -17,7 +17,7 @@ fn paused(stage: &mut Stage) -> Result<(), Stuck> {
     stage.finish()
 }
 
-/// The holder's write leaves in time, and arrives when the other is done.
+/// The holder's write is sent in time, but arrives after the other client has finished.
 fn late_write(stage: &mut Stage) -> Result<(), Stuck> {
     stage.run_to(A, Step::Checks)?;
     stage.strike(&[0])?;
@@ -27,7 +27,7 @@ fn late_write(stage: &mut Stage) -> Result<(), Stuck> {
     stage.finish()
 }
 
-/// Something happens to M3, which alone both reach, while a holds the lock.
+/// Restarts M3, the only master that both clients reach, while `a` holds the lock.
 fn on_m3(stage: &mut Stage) -> Result<(), Stuck> {
     stage.run_to(A, Step::Works)?;
     let faults = stage.later();
@@ -89,7 +89,7 @@ pub(super) const PLAYS: &[Staged] = &[
         ttl: KEPT,
         play: |stage| {
             on_m3(stage)?;
-            stage.run_until(B, "a look at M3", |seen| {
+            stage.run_until(B, "a marker read on M3", |seen| {
                 seen.master == 2 && seen.asked.kind == Kind::Admit && seen.heard.is_some()
             })?;
             stage.finish()
@@ -99,7 +99,7 @@ pub(super) const PLAYS: &[Staged] = &[
         name: "antirez-5-clock",
         ttl: SHORT,
         play: |stage| {
-            // So that it has read nothing when it is stopped.
+            // Hold the replies, so that the client is paused before it reads any.
             stage
                 .relays_of(A)
                 .for_each(|relay| relay.answers(Rule::Hold));

@@ -1,4 +1,4 @@
-//! Networks that hold things up, and clients that do not agree on the masters.
+//! Scenarios with network delays and inconsistent master lists.
 
 use super::{A, B, C, EXTENDED, KEPT, LONG, SHORT, Staged};
 use crate::history::Kind;
@@ -9,14 +9,14 @@ use crate::real::talk::Step;
 use quorumlock_masters::Rule;
 use std::time::Duration;
 
-/// Both get the lock, by majorities that have no master in common.
+/// Both clients acquire the lock through disjoint majorities.
 fn both_hold(stage: &mut Stage) -> Result<(), Stuck> {
     stage.run_to(A, Step::Works)?;
     stage.run_to(B, Step::Works)?;
     stage.finish()
 }
 
-/// What a asked is held up until it has given up; then b comes as well.
+/// Delays the traffic of `a` until it rolls back, then runs all clients.
 fn held_up(stage: &mut Stage) -> Result<(), Stuck> {
     stage.give_up(A)?;
     let all = stage.faults(|_| true);
@@ -43,7 +43,7 @@ pub(super) const PLAYS: &[Staged] = &[
         name: "late-set",
         ttl: KEPT,
         play: |stage| {
-            // So that nothing has arrived when the connections break.
+            // Hold the requests, so that none arrives before the connections break.
             stage
                 .relays_of(A)
                 .for_each(|relay| relay.requests(Rule::Hold));
@@ -63,7 +63,7 @@ pub(super) const PLAYS: &[Staged] = &[
                 .for_each(|relay| relay.requests(Rule::Pass));
             stage.finish_one(A)?;
             stage.mend(&late)?;
-            // Connections break one by one: what a takes back by the last may be behind its request.
+            // Connections break one by one, so on the last the rollback may still follow its SET.
             stage.wait_for("a late key", |stage| {
                 (0..3).any(|master| stage.look_up(master).is_some())
             })?;

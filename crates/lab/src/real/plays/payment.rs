@@ -1,11 +1,11 @@
-//! The payment story on real servers.
+//! The payment scenarios.
 
 use super::{A, B, C, EXTENDED, LONG, SHORT, Staged};
 use crate::real::Stuck;
 use crate::real::stage::Stage;
 use crate::real::talk::Step;
 
-/// The holder looks at its lock and stands still; the other gets the lock and is done before it goes on.
+/// The holder checks its lock and is paused until the other client has acquired and finished.
 fn paused(stage: &mut Stage) -> Result<(), Stuck> {
     stage.run_to(A, Step::Checks)?;
     stage.strike(&[0])?;
@@ -14,7 +14,7 @@ fn paused(stage: &mut Stage) -> Result<(), Stuck> {
     stage.finish()
 }
 
-/// The holder dies without having deleted its key; the other asks in vain for longer than a TTL.
+/// The holder dies without releasing, and the other client is denied for longer than a TTL.
 fn in_vain(stage: &mut Stage, dies_at: Step) -> Result<(), Stuck> {
     stage.run_to(A, dies_at)?;
     stage.strike(&[0])?;

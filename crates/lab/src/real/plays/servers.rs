@@ -1,4 +1,4 @@
-//! Masters that restart, and whose clocks are set.
+//! Scenarios with master restarts and clock steps.
 
 use super::{A, B, EXTENDED, KEPT, LONG, SHORT, Staged};
 use crate::history::Kind;
@@ -19,14 +19,14 @@ fn together(stage: &mut Stage) -> Result<(), Stuck> {
     stage.restart(&[0, 1, 2])
 }
 
-/// The other client looks at a master that restarted, before the holder goes on.
+/// Waits until `b` has read the marker of the restarted M1.
 fn look_up(stage: &Stage) -> Result<(), Stuck> {
-    stage.run_until(B, "a look at M1", |seen| {
+    stage.run_until(B, "a marker read on M1", |seen| {
         seen.master == 0 && seen.asked.kind == Kind::Admit && seen.heard.is_some()
     })
 }
 
-/// The clocks are set while a holds the lock.
+/// Steps the clocks while `a` holds the lock.
 fn set_clocks(stage: &mut Stage) -> Result<(), Stuck> {
     stage.run_to(A, Step::Works)?;
     let all = stage.later();
@@ -67,7 +67,7 @@ pub(super) const PLAYS: &[Staged] = &[
         play: |stage| {
             together(stage)?;
             look_up(stage)?;
-            // It wants the lock while a still has it, and no master may vote.
+            // `b` starts acquiring while `a` holds the lock and every master is quarantined.
             stage.run(B);
             stage.finish()
         },
@@ -79,7 +79,7 @@ pub(super) const PLAYS: &[Staged] = &[
             stage.run_to(A, Step::Works)?;
             for (fault, master) in [(0, 0), (1, 1)] {
                 stage.restart(&[fault])?;
-                stage.wait_for("a master to get its key again", |stage| {
+                stage.wait_for("the key to be recreated", |stage| {
                     stage.look_up(master).is_some()
                 })?;
             }

@@ -1,25 +1,24 @@
-//! Whose key each master stores, from what the masters answered.
+//! Infers the owner of each master's key from the captured replies.
 //!
-//! Answers of two connections may be seen in another order than the master gave them. So a key is only taken for
-//! another's where that one had it, for certain, before the request was sent.
+//! Replies on different connections can be observed out of execution order. A key is therefore
+//! attributed to another client only if that client certainly had it before the request was sent.
 
 use crate::history::{Deed, Kind, Message, TokenId};
 use crate::real::clock::Stamp;
 use crate::real::tape::Seen;
 
-/// The keys of all masters, as far as is known.
 pub(super) struct Keys(Vec<Option<Key>>);
 
 #[derive(Clone, Copy)]
 struct Key {
     holder: TokenId,
-    /// It was there at the latest then.
+    /// The latest time at which the key can have been set.
     since: Stamp,
-    /// Never, if none.
+    /// The expiry, if any.
     until: Option<Stamp>,
 }
 
-/// A key that changed: whose it is now, and until when.
+/// A key's new owner and expiry.
 type Change = (Option<TokenId>, Option<Stamp>);
 
 impl Keys {
@@ -27,7 +26,7 @@ impl Keys {
         Self(vec![None; masters])
     }
 
-    /// Somebody looked: this is there now. Says whether that is news.
+    /// Records a direct lookup. Returns `false` if the key was and still is absent.
     pub(super) fn replace(
         &mut self,
         at: Stamp,
@@ -44,7 +43,7 @@ impl Keys {
         is_news
     }
 
-    /// A master did this: says what it was in the light of whose key was there, and what changed.
+    /// Applies an executed request. Returns its effect given the key's owner, and any key change.
     pub(super) fn carry_out(
         &mut self,
         at: Stamp,
@@ -56,7 +55,7 @@ impl Keys {
         let own = message.token;
         let lives = |key: &Key| key.until.is_none_or(|until| at < until);
         let foreign = place.filter(|key| key.holder != own && lives(key));
-        // Who got the key only after the request had left may have come after it, too.
+        // A key that was set after the request was sent may also postdate its execution.
         let surely = foreign.filter(|key| key.since < seen.sent);
         let until = seen.asked.ttl.map(|ttl| at.plus(ttl));
         match (message.kind, deed) {
@@ -70,7 +69,7 @@ impl Keys {
             }
             (Kind::Extend | Kind::Expire, Deed::Yes) => match place {
                 Some(key) if key.holder == own => {
-                    // An extension never brings the end nearer.
+                    // An extension never shortens the expiry.
                     let later = key.until.max(until);
                     key.until = if key.until.is_none() { until } else { later };
                     (deed, Some((Some(own), key.until)))
@@ -78,7 +77,7 @@ impl Keys {
                 _ => (deed, None),
             },
             (Kind::Release | Kind::Undo, Deed::Yes) => match (surely, seen.asked.token.is_none()) {
-                // Only a blind delete takes the key of somebody else.
+                // Only an unconditional delete removes another client's key.
                 (Some(key), true) => {
                     *place = None;
                     (Deed::ToAnother(key.holder), Some((None, Some(at))))
@@ -116,7 +115,7 @@ mod tests {
         Stamp::default().plus(Duration::from_millis(millis))
     }
 
-    /// What a master is taken to have done that was asked then, and answered later.
+    /// Applies a request with the given send and reply times.
     fn carry_out(
         keys: &mut Keys,
         (token, kind, blind): (TokenId, Kind, bool),
@@ -159,7 +158,8 @@ mod tests {
         );
     }
 
-    /// The master deleted the key of a, and then set that of b; the answers are seen the other way round.
+    /// The master deletes the key of `a` and then sets that of `b`, but the replies are observed in
+    /// reverse.
     #[test]
     fn answers_that_are_seen_in_another_order_take_no_key_away() {
         let mut keys = Keys::new(1);
@@ -184,7 +184,7 @@ mod tests {
         carry_out(&mut keys, (B, Kind::Set, false), Deed::Yes, (3, 4));
         let left = carry_out(&mut keys, delete, Deed::Missing, (5, 6));
         assert_eq!(left, (Deed::Foreign, None));
-        // Its time is up by then.
+        // The key has expired by then.
         let late = carry_out(&mut keys, delete, Deed::Missing, (2_000, 2_001));
         assert_eq!(late, (Deed::Missing, None));
     }

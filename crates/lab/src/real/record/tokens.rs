@@ -1,4 +1,4 @@
-//! Random tokens by the attempts that they stand for.
+//! Maps random owner tokens to numbered attempts.
 
 use crate::history::{Deed, Kind, TokenId};
 use crate::real::board::Note;
@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 /// All tokens that were seen.
 pub(super) struct Tokens {
     by_text: BTreeMap<String, TokenId>,
-    /// When a client said that it has the lock.
+    /// When each acquisition was reported.
     held: BTreeMap<TokenId, Stamp>,
     extended: BTreeMap<TokenId, Stamp>,
     /// When attempts began.
@@ -26,15 +26,15 @@ pub(super) struct Attempt {
     asked: usize,
     denied: usize,
     granted: usize,
-    /// When the client heard the last answer.
+    /// When the last reply reached the client.
     heard: Option<Stamp>,
-    /// When the client first took something back, or tried anew.
+    /// When the client first rolled back or retried.
     over: Option<Stamp>,
     was_held: bool,
 }
 
 impl Tokens {
-    /// Numbers them by client, in the order in which they were first sent.
+    /// Numbers each client's tokens in the order in which they were first sent.
     pub(super) fn new(seen: &[Seen], notes: &[Note]) -> Self {
         let mut tokens = Self {
             by_text: BTreeMap::new(),
@@ -91,7 +91,7 @@ impl Tokens {
         self.extended.get(&token).is_some_and(|first| *first <= by)
     }
 
-    /// Every attempt, with what came of it.
+    /// All attempts with their vote counts.
     pub(super) fn attempts(&self, seen: &[Seen]) -> Vec<Attempt> {
         let attempt = |(token, began): (&TokenId, &Stamp)| {
             let next = TokenId {
@@ -138,7 +138,7 @@ impl Attempt {
         let (Some((_, deed)), Some(heard)) = (set.done, set.heard) else {
             return;
         };
-        // What is heard after the end decides nothing any more.
+        // Replies after the end of the attempt do not count.
         if self.over.is_some_and(|over| over < heard) {
             return;
         }
@@ -147,10 +147,10 @@ impl Attempt {
         self.heard = self.heard.max(Some(heard));
     }
 
-    /// When it ended without a lock, and how; none if it has not, as far as anybody saw.
+    /// When and how the attempt failed, or `None` if no failure was observed.
     pub(super) fn refused(&self, masters: usize) -> Option<(Stamp, AcquireOutcome)> {
         let quorum = quorum_of(masters);
-        // Who could not be asked was down, and failed at once.
+        // A master that got no request was down, which counts as an immediate failure.
         let against = self.denied + masters.saturating_sub(self.asked);
         let out_of_reach = self.denied > 0 && against > masters - quorum;
         let outcome = match (out_of_reach, self.granted >= quorum) {

@@ -1,8 +1,8 @@
-//! A soak: real masters and real clients under random faults, for as long as one likes.
+//! A soak test: real masters and clients under random faults, for any duration.
 //!
-//! Servers and clients live through all of it. It goes in parts, so that its memory has a bound: faults strike for a
-//! while, then they end, everybody has to finish, no key may be left, and what happened is judged like any history. The
-//! faults follow from the seed; what they meet does not.
+//! One deployment is used throughout. To bound memory, the test runs in parts. Each part injects
+//! faults, clears them, requires every client to finish and every key to disappear, and checks its
+//! history. The seed determines the faults, but not how they interleave with the clients.
 
 mod part;
 mod report;
@@ -20,22 +20,22 @@ use super::stage::Stage;
 use crate::plan::{Barrier, ClientPlan, Jobs, Plan, Setting};
 use std::time::Duration;
 
-/// How many masters there are.
+/// The number of masters.
 pub const MASTERS: u8 = 5;
-/// How many clients want the lock.
+/// The number of competing clients.
 pub const CLIENTS: u8 = 4;
-/// The TTL of their locks, and the longest in use.
+/// The TTL of every lock, also used as the maximum TTL.
 pub const TTL: Duration = Duration::from_secs(3);
 
-/// What clients are told to play, in front of the seed.
+/// The scenario name passed to clients, followed by the seed.
 pub(super) const NAME: &str = "soak-";
-/// For so long faults strike, before everybody has to finish.
+/// The duration of each part's fault phase.
 const PART: Duration = Duration::from_secs(20);
 
 /// The plan of each part, without its faults.
 pub(super) fn plan(seed: u64) -> Plan {
     let client = |me: u8| ClientPlan {
-        // Told one by one, each to two clients.
+        // Jobs are assigned one at a time, each to two clients.
         jobs: Jobs::Shared(u8::MAX),
         watchdog: me != 1,
         fenced: true,
@@ -60,14 +60,15 @@ pub(super) fn plan(seed: u64) -> Plan {
     }
 }
 
-/// Goes on for about so long, or until something breaks; `heard` is told after each part what there is so far.
+/// Runs for about `span` or until the first failure, calling `heard` with the report after each
+/// part.
 ///
 /// # Errors
-/// It could not be staged: a program is missing, or a server did not start. That says nothing of the lock.
+/// A program is missing or a server did not start. An error is not a verdict on the lock.
 pub fn run(seed: u64, span: Duration, mut heard: impl FnMut(&Report)) -> Result<Report, Stuck> {
     let mut weather = Weather::new(seed);
     let mut plan = plan(seed);
-    // The stage gives those servers a clock of their own whose plan sets it.
+    // Only servers whose clock the initial plan steps are started with an adjustable clock.
     plan.faults = weather.set_clocks();
     let mut stage = Stage::set(&format!("{NAME}{seed}"), plan)?;
     let mut report = Report::default();

@@ -1,4 +1,4 @@
-//! One part of a soak: faults strike, they end, everybody finishes, and it is judged.
+//! One part of a soak test: inject faults, clear them, drain the clients and check the history.
 
 use super::Usage;
 use super::report::{Broke, Report};
@@ -13,15 +13,15 @@ use crate::scenario::Outcome;
 use crate::time::Time;
 use std::time::Duration;
 
-/// Keys that nobody could delete are gone by then, also where the clock was set back.
+/// Keys that could not be deleted expire within this time, even after a backward clock step.
 const GONE: Duration = Duration::from_secs(30);
-/// Counters of fencing numbers stay for ever.
+/// The prefix of fencing counters, which never expire.
 const COUNTER: &[u8] = b"quorumlock:fence:";
 
 impl Stage {
-    /// Lets faults strike for so long, then has everybody finish, and adds to the report what came of it.
+    /// Injects faults for `length`, drains the clients and adds the results to `report`.
     ///
-    /// Only what is not the lock's fault is an error: a server or a client that cannot be started.
+    /// Only harness failures, such as a process that does not start, are returned as errors.
     pub(super) fn play_part(
         &mut self,
         weather: &mut Weather,
@@ -35,7 +35,7 @@ impl Stage {
         let part = self.judged();
         report.add(&part, &self.board.waits());
         let broken = part.findings.all_broken().map(Claim::sentence).next();
-        let broken = broken.map(|claim| format!("it does not hold that {claim}"));
+        let broken = broken.map(|claim| format!("claim violated: {claim}"));
         if let Some(why) = wrong.or(broken) {
             report.broke = Some(Broke { why, part });
             return Ok(());
@@ -46,7 +46,7 @@ impl Stage {
         Ok(())
     }
 
-    /// What has happened since the part began, and what claims say of it.
+    /// The history of the current part, with its verdicts.
     fn judged(&self) -> Outcome {
         let history = record::history(self);
         let plan = measured::measured(&self.plan, &history);
@@ -58,7 +58,7 @@ impl Stage {
         }
     }
 
-    /// A client that does not come to where it has to, with nothing in its way, breaks the soak.
+    /// Fails the soak test if a client made no progress although no fault was active.
     fn note_stuck(&self, came: Result<(), Stuck>, report: &mut Report) {
         report.broke = came.err().map(|stuck| Broke {
             why: stuck.to_string(),
@@ -82,14 +82,14 @@ impl Stage {
         Ok(())
     }
 
-    /// Has every fault strike, and end, when it is due.
+    /// Injects and clears each fault on schedule.
     fn suffer(&mut self, length: Duration) -> Result<(), Stuck> {
         let mut due = Vec::new();
         for (place, fault) in (0_u8..).zip(&self.plan.faults) {
             let When::At(at) = fault.when else { continue };
             let at = at.since(Time::ZERO);
             if !at.is_zero() {
-                // What begins comes first: a fault may end at the moment at which it strikes.
+                // Starts sort before ends, because a fault can have zero duration.
                 due.push((at, false, place));
                 due.push((at + fault.strike.lasts(), true, place));
             }
@@ -111,11 +111,11 @@ impl Stage {
         quorumlock_masters::pause(at.saturating_sub(elapsed));
     }
 
-    /// Nothing is wrong any more: everybody who lives has to come to the end of what it does.
+    /// Waits for every live client to finish its job, after all faults have ended.
     fn calm_down(&self) -> Result<(), Stuck> {
         self.board.close();
         for client in self.everybody().filter(|client| !self.has_crashed(*client)) {
-            self.wait_for("a client to finish when all faults were over", |stage| {
+            self.wait_for("a client to finish after all faults ended", |stage| {
                 stage.board.is_at(client, Step::Wants)
             })?;
             self.board.note_finished(client);
@@ -123,7 +123,7 @@ impl Stage {
         Ok(())
     }
 
-    /// The first key that is still there when all must be gone; waits for them.
+    /// Waits for all lock keys to disappear, and describes the first one that does not.
     fn left_behind(&self) -> Option<String> {
         let keys = || {
             let masters = self.masters.iter().enumerate();
@@ -139,13 +139,16 @@ impl Stage {
         }
         let (master, key) = keys()?;
         let key = key.escape_ascii();
-        Some(format!("{key} is still on M{} after {GONE:?}", master + 1))
+        Some(format!(
+            "leaked key: {key} is still on M{} after {GONE:?}",
+            master + 1
+        ))
     }
 
-    /// Starts a client anew for each that was killed.
+    /// Restarts the clients that were killed.
     fn replace_the_dead(&mut self) -> Result<(), Stuck> {
         while let Some(client) = self.killed.first().copied() {
-            self.wait_for("a killed client to be gone", |stage| {
+            self.wait_for("a killed client to exit", |stage| {
                 stage.board.is_gone(client)
             })?;
             self.clients[usize::from(client)] = self.start_client(client)?;
@@ -154,7 +157,7 @@ impl Stage {
         Ok(())
     }
 
-    /// A master that forgot votes again after the longest TTL; who is new waits for that.
+    /// Waits until all clients are ready. A new client first waits out any quarantine.
     fn await_everybody(&self) -> Result<(), Stuck> {
         self.everybody().try_for_each(|client| {
             self.wait_for("a client to be ready", |stage| {
@@ -163,16 +166,17 @@ impl Stage {
         })
     }
 
-    /// Has every client close its handle and end; nothing may be left then.
+    /// Lets every client close its handle and exit. No cleanup may remain pending.
     pub(super) fn end(&self, report: &mut Report) {
         self.board.end();
         self.note_stuck(self.finish(), report);
     }
 }
 
-/// The same plan to be judged by: what arrives late through a broken connection is no fault of the lock's here.
+/// The plan to check against, with late delivery on a broken connection turned into a plain break.
 ///
-/// A scenario shows what comes of that, and so the claims do not excuse it.
+/// The claims do not excuse late delivery, because a scenario demonstrates its effect. In a soak
+/// test it must not count as a failure.
 fn excusing(plan: &Plan) -> Plan {
     let mut plan = plan.clone();
     for fault in &mut plan.faults {

@@ -1,4 +1,4 @@
-//! What came of a soak.
+//! The results of a soak test.
 
 use super::Usage;
 use crate::claims::Claim;
@@ -8,43 +8,43 @@ use crate::scenario::Outcome;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// What came of a soak, so far or in the end.
+/// The interim or final results of a soak test.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
-    /// How long it has taken.
+    /// The elapsed time.
     pub length: Duration,
-    /// How many parts there were.
+    /// The number of completed parts.
     pub parts: u64,
-    /// How often somebody held the lock.
+    /// The number of acquisitions.
     pub holds: u64,
-    /// How often somebody held it whom another one had held it before.
+    /// The number of acquisitions whose previous holder was another client.
     pub hand_overs: u64,
-    /// How many requests of locks masters were sent.
+    /// The number of lock requests sent to masters.
     pub requests: u64,
-    /// How often each kind of fault struck.
+    /// The number of injected faults of each kind.
     pub faults: BTreeMap<&'static str, u64>,
-    /// How long who wanted the lock waited for it, in order.
+    /// The acquisition latencies, sorted.
     pub waits: Vec<Duration>,
     claims: [Counts; Claim::ALL.len()],
-    /// What the client that lives through it all used after the first part, and after the last.
+    /// The resource usage of the client that is never killed, after the first and the last part.
     pub usage: Option<(Usage, Usage)>,
-    /// What broke; it ended the soak.
+    /// The failure that ended the test, if any.
     pub broke: Option<Broke>,
 }
 
 impl Report {
-    /// What became of a claim.
+    /// The counts for one claim.
     pub fn of(&self, claim: Claim) -> Counts {
         self.claims[claim as usize]
     }
 
-    /// Whether nothing broke, and nothing grew.
+    /// Whether nothing failed and resource usage stayed steady.
     pub fn is_good(&self) -> bool {
         let is_steady = |(first, last): &(Usage, Usage)| last.is_steady_since(first);
         self.broke.is_none() && self.usage.as_ref().is_none_or(is_steady)
     }
 
-    /// So many of a hundred that wanted the lock had it within this time.
+    /// The given percentile (0 to 100) of the acquisition latency.
     pub fn wait(&self, of_hundred: usize) -> Duration {
         let place = (self.waits.len() * of_hundred).div_ceil(100);
         let wait = self.waits.get(place.saturating_sub(1));
@@ -87,7 +87,7 @@ impl Report {
     }
 }
 
-/// What was done to whom.
+/// The label of a fault. The labels are keys in the command's JSON output and must stay stable.
 fn kind(strike: Strike) -> &'static str {
     match strike {
         Strike::Pause(..) => "a client was stopped for a while",
@@ -108,20 +108,20 @@ fn kind(strike: Strike) -> &'static str {
     }
 }
 
-/// In how many parts a claim was put to the test, and in how many it broke.
+/// Per-claim counts over the parts of a soak test.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Something threatened it.
+    /// The parts in which the claim was threatened.
     pub tested: u64,
-    /// It did not hold.
+    /// The parts in which it was violated.
     pub broken: u64,
 }
 
-/// What broke.
+/// The failure that ended a soak test.
 #[derive(Clone, Debug)]
 pub struct Broke {
-    /// In words.
+    /// A description.
     pub why: String,
-    /// The part in which it did.
+    /// The part that failed.
     pub part: Outcome,
 }

@@ -1,12 +1,12 @@
-//! What a process uses, as the host counts it.
+//! Reads a process's resource usage from `/proc`.
 
 use std::fs;
 use std::path::PathBuf;
 
-/// What a process uses: nothing of this may grow without an end.
+/// The resource usage of a process, for leak detection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
-    /// Memory that it has in use, in KiB.
+    /// Resident memory in KiB.
     pub resident_kib: u64,
     /// Open files and connections.
     pub descriptors: usize,
@@ -15,7 +15,7 @@ pub struct Usage {
 }
 
 impl Usage {
-    /// Reads it; none where the host does not tell, or the process is gone.
+    /// Returns `None` if `/proc` is unavailable or the process has exited.
     pub(super) fn of(process: u32) -> Option<Self> {
         let of = PathBuf::from(format!("/proc/{process}"));
         let status = fs::read_to_string(of.join("status")).ok()?;
@@ -29,11 +29,11 @@ impl Usage {
         })
     }
 
-    /// Whether this is no more than `earlier`, but for what comes and goes.
+    /// Whether usage has not grown since `earlier`, apart from normal fluctuation.
     pub fn is_steady_since(&self, earlier: &Self) -> bool {
-        /// A quarter more, and what an allocator keeps of a burst.
+        /// Slack for memory that the allocator retains after a burst, on top of 25% growth.
         const KEPT_KIB: u64 = 16 * 1024;
-        /// Connections to masters that are being made anew, and their listeners.
+        /// Slack for reconnects and pub/sub connections.
         const CHANGING: usize = 16;
         self.resident_kib <= earlier.resident_kib * 5 / 4 + KEPT_KIB
             && self.descriptors <= earlier.descriptors + CHANGING
@@ -47,7 +47,7 @@ mod tests {
 
     #[test]
     fn this_process_is_counted_and_growth_is_seen() {
-        let usage = Usage::of(std::process::id()).expect("a host that tells");
+        let usage = Usage::of(std::process::id()).expect("/proc is readable");
         assert!(usage.resident_kib > 100 && usage.descriptors > 2 && usage.threads > 0);
         assert!(usage.is_steady_since(&usage));
         let leaks = Usage {

@@ -1,7 +1,7 @@
-//! What goes wrong in one part of a soak: drawn from a seed, within everything that quorumlock assumes.
+//! Generates a soak test's faults from a seed, within quorumlock's assumptions.
 //!
-//! Clients and the network may suffer anything, at any time. Masters forget one at a time, never two within the longest
-//! TTL (A2), and their clocks are set ahead only while nobody holds a lock (A3).
+//! Client and network faults are unrestricted. No two masters lose data within the maximum TTL
+//! (A2), and clocks step forward only while no lock is held (A3).
 
 use super::{CLIENTS, MASTERS, TTL};
 use crate::draws::Draws;
@@ -9,19 +9,19 @@ use crate::plan::{Fault, Strike, Way, When};
 use crate::time::Time;
 use std::time::Duration;
 
-/// The most that a clock is set ahead of the host's, before a part begins.
+/// The maximum offset of a master's clock at the start of a part.
 const AHEAD: Duration = Duration::from_millis(3_000);
-/// The most that it is set back in one step.
+/// The maximum backward clock step.
 const BACK: Duration = Duration::from_millis(1_500);
-/// No fault of a client or of the network is longer.
+/// The maximum duration of a client or network fault.
 const LONGEST: Duration = Duration::from_millis(4_000);
 
-/// Draws the faults of one part after the other, and knows what the last one left behind.
+/// Generates the faults of successive parts.
 pub(super) struct Weather {
     draws: Draws,
     /// How far the masters' clocks are ahead of the host's, in milliseconds.
     clocks: [i64; MASTERS as usize],
-    /// How far into the next part no master may forget, since one did in the last.
+    /// How long into the next part no master may restart, because one did in the previous part.
     spared: Duration,
 }
 
@@ -34,7 +34,7 @@ impl Weather {
         }
     }
 
-    /// Sets all clocks anew, before anybody wants the lock.
+    /// Draws new clock offsets, to be applied before any client acquires.
     pub(super) fn set_clocks(&mut self) -> Vec<Fault> {
         let set = |master: u8| {
             let clock = &mut self.clocks[usize::from(master)];
@@ -44,13 +44,13 @@ impl Weather {
         (0..MASTERS).map(set).collect()
     }
 
-    /// How much longer the messages of a master take in the next part.
+    /// Draws one master's extra latency for the next part.
     pub(super) fn slowness(&mut self) -> Duration {
         let most = self.draws.one_of(&[0, 0, 2, 20]);
         self.draws.span(Duration::ZERO, Duration::from_millis(most))
     }
 
-    /// The faults of a part that takes so long.
+    /// Draws the faults for a part of the given length.
     pub(super) fn draw(&mut self, length: Duration) -> Vec<Fault> {
         let mut faults = self.set_clocks();
         loop {
@@ -70,7 +70,7 @@ impl Weather {
             now += draws.span(Duration::from_millis(50), LONGEST / 2);
         }
         if draws.happens(500) {
-            // The first client lives through it all: what grows is seen in it.
+            // Client 0 is never killed, so that leaks accumulate in it.
             let client = 1 + below(draws, CLIENTS - 1);
             let when = draws.span(Duration::ZERO, length);
             faults.push(at(when, Strike::Crash(client)));
@@ -78,7 +78,7 @@ impl Weather {
         faults
     }
 
-    /// What befalls a master, and how long the others are spared then.
+    /// Draws a master fault and the time that must pass before the next one.
     fn of_master(&mut self, left: Duration) -> (Strike, Duration) {
         let draws = &mut self.draws;
         let master = below(draws, MASTERS);
@@ -107,7 +107,7 @@ fn at(when: Duration, strike: Strike) -> Fault {
     }
 }
 
-/// What befalls a client, or the network.
+/// Draws a client or network fault.
 fn of_others(draws: &mut Draws, left: Duration) -> Strike {
     let (client, master) = (below(draws, CLIENTS), below(draws, MASTERS));
     let span = draws.span(Duration::from_millis(1), LONGEST).min(left);
@@ -121,7 +121,7 @@ fn of_others(draws: &mut Draws, left: Duration) -> Strike {
         },
         7 => Strike::Strand(client, master, span),
         _ => {
-            // Never one master alone: that is a master that stands still.
+            // Include at least one client, because isolating a lone master means pausing it.
             let clients = 1 + below(draws, (1 << CLIENTS) - 1);
             part(clients, below(draws, 1 << MASTERS), span / 2)
         }
@@ -158,7 +158,7 @@ mod tests {
         for seed in 0..250 {
             let mut weather = Weather::new(seed);
             let (mut free, mut clocks) = (Time::ZERO, [0; MASTERS as usize]);
-            // One part begins when the one before it is over, or later.
+            // Parts never overlap.
             for part in 0..2 {
                 let faults = weather.draw(LENGTH);
                 for fault in &faults {

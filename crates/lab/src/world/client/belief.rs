@@ -1,4 +1,4 @@
-//! Until when a client believes in its lock, once its clock has been changed.
+//! Updates a client's recorded validity after its clock has changed.
 
 use super::super::outside::Outside;
 use super::{Client, NEVER, Stage};
@@ -6,9 +6,9 @@ use crate::history::What;
 use crate::rules::Rules;
 
 impl<R: Rules> Client<R> {
-    /// The clock was changed: the end of its belief is somewhere else in true time.
+    /// Records the true time at which the validity now ends.
     pub(crate) fn clock_changed(&mut self, out: &mut Outside) {
-        // Who has lost it, or whose validity was over before, believes in nothing any more.
+        // A lost or expired lock must not be revived.
         if let Stage::Holding(holding) = &self.stage
             && holding.is_valid(self.now(out))
         {
@@ -28,7 +28,7 @@ mod tests {
     use crate::time::Time;
     use std::time::Duration;
 
-    /// The application is blocked when the lock is lost, and its virtual machine stands still later.
+    /// The lock is lost while the application is blocked, and the virtual machine freezes later.
     #[test]
     fn who_has_lost_the_lock_does_not_believe_in_it_again() {
         let ms = Duration::from_millis;

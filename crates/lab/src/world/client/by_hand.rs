@@ -1,8 +1,8 @@
-//! Clients that lock by hand on one server, or not at all: the ways that go wrong.
+//! Clients with a naive single-server lock or no lock, which demonstrate common mistakes.
 //!
-//! Who got the key believes in it until it lets go: it keeps no account of time, looks at nothing
-//! before it writes, and tells nobody of the release. Its watchdog, if it has one, is a timer
-//! among the application's own threads.
+//! A naive client assumes that it holds the lock until it releases it. It tracks no validity,
+//! checks nothing before writing, and publishes no release. Its optional watchdog is a timer on the
+//! application's threads.
 
 use super::super::message::{Ask, Due, Reply};
 use super::super::outside::Outside;
@@ -14,14 +14,14 @@ use crate::time::Time;
 use quorumlock::quorum::{AcquireOutcome, Moment, ReleaseOutcome};
 use std::time::Duration;
 
-/// How long it waits before it asks for the key again, at least and at most.
+/// The minimum and maximum retry delay.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(50));
 
-/// One job, from the first question to the last answer.
+/// The state of one job.
 pub(super) struct ByHand {
     token: TokenId,
     step: Step,
-    /// Whether the server did what it was asked last, once that is known.
+    /// Whether the last request succeeded, once its reply has arrived.
     heard: Option<bool>,
     /// When the watchdog extends next.
     extend_at: Moment,
@@ -29,23 +29,23 @@ pub(super) struct ByHand {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
-    /// Refused; it tries again then.
+    /// Denied, and backing off until this time.
     Pauses(Moment),
-    /// It asked the server for the key.
+    /// Waiting for the reply to SET.
     Locks,
-    /// It has the key, and asked for its TTL.
+    /// Waiting for the reply to PEXPIRE.
     Expires,
-    /// It asked the resource something.
+    /// Waiting for the resource.
     Asks,
     Works(Moment),
-    /// The resource has the last word on this job.
+    /// The resource has given its final reply for this job.
     Done,
-    /// It asked the server to delete the key.
+    /// Waiting for the reply to the delete.
     Unlocks,
 }
 
 impl ByHand {
-    /// The server answered; an extension's answer changes nothing.
+    /// Handles a server reply. Replies to extensions are ignored.
     pub(super) fn handle_answer(&mut self, token: TokenId, kind: Kind, reply: &Reply) {
         let waits_for = match self.step {
             Step::Locks => Kind::Set,
@@ -58,7 +58,7 @@ impl ByHand {
         }
     }
 
-    /// The connection is gone: nobody will answer any more.
+    /// Fails the pending request after a disconnect.
     pub(super) fn handle_broken(&mut self) {
         if let Step::Locks | Step::Expires | Step::Unlocks = self.step {
             self.heard = Some(false);
@@ -86,7 +86,7 @@ impl ByHand {
         out.at(at, due);
     }
 
-    /// When it has something to do by itself.
+    /// The next timer deadline.
     fn due(&self) -> Moment {
         match self.step {
             Step::Pauses(until) | Step::Works(until) => until.min(self.extend_at),
@@ -189,7 +189,7 @@ impl<R: Rules> Client<R> {
         }
     }
 
-    /// Asks the one server that it locks on; a connection that is gone is a refusal.
+    /// Sends a request to the server. It fails at once if there is no connection.
     fn ask_server(&self, out: &mut Outside, own: &mut ByHand, next: (Step, Kind), ask: Ask) {
         let sent = self.ask(out, 0, self.call(own.token, next.1), ask);
         own.step = next.0;

@@ -1,7 +1,6 @@
-//! A held lock and the work under it: extension, healing, loss; look, work, look again, write.
+//! A held lock (extension, key repair, loss) and the job under it (read, work, check, write).
 //!
-//! The hold is the watchdog's business and goes on while the application is blocked; the work
-//! is the application's.
+//! The watchdog maintains the lock even while the application, which runs the job, is blocked.
 
 use super::super::message::{Ask, Call, Due, Reply};
 use super::super::outside::Outside;
@@ -19,37 +18,38 @@ use std::time::Duration;
 pub(super) struct Holding<R: Rules> {
     pub(super) token: TokenId,
     hold: Hold,
-    /// The attempt's machine: late grants, and numbers for the other masters.
+    /// Kept to handle late grants and background raises.
     attempt: Attempt<R::Fencing>,
-    /// Another client's key is in the way on some master.
+    /// Some master has another client's key.
     contested: bool,
     fence: Option<Fence>,
-    /// Masters that may hold the key: they are owed a delete.
+    /// The masters that may have the key and need a delete.
     sent: Members,
     extension: Option<ExtendRound>,
-    /// Whether the hold has taken in how that ended.
+    /// Whether the extension's outcome has been passed to the hold.
     concluded: bool,
-    /// Which extension is the latest.
+    /// The sequence number of the latest extension.
     extensions: u16,
-    /// Without [`Rules::LOST_IS_FINAL`]: who has given a lost lock back, and since when it is asked.
+    /// Without [`Rules::LOST_IS_FINAL`]: the masters that granted a lost lock again, and when they
+    /// were asked.
     revival: Option<(Members, Moment)>,
     work: Work,
-    /// Between the last look and the write.
+    /// The time between the last lock check and the write.
     gap: Duration,
 }
 
-/// How far the work is.
+/// The progress of the job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Work {
-    /// It has not asked the resource yet whether the job is done.
+    /// About to ask the resource whether the job is done.
     Begins,
-    /// It waits for the resource.
+    /// Waiting for the resource.
     Asks,
-    /// It works until then.
+    /// Working until this time.
     Until(Moment),
-    /// It is about to write.
+    /// About to write.
     Writes,
-    /// It is over: the job is done, or this holder may not do it.
+    /// The job is done, or this holder may no longer do it.
     Over { done: bool },
 }
 
@@ -123,7 +123,7 @@ impl<R: Rules> Holding<R> {
         }
     }
 
-    /// The write leaves, whatever has happened since the application looked at its lock.
+    /// Sends the write, regardless of what has happened since the lock check.
     pub(super) fn charge(&mut self, out: &mut Outside, job: u8) {
         if self.work == Work::Writes {
             self.ask_resource(out, job, true);
@@ -155,13 +155,13 @@ impl<R: Rules> Holding<R> {
         );
     }
 
-    /// The work's next step, if it is due; says when otherwise.
+    /// Advances the job, or returns the time at which its work ends.
     fn go_on_working(&mut self, out: &mut Outside, job: u8, now: Moment) -> Option<Moment> {
         match self.work {
             Work::Begins => self.ask_resource(out, job, false),
             Work::Until(until) if now < until => return Some(until),
             Work::Until(_) => {
-                // `run` drops the work of a lost lock: it comes no further than this.
+                // The library's `run` cancels the work of a lost lock.
                 if self.hold.is_held(now) || self.revival.is_some() {
                     self.work = Work::Writes;
                     out.record(What::Checks(self.token));
@@ -173,7 +173,7 @@ impl<R: Rules> Holding<R> {
         None
     }
 
-    /// The machine takes in how the extension ended.
+    /// Passes the extension's outcome to the hold.
     fn conclude(&mut self, out: &mut Outside, clock: &Clock, now: Moment) {
         let Some(extension) = &mut self.extension else {
             return;
@@ -214,7 +214,7 @@ impl<R: Rules> Client<R> {
             HoldAction::Lose(loss) => {
                 out.record(What::Lost(holding.token, loss));
                 if R::LOST_IS_FINAL {
-                    // `run` drops the work, as soon as its threads let it.
+                    // The library's `run` cancels the work once the application is unblocked.
                     holding.work = Work::Over { done: false };
                 } else {
                     self.ask_back(out, &mut holding, now);
@@ -227,7 +227,7 @@ impl<R: Rules> Client<R> {
         if let Some(round) = holding.attempt.fencing()
             && now < round.deadline()
         {
-            // Who has not granted by then is raised in the background.
+            // Masters that have not granted by the deadline get a background raise.
             due = due.min(round.deadline());
         }
         if let Some(extension) = &holding.extension
@@ -268,7 +268,7 @@ impl<R: Rules> Client<R> {
         holding.concluded = false;
     }
 
-    /// Gives the key again to masters that lost it, once this round has proved that it is ours.
+    /// Recreates missing keys, once the extension has confirmed ownership.
     fn heal(&self, out: &mut Outside, holding: &mut Holding<R>, now: Moment) {
         let Some(extension) = holding.extension.as_mut().filter(|_| R::HEALS) else {
             return;
@@ -290,7 +290,7 @@ impl<R: Rules> Client<R> {
         }
     }
 
-    /// The lock ends, or has been lost: deletes go to all masters.
+    /// Sends deletes to all masters after the job ends or the lock is lost.
     fn release(
         &mut self,
         out: &mut Outside,
@@ -313,7 +313,7 @@ impl<R: Rules> Client<R> {
         ))
     }
 
-    /// Only without the rule that lost is final: asks for the same key again.
+    /// Without [`Rules::LOST_IS_FINAL`], tries to reacquire with the same owner token.
     fn ask_back(&self, out: &mut Outside, holding: &mut Holding<R>, now: Moment) {
         holding.revival = Some((Members::NONE, now));
         for place in 0..self.terms.masters {
@@ -327,7 +327,7 @@ impl<R: Rules> Client<R> {
         }
     }
 
-    /// Goes on as if nothing had happened once a quorum has given the key again.
+    /// Revives the lock once a quorum has granted it again.
     fn revive(&self, out: &mut Outside, holding: &mut Holding<R>, now: Moment) -> Moment {
         let Some((revived, since)) = holding.revival else {
             return Moment::MAX;

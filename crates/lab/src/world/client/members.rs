@@ -1,4 +1,4 @@
-//! Connections, and whose votes count: the admission machine, and the undos that are still owed.
+//! A client's connections, admission state and pending deletes.
 
 use super::super::master::{Master, admission_terms};
 use super::super::message::{Ask, Call, Due, Reply};
@@ -11,27 +11,27 @@ use quorumlock::quorum::{
 };
 use std::time::Duration;
 
-/// How long a client waits before it connects again, and at most.
+/// The minimum and maximum reconnect delay.
 const RECONNECT: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(50));
 
 /// What a client knows of its masters.
 pub(super) struct Members<R: Rules> {
     admission: Admission<R::Admission>,
-    /// The masters that a connection was tried to, whatever came of it.
+    /// The masters to which a connection has been attempted.
     tried: quorum::Members,
-    /// Something has changed since the machine was last asked what to do.
+    /// The admission machine has new input and must be polled.
     is_due: bool,
     next_due: Moment,
-    /// Until when each open question has to be answered.
+    /// The deadline of each in-flight admission request.
     asked_until: [Option<Moment>; MOST_MASTERS],
-    /// For which admission a master's lost counter was raised.
+    /// The admission time for which each master's fencing counter was restored.
     restored: [Option<ServerTime>; MOST_MASTERS],
     /// Each master's unacknowledged deletes, by attempt number.
     pub(super) cleanup: [CleanupQueue<u16, Kind>; MOST_MASTERS],
 }
 
 impl<R: Rules> Members<R> {
-    /// Connected to all of them, with their markers read; or to none yet.
+    /// Starts either fully connected, with all markers read, or disconnected.
     pub(super) fn new(
         setting: &Setting,
         own: &ClientPlan,
@@ -40,7 +40,7 @@ impl<R: Rules> Members<R> {
     ) -> Self {
         let list = &own.list;
         let mut terms = admission_terms(setting, list.len(), Drift::default());
-        // Who locks by hand knows of no markers.
+        // Naive clients ignore markers.
         if !R::QUARANTINE || own.recipe != Recipe::Quorumlock {
             terms.policy = RestartPolicy::Off;
         }
@@ -74,19 +74,19 @@ impl<R: Rules> Members<R> {
         self.admission.votes(now)
     }
 
-    /// When a quorum of grants will count, if they do not yet and only time is missing.
+    /// When a quorum will be out of quarantine, if only time is missing.
     pub(super) fn votes_from(&self, now: Moment) -> Option<Moment> {
         let barred = self.votes(now).is_empty();
         barred.then(|| self.admission.votes_from(now)).flatten()
     }
 
-    /// Whether a quorum counts, or nothing more is to be expected now.
+    /// Whether a quorum is admitted, or no connection attempt or admission request is pending.
     pub(super) fn is_ready(&self, masters: usize, now: Moment) -> bool {
         let is_idle = !self.is_due && self.asked_until.iter().all(Option::is_none);
         self.tried.len() == masters && is_idle || !self.votes(now).is_empty()
     }
 
-    /// The masters that lost their counters, and for which admission; those restored left out.
+    /// The masters whose counters still need restoring, with their admission times.
     pub(super) fn forgetful(&self, list: &List, now: Moment) -> Vec<(usize, ServerTime)> {
         let since = |place: usize| Some(self.admission.admitted(place, now)?.since);
         (0..list.len())
@@ -113,7 +113,7 @@ impl<R: Rules> Members<R> {
             self.asked_until[place] = None;
             self.admission.handle_answer(place, &reading);
         } else {
-            // An error: it is as good as silent, and asked again on a new connection.
+            // Treat an error like a timeout, and retry on a new connection.
             *until = now;
         }
         self.is_due = true;
@@ -143,22 +143,22 @@ impl<R: Rules> Members<R> {
         self.tried.insert(place);
     }
 
-    /// Whether the machine may be asked about this master yet.
+    /// Whether admission may proceed for this master.
     ///
-    /// What is missing is judged when all that is to be connected was tried, as the library does: a
-    /// new deployment is then recognised at once, and not taken for one with masters down.
+    /// As in the library, a missing marker is evaluated only after every connection has been
+    /// attempted. Otherwise a new deployment would look like an old one with masters down.
     fn may_judge(&self, place: usize, masters: usize) -> bool {
         let known = self.admission.view(place).known;
         let is_open = matches!(known, Known::Missing | Known::Seen(_) | Known::Fresh);
         !is_open || self.tried.len() == masters
     }
 
-    /// A master confirmed an undo.
+    /// Removes a delete from the master's cleanup queue.
     pub(super) fn settle(&mut self, place: usize, token: TokenId) {
         self.cleanup[place].handle_acknowledged(token.attempt);
     }
 
-    /// Sends what the machine asks for, and gives up on questions that stay unanswered.
+    /// Sends admission requests, and times out unanswered ones.
     pub(super) fn poll(
         &mut self,
         out: &mut Outside,
@@ -205,20 +205,20 @@ impl<R: Rules> Members<R> {
         self.next_due = due.unwrap_or(Moment::MAX);
     }
 
-    /// When it wants to be asked again by time alone.
+    /// The next timer deadline.
     pub(super) fn next_due(&self, now: Moment) -> Moment {
         if self.is_due { now } else { self.next_due }
     }
 }
 
-/// Hangs up, and connects again after a while.
+/// Closes the connection and schedules a reconnect.
 pub(super) fn give_up(out: &mut Outside, me: u8, place: usize) {
     let link = out.link(me, place);
     link.is_up = false;
     reconnect(out, me, place);
 }
 
-/// Tries to connect after a while.
+/// Schedules a connection attempt after a random delay.
 pub(crate) fn reconnect(out: &mut Outside, me: u8, place: usize) {
     let at = out.now.plus(out.draws.span(RECONNECT.0, RECONNECT.1));
     let place = u8::try_from(place).unwrap_or(u8::MAX);

@@ -1,18 +1,17 @@
-//! A client: the shipped machines, carried through virtual time by one small loop.
+//! A simulated client, which drives the library's state machines in virtual time.
 //!
-//! It does what the library's driver does: it moves requests, answers and times between the
-//! machines and the network, and decides nothing. Where a rule is taken away
-//! ([`Rules`](crate::rules::Rules)), it does so around the machine.
+//! Like the library's engine, it passes requests, replies and time between the machines and the
+//! network. Disabled [`Rules`](crate::rules::Rules) are implemented here, outside the machines.
 //!
-//! | file | the time in which a client |
+//! | file | phase |
 //! |---|---|
-//! | `members.rs` | connects, and finds out whose votes count |
-//! | `restoring.rs` | has counters raised that were lost |
-//! | `trying.rs` | asks for the lock |
-//! | `refused.rs` | did not get it, and waits |
-//! | `holding.rs` | holds it, is extended, and works |
-//! | `releasing.rs` | lets it go |
-//! | `by_hand.rs` | does all of this without the machines, or locks not at all |
+//! | `admission.rs` | connecting and admitting masters |
+//! | `restoring.rs` | restoring lost fencing counters |
+//! | `acquiring.rs` | one attempt |
+//! | `retry.rs` | waiting after a failed attempt |
+//! | `holding.rs` | extending the lock and running the job |
+//! | `releasing.rs` | releasing |
+//! | `naive.rs` | all phases for a naive lock, or no lock |
 
 mod belief;
 mod by_hand;
@@ -42,10 +41,9 @@ use quorumlock::quorum::{
 };
 use std::time::Duration;
 
-/// What clients' clocks show when a history begins: they have run for a while.
+/// The clients' initial clock reading, as if their hosts had been up for a while.
 const BOOTED: u64 = 1_000_000_000_000;
 
-/// One client.
 pub(crate) struct Client<R: Rules> {
     me: u8,
     plan: ClientPlan,
@@ -53,16 +51,16 @@ pub(crate) struct Client<R: Rules> {
     lease: Lease,
     /// How long it waits for a master's answer.
     timeout: Duration,
-    /// What extensions ask for: the same again, unless the plan says otherwise.
+    /// The lease that extensions request; the same as `lease` unless the plan overrides it.
     extension: Lease,
     pub(crate) clock: Clock,
     pub(crate) is_alive: bool,
-    /// The whole process stands still until then.
+    /// The whole process is paused until this time.
     pub(crate) held_up_until: Time,
     /// The application's threads are blocked until then; the rest of the process is not.
     pub(crate) blocked_until: Time,
     attempts: u16,
-    /// The place of the job that it is at.
+    /// The index of the current job.
     job: u8,
     masters: Masters<R>,
     waiting: Option<Waiting>,
@@ -77,7 +75,7 @@ enum Stage<R: Rules> {
     Resting(Moment),
     /// Waits until a quorum is connected and admitted, at most until then.
     Readying(Moment),
-    /// Refused; the wait says when to try again.
+    /// Backing off after a refusal.
     Pausing,
     Restoring(Restoring),
     Trying(Box<Trying<R>>),
@@ -92,13 +90,10 @@ impl<R: Rules> Client<R> {
     /// A client that is connected to all masters, and has read their markers.
     pub(crate) fn new(me: u8, plan: &Plan, masters: &[Master]) -> Self {
         let own = &plan.clients[usize::from(me)];
-        #[expect(
-            clippy::panic,
-            reason = "a plan that cannot be run is its author's mistake"
-        )]
+        #[expect(clippy::panic, reason = "an invalid plan is a programming error")]
         let lease = |ttl| match Lease::new(ttl, Drift::default(), plan.setting.longest_ttl) {
             Ok(lease) => lease,
-            Err(wrong) => panic!("a plan with an impossible TTL: {wrong}"),
+            Err(wrong) => panic!("invalid TTL in plan: {wrong}"),
         };
         let clock = Clock::new(BOOTED, own.clock_ppm);
         let now = Moment::from_nanos(clock.at(Time::ZERO));
@@ -136,15 +131,15 @@ impl<R: Rules> Client<R> {
         out.now < self.blocked_until
     }
 
-    /// When its application is surely no longer blocked.
+    /// A local time just after the application unblocks.
     fn unblocked(&self) -> Moment {
         let until = Moment::from_nanos(self.clock.at(self.blocked_until));
         until.plus(Duration::from_micros(1))
     }
 
-    /// A timer: whatever is due by now is done in [`go_on`](Self::go_on).
+    /// Handles a timer by calling [`go_on`](Self::go_on).
     pub(crate) fn wake(&mut self, out: &mut Outside) {
-        // One that was armed for what is no longer next: another one comes in time.
+        // Ignore a stale timer; the current one is still scheduled.
         let is_early = out.now < self.armed.0 && self.armed != NEVER;
         if is_early && !matches!(self.stage, Stage::Finished) {
             return;
@@ -153,7 +148,7 @@ impl<R: Rules> Client<R> {
         self.go_on(out);
     }
 
-    /// A master's answer.
+    /// Handles a master's reply.
     pub(crate) fn handle_answer(
         &mut self,
         out: &mut Outside,
@@ -187,7 +182,7 @@ impl<R: Rules> Client<R> {
                 releasing.handle_answer(place, &reply);
             }
             (Kind::Release, _) => self.masters.settle(place, call.token),
-            // Too late for anybody: what it may have set is undone behind it.
+            // A stale reply. A delete already follows any key that its request set.
             (
                 Kind::Set
                 | Kind::Raise
@@ -202,7 +197,7 @@ impl<R: Rules> Client<R> {
         self.go_on(out);
     }
 
-    /// A master told of a release.
+    /// Handles a release notification.
     pub(crate) fn handle_told(&mut self, out: &mut Outside, place: usize, released: TokenId) {
         let now = self.now(out);
         if let Some(waiting) = &mut self.waiting {
@@ -212,7 +207,7 @@ impl<R: Rules> Client<R> {
         }
     }
 
-    /// A connection is gone.
+    /// Handles a disconnect.
     pub(crate) fn handle_broken(&mut self, out: &mut Outside, place: usize) {
         let now = self.now(out);
         self.masters.handle_broken(place);
@@ -230,7 +225,7 @@ impl<R: Rules> Client<R> {
         self.go_on(out);
     }
 
-    /// A new connection stands.
+    /// Handles a new connection.
     pub(crate) fn handle_connected(&mut self, out: &mut Outside, place: usize) {
         let now = self.now(out);
         self.masters.handle_connected(place, now);
@@ -238,13 +233,13 @@ impl<R: Rules> Client<R> {
         self.go_on(out);
     }
 
-    /// A connection could not be made.
+    /// Handles a failed connection attempt.
     pub(crate) fn handle_unreachable(&mut self, out: &mut Outside, place: usize) {
         self.masters.note_tried(place);
         self.go_on(out);
     }
 
-    /// The application writes now, whatever has happened since it looked at its lock.
+    /// Sends the write, regardless of what has happened since the lock check.
     pub(crate) fn write(&mut self, out: &mut Outside, token: TokenId) {
         if let Stage::Holding(holding) = &mut self.stage
             && holding.token == token
@@ -255,7 +250,7 @@ impl<R: Rules> Client<R> {
         self.go_on(out);
     }
 
-    /// The resource has answered.
+    /// Handles the resource's reply.
     pub(crate) fn handle_result(
         &mut self,
         out: &mut Outside,
@@ -275,7 +270,7 @@ impl<R: Rules> Client<R> {
         self.go_on(out);
     }
 
-    /// Does all that is due, and sees to it that it is woken for the rest.
+    /// Runs everything that is due and arms the next timer.
     fn go_on(&mut self, out: &mut Outside) {
         loop {
             let now = self.now(out);
@@ -291,7 +286,7 @@ impl<R: Rules> Client<R> {
         }
     }
 
-    /// One step of its life: the stage that follows, and when it is due again; at once if `None`.
+    /// Returns the next stage and its deadline. `None` means to step again at once.
     fn step(
         &mut self,
         out: &mut Outside,
@@ -299,7 +294,7 @@ impl<R: Rules> Client<R> {
         now: Moment,
     ) -> (Stage<R>, Option<Moment>) {
         match stage {
-            // Only the watchdog goes on while the application blocks its threads.
+            // Only the watchdog runs while the application is blocked.
             Stage::Resting(_)
             | Stage::Readying(_)
             | Stage::Pausing
@@ -381,7 +376,7 @@ impl<R: Rules> Client<R> {
         }
     }
 
-    /// Sends a request to the master at this place of its list.
+    /// Sends a request to the master at index `place` of the client's list.
     fn ask(&self, out: &mut Outside, place: usize, call: Call, ask: Ask) -> bool {
         out.ask(self.me, place, self.plan.list.master(place), call, ask)
     }
@@ -390,5 +385,5 @@ impl<R: Rules> Client<R> {
 const NEVER: (Time, Moment) = (Time::NEVER, Moment::MAX);
 /// How long an attempt waits at most until a quorum is connected and admitted.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long it takes until the caller has the lock that was granted.
+/// The delay between winning a quorum and the application receiving the lock.
 const HAND_OVER: Duration = Duration::from_micros(10);

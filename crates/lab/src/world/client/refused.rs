@@ -1,4 +1,4 @@
-//! After an attempt without a lock: when to try again, and who would tell that it is worth while.
+//! Schedules the retry after a failed attempt, and subscribes to release notifications.
 
 use super::super::message::Ask;
 use super::super::outside::Outside;
@@ -10,7 +10,7 @@ use quorumlock::quorum::{Members, Moment, Next, expected_free};
 use std::time::Duration;
 
 impl<R: Rules> Client<R> {
-    /// The wait takes in how the attempt ended, and goes on, or is over.
+    /// Passes the attempt's result to the wait machine, then backs off or gives up.
     pub(super) fn after_refusal(
         &mut self,
         out: &mut Outside,

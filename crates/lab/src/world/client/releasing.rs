@@ -1,4 +1,4 @@
-//! A release: deletes to all masters, and what came of it.
+//! A release: sends deletes to all masters and collects the replies.
 
 use super::super::message::Reply;
 use super::super::outside::Outside;

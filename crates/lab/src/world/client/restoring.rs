@@ -1,4 +1,4 @@
-//! Before a fenced attempt: counters of masters that lost them are raised to what the others know.
+//! Restores lost fencing counters from the other masters before a fenced attempt.
 
 use super::super::message::{Ask, Reply};
 use super::super::outside::Outside;
@@ -12,7 +12,7 @@ pub(super) struct Restoring {
     token: TokenId,
     forgot: Vec<(usize, ServerTime)>,
     restoration: Restoration,
-    /// Whether the raises are under way, and who has confirmed.
+    /// The masters that acknowledged the raise; `None` while counters are still being read.
     raised: Option<Members>,
     until: Moment,
 }
@@ -55,7 +55,7 @@ impl Restoring {
         }
     }
 
-    /// What was not raised by now is not whole: the time is over.
+    /// Stops waiting for a raise on a broken connection. That counter is not marked as restored.
     pub(super) fn handle_broken(&mut self, place: usize) {
         self.forgot
             .retain(|(of, _)| *of != place || self.raised.is_none());

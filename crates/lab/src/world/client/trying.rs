@@ -1,4 +1,4 @@
-//! One attempt: SETs out, votes in, and what is undone if it ends without a lock.
+//! One attempt: sends SETs, counts votes, and rolls back on failure.
 
 use super::super::message::{Ask, Reply};
 use super::super::outside::Outside;
@@ -15,23 +15,22 @@ const FAILED: Vote = Vote::Failed(Mending::Passing);
 /// All clients of a history want the same resource.
 pub(super) const RESOURCE: &[u8] = b"payment:4821";
 
-/// One attempt.
 pub(super) struct Trying<R: Rules> {
     pub(super) token: TokenId,
     pub(super) attempt: Attempt<R::Fencing>,
     began: Moment,
     counting: Members,
-    /// How many masters were connected: what a wrong quorum is counted from.
+    /// The number of masters reached, from which the ablated quorum is computed.
     reached: usize,
-    /// Granted: until when that is worth something, and when the caller has it.
+    /// After a quorum: the end of the validity, and when the application receives the lock.
     won: Option<(Moment, Moment)>,
     pub(super) approach: Approach,
-    /// When the keys end that were in the way, as far as masters said.
+    /// The owners and expiries of conflicting keys, as reported by the masters.
     pub(super) in_the_way: Vec<(TokenId, Moment)>,
 }
 
 impl<R: Rules> Client<R> {
-    /// Begins an attempt, or first has counters raised that were lost.
+    /// Starts an attempt, restoring lost fencing counters first if needed.
     pub(super) fn begin_try(&mut self, out: &mut Outside, now: Moment) -> Stage<R> {
         if self.plan.fenced && R::RESTORES_COUNTERS {
             let forgot = self.masters.forgetful(&self.plan.list, now);
@@ -42,7 +41,7 @@ impl<R: Rules> Client<R> {
         self.send_try(out, Members::NONE, now)
     }
 
-    /// Sends the SETs; grants of the masters in `barred` do not count towards a number.
+    /// Creates the attempt. Grants from `barred` masters do not count towards its fencing token.
     pub(super) fn send_try(&mut self, out: &mut Outside, barred: Members, now: Moment) -> Stage<R> {
         let approach = match &mut self.waiting {
             Some(waiting) => waiting.begin_try(now),
@@ -238,7 +237,7 @@ impl<R: Rules> Client<R> {
         sent
     }
 
-    /// The masters' answers decided an attempt.
+    /// Updates the round-trip estimate from a decided attempt.
     fn note_pace(&mut self, trying: &Trying<R>, now: Moment) {
         if trying.approach == Approach::Together {
             self.pace.handle_round(now.since(trying.began));
@@ -275,7 +274,7 @@ impl<R: Rules> Trying<R> {
         }
     }
 
-    /// What the machine says; or what it would say without the rules that are taken away.
+    /// The attempt's outcome, adjusted for disabled rules.
     fn outcome(&self, lease: &Lease, now: Moment) -> Option<AcquireOutcome> {
         let outcome = self.attempt.outcome();
         if self.attempt.fencing().is_some() {
