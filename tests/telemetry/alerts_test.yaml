@@ -81,7 +81,7 @@ tests:
       - eval_time: 20m
         alertname: QuorumlockFencesMayRepeat
         exp_alerts:
-          - exp_labels: {job: pay, severity: critical}
+          - exp_labels: {job: pay, severity: warning}
             exp_annotations:
               summary: "fencing tokens of pay may repeat: most masters restarted since the resource was last locked"
       - eval_time: 80m
