@@ -1,4 +1,4 @@
-//! Without async: work under a lock on the caller's own thread, and a function that nests.
+//! The blocking API: work under a lock on the calling thread, and reentrant locking.
 //!
 //! `eval "$(quorumlock masters start)"`, then `cargo run --example blocking`.
 
@@ -7,7 +7,7 @@
 use quorumlock::blocking::{Held, Owner, Redlock};
 use std::time::Duration;
 
-/// Nobody stops a thread: between two steps, the work asks whether it still has the lock.
+/// A thread cannot be cancelled, so the work checks for a loss between steps.
 fn count(held: &Held, steps: u32) -> u32 {
     (0..steps)
         .take_while(|_| held.lost_within(Duration::from_millis(2)).is_none())
@@ -15,7 +15,7 @@ fn count(held: &Held, steps: u32) -> u32 {
         .sum()
 }
 
-/// Locks what its caller may have locked already.
+/// Locks a resource that its caller may already hold.
 fn deposit(owner: &Owner) -> Result<(), quorumlock::Error> {
     let guard = owner.lock("account:7").acquire()?;
     println!("deposited, for {}", guard.resource().escape_ascii());

@@ -1,6 +1,6 @@
-//! By hand: acquire, watch for loss, extend, hand over to another handle, release.
+//! Using a guard directly: acquire, watch for loss, extend, hand over, release.
 //!
-//! `eval "$(quorumlock masters start)"`, then `cargo run --example by_hand`, which builds what the tests need, too.
+//! `eval "$(quorumlock masters start)"`, then `cargo run --example by_hand`.
 
 #![expect(clippy::print_stdout, reason = "an example shows what it does")]
 
@@ -28,7 +28,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     }
     assert!(guard.extend(Duration::from_secs(40)).await? >= Duration::from_secs(40));
 
-    // Handed over: the parts are plain data, and whoever adopts them must prove the lock first.
+    // The parts are plain data that another process could adopt. Adopting confirms ownership.
     let parts = guard.into_parts();
     let guard = redlock.adopt(parts).await?;
     if guard.release().await? == Released::WasOurs {

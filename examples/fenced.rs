@@ -1,4 +1,4 @@
-//! Fencing: a holder that slept for longer than its lock lasted is refused where it writes.
+//! Fencing: the resource rejects a write from a holder that was paused past its lock's expiry.
 //!
 //! `eval "$(quorumlock masters start)"`, then `cargo run --example fenced`.
 
@@ -13,11 +13,11 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let masters = std::env::var("QUORUMLOCK_MASTERS").map_err(|_| "set QUORUMLOCK_MASTERS")?;
     let masters: Vec<&str> = masters.split(',').collect();
     let redlock = Redlock::connect(masters.clone()).await?;
-    // The account has a server of its own; to try it, one of the masters will do.
+    // In production the data has its own server; here one of the masters stands in.
     let server = redis::Client::open(masters[0])?;
     let mut server = server.get_multiplexed_async_connection().await?;
 
-    // Nothing extends this one, as if its whole process were paused right after it had looked.
+    // Disabling the watchdog simulates a process that is paused right after checking the lock.
     let lock = redlock.lock("account:7").ttl(Duration::from_millis(200));
     let paused = lock.without_watchdog().fenced().acquire().await?;
     let late = paused.proof().ok_or("it was not fenced")?;

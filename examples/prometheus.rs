@@ -1,4 +1,4 @@
-//! Figures of locks for Prometheus: a recorder, an endpoint, and locks that come and go.
+//! Exports lock metrics to Prometheus.
 //!
 //! `eval "$(quorumlock masters start)"`, then `cargo run --example prometheus --features metrics`
 //! and, while it waits for the first scrape, `curl` the address that it prints. It serves one
@@ -12,16 +12,16 @@ use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
-/// Bounds in seconds, from a lock on the same host to one that outlives its TTL.
+/// Histogram buckets in seconds, from a local round trip to a hold beyond the TTL.
 const SECONDS: [f64; 8] = [0.001, 0.005, 0.02, 0.1, 0.5, 2.0, 10.0, 60.0];
-/// Bounds of shares of the TTL; what lies above 1 was extended.
+/// Buckets for hold time divided by TTL; locks above 1 were extended.
 const SHARES: [f64; 6] = [0.01, 0.1, 0.25, 0.5, 1.0, 4.0];
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let seconds = Matcher::Suffix("_seconds".to_owned());
     let shares = Matcher::Full("quorumlock_held_ttl_ratio".to_owned());
-    let figures = PrometheusBuilder::new()
+    let metrics = PrometheusBuilder::new()
         .set_buckets_for_metric(seconds, &SECONDS)?
         .set_buckets_for_metric(shares, &SHARES)?
         .install_recorder()?;
@@ -34,25 +34,25 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         let sent = lock.run(|_held| async move { invoice }).await?;
         assert_eq!(sent, invoice);
     }
-    // Closing also waits until everything was told to the recorder.
+    // Closing also flushes pending events to the recorder.
     let left = redlock.close(Duration::from_secs(1)).await;
     assert!(left.is_empty());
 
     println!("http://{}/metrics", listener.local_addr()?);
     let (scrape, _) = listener.accept().await?;
-    serve(scrape, &figures).await?;
+    serve(scrape, &metrics).await?;
     Ok(())
 }
 
 /// Answers one scrape; a service has a web framework for this.
-async fn serve(mut scrape: TcpStream, figures: &PrometheusHandle) -> std::io::Result<()> {
+async fn serve(mut scrape: TcpStream, metrics: &PrometheusHandle) -> std::io::Result<()> {
     let mut request = BufReader::new(&mut scrape).lines();
     while request
         .next_line()
         .await?
         .is_some_and(|line| !line.is_empty())
     {}
-    let page = figures.render();
+    let page = metrics.render();
     let head = format!(
         "HTTP/1.1 200 OK\r\nContent-Type: text/plain; version=0.0.4\r\n\
          Content-Length: {}\r\nConnection: close\r\n\r\n",

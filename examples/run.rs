@@ -1,6 +1,6 @@
 //! The usual way: work under a lock, extended while it runs, cancelled if the lock is lost.
 //!
-//! `eval "$(quorumlock masters start)"`, then `cargo run --example run`, which builds what the tests need, too.
+//! `eval "$(quorumlock masters start)"`, then `cargo run --example run`.
 
 #![expect(clippy::print_stdout, reason = "an example shows what it does")]
 
@@ -11,7 +11,7 @@ use std::time::Duration;
 struct Receipt(u32);
 
 async fn charge(held: Held) -> Result<Receipt, std::io::Error> {
-    // Between two steps a look costs nothing; a pause after it is what no look can rule out.
+    // Checking between steps is cheap, but cannot rule out a pause right afterwards.
     assert!(held.is_held());
     tokio::time::sleep(Duration::from_millis(20)).await;
     Ok(Receipt(4821))
@@ -30,7 +30,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         .await??;
     println!("charged once: receipt {}", receipt.0);
 
-    // Before the process ends: what is still under way arrives.
+    // Wait for in-flight deletes before the process exits.
     let left = redlock.close(Duration::from_secs(1)).await;
     println!("{} deletes left", left.deletes());
     Ok(())

@@ -9,7 +9,7 @@ use quorumlock::{Error, Held, Redlock, RunError};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// What was charged, in a place that stands for a database.
+/// The charged payments; a stand-in for a database.
 type Ledger = Arc<Mutex<Vec<String>>>;
 
 /// Charges each payment once, whichever machine asks.
@@ -24,9 +24,9 @@ struct Billing {
 enum Charged {
     Now,
     Before,
-    /// Somebody else is at it, or no quorum is there: ask again later.
+    /// The lock is held or no quorum is reachable; retry later.
     NotNow,
-    /// The lock was lost while charging; what was not finished was not begun.
+    /// The lock was lost while charging.
     Interrupted,
 }
 
@@ -45,7 +45,7 @@ impl Billing {
         if self.ledger().iter().any(|done| done == payment) {
             return Charged::Before;
         }
-        // If the lock is lost meanwhile, the work ends here.
+        // If the lock is lost, the work is cancelled at this await.
         tokio::time::sleep(self.bank).await;
         if !held.is_held() {
             return Charged::Interrupted;
@@ -125,7 +125,7 @@ mod tests {
         assert_eq!(billing.charge("1").await, Charged::Now);
         masters.fail(1);
         assert_eq!(billing.charge("2").await, Charged::NotNow);
-        masters.mend(1);
+        masters.recover(1);
         while billing.charge("2").await != Charged::Now {}
         assert_eq!(*billing.ledger(), ["1", "2"]);
     }

@@ -1,10 +1,10 @@
-//! Seven things that go wrong between workers, each staged step by step.
+//! Seven fault scenarios.
 //!
-//! Nothing is left to chance: a fault strikes when a worker has said that it is at the right place.
+//! They are deterministic: each fault is injected when a worker reports a checkpoint.
 
-use crate::books::Outcome;
-use crate::crew::{LONG, MUST_COME, Round, Worker};
-use crate::ways::Way;
+use crate::ledger::Outcome;
+use crate::round::{LONG_TTL, Round, TIMEOUT, Worker};
+use crate::strategies::Strategy;
 use std::time::Duration;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,7 +30,7 @@ pub(crate) const FAULTS: [Fault; 7] = [
 
 impl Fault {
     /// A short name, and what happens.
-    pub(crate) fn told(self) -> (&'static str, &'static str) {
+    pub(crate) fn describe(self) -> (&'static str, &'static str) {
         match self {
             Self::AtOnce => ("at once", "two workers get the job at the same time"),
             Self::Killed => (
@@ -39,31 +39,28 @@ impl Fault {
             ),
             Self::GivesUpLate => (
                 "gives up",
-                "one gives up after its TTL, and deletes a lock; a third worker comes",
+                "a worker fails after its TTL and releases late; a third one arrives",
             ),
             Self::Slow => ("slow", "the work takes longer than the TTL"),
-            Self::Restarted => (
-                "restart",
-                "a Redis server restarts, and has forgotten the lock",
-            ),
+            Self::Restarted => ("restart", "a Redis server restarts and loses the lock"),
             Self::Paused => (
                 "paused",
-                "a worker is paused between its look at the lock and the debit",
+                "a worker is paused between checking the lock and debiting",
             ),
             Self::Unacknowledged => (
-                "no word",
-                "a worker is killed after it has debited, before it tells the queue",
+                "no ack",
+                "a worker is killed after it has debited, before it acknowledges the job",
             ),
         }
     }
 }
 
 /// A TTL that is meant to run out; longer where a watchdog has to keep up with it on a busy machine.
-fn brief(way: Way) -> Duration {
-    Duration::from_secs(if way.has_a_majority() { 2 } else { 1 })
+fn short_ttl(strategy: Strategy) -> Duration {
+    Duration::from_secs(if strategy.uses_redlock() { 2 } else { 1 })
 }
 
-/// Plays the fault on one payment, and says how often that was made in the end.
+/// Injects the fault into one payment, and returns how often the payment was made.
 pub(crate) fn play(fault: Fault, round: Round<'_>, restart: impl FnOnce()) -> Outcome {
     match fault {
         Fault::AtOnce => at_once(&round, || ()),
@@ -78,84 +75,90 @@ pub(crate) fn play(fault: Fault, round: Round<'_>, restart: impl FnOnce()) -> Ou
 }
 
 fn killed(round: &Round<'_>) {
-    let mut first = round.worker(brief(round.way));
-    first.come_to_work();
-    // Its end: a worker that is dropped is killed.
+    let mut first = round.worker(short_ttl(round.strategy));
+    first.run_to_work();
+    // Dropping the worker kills it.
 }
 
 fn at_once(round: &Round<'_>, meanwhile: impl FnOnce()) {
-    let (mut first, mut second) = (round.worker(LONG), round.worker(LONG));
-    first.come_to_work();
+    let (mut first, mut second) = (round.worker(LONG_TTL), round.worker(LONG_TTL));
+    first.run_to_work();
     meanwhile();
     second.begin();
-    assert!(second.says(&["waits", "at work"], MUST_COME));
-    // If it is at work, both have looked before either wrote.
-    assert!(first.finish(MUST_COME) && second.finish(MUST_COME));
+    assert!(second.reports(&["waits", "at work"], TIMEOUT));
+    // If the second one is at work, both checked the queue before either wrote.
+    assert!(first.finish(TIMEOUT) && second.finish(TIMEOUT));
 }
 
-/// Whether the second worker gets to work while the first one is still there.
+/// Whether the second worker starts while the first is still working.
 fn overtakes(round: &Round<'_>, second: &mut Worker) -> bool {
     second.begin();
-    let ends = round.way.ends_under_work() || round.way == Way::NoLock;
-    let patience = if ends {
-        MUST_COME
+    let ends = round.strategy.expires_during_work() || round.strategy == Strategy::NoLock;
+    let timeout = if ends {
+        TIMEOUT
     } else {
-        brief(round.way) * 2
+        short_ttl(round.strategy) * 2
     };
-    let overtakes = second.says(&["at work"], patience);
+    let overtakes = second.reports(&["at work"], timeout);
     assert!(
         overtakes || !ends,
         "the lock of {:?} never ended",
-        round.way
+        round.strategy
     );
     overtakes
 }
 
 fn slow(round: &Round<'_>) {
-    let (mut first, mut second) = (round.worker(brief(round.way)), round.worker(LONG));
-    first.come_to_work();
+    let (mut first, mut second) = (
+        round.worker(short_ttl(round.strategy)),
+        round.worker(LONG_TTL),
+    );
+    first.run_to_work();
     overtakes(round, &mut second);
-    assert!(first.finish(MUST_COME) && second.finish(MUST_COME));
+    assert!(first.finish(TIMEOUT) && second.finish(TIMEOUT));
 }
 
 fn gives_up_late(round: &Round<'_>) {
-    let mut first = round.worker(brief(round.way));
-    let (mut second, mut third) = (round.worker(LONG), round.worker(LONG));
-    first.come_to_work();
+    let mut first = round.worker(short_ttl(round.strategy));
+    let (mut second, mut third) = (round.worker(LONG_TTL), round.worker(LONG_TTL));
+    first.run_to_work();
     let overtaken = overtakes(round, &mut second);
-    first.tell("fail");
-    assert!(first.says(&["failed"], MUST_COME));
-    assert!(overtaken || second.says(&["at work"], MUST_COME));
+    first.send("fail");
+    assert!(first.reports(&["failed"], TIMEOUT));
+    assert!(overtaken || second.reports(&["at work"], TIMEOUT));
     third.begin();
-    assert!(third.says(&["waits", "at work"], MUST_COME));
-    assert!(second.finish(MUST_COME) && third.finish(MUST_COME));
+    assert!(third.reports(&["waits", "at work"], TIMEOUT));
+    assert!(second.finish(TIMEOUT) && third.finish(TIMEOUT));
 }
 
 fn paused(round: &Round<'_>) {
-    let (mut first, mut second) = (round.worker(brief(round.way)), round.worker(LONG));
-    first.come_to_work();
-    first.tell("go on");
-    assert!(first.says(&["has looked at the lock"], MUST_COME));
+    let (mut first, mut second) = (
+        round.worker(short_ttl(round.strategy)),
+        round.worker(LONG_TTL),
+    );
+    first.run_to_work();
+    first.send("go on");
+    assert!(first.reports(&["checked the lock"], TIMEOUT));
     first.pause();
     second.begin();
     // Only a lock without a TTL outlasts the pause.
-    let lasts = round.way == Way::NoTtl;
+    let lasts = round.strategy == Strategy::NoTtl;
     let done = second.finish(if lasts {
-        brief(round.way) * 2
+        short_ttl(round.strategy) * 2
     } else {
-        MUST_COME
+        TIMEOUT
     });
     assert_eq!(done, !lasts);
     first.resume();
-    assert!(first.finish(MUST_COME));
-    assert!(done || second.finish(MUST_COME));
+    assert!(first.finish(TIMEOUT));
+    assert!(done || second.finish(TIMEOUT));
 }
 
 fn unacknowledged(round: &Round<'_>) {
-    let mut first = round.worker(brief(round.way));
-    first.come_to_work();
-    first.tell("go on");
-    assert!(first.says(&["has looked at the lock"], MUST_COME));
-    first.tell("go on");
-    assert!(first.says(&["has debited"], MUST_COME));
+    let mut first = round.worker(short_ttl(round.strategy));
+    first.run_to_work();
+    first.send("go on");
+    assert!(first.reports(&["checked the lock"], TIMEOUT));
+    first.send("go on");
+    assert!(first.reports(&["has debited"], TIMEOUT));
 }

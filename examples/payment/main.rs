@@ -1,40 +1,40 @@
-//! One payment, delivered to several workers: who makes it once, and who twice or never?
+//! Delivers one payment to several workers, and shows which locking strategies pay exactly once.
 //!
-//! `cargo run --release --example payment` starts a PostgreSQL and several Redis servers of its own, lets workers
-//! debit accounts while they are paused, killed and overtaken, and counts at the end. `--rounds 1` is quicker.
-//! Nothing is left behind, also if it is interrupted.
+//! `cargo run --release --example payment --features postgres` starts its own PostgreSQL and Redis
+//! servers, has workers debit accounts while they are paused and killed, and counts the payments.
+//! `--rounds 1` is quicker. It cleans up even if it is interrupted.
 //!
-//! Seven ways to do it (`ways.rs`) meet seven faults (`faults.rs`). Each round has an account and workers of
-//! its own, which are real processes (`worker.rs`, this program again). They stop where the round tells them
-//! to (`crew.rs`), so that each fault strikes at its moment, in every run. `books.rs` has the accounts.
+//! Seven strategies (`strategies.rs`) run against seven faults (`faults.rs`). Each round has its
+//! own account (`ledger.rs`) and worker processes (`worker.rs`). `round.rs` steps the workers
+//! through checkpoints, so that every run injects each fault at the same point.
 
 #![expect(clippy::print_stdout, reason = "an example shows what it does")]
 #![expect(
     clippy::unwrap_used,
     clippy::panic,
-    reason = "an example that cannot go on says where, and ends"
+    reason = "an example may panic on unexpected errors"
 )]
 
-mod books;
-mod crew;
 mod faults;
+mod ledger;
+mod round;
+mod strategies;
 mod table;
-mod ways;
 mod worker;
 
-use books::{Books, Outcome};
-use crew::Round;
 use faults::{FAULTS, Fault};
+use ledger::{Ledger, Outcome};
 use quorumlock_masters::{Fleet, Postgres, Server};
+use round::Round;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::thread;
-use ways::{WAYS, Way};
+use strategies::{STRATEGIES, Strategy};
 
-/// Rounds at the same time; most of them only wait for a lock to run out.
-const AT_ONCE: usize = 28;
+/// Concurrent rounds; most only wait for a lock to expire.
+const CONCURRENCY: usize = 28;
 
-/// What the workers lock on: one server for the ways that have one, three for the others.
+/// One server for the single-server strategies, and three for Redlock.
 struct Masters {
     one: Server,
     three: Fleet,
@@ -48,17 +48,17 @@ impl Masters {
         }
     }
 
-    fn urls(&self, way: Way) -> Vec<String> {
-        if way.has_a_majority() {
+    fn urls(&self, strategy: Strategy) -> Vec<String> {
+        if strategy.uses_redlock() {
             self.three.urls()
         } else {
             vec![self.one.url()]
         }
     }
 
-    /// One of them restarts, and has forgotten every lock.
-    fn restart_one(&self, way: Way) {
-        if way.has_a_majority() {
+    /// Restarts one server, which loses its locks.
+    fn restart_one(&self, strategy: Strategy) {
+        if strategy.uses_redlock() {
             self.three[0].restart();
         } else {
             self.one.restart();
@@ -72,7 +72,7 @@ fn main() {
         [] => show(5),
         ["--rounds", rounds] => show(rounds.parse().unwrap()),
         ["worker", ..] => worker::start(arguments[1..].to_vec()),
-        _ => panic!("what it takes is --rounds N"),
+        _ => panic!("usage: payment [--rounds N]"),
     }
 }
 
@@ -82,58 +82,58 @@ fn show(rounds: usize) {
         .setting("max_connections", "400")
         .start()
         .unwrap();
-    let books = Books::open(server.database());
+    let ledger = Ledger::open(server.database());
     let (steady, restarting) = (Masters::start(), Masters::start());
 
-    println!("Timing a payment that nothing disturbs…");
-    let times: Vec<_> = WAYS
+    println!("Timing payments without faults…");
+    let times: Vec<_> = STRATEGIES
         .iter()
-        .map(|way| crew::time(&books, *way, &steady.urls(*way), 20 * rounds))
+        .map(|strategy| round::time(&ledger, *strategy, &steady.urls(*strategy), 20 * rounds))
         .collect();
 
     println!(
         "{} rounds of payments…\n",
-        WAYS.len() * FAULTS.len() * rounds
+        STRATEGIES.len() * FAULTS.len() * rounds
     );
-    let outcomes = play(&books, &steady, &restarting, rounds);
+    let outcomes = play(&ledger, &steady, &restarting, rounds);
     table::print(&outcomes, &times, rounds);
-    println!("\n{}", books.summary());
+    println!("\n{}", ledger.summary());
 }
 
-type Outcomes = BTreeMap<(Way, Fault), Vec<Outcome>>;
+type Outcomes = BTreeMap<(Strategy, Fault), Vec<Outcome>>;
 
-fn play(books: &Books, steady: &Masters, restarting: &Masters, rounds: usize) -> Outcomes {
+fn play(ledger: &Ledger, steady: &Masters, restarting: &Masters, rounds: usize) -> Outcomes {
     let all = (0..rounds)
         .flat_map(|_| FAULTS)
-        .flat_map(|fault| WAYS.map(|way| (way, fault)));
-    // A restart takes everybody's locks, so these rounds have masters of their own, one after the other.
+        .flat_map(|fault| STRATEGIES.map(|strategy| (strategy, fault)));
+    // A restart affects all locks, so these rounds run sequentially on separate masters.
     let (restarts, others): (Vec<_>, Vec<_>) =
         all.partition(|(_, fault)| *fault == Fault::Restarted);
     let (of_three, of_one): (Vec<_>, Vec<_>) = { restarts }
         .into_iter()
-        .partition(|(way, _)| way.has_a_majority());
+        .partition(|(strategy, _)| strategy.uses_redlock());
     let queues = [
-        (others, steady, AT_ONCE),
+        (others, steady, CONCURRENCY),
         (of_three, restarting, 1),
         (of_one, restarting, 1),
     ]
     .map(|(rounds, masters, threads)| (Mutex::new(rounds.into_iter()), masters, threads));
 
     let outcomes = Mutex::new(Outcomes::new());
-    let play_one = &|masters: &Masters, way, fault| {
-        let urls = masters.urls(way);
-        let round = Round::begin(books, way, &urls);
-        let outcome = faults::play(fault, round, || masters.restart_one(way));
+    let play_one = &|masters: &Masters, strategy, fault| {
+        let urls = masters.urls(strategy);
+        let round = Round::begin(ledger, strategy, &urls);
+        let outcome = faults::play(fault, round, || masters.restart_one(strategy));
         let mut outcomes = outcomes.lock().unwrap();
-        outcomes.entry((way, fault)).or_default().push(outcome);
+        outcomes.entry((strategy, fault)).or_default().push(outcome);
     };
     thread::scope(|scope| {
         for (queue, masters, threads) in &queues {
             let next = move || queue.lock().unwrap().next();
             for _ in 0..*threads {
                 scope.spawn(move || {
-                    while let Some((way, fault)) = next() {
-                        play_one(masters, way, fault);
+                    while let Some((strategy, fault)) = next() {
+                        play_one(masters, strategy, fault);
                     }
                 });
             }

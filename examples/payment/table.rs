@@ -1,35 +1,32 @@
-//! What came of it all, as a table: a row for each way, a column for each fault.
+//! Prints the results, with a row per strategy and a column per fault.
 
 use crate::Outcomes;
-use crate::books::Outcome;
 use crate::faults::FAULTS;
-use crate::ways::{WAYS, Way};
+use crate::ledger::Outcome;
+use crate::strategies::{STRATEGIES, Strategy};
 
 pub(crate) fn print(outcomes: &Outcomes, times: &[u32], rounds: usize) {
     println!("Payments that were made twice or never, of {rounds} each:\n");
-    let faults = FAULTS.map(|fault| cell(fault.told().0)).concat();
+    let faults = FAULTS.map(|fault| cell(fault.describe().0)).concat();
     println!("{:24}{faults}{:>9}", "", "time");
-    for (way, micros) in WAYS.iter().zip(times) {
-        let cells = FAULTS.map(|fault| cell(&told(&outcomes[&(*way, fault)])));
+    for (strategy, micros) in STRATEGIES.iter().zip(times) {
+        let cells = FAULTS.map(|fault| cell(&describe(&outcomes[&(*strategy, fault)])));
         let time = format!("{}.{} ms", micros / 1000, micros % 1000 / 100);
-        println!("{:24}{}{time:>9}", way.name(), cells.concat());
+        println!("{:24}{}{time:>9}", strategy.name(), cells.concat());
     }
     println!();
     for fault in FAULTS {
-        let (name, story) = fault.told();
+        let (name, story) = fault.describe();
         println!("{name:10}{story}");
     }
-    println!(
-        "{:10}of one payment that nothing disturbs, the median",
-        "time"
-    );
+    println!("{:10}median duration of a payment without faults", "time");
     let last = (
-        Way::Key,
-        "The last row is empty: what no lock can do, the database does.",
+        Strategy::Key,
+        "Only the last row is always correct: the database covers what no lock can.",
     );
     if FAULTS
         .iter()
-        .all(|fault| told(&outcomes[&(last.0, *fault)]) == "-")
+        .all(|fault| describe(&outcomes[&(last.0, *fault)]) == "-")
     {
         println!("\n{}", last.1);
     }
@@ -40,7 +37,7 @@ fn cell(text: &str) -> String {
 }
 
 /// `5 twice`, `5 never`, or a dash where all were made once.
-fn told(outcomes: &[Outcome]) -> String {
+fn describe(outcomes: &[Outcome]) -> String {
     let count = |wanted| {
         outcomes
             .iter()

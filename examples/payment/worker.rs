@@ -1,18 +1,18 @@
-//! One worker, a process of its own: it gets a job, makes the payment, and acknowledges the job.
+//! A worker process: it receives a job, makes the payment and acknowledges the job.
 //!
-//! It says on standard output where it is, and goes on when standard input tells it to; so a fault can strike
-//! between any two of its steps. When that input ends, so does the worker.
+//! It reports each checkpoint on stdout and waits for a line on stdin, so that a fault can be
+//! injected between any two steps. It exits when stdin closes.
 
-use crate::books::{self, Job};
-use crate::ways::{Lock, Locks, Way};
+use crate::ledger::{self, Job};
+use crate::strategies::{Lock, Locks, Strategy};
 use quorumlock::postgres::barriers::{self, Once, Refused};
 use quorumlock::postgres::tokio_postgres::{self, Client, NoTls};
 use std::io::{BufRead, Write};
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc::{self, UnboundedReceiver};
 
-/// One line for whoever listens; without anybody there is nothing left to do.
-fn say(what: &str) {
+/// Reports to the coordinator, and exits if that is gone.
+fn report(what: &str) {
     let mut output = std::io::stdout();
     if writeln!(output, "{what}")
         .and_then(|()| output.flush())
@@ -22,19 +22,19 @@ fn say(what: &str) {
     }
 }
 
-/// What it is told, line by line.
-struct Orders(UnboundedReceiver<String>);
+/// The coordinator's commands, one per line.
+struct Commands(UnboundedReceiver<String>);
 
-impl Orders {
+impl Commands {
     fn listen() -> Self {
-        let (tell, told) = mpsc::unbounded_channel();
+        let (sender, receiver) = mpsc::unbounded_channel();
         std::thread::spawn(move || {
             for line in std::io::stdin().lock().lines() {
-                drop(line.map(|line| tell.send(line)));
+                drop(line.map(|line| sender.send(line)));
             }
             std::process::exit(0);
         });
-        Self(told)
+        Self(receiver)
     }
 
     async fn next(&mut self) -> String {
@@ -42,86 +42,91 @@ impl Orders {
     }
 }
 
-/// The arguments: the way, the TTL, the database, the masters, and how many payments to time, or none.
+/// Arguments: strategy, TTL, database, masters, and the number of payments to time (or 0).
 #[tokio::main(flavor = "current_thread")]
 pub(crate) async fn start(arguments: Vec<String>) {
-    let [way, ttl, database, masters, timed] = &arguments[..] else {
+    let [strategy, ttl, database, masters, timed] = &arguments[..] else {
         panic!("the worker is started by the example itself");
     };
-    let mut orders = Orders::listen();
-    let way = Way::of(way);
+    let mut commands = Commands::listen();
+    let strategy = Strategy::of(strategy);
     let ttl = Duration::from_millis(ttl.parse().unwrap());
     let masters: Vec<String> = masters.split(',').map(str::to_owned).collect();
     let (mut client, connection) = tokio_postgres::connect(database, NoTls).await.unwrap();
     tokio::spawn(connection);
-    let locks = Locks::connect(way, &masters).await;
-    say("ready");
-    let job = Job::of(&orders.next().await);
+    let locks = Locks::connect(strategy, &masters).await;
+    report("ready");
+    let job = Job::of(&commands.next().await);
     match timed.parse().unwrap() {
-        0 => work(way, ttl, &mut client, &locks, &job, &mut orders).await,
-        payments => time(way, ttl, &mut client, &locks, &job, payments).await,
+        0 => work(strategy, ttl, &mut client, &locks, &job, &mut commands).await,
+        payments => time(strategy, ttl, &mut client, &locks, &job, payments).await,
     }
     locks.close().await;
 }
 
 async fn work(
-    way: Way,
+    strategy: Strategy,
     ttl: Duration,
     client: &mut Client,
     locks: &Locks,
     job: &Job,
-    orders: &mut Orders,
+    commands: &mut Commands,
 ) {
-    let lock = locks.take(&job.payment, ttl, || say("waits")).await;
-    if books::is_acknowledged(client, job).await {
+    let lock = locks.take(&job.payment, ttl, || report("waits")).await;
+    if ledger::is_acknowledged(client, job).await {
         lock.release().await;
-        return say("nothing to do");
+        return report("nothing to do");
     }
-    say("at work");
-    if orders.next().await == "fail" {
+    report("at work");
+    if commands.next().await == "fail" {
         lock.release().await;
-        return say("failed");
+        return report("failed");
     }
     if !lock.is_held() {
         lock.release().await;
-        return say("lost the lock");
+        return report("lost the lock");
     }
-    say("has looked at the lock");
-    orders.next().await;
-    if let Err(refused) = debit(way, client, job, &lock).await {
+    report("checked the lock");
+    commands.next().await;
+    if let Err(refused) = debit(strategy, client, job, &lock).await {
         assert!(refused.is_stale(), "{refused}");
         lock.release().await;
-        return say("refused");
+        return report("refused");
     }
-    say("has debited");
-    orders.next().await;
-    books::acknowledge(client, job).await;
+    report("has debited");
+    commands.next().await;
+    ledger::acknowledge(client, job).await;
     lock.release().await;
-    say("done");
+    report("done");
 }
 
-/// The payment itself, with the barriers that this way has.
-async fn debit(way: Way, client: &mut Client, job: &Job, lock: &Lock) -> Result<(), Refused> {
+/// Makes the payment, with the strategy's database checks.
+async fn debit(
+    strategy: Strategy,
+    client: &mut Client,
+    job: &Job,
+    lock: &Lock,
+) -> Result<(), Refused> {
     let payment = client.transaction().await?;
     if let Some(proof) = lock.proof() {
         barriers::fence(&payment, &job.payment, &proof).await?;
     }
-    if way == Way::Key {
+    if strategy == Strategy::Key {
         match barriers::once(&payment, &job.payment, &job.to_string()).await? {
             Once::First => {}
             Once::Again(_receipt) => return Ok(()),
         }
     }
-    let balance = books::debit(&payment, job).await?;
-    if way == Way::Key {
+    let balance = ledger::debit(&payment, job).await?;
+    if strategy == Strategy::Key {
         barriers::store(&payment, &job.payment, &format!("{balance} left")).await?;
     }
     Ok(payment.commit().await?)
 }
 
-/// Makes this many payments, one after the other, and says how many microseconds the median took.
+/// Makes payments sequentially and reports the median time in microseconds.
 async fn time(
-    way: Way,
+    strategy: Strategy,
     ttl: Duration,
     client: &mut Client,
     locks: &Locks,
@@ -131,17 +136,17 @@ async fn time(
     let mut times = Vec::new();
     for number in 0..payments {
         let job = job.numbered(number);
-        books::deliver(client, &job).await;
+        ledger::deliver(client, &job).await;
         let begin = now();
         let lock = locks.take(&job.payment, ttl, || ()).await;
-        assert!(!books::is_acknowledged(client, &job).await && lock.is_held());
-        debit(way, client, &job, &lock).await.unwrap();
-        books::acknowledge(client, &job).await;
+        assert!(!ledger::is_acknowledged(client, &job).await && lock.is_held());
+        debit(strategy, client, &job, &lock).await.unwrap();
+        ledger::acknowledge(client, &job).await;
         lock.release().await;
         times.push(begin.elapsed());
     }
     times.sort();
-    say(&times[payments / 2].as_micros().to_string());
+    report(&times[payments / 2].as_micros().to_string());
 }
 
 #[expect(

@@ -1,9 +1,9 @@
-//! One of several instances leads; the others stand by, and one of them goes on when it ends.
+//! Leader election: one instance leads, and a standby takes over when it stops.
 
 use quorumlock::{Held, Redlock, RunError};
 use std::time::Duration;
 
-/// Leads whenever this instance gets to, until its work is over.
+/// Competes for leadership until the work is done.
 pub(crate) async fn lead(redlock: &Redlock, rounds: u32) -> Result<(), RunError<()>> {
     loop {
         let leading = redlock
@@ -12,7 +12,7 @@ pub(crate) async fn lead(redlock: &Redlock, rounds: u32) -> Result<(), RunError<
             .fenced();
         match leading.run(|held| mail(held, rounds)).await {
             Ok(()) => return Ok(()),
-            // The work was cancelled where it stood: stand by again.
+            // The work was cancelled; go back to standby.
             Err(RunError::Lost { .. }) => {}
             Err(other) => return Err(other),
         }
@@ -23,7 +23,7 @@ async fn mail(held: Held, rounds: u32) {
     let term = held.fence().map_or(0, |fence| fence.number());
     println!("leader, number {term}");
     for _ in 0..rounds {
-        // Whatever is written here carries the number, so that an older leader can be refused.
+        // Send the fencing token with each write, so that a stale leader is rejected.
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }

@@ -1,10 +1,10 @@
-//! A job of which there must be one a night, however many hosts start it.
+//! A job that runs once a night, however many hosts start it.
 
 use quorumlock::Redlock;
 use std::error::Error;
 use std::path::Path;
 
-/// Makes the report of a night, unless it has been made; says whether it did.
+/// Creates the night's report unless it exists, and returns whether it did.
 pub(crate) async fn nightly(
     redlock: &Redlock,
     night: &str,
@@ -17,7 +17,7 @@ pub(crate) async fn nightly(
             return Ok(false);
         }
         report(night).await?;
-        // Last: a night on which the work failed is made up for by the next host.
+        // Mark it last, so that the next host retries if the work fails.
         tokio::fs::write(&mark, "").await?;
         Ok(true)
     })

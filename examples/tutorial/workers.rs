@@ -1,11 +1,11 @@
-//! Workers that take invoices from a queue, which may name one more than once.
+//! Workers on a queue that may deliver an invoice more than once.
 
 use quorumlock::{Error, Redlock, RunError};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Takes invoices until the queue is empty; each is locked while it is looked at and sent.
+/// Drains the queue, locking each invoice while it is checked and sent.
 pub(crate) async fn work(redlock: &Redlock, queue: &Queue) -> Result<(), Error> {
     while let Some(invoice) = queue.take() {
         let lock = redlock.lock(format!("invoice:{invoice}"));
@@ -14,7 +14,7 @@ pub(crate) async fn work(redlock: &Redlock, queue: &Queue) -> Result<(), Error> 
             .run(|_held| send_once(queue, &invoice));
         match sending.await {
             Ok(()) => {}
-            // Somebody is at it for long, or the lock was lost: look at it again later.
+            // Fail if no master reported a holder; otherwise requeue the invoice.
             Err(RunError::NotAcquired(error)) if error.denied() == 0 => return Err(error),
             Err(_) => queue.put_back(invoice),
         }
@@ -26,12 +26,12 @@ async fn send_once(queue: &Queue, invoice: &str) {
     if queue.is_sent(invoice) {
         return;
     }
-    // Here the invoice would be sent. Without the lock, another worker could have looked by now.
+    // Send the invoice here. Without the lock, another worker could pass the check meanwhile.
     tokio::time::sleep(Duration::from_millis(5)).await;
     assert!(queue.note_sent(invoice), "{invoice} was sent twice");
 }
 
-/// Stands for a queue that delivers at least once, and for the table of what was sent.
+/// A stand-in for an at-least-once queue and a table of sent invoices.
 pub(crate) struct Queue {
     waiting: Mutex<VecDeque<String>>,
     sent: Mutex<BTreeSet<String>>,

@@ -1,4 +1,4 @@
-//! Seven ways to make a payment, from no lock to all that there is.
+//! Seven locking strategies, from no lock to Redlock with fencing and an idempotency key.
 
 use quorumlock::guarded::Proof;
 use quorumlock::{Guard, Redlock};
@@ -6,9 +6,9 @@ use redis::aio::MultiplexedConnection;
 use std::sync::Once;
 use std::time::Duration;
 
-/// Each way has what the one before it lacks.
+/// Each strategy fixes a flaw of the previous one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Way {
+pub(crate) enum Strategy {
     NoLock,
     NoTtl,
     BlindDelete,
@@ -18,17 +18,17 @@ pub(crate) enum Way {
     Key,
 }
 
-pub(crate) const WAYS: [Way; 7] = [
-    Way::NoLock,
-    Way::NoTtl,
-    Way::BlindDelete,
-    Way::OwnToken,
-    Way::Redlock,
-    Way::Fence,
-    Way::Key,
+pub(crate) const STRATEGIES: [Strategy; 7] = [
+    Strategy::NoLock,
+    Strategy::NoTtl,
+    Strategy::BlindDelete,
+    Strategy::OwnToken,
+    Strategy::Redlock,
+    Strategy::Fence,
+    Strategy::Key,
 ];
 
-impl Way {
+impl Strategy {
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::NoLock => "no lock",
@@ -42,24 +42,27 @@ impl Way {
     }
 
     pub(crate) fn of(name: &str) -> Self {
-        *WAYS.iter().find(|way| way.name() == name).unwrap()
+        *STRATEGIES
+            .iter()
+            .find(|strategy| strategy.name() == name)
+            .unwrap()
     }
 
-    pub(crate) fn has_a_majority(self) -> bool {
+    pub(crate) fn uses_redlock(self) -> bool {
         matches!(self, Self::Redlock | Self::Fence | Self::Key)
     }
 
-    pub(crate) fn has_a_fence(self) -> bool {
+    pub(crate) fn is_fenced(self) -> bool {
         matches!(self, Self::Fence | Self::Key)
     }
 
-    /// Whether a lock ends with its TTL although the holder is alive and at work.
-    pub(crate) fn ends_under_work(self) -> bool {
+    /// Whether the lock can expire while its holder is still working.
+    pub(crate) fn expires_during_work(self) -> bool {
         matches!(self, Self::BlindDelete | Self::OwnToken)
     }
 }
 
-/// What the worker holds while it is at the payment.
+/// The lock held during a payment.
 pub(crate) enum Lock {
     None,
     Key {
@@ -71,37 +74,37 @@ pub(crate) enum Lock {
     Guard(Guard),
 }
 
-/// Where locks are had, connected.
+/// The client for a strategy.
 pub(crate) enum Locks {
     None,
-    One(Way, String),
-    Majority(Way, Redlock),
+    One(Strategy, String),
+    Majority(Strategy, Redlock),
 }
 
 const DELETE_OWN: &str =
     "if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end return 0";
 
 impl Locks {
-    pub(crate) async fn connect(way: Way, masters: &[String]) -> Self {
-        if way == Way::NoLock {
+    pub(crate) async fn connect(strategy: Strategy, masters: &[String]) -> Self {
+        if strategy == Strategy::NoLock {
             Self::None
-        } else if way.has_a_majority() {
-            Self::Majority(way, Redlock::connect(masters).await.unwrap())
+        } else if strategy.uses_redlock() {
+            Self::Majority(strategy, Redlock::connect(masters).await.unwrap())
         } else {
-            Self::One(way, masters[0].clone())
+            Self::One(strategy, masters[0].clone())
         }
     }
 
-    /// Waits for the lock, and says so when it has to.
+    /// Acquires the lock, and calls `waits` once if it is contended.
     pub(crate) async fn take(&self, key: &str, ttl: Duration, waits: fn()) -> Lock {
         match self {
             Self::None => Lock::None,
-            Self::One(way, url) => take_by_hand(*way, url, key, ttl, waits).await,
-            Self::Majority(way, redlock) => {
+            Self::One(strategy, url) => poll_set_nx(*strategy, url, key, ttl, waits).await,
+            Self::Majority(strategy, redlock) => {
                 let first = Once::new();
                 let lock = redlock.lock(key).ttl(ttl);
                 let lock = lock.on_refusal(move |_| first.call_once(waits));
-                let lock = if way.has_a_fence() {
+                let lock = if strategy.is_fenced() {
                     lock.fenced()
                 } else {
                     lock
@@ -111,7 +114,7 @@ impl Locks {
         }
     }
 
-    /// Lets what is still under way arrive, before the process ends.
+    /// Waits for in-flight commands before the process exits.
     pub(crate) async fn close(&self) {
         if let Self::Majority(_, redlock) = self {
             let _left = redlock.close(Duration::from_secs(1)).await;
@@ -119,14 +122,14 @@ impl Locks {
     }
 }
 
-/// As it is often written: set the key if it is not there, else look again a little later.
-async fn take_by_hand(way: Way, url: &str, key: &str, ttl: Duration, waits: fn()) -> Lock {
+/// The common hand-written lock: `SET NX` in a polling loop.
+async fn poll_set_nx(strategy: Strategy, url: &str, key: &str, ttl: Duration, waits: fn()) -> Lock {
     let master = redis::Client::open(url).unwrap();
     let mut master = master.get_multiplexed_async_connection().await.unwrap();
     let token = std::process::id().to_string();
     let mut set = redis::cmd("SET");
     set.arg(key).arg(&token).arg("NX");
-    if way != Way::NoTtl {
+    if strategy != Strategy::NoTtl {
         set.arg("PX").arg(ttl.as_millis().to_string());
     }
     let mut refused = false;
@@ -141,12 +144,12 @@ async fn take_by_hand(way: Way, url: &str, key: &str, ttl: Duration, waits: fn()
         master,
         key: key.to_owned(),
         token,
-        blindly: way != Way::OwnToken,
+        blindly: strategy != Strategy::OwnToken,
     }
 }
 
 impl Lock {
-    /// The last look before the write. Who locks by hand has nothing to look at.
+    /// The last check before the write. A hand-written lock has nothing to check.
     pub(crate) fn is_held(&self) -> bool {
         match self {
             Self::None | Self::Key { .. } => true,
@@ -176,10 +179,10 @@ impl Lock {
                     let script = redis::cmd("EVAL").arg(DELETE_OWN).arg(1).to_owned();
                     { script }.arg(key).arg(token).to_owned()
                 };
-                // A master that restarted meanwhile has forgotten the key as well.
+                // This fails if the master restarted, in which case the key is gone anyway.
                 drop(delete.query_async::<i64>(&mut master).await);
             }
-            // One that was lost meanwhile is no longer ours to release.
+            // The lock may have been lost meanwhile.
             Self::Guard(guard) => drop(guard.release().await),
         }
     }

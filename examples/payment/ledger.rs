@@ -1,7 +1,6 @@
-//! The accounts, and the queue that delivers jobs until somebody acknowledges them.
+//! The accounts, and a queue that redelivers jobs until they are acknowledged.
 //!
-//! The queue knows what was acknowledged, not what was done. Most queues are another system than the accounts, so
-//! here too no transaction is about both.
+//! A real queue is usually a separate system, so no transaction here spans both.
 
 use quorumlock::postgres::barriers;
 use quorumlock::postgres::tokio_postgres::{self, Client, Error, NoTls, Transaction};
@@ -53,9 +52,9 @@ pub(crate) async fn deliver(client: &Client, job: &Job) {
 }
 
 pub(crate) async fn is_acknowledged(client: &Client, job: &Job) -> bool {
-    let look = "SELECT acknowledged FROM queue WHERE payment = $1";
+    let query = "SELECT acknowledged FROM queue WHERE payment = $1";
     client
-        .query_one(look, &[&job.payment])
+        .query_one(query, &[&job.payment])
         .await
         .unwrap()
         .get(0)
@@ -66,7 +65,7 @@ pub(crate) async fn acknowledge(client: &Client, job: &Job) {
     client.execute(acknowledge, &[&job.payment]).await.unwrap();
 }
 
-/// Takes the amount from the account, and gives what is left there.
+/// Debits the account and returns the new balance.
 pub(crate) async fn debit(payment: &Transaction<'_>, job: &Job) -> Result<i32, Error> {
     let note = "INSERT INTO debits VALUES ($1, $2, $3)";
     payment
@@ -87,14 +86,14 @@ pub(crate) enum Outcome {
     Twice,
 }
 
-/// The books as the example itself reads them, from any of its threads.
-pub(crate) struct Books {
+/// The coordinator's database connection, usable from any thread.
+pub(crate) struct Ledger {
     database: Database,
     runtime: Runtime,
     client: Client,
 }
 
-impl Books {
+impl Ledger {
     pub(crate) fn open(database: Database) -> Self {
         let runtime = Builder::new_multi_thread()
             .worker_threads(1)
@@ -120,7 +119,7 @@ impl Books {
         self.database.url()
     }
 
-    /// A payment of 100 from an account of its own, which is in the queue from now on.
+    /// Enqueues a payment of 100 from a new account.
     pub(crate) fn new_job(&self) -> Job {
         let open = "INSERT INTO accounts DEFAULT VALUES RETURNING id";
         self.runtime.block_on(async {
@@ -140,10 +139,10 @@ impl Books {
     }
 
     pub(crate) fn outcome(&self, job: &Job) -> Outcome {
-        let look = "SELECT 1000 - balance FROM accounts WHERE id = $1";
+        let query = "SELECT 1000 - balance FROM accounts WHERE id = $1";
         let row = self
             .runtime
-            .block_on(self.client.query_one(look, &[&job.account]));
+            .block_on(self.client.query_one(query, &[&job.account]));
         match row.unwrap().get::<_, i32>(0) / job.amount {
             0 => Outcome::Never,
             1 => Outcome::Once,
@@ -151,7 +150,7 @@ impl Books {
         }
     }
 
-    /// What customers and shop have lost, by the balances and by the notes of each debit.
+    /// Totals the overpaid and unpaid amounts, and checks the balances against the debits.
     pub(crate) fn summary(&self) -> String {
         let sum = "
             WITH paid AS (SELECT payment, sum(amount) AS sum FROM debits GROUP BY payment)
@@ -165,6 +164,6 @@ impl Books {
             .unwrap();
         assert!(row.get::<_, bool>(2), "balances and debits do not agree");
         let (too_much, never): (i64, i64) = (row.get(0), row.get(1));
-        format!("The books: customers paid {too_much} too much, and {never} was never paid.")
+        format!("Total: customers paid {too_much} too much, and {never} was never paid.")
     }
 }
