@@ -1,9 +1,8 @@
-//! Writes that refuse a stale holder, on a Redis or Valkey server of the application's own (R24).
+//! Writes to your own Redis or Valkey server that reject a stale lock holder.
 //!
-//! A lock with an expiry cannot stop a holder that pauses between its last look at the lock and
-//! its write. The resource can: it keeps the greatest fencing number that it was shown, and
-//! refuses a smaller one. Here the resource is data on a server, and look and write are one
-//! script. The masters of the lock have no part in it.
+//! An expiring lock cannot stop a holder that is paused between checking the lock and writing. The
+//! resource can, by storing the highest fencing token that it has seen and rejecting lower ones.
+//! This module runs that check and the write in one script. The lock's masters are not involved.
 //!
 //! ```no_run
 //! # async fn example(
@@ -19,19 +18,22 @@
 //! # }
 //! ```
 //!
-//! Beside the data stands a *record*: a hash with the number, token and resource shown last.
+//! A *record* is stored next to the data: a hash with the last accepted fencing token, owner token
+//! and resource name.
 //!
 //! Invariants:
-//! 1. Nothing is written unless the number is greater than that of the record, or the same with
-//!    the same token, so that two holders who were given one number never take turns.
-//! 2. The record is written before the data: a holder that was shown fences off those before it,
-//!    also if its own command then fails.
-//! 3. The script declares the command's keys beside the record. While a cluster migrates their slot,
-//!    it therefore answers `TRYAGAIN` or `ASK` instead of running the command where its data is not.
+//! 1. A write needs a higher fencing token than the record's, or an equal one with the same owner
+//!    token. Two holders that were issued the same fencing token therefore cannot interleave.
+//! 2. The record is written before the data, so earlier holders are fenced off even if the command
+//!    fails.
+//! 3. The script declares the command's keys as well as the record. While a cluster migrates their
+//!    slot, it therefore answers `TRYAGAIN` or `ASK` instead of running on the wrong node.
 //!
-//! What it does not do: tell apart resources of one name that handles lock under different prefixes
-//! (a proof has the name without the prefix, as everything that is handed on), keep records from
-//! expiring or being evicted (a record that is gone lets anybody in), and work on a Redis Cluster for commands whose keys are elsewhere.
+//! Limits:
+//! - A proof omits the handle's prefix, so equal names under different prefixes are not
+//!   distinguished.
+//! - If a record expires or is evicted, the next write is accepted with any token.
+//! - On Redis Cluster, the command's keys must be in the record's slot.
 
 mod keys;
 
@@ -41,9 +43,10 @@ use redis::{Arg, Cmd, RedisError, Value};
 use std::fmt;
 use std::sync::Arc;
 
-/// {1, reply}: done; {0, number}: stale; {-1, resource}: a number of another resource.
+/// Returns `{1, reply}` on success, `{0, fence}` if stale, `{-1, resource}` for another resource's
+/// record.
 ///
-/// The words of the command follow the three arguments of the proof.
+/// ARGV: fencing token, owner token, resource, then the command.
 const APPLY: &str = "local s=redis.call('HMGET',KEYS[1],'fence','token','resource') \
     if s[1] then \
     if s[3]~=ARGV[3] then return {-1,s[3]} end \
@@ -54,7 +57,7 @@ const APPLY: &str = "local s=redis.call('HMGET',KEYS[1],'fence','token','resourc
     for i=4,#ARGV do w[i-3]=ARGV[i] end \
     return {1,redis.call(unpack(w))}";
 
-/// What a holder shows to a resource: which one, its fencing number, its token.
+/// What a holder presents to a resource: its name, the fencing token and the owner token.
 ///
 /// Plain data; it says nothing about whether the lock is still held.
 #[derive(Clone, PartialEq, Eq)]
@@ -65,7 +68,7 @@ pub struct Proof {
 }
 
 impl Proof {
-    /// A proof from its parts, as they were handed to another process.
+    /// Reassembles a proof from its fields, for example in another process.
     pub fn of(resource: impl AsRef<[u8]>, fence: Fence, token: &str) -> Self {
         Self::new(resource.as_ref(), fence, Token::from_text(token))
     }
@@ -83,12 +86,12 @@ impl Proof {
         &self.resource
     }
 
-    /// Its fencing number.
+    /// Its fencing token.
     pub fn fence(&self) -> Fence {
         self.fence
     }
 
-    /// The token it was given with.
+    /// The owner token of the acquisition.
     pub fn token(&self) -> &str {
         self.token.as_str()
     }
@@ -104,28 +107,27 @@ impl fmt::Debug for Proof {
     }
 }
 
-/// Why a guarded write was not done, or not known to be done.
+/// Why a guarded write was rejected, or may have failed.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Refused {
-    /// A newer holder has been there: it says the number seen.
+    /// The record has already accepted a newer holder.
     Stale(Stale),
-    /// The data belongs to another resource, whose numbers this one's cannot be compared with.
+    /// The record belongs to another resource, so the fencing tokens are not comparable.
     OtherResource {
-        /// The resource that the record is about.
+        /// The resource named in the record.
         resource: Vec<u8>,
     },
-    /// The command cannot be carried: it is empty, or not made of plain words.
+    /// The command is empty or contains a cursor argument.
     BadCommand,
-    /// The server refused the script or the command in it, or no answer came.
+    /// The script or its command failed, or the server did not reply.
     Server(RedisError),
 }
 
 impl Refused {
-    /// The number that the resource has seen, if it was that which refused.
+    /// The fencing token in the record, if the holder was stale.
     ///
-    /// After the masters' counters were lost, [`raise_fence`](crate::Redlock::raise_fence) to it
-    /// lets new holders in again.
+    /// If the masters lost their counters, pass it to [`raise_fence`](crate::Redlock::raise_fence).
     pub fn seen(&self) -> Option<Fence> {
         match self {
             Self::Stale(stale) => Some(stale.seen),
@@ -133,7 +135,7 @@ impl Refused {
         }
     }
 
-    /// Whether a newer holder has been there.
+    /// Whether the record has already accepted a newer holder.
     pub fn is_stale(&self) -> bool {
         self.seen().is_some()
     }
@@ -142,13 +144,13 @@ impl Refused {
 impl fmt::Display for Refused {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Stale(stale) => write!(f, "a stale holder was refused: {stale}"),
+            Self::Stale(stale) => write!(f, "stale fencing token: {stale}"),
             Self::OtherResource { resource } => write!(
                 f,
-                "the record is about another resource, \"{}\"",
+                "the fencing token belongs to another resource, \"{}\"",
                 resource.escape_ascii()
             ),
-            Self::BadCommand => f.write_str("the command is empty or not made of plain words"),
+            Self::BadCommand => f.write_str("the command is empty or has a cursor argument"),
             Self::Server(error) => write!(f, "the guarded write failed: {error}"),
         }
     }
@@ -164,10 +166,10 @@ impl std::error::Error for Refused {
     }
 }
 
-/// The record's key where none is chosen: `{key}:fence`, in the same slot of a cluster.
+/// Returns the default record key for `key`: `{key}:fence`, which is in the same cluster slot.
 ///
-/// A key with a hash tag has `{tag}:fence:key`. One that has none but a `}` has no name of this kind
-/// in its slot: on a cluster its record is for you to choose.
+/// For a key with a hash tag it is `{tag}:fence:key`. If the key contains `}` but no hash tag, the
+/// slots differ; on a cluster, choose the record yourself and use [`apply`].
 pub fn record_of(key: impl AsRef<[u8]>) -> Vec<u8> {
     let key = key.as_ref();
     match hash_tag(key) {
@@ -176,8 +178,7 @@ pub fn record_of(key: impl AsRef<[u8]>) -> Vec<u8> {
     }
 }
 
-/// What a cluster hashes in place of the whole key: what stands between the first `{` and the next
-/// `}`, if anything does (Redis Cluster specification, 'Hash tags').
+/// The key's cluster hash tag: the non-empty text between the first `{` and the next `}`.
 fn hash_tag(key: &[u8]) -> Option<&[u8]> {
     let open = key.iter().position(|byte| *byte == b'{')?;
     let rest = &key[open + 1..];
@@ -190,10 +191,10 @@ fn hash_tag(key: &[u8]) -> Option<&[u8]> {
 /// The record is [`record_of`] the key.
 ///
 /// # Errors
-/// [`Refused`]; after [`Refused::Server`] without an answer it may have been written.
+/// See [`Refused`]. After a timeout or connection error, the write may have happened.
 ///
 /// # Cancel safety
-/// A dropped future may have written, once.
+/// If the future is dropped, the write happens at most once.
 pub async fn set<C: ConnectionLike>(
     server: &mut C,
     proof: &Proof,
@@ -205,20 +206,19 @@ pub async fn set<C: ConnectionLike>(
     apply(server, proof, record_of(key), &cmd).await.map(drop)
 }
 
-/// Runs a command on the server, unless the holder is stale; gives its reply.
+/// Runs a command and returns its reply, unless the holder is stale.
 ///
-/// Everything that one resource protects shares one record, whose key is the caller's choice. A
-/// command has at most some thousand words. The user needs the rights `eval`, `hmget`, `hset`
-/// and those of the command.
+/// Use the same `record` key for all data that one resource protects. Lua limits the command to a
+/// few thousand arguments. The ACL user needs `EVAL`, `HMGET`, `HSET` and the command itself.
 ///
 /// The keys of common write commands are known. For any other command the server is asked first, with
 /// `COMMAND GETKEYS`; on a cluster the user then needs that right too.
 ///
 /// # Errors
-/// [`Refused`]; after [`Refused::Server`] without an answer it may have run.
+/// See [`Refused`]. After a timeout or connection error, the command may have run.
 ///
 /// # Cancel safety
-/// A dropped future may have run the command, once.
+/// If the future is dropped, the command runs at most once.
 pub async fn apply<C: ConnectionLike>(
     server: &mut C,
     proof: &Proof,
@@ -251,10 +251,10 @@ pub async fn apply<C: ConnectionLike>(
     )
 }
 
-/// The number that a record has seen; `None` for one that nobody was shown to.
+/// Returns the fencing token in a record, or `None` if the record does not exist.
 ///
 /// # Errors
-/// What the server answered, or what became of the connection.
+/// A server or connection error.
 ///
 /// # Cancel safety
 /// Cancel safe: it changes nothing.
@@ -269,31 +269,31 @@ pub async fn seen<C: ConnectionLike>(
 }
 
 pub(crate) fn read(answer: Value) -> Result<Value, Refused> {
-    let strange = || {
-        let text = "the script's answer has another shape";
+    let malformed = || {
+        let text = "unexpected reply from the script";
         Refused::Server(RedisError::from((
             redis::ErrorKind::UnexpectedReturnType,
             text,
         )))
     };
     let Value::Array(parts) = answer else {
-        return Err(strange());
+        return Err(malformed());
     };
     let mut parts = parts.into_iter();
-    let told = (parts.next(), parts.next());
-    match told {
+    let fields = (parts.next(), parts.next());
+    match fields {
         (Some(Value::Int(1)), reply) => Ok(reply.unwrap_or(Value::Nil)),
         (Some(Value::Int(0)), Some(Value::BulkString(number))) => {
             let number = str::from_utf8(&number)
                 .ok()
                 .and_then(|text| text.parse().ok());
-            let seen = number.and_then(Fence::new).ok_or_else(strange)?;
+            let seen = number.and_then(Fence::new).ok_or_else(malformed)?;
             Err(Refused::Stale(Stale { seen }))
         }
         (Some(Value::Int(-1)), Some(Value::BulkString(resource))) => {
             Err(Refused::OtherResource { resource })
         }
-        _ => Err(strange()),
+        _ => Err(malformed()),
     }
 }
 
@@ -312,7 +312,7 @@ mod tests {
         check("a{b", "{a{b}:fence");
         check("{user:7}:balance", "{user:7}:fence:{user:7}:balance");
         check("a{b}{c}", "{b}:fence:a{b}{c}");
-        // Another key's record than that of `user:7`.
+        // Must differ from the record of `user:7`.
         check("{user:7}", "{user:7}:fence:{user:7}");
     }
 }

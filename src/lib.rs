@@ -1,7 +1,7 @@
-//! Redlock over N independent Redis or Valkey masters: a lock that several machines share.
+//! A distributed lock: the Redlock algorithm over N independent Redis or Valkey masters.
 //!
-//! Two workers take one job. Both look whether it was done, both find that it was not, both do it. With
-//! a lock the second looks only when the first has finished:
+//! When two workers receive the same job, both may see that it is not done yet, and both do it.
+//! With a lock, the second one checks only after the first has finished:
 //!
 //! ```no_run
 //! use quorumlock::Redlock;
@@ -19,47 +19,46 @@
 //! }
 //! ```
 //!
-//! The lock is held while a majority of the servers has its random token under the resource's key. It
-//! ends by itself if its holder crashes, after the TTL; it is extended while the work runs; and if it
-//! is lost all the same, the work is cancelled before somebody else can begin.
+//! The lock is held while a majority of the masters (a *quorum*) stores its random *owner token*
+//! under the resource's key. It is extended while the work runs, and expires after its TTL if the
+//! holder crashes. If the lock is lost, the work is cancelled before another client can acquire it.
 //!
-//! # What it promises, and what it does not
-//! While a majority of the masters works, keeps its memory, and counts time at about the rate of
-//! the client, two guards of one resource are never valid at the same time; release and extension
-//! never touch another owner's lock; and what does not end as a held guard is undone.
+//! # Guarantees and limits
+//! As long as a majority of the masters is up, keeps its data and has a clock that runs at about
+//! the client's rate, two guards for one resource are never valid at the same time. Releasing and
+//! extending never affect another client's lock, and a failed or cancelled acquisition is rolled
+//! back.
 //!
-//! No lock with an expiry can stop a holder that is paused between its last look at the lock and
-//! its write. What must never happen twice needs a check at the resource as well: a
-//! [fenced](Lock::fenced) lock has a number for it, and [`guarded`] is such a check.
+//! No expiring lock can stop a holder that is paused between checking the lock and writing. If that
+//! must never cause a stale write, the resource has to check too: a [fenced](Lock::fenced) lock
+//! provides a fencing token, and [`guarded`] checks it in Redis.
 //!
-//! The book in `docs/` has a tutorial, how to choose the settings, and what each error means;
-//! `docs/guarantees.md` has every promise with its assumptions, and the tests that show it.
+//! The manual in the repository's `docs/` covers settings and errors. `docs/guarantees.md` lists
+//! each guarantee with its assumptions and tests.
 //!
-//! An "R7" or the like in these pages is a rule of the lock by its number, as it stands there.
-//!
-//! # Where to begin
+//! # Overview
 //! - [`Redlock`] is the handle, [`Builder`] its settings.
 //! - [`Lock`] is a request: [`run`](Lock::run), [`acquire`](Lock::acquire),
 //!   [`try_acquire`](Lock::try_acquire).
 //! - [`Guard`] is a held lock, [`Held`] a view of it for the work.
-//! - [`Error`] says what went wrong, with each master's own [`Answer`].
-//! - [`Owner`] acquires again what it holds already.
-//! - [`blocking`] has all this for code without async.
+//! - [`Error`] describes a failure, with each master's [`Answer`].
+//! - [`Owner`] makes locks reentrant.
+//! - [`blocking`] is the same API for synchronous code.
 //! - [`any`] is one interface over these locks and those in PostgreSQL.
-//! - [`guarded`] has writes that refuse a holder that was overtaken.
-//! - [`quorum`] has the protocol itself, as machines without I/O.
+//! - [`guarded`] has writes that reject a stale holder.
+//! - [`quorum`] has the protocol itself, as state machines without I/O.
 //!
 //! # Features
 //! | feature | default | what it adds |
 //! |---|---|---|
 //! | `client` | yes | everything but [`quorum`]: connections, handle, guard, watchdog |
 //! | `tls` | no | `rediss://` by rustls; the application installs a crypto provider |
-//! | `durations` | no | `config::parse_duration`: durations as the command reads them |
+//! | `durations` | no | `config::parse_duration`: the CLI's duration syntax |
 //! | `serde` | no | [`Parts`] can be serialised |
-//! | `tracing` | no | a span for each acquisition, events for what becomes of each lock |
+//! | `tracing` | no | a span for each acquisition, events for each lock's lifecycle |
 //! | `metrics` | no | counters and histograms for the recorder of the `metrics` facade |
 //! | `postgres` | no | `quorumlock::postgres`: locks and barriers in PostgreSQL |
-//! | `testing` | no | `Redlock::in_memory`: masters in the process, for tests of your own code |
+//! | `testing` | no | `Redlock::in_memory`: in-memory masters for your own tests |
 
 pub mod quorum;
 
@@ -75,6 +74,8 @@ pub mod config;
 mod engine;
 #[cfg(feature = "client")]
 mod error;
+#[cfg(all(feature = "client", any(test, fuzzing)))]
+mod fuzz;
 #[cfg(feature = "client")]
 pub mod guarded;
 #[cfg(feature = "client")]
@@ -83,8 +84,6 @@ mod lock;
 mod master;
 #[cfg(feature = "postgres")]
 pub mod postgres;
-#[cfg(all(feature = "client", any(test, fuzzing)))]
-mod strange;
 #[cfg(feature = "client")]
 mod sys;
 #[cfg(feature = "client")]
@@ -95,7 +94,7 @@ mod testing;
 #[cfg(feature = "client")]
 pub use answer::{Answer, MasterAnswer};
 #[cfg(feature = "client")]
-pub use engine::{Attempts, KeyState, Membership, Remaining, WakeUps};
+pub use engine::{Attempts, KeyState, Membership, Remaining, Remaining as PendingCleanup, WakeUps};
 #[cfg(feature = "client")]
 pub use error::{Error, ErrorKind};
 #[cfg(feature = "client")]
@@ -106,20 +105,20 @@ pub use lock::{
 #[cfg(feature = "client")]
 pub use master::{Fault, FaultKind, MasterAddress};
 #[cfg(feature = "client")]
-pub use quorum::{BadInput, Fence, Loss, Stale};
+pub use quorum::{BadInput, ErrorClass, Fence, Loss, Stale};
 #[cfg(feature = "testing")]
 pub use testing::InMemory;
 
-/// The redis crate this is built on, for its connection types.
+/// The version of redis-rs in use, re-exported for its connection types.
 #[cfg(feature = "client")]
 pub use redis;
 
-/// For the fuzzer alone, which needs a way in.
+/// The entry point for the fuzz target `answers`.
 #[cfg(all(feature = "client", fuzzing))]
 #[doc(hidden)]
 pub fn fuzz(bytes: &[u8]) {
-    strange::answer(bytes);
-    strange::text(&String::from_utf8_lossy(bytes));
+    fuzz::answer(bytes);
+    fuzz::text(&String::from_utf8_lossy(bytes));
 }
 
 #[cfg(all(doctest, feature = "client"))]

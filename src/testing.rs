@@ -1,8 +1,7 @@
-//! Masters in the process, with faults at the call of a method, for tests of code that locks.
+//! In-memory masters with fault injection, for testing code that uses locks.
 //!
-//! Handle, guards, watchdog, waiting and errors are the shipped ones, down to redis-rs and the
-//! bytes it sends; only the servers at the end are memory. What a real network does to a lock is
-//! shown by tests with real servers, not here.
+//! The whole client is real, down to redis-rs and the bytes that it sends. Only the servers are
+//! fake, and there is no network.
 //!
 //! Invariant: a master lives as long as any handle or guard on it, or its [`InMemory`].
 
@@ -17,19 +16,18 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// How long a stolen lock is another's, in milliseconds: longer than any test.
-const THEFT_MS: u64 = 3_600_000;
+/// The TTL of a stolen lock in milliseconds: longer than any test.
+const STOLEN_TTL_MS: u64 = 3_600_000;
 
-/// Masters in the process, and a handle on them (feature `testing`).
+/// In-memory masters and a handle connected to them (feature `testing`).
 ///
-/// It derefs to its [`Redlock`]; give a [clone](Self::handle) of that to the code under test. The
-/// masters keep their keys in memory, listen on nothing, and live as long as anything uses them.
+/// It derefs to [`Redlock`]; pass a [clone](Self::handle) to the code under test. The masters open
+/// no sockets, and live as long as anything uses them.
 ///
-/// Time is the real one: keys expire, and locks are lost, by the clock of the host. Tokio's paused
-/// time moves none of it; where it is paused, locks are taken and released, but pauses between
-/// attempts pass at once.
+/// Keys and locks expire in real time. Under Tokio's paused time, locking still works and backoff
+/// delays elapse at once, but expiry does not speed up.
 ///
-/// Masters are counted from zero; a method that is given another number panics.
+/// Master indices are zero-based. Methods panic if an index is out of range.
 ///
 /// # Examples
 /// ```
@@ -38,7 +36,7 @@ const THEFT_MS: u64 = 3_600_000;
 /// # async fn test() -> Result<(), Box<dyn std::error::Error>> {
 /// let masters = Redlock::in_memory(3).await?;
 /// let work = masters.lock("nightly").run(|_held| async {
-///     // Somebody else gets the lock while we work: the work is cancelled at its next await.
+///     // Another client takes the lock, so the work is cancelled at its next await.
 ///     masters.steal("nightly")?;
 ///     std::future::pending::<Result<(), quorumlock::Error>>().await
 /// });
@@ -55,10 +53,10 @@ pub struct InMemory {
 }
 
 impl Redlock {
-    /// Makes masters in this process, and a handle on them with default settings.
+    /// Creates in-memory masters and a handle with default settings.
     ///
     /// # Errors
-    /// [`ErrorKind::BadConfiguration`](crate::ErrorKind): none, or more than 64.
+    /// [`ErrorKind::BadConfiguration`](crate::ErrorKind): `masters` is zero or above 64.
     ///
     /// # Cancel safety
     /// Dropping the future drops handle and masters.
@@ -68,9 +66,9 @@ impl Redlock {
 }
 
 impl Builder {
-    /// Makes masters in this process, and a handle on them with these settings.
+    /// Creates in-memory masters and a handle with these settings.
     ///
-    /// Masters that the builder was given before are masters too, and cannot be spoilt.
+    /// Masters already added to the builder are kept, but faults cannot be injected into them.
     ///
     /// # Errors
     /// As [`connect`](Self::connect).
@@ -98,7 +96,7 @@ impl InMemory {
         self.redlock.clone()
     }
 
-    /// A handle of its own on the same masters, as another process would have.
+    /// Creates an independent handle on the same masters, to simulate another process.
     ///
     /// # Errors
     /// As [`Builder::connect`].
@@ -109,23 +107,23 @@ impl InMemory {
         connect(&self.settings).await
     }
 
-    /// Gives a resource to somebody else on every master, whoever holds it, and says their token.
+    /// Overwrites the lock on every master with a new owner token, and returns that token.
     ///
-    /// As when the holder was paused beyond its TTL, and another came. Guards of this handle that
-    /// a watchdog extends are told within milliseconds, if all masters answer; others at their next
-    /// extension. The thief never extends and never releases:
-    /// [`release(resource, &token)`](Redlock::release) ends it.
+    /// This simulates another client taking over from a holder that was paused beyond its TTL. If
+    /// all masters reply, this handle's guards with a watchdog detect the loss within milliseconds;
+    /// other guards detect it at their next extension. The new lock is never extended or released;
+    /// end it with [`release(resource, &token)`](Redlock::release).
     ///
     /// # Errors
-    /// [`ErrorKind::BadInput`](crate::ErrorKind): an unusable resource.
+    /// [`ErrorKind::BadInput`](crate::ErrorKind): an invalid resource name.
     pub fn steal(&self, resource: impl AsRef<[u8]>) -> Result<String, Error> {
         static LAST: AtomicU64 = AtomicU64::new(0);
         let key = self.redlock.core().key_of(&resource.as_ref().into())?;
         let token = format!("thief-{}", LAST.fetch_add(1, Ordering::Relaxed));
-        let ttl = THEFT_MS.to_string();
+        let ttl = STOLEN_TTL_MS.to_string();
         let words: [&[u8]; 5] = [b"SET", &key, token.as_bytes(), b"PX", ttl.as_bytes()];
         for master in self.masters.iter() {
-            carry_out(master, &words);
+            execute(master, &words);
         }
         self.redlock
             .core()
@@ -133,16 +131,16 @@ impl InMemory {
         Ok(token)
     }
 
-    /// Takes a held lock away on every master, and says what its guard was told.
+    /// Deletes a held lock on every master and returns the loss that its guard reports.
     ///
-    /// As when the masters forgot it. The guard is extended at once, and finds out by that.
+    /// This simulates data loss. An immediate extension makes the guard detect it.
     ///
     /// # Errors
-    /// As [`Guard::extend`], if that does not find the loss: a guard that was let go, masters that
-    /// were [failed](Self::fail).
+    /// As [`Guard::extend`] if the loss cannot be detected: the guard was released, or too many
+    /// masters are [down](Self::fail).
     ///
     /// # Cancel safety
-    /// The keys are gone whatever becomes of the future.
+    /// Dropping the future does not restore the keys.
     pub async fn lose(&self, guard: &Guard) -> Result<Loss, Error> {
         let keys = guard
             .resources()
@@ -150,7 +148,7 @@ impl InMemory {
         let keys: Vec<Key> = keys.collect::<Result<_, _>>()?;
         for key in &keys {
             for master in self.masters.iter() {
-                carry_out(master, &[b"DEL".as_slice(), key]);
+                execute(master, &[b"DEL".as_slice(), key]);
             }
         }
         match guard.extend_by(guard.state().lease()).await {
@@ -159,48 +157,53 @@ impl InMemory {
         }
     }
 
-    /// Breaks every connection to a master and refuses new ones, until it is [mended](Self::mend).
+    /// Closes all connections to a master and refuses new ones, until [`recover`](Self::recover).
     ///
-    /// It keeps its keys, which expire meanwhile, and is the same process when it is mended: no
-    /// restart, so it votes as soon as it is connected to.
+    /// This is an outage, not a restart: the master keeps its keys, which continue to expire, and
+    /// is not quarantined afterwards.
     ///
     /// # Panics
-    /// There is no such master.
+    /// If `master` is out of range.
     pub fn fail(&self, master: usize) {
         self.masters[master].fail();
     }
 
-    /// Lets a master answer nothing, until it is [mended](Self::mend).
+    /// Makes a master stop replying, until [`recover`](Self::recover).
     ///
-    /// Connections stay, and new ones are taken. What is sent meanwhile is carried out when it is
-    /// mended, as by a process that was stopped and goes on.
+    /// Like a stopped process, it keeps and accepts connections, and runs the buffered commands
+    /// when it recovers.
     ///
     /// # Panics
-    /// There is no such master.
+    /// If `master` is out of range.
     pub fn hang(&self, master: usize) {
         self.masters[master].hang();
     }
 
-    /// Ends what [`fail`](Self::fail) or [`hang`](Self::hang) began.
+    /// Undoes [`fail`](Self::fail) or [`hang`](Self::hang).
     ///
-    /// Handles connect again by themselves, within a few hundred milliseconds.
+    /// Handles reconnect automatically within a few hundred milliseconds.
     ///
     /// # Panics
-    /// There is no such master.
-    pub fn mend(&self, master: usize) {
-        self.masters[master].mend();
+    /// If `master` is out of range.
+    pub fn recover(&self, master: usize) {
+        self.masters[master].recover();
     }
 
-    /// Every key that any master has, in order; the counters of fenced locks are among them.
+    /// Alias of [`recover`](Self::recover).
+    pub fn mend(&self, master: usize) {
+        self.recover(master);
+    }
+
+    /// Returns the keys on all masters, sorted and deduplicated.
     ///
-    /// The marker of a master's admission, which each has from the first connection on, is not.
+    /// This includes fencing counters, but not the restart marker.
     ///
-    /// A release is answered by a quorum, and reaches the others a moment later:
-    /// [`close`](Redlock::close) the handle before the last look.
+    /// A release returns at quorum, before it reaches every master, so [`close`](Redlock::close)
+    /// the handle before asserting that no key is left.
     pub fn keys(&self) -> Vec<Vec<u8>> {
         let mut keys = BTreeSet::new();
         for master in self.masters.iter() {
-            if let Value::Array(found) = carry_out(master, &["KEYS", "*"]) {
+            if let Value::Array(found) = execute(master, &["KEYS", "*"]) {
                 keys.extend(found.into_iter().filter_map(|key| match key {
                     Value::BulkString(key) if key != MARKER_KEY.as_bytes() => Some(key),
                     _ => None,
@@ -210,17 +213,17 @@ impl InMemory {
         keys.into_iter().collect()
     }
 
-    /// Carries out a command on one master, whether it is reachable or not.
+    /// Runs a command on one master, even if it is down or hung.
     ///
-    /// For what the other methods do not do: to look at one master's key, or to put something odd
-    /// there. It knows `GET`, `SET` with `NX` and `PX`, `PTTL`, `PEXPIRE`, `DEL`, `EXISTS`,
-    /// `DELIFEQ`, `INCR`, `RPUSH` (a key that is no string), `KEYS *` and `FLUSHDB`.
+    /// Use it to inspect or corrupt a key. It supports `GET`, `SET` with `NX` and `PX`, `PTTL`,
+    /// `PEXPIRE`, `DEL`, `EXISTS`, `DELIFEQ`, `INCR`, `RPUSH` (to create a key of the wrong type),
+    /// `KEYS *` and `FLUSHDB`.
     ///
     /// # Errors
-    /// What the master answers, where that is an error.
+    /// The master's error reply.
     ///
     /// # Panics
-    /// There is no such master.
+    /// If `master` is out of range.
     pub fn command(&self, master: usize, words: &[impl AsRef<[u8]>]) -> RedisResult<Value> {
         self.masters[master].call(&owned(words))
     }
@@ -234,7 +237,7 @@ impl Deref for InMemory {
     }
 }
 
-/// As the builder does, and waits for all without a timer, which paused time would end at once.
+/// Connects to all masters without a timeout, which would fire at once under paused time.
 async fn connect(settings: &Builder) -> Result<Redlock, Error> {
     let redlock = settings.clone().build()?;
     redlock
@@ -245,8 +248,8 @@ async fn connect(settings: &Builder) -> Result<Redlock, Error> {
     Ok(redlock)
 }
 
-/// Carries out a command that no master refuses.
-fn carry_out(master: &Memory, words: &[impl AsRef<[u8]>]) -> Value {
+/// Runs a command that cannot fail.
+fn execute(master: &Memory, words: &[impl AsRef<[u8]>]) -> Value {
     master.call(&owned(words)).unwrap_or_default()
 }
 

@@ -1,14 +1,14 @@
-//! A held lock of either kind, and its view.
+//! A held lock of either backend, and its view.
 
 use crate::error::Error;
 use crate::guarded::Proof;
 use crate::{Fence, Loss, Released};
 use std::time::Duration;
 
-/// A held lock of either kind; dropping it releases in the background.
+/// A held lock of either backend; dropping it releases in the background.
 #[derive(Debug)]
 #[non_exhaustive]
-#[must_use = "a guard that is dropped at once releases at once"]
+#[must_use = "dropping the guard releases the lock immediately"]
 pub enum Guard {
     /// On Redis or Valkey masters.
     Redlock(crate::Guard),
@@ -17,7 +17,7 @@ pub enum Guard {
     Postgres(crate::postgres::Guard),
 }
 
-/// A view of a held lock of either kind, for the work that runs under it.
+/// A view of a held lock of either backend, for the work that runs under it.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum Held {
@@ -34,30 +34,30 @@ impl Guard {
         either!(self, of => of.resource())
     }
 
-    /// The random value that names this acquisition.
+    /// The owner token: the random value that identifies this acquisition.
     pub fn token(&self) -> &str {
         either!(self, of => of.token())
     }
 
-    /// How long the holder may still rely on the lock, by the clock at this call.
+    /// The remaining validity: how much longer the holder may rely on the lock.
     pub fn remaining(&self) -> Duration {
         either!(self, of => of.remaining())
     }
 
-    /// Whether the holder may still rely on the lock, by the clock at this call.
+    /// Whether the lock is still valid. This reads the local clock and does no I/O.
     pub fn is_held(&self) -> bool {
         either!(self, of => of.is_held())
     }
 
-    /// Why the lock is lost, if it is.
+    /// Returns the reason if the lock is lost.
     pub fn loss(&self) -> Option<Loss> {
         either!(self, of => of.loss())
     }
 
-    /// Waits until the lock is lost, and says why.
+    /// Waits until the lock is lost and returns the reason.
     ///
     /// # Cancel safety
-    /// Cancel safe: nothing is lost by dropping the future and asking again.
+    /// Cancel safe: a later call still reports the loss.
     pub async fn lost(&self) -> Loss {
         either!(self, of => of.lost().await)
     }
@@ -72,7 +72,7 @@ impl Guard {
         either!(self, of => of.proof())
     }
 
-    /// How many masters are known to have granted; one, where there is one server.
+    /// How many masters are known to have granted; always one for PostgreSQL.
     pub fn grants(&self) -> usize {
         match self {
             Self::Redlock(guard) => guard.grants(),
@@ -81,7 +81,7 @@ impl Guard {
         }
     }
 
-    /// Whether the fencing token may have been given before, as far as that is known.
+    /// Whether the fencing token is known to be at risk of repeating an earlier one.
     pub fn fence_may_repeat(&self) -> bool {
         match self {
             Self::Redlock(guard) => guard.fence_may_repeat(),
@@ -90,9 +90,9 @@ impl Guard {
         }
     }
 
-    /// Whether a holder that is cut off may be told after another one has the lock.
+    /// Whether a partitioned holder may detect its loss only after another client has the lock.
     ///
-    /// Never so with masters, whose keys outlive the validity.
+    /// Always `false` for Redis, whose keys outlive the validity.
     pub fn loss_may_be_late(&self) -> bool {
         match self {
             Self::Redlock(_) => false,
@@ -101,7 +101,7 @@ impl Guard {
         }
     }
 
-    /// A view for the work that runs under the lock.
+    /// Returns a read-only view to pass to the work that runs under the lock.
     pub fn held(&self) -> Held {
         match self {
             Self::Redlock(guard) => Held::Redlock(guard.held()),
@@ -113,7 +113,7 @@ impl Guard {
     /// Releases the lock and reports whether it was still held.
     ///
     /// # Errors
-    /// As [`Guard::release`](crate::Guard::release) of its kind.
+    /// As [`Guard::release`](crate::Guard::release) of its backend.
     ///
     /// # Cancel safety
     /// The lock is released even if the future is dropped.
@@ -137,30 +137,30 @@ impl Held {
         either!(self, of => of.resource())
     }
 
-    /// The random value that names this acquisition.
+    /// The owner token: the random value that identifies this acquisition.
     pub fn token(&self) -> &str {
         either!(self, of => of.token())
     }
 
-    /// How long the holder may still rely on the lock, by the clock at this call.
+    /// The remaining validity: how much longer the holder may rely on the lock.
     pub fn remaining(&self) -> Duration {
         either!(self, of => of.remaining())
     }
 
-    /// Whether the holder may still rely on the lock, by the clock at this call.
+    /// Whether the lock is still valid. This reads the local clock and does no I/O.
     pub fn is_held(&self) -> bool {
         either!(self, of => of.is_held())
     }
 
-    /// Why the lock is lost, if it is.
+    /// Returns the reason if the lock is lost.
     pub fn loss(&self) -> Option<Loss> {
         either!(self, of => of.loss())
     }
 
-    /// Waits until the lock is lost, and says why.
+    /// Waits until the lock is lost and returns the reason.
     ///
     /// # Cancel safety
-    /// Cancel safe: nothing is lost by dropping the future and asking again.
+    /// Cancel safe: a later call still reports the loss.
     pub async fn lost(&self) -> Loss {
         either!(self, of => of.lost().await)
     }
@@ -175,10 +175,10 @@ impl Held {
         either!(self, of => of.proof())
     }
 
-    /// Waits until the validity has moved, the lock is lost, or it is released.
+    /// Waits until the lock is extended, lost or released.
     ///
     /// # Cancel safety
-    /// Cancel safe; a move between two calls is missed, but `remaining` tells it.
+    /// Cancel safe. An extension between two calls is not signalled, but shows in `remaining`.
     pub async fn changed(&self) {
         either!(self, held => held.changed().await);
     }

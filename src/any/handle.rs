@@ -1,11 +1,11 @@
-//! The handle: one for each kind, chosen by the URLs.
+//! The handle, whose backend is selected by the URLs.
 
 use super::request::Lock;
 use crate::error::Error;
-use crate::{Redlock, Remaining, Stats};
+use crate::{PendingCleanup, Redlock, Stats};
 use std::time::Duration;
 
-/// A handle on locks of either kind; cheap to clone.
+/// A handle on locks of either backend; cheap to clone.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum Locks {
@@ -29,7 +29,7 @@ impl Locks {
     /// # Errors
     /// As [`Redlock::connect`] or `postgres::Locks::connect`;
     /// [`ErrorKind::BadConfiguration`](crate::ErrorKind::BadConfiguration) also for a PostgreSQL
-    /// server beside anything else, and where this crate was built without its feature `postgres`.
+    /// URL that is combined with other URLs, or used without the feature `postgres`.
     ///
     /// # Cancel safety
     /// Dropping the future drops the handle.
@@ -46,7 +46,7 @@ impl Locks {
         match &*urls {
             [url] => Self::postgres(url).await,
             _ => Err(Error::configuration(
-                "a PostgreSQL server is the only one of its list: its locks have no majority",
+                "a PostgreSQL URL must be the only entry in the list: advisory locks use no quorum",
             )),
         }
     }
@@ -60,11 +60,11 @@ impl Locks {
     #[cfg(not(feature = "postgres"))]
     async fn postgres(_url: &str) -> Result<Self, Error> {
         Err(Error::configuration(
-            "the URL is of a PostgreSQL server, which needs the feature 'postgres' of quorumlock",
+            "a PostgreSQL URL requires quorumlock's feature 'postgres'",
         ))
     }
 
-    /// Asks for the lock on a resource; nothing is sent until it is run or acquired.
+    /// Creates a request to lock a resource; nothing is sent until it is run or acquired.
     pub fn lock(&self, resource: impl AsRef<[u8]>) -> Lock {
         match self {
             Self::Redlock(redlock) => Lock::Redlock(redlock.lock(resource)),
@@ -78,11 +78,11 @@ impl Locks {
         either!(self, locks => locks.stats())
     }
 
-    /// Refuses new locks, and waits until nothing is unanswered; see [`Redlock::close`].
+    /// Rejects new acquisitions and waits for pending cleanup; see [`Redlock::close`].
     ///
     /// # Cancel safety
-    /// The handle stays closed; the rest goes on in the background.
-    pub async fn close(&self, at_most: Duration) -> Remaining {
+    /// If the future is dropped, the handle stays closed and cleanup continues in the background.
+    pub async fn close(&self, at_most: Duration) -> PendingCleanup {
         either!(self, locks => locks.close(at_most).await)
     }
 }

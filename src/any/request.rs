@@ -1,11 +1,11 @@
-//! A request for a lock of either kind, and work under it.
+//! A request for a lock of either backend, and work under it.
 
 use super::guard::{Guard, Held};
 use crate::RunError;
 use crate::error::Error;
 use std::time::Duration;
 
-/// A request for a lock of either kind; made by [`Locks::lock`](super::Locks::lock).
+/// A request for a lock of either backend; created by [`Locks::lock`](super::Locks::lock).
 ///
 /// The methods are those of [`quorumlock::Lock`](crate::Lock).
 #[derive(Clone, Debug)]
@@ -20,22 +20,22 @@ pub enum Lock {
 }
 
 impl Lock {
-    /// Sets for how long the lock outlives a holder that is cut off; 30 s by default.
+    /// Sets how long the lock outlives a holder that is unreachable; 30 s by default.
     pub fn ttl(self, ttl: Duration) -> Self {
         each!(self, lock => lock.ttl(ttl))
     }
 
-    /// Waits at most so long for the lock; zero tries once.
+    /// Sets the maximum time to wait for the lock; zero tries once.
     pub fn wait(self, at_most: Duration) -> Self {
         each!(self, lock => lock.wait(at_most))
     }
 
-    /// Asks for a validity above this at the moment of the hand-over; zero by default.
-    pub fn min_validity(self, least: Duration) -> Self {
-        each!(self, lock => lock.min_validity(least))
+    /// Requires more than this much validity when the guard is returned; zero by default.
+    pub fn min_validity(self, min_validity: Duration) -> Self {
+        each!(self, lock => lock.min_validity(min_validity))
     }
 
-    /// Extends the lock no more after this time, so that it is lost when its validity ends.
+    /// Stops extending the lock after this time, so it is lost when its validity ends.
     pub fn max_hold(self, longest: Duration) -> Self {
         each!(self, lock => lock.max_hold(longest))
     }
@@ -53,7 +53,7 @@ impl Lock {
     /// Waits for the lock and returns its guard.
     ///
     /// # Errors
-    /// As [`Lock::acquire`](crate::Lock::acquire) of its kind.
+    /// As [`Lock::acquire`](crate::Lock::acquire) of its backend.
     ///
     /// # Cancel safety
     /// Dropping the future gives up the wait; the lock is not taken later.
@@ -68,7 +68,7 @@ impl Lock {
     /// Tries once, without waiting for a holder.
     ///
     /// # Errors
-    /// As [`Lock::try_acquire`](crate::Lock::try_acquire) of its kind.
+    /// As [`Lock::try_acquire`](crate::Lock::try_acquire) of its backend.
     ///
     /// # Cancel safety
     /// Dropping the future releases anything granted.
@@ -99,10 +99,10 @@ impl Lock {
         }
     }
 
-    /// As [`run`](Self::run), for work that can fail: one `?` tells both kinds of errors apart.
+    /// As [`run`](Self::run), for fallible work: one `?` propagates both kinds of error.
     ///
     /// # Errors
-    /// The work's own error, or a [`RunError`] turned into it by `From`.
+    /// The work's error, or a [`RunError`] converted with `From`.
     ///
     /// # Cancel safety
     /// As [`run`](Self::run).

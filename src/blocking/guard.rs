@@ -1,4 +1,4 @@
-//! A held lock and its view, for code without async.
+//! The blocking guard and its view.
 
 use super::executor::{wait, wait_until};
 use crate::sys::clock;
@@ -9,9 +9,8 @@ use std::time::Duration;
 
 /// A held lock; see [`quorumlock::Guard`](crate::Guard).
 ///
-/// Dropping it releases in the background. What it knows of the lock is that of its
-/// [view](Self::held), which it derefs to.
-#[must_use = "a guard that is dropped at once releases at once"]
+/// Dropping it releases the lock in the background. It derefs to its [view](Self::held).
+#[must_use = "dropping the guard releases the lock immediately"]
 pub struct Guard {
     held: Held,
     guard: crate::Guard,
@@ -19,7 +18,7 @@ pub struct Guard {
 
 /// A view of a held lock, for the work that runs under it; see [`quorumlock::Held`](crate::Held).
 ///
-/// Work that blocks cannot be cancelled: it has to ask.
+/// Blocking work cannot be cancelled, so it must check the lock itself.
 #[derive(Clone)]
 pub struct Held {
     held: crate::Held,
@@ -33,7 +32,7 @@ impl Guard {
         }
     }
 
-    /// A view for the work that runs under the lock.
+    /// Returns a read-only view to pass to the work that runs under the lock.
     pub fn held(&self) -> &Held {
         &self.held
     }
@@ -56,8 +55,8 @@ impl Guard {
     /// As [`Guard::extend`](crate::Guard::extend).
     ///
     /// # Errors
-    /// As there, and [`ErrorKind::Closed`](crate::ErrorKind::Closed) if the handle's thread has
-    /// died.
+    /// Those of the async method, and [`ErrorKind::Closed`](crate::ErrorKind::Closed) if the
+    /// background thread has failed.
     pub fn extend(&self, span: Duration) -> Result<Duration, Error> {
         wait(self.guard.extend(span))
     }
@@ -65,9 +64,9 @@ impl Guard {
     /// As [`Guard::release`](crate::Guard::release).
     ///
     /// # Errors
-    /// As there, and [`ErrorKind::Closed`](crate::ErrorKind::Closed) if the handle's thread has
-    /// died.
-    #[must_use = "a release can find that the lock was no longer ours"]
+    /// Those of the async method, and [`ErrorKind::Closed`](crate::ErrorKind::Closed) if the
+    /// background thread has failed.
+    #[must_use = "the release may report that the lock was already lost"]
     pub fn release(&self) -> Result<Released, Error> {
         wait(self.guard.release())
     }
@@ -87,20 +86,20 @@ impl Deref for Guard {
 }
 
 impl Held {
-    /// Blocks until the lock is lost, and says why; `None` once it is let go.
+    /// Blocks until the lock is lost and returns the reason, or `None` if it is released.
     pub fn lost(&self) -> Option<Loss> {
         wait(self.held.over())
     }
 
-    /// Blocks until the lock is lost, at most so long; `None` if it is not, or is let go.
+    /// As [`lost`](Self::lost), but also returns `None` after `at_most`.
     ///
-    /// A pause of the work that ends when there is nothing more to work for.
+    /// Use it as a sleep that a loss interrupts.
     pub fn lost_within(&self, at_most: Duration) -> Option<Loss> {
         let deadline = clock::now().plus(at_most);
         wait_until(self.held.over(), deadline).flatten()
     }
 
-    /// Blocks until the validity has moved, the lock is lost, or it is let go.
+    /// Blocks until the lock is extended, lost or released.
     pub fn changed(&self) {
         wait(self.held.changed());
     }

@@ -1,16 +1,16 @@
-//! The handle and its owners, for code without async.
+//! The blocking handle and owner.
 
 use super::executor::wait;
 use super::guard::Guard;
 use super::request::Lock;
 use crate::{Builder, Error, Fence, MasterAddress, MasterAnswer};
-use crate::{Parts, Released, Remaining, Status};
+use crate::{Parts, PendingCleanup, Released, Status};
 use std::time::Duration;
 
 /// A handle on N independent masters; see [`quorumlock::Redlock`](crate::Redlock).
 ///
-/// Cheap to clone. All clones, and the guards acquired through them, share one more thread than an
-/// async handle has; it ends with the last of them.
+/// Cheap to clone. All clones and their guards share one background thread, which stops when the
+/// last of them is dropped.
 #[derive(Clone, Debug)]
 pub struct Redlock {
     redlock: crate::Redlock,
@@ -20,7 +20,7 @@ impl Redlock {
     /// As [`Redlock::connect`](crate::Redlock::connect).
     ///
     /// # Errors
-    /// As there, and where the system gives no thread.
+    /// The same as for the method that it wraps.
     pub fn connect<I>(masters: I) -> Result<Self, Error>
     where
         I: IntoIterator,
@@ -29,7 +29,7 @@ impl Redlock {
         Self::connect_with(Self::builder().masters(masters))
     }
 
-    /// Settings beyond a list of URLs, for [`connect_with`](Self::connect_with) and
+    /// Returns a builder for [`connect_with`](Self::connect_with) and
     /// [`build_with`](Self::build_with).
     pub fn builder() -> Builder {
         crate::Redlock::builder()
@@ -38,7 +38,7 @@ impl Redlock {
     /// As [`Builder::connect`].
     ///
     /// # Errors
-    /// As there, and where the system gives no thread.
+    /// The same as for the method that it wraps.
     pub fn connect_with(settings: Builder) -> Result<Self, Error> {
         wait(settings.connect()).map(|redlock| Self { redlock })
     }
@@ -46,7 +46,7 @@ impl Redlock {
     /// As [`Builder::build`]: without waiting for any master.
     ///
     /// # Errors
-    /// As there, and where the system gives no thread.
+    /// The same as for the method that it wraps.
     pub fn build_with(settings: Builder) -> Result<Self, Error> {
         settings.build().map(|redlock| Self { redlock })
     }
@@ -75,7 +75,7 @@ impl Redlock {
     /// As [`Redlock::adopt`](crate::Redlock::adopt).
     ///
     /// # Errors
-    /// As there.
+    /// The same as for the async method.
     pub fn adopt(&self, parts: Parts) -> Result<Guard, Error> {
         wait(self.redlock.adopt(parts)).map(Guard::new)
     }
@@ -83,7 +83,7 @@ impl Redlock {
     /// As [`Redlock::release`](crate::Redlock::release).
     ///
     /// # Errors
-    /// As there.
+    /// The same as for the async method.
     pub fn release(&self, resource: impl AsRef<[u8]>, token: &str) -> Result<Released, Error> {
         self.release_all([resource], token)
     }
@@ -91,7 +91,7 @@ impl Redlock {
     /// As [`Redlock::release_all`](crate::Redlock::release_all).
     ///
     /// # Errors
-    /// As there.
+    /// The same as for the async method.
     pub fn release_all<I>(&self, resources: I, token: &str) -> Result<Released, Error>
     where
         I: IntoIterator,
@@ -103,7 +103,7 @@ impl Redlock {
     /// As [`Redlock::force_release`](crate::Redlock::force_release), which breaks mutual exclusion.
     ///
     /// # Errors
-    /// As there.
+    /// The same as for the async method.
     pub fn force_release(&self, resource: impl AsRef<[u8]>) -> Result<Vec<MasterAnswer>, Error> {
         wait(self.redlock.force_release(resource))
     }
@@ -111,7 +111,7 @@ impl Redlock {
     /// As [`Redlock::raise_fence`](crate::Redlock::raise_fence).
     ///
     /// # Errors
-    /// As there.
+    /// The same as for the async method.
     pub fn raise_fence(&self, resource: impl AsRef<[u8]>, seen: Fence) -> Result<(), Error> {
         wait(self.redlock.raise_fence(resource, seen))
     }
@@ -119,7 +119,7 @@ impl Redlock {
     /// As [`Redlock::status`](crate::Redlock::status).
     ///
     /// # Errors
-    /// As there.
+    /// The same as for the async method.
     pub fn status(&self, resource: impl AsRef<[u8]>) -> Result<Status, Error> {
         wait(self.redlock.status(resource))
     }
@@ -127,7 +127,7 @@ impl Redlock {
     /// As [`Redlock::status_all`](crate::Redlock::status_all).
     ///
     /// # Errors
-    /// As there.
+    /// The same as for the async method.
     pub fn status_all<I>(&self, resources: I) -> Result<Vec<Status>, Error>
     where
         I: IntoIterator,
@@ -137,16 +137,15 @@ impl Redlock {
     }
 
     /// As [`Redlock::close`](crate::Redlock::close).
-    pub fn close(&self, at_most: Duration) -> Remaining {
+    pub fn close(&self, at_most: Duration) -> PendingCleanup {
         let _timers = self.redlock.engine().runtime().enter();
         wait(self.redlock.close(at_most))
     }
 }
 
-/// Whoever may acquire again what it holds; see [`quorumlock::Owner`](crate::Owner).
+/// An identity for reentrant locking; see [`quorumlock::Owner`](crate::Owner).
 ///
-/// Where one thread's functions call each other, each with its own lock on the same resource, an
-/// owner that they share lets them.
+/// Share one between functions that call each other and lock the same resource.
 #[derive(Clone, Debug)]
 pub struct Owner {
     owner: crate::Owner,

@@ -1,18 +1,16 @@
-//! The same locks for code without async: handle, request, guard, view.
+//! The same API for synchronous code.
 //!
 //! Each method blocks on the async method of the same name, which documents it. The caller needs no
 //! runtime: all I/O runs on the handle's background thread.
 //!
 //! # When not to use it
-//! - **In async code.** A call blocks the thread that makes it, and with it whatever else runs
-//!   there. It panics nowhere and works inside a runtime all the same, also in a runtime of one
-//!   thread, since the work is done elsewhere; but if the holder is a task that this very thread
-//!   should run, both wait until the [wait](Lock::wait) is over. Use [`quorumlock::Redlock`],
-//!   or `tokio::task::spawn_blocking`.
-//! - **Where lost work must stop by itself.** Work that blocks cannot be cancelled: it goes on,
-//!   without the lock, until it asks [`is_held`](crate::Held::is_held) or
-//!   [`loss`](crate::Held::loss), or waits by [`lost_within`](Held::lost_within). Async work
-//!   is dropped at its next await.
+//! - **In async code.** A call blocks its thread and every task on it. It does not panic inside a
+//!   runtime, even a single-threaded one. But if the holder is a task on the blocked thread, both
+//!   are stuck until the [wait](Lock::wait) times out. Use [`quorumlock::Redlock`] or
+//!   `tokio::task::spawn_blocking`.
+//! - **If work must stop automatically when the lock is lost.** Blocking work continues without the
+//!   lock until it calls [`is_held`](crate::Held::is_held), [`loss`](crate::Held::loss) or
+//!   [`lost_within`](Held::lost_within). Async work is dropped at its next await.
 //!
 //! # Examples
 //! ```no_run
@@ -26,7 +24,7 @@
 //!     let sum = redlock.lock("report").wait(Duration::from_secs(5)).run(|held| {
 //!         let mut sum = 0;
 //!         for part in 1..=10 {
-//!             // Nobody else stops the work when the lock is lost.
+//!             // Blocking work must check for a loss itself.
 //!             if !held.is_held() {
 //!                 break;
 //!             }

@@ -1,4 +1,4 @@
-//! A request for a lock, for code without async: the same settings, and the verbs that block.
+//! The blocking lock request.
 
 use super::executor::wait;
 use super::guard::{Guard, Held};
@@ -28,8 +28,8 @@ impl Lock {
     }
 
     /// As [`Lock::min_validity`](crate::Lock::min_validity).
-    pub fn min_validity(self, least: Duration) -> Self {
-        self.map(|lock| lock.min_validity(least))
+    pub fn min_validity(self, min_validity: Duration) -> Self {
+        self.map(|lock| lock.min_validity(min_validity))
     }
 
     /// As [`Lock::without_watchdog`](crate::Lock::without_watchdog).
@@ -47,10 +47,10 @@ impl Lock {
         self.map(crate::Lock::fenced)
     }
 
-    /// Blocks until the lock is there, as [`Lock::acquire`](crate::Lock::acquire).
+    /// Blocks until the lock is acquired, as [`Lock::acquire`](crate::Lock::acquire).
     ///
     /// # Errors
-    /// As there.
+    /// The same as for the async method.
     pub fn acquire(self) -> Result<Guard, Error> {
         let _timers = self.lock.engine().runtime().enter();
         wait(self.lock.clone().acquire()).map(Guard::new)
@@ -59,7 +59,7 @@ impl Lock {
     /// Tries once, as [`Lock::try_acquire`](crate::Lock::try_acquire).
     ///
     /// # Errors
-    /// As there.
+    /// The same as for the async method.
     pub fn try_acquire(self) -> Result<Guard, Error> {
         let _timers = self.lock.engine().runtime().enter();
         wait(self.lock.clone().try_acquire()).map(Guard::new)
@@ -67,21 +67,20 @@ impl Lock {
 
     /// Acquires the lock, runs the work on this thread, and releases.
     ///
-    /// The lock is extended while the work runs. If it is lost, **the work goes on**: nobody can
-    /// stop a thread. It has to ask [`is_held`](crate::Held::is_held) before what it does, and
-    /// pause by [`lost_within`](Held::lost_within). `Ok` means, as for
-    /// [`Lock::run`](crate::Lock::run), that the work was complete while the validity lasted.
+    /// The lock is extended while the work runs. If it is lost, **the work continues**, because a
+    /// thread cannot be cancelled. It should check [`is_held`](crate::Held::is_held) before each
+    /// step, and sleep with [`lost_within`](Held::lost_within). `Ok` means, as for
+    /// [`Lock::run`](crate::Lock::run), that the work finished within the validity.
     ///
     /// # Errors
-    /// - [`RunError::NotAcquired`]: as [`acquire`](Self::acquire); the work was not begun.
-    /// - [`RunError::Lost`]: the lock was lost; the output is inside, unless the work was not
-    ///   begun at all.
+    /// - [`RunError::NotAcquired`]: as [`acquire`](Self::acquire); the work did not start.
+    /// - [`RunError::Lost`]: the lock was lost; contains the output unless the work never started.
     pub fn run<F, T>(self, work: F) -> Result<T, RunError<T>>
     where
         F: FnOnce(&Held) -> T,
     {
         let guard = self.acquire().map_err(RunError::NotAcquired)?;
-        // Checked again before the hand-over to the work (R8).
+        // The validity may have ended since the acquisition (R8).
         if let loss @ Some(_) = guard.loss() {
             return Err(RunError::Lost { loss, output: None });
         }
@@ -98,7 +97,7 @@ impl Lock {
     /// As [`run`](Self::run), for work that can fail; see [`Lock::try_run`](crate::Lock::try_run).
     ///
     /// # Errors
-    /// The work's own error, or a [`RunError`] turned into it by `From`.
+    /// The work's error, or a [`RunError`] converted with `From`.
     pub fn try_run<F, T, E>(self, work: F) -> Result<T, E>
     where
         F: FnOnce(&Held) -> Result<T, E>,

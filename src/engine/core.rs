@@ -21,7 +21,7 @@ use std::time::Duration;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::oneshot;
 
-/// The TTL unless another is asked for, or none so long is allowed.
+/// The default TTL, before it is capped by the maximum TTL.
 ///
 /// Long enough that a busy host's pauses do not lose the lock, short enough that a crashed
 /// holder's resource is free again within half a minute.
@@ -130,7 +130,7 @@ impl Core {
     }
 
     pub(super) fn failed() -> Error {
-        Error::closed("the watchdog has died: nothing would extend a lock or tell its loss")
+        Error::closed("the watchdog has died, so locks cannot be extended or monitored")
     }
 
     fn check_process(&self) -> Result<(), Error> {
@@ -174,7 +174,7 @@ impl Core {
             .collect()
     }
 
-    /// The key of a resource, checked (R28).
+    /// Validates a resource name and returns its key (R28).
     pub(crate) fn key_of(&self, resource: &Key) -> Result<Key, Error> {
         if resource.is_empty() {
             return Err(Error::bad_input(BadInput::EmptyResource));
@@ -184,7 +184,7 @@ impl Core {
         Ok(key)
     }
 
-    /// The keys of what is locked as one, checked and in their own order (R20, R28).
+    /// Validates a set of resources and returns their keys, sorted (R20, R28).
     pub(crate) fn keys_of(&self, resources: &Keys) -> Result<Keys, Error> {
         if let Keys::One(resource) = resources {
             return self.key_of(resource).map(Keys::One);
@@ -206,7 +206,7 @@ impl Core {
         Arc::from(key.get(self.settings.prefix.len()..).unwrap_or_default())
     }
 
-    /// Puts numbers that are in the order of the keys into the caller's.
+    /// Reorders fencing tokens from sorted key order to the caller's order.
     pub(crate) fn in_caller_order(
         &self,
         resources: &Keys,
@@ -236,12 +236,12 @@ impl Core {
         }
     }
 
-    /// The TTL of a request that asks for this one, or for none.
+    /// The requested TTL, or the default.
     pub(crate) fn ttl(&self, asked: Option<Duration>) -> Duration {
         asked.unwrap_or(DEFAULT_TTL.min(self.settings.admission.longest_ttl))
     }
 
-    /// A TTL, checked (R28).
+    /// Validates a TTL (R28).
     pub(crate) fn lease(&self, ttl: Duration) -> Result<Lease, Error> {
         Lease::new(
             ttl,

@@ -1,4 +1,4 @@
-//! Settings, parsed once: what a list of URLs cannot say.
+//! Collects and validates the settings of a handle.
 
 use super::handle::Redlock;
 use super::restarts::Restarts;
@@ -7,23 +7,23 @@ use crate::config::{ConfigError, Credentials, CredentialsRequest, Tls};
 use crate::engine::{EngineHandle, Settings};
 use crate::error::Error;
 use crate::master::{Endpoint, MasterAddress};
-use crate::quorum::{AdmissionTerms, Drift, MOST_MASTERS, RESERVED_PREFIX, Retry, Terms};
+use crate::quorum::{AdmissionConfig, Drift, MAX_MASTERS, QuorumConfig, RESERVED_PREFIX, Retry};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// How long `connect` waits for a quorum, and a connection attempt for its server.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// The longest TTL unless another is set.
-const LONGEST_TTL: Duration = Duration::from_secs(60);
-/// Half of the TTL: twice the pause that the usual hold could bear is left for the unusual.
+/// The default maximum TTL.
+const DEFAULT_MAX_TTL: Duration = Duration::from_secs(60);
+/// Warn at half the TTL, which leaves room for an outlier that takes twice as long.
 const WARN_HELD_PERCENT: u32 = 50;
 /// A drift factor that leaves at least half of the TTL.
-const MOST_DRIFT_PPM: u32 = 500_000;
+const MAX_DRIFT_PPM: u32 = 500_000;
 
-/// Settings of a handle; made by [`Redlock::builder`].
+/// Configures a handle; created by [`Redlock::builder`].
 ///
-/// Setters never fail; what is wrong is said once, by [`build`](Self::build) or
-/// [`connect`](Self::connect).
+/// Setters never fail. [`build`](Self::build) and [`connect`](Self::connect) report invalid
+/// settings.
 #[derive(Clone, Debug)]
 #[must_use = "a builder does nothing until `build` or `connect`"]
 pub struct Builder {
@@ -35,7 +35,7 @@ pub struct Builder {
     attempt_timeout: Option<Duration>,
     connect_timeout: Option<Duration>,
     connect_grace: Duration,
-    longest_ttl: Duration,
+    max_ttl: Duration,
     retry: (Duration, Duration),
     long_pause: Option<Duration>,
     wake_ups: bool,
@@ -55,7 +55,7 @@ impl Builder {
             attempt_timeout: None,
             connect_timeout: None,
             connect_grace: Duration::from_millis(100),
-            longest_ttl: LONGEST_TTL,
+            max_ttl: DEFAULT_MAX_TTL,
             retry: (Duration::from_millis(10), Duration::from_millis(250)),
             long_pause: None,
             wake_ups: true,
@@ -116,33 +116,33 @@ impl Builder {
         self
     }
 
-    /// Puts these bytes before every resource's name to make its key.
+    /// Sets a prefix that is prepended to each resource name to form its key.
     ///
-    /// None by default, so that locks of other Redlock clients on the same names are seen.
+    /// There is none by default, so that other Redlock clients use the same key for the same name.
     pub fn prefix(mut self, prefix: impl Into<Vec<u8>>) -> Self {
         self.prefix = prefix.into();
         self
     }
 
-    /// Sets the drift allowance's share of the TTL, in parts per million.
+    /// Sets the allowance for clock drift, in parts per million of the TTL.
     ///
-    /// 10 000 (1 %) by default, as Redlock implementations share; 2 ms are always added. More
-    /// shortens every validity; less trusts that client and server clocks run at closer rates.
+    /// The default is 10,000 (1%), as in other Redlock clients; 2 ms are always added. A higher
+    /// value shortens every validity. A lower one assumes closer client and server clock rates.
     pub fn drift_ppm(mut self, ppm: u32) -> Self {
         self.drift_ppm = ppm;
         self
     }
 
-    /// Sets how long a round waits for a master (R7).
+    /// Sets how long to wait for a master's reply.
     ///
-    /// By default a tenth of the TTL, within 50 ms and 1 s. A quorum that answers earlier ends
-    /// the round earlier; this is what a silent majority costs.
+    /// The default is a tenth of the TTL, clamped to between 50 ms and 1 s. An operation returns as
+    /// soon as a quorum decides it, so a slow minority does not usually cost this time.
     pub fn attempt_timeout(mut self, timeout: Duration) -> Self {
         self.attempt_timeout = Some(timeout);
         self
     }
 
-    /// Sets how long `connect` waits for a quorum, and an attempt to connect for its server.
+    /// Sets the timeout for connecting to one master, and for `connect` to reach a quorum.
     ///
     /// It includes the name lookup. By default one second, or the
     /// [attempt timeout](Self::attempt_timeout) if that is longer.
@@ -161,18 +161,25 @@ impl Builder {
         self
     }
 
-    /// Sets the longest TTL that can be asked for; 60 s by default.
+    /// Sets the maximum TTL that a request may use, in whole milliseconds; 60 s by default.
     ///
-    /// A long TTL keeps a resource locked for as long after a crash. The watchdog extends, so
-    /// long work needs no long TTL. Requests that name none get no longer one, either. It is also how
-    /// long a master that restarted is kept out, and has to be the same in all clients of a deployment:
-    /// a master that was admitted under another one is a bad configuration. Whole milliseconds count.
-    pub fn longest_ttl(mut self, ttl: Duration) -> Self {
-        self.longest_ttl = ttl;
+    /// It also caps the default TTL. Long work needs no long TTL, because the watchdog extends the
+    /// lock; a long TTL only keeps the resource locked longer after a crash.
+    ///
+    /// A restarted master is quarantined for this long, so all clients of a deployment must use the
+    /// same value. A master that was admitted with another value is a configuration error.
+    pub fn max_ttl(mut self, ttl: Duration) -> Self {
+        self.max_ttl = ttl;
         self
     }
 
-    /// Sets the pauses between attempts: random below `first`, doubling up to `cap`.
+    /// Alias of [`max_ttl`](Self::max_ttl).
+    pub fn longest_ttl(self, ttl: Duration) -> Self {
+        self.max_ttl(ttl)
+    }
+
+    /// Sets the backoff between attempts: a random delay whose bound starts at `first` and doubles
+    /// up to `cap`.
     ///
     /// 10 ms and 250 ms by default. Bounds below 1 ms count as 1 ms, a cap below `first` as
     /// `first`.
@@ -181,60 +188,61 @@ impl Builder {
         self
     }
 
-    /// Sets the longest pause while a quorum of masters is subscribed to; 5 s by default.
+    /// Sets the backoff cap while subscribed to release notifications on a quorum; 5 s by default.
     ///
-    /// A release is told at once then, so the pause is only what a lost message costs, or a
-    /// holder that tells nobody (another library, a user without the right to publish). A waiter
-    /// that sees such a lock change hands uses the pauses of [`retry`](Self::retry) instead. Less
-    /// costs commands: each waiting process tries twice in such a time. Below the cap of `retry`
-    /// it counts as that.
+    /// A notification wakes waiters at once, so this only bounds the delay after a lost message or
+    /// a holder that does not publish (another library, or a user without that permission). A
+    /// waiter that detects such a holder falls back to the backoff of [`retry`](Self::retry). A
+    /// lower value adds load: each waiting process makes about two attempts per period. It is
+    /// raised to at least the cap of `retry`.
     pub fn long_pause(mut self, longest: Duration) -> Self {
         self.long_pause = Some(longest);
         self
     }
 
-    /// Lets waiters only pause and try, without a connection that listens for releases.
+    /// Makes waiters poll instead of subscribing to release notifications.
     ///
-    /// Releases are published all the same, for those who do listen.
+    /// This handle still publishes its own releases for other clients.
     pub fn without_wake_ups(mut self) -> Self {
         self.wake_ups = false;
         self
     }
 
-    /// Lets waiters that were woken together ask all masters at once, not one of them first.
+    /// Makes waiters always send to all masters at once, instead of probing one master first.
     ///
-    /// Asking one first, the same for all clients, spares the others a crowd and splits no votes;
-    /// it costs a round trip where nobody else wants the lock. `docs/waiting.md` has figures.
+    /// All clients probe the same master, which avoids split votes and a thundering herd on the
+    /// others. Probing costs an extra round trip when there is no contention.
     pub fn without_one_first(mut self) -> Self {
         self.one_first = false;
         self
     }
 
-    /// Sets what is done about masters that restarted; [`Restarts::Guarded`] by default.
+    /// Sets how restarted masters are handled; [`Restarts::Guarded`] by default.
     pub fn restarts(mut self, restarts: Restarts) -> Self {
         self.restarts = restarts;
         self
     }
 
-    /// Sets the share of its TTL, in percent, above which holding is warned of; 50 by default.
+    /// Sets the warning threshold for hold times, in percent of the TTL; 50 by default.
     ///
-    /// When more than one lock in a hundred is held for longer, feature `tracing` has a warning of
-    /// it, at most once a minute. More than 100 is for locks that are meant to be extended, and
-    /// zero never warns. [`Redlock::stats`] has the present value, with or without the feature.
+    /// With the feature `tracing`, a warning is logged at most once a minute while the p99 hold
+    /// time exceeds it. Use more than 100 for locks that are expected to be extended, or zero to
+    /// disable the warning. [`Redlock::stats`] reports the current p99 regardless of the feature.
     pub fn warn_held(mut self, percent: u32) -> Self {
         self.warn_held_percent = percent;
         self
     }
 
-    /// Makes the handle without waiting for any master (R3).
+    /// Builds the handle without waiting for any master.
     ///
     /// Connections are made in the background.
     ///
     /// # Errors
     /// - [`ErrorKind::BadConfiguration`](crate::ErrorKind::BadConfiguration): no master or more
-    ///   than 64; an address that cannot be read; two equal addresses (R2); a prefix beginning
-    ///   with `quorumlock:`; a timeout or longest TTL of zero; a drift share over one half.
-    /// - [`ErrorKind::System`](crate::ErrorKind::System): the system gives no thread.
+    ///   than 64; an invalid or duplicate address; a prefix beginning with `quorumlock:`; a timeout
+    ///   or maximum TTL of zero; a drift above half the TTL.
+    /// - [`ErrorKind::System`](crate::ErrorKind::System): the background thread could not be
+    ///   started.
     pub fn build(self) -> Result<Redlock, Error> {
         self.check()?;
         let mut retry = Retry::new(self.retry.0, self.retry.1).with_one_first(self.one_first);
@@ -244,15 +252,15 @@ impl Builder {
         let masters = self.endpoints()?;
         let default_timeout = CONNECT_TIMEOUT.max(self.attempt_timeout.unwrap_or_default());
         let connect_timeout = self.connect_timeout.unwrap_or(default_timeout);
-        let terms = Terms {
+        let terms = QuorumConfig {
             masters: masters.len(),
             timeout: self.attempt_timeout,
         };
         let drift = Drift::from_ppm(self.drift_ppm);
-        let longest_ttl = whole_millis(self.longest_ttl.min(crate::quorum::LONGEST_TTL));
+        let longest_ttl = whole_millis(self.max_ttl.min(crate::quorum::MAX_TTL));
         let settings = Settings {
             terms,
-            admission: AdmissionTerms {
+            admission: AdmissionConfig {
                 masters: masters.len(),
                 longest_ttl,
                 drift,
@@ -269,16 +277,16 @@ impl Builder {
         Ok(Redlock::new(Arc::new(engine)))
     }
 
-    /// Makes the handle, and waits until a quorum is connected, or the connect timeout passes.
+    /// Builds the handle and waits until a quorum is connected or the connect timeout expires.
     ///
-    /// A handle without a quorum is a handle all the same: masters that cannot be reached are
-    /// tried again in the background, and each acquisition reports them.
+    /// Failing to reach a quorum is not an error here. Unreachable masters are retried in the
+    /// background, and acquisitions report them.
     ///
     /// Once a quorum is connected, the other masters get the [grace period](Self::connect_grace).
     ///
     /// # Errors
-    /// As [`build`](Self::build), and [`ErrorKind::BadConfiguration`](crate::ErrorKind) where two
-    /// entries are seen to reach one server (R2).
+    /// As [`build`](Self::build), and [`ErrorKind::BadConfiguration`](crate::ErrorKind) if two
+    /// addresses turn out to reach the same server.
     ///
     /// # Cancel safety
     /// Dropping the future drops the handle.
@@ -310,32 +318,32 @@ impl Builder {
         let refuse = |text: &str| Err(Error::configuration(text));
         if self.prefix.starts_with(RESERVED_PREFIX) {
             return refuse(
-                "the prefix begins with 'quorumlock:', which is kept for quorumlock's own keys",
+                "the prefix begins with 'quorumlock:', which is reserved for internal keys",
             );
         }
-        if self.drift_ppm > MOST_DRIFT_PPM {
-            return refuse("a drift share over one half of the TTL leaves no lock worth having");
+        if self.drift_ppm > MAX_DRIFT_PPM {
+            return refuse("the clock drift allowance must not exceed half of the TTL");
         }
         if [self.attempt_timeout, self.connect_timeout].contains(&Some(Duration::ZERO)) {
-            return refuse("a timeout of zero lets no master answer");
+            return refuse("a timeout must be greater than zero");
         }
-        if self.longest_ttl < Duration::from_millis(1) {
-            return refuse("a longest TTL below one millisecond allows no lock");
+        if self.max_ttl < Duration::from_millis(1) {
+            return refuse("the maximum TTL must be at least one millisecond");
         }
         Ok(())
     }
 }
 
 impl MasterAddress {
-    /// How the library connects to this master, for connections of your own.
+    /// Returns this master's connection settings, for opening your own connections.
     ///
     /// # Errors
-    /// [`ErrorKind::BadConfiguration`](crate::ErrorKind::BadConfiguration): the address cannot be
-    /// read or used, or is no server's.
+    /// [`ErrorKind::BadConfiguration`](crate::ErrorKind::BadConfiguration): the address is invalid,
+    /// unsupported, or that of an in-memory master.
     pub fn connection_info(&self) -> Result<redis::ConnectionInfo, Error> {
         let (endpoint, _) = self.clone().resolve().map_err(Error::configuration)?;
         let info = endpoint.server().map(|server| server.info.clone());
-        info.ok_or_else(|| Error::configuration("this master is in the process"))
+        info.ok_or_else(|| Error::configuration("this is an in-memory master"))
     }
 }
 
@@ -351,11 +359,11 @@ fn whole_millis(span: Duration) -> Duration {
 
 fn resolve(addresses: Vec<MasterAddress>) -> Result<Vec<(Endpoint, String)>, Error> {
     if addresses.is_empty() {
-        return Err(Error::configuration("no masters are given"));
+        return Err(Error::configuration("no masters were given"));
     }
-    if addresses.len() > MOST_MASTERS {
+    if addresses.len() > MAX_MASTERS {
         return Err(Error::configuration(format!(
-            "{} masters are given; a lock has at most {MOST_MASTERS}",
+            "{} masters were given; a lock has at most {MAX_MASTERS}",
             addresses.len()
         )));
     }
@@ -378,7 +386,7 @@ fn resolve(addresses: Vec<MasterAddress>) -> Result<Vec<(Endpoint, String)>, Err
 /// The error that names two entries which reach one server.
 pub(crate) fn duplicate(one: (usize, &str), other: (usize, &str)) -> Error {
     Error::configuration(format!(
-        "master {} ({}) and master {} ({}) are one server, which would vote twice",
+        "master {} ({}) and master {} ({}) are the same server, which would vote twice; list each server once",
         one.0 + 1,
         one.1,
         other.0 + 1,

@@ -1,4 +1,4 @@
-//! Fencing numbers on guards and views, and raising a counter by hand (R23, R24).
+//! Fencing token accessors, and raising a fencing counter manually (R23, R24).
 
 use super::guard::Guard;
 use super::handle::{NOMINAL_TTL, Redlock};
@@ -11,40 +11,42 @@ use crate::master::{Key, Keys};
 use crate::quorum::{Fence, bounded_name};
 
 impl Guard {
-    /// The fencing number of a [fenced](crate::Lock::fenced) lock; of several resources the
-    /// first one's.
+    /// The fencing token of a [fenced](crate::Lock::fenced) lock; for a set, that of the first
+    /// resource.
     pub fn fence(&self) -> Option<Fence> {
         fence_of(self.state(), self.resource())
     }
 
-    /// The fencing numbers, one for each of [`resources`](Self::resources); none if it is not
+    /// One fencing token for each of [`resources`](Self::resources); empty if the lock is not
     /// fenced.
     pub fn fences(&self) -> impl ExactSizeIterator<Item = Fence> {
         fences(self.state(), self.names())
     }
 
-    /// How many masters may lose their data, and the numbers still stay unique and in order.
+    /// How many masters can lose their data while fencing tokens stay unique and increasing.
     ///
-    /// Masters that hold the numbers + quorum − all masters − 1. It grows while masters that were
-    /// late are raised in the background. `None` if the lock is not fenced, or was adopted.
+    /// This is `masters that store the token + quorum − N − 1`. It grows as slower masters are
+    /// updated in the background. `None` if the lock is not fenced, or was adopted.
     pub fn fence_durability(&self) -> Option<usize> {
         self.state().fence_durability()
     }
 
-    /// Whether the numbers may have been given before: too many masters had lost their counters.
+    /// Whether the fencing tokens may have been issued before, because too many masters lost their
+    /// counters.
     ///
     /// `false` if the lock is not fenced, or was adopted.
     pub fn fence_may_repeat(&self) -> bool {
         self.state().fence_may_repeat
     }
 
-    /// What a resource is shown: the first resource's number and token; see
-    /// [`quorumlock::guarded`](crate::guarded).
+    /// The first resource's name, fencing token and owner token, for a
+    /// [guarded write](crate::guarded).
     pub fn proof(&self) -> Option<Proof> {
         proof(self.state(), self.resource())
     }
 
-    /// The same for one of several resources; `None` for one that this lock is not about.
+    /// The [proof](Self::proof) for one resource of a set; `None` if the lock does not cover it or
+    /// is not fenced.
     pub fn proof_of(&self, resource: impl AsRef<[u8]>) -> Option<Proof> {
         proof(self.state(), resource.as_ref())
     }
@@ -83,19 +85,19 @@ impl Held {
 }
 
 impl Redlock {
-    /// Sees to it that the next fencing number of a resource is greater than `seen`.
+    /// Ensures that the resource's next fencing token is greater than `seen`.
     ///
-    /// For when counters were lost: new holders are refused by a resource that has seen a greater
-    /// number, and go on once the counter was raised to it. Until then a holder from before the
-    /// loss still passes.
+    /// Use it after the masters lost their counters. Until the counter is raised, a resource that
+    /// has seen a higher token rejects new holders, and still accepts the holder from before the
+    /// loss.
     ///
     /// # Errors
-    /// - [`ErrorKind::BadInput`]: an unusable resource.
+    /// - [`ErrorKind::BadInput`]: an invalid resource name.
     /// - [`ErrorKind::Unreachable`]: no quorum confirmed it in time; it can be called again.
-    /// - [`ErrorKind::Closed`]: in a fork of the process that built the handle.
+    /// - [`ErrorKind::Closed`]: called in a fork of the process that built the handle.
     ///
     /// # Cancel safety
-    /// A dropped future may have raised it on some masters, which harms nothing.
+    /// If the future is dropped, the counter may be raised on only some masters, which is harmless.
     pub async fn raise_fence(&self, resource: impl AsRef<[u8]>, seen: Fence) -> Result<(), Error> {
         let core = self.core();
         let resource = Key::from(bounded_name(resource.as_ref()));
@@ -117,7 +119,7 @@ impl Redlock {
     }
 }
 
-/// One number for each of these resources of a lock, in their order.
+/// The fencing token of each of `names`, in that order.
 fn fences(state: &LockState, names: &Keys) -> impl ExactSizeIterator<Item = Fence> {
     let of = |name: &Key| fence_of(state, name);
     let fences = if *names == state.resources {

@@ -1,4 +1,4 @@
-//! A held lock: what it knows, how it is extended, and how it is let go.
+//! The guard of a held lock: inspection, extension and release.
 
 use super::held::Held;
 use super::nesting::{Left, Share};
@@ -12,12 +12,12 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// What a release found.
+/// The result of a release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Released {
     /// A quorum of masters still had our token, and deleted it.
     WasOurs,
-    /// So many masters no longer had it that the lock was not ours any more.
+    /// The lock was already lost: fewer than a quorum of masters still had our token.
     NoLongerOurs,
 }
 
@@ -41,28 +41,29 @@ impl Released {
 
 /// A held lock.
 ///
-/// Dropping it releases in the background: also outside a runtime, while one shuts down, in an
-/// aborted task and while a panic unwinds. [`release`](Self::release) says what came of it.
+/// Dropping the guard releases the lock in the background, even outside a runtime, during runtime
+/// shutdown, in an aborted task or while panicking. Call [`release`](Self::release) to get the
+/// result.
 ///
-/// Unless it was acquired [without](crate::Lock::without_watchdog) it, a watchdog extends the
-/// lock at a third of its TTL, and [`lost`](Self::lost) tells when it can no longer be sure.
-#[must_use = "a guard that is dropped at once releases at once"]
+/// Unless [disabled](crate::Lock::without_watchdog), a watchdog extends the lock every third of its
+/// TTL. [`lost`](Self::lost) resolves when ownership is no longer certain.
+#[must_use = "dropping the guard releases the lock immediately"]
 pub struct Guard {
     state: Arc<LockState>,
     /// Set by the first release that was confirmed.
-    spent: OnceLock<Released>,
-    /// One release at a time: of two, the second would find what the first has deleted.
+    released: OnceLock<Released>,
+    /// Serializes releases; a concurrent second one would find the key missing and report a loss.
     releasing: tokio::sync::Mutex<()>,
-    /// Given up without a release, by `into_parts`.
-    given_up: bool,
-    /// The part in an owner's lock (R19); none of a guard that holds its lock alone, as most do.
+    /// Skips the release on drop, as after `into_parts`.
+    detached: bool,
+    /// Set if the lock is reentrant (R19). Boxed because most locks are not.
     nested: Option<Box<Nested>>,
     engine: Arc<EngineHandle>,
 }
 
-/// A guard's part in a lock that an owner holds.
+/// A guard's share of a reentrant lock.
 struct Nested {
-    /// What the guard is about, where that is not all of the lock.
+    /// The resources that this guard asked for, if they differ from the outer lock's.
     names: Option<Keys>,
     share: Share,
 }
@@ -71,9 +72,9 @@ impl Guard {
     pub(crate) fn new(engine: Arc<EngineHandle>, state: Arc<LockState>) -> Self {
         Self {
             state,
-            spent: OnceLock::new(),
+            released: OnceLock::new(),
             releasing: tokio::sync::Mutex::new(()),
-            given_up: false,
+            detached: false,
             nested: None,
             engine,
         }
@@ -86,14 +87,14 @@ impl Guard {
         state: Arc<LockState>,
     ) -> Result<Self, Error> {
         let mut guard = Self::new(engine, state);
-        guard.given_up = true;
+        guard.detached = true;
         guard.extend_by(guard.state.lease()).await?;
-        guard.given_up = false;
+        guard.detached = false;
         guard.state.activate();
         Ok(guard)
     }
 
-    /// One more guard of a lock that an owner holds.
+    /// Creates another guard for a lock that an owner already holds.
     pub(super) fn nested(
         engine: &Arc<EngineHandle>,
         state: Arc<LockState>,
@@ -106,7 +107,7 @@ impl Guard {
         guard
     }
 
-    /// Makes it a guard that an owner counts.
+    /// Makes this the first guard of a reentrant lock.
     pub(super) fn shared(mut self, share: Share) -> Self {
         self.nested = Some(Box::new(Nested { names: None, share }));
         self
@@ -116,36 +117,36 @@ impl Guard {
         &self.state
     }
 
-    /// The resource that is locked, without the handle's prefix; of several the first.
+    /// The locked resource, without the handle's prefix; for a set, the first one.
     pub fn resource(&self) -> &[u8] {
         self.names().first()
     }
 
-    /// All resources that are locked as one, in the order in which they were named.
+    /// All locked resources, in the order given by the caller.
     ///
-    /// A guard nested in an [owner](crate::Owner)'s set tells of those that it asked for.
+    /// A guard nested in an [owner](crate::Owner)'s set returns only those that it asked for.
     pub fn resources(&self) -> impl ExactSizeIterator<Item = &[u8]> {
         self.names().iter().map(|name| &**name)
     }
 
-    /// The random value that proves ownership.
+    /// The owner token: the random value that proves ownership.
     pub fn token(&self) -> &str {
         self.state.claim.token.as_str()
     }
 
-    /// How long the holder may still rely on the lock, by the clock at this call (R15).
+    /// The remaining validity: how much longer the holder may rely on the lock.
     ///
-    /// Zero once the lock is lost or let go.
+    /// Zero once the lock is lost or released.
     pub fn remaining(&self) -> Duration {
-        if self.is_spent() {
+        if self.is_released() {
             return Duration::ZERO;
         }
         self.state.remaining()
     }
 
-    /// Whether the holder may still rely on the lock, by the clock at this call (R15).
+    /// Whether the lock is still valid. This reads the local clock and does no I/O.
     pub fn is_held(&self) -> bool {
-        !self.is_spent() && self.state.is_held()
+        !self.is_released() && self.state.is_held()
     }
 
     /// How many masters are known to have granted, late grants included.
@@ -153,9 +154,9 @@ impl Guard {
         self.state.grants()
     }
 
-    /// A view for the work that runs under the lock.
+    /// Returns a read-only view to pass to the work that runs under the lock.
     ///
-    /// Of several guards of an [owner](crate::Owner) it tells of the lock that they share.
+    /// For an [owner](crate::Owner)'s guards, the view reflects the lock that they share.
     pub fn held(&self) -> Held {
         Held {
             state: Arc::clone(&self.state),
@@ -163,7 +164,7 @@ impl Guard {
         }
     }
 
-    /// Why the lock is lost, if it is.
+    /// Returns the reason if the lock is lost.
     pub fn loss(&self) -> Option<Loss> {
         self.state.loss()
     }
@@ -173,35 +174,35 @@ impl Guard {
         self.loss().map(|_| self.state.lost_error())
     }
 
-    /// Waits until the lock is lost, and says why; see [`Held::lost`].
+    /// Waits until the lock is lost and returns the reason; see [`Held::lost`].
     ///
     /// # Cancel safety
-    /// Cancel safe: nothing is lost by dropping the future and asking again.
+    /// Cancel safe: a later call still reports the loss.
     pub async fn lost(&self) -> Loss {
         self.state.lost().await
     }
 
-    /// Sees to it that the lock lasts at least `span` from now; says how long it does.
+    /// Extends the lock to at least `span` from now and returns the remaining validity.
     ///
-    /// It never brings an expiry nearer, and undoes nothing when it fails: the validity stays
-    /// what it was, and it can be tried again. `span` is at most the handle's longest TTL, and
-    /// at that limit drift and the time of the round come off it.
+    /// An extension never shortens the lock. If it times out, the validity is unchanged and the
+    /// call can be retried. `span` must not exceed the handle's maximum TTL; near that limit the
+    /// validity falls short of it by the drift allowance and the round trip.
     ///
     /// # Errors
-    /// - [`ErrorKind::BadInput`]: a span of zero, or longer than the longest TTL; or the longest
-    ///   time to hold has passed, after which nothing is extended.
-    /// - [`ErrorKind::Lost`]: the lock is no longer ours, or was let go; this is final.
+    /// - [`ErrorKind::BadInput`]: `span` is zero or above the maximum TTL, or
+    ///   [`max_hold`](crate::Lock::max_hold) has passed.
+    /// - [`ErrorKind::Lost`]: the lock was lost or released; this is final.
     /// - [`ErrorKind::Unreachable`]: no quorum answered in time; the lock may still be held.
     ///
     /// # Cancel safety
-    /// Dropping the future leaves the lock as it is, or longer.
+    /// If the future is dropped, the lock may still be extended.
     pub async fn extend(&self, span: Duration) -> Result<Duration, Error> {
         let core = &self.state.core;
         if self.is_held() && !self.state.may_extend() {
             return Err(Error::bad_input(BadInput::PastLongestHold));
         }
         core.lease(span)?;
-        // What drift and the round itself may take comes on top, as far as it is allowed.
+        // Add the drift allowance and the timeout, up to the maximum TTL.
         let terms = &core.settings.terms;
         let ttl = terms.ttl_to_leave(
             span,
@@ -211,7 +212,7 @@ impl Guard {
         self.extend_by(core.lease(ttl)?).await
     }
 
-    /// Extends by a lease that was checked.
+    /// Extends the lock by a validated lease.
     pub(crate) async fn extend_by(&self, lease: Lease) -> Result<Duration, Error> {
         if !self.is_held() {
             return Err(self.state.lost_error());
@@ -232,23 +233,24 @@ impl Guard {
         }
     }
 
-    /// Lets the lock go, and says whether it was still ours.
+    /// Releases the lock and reports whether it was still held.
     ///
-    /// Answers as soon as a quorum has deleted the key, or so many masters did not have it that
-    /// a quorum is out of reach (R22); the other masters are deleted from in the background.
-    /// Once it has answered `Ok`, the guard is spent and further calls repeat the answer.
+    /// Returns as soon as a quorum has deleted the key, or too many masters lack it to form a
+    /// quorum. The remaining deletes finish in the background. After an `Ok`, further calls return
+    /// the same result.
     ///
-    /// A guard of an [owner](crate::Owner) that is not the last one sends nothing: it was ours as
-    /// long as the lock is not lost.
+    /// If an [owner](crate::Owner) has other guards for the lock, nothing is sent, and the result
+    /// is `WasOurs` unless the lock is lost.
     ///
     /// # Errors
-    /// - [`ErrorKind::Unreachable`]: neither could be shown within the per-master timeout. The
-    ///   lock is not held any more and its keys are still being deleted; calling again asks again.
-    /// - [`ErrorKind::Lost`]: in a fork of the process that acquired the lock.
+    /// - [`ErrorKind::Unreachable`]: too few masters replied within the attempt timeout. The lock
+    ///   is no longer held and its keys are still being deleted; the call can be retried.
+    /// - [`ErrorKind::Lost`]: called in a fork of the process that acquired the lock.
     ///
     /// # Cancel safety
-    /// The deletes are sent whatever becomes of the future; it can be called again.
-    #[must_use = "a release can find that the lock was no longer ours"]
+    /// Once the future has been polled, the deletes are sent even if it is dropped. The call can be
+    /// repeated.
+    #[must_use = "the release may report that the lock was already lost"]
     pub fn release(&self) -> impl Future<Output = Result<Released, Error>> + Send + '_ {
         self.release_inner()
     }
@@ -258,17 +260,17 @@ impl Guard {
             return Err(self.state.lost_error());
         }
         let _one_at_a_time = self.releasing.lock().await;
-        if let Some(released) = self.spent.get().copied() {
+        if let Some(released) = self.released.get().copied() {
             return Ok(released);
         }
         let counted = match self.leave() {
             Left::Last => None,
-            // They may have let it go by now: what counts is whether it was lost before.
+            // The other guards may have released it by now; only an earlier loss matters.
             Left::Others if self.state.loss().is_none() => Some(Released::WasOurs),
-            Left::Others | Left::GivenUp => Some(Released::NoLongerOurs),
+            Left::Others | Left::HandedOver => Some(Released::NoLongerOurs),
         };
         if let Some(released) = counted {
-            return Ok(*self.spent.get_or_init(|| released));
+            return Ok(*self.released.get_or_init(|| released));
         }
         let (outcome, answers) = self.state.release().await?;
         self.state.trace.released(Some(outcome));
@@ -277,21 +279,22 @@ impl Guard {
             &self.state.resources,
             self.state.core.label(answers),
         )?;
-        Ok(*self.spent.get_or_init(|| released))
+        Ok(*self.released.get_or_init(|| released))
     }
 
-    /// Gives the guard up without releasing: the lock can be adopted elsewhere while it lasts.
+    /// Consumes the guard without releasing, so that the lock can be adopted elsewhere before it
+    /// expires.
     ///
-    /// Nothing extends it from here on; [`Redlock::adopt`](crate::Redlock::adopt) takes it up.
-    /// Of an [owner](crate::Owner)'s lock all of it is given up, for all its guards: to them it is
-    /// [lost](Loss::LetGo), and they release nothing.
+    /// The lock is not extended until [`Redlock::adopt`](crate::Redlock::adopt) takes it over. For
+    /// an [owner](crate::Owner), this hands over the whole lock: its other guards report it as
+    /// [lost](Loss::LetGo) and release nothing.
     pub fn into_parts(mut self) -> Parts {
         let parts = Parts::of(&self.state);
-        self.given_up = true;
-        // One that has let go already has nothing to give up: an owner's other guards hold on.
-        if !self.state.core.is_forked() && !self.is_spent() {
+        self.detached = true;
+        // An already released guard must not take the lock from the owner's other guards.
+        if !self.state.core.is_forked() && !self.is_released() {
             let nested = self.nested.as_ref();
-            if nested.is_some_and(|nested| nested.share.give_up() == Left::Others) {
+            if nested.is_some_and(|nested| nested.share.hand_over() == Left::Others) {
                 self.state.lose(Loss::LetGo);
             }
         }
@@ -306,11 +309,11 @@ impl Guard {
         self.nested.as_ref()?.names.as_ref()
     }
 
-    fn is_spent(&self) -> bool {
-        self.spent.get().is_some()
+    fn is_released(&self) -> bool {
+        self.released.get().is_some()
     }
 
-    /// Leaves an owner's other guards (R19); one that shares with none is always the last.
+    /// Decrements the owner's guard count (R19). A guard without an owner is always the last.
     pub(super) fn leave(&self) -> Left {
         let nested = self.nested.as_ref();
         nested.map_or(Left::Last, |nested| nested.share.leave())
@@ -319,10 +322,10 @@ impl Guard {
 
 impl Drop for Guard {
     fn drop(&mut self) {
-        if self.is_spent() || self.engine.core().is_forked() {
+        if self.is_released() || self.engine.core().is_forked() {
             return;
         }
-        if self.given_up {
+        if self.detached {
             self.state.detach();
         } else if self.leave() == Left::Last {
             drop(self.state.release());

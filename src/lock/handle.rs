@@ -1,22 +1,21 @@
-//! The handle: where locks are asked for, adopted, released by token and, in the end, drained.
+//! The handle: requesting, adopting and releasing locks, and shutting down.
 
 use super::builder::{Builder, duplicate};
 use super::guard::{Guard, Released};
 use super::parts::Parts;
 use super::request::Lock;
+use crate::PendingCleanup;
 use crate::answer::{Answer, MasterAnswer};
-use crate::engine::{
-    AcquireRequest, Attempts, Claim, Core, EngineHandle, LockState, Remaining, WakeUps,
-};
+use crate::engine::{AcquireRequest, Attempts, Claim, Core, EngineHandle, LockState, WakeUps};
 use crate::error::{Error, ErrorKind};
 use crate::master::{FaultKind, Key, Keys, MasterAddress, exclusive};
-use crate::quorum::{Approach, BadInput, Moment, Token, bounded_name, bounded_set};
+use crate::quorum::{BadInput, Fanout, Moment, Token, bounded_name, bounded_set};
 use crate::sys::{clock, lock};
 use crate::telemetry::Stats;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The TTL by which operations on a bare token choose their timeout.
+/// The TTL from which operations without a lease derive their timeout.
 pub(super) const NOMINAL_TTL: Duration = Duration::from_secs(10);
 
 /// A handle on N independent masters; cheap to clone.
@@ -25,8 +24,8 @@ pub(super) const NOMINAL_TTL: Duration = Duration::from_secs(10);
 /// a pub/sub connection per master while a task waits. A handle works from any tokio runtime that
 /// has timers enabled, and outlives the runtime that built it.
 ///
-/// The drop of the last handle or guard waits up to 50 ms for deletes that are still unanswered.
-/// [`close`](Self::close) waits as long as asked, and says what is left.
+/// Dropping the last handle or guard blocks for up to 50 ms while deletes are in flight.
+/// [`close`](Self::close) takes a timeout instead, and reports what is still pending.
 #[derive(Clone, Debug)]
 pub struct Redlock {
     engine: Arc<EngineHandle>,
@@ -39,13 +38,13 @@ impl Redlock {
 
     /// Connects to masters by URL, with default settings.
     ///
-    /// Returns once a quorum is connected and known, or after one second with what there is: a
-    /// master that cannot be reached is tried again in the background (R3).
+    /// Returns once a quorum is connected and identified, or after one second. Unreachable masters
+    /// are retried in the background.
     ///
     /// # Errors
-    /// - [`ErrorKind::BadConfiguration`]: no master, an address that cannot be read, or two
-    ///   entries that reach one server.
-    /// - [`ErrorKind::System`]: the system gives no thread.
+    /// - [`ErrorKind::BadConfiguration`]: no master, an invalid address, or two addresses of the
+    ///   same server.
+    /// - [`ErrorKind::System`]: the background thread could not be started.
     ///
     /// # Cancel safety
     /// Dropping the future drops the handle.
@@ -57,12 +56,13 @@ impl Redlock {
         Self::builder().masters(masters).connect().await
     }
 
-    /// Settings beyond a list of URLs.
+    /// Returns a builder, for settings other than the defaults.
     pub fn builder() -> Builder {
         Builder::new()
     }
 
-    /// Asks for the lock on a resource: any bytes but none, and not beginning with `quorumlock:`.
+    /// Creates a request to lock a resource, whose name must not be empty or start with
+    /// `quorumlock:`.
     ///
     /// Nothing is sent until the request is [run](Lock::run) or [acquired](Lock::acquire).
     pub fn lock(&self, resource: impl AsRef<[u8]>) -> Lock {
@@ -70,12 +70,12 @@ impl Redlock {
         Lock::new(Arc::clone(&self.engine), resource)
     }
 
-    /// Asks for one lock on several resources: all of them or none (R20).
+    /// Creates a request to lock a set of resources atomically: all of them or none.
     ///
-    /// Each master is asked once for all. In which order they are named does not matter; a set of
-    /// one is that resource's ordinary lock. Whoever wants one of them alone is excluded, too.
+    /// Each master gets one command for the whole set, and the order of the names does not matter.
+    /// The set conflicts with any lock on one of its members. A set of one is an ordinary lock.
     ///
-    /// No resources at all, or one twice, are bad input, which acquiring tells.
+    /// An empty set or a duplicate name fails with [`ErrorKind::BadInput`] when it is acquired.
     pub fn lock_all<I>(&self, resources: I) -> Lock
     where
         I: IntoIterator,
@@ -84,25 +84,25 @@ impl Redlock {
         Lock::new(Arc::clone(&self.engine), names(resources))
     }
 
-    /// Takes up a lock that was given up by [`Guard::into_parts`], here or elsewhere.
+    /// Takes over a lock from [`Guard::into_parts`], which may come from another process.
     ///
-    /// It is held only once a first extension has succeeded; from then on the watchdog extends.
+    /// Ownership is confirmed by extending the lock. After that, the watchdog extends it as usual.
     ///
     /// # Errors
-    /// - [`ErrorKind::Lost`]: the lock is not that token's any more.
-    /// - [`ErrorKind::BadInput`]: an unusable resource, token or TTL.
+    /// - [`ErrorKind::Lost`]: the token no longer owns the lock.
+    /// - [`ErrorKind::BadInput`]: an invalid resource name, token or TTL.
     /// - [`ErrorKind::Unreachable`]: no quorum answered in time.
     /// - [`ErrorKind::Closed`]: the handle was closed.
     ///
     /// # Cancel safety
-    /// A dropped future leaves the lock to its TTL, which may have been extended once.
+    /// If the future is dropped, the lock is left to expire, possibly after one extension.
     pub async fn adopt(&self, parts: Parts) -> Result<Guard, Error> {
         self.core().check_open()?;
         let core = self.core();
         let resources = names(parts.resources());
         let keys = core.keys_of(&resources)?;
         let fences = parts.fences_checked()?;
-        let lease = core.lease(core.ttl(parts.ttl_asked()))?;
+        let lease = core.lease(core.ttl(parts.requested_ttl()))?;
         let token = token_of(parts.token())?;
         core.call(async |engine| engine.reachable().await).await?;
         let claim = Claim::new(
@@ -121,7 +121,7 @@ impl Redlock {
             watchdog: true,
             max_hold: None,
             deadline: None,
-            approach: Approach::Together,
+            approach: Fanout::All,
         };
         // This validity is assumed only until the first extension confirms it.
         let now = clock::now();
@@ -130,14 +130,15 @@ impl Redlock {
         Guard::adopt(Arc::clone(&self.engine), Arc::new(state)).await
     }
 
-    /// Deletes a lock by its token, wherever it was acquired; never anybody else's.
+    /// Releases a lock by its owner token, from any process. Keys with another token are left
+    /// alone.
     ///
     /// # Errors
-    /// - [`ErrorKind::BadInput`]: an unusable resource or token.
+    /// - [`ErrorKind::BadInput`]: an invalid resource name or token.
     /// - [`ErrorKind::Unreachable`]: no quorum answered in time; it can be called again.
     ///
     /// # Cancel safety
-    /// The deletes are sent whatever becomes of the future.
+    /// Once the future has been polled, the deletes are sent even if it is dropped.
     pub async fn release(
         &self,
         resource: impl AsRef<[u8]>,
@@ -149,7 +150,7 @@ impl Redlock {
     /// As [`release`](Self::release), for several resources that were locked as one.
     ///
     /// # Errors
-    /// As [`release`](Self::release); no resources, or one twice, are bad input.
+    /// As [`release`](Self::release). An empty set or a duplicate name is invalid.
     ///
     /// # Cancel safety
     /// As [`release`](Self::release).
@@ -179,18 +180,19 @@ impl Redlock {
         Released::of(outcome, &resources, core.label(answers))
     }
 
-    /// Deletes the key of a resource whoever holds it, and says what each master answered.
+    /// Deletes a resource's key regardless of its holder, and returns each master's answer.
     ///
-    /// This breaks mutual exclusion: the holder goes on until it learns of its loss. It is for a
-    /// person who knows that the holder is gone. `Granted` means deleted, `Denied` no such key.
+    /// This breaks mutual exclusion: a live holder continues until it detects the loss. It is meant
+    /// for an operator who knows that the holder is gone. `Granted` means deleted, `Denied` no such
+    /// key.
     ///
     /// # Errors
-    /// - [`ErrorKind::BadInput`]: an unusable resource.
+    /// - [`ErrorKind::BadInput`]: an invalid resource name.
     /// - [`ErrorKind::NotALock`]: a master has another type of value there; nothing was deleted.
     /// - [`ErrorKind::Unreachable`]: no quorum answered.
     ///
     /// # Cancel safety
-    /// A dropped future may have deleted on some masters.
+    /// If the future is dropped, the key may still be deleted.
     pub async fn force_release(
         &self,
         resource: impl AsRef<[u8]>,
@@ -230,18 +232,18 @@ impl Redlock {
         self.core().telemetry.stats()
     }
 
-    /// Refuses new acquisitions, and waits until nothing is unanswered: releases, rollbacks, raises
-    /// of the counters of fenced locks, and what acquired locks that were given up as parts.
+    /// Rejects new acquisitions and waits for in-flight commands: releases, rollbacks, fencing
+    /// counter updates, and the SETs of locks handed over by [`Guard::into_parts`].
     ///
-    /// For the end of a process: what is left after `at_most` may live until its TTL ends. Guards
-    /// that are still held stay held, and release when they are dropped.
+    /// Call it before the process exits. Keys not deleted within `at_most` may remain until they
+    /// expire. Existing guards stay valid and still release on drop.
     ///
     /// # Cancel safety
-    /// The handle stays closed; the draining goes on in the background.
-    pub async fn close(&self, at_most: Duration) -> Remaining {
+    /// If the future is dropped, the handle stays closed and cleanup continues in the background.
+    pub async fn close(&self, at_most: Duration) -> PendingCleanup {
         let core = self.core();
         if core.is_forked() {
-            return Remaining::default();
+            return PendingCleanup::default();
         }
         core.close();
         let end = clock::now().plus(at_most);

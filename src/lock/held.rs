@@ -11,48 +11,47 @@ use std::time::Duration;
 
 /// A view of a held lock, for the work that runs under it.
 ///
-/// Cheap to clone, `Send`, `Sync` and `'static`: hand it to whoever must know whether the lock
-/// is still held. It neither extends nor releases; that is the guard's. After the guard has let
-/// go it says that the lock is not held.
+/// It is cheap to clone, `Send`, `Sync` and `'static`. Unlike the guard, it cannot extend or
+/// release the lock. After the release it reports that the lock is not held.
 #[derive(Clone)]
 pub struct Held {
     pub(super) state: Arc<LockState>,
-    /// What a nested guard is about, where that is not all of the lock.
+    /// The resources that a nested guard asked for, if they differ from the outer lock's.
     pub(super) names: Option<Keys>,
 }
 
 impl Held {
-    /// The resource that is locked, without the handle's prefix; of several the first.
+    /// The locked resource, without the handle's prefix; for a set, the first one.
     pub fn resource(&self) -> &[u8] {
         self.names().first()
     }
 
-    /// All resources that are locked as one, in the order in which they were named.
+    /// All locked resources, in the order given by the caller.
     pub fn resources(&self) -> impl ExactSizeIterator<Item = &[u8]> {
         self.names().iter().map(|name| &**name)
     }
 
-    /// The random value that proves ownership.
+    /// The owner token: the random value that proves ownership.
     pub fn token(&self) -> &str {
         self.state.claim.token.as_str()
     }
 
-    /// How long the holder may still rely on the lock, by the clock at this call (R15).
+    /// The remaining validity: how much longer the holder may rely on the lock.
     ///
-    /// Zero once the lock is lost or let go.
+    /// Zero once the lock is lost or released.
     pub fn remaining(&self) -> Duration {
         self.state.remaining()
     }
 
-    /// Whether the holder may still rely on the lock, by the clock at this call (R15).
+    /// Whether the lock is still valid. This reads the local clock and does no I/O.
     ///
-    /// A check before an effect narrows the window in which a paused holder does harm; it does
-    /// not close it. What must never happen twice needs a check at the resource itself.
+    /// The process can still be paused between this check and a write. Only a
+    /// [fencing token](crate::Lock::fenced) checked by the resource rules out a stale write.
     pub fn is_held(&self) -> bool {
         self.state.is_held()
     }
 
-    /// Why the lock is lost, if it is.
+    /// Returns the reason if the lock is lost.
     pub fn loss(&self) -> Option<Loss> {
         self.state.loss()
     }
@@ -68,30 +67,30 @@ impl Held {
         self.state.last_answers()
     }
 
-    /// Waits until the lock is lost, and says why.
+    /// Waits until the lock is lost and returns the reason.
     ///
-    /// Aimed a few milliseconds before the validity ends, whatever the network does; after the
-    /// process or host was paused, at most 250 ms after it goes on (R15). A lock that is let go
-    /// is not lost: the future then never ends.
+    /// If extensions fail, this is scheduled to resolve a few milliseconds before the validity
+    /// ends, regardless of the network. After a pause of the process or host, it resolves within
+    /// 250 ms of resuming. It never resolves for a lock that was released.
     ///
     /// # Cancel safety
-    /// Cancel safe: nothing is lost by dropping the future and asking again.
+    /// Cancel safe: a later call still reports the loss.
     pub async fn lost(&self) -> Loss {
         self.state.lost().await
     }
 
-    /// Waits until the validity has moved, the lock is lost, or it is let go.
+    /// Waits until the lock is extended, lost or released.
     ///
-    /// For whoever hands deadlines on: ask [`remaining`](Self::remaining) after each return.
+    /// To propagate the deadline, read [`remaining`](Self::remaining) each time this returns.
     ///
     /// # Cancel safety
-    /// Cancel safe; a move between two calls is missed, but `remaining` tells it.
+    /// Cancel safe. An extension between two calls is not signalled, but shows in `remaining`.
     pub async fn changed(&self) {
         let seen = self.state.valid_until();
         self.state.moved(seen).await;
     }
 
-    /// Waits until the lock is lost, and says why; `None` once it is let go.
+    /// Waits until the lock is lost (`Some`) or released (`None`).
     pub(crate) async fn over(&self) -> Option<Loss> {
         loop {
             let seen = self.state.valid_until();

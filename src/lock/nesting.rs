@@ -1,14 +1,12 @@
-//! What an owner holds, and the guards that share each of its locks (R19).
+//! Counts the guards of each lock that a reentrant owner holds (R19).
 //!
-//! It counts, and compares a request with what is held. It sends nothing, waits for nothing, and
-//! lets nothing go by itself: the last guard of a lock is told so, and does.
+//! This module does no I/O. It tells the last guard of a lock to release it.
 //!
 //! Invariants:
-//! 1. A key is in at most one lock of an owner, which is known here exactly as long as it has
-//!    guards and was not given up.
-//! 2. A guard leaves once. Of all guards of a lock one is told that it was the last; none is, if
-//!    the lock was given up.
-//! 3. Nothing nests in a lock that is lost.
+//! 1. A key belongs to at most one of an owner's locks. A lock is registered exactly while it has
+//!    guards and has not been handed over.
+//! 2. A guard leaves once. Exactly one guard gets [`Left::Last`], unless the lock was handed over.
+//! 3. No request nests in a lost lock.
 
 use crate::engine::LockState;
 use crate::error::{Error, ErrorKind};
@@ -25,7 +23,7 @@ use tokio::sync::futures::Notified;
 #[derive(Default)]
 pub(crate) struct Nesting {
     state: Mutex<State>,
-    /// Told when the owner got a lock, and when it was closed.
+    /// Notified when the owner acquires a lock or is closed.
     changed: Notify,
 }
 
@@ -43,17 +41,17 @@ struct Outer {
     guards: usize,
 }
 
-/// What a request asks of the lock that it would nest in.
-pub(crate) struct Asked {
+/// What a nested request requires of the outer lock.
+pub(crate) struct Requirements {
     pub(crate) resources: Keys,
     pub(crate) keys: Keys,
     /// None if any TTL will do.
     pub(crate) ttl: Option<Duration>,
-    pub(crate) least: Duration,
+    pub(crate) min_validity: Duration,
     pub(crate) fenced: bool,
 }
 
-/// One guard's part in a lock of an owner.
+/// One guard's reference to an owner's lock.
 pub(crate) struct Share {
     nesting: Arc<Nesting>,
     outer: u64,
@@ -61,39 +59,42 @@ pub(crate) struct Share {
     left: OnceLock<Left>,
 }
 
-/// Whom a guard that leaves leaves behind.
+/// The state of a lock after one guard has left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Left {
-    /// Nobody: it lets the lock go.
+    /// This was the last guard, and must release the lock.
     Last,
-    /// Other guards, which hold on.
+    /// Other guards still hold the lock.
     Others,
-    /// The lock was given up for all of them.
-    GivenUp,
+    /// The lock was handed over by `into_parts`.
+    HandedOver,
 }
 
 impl Nesting {
     /// Nests in a lock that the owner holds; `None` if it holds none of these resources.
     ///
     /// # Errors
-    /// The owner was closed, has lost them, or holds them on other terms.
-    pub(crate) fn enter(self: &Arc<Self>, asked: &Asked) -> Result<Option<Part>, Error> {
+    /// The owner is closed, or the outer lock is lost or does not satisfy the request.
+    pub(crate) fn enter(
+        self: &Arc<Self>,
+        requirements: &Requirements,
+    ) -> Result<Option<Part>, Error> {
         let mut state = self.lock();
         if state.closed {
             return Err(Error::closed("the owner was closed"));
         }
         let State { outers, by_key, .. } = &mut *state;
         let known = |key| Some((key, *by_key.get(key)?));
-        let Some((key, number)) = asked.keys.iter().find_map(known) else {
+        let Some((key, number)) = requirements.keys.iter().find_map(known) else {
             return Ok(None);
         };
         let Some(outer) = outers.get_mut(&number) else {
             unreachable!("a key is known only with its lock");
         };
         if let Some(loss) = outer.lock.loss() {
-            return Err(Error::lost_by_owner(loss, &asked.resources));
+            return Err(Error::lost_by_owner(loss, &requirements.resources));
         }
-        if asked
+        if requirements
             .keys
             .iter()
             .any(|key| by_key.get(key) != Some(&number))
@@ -101,15 +102,15 @@ impl Nesting {
             let key = key.to_vec();
             return Err(Error::bad_input(BadInput::NestedInPart { key }));
         }
-        asked.check(&outer.lock)?;
+        requirements.check(&outer.lock)?;
         outer.guards = outer.guards.saturating_add(1);
         Ok(Some((Arc::clone(&outer.lock), self.share(number))))
     }
 
-    /// Takes up a lock that was acquired for the owner.
+    /// Registers a newly acquired lock.
     ///
-    /// `None` if the owner was closed, or another task has got one of the resources for it.
-    pub(crate) fn enroll(self: &Arc<Self>, lock: &Arc<LockState>) -> Option<Share> {
+    /// `None` if the owner is closed, or another of its tasks registered one of the keys first.
+    pub(crate) fn register(self: &Arc<Self>, lock: &Arc<LockState>) -> Option<Share> {
         let mut state = self.lock();
         if state.closed
             || lock
@@ -132,13 +133,13 @@ impl Nesting {
         Some(self.share(number))
     }
 
-    /// Refuses all requests from here on, also those that wait.
+    /// Rejects all further requests, including those that are waiting.
     pub(crate) fn close(&self) {
         self.lock().closed = true;
         self.changed.notify_waiters();
     }
 
-    /// Resolves once the owner has got a lock or was closed.
+    /// Resolves when the owner acquires a lock or is closed.
     pub(crate) fn changed(&self) -> Notified<'_> {
         self.changed.notified()
     }
@@ -154,7 +155,7 @@ impl Nesting {
     fn leave(&self, number: u64) -> Left {
         let mut state = self.lock();
         let Some(outer) = state.outers.get_mut(&number) else {
-            return Left::GivenUp;
+            return Left::HandedOver;
         };
         outer.guards = outer.guards.saturating_sub(1);
         if outer.guards > 0 {
@@ -169,7 +170,7 @@ impl Nesting {
     }
 }
 
-/// The lock that a request nests in, and its part in it.
+/// An outer lock and a nested guard's share of it.
 pub(crate) type Part = (Arc<LockState>, Share);
 
 impl State {
@@ -182,28 +183,28 @@ impl State {
     }
 }
 
-impl Asked {
-    /// Whether the lock that is held is what was asked for.
+impl Requirements {
+    /// Checks that the outer lock satisfies this request.
     fn check(&self, outer: &LockState) -> Result<(), Error> {
         if self.fenced && outer.fences.is_empty() {
             return Err(Error::bad_input(BadInput::NestedFence));
         }
-        let of_outer = outer.lease().ttl();
+        let outer_ttl = outer.lease().ttl();
         let most = outer.lease().most_validity();
-        if self.least >= most {
-            let least = self.least;
+        if self.min_validity >= most {
+            let least = self.min_validity;
             return Err(Error::bad_input(BadInput::ValidityOutOfReach {
                 least,
                 most,
             }));
         }
         match self.ttl {
-            Some(ttl) if ttl > of_outer => Err(Error::bad_input(BadInput::NestedTtl {
+            Some(ttl) if ttl > outer_ttl => Err(Error::bad_input(BadInput::NestedTtl {
                 ttl,
-                outer: of_outer,
+                outer: outer_ttl,
             })),
-            Some(_) | None if outer.has_more_than(self.least) => Ok(()),
-            // The next extension may give it; until then there is too little.
+            Some(_) | None if outer.has_more_than(self.min_validity) => Ok(()),
+            // Too little validity is left until the next extension.
             Some(_) | None => Err(Error::of_masters(
                 ErrorKind::TooSlow,
                 &self.resources,
@@ -214,17 +215,17 @@ impl Asked {
 }
 
 impl Share {
-    /// Leaves, and says whom it leaves behind; the same however often it is asked.
+    /// Decrements the guard count. Repeated calls return the first result.
     pub(crate) fn leave(&self) -> Left {
         *self.left.get_or_init(|| self.nesting.leave(self.outer))
     }
 
-    /// The lock was given up for all its guards: none of them lets it go. Says whom that concerns.
-    pub(crate) fn give_up(&self) -> Left {
+    /// Unregisters the lock so that no guard releases it, and reports whether it had other guards.
+    pub(crate) fn hand_over(&self) -> Left {
         match self.nesting.lock().forget(self.outer) {
             Some(outer) if outer.guards > 1 => Left::Others,
             Some(_) => Left::Last,
-            None => Left::GivenUp,
+            None => Left::HandedOver,
         }
     }
 }
@@ -252,7 +253,7 @@ mod tests {
         let owner = redlock.owner();
         let acquire = || async { owner.lock("a").acquire().await.unwrap() };
         let (one, two, three) = (acquire().await, acquire().await, acquire().await);
-        // Each has left by now, and has not looked at the lock yet.
+        // Both guards leave before either checks the lock's state.
         assert_eq!(one.leave(), Left::Others);
         assert_eq!(two.leave(), Left::Others);
         assert_eq!(three.leave(), Left::Last);

@@ -1,35 +1,32 @@
-//! Reentrancy, asked for by name: an owner whose acquisitions nest and count (R19).
+//! Opt-in reentrancy through an explicit owner (R19).
 //!
-//! It decides nothing about a lock: what is not held yet is acquired as by anybody, and what is
-//! held is only counted (`nesting.rs`).
+//! The first acquisition is an ordinary one. Nested ones are only counted, in `nesting.rs`.
 
 use super::guard::Guard;
 use super::handle::{Redlock, names};
-use super::nesting::{Asked, Nesting};
+use super::nesting::{Nesting, Requirements};
 use super::request::Lock;
 use crate::engine::EngineHandle;
 use crate::error::Error;
 use crate::master::{Key, Keys};
-use crate::quorum::{Patience, bounded_name};
+use crate::quorum::{WaitPolicy, bounded_name};
 use std::pin::pin;
 use std::sync::Arc;
 
-/// Whoever may acquire again what it holds already; made by [`Redlock::owner`].
+/// An identity for reentrant locking; created by [`Redlock::owner`].
 ///
-/// What one owner acquires nests: while it holds a resource, a further acquisition of it is
-/// granted at once, asks no master and waits in no queue. All guards share one lock, with one
-/// token, one validity and one loss, and the last of them that is let go releases it, in whatever
-/// order. Two owners exclude each other, and an owner excludes whoever asks without one.
+/// While an owner holds a resource, acquiring it again succeeds at once, without I/O or queueing.
+/// All its guards share one lock, token and validity. They can be released in any order, and the
+/// last one releases the lock. An owner excludes other owners, and requests without an owner.
 ///
-/// Clones are the same owner: hand them to the tasks that work together. An owner is no protection
-/// of these tasks from one another.
+/// Clones are the same owner. Tasks that share an owner do not exclude each other.
 ///
-/// - Once the lock is lost, all its guards say so, and the owner cannot acquire the resource again
-///   until all of them are dropped or released: work under a lost lock must have ended first.
-/// - A nested request gets the lock as it is: its watchdog, longest time to hold, fence and TTL are
-///   those of the outermost. A fence or a longer TTL that it has not is bad input.
-/// - Of a set that is held as one lock, a nested request may name some; its guard tells only of
-///   those. A set of which only some is held, or not by one lock, is bad input.
+/// - If the lock is lost, all its guards report it. The owner cannot acquire the resource again
+///   until they are all dropped or released, so that work under the lost lock ends first.
+/// - A nested request inherits the outer lock's watchdog, `max_hold`, fencing token and TTL. Asking
+///   for a longer TTL, or for fencing inside an unfenced lock, is a `BadInput` error.
+/// - A nested request may name a subset of a held set; its guard reports only that subset. A set
+///   that is partly held, or spans several held locks, is a `BadInput` error.
 ///
 /// # Examples
 /// ```no_run
@@ -49,12 +46,12 @@ pub struct Owner {
 }
 
 impl Owner {
-    /// Asks for the lock on a resource, as [`Redlock::lock`], or for one more guard of it.
+    /// As [`Redlock::lock`], but reentrant.
     pub fn lock(&self, resource: impl AsRef<[u8]>) -> Lock {
         self.request(Keys::One(Key::from(bounded_name(resource.as_ref()))))
     }
 
-    /// Asks for several resources as one lock, as [`Redlock::lock_all`], or for one more guard.
+    /// As [`Redlock::lock_all`], but reentrant.
     pub fn lock_all<I>(&self, resources: I) -> Lock
     where
         I: IntoIterator,
@@ -63,20 +60,20 @@ impl Owner {
         self.request(names(resources))
     }
 
-    /// Refuses new acquisitions through this owner and its clones, also those that wait now.
+    /// Rejects further acquisitions through this owner and its clones, including waiting ones.
     ///
-    /// Guards that are still held stay held, and the last of a lock releases it.
+    /// Existing guards stay valid and release as usual.
     pub fn close(&self) {
         self.nesting.close();
     }
 
     fn request(&self, resources: Keys) -> Lock {
-        Lock::new(Arc::clone(&self.engine), resources).through(Arc::clone(&self.nesting))
+        Lock::new(Arc::clone(&self.engine), resources).with_owner(Arc::clone(&self.nesting))
     }
 }
 
 impl Redlock {
-    /// A new owner: acquisitions through it nest, those of anybody else wait for it (R19).
+    /// Creates an owner, whose acquisitions are reentrant.
     pub fn owner(&self) -> Owner {
         Owner {
             engine: Arc::clone(self.engine()),
@@ -86,47 +83,57 @@ impl Redlock {
 }
 
 impl Lock {
-    /// Acquires for an owner: nests in what it holds, or waits as anybody does.
+    /// Nests in a lock that the owner holds, or else acquires normally.
     ///
-    /// A wait ends too when another task gets the resource for the same owner.
-    pub(super) async fn acquire_through(
+    /// The wait also ends when another task acquires the resource for the same owner.
+    pub(super) async fn acquire_reentrant(
         self,
         nesting: &Arc<Nesting>,
-        patience: Patience,
+        wait_policy: WaitPolicy,
     ) -> Result<Guard, Error> {
-        let asked = self.asked()?;
-        let mut plain = pin!(self.clone().acquire_plain(patience));
+        let requirements = self.requirements()?;
+        let mut plain = pin!(self.clone().acquire_plain(wait_policy));
         loop {
             let mut changed = pin!(nesting.changed());
             changed.as_mut().enable();
-            if let Some(guard) = self.nested(nesting, &asked)? {
+            if let Some(guard) = self.nested(nesting, &requirements)? {
                 return Ok(guard);
             }
             tokio::select! {
-                // What is held by now is looked at before an answer that may be about it.
+                // Check the owner's locks first: a refusal may have been caused by one of them.
                 biased;
                 () = changed => {}
-                outcome = &mut plain => return self.take_up(nesting, &asked, outcome?),
+                outcome = &mut plain => return self.register_or_nest(nesting, &requirements, outcome?),
             }
         }
     }
 
-    /// Makes what was acquired the owner's.
-    fn take_up(&self, nesting: &Arc<Nesting>, asked: &Asked, guard: Guard) -> Result<Guard, Error> {
+    /// Registers a new lock with the owner, or nests in one that was registered meanwhile.
+    fn register_or_nest(
+        &self,
+        nesting: &Arc<Nesting>,
+        requirements: &Requirements,
+        guard: Guard,
+    ) -> Result<Guard, Error> {
         loop {
-            if let Some(share) = nesting.enroll(guard.state()) {
+            if let Some(share) = nesting.register(guard.state()) {
                 return Ok(guard.shared(share));
             }
-            if let Some(nested) = self.nested(nesting, asked)? {
+            if let Some(nested) = self.nested(nesting, requirements)? {
                 return Ok(nested);
             }
         }
     }
 
-    /// One more guard of what the owner holds, if it does.
-    fn nested(&self, nesting: &Arc<Nesting>, asked: &Asked) -> Result<Option<Guard>, Error> {
-        let part = nesting.enter(asked)?;
-        let guard = |(state, share)| Guard::nested(self.engine(), state, &asked.resources, share);
+    /// Returns a nested guard if the owner holds the resources.
+    fn nested(
+        &self,
+        nesting: &Arc<Nesting>,
+        requirements: &Requirements,
+    ) -> Result<Option<Guard>, Error> {
+        let part = nesting.enter(requirements)?;
+        let guard =
+            |(state, share)| Guard::nested(self.engine(), state, &requirements.resources, share);
         Ok(part.map(guard))
     }
 }

@@ -6,26 +6,26 @@ use crate::quorum::{BadInput, Fence, bounded_name, bounded_set};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A lock given up without a release: what it takes to adopt it elsewhere.
+/// The data needed to [adopt](crate::Redlock::adopt) a held lock elsewhere.
 ///
-/// Plain data; with the feature `serde` it can be serialised. The token is as good as the lock:
-/// whoever has it can extend and release.
+/// Serializable with the feature `serde`. Anyone who has the token can extend and release the lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[must_use = "parts that are dropped leave the lock to its TTL"]
+#[must_use = "dropping the parts leaves the lock held until its TTL expires"]
 pub struct Parts {
     resources: Vec<Vec<u8>>,
     token: String,
     validity: Duration,
-    /// None if it was not asked for.
+    /// `None` selects the default.
     ttl: Option<Duration>,
     fences: Vec<u64>,
 }
 
 impl Parts {
-    /// The parts of a lock whose resource and token are known, to be adopted for 30 s.
+    /// Creates parts from a resource and its owner token.
     ///
-    /// Where the adopting handle's [longest TTL](crate::Builder::longest_ttl) is shorter, for that.
+    /// The TTL defaults to 30 s, capped by the adopting handle's
+    /// [maximum TTL](crate::Builder::max_ttl).
     pub fn new(resource: impl AsRef<[u8]>, token: impl Into<String>) -> Self {
         Self {
             resources: vec![bounded_name(resource.as_ref()).to_vec()],
@@ -36,7 +36,7 @@ impl Parts {
         }
     }
 
-    /// The same for several resources that were locked as one.
+    /// As [`new`](Self::new), for a set of resources.
     pub fn of_all<I>(resources: I, token: impl Into<String>) -> Self
     where
         I: IntoIterator,
@@ -64,43 +64,43 @@ impl Parts {
         self
     }
 
-    /// The resource that is locked, without the handle's prefix; of several the first.
+    /// The locked resource, without the handle's prefix; for a set, the first one.
     pub fn resource(&self) -> &[u8] {
         self.resources.first().map_or(&[], Vec::as_slice)
     }
 
-    /// All resources that are locked as one, in the order in which they were named.
+    /// All locked resources, in the order given by the caller.
     pub fn resources(&self) -> impl ExactSizeIterator<Item = &[u8]> {
         self.resources.iter().map(Vec::as_slice)
     }
 
-    /// The random value that proves ownership.
+    /// The owner token: the random value that proves ownership.
     pub fn token(&self) -> &str {
         &self.token
     }
 
-    /// How long the lock was still valid when it was given up; zero if that is not known.
+    /// The validity that remained when the guard was consumed; zero if unknown.
     pub fn validity(&self) -> Duration {
         self.validity
     }
 
-    /// Sets the fencing numbers that the lock was given with, one for each resource in order.
+    /// Sets the lock's fencing tokens, one per resource in order.
     pub fn fenced(mut self, fences: impl IntoIterator<Item = Fence>) -> Self {
         self.fences = fences.into_iter().map(Fence::number).collect();
         self
     }
 
-    /// The fencing number of a fenced lock; of several resources the first one's.
+    /// The fencing token of a fenced lock; for a set, that of the first resource.
     pub fn fence(&self) -> Option<Fence> {
         self.fences().next()
     }
 
-    /// The fencing numbers, in the order of the resources; none if it is not fenced.
+    /// The fencing tokens, in the order of the resources; none if it is not fenced.
     pub fn fences(&self) -> impl Iterator<Item = Fence> {
         self.fences.iter().filter_map(|number| Fence::new(*number))
     }
 
-    /// Either no numbers, or one that can be for each resource.
+    /// Checks that there is one valid fencing token per resource, or none at all.
     pub(crate) fn fences_checked(&self) -> Result<Box<[Fence]>, Error> {
         let fences: Box<[Fence]> = self.fences().collect();
         let whole = fences.len() == self.fences.len();
@@ -111,7 +111,7 @@ impl Parts {
         }
     }
 
-    pub(crate) fn ttl_asked(&self) -> Option<Duration> {
+    pub(crate) fn requested_ttl(&self) -> Option<Duration> {
         self.ttl
     }
 }

@@ -1,35 +1,35 @@
-//! A request for a lock, built by chaining, and the wait that ends in a guard.
+//! The builder for one lock request, and its acquire methods.
 
 use super::guard::Guard;
-use super::nesting::{Asked, Nesting};
+use super::nesting::{Nesting, Requirements};
 use super::wait::{Acquisition, OnRefusal};
 use crate::engine::{AcquireRequest, Core, EngineHandle};
 use crate::error::Error;
 #[cfg(doc)]
 use crate::error::ErrorKind;
 use crate::master::Keys;
-use crate::quorum::{Approach, BadInput, Lease, Patience};
+use crate::quorum::{BadInput, Fanout, Lease, WaitPolicy};
 use crate::telemetry::AcquireTrace;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A request for a lock; made by [`Redlock::lock`](crate::Redlock::lock).
+/// A request for a lock; created by [`Redlock::lock`](crate::Redlock::lock).
 ///
-/// Waits for ever unless told otherwise, as a mutex does.
+/// By default it waits indefinitely, like a mutex.
 #[derive(Clone, Debug)]
 #[must_use = "a request does nothing until it is run or acquired"]
 pub struct Lock {
     engine: Arc<EngineHandle>,
     resources: Keys,
-    /// None if it was not asked for.
+    /// `None` selects the default.
     ttl: Option<Duration>,
-    patience: Patience,
-    least: Duration,
+    wait_policy: WaitPolicy,
+    min_validity: Duration,
     watchdog: bool,
     max_hold: Option<Duration>,
     fenced: bool,
     on_refusal: Option<OnRefusal>,
-    /// The owner that asks, if one does (R19).
+    /// Set if the request is reentrant (R19).
     owner: Option<Arc<Nesting>>,
 }
 
@@ -39,8 +39,8 @@ impl Lock {
             engine,
             resources,
             ttl: None,
-            patience: Patience::Forever,
-            least: Duration::ZERO,
+            wait_policy: WaitPolicy::Forever,
+            min_validity: Duration::ZERO,
             watchdog: true,
             max_hold: None,
             fenced: false,
@@ -49,8 +49,8 @@ impl Lock {
         }
     }
 
-    /// Makes it the request of an owner.
-    pub(super) fn through(mut self, owner: Arc<Nesting>) -> Self {
+    /// Makes the request reentrant for `owner`.
+    pub(super) fn with_owner(mut self, owner: Arc<Nesting>) -> Self {
         self.owner = Some(owner);
         self
     }
@@ -59,90 +59,90 @@ impl Lock {
         &self.engine
     }
 
-    /// Sets the lifetime that the masters give the key; 30 s by default.
+    /// Sets the key's time to live, in whole milliseconds.
     ///
-    /// Where the handle's [longest TTL](crate::Builder::longest_ttl) is shorter, that is the default.
-    /// Whole milliseconds count. The watchdog extends it at a third, so it bounds how long the
-    /// resource stays locked after a crash, not how long the work may take.
+    /// The default is 30 s, capped by the handle's [maximum TTL](crate::Builder::max_ttl). The
+    /// watchdog extends the lock every third of its TTL, so the TTL limits how long the resource
+    /// stays locked after a crash, not how long the work may take.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = Some(ttl);
         self
     }
 
-    /// Waits at most so long for the lock; zero tries once.
+    /// Sets the maximum time to wait for the lock; zero tries once.
     pub fn wait(mut self, at_most: Duration) -> Self {
-        self.patience = if at_most.is_zero() {
-            Patience::Once
+        self.wait_policy = if at_most.is_zero() {
+            WaitPolicy::Once
         } else {
-            Patience::AtMost(at_most)
+            WaitPolicy::AtMost(at_most)
         };
         self
     }
 
-    /// Asks for a validity above this at the moment of the hand-over; zero by default.
+    /// Requires more than this much validity when the guard is returned; zero by default.
     ///
-    /// A quorum that leaves less is no lock: it is rolled back, and the attempt was too slow.
-    pub fn min_validity(mut self, least: Duration) -> Self {
-        self.least = least;
+    /// An attempt that leaves less is rolled back and counts as [`ErrorKind::TooSlow`].
+    pub fn min_validity(mut self, min_validity: Duration) -> Self {
+        self.min_validity = min_validity;
         self
     }
 
-    /// Does not extend the lock: it is lost when its validity ends.
+    /// Disables automatic extension, so the lock is lost when its validity ends.
     pub fn without_watchdog(mut self) -> Self {
         self.watchdog = false;
         self
     }
 
-    /// Extends the lock no more after this time, so that it is lost when its validity ends.
+    /// Stops extending the lock after this time, so it is lost when its validity ends.
     ///
-    /// A bound for work that hangs; without it a watchdog extends for ever.
+    /// This bounds hung work, for which the watchdog would otherwise extend the lock forever.
     pub fn max_hold(mut self, longest: Duration) -> Self {
         self.max_hold = Some(longest);
         self
     }
 
-    /// Asks for a fencing number with the lock, for each resource its own.
+    /// Requests a fencing token for each resource.
     ///
-    /// The number is greater than every one given for that resource before, and the resource can
-    /// refuse what comes with an older one ([`Guard::fence`]; `quorumlock::guarded`). It takes
-    /// no more round trips as long as the masters' counters agree, and a second one where not.
-    /// Each resource that was ever fenced leaves a counter on each master.
+    /// The token is greater than all earlier ones for that resource, so the resource can reject
+    /// stale holders; see [`Guard::fence`] and [`guarded`](crate::guarded). It costs a second round
+    /// trip only if the masters' counters differ. Each fenced resource leaves a permanent counter
+    /// on each master.
     pub fn fenced(mut self) -> Self {
         self.fenced = true;
         self
     }
 
-    /// Tells `heard` who is in the way of a long wait, each time that the masters were asked together.
+    /// Calls `callback` with the error of each refused attempt, for example to log a long wait.
     ///
-    /// It is called by the task that waits, between two attempts, which it holds up for as long as
-    /// it runs. Attempts between those, which one master refused alone, are not told. Who stands behind
-    /// others of this process makes no attempt, and hears nothing.
-    pub fn on_refusal(mut self, heard: impl Fn(&Error) + Send + Sync + 'static) -> Self {
-        self.on_refusal = Some(OnRefusal::new(heard));
+    /// It runs in the waiting task and delays the next attempt. It is not called for retries that
+    /// only probed one master, nor while the request is queued behind other waiters of this handle.
+    pub fn on_refusal(mut self, callback: impl Fn(&Error) + Send + Sync + 'static) -> Self {
+        self.on_refusal = Some(OnRefusal::new(callback));
         self
     }
 
-    /// Waits for the lock, and hands it over.
+    /// Waits for the lock and returns its guard.
     ///
     /// # Errors
-    /// - [`ErrorKind::GaveUp`]: the bound set by [`wait`](Self::wait) passed; the error says who
-    ///   was in the way.
+    /// - [`ErrorKind::GaveUp`]: the [`wait`](Self::wait) timed out; the error describes the
+    ///   conflict.
     /// - [`ErrorKind::Held`], [`ErrorKind::Unreachable`], [`ErrorKind::TooSlow`]: as
     ///   [`try_acquire`](Self::try_acquire), for a wait of zero.
-    /// - [`ErrorKind::Unreachable`]: also at once, where the failures of a quorum cannot pass by
-    ///   waiting (no rights, wrong password).
-    /// - [`ErrorKind::BadConfiguration`]: a quorum was admitted under another longest TTL.
-    /// - [`ErrorKind::NotALock`]: a quorum holds something under the key that is no lock.
-    /// - [`ErrorKind::BadInput`]: the resource, TTL or least validity can never be right.
-    /// - [`ErrorKind::Closed`]: the handle or the owner was closed, or the watchdog has died.
-    /// - [`ErrorKind::Lost`]: the [owner](crate::Owner) that asks has lost the lock, and guards
-    ///   of it are still there.
+    /// - [`ErrorKind::Unreachable`]: also without waiting, if permanent errors (missing
+    ///   permissions, a wrong password) rule out a quorum.
+    /// - [`ErrorKind::BadConfiguration`]: a quorum was admitted under another maximum TTL.
+    /// - [`ErrorKind::NotALock`]: a quorum stores something other than a lock under the key.
+    /// - [`ErrorKind::BadInput`]: the resource, TTL or minimum validity is invalid.
+    /// - [`ErrorKind::Closed`]: the handle or the owner was closed, or the background thread has
+    ///   failed.
+    /// - [`ErrorKind::Lost`]: the [owner](crate::Owner) has lost this lock and still has guards for
+    ///   it.
     ///
     /// # Cancel safety
-    /// Dropping the future gives up the wait, and rolls back what was sent.
+    /// Dropping the future stops waiting and rolls back any attempt in flight.
     pub async fn acquire(self) -> Result<Guard, Error> {
-        let patience = self.patience;
-        self.acquire_with(patience).await
+        let wait_policy = self.wait_policy;
+        self.acquire_with(wait_policy).await
     }
 
     /// Tries once, without waiting for a holder.
@@ -151,27 +151,27 @@ impl Lock {
     /// wins. [`Error::is_split`] reports a split that persists.
     ///
     /// # Errors
-    /// - [`ErrorKind::Held`]: somebody else holds the resource.
+    /// - [`ErrorKind::Held`]: another client holds the resource.
     /// - [`ErrorKind::Unreachable`]: no quorum of masters could be reached.
     /// - [`ErrorKind::TooSlow`]: the quorum came too late for this TTL.
     /// - [`ErrorKind::BadConfiguration`], [`ErrorKind::NotALock`], [`ErrorKind::BadInput`],
     ///   [`ErrorKind::Closed`], [`ErrorKind::Lost`]: as [`acquire`](Self::acquire).
     ///
     /// # Cancel safety
-    /// Dropping the future rolls back what was sent.
+    /// Dropping the future rolls back the attempt.
     pub async fn try_acquire(self) -> Result<Guard, Error> {
-        self.acquire_with(Patience::Once).await
+        self.acquire_with(WaitPolicy::Once).await
     }
 
-    async fn acquire_with(self, patience: Patience) -> Result<Guard, Error> {
+    async fn acquire_with(self, wait_policy: WaitPolicy) -> Result<Guard, Error> {
         match self.owner.clone() {
-            Some(owner) => Box::pin(self.acquire_through(&owner, patience)).await,
-            None => self.acquire_plain(patience).await,
+            Some(owner) => Box::pin(self.acquire_reentrant(&owner, wait_policy)).await,
+            None => self.acquire_plain(wait_policy).await,
         }
     }
 
-    /// Acquires as anybody does who holds nothing.
-    pub(super) async fn acquire_plain(self, patience: Patience) -> Result<Guard, Error> {
+    /// Acquires without reentrancy.
+    pub(super) async fn acquire_plain(self, wait_policy: WaitPolicy) -> Result<Guard, Error> {
         let core = self.engine.core();
         let mut trace = AcquireTrace::begin(
             &core.telemetry,
@@ -179,7 +179,7 @@ impl Lock {
             core.ttl(self.ttl),
             self.fenced,
         );
-        let acquired = self.acquire_traced(patience, &mut trace).await;
+        let acquired = self.acquire_traced(wait_policy, &mut trace).await;
         match acquired.as_ref().map(Guard::state) {
             Ok(state) => {
                 trace.acquired(&state.trace, state.valid_until());
@@ -191,7 +191,7 @@ impl Lock {
 
     async fn acquire_traced(
         &self,
-        patience: Patience,
+        wait_policy: WaitPolicy,
         trace: &mut AcquireTrace,
     ) -> Result<Guard, Error> {
         let core = self.engine.core();
@@ -201,11 +201,11 @@ impl Lock {
             keys: core.keys_of(&self.resources)?,
             fenced: self.fenced,
             lease: self.checked_lease(core)?,
-            min_validity: self.least,
+            min_validity: self.min_validity,
             watchdog: self.watchdog,
             max_hold: self.max_hold,
             deadline: None,
-            approach: Approach::Together,
+            approach: Fanout::All,
         };
         let acquisition = Acquisition {
             core,
@@ -213,30 +213,30 @@ impl Lock {
             on_refusal: self.on_refusal.as_ref(),
             trace,
         };
-        let state = acquisition.run(patience).await?;
+        let state = acquisition.run(wait_policy).await?;
         Ok(Guard::new(Arc::clone(&self.engine), state))
     }
 
-    /// What an owner's lock must be like for this request to nest in it.
-    pub(super) fn asked(&self) -> Result<Asked, Error> {
+    /// Validates this request and returns what it requires of an outer lock.
+    pub(super) fn requirements(&self) -> Result<Requirements, Error> {
         let core = self.engine.core();
         core.check_open()?;
         let keys = core.keys_of(&self.resources)?;
         self.checked_lease(core)?;
-        Ok(Asked {
+        Ok(Requirements {
             resources: self.resources.clone(),
             keys,
             ttl: self.ttl,
-            least: self.least,
+            min_validity: self.min_validity,
             fenced: self.fenced,
         })
     }
 
     fn checked_lease(&self, core: &Core) -> Result<Lease, Error> {
         let lease = core.lease(core.ttl(self.ttl))?;
-        if self.least >= lease.most_validity() {
+        if self.min_validity >= lease.most_validity() {
             return Err(Error::bad_input(BadInput::ValidityOutOfReach {
-                least: self.least,
+                least: self.min_validity,
                 most: lease.most_validity(),
             }));
         }

@@ -1,6 +1,6 @@
-//! What a handle does about masters that may have lost their memory, and admitting one by hand (R25).
+//! The restart policy, and manual admission of masters (R25).
 //!
-//! What is decided of a master is the admission's (floor 0) to decide; see `docs/restarts.md`.
+//! [`Admission`](crate::quorum::Admission) makes the decisions; see `docs/restarts.md`.
 
 use super::handle::{NOMINAL_TTL, Redlock};
 use crate::answer::{Answer, MasterAnswer};
@@ -9,35 +9,35 @@ use crate::error::{Error, ErrorKind};
 use crate::master::Keys;
 use crate::quorum::{Members, RestartPolicy};
 
-/// What a handle does about masters that restarted and may have forgotten locks.
+/// How a handle treats masters that restarted and may have lost their locks.
 ///
-/// A master that forgot would give its vote twice. All clients of a deployment should say the same.
+/// Such a master could grant a lock that is still held. All clients of a deployment should use the
+/// same policy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Restarts {
-    /// Keeps such a master out until the longest TTL has passed; nothing is asked per lock.
+    /// Quarantines a restarted master for the maximum TTL. This adds no command per lock.
     ///
-    /// A deployment in which no master was ever admitted is new, and used at once, if all are
-    /// there.
+    /// A new deployment, in which no master was ever admitted, is usable at once if all masters are
+    /// reachable.
     #[default]
     Guarded,
-    /// As `Guarded`, but no deployment is ever taken for a new one.
+    /// As `Guarded`, but without the exception for new deployments.
     ///
-    /// It is used once its servers have been running for the longest TTL, or after
-    /// [`admit_masters`](Redlock::admit_masters). For masters that may all be emptied at once.
+    /// Masters vote once their uptime exceeds the maximum TTL, or after
+    /// [`admit_masters`](Redlock::admit_masters). Use it if all masters can lose their data
+    /// together.
     Strict,
-    /// As `Guarded`, and each grant is followed by a look at the master's marker.
+    /// As `Guarded`, and also checks the master's restart marker after each grant.
     ///
-    /// It sees a master that was flushed, or replaced, without a connection breaking. It costs
-    /// each acquisition a second command in the same write.
+    /// This detects a master that was flushed or replaced while its connection stayed open. It adds
+    /// one pipelined command per acquisition.
     Watchful,
-    /// Reads what the others write of the masters, and writes nothing: for a handle that acquires
-    /// nothing.
+    /// Reads restart markers but never writes them; for a handle that only inspects.
     ///
-    /// Whoever only looks then decides nothing for the others, the longest TTL of a new deployment
-    /// least of all. A master that nobody has admitted yet stays so.
+    /// Such a handle admits no master, so it cannot fix the maximum TTL of a new deployment.
     ReadOnly,
-    /// Asks nothing: for masters that forget nothing (`appendfsync always`).
+    /// Disables restart detection; for masters that persist every write (`appendfsync always`).
     Off,
 }
 
@@ -53,34 +53,34 @@ impl Restarts {
 }
 
 impl Redlock {
-    /// How each master stands after restarts, in the order of the list.
+    /// Returns each master's last known admission state, in list order.
     ///
-    /// As last seen; `Unwatched` everywhere if the handle looks at no restarts.
+    /// With [`Restarts::Off`], every master is `Unwatched`.
     pub fn memberships(&self) -> Vec<Membership> {
         self.core().memberships()
     }
 
-    /// Admits these masters by hand, by their place in the list from zero; all that are connected
-    /// if none is named.
+    /// Admits the masters with these zero-based indices without a quarantine; all connected ones if
+    /// `which` is empty.
     ///
-    /// It says: I know that this server forgot no lock that may still be held. That is true at
-    /// its birth, and of one that is new in the list; not of one that was just restored. The
-    /// longest TTL of this handle becomes the master's. `Granted` means admitted; a master that
-    /// was not named is `Unanswered`.
+    /// The caller asserts that these servers have lost no lock that may still be held. That is true
+    /// in a new deployment and for a newly added master, but not for one just restored from a
+    /// backup. The masters record this handle's maximum TTL. `Granted` means admitted; masters that
+    /// were not selected are `Unanswered`.
     ///
     /// # Errors
-    /// - [`ErrorKind::Unreachable`]: a named master, or every one, could not be admitted; the
-    ///   others were.
-    /// - [`ErrorKind::BadConfiguration`]: a place that is not in the list.
-    /// - [`ErrorKind::Closed`]: in a fork of the process that built the handle.
+    /// - [`ErrorKind::Unreachable`]: a selected master could not be admitted (the others were), or
+    ///   none could.
+    /// - [`ErrorKind::BadConfiguration`]: an index is out of range.
+    /// - [`ErrorKind::Closed`]: called in a fork of the process that built the handle.
     ///
     /// # Cancel safety
     /// A dropped future may have admitted some of them.
     pub async fn admit_masters(&self, which: &[usize]) -> Result<Vec<MasterAnswer>, Error> {
         let core = self.core();
-        if which.iter().any(|place| *place >= core.addresses.len()) {
+        if which.iter().any(|index| *index >= core.addresses.len()) {
             let count = core.addresses.len();
-            let text = format!("there are {count} masters, and one beyond them was named");
+            let text = format!("master index out of range: there are {count} masters");
             return Err(Error::configuration(text));
         }
         let named: Members = which.iter().copied().collect();

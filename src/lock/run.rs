@@ -8,17 +8,17 @@ use crate::quorum::Loss;
 use std::error::Error as StdError;
 use std::fmt;
 
-/// Why work under a lock has no plain result.
+/// The error of [`Lock::run`].
 #[derive(Clone)]
 #[non_exhaustive]
 pub enum RunError<T> {
-    /// The lock was not acquired; the work was not begun.
+    /// The lock was not acquired, so the work did not start.
     NotAcquired(Error),
-    /// The lock was lost before the work was known to be complete under it.
+    /// The lock was lost, possibly before the work finished.
     Lost {
-        /// Why the lock was lost; `None` where only the release found it no longer ours.
+        /// Why the lock was lost; `None` if only the release detected it.
         loss: Option<Loss>,
-        /// What the work had finished all the same; `None` where it was cancelled or not begun.
+        /// The work's output; `None` if it was cancelled or never started.
         output: Option<T>,
     },
 }
@@ -29,7 +29,7 @@ impl<T> RunError<T> {
         matches!(self, Self::Lost { .. })
     }
 
-    /// Why the lock was not acquired, if it was not.
+    /// Returns the error if the lock was not acquired.
     pub fn not_acquired(&self) -> Option<&Error> {
         match self {
             Self::NotAcquired(error) => Some(error),
@@ -37,7 +37,7 @@ impl<T> RunError<T> {
         }
     }
 
-    /// What the work had finished although the lock was lost.
+    /// Returns the work's output if it finished despite the loss.
     pub fn into_output(self) -> Option<T> {
         match self {
             Self::NotAcquired(_) => None,
@@ -45,7 +45,7 @@ impl<T> RunError<T> {
         }
     }
 
-    /// What a release makes of work that was complete in time (R18).
+    /// Combines the output of work that finished in time with the result of the release (R18).
     pub(crate) fn judge(released: Result<Released, Error>, output: T) -> Result<T, Self> {
         match released {
             Ok(Released::NoLongerOurs) => Err(Self::Lost {
@@ -57,7 +57,7 @@ impl<T> RunError<T> {
         }
     }
 
-    /// One error of two: the work's own comes first.
+    /// Merges the work's error and the lock's. The work's takes precedence.
     pub(crate) fn flatten<E>(outcome: Result<Result<T, E>, RunError<Result<T, E>>>) -> Result<T, E>
     where
         E: From<Self>,
@@ -81,7 +81,7 @@ impl<T> fmt::Display for RunError<T> {
                 f.write_str("the lock was lost while the work ran")?;
                 match loss {
                     Some(loss) => write!(f, ": {loss}")?,
-                    None => f.write_str(": the release found that it was no longer ours")?,
+                    None => f.write_str(": the loss was detected on release")?,
                 }
                 f.write_str(if output.is_some() {
                     " (the work had finished)"
@@ -93,7 +93,7 @@ impl<T> fmt::Display for RunError<T> {
     }
 }
 
-/// As displayed, with a finished output behind it: `main` and `unwrap` print this one.
+/// Prints the `Display` text and any output, because `main` and `unwrap` use `Debug`.
 impl<T: fmt::Debug> fmt::Debug for RunError<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)?;
@@ -116,16 +116,15 @@ impl<T: fmt::Debug> StdError for RunError<T> {
 impl Lock {
     /// Acquires the lock, runs the work under it, and releases.
     ///
-    /// The lock is extended while the work runs. If it is lost, the work is cancelled: its future
-    /// is dropped at the await where it stands. `Ok` means that the work was complete while the
-    /// validity still lasted, and that the release did not find the lock somebody else's; a
-    /// release that could not be confirmed in time hides no result.
+    /// The lock is extended while the work runs. If it is lost, the work's future is dropped at its
+    /// current await point. `Ok` means that the work finished within the validity and that the
+    /// release did not detect a loss. A release that times out still yields `Ok`.
     ///
-    /// The work's own result is handed through as it is; [`try_run`](Self::try_run) flattens it.
+    /// The work's output is returned unchanged; [`try_run`](Self::try_run) flattens a `Result`.
     ///
     /// # Errors
-    /// - [`RunError::NotAcquired`]: as [`acquire`](Self::acquire); the work was not begun.
-    /// - [`RunError::Lost`]: the lock was lost; an output that was finished is inside.
+    /// - [`RunError::NotAcquired`]: as [`acquire`](Self::acquire); the work did not start.
+    /// - [`RunError::Lost`]: the lock was lost; contains the output if the work finished.
     ///
     /// # Cancel safety
     /// Dropping the future drops the work, and releases in the background.
@@ -155,12 +154,12 @@ impl Lock {
         run_under(&guard, || work(guard.held())).await
     }
 
-    /// As [`run`](Self::run), for work that can fail: one `?` tells both kinds of errors apart.
+    /// As [`run`](Self::run), for fallible work: one `?` propagates both kinds of error.
     ///
-    /// The work's own error comes first: it is returned even if the lock was lost as well.
+    /// The work's error takes precedence, even if the lock was also lost.
     ///
     /// # Errors
-    /// The work's own error, or a [`RunError`] turned into it by `From`.
+    /// The work's error, or a [`RunError`] converted with `From`.
     ///
     /// # Cancel safety
     /// As [`run`](Self::run).

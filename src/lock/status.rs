@@ -1,4 +1,4 @@
-//! Who holds a resource, master by master, and what that amounts to.
+//! Inspects who holds a resource, per master and overall.
 
 use super::handle::{NOMINAL_TTL, Redlock, names};
 use crate::engine::{Entry, KeyState, Membership};
@@ -9,12 +9,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 impl Redlock {
-    /// Looks who holds a resource, on each master.
+    /// Reads the state of a resource on each master.
     ///
-    /// What it says may have changed by the time it is read; it is for people, not for deciding.
+    /// The result may already be stale. Use it for diagnostics, not for synchronization.
     ///
     /// # Errors
-    /// [`ErrorKind::BadInput`](crate::ErrorKind::BadInput): an unusable resource.
+    /// [`ErrorKind::BadInput`](crate::ErrorKind::BadInput): an invalid resource name.
     ///
     /// # Cancel safety
     /// Cancel safe: it changes nothing.
@@ -22,15 +22,15 @@ impl Redlock {
         let key = self
             .core()
             .key_of(&Arc::from(bounded_name(resource.as_ref())))?;
-        Ok(self.look(&[key]).await?.remove(0))
+        Ok(self.read_status(&[key]).await?.remove(0))
     }
 
-    /// Looks who holds each of several resources, in one go, in the order given.
+    /// As [`status`](Self::status) for several resources in one pipeline, in the order given.
     ///
-    /// A set that is held as one has the same token everywhere.
+    /// Resources that were locked as one set have the same token.
     ///
     /// # Errors
-    /// [`ErrorKind::BadInput`](crate::ErrorKind::BadInput): an unusable resource, or none at all.
+    /// [`ErrorKind::BadInput`](crate::ErrorKind::BadInput): an invalid resource name, or none at all.
     ///
     /// # Cancel safety
     /// Cancel safe: it changes nothing.
@@ -44,10 +44,10 @@ impl Redlock {
         self.core().keys_of(&names)?;
         let keys: Result<Vec<Key>, Error> =
             names.iter().map(|name| self.core().key_of(name)).collect();
-        self.look(&keys?).await
+        self.read_status(&keys?).await
     }
 
-    async fn look(&self, keys: &[Key]) -> Result<Vec<Status>, Error> {
+    async fn read_status(&self, keys: &[Key]) -> Result<Vec<Status>, Error> {
         let core = self.core();
         let (terms, connect_timeout) = (core.settings.terms, core.settings.connect_timeout);
         let mut targets = Vec::new();
@@ -95,7 +95,7 @@ pub struct MasterStatus {
 }
 
 impl MasterStatus {
-    /// The master's place in the list, from zero.
+    /// The master's zero-based index in the list.
     pub fn index(&self) -> usize {
         self.index
     }
@@ -105,28 +105,27 @@ impl MasterStatus {
         &self.address
     }
 
-    /// Whether its grants count, after restarts (R25).
+    /// Its admission state, which determines whether it may vote.
     pub fn membership(&self) -> Membership {
         self.membership
     }
 
-    /// The last fencing number that it counted for the resource; `None` if it has none, or does
-    /// not tell.
+    /// Its fencing counter for the resource; `None` if missing or unreadable.
     pub fn fence(&self) -> Option<Fence> {
         self.fence
     }
 
-    /// What it has under the key.
+    /// What it stores under the key.
     pub fn state(&self) -> &KeyState {
         &self.state
     }
 }
 
-/// What the masters' states amount to.
+/// The overall state of the resource across all masters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Verdict {
-    /// A quorum has no lock there, so that one can be acquired.
+    /// The key is free on a quorum, so the lock can be acquired.
     Free,
     /// A quorum has this token.
     Held {
@@ -135,7 +134,7 @@ pub enum Verdict {
         /// How many masters have it.
         masters: usize,
     },
-    /// So many masters have something there that is no lock that none can be acquired.
+    /// Values that are not locks occupy the key on so many masters that no quorum is possible.
     NotALock,
     /// A quorum answered, but no token has a quorum, nor is a quorum free.
     Split,
@@ -143,7 +142,7 @@ pub enum Verdict {
     Unknown,
 }
 
-/// Who holds a resource, as the masters said when they were asked.
+/// A snapshot of a resource's state on all masters.
 #[derive(Clone, Debug)]
 pub struct Status {
     masters: Vec<MasterStatus>,
@@ -151,14 +150,14 @@ pub struct Status {
 }
 
 impl Status {
-    /// Every master's part, in the order of the list.
+    /// The state on each master, in list order.
     pub fn masters(&self) -> &[MasterStatus] {
         &self.masters
     }
 
-    /// The greatest fencing number that a master counted for the resource, if any did.
+    /// The highest fencing counter for the resource on any master.
     ///
-    /// An attempt that was refused may have counted too, so that no holder need have it.
+    /// Refused attempts also increment counters, so no holder may have had this token.
     pub fn fence(&self) -> Option<Fence> {
         self.masters.iter().filter_map(MasterStatus::fence).max()
     }
@@ -176,15 +175,15 @@ impl Status {
             .count()
     }
 
-    /// What the masters' states amount to.
+    /// The overall state of the resource across all masters.
     pub fn verdict(&self) -> Verdict {
         let mut tokens: BTreeMap<&[u8], usize> = BTreeMap::new();
-        let (mut free, mut strange) = (0, 0);
+        let (mut free, mut not_locks) = (0, 0);
         for master in &self.masters {
             match &master.state {
                 KeyState::Held { token, .. } => *tokens.entry(token).or_default() += 1,
                 KeyState::Free => free += 1,
-                KeyState::NotALock => strange += 1,
+                KeyState::NotALock => not_locks += 1,
                 KeyState::Failed(_) => {}
             }
         }
@@ -196,7 +195,7 @@ impl Status {
         }
         if free >= self.quorum {
             Verdict::Free
-        } else if strange > self.masters.len() - self.quorum {
+        } else if not_locks > self.masters.len() - self.quorum {
             Verdict::NotALock
         } else if self.answered() >= self.quorum {
             Verdict::Split

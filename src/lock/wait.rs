@@ -10,7 +10,7 @@ use crate::engine::{
 use crate::error::{Error, ErrorKind};
 use crate::master::Key;
 use crate::quorum::{
-    AcquireOutcome, Approach, Moment, Next, Occupancy, Patience, SplitAction, SplitRetry, Waiting,
+    AcquireOutcome, Fanout, Moment, Next, Occupancy, SplitAction, SplitRetry, WaitPolicy, Waiting,
     expected_free, number_of,
 };
 use crate::sys::{clock, lock, random};
@@ -28,7 +28,7 @@ impl OnRefusal {
         Self(Arc::new(callback))
     }
 
-    pub(crate) fn tell(&self, error: &Error) {
+    pub(crate) fn call(&self, error: &Error) {
         (self.0)(error);
     }
 }
@@ -49,10 +49,10 @@ pub(super) struct Acquisition<'a> {
 
 impl Acquisition<'_> {
     /// Returns an active lock, which the caller must put into a guard without awaiting.
-    pub(super) async fn run(mut self, patience: Patience) -> Result<Arc<LockState>, Error> {
-        match patience {
-            Patience::Once => self.try_once().await,
-            Patience::AtMost(_) | Patience::Forever => self.wait(patience).await,
+    pub(super) async fn run(mut self, wait_policy: WaitPolicy) -> Result<Arc<LockState>, Error> {
+        match wait_policy {
+            WaitPolicy::Once => self.try_once().await,
+            WaitPolicy::AtMost(_) | WaitPolicy::Forever => self.wait(wait_policy).await,
         }
     }
 
@@ -95,13 +95,13 @@ impl Acquisition<'_> {
                 }
             }
         };
-        self.on_refusal.inspect(|callback| callback.tell(&error));
+        self.on_refusal.inspect(|callback| callback.call(&error));
         Err(error)
     }
 
-    async fn wait(&mut self, patience: Patience) -> Result<Arc<LockState>, Error> {
+    async fn wait(&mut self, wait_policy: WaitPolicy) -> Result<Arc<LockState>, Error> {
         let began = clock::now();
-        let mut waiter = Waiter::new(self.core, &self.request, patience, began);
+        let mut waiter = Waiter::new(self.core, &self.request, wait_policy, began);
         self.request.deadline = waiter.waiting.deadline();
         let (mut last_error, mut reconnected) = (None, false);
         let mut turn = waiter.first_turn(self).await?;
@@ -131,7 +131,7 @@ impl Acquisition<'_> {
             {
                 let error = self.error(&refusal, refusal.kind);
                 waiter.entry.share(&error);
-                self.on_refusal.inspect(|callback| callback.tell(&error));
+                self.on_refusal.inspect(|callback| callback.call(&error));
                 last_error = Some(error);
             }
             turn = waiter.next_turn(&refusal, self).await?;
@@ -299,15 +299,15 @@ struct Waiter<'a> {
 }
 
 /// How to make the next attempt, or `None` if the caller's time is up.
-type Turn = Result<Option<Approach>, Error>;
+type Turn = Result<Option<Fanout>, Error>;
 
 impl<'a> Waiter<'a> {
-    fn new(core: &'a Core, request: &AcquireRequest, patience: Patience, now: Moment) -> Self {
+    fn new(core: &'a Core, request: &AcquireRequest, wait_policy: WaitPolicy, now: Moment) -> Self {
         Self {
             core,
             waiting: Waiting::begin(
                 core.settings.retry,
-                patience,
+                wait_policy,
                 core.settings.terms.masters,
                 now,
             ),
@@ -337,7 +337,7 @@ impl<'a> Waiter<'a> {
         self.pause(acquisition).await
     }
 
-    fn handle_refusal(&mut self, refusal: &Refusal, approach: Approach) {
+    fn handle_refusal(&mut self, refusal: &Refusal, approach: Fanout) {
         self.entry.block(&conflicting_keys(refusal));
         self.waiting.handle_votes(
             &refusal.tally,

@@ -1,4 +1,4 @@
-//! Where a master is, and how its address is shown without its secrets (R29).
+//! A master's address, and its display form without credentials (R29).
 
 use super::Endpoint;
 use crate::config::Tls;
@@ -13,7 +13,7 @@ const KEEPALIVE: Duration = Duration::from_secs(5);
 #[cfg(any(target_os = "android", target_os = "linux"))]
 const USER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Where one master is, and how to log in there.
+/// A master's address and credentials.
 ///
 /// Made from a URL (`redis://`, `rediss://`, `valkey://`, `unix://`, with user, password and
 /// database where they are needed), from `host:port`, or from redis-rs's own
@@ -76,7 +76,7 @@ impl MasterAddress {
     }
 }
 
-/// The socket settings every connection gets: no delay, keep-alive, a bound on silence.
+/// Applies the settings of every connection: `TCP_NODELAY`, keepalive, `TCP_USER_TIMEOUT`, RESP3.
 fn settings(info: ConnectionInfo) -> ConnectionInfo {
     let mut tcp = info.tcp_settings().clone().set_nodelay(true);
     if tcp.keepalive().is_none() {
@@ -89,7 +89,7 @@ fn settings(info: ConnectionInfo) -> ConnectionInfo {
     if tcp.user_timeout().is_none() {
         tcp = tcp.set_user_timeout(USER_TIMEOUT);
     }
-    // RESP3 tells at once when a connection ends, also while it is idle.
+    // With RESP3, redis-rs reports a disconnect at once, even on an idle connection.
     let redis = info
         .redis_settings()
         .clone()
@@ -136,12 +136,12 @@ impl fmt::Debug for MasterAddress {
     }
 }
 
-/// Whether two addresses name the same place, whatever user or database they ask for.
-pub(super) fn same_place(one: &ConnectionInfo, other: &ConnectionInfo) -> bool {
-    place(one.addr()) == place(other.addr())
+/// Whether two addresses are equal, ignoring the user and database.
+pub(super) fn same_address(one: &ConnectionInfo, other: &ConnectionInfo) -> bool {
+    host_and_port(one.addr()) == host_and_port(other.addr())
 }
 
-fn place(addr: &ConnectionAddr) -> (String, u16) {
+fn host_and_port(addr: &ConnectionAddr) -> (String, u16) {
     match addr {
         ConnectionAddr::Tcp(host, port) | ConnectionAddr::TcpTls { host, port, .. } => {
             (host.to_ascii_lowercase(), *port)

@@ -1,8 +1,7 @@
-//! Connecting to one master, and learning who it is before it may vote.
+//! The handshake, which identifies a server before it may vote.
 //!
-//! What a server forbids to ask (`INFO`, `HELLO`) is left unknown; what it answers is checked:
-//! a replica, a Sentinel, a cluster node, a server that is too old,
-//! a server that is another entry's (R2).
+//! It detects replicas, Sentinels, cluster nodes and old versions, and reads the `run_id` that
+//! exposes duplicates (R2). Checks that need a forbidden command (`INFO`, `HELLO`) are skipped.
 
 use super::{Abilities, Endpoint, Fault, FaultKind, ask};
 use crate::quorum::MARKER_KEY;
@@ -10,7 +9,7 @@ use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, ConnectionAddr, PushInfo, PushKind, Value};
 use std::time::Duration;
 
-/// Who a server says it is; `None` where it does not tell.
+/// A server's identity from `INFO`; `None` for what it does not report.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Identity {
     /// The random id of the server's process.
@@ -42,14 +41,14 @@ impl Identity {
     }
 }
 
-/// A connection that was made, and who is at its end.
+/// An open connection and the results of its handshake.
 pub(crate) struct Connected {
     pub(crate) connection: MultiplexedConnection,
     pub(crate) abilities: Abilities,
     pub(crate) identity: Identity,
 }
 
-/// Connects, logs in and asks who is there; `on_end` is called when the connection ends.
+/// Connects, authenticates and identifies the server. `on_end` is called on disconnect.
 ///
 /// # Cancel safety
 /// Dropping the future closes what was opened.
@@ -202,26 +201,25 @@ async fn info_section(
         Ok(Value::VerbatimString { text, .. } | Value::SimpleString(text)) => Ok(text),
         Ok(_) => Err(Fault::with_detail(
             FaultKind::Protocol,
-            "an unreadable answer to INFO",
+            "invalid reply to INFO",
         )),
         // Forbidden or unknown: a managed service may hide it, and the lock works without.
         Err(fault) if matches!(fault.kind(), FaultKind::NoPermission | FaultKind::Server) => {
             Ok(String::new())
         }
-        // Loading or busy: it will say later; until then it could not vote anyway.
+        // Loading or busy: retry later, since it could not vote yet anyway.
         Err(fault) => Err(fault),
     }
 }
 
 /// Finds the native compare-and-delete by trying it on the marker, with a value that no marker has.
 ///
-/// Every user who may notice restarts has a right to that key. On any other the answer would be that a right is missing,
-/// and the server would log it at every connection.
+/// The ACL must allow that key for restart detection anyway. Another key could cause a NOPERM,
+/// which the server would log at every connect.
 async fn probe(connection: &mut MultiplexedConnection, identity: &Identity) -> Abilities {
     let marker = MARKER_KEY.as_bytes();
     let version = identity.version.as_deref().unwrap_or_default();
-    // Servers that say they are too old for a command are not asked: it would count as an error
-    // in their statistics at every connection.
+    // Skip commands that the reported version lacks, to keep the server's error statistics clean.
     let hides = version.is_empty();
     let number = version
         .split(' ')

@@ -1,12 +1,11 @@
 //! What a connection is made to: a server over the network, or an in-process master.
 //!
-//! Everything above a connection is the same code for both; it does not know which it has.
-//! Without the feature `testing` there are only servers.
+//! Higher layers treat both alike. In-process masters need the feature `testing`.
 
 #[cfg(feature = "testing")]
 use super::memory::Memory;
 use super::secret::one_line;
-use super::{Fault, FaultKind, same_place};
+use super::{Fault, FaultKind, same_address};
 use crate::config::Credentials;
 use crate::config::credentials::{CredentialsCache, Provider};
 use redis::aio::MultiplexedConnection;
@@ -22,10 +21,10 @@ use std::time::Duration;
 /// read a file or a cache, and small against any TTL.
 const PROVIDER_HEAD_START: Duration = Duration::from_millis(25);
 
-/// What a connection is made to.
+/// The target of a connection.
 #[derive(Clone)]
 pub(crate) enum Endpoint {
-    /// A server, with what it takes to log in.
+    /// A server and its credentials.
     Server(Box<Server>),
     /// A master in this process.
     #[cfg(feature = "testing")]
@@ -91,7 +90,7 @@ impl Endpoint {
     /// Whether two endpoints are one master for certain, whatever user they log in as.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         match (self, other) {
-            (Self::Server(one), Self::Server(other)) => same_place(&one.info, &other.info),
+            (Self::Server(one), Self::Server(other)) => same_address(&one.info, &other.info),
             #[cfg(feature = "testing")]
             (Self::Memory(one), Self::Memory(other)) => Arc::ptr_eq(one, other),
             #[cfg(feature = "testing")]
@@ -233,7 +232,7 @@ async fn bounded<T>(
     })
 }
 
-/// The place alone: what is logged in with is nobody's to read (R29).
+/// Shows only the address, never credentials (R29).
 impl fmt::Debug for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -1,24 +1,23 @@
-//! One byte string or several as one small shared list: what a lock is about.
+//! A cheaply cloned list of a lock's keys.
 //!
-//! The common case of one costs no more than that one. It knows nothing of prefixes, order or
-//! what the strings mean; whoever makes a list has sorted and checked it.
+//! A single key needs no extra allocation. Prefixing, sorting and validation are up to the caller.
 
 use std::sync::Arc;
 
-/// A resource's key, shared by all that is sent for it.
+/// A key, shared by all commands for it.
 pub(crate) type Key = Arc<[u8]>;
 
-/// The keys of a lock, or the names of its resources; none only before they were checked.
+/// A lock's keys or resource names. Never empty after validation.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Keys {
-    /// A lone resource: the plain commands of every Redlock client.
+    /// One resource, locked with the standard Redlock commands.
     One(Key),
-    /// Several as one lock: scripts that do all or nothing (R20).
+    /// A set, locked atomically by scripts (R20).
     Set(Arc<[Key]>),
 }
 
 impl Keys {
-    /// A list of this one or these several, in this order.
+    /// Wraps `keys`, keeping their order.
     pub(crate) fn of(mut keys: Vec<Key>) -> Self {
         match keys.pop() {
             Some(key) if keys.is_empty() => Self::One(key),
@@ -45,12 +44,12 @@ impl Keys {
         self.as_slice().len()
     }
 
-    /// The first of them, which stands for all where only one can be shown.
+    /// The first key, which represents the set where only one can be shown.
     pub(crate) fn first(&self) -> &[u8] {
         self.as_slice().first().map_or(&[], |key| &**key)
     }
 
-    /// How many bytes they are in all, for buffers.
+    /// The approximate encoded size, for sizing buffers.
     pub(crate) fn bytes(&self) -> usize {
         self.iter().map(|key| key.len() + 16).sum()
     }

@@ -1,27 +1,26 @@
-//! A master's marker on the wire: the one script that looks at it and changes it (R25).
+//! Builds calls of the restart marker script and parses its replies (R25).
 //!
-//! What each write means stands in `quorum::Order`; when it is sent is the machine's to decide.
+//! `quorum::Order` models the script, and `quorum::Admission` decides when to call it.
 //!
-//! Invariant: only a right that is missing, or a script that cannot work there, makes a master
-//! unreadable. What may pass by itself (loading, busy, out of memory) is asked again.
+//! Invariant: a master is `Unreadable` only if a permission is missing or the script cannot work
+//! there. Transient errors (loading, busy, out of memory) are retried.
 
 use super::{Fault, FaultKind, Script, ask};
 use crate::quorum::{
-    MARKER_KEY, Marker, Moment, Order, Reading, RunId, ServerFacts, ServerTime, Spoilt,
+    InvalidMarker, MARKER_KEY, Marker, Moment, Order, Reading, RunId, ServerFacts, ServerTime,
 };
 use redis::{Cmd, Value};
 use std::time::Duration;
 
-/// What came of asking a master for its marker.
+/// The result of the marker script.
 #[derive(Clone, Debug)]
 pub(crate) enum MarkerAnswer {
-    /// It told.
     Read(ReadingParts),
-    /// What it stores there is no marker, or was written under another longest TTL.
-    Spoilt(Spoilt),
+    /// The marker is invalid, or has another maximum TTL.
+    Spoilt(InvalidMarker),
     /// `INFO`, `TIME`, scripts or the key are forbidden there.
     Unreadable,
-    /// No usable answer: it is asked again.
+    /// The request failed and is retried.
     Failed(Fault),
 }
 
@@ -66,14 +65,14 @@ pub(crate) fn is_marker(found: &Value, marker: &str) -> bool {
     bytes(found) == Some(marker.as_bytes())
 }
 
-/// What the answer to [`marker`] says.
+/// Parses the reply to [`marker`].
 pub(crate) fn read_marker(answer: Result<Value, Fault>) -> MarkerAnswer {
     let value = match answer {
         Ok(value) => value,
         Err(fault) => return of_fault(fault),
     };
     let Some((server, text)) = parts(&value) else {
-        let detail = "an unreadable answer to the script of the marker";
+        let detail = "invalid reply from the restart marker script";
         return MarkerAnswer::Failed(Fault::with_detail(FaultKind::Protocol, detail));
     };
     if text.is_empty() {
@@ -94,9 +93,9 @@ pub(crate) fn read_marker(answer: Result<Value, Fault>) -> MarkerAnswer {
 fn of_fault(fault: Fault) -> MarkerAnswer {
     match fault.kind() {
         FaultKind::NoPermission => MarkerAnswer::Unreadable,
-        FaultKind::WrongType => MarkerAnswer::Spoilt(Spoilt::Text),
-        // Plain errors are about the command: unknown, forbidden in scripts, an INFO that says
-        // less. Those with a code of their own are about the server's state.
+        FaultKind::WrongType => MarkerAnswer::Spoilt(InvalidMarker::Text),
+        // A plain ERR concerns the command: unknown, forbidden in scripts, or an incomplete INFO.
+        // Other codes concern the server's state.
         FaultKind::Server if fault.is_plain_error() => MarkerAnswer::Unreadable,
         FaultKind::NotConnected
         | FaultKind::Unreachable
@@ -159,12 +158,12 @@ fn bytes(value: &Value) -> Option<&[u8]> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::quorum::{AdmissionTerms, Drift, MarkerState, RestartPolicy, Write};
+    use crate::quorum::{AdmissionConfig, Drift, MarkerState, RestartPolicy, Write};
 
     const RUN: &str = "0123456789abcdef0123456789abcdef01234567";
 
     fn order(write: Write) -> Order {
-        let terms = AdmissionTerms {
+        let terms = AdmissionConfig {
             masters: 3,
             longest_ttl: Duration::from_secs(60),
             drift: Drift::default(),
@@ -206,7 +205,7 @@ mod tests {
         assert_eq!(marker.state, MarkerState::Member);
         assert_eq!(marker.since, ServerTime::from_millis(5));
         let garbage = read_marker(answer("nonsense"));
-        assert!(matches!(garbage, MarkerAnswer::Spoilt(Spoilt::Text)));
+        assert!(matches!(garbage, MarkerAnswer::Spoilt(InvalidMarker::Text)));
         let nothing = read_marker(Ok(Value::Okay));
         assert!(matches!(nothing, MarkerAnswer::Failed(_)));
     }
@@ -226,6 +225,6 @@ mod tests {
             check(passing, false);
         }
         let wrong = read_marker(Err(Fault::new(FaultKind::WrongType)));
-        assert!(matches!(wrong, MarkerAnswer::Spoilt(Spoilt::Text)));
+        assert!(matches!(wrong, MarkerAnswer::Spoilt(InvalidMarker::Text)));
     }
 }

@@ -1,6 +1,6 @@
-//! Floor 1, one master: its address, its connection, its commands, and what a fault means.
+//! One master: its address, handshake, commands, replies and faults.
 //!
-//! It knows nothing of quorums or other masters: requests go in, votes and answers come out.
+//! This layer knows nothing of quorums or other masters.
 
 mod address;
 mod connect;
@@ -18,7 +18,7 @@ mod secret;
 mod subscriber;
 
 pub use address::MasterAddress;
-use address::same_place;
+use address::same_address;
 pub(crate) use connect::{Connected, connect};
 pub(crate) use counters::{counter_of, note_of, raise, restore, spread};
 pub(crate) use endpoint::Endpoint;

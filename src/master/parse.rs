@@ -1,21 +1,21 @@
-//! How the answers to the commands are read; an answer of another shape is a fault.
+//! Parses command replies. An unexpected reply is a protocol fault.
 
 use super::{Fault, FaultKind, Keys};
 use crate::quorum::{Deletion, Extension, Fence, Raised};
 use redis::Value;
 
-/// What a master said to an acquisition.
+/// A master's reply to an acquisition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Acquired {
-    /// All keys are ours there.
+    /// All keys were set.
     Granted,
-    /// The same, and their counters stand at these numbers.
+    /// All keys were set, with these fencing counters.
     Counted(Vec<Fence>),
-    /// Somebody has the key at this place; none is ours there.
+    /// The key at this index is held, so none was set.
     Denied { place: usize },
 }
 
-/// What the answer to an acquisition says.
+/// Parses the reply to an acquisition.
 pub(crate) fn acquired(answer: &Result<Value, Fault>, keys: &Keys) -> Result<Acquired, Fault> {
     match (answer, keys) {
         (Ok(Value::Okay), Keys::One(_)) | (Ok(Value::Int(0)), Keys::Set(_)) => {
@@ -31,7 +31,7 @@ pub(crate) fn acquired(answer: &Result<Value, Fault>, keys: &Keys) -> Result<Acq
     }
 }
 
-/// What the answer to a fenced acquisition says.
+/// Parses the reply to a fenced acquisition.
 pub(crate) fn counted(answer: &Result<Value, Fault>, keys: &Keys) -> Result<Acquired, Fault> {
     let number = |counter: &Value| match counter {
         Value::Int(number) => u64::try_from(*number).ok().and_then(Fence::new),
@@ -42,7 +42,7 @@ pub(crate) fn counted(answer: &Result<Value, Fault>, keys: &Keys) -> Result<Acqu
     let read = match (answer, keys) {
         (Value::Nil, Keys::One(_)) => Some(Acquired::Denied { place: 0 }),
         (counter @ Value::Int(_), Keys::One(_)) => {
-            let number = number(counter).ok_or_else(run_out)?;
+            let number = number(counter).ok_or_else(counter_overflow)?;
             Some(Acquired::Counted(vec![number]))
         }
         (Value::Array(counters), Keys::Set(keys)) if counters.len() == keys.len() => {
@@ -61,7 +61,7 @@ pub(crate) fn counted(answer: &Result<Value, Fault>, keys: &Keys) -> Result<Acqu
     read.ok_or_else(|| unexpected("a fenced acquisition", answer))
 }
 
-/// What the answer to [`raise`](super::raise) or [`spread`](super::spread) says.
+/// Parses the reply to [`raise`](super::raise) or [`spread`](super::spread).
 pub(crate) fn raised(answer: &Result<Value, Fault>) -> Result<Raised, Fault> {
     match answer {
         Ok(Value::Int(1)) => Ok(Raised::Raised),
@@ -72,7 +72,7 @@ pub(crate) fn raised(answer: &Result<Value, Fault>) -> Result<Raised, Fault> {
     }
 }
 
-/// What the answer to a delete says.
+/// Parses the reply to a delete.
 pub(crate) fn delete(answer: &Result<Value, Fault>) -> Result<Deletion, Fault> {
     match answer {
         Ok(Value::Int(1)) => Ok(Deletion::Deleted),
@@ -84,7 +84,7 @@ pub(crate) fn delete(answer: &Result<Value, Fault>) -> Result<Deletion, Fault> {
     }
 }
 
-/// What the answer to an extension says.
+/// Parses the reply to an extension.
 pub(crate) fn extend(answer: &Result<Value, Fault>) -> Result<Extension, Fault> {
     match answer {
         Ok(Value::Int(1)) => Ok(Extension::Extended),
@@ -96,7 +96,7 @@ pub(crate) fn extend(answer: &Result<Value, Fault>) -> Result<Extension, Fault> 
     }
 }
 
-fn run_out() -> Fault {
+fn counter_overflow() -> Fault {
     Fault::with_detail(FaultKind::BadCounter, "it has run out")
 }
 
@@ -109,7 +109,7 @@ fn unexpected(what: &str, answer: &Value) -> Fault {
     };
     Fault::with_detail(
         FaultKind::Protocol,
-        format!("{kind} is no answer to {what}"),
+        format!("unexpected reply to {what}: {kind}"),
     )
 }
 

@@ -1,34 +1,34 @@
-//! Takes secrets out of what servers say: some repeat the words that they do not know (R29).
+//! Redacts secrets from error replies; servers echo the arguments of unknown commands (R29).
 
-/// What of a secret's beginning has to be kept as the secret itself.
-const TELLING: usize = 8;
+/// A quoted prefix of at least this many characters is redacted too.
+const MIN_PREFIX: usize = 8;
 
-/// The text without a secret, if it has that, or the beginning of it as a quoted word: servers cut
-/// long words that they repeat.
+/// Redacts `secret` and quoted prefixes of it, since servers truncate the arguments that they echo.
+/// Returns `None` if nothing changed.
 pub(super) fn without_secret(text: &str, secret: &str) -> Option<String> {
     const MASK: &str = "***";
     if secret.is_empty() {
         return None;
     }
-    let mut told = text.replace(secret, MASK);
-    let beginning: String = secret.chars().take(TELLING).collect();
+    let mut redacted = text.replace(secret, MASK);
+    let prefix: String = secret.chars().take(MIN_PREFIX).collect();
     // The search only moves forward: a secret may itself look like the mask.
     let mut from = 0;
-    while let Some(at) = told[from..].find(&beginning).map(|at| from + at) {
-        if told[..at].ends_with(['\'', '`', '"']) {
-            let same = told[at..].chars().zip(secret.chars());
+    while let Some(at) = redacted[from..].find(&prefix).map(|at| from + at) {
+        if redacted[..at].ends_with(['\'', '`', '"']) {
+            let same = redacted[at..].chars().zip(secret.chars());
             let same = same.take_while(|(one, other)| one == other);
             let length: usize = same.map(|(one, _)| one.len_utf8()).sum();
-            told.replace_range(at..at + length, MASK);
+            redacted.replace_range(at..at + length, MASK);
             from = at + MASK.len();
         } else {
-            from = at + beginning.chars().next().map_or(1, char::len_utf8);
+            from = at + prefix.chars().next().map_or(1, char::len_utf8);
         }
     }
-    (told != text).then_some(told)
+    (redacted != text).then_some(redacted)
 }
 
-/// One line, whatever a server says: errors are read as one paragraph.
+/// Collapses whitespace and control characters, so that a server's text stays on one line.
 pub(super) fn one_line(text: &str) -> String {
     let words = text.split(|c: char| c.is_whitespace() || c.is_control());
     words
@@ -48,9 +48,9 @@ mod tests {
 
     #[test]
     fn a_secret_is_masked_whole_and_cut() {
-        let check = |told: &str, expected: Option<&str>| {
-            let masked = without_secret(told, "correct horse battery staple");
-            assert_eq!(masked.as_deref(), expected, "{told}");
+        let check = |redacted: &str, expected: Option<&str>| {
+            let masked = without_secret(redacted, "correct horse battery staple");
+            assert_eq!(masked.as_deref(), expected, "{redacted}");
         };
         let whole = "unknown word correct horse battery staple";
         check(whole, Some("unknown word ***"));
@@ -58,7 +58,7 @@ mod tests {
         check(cut, Some("beginning with: 'AUTH' '***' "));
         let older = "beginning with: `AUTH`, `correct horse b`, ";
         check(older, Some("beginning with: `AUTH`, `***`, "));
-        // Words of its own tell nothing, and a few letters little.
+        // Unquoted or short prefixes are kept.
         check("this is not correct horse-play", None);
         check("unknown word 'correct'", None);
     }

@@ -90,7 +90,7 @@ pub(crate) fn parse_push(push: PushInfo) -> Option<Push> {
         PushKind::Message => {
             let key = key_of(&data.next()?)?;
             match data.next()? {
-                // One without content only counts who hears it.
+                // An empty message only counts subscribers.
                 Value::BulkString(payload) if !payload.is_empty() => {
                     let token = payload.strip_suffix(b"!");
                     let alone = token.is_some();

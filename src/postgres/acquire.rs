@@ -295,7 +295,7 @@ impl<'a> Acquisition<'a> {
         if self.request.on_refusal.is_some() || self.may_warn() {
             let error = self.explain(answer.clone()).await;
             if let Some(callback) = &self.request.on_refusal {
-                callback.tell(&error);
+                callback.call(&error);
             }
         }
     }

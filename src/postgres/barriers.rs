@@ -102,7 +102,7 @@ impl Refused {
 impl fmt::Display for Refused {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Stale(stale) => write!(f, "a stale holder was refused: {stale}"),
+            Self::Stale(stale) => write!(f, "stale fencing token: {stale}"),
             Self::OtherResource { resource } => write!(
                 f,
                 "the fencing token belongs to another resource, \"{}\": lock the one that is written to",
@@ -175,7 +175,7 @@ fn seen_in(db_error: &DbError) -> Option<Fence> {
 /// The server's message, with a remedy where one is known.
 fn explained(error: &Error) -> String {
     let advice = match error.code().map(SqlState::code) {
-        Some("42501") => "; barriers.sql says which rights a user needs",
+        Some("42501") => "; barriers.sql lists the required privileges",
         Some("25006") => "; the transaction is read-only, or the server is a standby",
         Some("25P02") => "; an earlier statement of the transaction has failed",
         _ => "",

@@ -2,7 +2,7 @@
 
 use crate::ErrorKind;
 use crate::master::{Fault, FaultKind};
-use crate::quorum::Mending;
+use crate::quorum::ErrorClass;
 use std::error::Error;
 use std::io;
 use std::iter::successors;
@@ -115,7 +115,7 @@ pub(super) fn error_kind(fault: &Fault) -> ErrorKind {
 
 /// Whether retrying is pointless.
 pub(super) fn is_permanent(fault: &Fault) -> bool {
-    fault.kind() == FaultKind::Replica || fault.kind().mending() == Mending::Lasting
+    fault.kind() == FaultKind::Replica || fault.kind().mending() == ErrorClass::Permanent
 }
 
 pub(super) async fn with_timeout<T>(

@@ -14,7 +14,7 @@ use std::time::Duration;
 /// A held PostgreSQL lock, with its own server session.
 ///
 /// Dropping it releases on the handle's background thread, so it can be dropped outside a runtime.
-#[must_use = "a guard that is dropped at once releases at once"]
+#[must_use = "dropping the guard releases the lock immediately"]
 pub struct Guard {
     pub(super) state: Arc<LockState>,
 }
@@ -53,7 +53,7 @@ impl Guard {
         self.state.is_held()
     }
 
-    /// Why the lock is lost, if it is.
+    /// Returns the reason if the lock is lost.
     pub fn loss(&self) -> Option<Loss> {
         self.state.loss()
     }
@@ -83,7 +83,7 @@ impl Guard {
         self.held().proof()
     }
 
-    /// A view for the work that runs under the lock.
+    /// Returns a read-only view to pass to the work that runs under the lock.
     pub fn held(&self) -> Held {
         let state = Arc::clone(&self.state);
         Held { state }
@@ -111,7 +111,7 @@ impl Guard {
     ///
     /// # Cancel safety
     /// Cancel safe: the release continues in the background, and another call awaits its result.
-    #[must_use = "a release can find that the lock was no longer ours"]
+    #[must_use = "the release may report that the lock was already lost"]
     pub fn release(&self) -> impl Future<Output = Result<Released, Error>> + Send + '_ {
         self.release_inner()
     }
@@ -166,7 +166,7 @@ impl Held {
         self.state.is_held()
     }
 
-    /// Why the lock is lost, if it is.
+    /// Returns the reason if the lock is lost.
     pub fn loss(&self) -> Option<Loss> {
         self.state.loss()
     }

@@ -9,10 +9,10 @@ use super::quarantine::Quarantine;
 use super::request::Lock;
 use super::session::Holder;
 use super::transport::{Handshake, Socket};
+use crate::PendingCleanup;
 use crate::answer::{Answer, MasterAnswer};
 use crate::config::credentials::{CredentialsCache, Provider};
 use crate::config::{Credentials, CredentialsRequest};
-use crate::engine::Remaining;
 use crate::error::Error;
 use crate::master::Keys;
 use crate::telemetry::Stats;
@@ -103,15 +103,15 @@ impl Locks {
     ///
     /// # Cancel safety
     /// The handle stays closed, and the releases continue in the background.
-    pub async fn close(&self, at_most: Duration) -> Remaining {
+    pub async fn close(&self, at_most: Duration) -> PendingCleanup {
         if self.pool.is_forked() {
-            return Remaining::default();
+            return PendingCleanup::default();
         }
-        Remaining::of_releases(self.pool.close(at_most).await)
+        PendingCleanup::of_releases(self.pool.close(at_most).await)
     }
 }
 
-/// Settings of a handle on PostgreSQL; made by [`Locks::builder`].
+/// Settings of a handle on PostgreSQL; created by [`Locks::builder`].
 #[must_use = "a builder does nothing until `connect` is called"]
 pub struct Builder {
     url: String,

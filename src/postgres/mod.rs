@@ -60,7 +60,11 @@ pub use key::Key;
 pub use request::Lock;
 pub use session::Holder;
 pub use transport::Socket;
-pub use within::{Within, within};
+pub use within::{TransactionLock, within};
+
+// The earlier name, kept for compatibility.
+#[doc(no_inline)]
+pub use self::TransactionLock as Within;
 
 /// The client this is built on, for its configuration, transactions and TLS connectors.
 pub use tokio_postgres;

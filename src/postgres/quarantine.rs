@@ -1,7 +1,7 @@
 //! The waiting period after a server restart.
 //!
 //! A restart drops every lock, but a holder that is cut off keeps working until its TTL ends. So no
-//! lock is requested until the longest TTL has passed, unless the cluster has only just been created.
+//! lock is requested until the maximum TTL has passed, unless the cluster has only just been created.
 
 use super::locked;
 use crate::quorum::Moment;

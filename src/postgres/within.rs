@@ -31,24 +31,24 @@ use tokio_postgres::error::SqlState;
 /// # Ok(())
 /// # }
 /// ```
-pub fn within<'a>(transaction: &'a Transaction<'a>, key: impl Into<Key>) -> Within<'a> {
-    Within {
+pub fn within<'a>(transaction: &'a Transaction<'a>, key: impl Into<Key>) -> TransactionLock<'a> {
+    TransactionLock {
         transaction,
         key: key.into(),
         shared: false,
     }
 }
 
-/// A request for a lock that lasts until the end of a transaction; made by [`within`].
+/// A request for a lock that lasts until the end of a transaction; created by [`within`].
 #[must_use = "a request does nothing until it is acquired"]
 #[expect(missing_debug_implementations, reason = "a transaction has none")]
-pub struct Within<'a> {
+pub struct TransactionLock<'a> {
     transaction: &'a Transaction<'a>,
     key: Key,
     shared: bool,
 }
 
-impl Within<'_> {
+impl TransactionLock<'_> {
     /// Requests a shared lock, which conflicts only with exclusive ones.
     pub fn shared(mut self) -> Self {
         self.shared = true;

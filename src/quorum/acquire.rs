@@ -1,15 +1,14 @@
-//! One attempt as a machine: granted, refused, too slow or undecided; and what must be undone.
+//! Counts the votes of one acquisition attempt, and tracks what must be rolled back.
 //!
 //! It does not know commands, connections or tokens; the driver names masters by index.
 //!
 //! Invariants:
-//! 1. The outcome is decided at the earliest moment and never changes (R7).
-//! 2. `Granted` is said only while the validity left is above the least asked for (R8).
-//! 3. Whatever is not `Granted` is undone on every master that may hold the SET (R9): those that
-//!    granted and those that were sent it and have not answered. A master that denied, or that
-//!    answered with an error, holds nothing of this attempt.
+//! 1. The outcome is decided as early as possible and never changes (R7).
+//! 2. `Granted` requires more than the minimum validity to remain (R8).
+//! 3. Any other outcome is rolled back on every master that may have run the SET (R9): those that
+//!    granted or have not replied. A denial or an error reply needs no rollback.
 
-use super::{Lease, Members, Moment, Standing, Tally, Terms, Vote};
+use super::{Lease, Members, Moment, QuorumConfig, Standing, Tally, Vote};
 use std::time::Duration;
 
 /// How an attempt ended.
@@ -20,13 +19,13 @@ pub enum AcquireOutcome {
         /// The end of the validity.
         valid_until: Moment,
     },
-    /// A quorum is out of reach: the tally says because of whom.
+    /// A quorum is no longer possible; the tally shows why.
     Refused,
-    /// The validity was gone, or not above the least asked for, before a quorum had granted.
+    /// The validity fell to the required minimum before a quorum granted.
     TooSlow,
-    /// The per-master timeout passed before it was decided: who is silent counts as failed.
+    /// The per-master timeout expired first. Masters that did not reply count as failed.
     TimedOut,
-    /// The caller's own wait ended before it was decided: silence says nothing of the masters.
+    /// The caller's deadline expired first. Masters that did not reply are not at fault.
     CutShort,
 }
 
@@ -39,11 +38,11 @@ pub enum AcquireOutcome {
 #[derive(Clone, Debug)]
 pub struct AcquireRound {
     tally: Tally,
-    /// Masters whose answer, or silence, leaves it open whether they hold the SET.
+    /// Masters that may have set the key.
     may_hold: Members,
-    least: Duration,
+    min_validity: Duration,
     timeout_at: Moment,
-    /// The end of the caller's own wait, where it comes before the timeout.
+    /// The caller's deadline, if it is before the timeout.
     cut_at: Option<Moment>,
     valid_until: Moment,
     outcome: Option<AcquireOutcome>,
@@ -52,12 +51,11 @@ pub struct AcquireRound {
 impl AcquireRound {
     /// Begins an attempt, before its first byte is sent.
     ///
-    /// `least` is the least validity asked for; `give_up_at` the end of the caller's own wait,
-    /// if it has one (R14).
+    /// `min_validity` must remain when a quorum grants. `give_up_at` is the caller's deadline.
     pub fn begin(
-        terms: &Terms,
+        terms: &QuorumConfig,
         lease: &Lease,
-        least: Duration,
+        min_validity: Duration,
         give_up_at: Option<Moment>,
         now: Moment,
     ) -> Self {
@@ -65,7 +63,7 @@ impl AcquireRound {
         Self {
             tally: Tally::new(terms.masters),
             may_hold: Members::NONE,
-            least,
+            min_validity,
             timeout_at,
             cut_at: give_up_at.filter(|end| *end < timeout_at),
             valid_until: lease.valid_until(now),
@@ -73,15 +71,15 @@ impl AcquireRound {
         }
     }
 
-    /// The SET is on its way to this master: from here on it may hold the lock.
+    /// Records that the SET was sent, so this master may now have the key.
     pub fn handle_sent(&mut self, master: usize) {
         self.may_hold.insert(master);
     }
 
     /// A master voted.
     ///
-    /// A failed vote of a master that was sent the SET means that *no answer* came (a broken
-    /// connection); a server's own refusal is told by [`handle_error`](Self::handle_error).
+    /// After the SET was sent, a failed vote means that *no reply* arrived. Report an error reply
+    /// to [`handle_error`](Self::handle_error) instead.
     pub fn handle_vote(&mut self, master: usize, vote: Vote, now: Moment) {
         if !self.tally.record(master, vote) {
             return;
@@ -92,7 +90,7 @@ impl AcquireRound {
         self.decide(now);
     }
 
-    /// A master answered the SET with an error: its vote failed, and it holds nothing.
+    /// Records an error reply to the SET: the vote failed, and the key was not set.
     pub fn handle_error(&mut self, master: usize, vote: Vote, now: Moment) {
         if !self.tally.has_voted(master) {
             self.may_hold.remove(master);
@@ -100,14 +98,14 @@ impl AcquireRound {
         self.handle_vote(master, vote, now);
     }
 
-    /// The one master that was asked first denied, and no other will be asked (R13).
+    /// Ends the attempt because the probed master denied it.
     pub fn handle_stopped(&mut self) {
         if self.outcome.is_none() {
             self.outcome = Some(AcquireOutcome::Refused);
         }
     }
 
-    /// Time has passed: an undecided round ends at its deadline.
+    /// Ends an undecided round if its deadline has passed.
     pub fn handle_time(&mut self, now: Moment) {
         self.decide(now);
         if self.outcome.is_none() && now >= self.timeout_at {
@@ -124,7 +122,7 @@ impl AcquireRound {
         self.cut_at.map_or(own, |end| end.min(own))
     }
 
-    /// How the attempt ended, once it has.
+    /// The outcome, once decided.
     pub fn outcome(&self) -> Option<AcquireOutcome> {
         self.outcome
     }
@@ -134,7 +132,7 @@ impl AcquireRound {
         &self.tally
     }
 
-    /// The masters on which an attempt that is not `Granted` must be undone (R9).
+    /// The masters to roll back on, unless the attempt is `Granted`.
     pub fn to_undo(&self) -> Members {
         self.may_hold
     }
@@ -154,27 +152,26 @@ impl AcquireRound {
         };
     }
 
-    /// From this moment on the validity left is not above the least asked for.
+    /// When the remaining validity reaches the required minimum.
     fn too_slow_at(&self) -> Moment {
-        self.valid_until.minus(self.least)
+        self.valid_until.minus(self.min_validity)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Drift, LONGEST_TTL, Mending};
+    use super::super::{Drift, ErrorClass, MAX_TTL};
     use super::*;
 
-    const PASSING: Vote = Vote::Failed(Mending::Passing);
+    const PASSING: Vote = Vote::Failed(ErrorClass::Transient);
 
     fn at(ms: u64) -> Moment {
         Moment::from_nanos(1_000_000_000).plus(Duration::from_millis(ms))
     }
 
     fn round(masters: usize, ttl_ms: u64, timeout_ms: u64) -> AcquireRound {
-        let lease =
-            Lease::new(Duration::from_millis(ttl_ms), Drift::default(), LONGEST_TTL).unwrap();
-        let terms = Terms {
+        let lease = Lease::new(Duration::from_millis(ttl_ms), Drift::default(), MAX_TTL).unwrap();
+        let terms = QuorumConfig {
             masters,
             timeout: Some(Duration::from_millis(timeout_ms)),
         };
@@ -213,8 +210,8 @@ mod tests {
 
     #[test]
     fn a_round_that_stops_with_the_first_denial_has_nothing_to_undo() {
-        let lease = Lease::new(Duration::from_secs(1), Drift::default(), LONGEST_TTL).unwrap();
-        let terms = Terms {
+        let lease = Lease::new(Duration::from_secs(1), Drift::default(), MAX_TTL).unwrap();
+        let terms = QuorumConfig {
             masters: 5,
             timeout: None,
         };
@@ -274,8 +271,8 @@ mod tests {
 
     #[test]
     fn the_least_validity_is_kept() {
-        let lease = Lease::new(Duration::from_millis(100), Drift::default(), LONGEST_TTL).unwrap();
-        let terms = Terms {
+        let lease = Lease::new(Duration::from_millis(100), Drift::default(), MAX_TTL).unwrap();
+        let terms = QuorumConfig {
             masters: 1,
             timeout: None,
         };
@@ -294,8 +291,8 @@ mod tests {
 
     #[test]
     fn the_callers_own_deadline_ends_the_round() {
-        let lease = Lease::new(Duration::from_secs(10), Drift::default(), LONGEST_TTL).unwrap();
-        let terms = Terms {
+        let lease = Lease::new(Duration::from_secs(10), Drift::default(), MAX_TTL).unwrap();
+        let terms = QuorumConfig {
             masters: 1,
             timeout: None,
         };

@@ -206,15 +206,15 @@ impl<R: FenceRules> Attempt<R> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::quorum::{Drift, Lease, Mending, Terms};
+    use crate::quorum::{Drift, ErrorClass, Lease, QuorumConfig};
     use std::time::Duration;
 
     const NOW: Moment = Moment::ZERO;
     const LATER: Moment = Moment::from_nanos(10_000_000);
-    const FAILED: Vote = Vote::Failed(Mending::Passing);
+    const FAILED: Vote = Vote::Failed(ErrorClass::Transient);
 
     fn attempt() -> Attempt {
-        let terms = Terms {
+        let terms = QuorumConfig {
             masters: 3,
             timeout: None,
         };

@@ -5,7 +5,7 @@
 //!    [`MAX_UNSENT`] newer ones are waiting for a master that does not take them.
 //! 2. After a disconnect every delete is due at once.
 
-use super::{Mending, Moment};
+use super::{ErrorClass, Moment};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
@@ -83,13 +83,13 @@ impl<K: Copy + Ord, T> CleanupQueue<K, T> {
     }
 
     /// The master replied with an error. The delete is due again after a backoff.
-    pub fn handle_rejected(&mut self, id: K, class: Mending, now: Moment) {
+    pub fn handle_rejected(&mut self, id: K, class: ErrorClass, now: Moment) {
         let Some(entry) = self.entries.get_mut(&id) else {
             return;
         };
         let backoff = match class {
-            Mending::Passing => MIN_BACKOFF.saturating_mul(1 << entry.rejections.min(10)),
-            Mending::Lasting => MAX_BACKOFF,
+            ErrorClass::Transient => MIN_BACKOFF.saturating_mul(1 << entry.rejections.min(10)),
+            ErrorClass::Permanent => MAX_BACKOFF,
         };
         entry.rejections = entry.rejections.saturating_add(1);
         let retry = now.plus(backoff.min(MAX_BACKOFF));
@@ -198,9 +198,9 @@ mod tests {
         let mut queue = CleanupQueue::default();
         queue.push(0, (), Duration::MAX, at(0));
         for (now, class, retry) in [
-            (0, Mending::Passing, 50),
-            (50, Mending::Passing, 150),
-            (150, Mending::Lasting, 2_150),
+            (0, ErrorClass::Transient, 50),
+            (50, ErrorClass::Transient, 150),
+            (150, ErrorClass::Permanent, 2_150),
         ] {
             assert_eq!(sent(&mut queue, at(now)), [0]);
             queue.handle_rejected(0, class, at(now));

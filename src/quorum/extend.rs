@@ -1,25 +1,26 @@
-//! One extension as a machine: extended, proved not ours, or unsure; and what may be healed (R16).
+//! Counts the replies to one extension, and decides where to recreate missing keys (R16).
 //!
 //! Invariants:
 //! 1. Only masters that still hold our token count towards the quorum.
 //! 2. Validity counts from before this round was sent, never from the acquisition.
-//! 3. A master is healed only after a quorum has proved *in this round* that the lock is ours,
-//!    only where the key is missing, and only while the validity lasts. It never counts here.
+//! 3. A key is recreated only after a quorum has proved *in this round* that the lock is ours, only
+//!    where the key is missing, and only while the validity lasts. It never counts as a vote in
+//!    this round.
 //! 4. A failed extension undoes nothing.
 
-use super::{Lease, Members, Mending, Moment, Standing, Tally, Terms, Vote};
+use super::{ErrorClass, Lease, Members, Moment, QuorumConfig, Standing, Tally, Vote};
 
 /// One master's answer to an extension.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Extension {
-    /// The key is ours, and lives at least as long as was asked.
+    /// The key is ours and now has at least the requested TTL.
     Extended,
     /// There is no such key.
     Missing,
-    /// The key is somebody else's.
+    /// Another client holds the key.
     Foreign,
     /// No usable answer.
-    Failed(Mending),
+    Failed(ErrorClass),
 }
 
 /// How an extension ended.
@@ -30,22 +31,22 @@ pub enum ExtendOutcome {
         /// The end of the validity that this round proved.
         valid_until: Moment,
     },
-    /// So many masters answered 'not yours' that the lock is no longer ours.
+    /// The key is missing or foreign on so many masters that the lock is lost.
     NotOurs {
         /// How many masters had no key.
         missing: usize,
-        /// How many masters had somebody else's.
+        /// How many masters had another client's token.
         foreign: usize,
     },
-    /// Neither was shown in time: nothing has changed, and it may be tried again.
+    /// Too few masters replied in time. The validity is unchanged, and the extension can be
+    /// retried.
     Unsure,
 }
 
 /// One fan-out of compare-and-extend to all masters.
 ///
-/// Calling order as for every round; after `Extended`, answers that still come are handed in
-/// until [`deadline`](Self::deadline), and [`due_for_heal`](Self::due_for_heal) names the masters
-/// that may be given the key again.
+/// After `Extended`, keep reporting late replies until the [`deadline`](Self::deadline).
+/// [`due_for_heal`](Self::due_for_heal) returns the masters on which to recreate the key.
 #[derive(Clone, Debug)]
 pub struct ExtendRound {
     tally: Tally,
@@ -59,7 +60,7 @@ pub struct ExtendRound {
 
 impl ExtendRound {
     /// Begins an extension, before its first byte is sent.
-    pub fn begin(terms: &Terms, lease: &Lease, now: Moment) -> Self {
+    pub fn begin(terms: &QuorumConfig, lease: &Lease, now: Moment) -> Self {
         let valid_until = lease.valid_until(now);
         Self {
             tally: Tally::new(terms.masters),
@@ -72,12 +73,12 @@ impl ExtendRound {
         }
     }
 
-    /// A master answered, or failed to.
+    /// Records a master's reply or failure.
     pub fn handle_answer(&mut self, master: usize, answer: Extension, now: Moment) {
         let vote = match answer {
             Extension::Extended => Vote::Granted,
             Extension::Missing | Extension::Foreign => Vote::Denied,
-            Extension::Failed(mending) => Vote::Failed(mending),
+            Extension::Failed(class) => Vote::Failed(class),
         };
         if !self.tally.record(master, vote) {
             return;
@@ -90,24 +91,24 @@ impl ExtendRound {
         self.decide(now);
     }
 
-    /// Time has passed: an undecided round ends at its deadline.
+    /// Ends an undecided round if its deadline has passed.
     pub fn handle_time(&mut self, now: Moment) {
         if self.outcome.is_none() && now >= self.deadline {
             self.outcome = Some(ExtendOutcome::Unsure);
         }
     }
 
-    /// When the round ends, decided or not: at its timeout, or with the validity it could give.
+    /// The earlier of the round's timeout and the end of the validity that it could give.
     pub fn deadline(&self) -> Moment {
         self.deadline
     }
 
-    /// How the extension ended, once it has.
+    /// The outcome, once decided.
     pub fn outcome(&self) -> Option<ExtendOutcome> {
         self.outcome
     }
 
-    /// Whether every master has answered, so that nothing more can come of this round.
+    /// Whether every master has replied or failed.
     pub fn is_complete(&self) -> bool {
         self.tally.open() == 0
     }
@@ -117,10 +118,10 @@ impl ExtendRound {
         &self.tally
     }
 
-    /// The masters to give the key again (R16).
+    /// The masters on which to recreate the key.
     ///
-    /// Empty unless a quorum has extended in this round and its validity still lasts. A master
-    /// is named until [`handle_heal_sent`](Self::handle_heal_sent) says that it was sent one.
+    /// Empty unless this round succeeded and is still valid. A master is listed until
+    /// [`handle_heal_sent`](Self::handle_heal_sent) is called for it.
     pub fn due_for_heal(&self, now: Moment) -> Members {
         let proved = matches!(self.outcome, Some(ExtendOutcome::Extended { .. }));
         if !proved || now >= self.valid_until {
@@ -129,7 +130,7 @@ impl ExtendRound {
         self.missing.without(self.healed)
     }
 
-    /// A heal was sent to this master: it gets no second one in this round.
+    /// Records that the repair was sent; each master gets at most one per round.
     pub fn handle_heal_sent(&mut self, master: usize) {
         self.healed.insert(master);
     }
@@ -158,21 +159,21 @@ impl ExtendRound {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Drift, LONGEST_TTL};
+    use super::super::{Drift, MAX_TTL};
     use super::*;
     use Extension::{Extended, Foreign, Missing};
     use std::time::Duration;
 
-    const FAILED: Extension = Extension::Failed(Mending::Passing);
+    const FAILED: Extension = Extension::Failed(ErrorClass::Transient);
 
     fn at(ms: u64) -> Moment {
         Moment::ZERO.plus(Duration::from_millis(ms))
     }
 
     fn round() -> ExtendRound {
-        let lease = Lease::new(Duration::from_secs(1), Drift::default(), LONGEST_TTL).unwrap();
+        let lease = Lease::new(Duration::from_secs(1), Drift::default(), MAX_TTL).unwrap();
         ExtendRound::begin(
-            &Terms {
+            &QuorumConfig {
                 masters: 3,
                 timeout: None,
             },

@@ -1,18 +1,18 @@
-//! The life of a held lock as a machine: when to extend, and when it is lost (R15–R17).
+//! The state machine of a held lock: when to extend it, and when it is lost (R15–R17).
 //!
 //! Invariants:
-//! 1. Lost is final: no extension is asked for, and no answer revives it.
-//! 2. The end of the validity only ever moves later, and only while the lock is not lost.
-//! 3. Loss is said before the validity ends, never after, as long as somebody asks in time.
-//! 4. After `end` nothing is asked for any more: no extension follows a release.
+//! 1. A loss is final: no extension is requested, and no reply reverses it.
+//! 2. The end of the validity only moves later, and only before a loss.
+//! 3. If polled on time, a loss is reported before the validity ends.
+//! 4. No extension is requested after `end`.
 
 use super::{ExtendOutcome, Lease, Loss, Moment};
 use std::time::Duration;
 
-/// Loss is aimed this long before the end of the validity: room to be told and to stop.
-const MOST_LEAD: Duration = Duration::from_millis(5);
-/// The least pause before a failed extension is tried again.
-const LEAST_RETRY: Duration = Duration::from_millis(5);
+/// A loss is reported this long before the validity ends, to give the holder time to stop.
+const MAX_LOSS_MARGIN: Duration = Duration::from_millis(5);
+/// The minimum delay before retrying a failed extension.
+const MIN_RETRY_DELAY: Duration = Duration::from_millis(5);
 
 /// The delay of the first early extension, which gives a contender time to roll back. It doubles.
 const REPAIR_DELAY: Duration = Duration::from_millis(5);
@@ -22,43 +22,43 @@ const MAX_REPAIRS: u8 = 10;
 /// What a holder does next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HoldAction {
-    /// Ask again at this moment.
+    /// Poll again at this moment.
     WaitUntil(Moment),
-    /// Send an extension now, and say so through `handle_extension_begun`.
+    /// Send an extension now and call `handle_extension_begun`.
     Extend,
-    /// The lock is lost; said once, then [`HoldAction::Over`].
+    /// The lock is lost. Returned once, followed by [`HoldAction::Over`].
     Lose(Loss),
-    /// Lost and told, or ended: nothing is left to do.
+    /// The lock was released, or its loss was already reported.
     Over,
 }
 
-/// The life of one held lock.
+/// The state of one held lock.
 ///
-/// Calling order: [`begin`](Self::begin) with what the acquisition gave;
-/// [`poll`](Self::poll) at the moments that it names; for each extension that is sent because of
-/// [`HoldAction::Extend`] one [`handle_extension_begun`](Self::handle_extension_begun)
-/// and one [`handle_extension`](Self::handle_extension); [`end`](Self::end) when the holder lets go.
+/// Calling order: [`begin`](Self::begin) with the acquisition's validity; [`poll`](Self::poll) at
+/// the moments that it returns; for each extension that is sent because of [`HoldAction::Extend`]
+/// one [`handle_extension_begun`](Self::handle_extension_begun) and one
+/// [`handle_extension`](Self::handle_extension); [`end`](Self::end) on release.
 #[derive(Clone, Debug)]
 pub struct Hold {
     lease: Lease,
     valid_until: Moment,
-    /// When the watchdog extends next; `None` without a watchdog, or past the longest hold.
+    /// When the watchdog extends next; `None` without a watchdog or after the maximum hold time.
     extend_at: Option<Moment>,
-    /// From here on nothing is extended.
-    extend_no_more_at: Option<Moment>,
-    /// Extensions that were sent and have not ended: the watchdog's, or by hand.
-    under_way: u32,
+    /// The end of the maximum hold time.
+    max_hold_at: Option<Moment>,
+    /// Extensions in flight.
+    in_flight: u32,
     /// How many extensions were brought forward.
     repairs: u8,
     lost: Option<Loss>,
-    told: bool,
+    loss_reported: bool,
     ended: bool,
 }
 
 impl Hold {
     /// Begins a hold that is valid until `valid_until`.
     ///
-    /// `watchdog` says whether it extends by itself, `longest` for how long at most.
+    /// `watchdog` enables automatic extension, and `longest` is the maximum hold time.
     pub fn begin(
         lease: Lease,
         valid_until: Moment,
@@ -70,28 +70,28 @@ impl Hold {
             lease,
             valid_until,
             extend_at: watchdog.then(|| third_after_send(&lease, valid_until)),
-            extend_no_more_at: longest.map(|span| now.plus(span)),
-            under_way: 0,
+            max_hold_at: longest.map(|span| now.plus(span)),
+            in_flight: 0,
             repairs: 0,
             lost: None,
-            told: false,
+            loss_reported: false,
             ended: false,
         }
     }
 
-    /// An extension that was asked for was sent: none is asked for beside it.
+    /// Records that an extension is in flight; no other is requested until it ends.
     pub fn handle_extension_begun(&mut self) {
-        self.under_way = self.under_way.saturating_add(1);
+        self.in_flight = self.in_flight.saturating_add(1);
     }
 
     /// An extension ended.
     pub fn handle_extension(&mut self, outcome: ExtendOutcome, now: Moment) {
-        self.under_way = self.under_way.saturating_sub(1);
+        self.in_flight = self.in_flight.saturating_sub(1);
         if self.lost.is_some() || self.ended {
             return;
         }
         if now >= self.lose_at() {
-            // Too late to be believed, whatever was answered: loss is final.
+            // The holder may already have seen the loss, which is final.
             self.lost = Some(self.expiry_reason(now));
             return;
         }
@@ -104,21 +104,21 @@ impl Hold {
                 self.lost = Some(Loss::NotOurs { missing, foreign });
             }
             ExtendOutcome::Unsure => {
-                self.reschedule(now.plus((self.lease.ttl() / 20).max(LEAST_RETRY)));
+                self.reschedule(now.plus((self.lease.ttl() / 20).max(MIN_RETRY_DELAY)));
             }
         }
     }
 
-    /// An extension by hand ended; it stood beside the watchdog's, and barred none.
+    /// Records the outcome of a manual extension.
     ///
-    /// It may stay undecided for as long as its caller does not look: the watchdog goes on.
+    /// Manual extensions never block the watchdog's, since their caller may stall.
     pub fn handle_extension_by_hand(&mut self, outcome: ExtendOutcome, now: Moment) {
         if outcome == ExtendOutcome::Unsure {
             return;
         }
-        let under_way = self.under_way;
+        let in_flight = self.in_flight;
         self.handle_extension(outcome, now);
-        self.under_way = under_way;
+        self.in_flight = in_flight;
     }
 
     /// A master lacks the key but may take it soon. Brings the watchdog's next extension forward,
@@ -131,24 +131,24 @@ impl Hold {
         }
     }
 
-    /// Whether the longest time to hold leaves room for an extension.
+    /// Whether the maximum hold time still allows an extension.
     pub fn may_extend(&self, now: Moment) -> bool {
-        self.extend_no_more_at.is_none_or(|end| now < end)
+        self.max_hold_at.is_none_or(|end| now < end)
     }
 
-    /// Something outside the protocol makes the lock unsure; the first reason stays.
+    /// Marks the lock as lost for an external reason. The first reason is kept.
     pub fn lose(&mut self, reason: Loss) {
         if self.lost.is_none() && !self.ended {
             self.lost = Some(reason);
         }
     }
 
-    /// The holder lets go: from here on no extension is asked for, and loss is not told.
+    /// Records the release. No extension is requested and no loss is reported afterwards.
     pub fn end(&mut self) {
         self.ended = true;
     }
 
-    /// What to do now.
+    /// Returns the next action.
     pub fn poll(&mut self, now: Moment) -> HoldAction {
         if self.ended {
             return HoldAction::Over;
@@ -157,15 +157,15 @@ impl Hold {
             self.lost = Some(self.expiry_reason(now));
         }
         if let Some(reason) = self.lost {
-            if self.told {
+            if self.loss_reported {
                 return HoldAction::Over;
             }
-            self.told = true;
+            self.loss_reported = true;
             return HoldAction::Lose(reason);
         }
         match self.extend_at {
-            Some(due) if self.under_way == 0 => {
-                if self.extend_no_more_at.is_some_and(|end| now >= end) {
+            Some(due) if self.in_flight == 0 => {
+                if self.max_hold_at.is_some_and(|end| now >= end) {
                     self.extend_at = None;
                     return HoldAction::WaitUntil(self.lose_at());
                 }
@@ -178,7 +178,7 @@ impl Hold {
         }
     }
 
-    /// Looks only whether the lock is lost by now, and leaves the telling to [`poll`](Self::poll).
+    /// Checks for a loss without consuming the [`HoldAction::Lose`] of [`poll`](Self::poll).
     pub fn poll_loss(&mut self, now: Moment) -> Option<Loss> {
         if !self.ended && self.lost.is_none() && now >= self.lose_at() {
             self.lost = Some(self.expiry_reason(now));
@@ -191,7 +191,7 @@ impl Hold {
         self.lost.is_none() && !self.ended && now < self.lose_at()
     }
 
-    /// Whether it is extended by itself.
+    /// Whether the watchdog extends the lock.
     pub fn is_watched(&self) -> bool {
         self.extend_at.is_some()
     }
@@ -210,12 +210,12 @@ impl Hold {
         }
     }
 
-    /// Why the lock is lost, if it is.
+    /// Returns the reason if the lock is lost.
     pub fn loss(&self) -> Option<Loss> {
         self.lost
     }
 
-    /// Whether the holder has let go.
+    /// Whether the lock was released.
     pub fn is_ended(&self) -> bool {
         self.ended
     }
@@ -225,13 +225,14 @@ impl Hold {
         &self.lease
     }
 
-    /// When loss is said: a few milliseconds before the end, less for the shortest TTLs.
+    /// When the lock counts as lost: 5 ms before the validity ends, or less for very short TTLs.
     pub fn lose_at(&self) -> Moment {
-        self.valid_until.minus(MOST_LEAD.min(self.lease.ttl() / 20))
+        self.valid_until
+            .minus(MAX_LOSS_MARGIN.min(self.lease.ttl() / 20))
     }
 
     fn expiry_reason(&self, now: Moment) -> Loss {
-        match self.extend_no_more_at {
+        match self.max_hold_at {
             Some(end) if now >= end => Loss::HeldTooLong,
             Some(_) | None => Loss::Expired,
         }
@@ -244,7 +245,7 @@ impl Hold {
     }
 }
 
-/// A third of the TTL after the round was sent that proved this validity (R17).
+/// A third of the TTL after the start of the round that gave this validity (R17).
 fn third_after_send(lease: &Lease, valid_until: Moment) -> Moment {
     valid_until
         .minus(lease.most_validity())
@@ -253,7 +254,7 @@ fn third_after_send(lease: &Lease, valid_until: Moment) -> Moment {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Drift, LONGEST_TTL};
+    use super::super::{Drift, MAX_TTL};
     use super::*;
 
     fn at(ms: u64) -> Moment {
@@ -261,7 +262,7 @@ mod tests {
     }
 
     fn hold(watchdog: bool, longest_ms: Option<u64>) -> Hold {
-        let lease = Lease::new(Duration::from_millis(300), Drift::default(), LONGEST_TTL).unwrap();
+        let lease = Lease::new(Duration::from_millis(300), Drift::default(), MAX_TTL).unwrap();
         Hold::begin(
             lease,
             at(295),

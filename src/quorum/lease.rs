@@ -1,4 +1,4 @@
-//! TTL, drift and validity: the arithmetic of R8, in whole numbers.
+//! Integer arithmetic for TTL, clock drift and validity (R8).
 //!
 //! Invariants:
 //! 1. A [`Lease`] that exists leaves some validity: its TTL is above its drift.
@@ -7,27 +7,27 @@
 use super::{BadInput, Moment, quorum_of};
 use std::time::Duration;
 
-/// The longest TTL that can be asked for, a hundred years.
+/// The upper limit for any TTL: a hundred years.
 ///
 /// Servers store expiries as signed 64-bit milliseconds since 1970 and refuse a sum that
 /// overflows; a hundred years is far inside that for any clock setting that makes sense.
-pub const LONGEST_TTL: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
+pub const MAX_TTL: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 
-/// The least per-master timeout that is chosen by default.
-pub const SHORTEST_TIMEOUT: Duration = Duration::from_millis(50);
-/// The greatest per-master timeout that is chosen by default.
-pub const LONGEST_TIMEOUT: Duration = Duration::from_secs(1);
+/// The lower bound of the default per-master timeout.
+pub const MIN_TIMEOUT: Duration = Duration::from_millis(50);
+/// The upper bound of the default per-master timeout.
+pub const MAX_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The allowance for clocks that run at different rates: a share of the TTL plus a constant.
 ///
-/// The default, 1 % + 2 ms, is what Redlock implementations share: the share covers the rates
-/// (real clocks differ by some parts per million), the constant the millisecond in which servers
-/// count. It does not cover a clock that is *set*.
+/// The default is 1% + 2 ms, as in other Redlock clients. The fraction covers clock rates, which
+/// really differ by parts per million, and the constant covers the servers' millisecond resolution.
+/// Neither covers a clock that *jumps*.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Drift {
     /// The share of the TTL, in parts per million.
     ppm: u32,
-    /// What is added whatever the TTL.
+    /// The part that is independent of the TTL.
     constant: Duration,
 }
 
@@ -54,7 +54,7 @@ impl Default for Drift {
     }
 }
 
-/// A TTL that was checked, with the drift that belongs to it.
+/// A validated TTL and its drift allowance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lease {
     ttl_ms: u64,
@@ -65,11 +65,11 @@ impl Lease {
     /// Checks a TTL: whole milliseconds (rounded down), above its drift, not over `longest`.
     ///
     /// # Errors
-    /// - [`BadInput::TtlBelowMillisecond`] where nothing is left after rounding down.
-    /// - [`BadInput::TtlWithinDrift`] where the drift eats the whole TTL.
-    /// - [`BadInput::TtlTooLong`] above `longest` or [`LONGEST_TTL`].
+    /// - [`BadInput::TtlBelowMillisecond`] if it rounds down to zero.
+    /// - [`BadInput::TtlWithinDrift`] if the drift allowance leaves no validity.
+    /// - [`BadInput::TtlTooLong`] above `longest` or [`MAX_TTL`].
     pub fn new(ttl: Duration, drift: Drift, longest: Duration) -> Result<Self, BadInput> {
-        let longest = longest.min(LONGEST_TTL);
+        let longest = longest.min(MAX_TTL);
         if ttl > longest {
             return Err(BadInput::TtlTooLong { ttl, longest });
         }
@@ -95,7 +95,7 @@ impl Lease {
         Duration::from_millis(self.ttl_ms)
     }
 
-    /// The allowance for clock rates.
+    /// The allowance for clock drift.
     pub fn drift(&self) -> Duration {
         self.drift
     }
@@ -105,37 +105,38 @@ impl Lease {
         self.ttl().saturating_sub(self.drift)
     }
 
-    /// When the validity ends of a round that began at `began` (R8).
+    /// The end of the validity for a round that started at `began`.
     pub fn valid_until(&self, began: Moment) -> Moment {
         began.plus(self.most_validity())
     }
 }
 
-/// What all rounds of one handle have in common: how many masters, and how long to wait.
+/// The settings shared by all rounds of a handle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Terms {
-    /// How many masters are configured; the quorum follows from it for life (R1).
+pub struct QuorumConfig {
+    /// How many masters are configured. The quorum depends only on this.
     pub masters: usize,
     /// The per-master timeout; `None` chooses TTL/10 within 50 ms and 1 s.
     pub timeout: Option<Duration>,
 }
 
-impl Terms {
+impl QuorumConfig {
     /// The quorum of the configured masters, ⌊N/2⌋ + 1.
     pub fn quorum(&self) -> usize {
         quorum_of(self.masters)
     }
 
-    /// How long a round under this TTL waits for a master's answer (R7).
+    /// How long a round under this TTL waits for a master's answer.
     pub fn timeout_for(&self, ttl: Duration) -> Duration {
         self.timeout
-            .unwrap_or_else(|| (ttl / 10).clamp(SHORTEST_TIMEOUT, LONGEST_TIMEOUT))
+            .unwrap_or_else(|| (ttl / 10).clamp(MIN_TIMEOUT, MAX_TIMEOUT))
     }
 
-    /// The least TTL, at most `longest`, of which `span` is left however late a round is decided.
+    /// The smallest TTL, capped at `longest`, that leaves `span` of validity even after the slowest
+    /// round.
     ///
-    /// Drift and timeout belong to this TTL, not to `span`: what they add makes them grow again.
-    /// In whole milliseconds, as a [`Lease`] has them.
+    /// Drift and timeout grow with the TTL, so this iterates to a fixed point in whole
+    /// milliseconds.
     pub fn ttl_to_leave(&self, span: Duration, drift: Drift, longest: Duration) -> Duration {
         let mut ttl = span;
         while ttl < longest {
@@ -156,7 +157,7 @@ mod tests {
     use super::*;
 
     fn lease(ttl: Duration) -> Result<Lease, BadInput> {
-        Lease::new(ttl, Drift::default(), LONGEST_TTL)
+        Lease::new(ttl, Drift::default(), MAX_TTL)
     }
 
     #[test]
@@ -182,8 +183,8 @@ mod tests {
             (Duration::from_millis(2), false),
             (Duration::from_millis(3), true),
             (Duration::from_millis(10), true),
-            (LONGEST_TTL, true),
-            (LONGEST_TTL + Duration::from_nanos(1), false),
+            (MAX_TTL, true),
+            (MAX_TTL + Duration::from_nanos(1), false),
             (Duration::from_millis(u64::MAX), false),
             (Duration::MAX, false),
         ] {
@@ -210,22 +211,22 @@ mod tests {
         let check = |span: Duration, ppm, timeout| {
             let (drift, terms) = (
                 Drift::from_ppm(ppm),
-                Terms {
+                QuorumConfig {
                     masters: 3,
                     timeout,
                 },
             );
             let left = |ttl| {
-                let lease = Lease::new(ttl, drift, LONGEST_TTL).unwrap();
+                let lease = Lease::new(ttl, drift, MAX_TTL).unwrap();
                 let spent = terms.timeout_for(lease.ttl());
                 lease.most_validity().saturating_sub(spent)
             };
-            let ttl = terms.ttl_to_leave(span, drift, LONGEST_TTL);
+            let ttl = terms.ttl_to_leave(span, drift, MAX_TTL);
             assert!(left(ttl) >= span, "{span:?} {ppm} {timeout:?}: {ttl:?}");
             let less = ttl.saturating_sub(Duration::from_millis(1));
             assert!(left(less) < span, "{span:?}: {ttl:?} is more than needed");
         };
-        let timeouts = [None, Some(Duration::from_millis(7)), Some(LONGEST_TIMEOUT)];
+        let timeouts = [None, Some(Duration::from_millis(7)), Some(MAX_TIMEOUT)];
         for span_us in [10_000, 400_000, 5_000_000, 5_000_001, 60_000_000] {
             for ppm in [0, 10_000, 500_000] {
                 for timeout in timeouts {
@@ -233,7 +234,7 @@ mod tests {
                 }
             }
         }
-        let terms = Terms {
+        let terms = QuorumConfig {
             masters: 3,
             timeout: Some(Duration::MAX),
         };
@@ -244,7 +245,7 @@ mod tests {
 
     #[test]
     fn the_default_timeout_is_a_tenth_within_bounds() {
-        let terms = Terms {
+        let terms = QuorumConfig {
             masters: 5,
             timeout: None,
         };
@@ -252,7 +253,7 @@ mod tests {
             let ttl = Duration::from_millis(ttl_ms);
             assert_eq!(terms.timeout_for(ttl), Duration::from_millis(timeout_ms));
         }
-        let set = Terms {
+        let set = QuorumConfig {
             timeout: Some(Duration::from_millis(7)),
             ..terms
         };

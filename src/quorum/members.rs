@@ -1,10 +1,10 @@
-//! A set of masters by their place in the list, small enough to copy.
+//! A bit set of master indices.
 
-/// The most masters one lock can have.
+/// The maximum number of masters.
 ///
 /// A set of masters is one machine word. Redlock is used with three to nine; each further master
 /// costs every acquisition a command.
-pub const MOST_MASTERS: usize = 64;
+pub const MAX_MASTERS: usize = 64;
 
 /// A set of masters, by index in the configured list.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -24,12 +24,12 @@ impl Members {
         self.0
     }
 
-    /// Adds a master; an index of [`MOST_MASTERS`] or more is ignored.
+    /// Adds a master; an index of [`MAX_MASTERS`] or more is ignored.
     pub fn insert(&mut self, master: usize) {
         self.0 |= bit(master);
     }
 
-    /// Takes a master out.
+    /// Removes a master.
     pub fn remove(&mut self, master: usize) {
         self.0 &= !bit(master);
     }
@@ -42,7 +42,7 @@ impl Members {
     /// How many masters are in the set.
     pub fn len(self) -> usize {
         // At most 64 ones: the conversion cannot fail.
-        usize::try_from(self.0.count_ones()).unwrap_or(MOST_MASTERS)
+        usize::try_from(self.0.count_ones()).unwrap_or(MAX_MASTERS)
     }
 
     /// Whether no master is in the set.
@@ -67,7 +67,7 @@ impl Members {
         std::iter::from_fn(move || {
             let next = usize::try_from(left.trailing_zeros()).ok();
             left &= left.wrapping_sub(1);
-            next.filter(|master| *master < MOST_MASTERS)
+            next.filter(|master| *master < MAX_MASTERS)
         })
     }
 }
@@ -100,7 +100,7 @@ mod tests {
         set.remove(3);
         assert_eq!(set.len(), 2);
         assert!(!set.contains(3) && set.contains(63));
-        set.insert(MOST_MASTERS);
+        set.insert(MAX_MASTERS);
         assert_eq!(set.len(), 2);
         assert_eq!(
             set.without([0].into_iter().collect())

@@ -1,6 +1,6 @@
 //! An instant on one client's clock, with arithmetic that saturates instead of wrapping.
 //!
-//! It reads no clock: a [`Moment`] is handed in by whoever does.
+//! This module reads no clock; callers supply each [`Moment`].
 
 use std::time::Duration;
 
@@ -17,10 +17,10 @@ pub struct Moment(u64);
 impl Moment {
     /// The beginning of the clock.
     pub const ZERO: Self = Self(0);
-    /// The last moment that can be told.
+    /// The latest representable moment.
     pub const MAX: Self = Self(u64::MAX);
 
-    /// A moment so many nanoseconds after the clock's beginning.
+    /// Creates a moment from nanoseconds since the clock's origin.
     pub const fn from_nanos(nanos: u64) -> Self {
         Self(nanos)
     }

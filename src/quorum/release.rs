@@ -1,8 +1,8 @@
-//! One release as a machine: was it ours, is it no longer, or can it not be told (R22).
+//! Counts the replies to one release, to decide whether the lock was still held (R22).
 //!
-//! It never stops short: the delete goes to *all* masters (R21), whatever is decided early.
+//! The delete goes to *all* masters (R21), even if the outcome is decided early.
 
-use super::{Members, Mending, Moment, Standing, Tally, Terms, Vote};
+use super::{ErrorClass, Members, Moment, QuorumConfig, Standing, Tally, Vote};
 use std::time::Duration;
 
 /// One master's answer to a compare-and-delete.
@@ -10,7 +10,7 @@ use std::time::Duration;
 pub enum Deletion {
     /// The key was ours and is gone.
     Deleted,
-    /// The key was missing or somebody else's.
+    /// The key was missing or another client's.
     NotOurs,
     /// No usable answer: the key may still be there.
     Failed,
@@ -21,9 +21,9 @@ pub enum Deletion {
 pub enum ReleaseOutcome {
     /// A quorum deleted our key.
     WasOurs,
-    /// So many masters did not have it that a quorum is out of reach.
+    /// Fewer than a quorum of masters still had our key.
     NoLongerOurs,
-    /// Neither could be shown: the release can be asked for again.
+    /// Too few masters replied. The release can be retried.
     Unconfirmed,
 }
 
@@ -34,9 +34,9 @@ pub enum ReleaseOutcome {
 #[derive(Clone, Debug)]
 pub struct ReleaseRound {
     tally: Tally,
-    /// Masters of whose two deletes none was answered.
+    /// Masters that were sent two deletes and have answered neither.
     twice: Members,
-    /// Masters whose first of two answers was none: the key may be there, whatever the other says.
+    /// Masters whose first delete failed, so that `NotOurs` from the second is inconclusive.
     doubted: Members,
     deadline: Moment,
     outcome: Option<ReleaseOutcome>,
@@ -44,7 +44,7 @@ pub struct ReleaseRound {
 
 impl ReleaseRound {
     /// Begins a release whose lock had this TTL.
-    pub fn begin(terms: &Terms, ttl: Duration, now: Moment) -> Self {
+    pub fn begin(terms: &QuorumConfig, ttl: Duration, now: Moment) -> Self {
         Self {
             tally: Tally::new(terms.masters),
             twice: Members::NONE,
@@ -54,15 +54,14 @@ impl ReleaseRound {
         }
     }
 
-    /// This master is sent two deletes: the key may still be on its way on two connections.
+    /// Records that this master gets a delete on each of two connections.
     ///
-    /// Whichever comes first deletes, and leaves the other nothing to find: only both together say
-    /// that the lock was not ours there.
+    /// The first to arrive removes the key, so `NotOurs` counts only if both report it.
     pub fn handle_sent_twice(&mut self, master: usize) {
         self.twice.insert(master);
     }
 
-    /// A master answered, or failed to.
+    /// Records a master's reply or failure.
     pub fn handle_answer(&mut self, master: usize, answer: Deletion) {
         if answer != Deletion::Deleted && self.twice.contains(master) {
             self.twice.remove(master);
@@ -78,7 +77,7 @@ impl ReleaseRound {
         let vote = match answer {
             Deletion::Deleted => Vote::Granted,
             Deletion::NotOurs => Vote::Denied,
-            Deletion::Failed => Vote::Failed(Mending::Passing),
+            Deletion::Failed => Vote::Failed(ErrorClass::Transient),
         };
         if !self.tally.record(master, vote) || self.outcome.is_some() {
             return;
@@ -94,7 +93,7 @@ impl ReleaseRound {
         };
     }
 
-    /// Time has passed: an undecided round ends at its deadline.
+    /// Ends an undecided round if its deadline has passed.
     pub fn handle_time(&mut self, now: Moment) {
         if self.outcome.is_none() && now >= self.deadline {
             self.outcome = Some(ReleaseOutcome::Unconfirmed);
@@ -106,7 +105,7 @@ impl ReleaseRound {
         self.deadline
     }
 
-    /// How the release ended, once it has.
+    /// The outcome, once decided.
     pub fn outcome(&self) -> Option<ReleaseOutcome> {
         self.outcome
     }
@@ -123,7 +122,7 @@ mod tests {
     use Deletion::{Deleted, Failed, NotOurs};
 
     fn check(answers: &[Deletion], expected: Option<ReleaseOutcome>) {
-        let terms = Terms {
+        let terms = QuorumConfig {
             masters: 3,
             timeout: None,
         };
@@ -154,7 +153,7 @@ mod tests {
     #[test]
     fn of_two_deletes_the_one_that_found_the_key_counts() {
         let check = |answers: [Deletion; 2], expected| {
-            let terms = Terms {
+            let terms = QuorumConfig {
                 masters: 1,
                 timeout: None,
             };
@@ -177,7 +176,7 @@ mod tests {
 
     #[test]
     fn silence_is_unconfirmed_at_the_timeout() {
-        let terms = Terms {
+        let terms = QuorumConfig {
             masters: 3,
             timeout: None,
         };

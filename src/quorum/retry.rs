@@ -1,26 +1,25 @@
-//! Pauses between attempts: full jitter below a bound that doubles up to a cap (R11).
+//! Exponential backoff with full jitter (R11).
 //!
 //! Invariant: a pause is never zero and never above its cap.
 
 use std::time::Duration;
 
-/// The least pause; a waiter never spins.
-const LEAST_PAUSE: Duration = Duration::from_millis(1);
-/// The longest pause while a quorum of masters would tell of a release.
+/// The minimum delay, so that a waiter never spins.
+const MIN_PAUSE: Duration = Duration::from_millis(1);
+/// The backoff cap while subscribed to releases on a quorum.
 ///
-/// It is what a lost message costs at most. Fifty waiting processes then try some twenty times a
-/// second in all, which with their beginnings keeps a master below fifty commands.
+/// It bounds the delay after a lost notification. Fifty waiting processes then make about twenty
+/// attempts per second, which keeps a master below fifty commands per second including start-up.
 const LONG_CAP: Duration = Duration::from_secs(5);
 
-/// How far apart those at most ask who were told the same moment, however long their pauses are.
-const SPREAD: Duration = Duration::from_millis(250);
+/// The maximum jitter for waiters that all wake at the same known moment.
+const MAX_JITTER: Duration = Duration::from_millis(250);
 
-/// Pauses between attempts: full jitter below a bound that doubles up to a cap.
+/// Exponential backoff with full jitter.
 ///
-/// The random pause keeps clients that were refused together from asking together again; the
-/// growth keeps many waiters from loading the masters. The default, 10 ms growing to 250 ms,
-/// trades at most a quarter of a second of idle lock for eight attempts a second and waiter;
-/// while wake-ups are there it grows to 5 s, since a release does not wait for the pause's end.
+/// Jitter desynchronizes contenders, and growth limits their load. The default of 10 ms to 250 ms
+/// leaves a free lock idle for at most 250 ms, at eight attempts per second per waiter. With
+/// release notifications the cap is 5 s, since a release interrupts the delay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retry {
     first: Duration,
@@ -34,7 +33,7 @@ impl Retry {
     ///
     /// Bounds below one millisecond count as one millisecond, and a cap below `first` as `first`.
     pub fn new(first: Duration, cap: Duration) -> Self {
-        let first = first.max(LEAST_PAUSE);
+        let first = first.max(MIN_PAUSE);
         let cap = cap.max(first);
         Self {
             first,
@@ -44,54 +43,53 @@ impl Retry {
         }
     }
 
-    /// Grows up to this cap instead while a quorum of masters would tell of a release.
+    /// Sets the cap that applies while subscribed to releases on a quorum.
     ///
-    /// A cap below the ordinary one counts as that.
+    /// It is raised to at least the ordinary cap.
     #[must_use]
     pub fn with_long_cap(mut self, long_cap: Duration) -> Self {
         self.long_cap = long_cap.max(self.cap);
         self
     }
 
-    /// Whether a crowd that was woken together asks one master first (R13); it does by default.
+    /// Sets whether retries probe one master first; on by default.
     #[must_use]
     pub fn with_one_first(mut self, one_first: bool) -> Self {
         self.one_first = one_first;
         self
     }
 
-    /// Whether a crowd that was woken together asks one master first.
+    /// Whether retries probe one master first.
     pub fn one_first(&self) -> bool {
         self.one_first
     }
 
-    /// The pause after so many refusals, from a random number over the whole range of `u64`.
+    /// The delay after `refusals` refusals. `draw` is a uniformly random `u64`.
     pub fn pause(&self, refusals: u32, draw: u64) -> Duration {
-        self.grown(refusals, self.cap, draw)
+        self.backoff(refusals, self.cap, draw)
     }
 
-    /// The same while a quorum of masters would tell of a release.
+    /// As [`pause`](Self::pause), while subscribed to releases on a quorum.
     pub fn long_pause(&self, refusals: u32, draw: u64) -> Duration {
-        // Fourfold each time: the first one is for votes that were split, the others for what
-        // seldom happens.
+        // Grows fourfold: the first retry resolves split votes, and later ones are only a fallback.
         let doublings = refusals.saturating_mul(2).saturating_sub(1);
-        self.grown(doublings, self.long_cap, draw)
+        self.backoff(doublings, self.long_cap, draw)
     }
 
-    /// How long after a moment to ask that all who wait were told: as the first pause, within bounds.
+    /// The jitter to add to a moment that all waiters know, such as an expiry.
     pub fn spread(&self, draw: u64) -> Duration {
-        self.grown(1, self.cap.min(SPREAD), draw)
+        self.backoff(1, self.cap.min(MAX_JITTER), draw)
     }
 
-    fn grown(&self, refusals: u32, cap: Duration, draw: u64) -> Duration {
+    fn backoff(&self, refusals: u32, cap: Duration, draw: u64) -> Duration {
         let factor = 1_u32
             .checked_shl(refusals.saturating_sub(1))
             .unwrap_or(u32::MAX);
         let bound = self.first.saturating_mul(factor).min(cap);
-        let span = bound.saturating_sub(LEAST_PAUSE);
+        let span = bound.saturating_sub(MIN_PAUSE);
         // span × draw / 2^64, in whole nanoseconds: at most the span.
         let share = (span.as_nanos().min(u128::from(u64::MAX)) * u128::from(draw)) >> 64;
-        LEAST_PAUSE.saturating_add(Duration::from_nanos(
+        MIN_PAUSE.saturating_add(Duration::from_nanos(
             u64::try_from(share).unwrap_or(u64::MAX),
         ))
     }
@@ -118,8 +116,8 @@ mod tests {
             for refusals in [0, 1, 2, 31, 32, 33, u32::MAX] {
                 for draw in [0, 1, u64::MAX / 2, u64::MAX] {
                     let pause = retry.pause(refusals, draw);
-                    assert!(pause >= LEAST_PAUSE && pause <= cap.max(first).max(LEAST_PAUSE));
-                    assert!((LEAST_PAUSE..=SPREAD).contains(&retry.spread(draw)));
+                    assert!(pause >= MIN_PAUSE && pause <= cap.max(first).max(MIN_PAUSE));
+                    assert!((MIN_PAUSE..=MAX_JITTER).contains(&retry.spread(draw)));
                 }
             }
         }

@@ -3,7 +3,7 @@
 //! Denials alone prove no holder: three clients that each won one of three masters are each denied
 //! by a quorum. Only the tokens on the masters show whether anyone won.
 
-use super::{Approach, Retry, quorum_of};
+use super::{Fanout, Retry, quorum_of};
 use std::time::Duration;
 
 /// Odd retries probe one master, which elects a winner among the contenders. Even retries ask all
@@ -52,7 +52,7 @@ impl Occupancy {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SplitAction {
     /// Pause, then make another attempt.
-    Retry(Duration, Approach),
+    Retry(Duration, Fanout),
     /// Read the keys again, without another attempt.
     Recheck,
     /// Report that the lock is held.
@@ -91,8 +91,8 @@ impl SplitRetry {
             Occupancy::Free | Occupancy::Split(_) => {
                 let backoff = Retry::new(round, round.saturating_mul(MAX_GROWTH));
                 let approach = match self.retries % 2 {
-                    1 => Approach::OneFirst,
-                    _ => Approach::Together,
+                    1 => Fanout::ProbeFirst,
+                    _ => Fanout::All,
                 };
                 SplitAction::Retry(backoff.pause(self.retries, draw), approach)
             }

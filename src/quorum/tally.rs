@@ -1,23 +1,31 @@
-//! Votes in; won, lost or open out, at the earliest moment at which it is certain (R1, R7).
+//! Counts votes, and decides a round as soon as its result is certain (R1, R7).
 //!
 //! Invariants:
 //! 1. The quorum is that of the configured masters, never of those that answered.
-//! 2. A master votes once a round; what it says afterwards changes nothing.
+//! 2. Only a master's first vote in a round counts.
 
-use super::{MOST_MASTERS, Members};
+use super::{MAX_MASTERS, Members};
 
 /// The quorum of `masters` configured masters: ⌊N/2⌋ + 1.
 pub const fn quorum_of(masters: usize) -> usize {
     masters / 2 + 1
 }
 
-/// Whether waiting can mend a failure.
+/// Whether retrying can fix a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Mending {
-    /// It may pass by itself: a server that is down, loading, busy, out of memory.
+pub enum ErrorClass {
+    /// Transient: the server is down, loading, busy or out of memory.
     Passing,
-    /// It stays until somebody changes something: no rights, a key of another type.
+    /// Permanent until an operator acts: a missing permission, or a key of the wrong type.
     Lasting,
+}
+
+#[expect(non_upper_case_globals, reason = "aliases of variants")]
+impl ErrorClass {
+    /// Alias of [`Passing`](Self::Passing), also usable in patterns.
+    pub const Transient: Self = Self::Passing;
+    /// Alias of [`Lasting`](Self::Lasting), also usable in patterns.
+    pub const Permanent: Self = Self::Lasting;
 }
 
 /// One master's answer to one attempt.
@@ -25,16 +33,16 @@ pub enum Mending {
 pub enum Vote {
     /// The master did what was asked.
     Granted,
-    /// The master answered that somebody else stands in the way.
+    /// Another client holds the key.
     Denied,
     /// The master gave no usable answer.
-    Failed(Mending),
+    Failed(ErrorClass),
 }
 
-/// What the votes so far amount to.
+/// The result of the votes so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Standing {
-    /// Neither is certain yet.
+    /// Undecided.
     Open,
     /// A quorum granted.
     Won,
@@ -49,30 +57,30 @@ pub struct Tally {
     granted: Members,
     denied: Members,
     failed: Members,
-    /// Those of `failed` that waiting cannot mend.
-    lasting: Members,
+    /// The subset of `failed` with permanent errors.
+    permanent: Members,
 }
 
 impl Tally {
-    /// An empty tally for so many configured masters.
+    /// Creates an empty tally for this many masters.
     ///
     /// # Panics
-    /// With no master, or with more than [`MOST_MASTERS`]: settings are checked before.
+    /// If the number of masters is zero or above [`MAX_MASTERS`].
     pub fn new(masters: usize) -> Self {
         assert!(
-            (1..=MOST_MASTERS).contains(&masters),
-            "a lock has 1 to {MOST_MASTERS} masters"
+            (1..=MAX_MASTERS).contains(&masters),
+            "a lock has 1 to {MAX_MASTERS} masters"
         );
         Self {
             masters,
             granted: Members::NONE,
             denied: Members::NONE,
             failed: Members::NONE,
-            lasting: Members::NONE,
+            permanent: Members::NONE,
         }
     }
 
-    /// Counts a vote; says whether it was the master's first.
+    /// Records a vote. Returns `false` if the master has already voted or is out of range.
     pub fn record(&mut self, master: usize, vote: Vote) -> bool {
         if master >= self.masters || self.has_voted(master) {
             return false;
@@ -80,10 +88,10 @@ impl Tally {
         match vote {
             Vote::Granted => self.granted.insert(master),
             Vote::Denied => self.denied.insert(master),
-            Vote::Failed(mending) => {
+            Vote::Failed(class) => {
                 self.failed.insert(master);
-                if mending == Mending::Lasting {
-                    self.lasting.insert(master);
+                if class == ErrorClass::Permanent {
+                    self.permanent.insert(master);
                 }
             }
         }
@@ -127,7 +135,7 @@ impl Tally {
         quorum_of(self.masters)
     }
 
-    /// What the votes so far amount to.
+    /// The result of the votes so far.
     pub fn standing(&self) -> Standing {
         if self.granted.len() >= self.quorum() {
             Standing::Won
@@ -138,7 +146,7 @@ impl Tally {
         }
     }
 
-    /// Whether denials alone put a quorum out of reach: enough masters said 'not yours'.
+    /// Whether denials alone rule out a quorum.
     pub fn is_denied(&self) -> bool {
         self.denied.len() > self.masters - self.quorum()
     }
@@ -148,14 +156,14 @@ impl Tally {
         self.failed.len() > self.masters - self.quorum()
     }
 
-    /// The same, where time is up and who is silent has failed.
+    /// As [`is_unreachable`](Self::is_unreachable), counting missing replies as failures.
     pub fn is_unreachable_at_timeout(&self) -> bool {
         self.failed.len() + self.open() > self.masters - self.quorum()
     }
 
-    /// Whether failures that waiting cannot mend put a quorum out of reach (R14).
+    /// Whether permanent errors alone rule out a quorum.
     pub fn is_hopeless(&self) -> bool {
-        self.lasting.len() > self.masters - self.quorum()
+        self.permanent.len() > self.masters - self.quorum()
     }
 }
 
@@ -167,8 +175,8 @@ mod tests {
         None,
         Some(Vote::Granted),
         Some(Vote::Denied),
-        Some(Vote::Failed(Mending::Passing)),
-        Some(Vote::Failed(Mending::Lasting)),
+        Some(Vote::Failed(ErrorClass::Transient)),
+        Some(Vote::Failed(ErrorClass::Permanent)),
     ];
 
     #[test]
@@ -178,8 +186,7 @@ mod tests {
         }
     }
 
-    /// Every combination of votes (and of no vote yet) for up to five masters, against the
-    /// definition counted out by hand.
+    /// Checks every combination of votes for up to five masters against the definition.
     #[test]
     fn every_combination_of_votes_up_to_five_masters() {
         for masters in 1..=5_usize {
@@ -209,7 +216,7 @@ mod tests {
             |wanted: fn(&Vote) -> bool| votes.iter().flatten().filter(|v| wanted(v)).count();
         let granted = count(|v| matches!(v, Vote::Granted));
         let denied = count(|v| matches!(v, Vote::Denied));
-        let lasting = count(|v| matches!(v, Vote::Failed(Mending::Lasting)));
+        let permanent = count(|v| matches!(v, Vote::Failed(ErrorClass::Permanent)));
         let open = votes.iter().filter(|v| v.is_none()).count();
         let majority = |n: usize| 2 * n > masters;
         let expected = if majority(granted) {
@@ -223,7 +230,7 @@ mod tests {
         assert_eq!(tally.is_denied(), !majority(masters - denied), "{votes:?}");
         assert_eq!(
             tally.is_hopeless(),
-            !majority(masters - lasting),
+            !majority(masters - permanent),
             "{votes:?}"
         );
         let failed = count(|v| matches!(v, Vote::Failed(_)));

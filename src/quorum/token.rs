@@ -6,11 +6,11 @@
 use std::fmt;
 use std::sync::Arc;
 
-/// The random value that proves who holds a lock.
+/// An owner token: the random value that proves who holds a lock.
 ///
-/// Tokens of ours are random version 4 UUIDs written as 32 hexadecimal digits: 122 random bits,
-/// fresh for every attempt, so that an undo that arrives late cannot delete what a later attempt
-/// of the same client has set. A token adopted from elsewhere can be any non-empty text.
+/// Generated tokens are version 4 UUIDs (122 random bits) as 32 hexadecimal digits. Each attempt
+/// gets a new one, so a delayed rollback cannot delete a later attempt's key. An adopted token can
+/// be any non-empty text.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Token(Arc<str>);
 
@@ -20,19 +20,19 @@ impl Token {
         bytes[6] = (bytes[6] & 0x0f) | 0x40;
         bytes[8] = (bytes[8] & 0x3f) | 0x80;
         let mut text = [0_u8; 32];
-        for (place, byte) in bytes.into_iter().enumerate() {
-            text[place * 2] = HEX[usize::from(byte >> 4)];
-            text[place * 2 + 1] = HEX[usize::from(byte & 0x0f)];
+        for (index, byte) in bytes.into_iter().enumerate() {
+            text[index * 2] = HEX[usize::from(byte >> 4)];
+            text[index * 2 + 1] = HEX[usize::from(byte & 0x0f)];
         }
         Self(Arc::from(str::from_utf8(&text).unwrap_or_default()))
     }
 
-    /// A token somebody else made, as text.
+    /// Wraps an existing token.
     pub fn from_text(text: &str) -> Self {
         Self(Arc::from(text))
     }
 
-    /// The token as it stands in the masters.
+    /// The token as stored on the masters.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -70,7 +70,7 @@ mod tests {
 
     #[test]
     fn every_byte_keeps_its_place() {
-        let bytes = std::array::from_fn(|place| u8::try_from(place * 0x11).unwrap());
+        let bytes = std::array::from_fn(|index| u8::try_from(index * 0x11).unwrap());
         assert_eq!(
             Token::from_random_bytes(bytes).as_str(),
             "00112233445546778899aabbccddeeff"

@@ -1,47 +1,44 @@
 //! One caller's wait: when to try next, how to ask, and when to give up (R11, R13, R14).
 //!
 //! Invariants:
-//! 1. No pause goes beyond the caller's deadline, and none follows the last attempt.
-//! 2. Whatever is heard or hinted only brings the next attempt nearer; the jittered pause stands.
-//! 3. The first attempt and the last ask all masters together, and so does every second that
-//!    nothing woke, and one in every [`TOGETHER_AGAIN`] of those that a crowd makes at the same
-//!    moment: what one master says alone bars nobody for ever.
+//! 1. No delay extends past the caller's deadline or follows the last attempt.
+//! 2. Notifications and expiry hints can only bring the next attempt forward.
+//! 3. The probe master alone cannot block a waiter forever. All masters are asked in the first and
+//!    last attempts, in every second timer-driven attempt, and after each [`MAX_PROBE_RUN`] of
+//!    consecutive probes.
 
-mod hints;
 mod silence;
 
-pub use hints::{asked_first, expected_free, number_of};
-
-use super::hearing::Hearing;
-use super::{Moment, Retry, Tally};
-use silence::Silence;
+use super::notifications::ReleaseTracker;
+use super::{Members, Moment, Retry, Tally};
+use silence::SilentReleaseDetector;
 use std::time::Duration;
 
-/// How long before the deadline the last attempt begins at least, so that its answer still arrives.
+/// The minimum time between the last attempt and the deadline, so that its replies arrive.
 const LAST_TRY_MARGIN: Duration = Duration::from_millis(10);
-/// How long attempts in a row may ask one master first before one asks all together again.
+/// How long consecutive attempts may probe before one goes to all masters.
 ///
-/// A key that nobody's quorum stands behind may live on that one master until its TTL. Chance
-/// adds as much again, so that not all who wait do it at once.
-const TOGETHER_AGAIN: Duration = Duration::from_millis(50);
-/// How often in a row a waiter is woken in vain before it stops listening for a while.
+/// An abandoned key can block the probe master until it expires. Jitter adds up to the same time
+/// again.
+const MAX_PROBE_RUN: Duration = Duration::from_millis(50);
+/// Consecutive futile wake-ups after which a waiter unsubscribes for a while.
 ///
-/// A lock that changes hands every millisecond wakes all who wait each time, and all but one in
-/// vain. Looking now and then costs less, and the lock is no longer idle for it.
-const VAIN: u32 = 4;
-/// How long it does not listen then, and as much again by chance.
-const BUSY_FOR: Duration = Duration::from_millis(200);
-/// Its pauses meanwhile are as long as after so many refusals.
-const BUSY_GROWTH: u32 = 2;
+/// A heavily contended lock wakes every waiter at each release, and only one wins. Polling is
+/// cheaper then, and leaves the lock no more idle.
+const MAX_FUTILE_WAKEUPS: u32 = 4;
+/// How long it stays unsubscribed. Jitter adds up to the same time again.
+const POLLING_PERIOD: Duration = Duration::from_millis(200);
+/// The backoff step used while it polls.
+const POLLING_STEP: u32 = 2;
 
-/// How long a caller is ready to wait.
+/// How long a caller waits for a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Patience {
+pub enum WaitPolicy {
     /// One attempt.
     Once,
-    /// Attempts until so much time has passed.
+    /// Retry until this timeout.
     AtMost(Duration),
-    /// Attempts until one succeeds.
+    /// Retry indefinitely.
     Forever,
 }
 
@@ -54,21 +51,29 @@ pub enum Next {
     GiveUp,
 }
 
-/// How an attempt asks the masters (R6, R13).
+/// How an attempt is sent to the masters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Approach {
+pub enum Fanout {
     /// All at the same time.
     Together,
-    /// One that is the same for all clients of the resource, and the others once it has granted.
+    /// Probe one master, the same for all clients of the resource, and ask the others if it grants.
     OneFirst,
+}
+
+#[expect(non_upper_case_globals, reason = "aliases of variants")]
+impl Fanout {
+    /// Alias of [`Together`](Self::Together), also usable in patterns.
+    pub const All: Self = Self::Together;
+    /// Alias of [`OneFirst`](Self::OneFirst), also usable in patterns.
+    pub const ProbeFirst: Self = Self::OneFirst;
 }
 
 /// One caller's wait for a lock.
 ///
-/// Calling order: [`begin`](Self::begin); before each attempt [`begin_try`](Self::begin_try);
-/// after one that was refused [`handle_refusal`](Self::handle_refusal) says what to do. Whatever
-/// is heard meanwhile goes to [`hearing`](Self::hearing), after which [`poll_next`](Self::poll_next) says it
-/// anew.
+/// Calling order: [`begin`](Self::begin); before each attempt [`begin_try`](Self::begin_try); after
+/// one that was refused [`handle_refusal`](Self::handle_refusal) says what to do. Report
+/// notifications to [`hearing`](Self::hearing), after which [`poll_next`](Self::poll_next) returns
+/// the updated decision.
 #[derive(Clone, Debug)]
 pub struct Waiting {
     retry: Retry,
@@ -77,17 +82,17 @@ pub struct Waiting {
     refusals: u32,
     /// How long before the deadline the last attempt begins.
     margin: Duration,
-    /// Refusals since the last one that something heard had brought about: what the pause grows by.
-    growth: u32,
-    /// The refusal had other reasons than a holder: nobody will tell when they are gone.
-    untold: bool,
+    /// The backoff step: refusals since the last wake-up.
+    backoff_step: u32,
+    /// The refusal involved failed masters, whose recovery sends no notification.
+    must_poll: bool,
     /// The end of the jittered pause.
     pause_until: Moment,
-    /// The pause that would have been drawn without a quorum that tells; for when it is lost.
+    /// The delay to fall back to if the quorum of subscriptions is lost.
     short_pause: Duration,
-    /// When the present lock must have expired on a quorum, as far as it was told.
+    /// When the current lock is expected to have expired on a quorum.
     hint: Option<Moment>,
-    /// A look found nothing that helps; asking again would only cost commands.
+    /// Reading the keys gave no hint, so it is not repeated.
     no_hint: bool,
     /// When the last attempt begins, for a bounded wait.
     last_at: Option<Moment>,
@@ -95,40 +100,40 @@ pub struct Waiting {
     last: bool,
     /// When the latest attempt began.
     tried_at: Moment,
-    /// The attempt that was just made was due to something heard.
+    /// A notification or a new subscription triggered the latest attempt.
     woken: bool,
-    /// It came right after a release, so that the lock that it met is too young to be looked at.
-    just_told: bool,
-    /// Attempts in a row that were due to something heard, and refused.
-    vain: u32,
-    /// The next attempt asks all together, whatever brings it about.
-    together_next: bool,
-    /// Until when the lock counts as one that changes hands too often to listen.
-    busy_until: Option<Moment>,
-    /// The latest attempt that nothing woke asked one master first.
-    asked_one: bool,
-    /// The first and the latest of a crowd's attempts in a row that asked one master first.
+    /// The latest attempt followed a release, so the new holder's TTL is not worth reading yet.
+    after_release: bool,
+    /// Consecutive wake-ups that ended in a refusal.
+    futile_wakeups: u32,
+    /// The next attempt must go to all masters.
+    fan_out_next: bool,
+    /// Until when to poll instead of subscribing, because of heavy contention.
+    polling_until: Option<Moment>,
+    /// The latest timer-driven attempt was a probe.
+    probed: bool,
+    /// The first and latest times in a run of consecutive probes.
     one_first: Option<(Moment, Moment)>,
-    /// How long such a row may last.
-    together_again: Duration,
-    hearing: Hearing,
-    silence: Silence,
+    /// How long such a run may last.
+    max_probe_run: Duration,
+    hearing: ReleaseTracker,
+    silence: SilentReleaseDetector,
 }
 
 impl Waiting {
-    /// Begins a wait for a lock on so many masters.
-    pub fn begin(retry: Retry, patience: Patience, masters: usize, now: Moment) -> Self {
+    /// Begins a wait for a lock on this many masters.
+    pub fn begin(retry: Retry, policy: WaitPolicy, masters: usize, now: Moment) -> Self {
         Self {
             retry,
-            once: patience == Patience::Once,
-            deadline: match patience {
-                Patience::AtMost(span) => Some(now.plus(span)),
-                Patience::Once | Patience::Forever => None,
+            once: policy == WaitPolicy::Once,
+            deadline: match policy {
+                WaitPolicy::AtMost(span) => Some(now.plus(span)),
+                WaitPolicy::Once | WaitPolicy::Forever => None,
             },
             refusals: 0,
             margin: LAST_TRY_MARGIN,
-            growth: 0,
-            untold: false,
+            backoff_step: 0,
+            must_poll: false,
             pause_until: now,
             short_pause: Duration::MAX,
             hint: None,
@@ -137,101 +142,102 @@ impl Waiting {
             last: false,
             tried_at: now,
             woken: false,
-            just_told: false,
-            vain: 0,
-            together_next: false,
-            busy_until: None,
-            asked_one: false,
+            after_release: false,
+            futile_wakeups: 0,
+            fan_out_next: false,
+            polling_until: None,
+            probed: false,
             one_first: None,
-            together_again: TOGETHER_AGAIN,
-            hearing: Hearing::new(masters),
-            silence: Silence::default(),
+            max_probe_run: MAX_PROBE_RUN,
+            hearing: ReleaseTracker::new(masters),
+            silence: SilentReleaseDetector::default(),
         }
     }
 
-    /// What is heard of releases goes in here, but for a loss.
-    pub fn hearing(&mut self) -> &mut Hearing {
+    /// The tracker for notifications. Report lost subscriptions to
+    /// [`handle_lost`](Self::handle_lost) instead.
+    pub fn hearing(&mut self) -> &mut ReleaseTracker {
         &mut self.hearing
     }
 
-    /// A master's subscription is gone; without a quorum of them the pause is a short one.
+    /// Records a lost subscription. Below a quorum of them, the short backoff applies.
     pub fn handle_lost(&mut self, master: usize, now: Moment) {
-        let told = self.hearing.is_trusted();
+        let expects_notification = self.hearing.is_trusted();
         self.hearing.handle_lost(master);
-        if told && !self.hearing.is_trusted() {
+        if expects_notification && !self.hearing.is_trusted() {
             self.pause_until = self.pause_until.min(now.plus(self.short_pause));
             self.silence.end();
         }
     }
 
-    /// An attempt may take this long here: the last one begins early enough for that.
+    /// Sets the expected duration of an attempt, so that the last one starts early enough.
     pub fn handle_pace(&mut self, attempt: Duration) {
         self.margin = attempt.max(LAST_TRY_MARGIN);
     }
 
-    /// An attempt begins now: how it asks.
-    pub fn begin_try(&mut self, now: Moment) -> Approach {
+    /// Starts an attempt and returns how to send it.
+    pub fn begin_try(&mut self, now: Moment) -> Fanout {
         self.tried_at = now;
         let reached = |moment: Option<Moment>| moment.is_some_and(|moment| moment <= now);
         self.woken = reached(self.hearing.due());
-        let (expired, busy) = (reached(self.hint), self.is_busy(now));
-        let crowd = self.woken || expired || busy;
-        if crowd {
-            self.growth = 0;
+        let (expired, polling) = (reached(self.hint), self.is_polling(now));
+        let contended = self.woken || expired || polling;
+        if contended {
+            self.backoff_step = 0;
             self.no_hint = false;
         }
-        // A subscription that was confirmed says nothing of the present lock.
-        let let_go = busy || self.woken && self.hearing.is_let_go();
-        if let_go {
+        // A confirmed subscription does not imply that the holder changed.
+        let released = polling || self.woken && self.hearing.is_let_go();
+        if released {
             self.silence.end();
         } else if expired {
             self.silence.handle_expired();
         }
         self.silence.begin_try(self.woken);
-        if expired || let_go {
+        if expired || released {
             self.hint = None;
         }
-        self.just_told = self.woken || busy;
+        self.after_release = self.woken || polling;
         let alone = self.woken && self.hearing.is_alone();
         self.hearing.begin_try();
-        let together = std::mem::take(&mut self.together_next) || alone;
-        if !crowd {
+        let together = std::mem::take(&mut self.fan_out_next) || alone;
+        if !contended {
             self.one_first = None;
-            self.asked_one = !self.asked_one;
+            self.probed = !self.probed;
         }
         let always = self.refusals == 0 || self.last || together;
         if always || !self.retry.one_first() {
-            self.asked_one = false;
+            self.probed = false;
             self.one_first = None;
-            return Approach::Together;
+            return Fanout::All;
         }
-        if !crowd {
-            // What nothing woke would cost every master a command, and those that had not answered
-            // yet a rollback; most often one denial tells as much.
-            return if self.asked_one {
-                Approach::OneFirst
+        if !contended {
+            // A full attempt costs every master a command, and the slower ones a rollback. One
+            // denial usually gives the same information.
+            return if self.probed {
+                Fanout::ProbeFirst
             } else {
-                Approach::Together
+                Fanout::All
             };
         }
-        let recent = |(_, latest): &(Moment, Moment)| now.since(*latest) < TOGETHER_AGAIN;
+        let recent = |(_, latest): &(Moment, Moment)| now.since(*latest) < MAX_PROBE_RUN;
         let first = self
             .one_first
             .filter(recent)
             .map_or(now, |(first, _)| first);
-        if now.since(first) >= self.together_again {
+        if now.since(first) >= self.max_probe_run {
             self.one_first = None;
-            return Approach::Together;
+            return Fanout::All;
         }
         self.one_first = Some((first, now));
-        Approach::OneFirst
+        Fanout::ProbeFirst
     }
 
     /// Takes in the votes of a refused attempt, before [`handle_refusal`](Self::handle_refusal).
     pub fn handle_votes(
         &mut self,
         tally: &Tally,
-        approach: Approach,
+        approach: Fanout,
         denied_by_probe: bool,
         now: Moment,
     ) {
@@ -242,59 +248,63 @@ impl Waiting {
         } else if !tally.is_denied() {
             self.handle_failures();
         }
-        if approach == Approach::OneFirst && !tally.granted().is_empty() {
+        if approach == Fanout::ProbeFirst && !tally.granted().is_empty() {
             self.handle_lead_lost();
         }
     }
 
-    /// The master that was asked first granted, and the others had gone to somebody else meanwhile.
+    /// Records that the probe was granted but another client won the other masters.
     ///
-    /// That was no crowd but one who asked all together, and is met in the same way next time.
+    /// That client does not probe, so the next attempt does not either.
     pub fn handle_lead_lost(&mut self) {
-        self.together_next = true;
+        self.fan_out_next = true;
     }
 
-    /// What refused the attempt was not a holder, or not alone: masters failed.
+    /// Records that failed masters contributed to the refusal.
     ///
-    /// The pause stays a short one then, since no release tells that they are well again.
+    /// The short backoff applies, since their recovery sends no notification.
     pub fn handle_failures(&mut self) {
-        self.untold = true;
+        self.must_poll = true;
     }
 
     /// An attempt was refused: pause, or give up. `draw` is a random number.
     pub fn handle_refusal(&mut self, now: Moment, draw: u64) -> Next {
         self.refusals = self.refusals.saturating_add(1);
-        self.growth = self.growth.saturating_add(1);
+        self.backoff_step = self.backoff_step.saturating_add(1);
         if self.once || self.last && !self.fits_another(now) {
             return Next::GiveUp;
         }
-        // The bits that matter least to the pause decide how long other things last.
+        // Reuse the low bits, which barely affect the backoff, for the other jitter.
         let share = u32::from(draw.to_le_bytes()[0]);
-        self.together_again = TOGETHER_AGAIN.saturating_add(TOGETHER_AGAIN * share / 255);
-        self.vain = if self.woken { self.vain + 1 } else { 0 };
-        if self.vain >= VAIN {
-            self.vain = 0;
-            let span = BUSY_FOR.saturating_add(BUSY_FOR * share / 255);
-            self.busy_until = Some(now.plus(span));
+        self.max_probe_run = MAX_PROBE_RUN.saturating_add(MAX_PROBE_RUN * share / 255);
+        self.futile_wakeups = if self.woken {
+            self.futile_wakeups + 1
+        } else {
+            0
+        };
+        if self.futile_wakeups >= MAX_FUTILE_WAKEUPS {
+            self.futile_wakeups = 0;
+            let span = POLLING_PERIOD.saturating_add(POLLING_PERIOD * share / 255);
+            self.polling_until = Some(now.plus(span));
         }
-        if self.is_busy(now) {
-            return self.pause(now, BUSY_GROWTH, draw);
+        if self.is_polling(now) {
+            return self.pause(now, POLLING_STEP, draw);
         }
-        self.busy_until = None;
-        self.pause(now, self.growth, draw)
+        self.polling_until = None;
+        self.pause(now, self.backoff_step, draw)
     }
 
-    /// Whether to listen for releases after this refusal.
+    /// Whether to be subscribed to releases after this refusal.
     pub fn wants_to_listen(&self) -> bool {
-        self.busy_until.is_none()
+        self.polling_until.is_none()
     }
 
-    /// The waiter has stopped listening.
+    /// Records that the waiter unsubscribed.
     pub fn handle_deaf(&mut self) {
         self.hearing.forget_confirmed();
     }
 
-    /// This very process holds the lock, so no master is asked: its release is told in the process.
+    /// Waits for a local release without an attempt, because this process holds the lock.
     pub fn handle_held_here(&mut self, now: Moment, draw: u64) -> Next {
         if self.once {
             return Next::GiveUp;
@@ -302,53 +312,55 @@ impl Waiting {
         self.pause(now, u32::MAX, draw)
     }
 
-    /// The masters that denied say when the lock must have expired on a quorum.
+    /// Records when the lock will have expired on a quorum.
     ///
-    /// A little chance is added, since all who wait were told the same. Nothing told (`None`)
-    /// leaves what was told before; without that, asking again is of no use for now.
+    /// Jitter is added, since all waiters compute the same time. `None` keeps the previous hint; if
+    /// there is none, no more hints are requested for now.
     pub fn handle_hint(&mut self, free_at: Option<Moment>, now: Moment, draw: u64) {
         let jitter = self.retry.spread(draw);
-        let told = free_at.map(|free| free.max(now).plus(jitter));
-        self.hint = told.or(self.hint);
+        let hint = free_at.map(|free| free.max(now).plus(jitter));
+        self.hint = hint.or(self.hint);
         self.no_hint = self.hint.is_none();
     }
 
-    /// The masters that denied name this holder, by any number that is its own.
+    /// Records the current holder, as a hash of its token.
     ///
-    /// If it is another one than before, and no release was told, releases are no longer counted on.
+    /// If the holder changed without a notification, the waiter falls back to polling.
     pub fn handle_holder(&mut self, holder: u64) {
         if self.hearing.is_trusted() {
             self.silence.handle_holder(holder);
         }
     }
 
-    /// A key that is no lock was found: if it is that on a quorum, an attempt on all masters shows it.
+    /// Records a key that is not a lock. The next attempt asks all masters, to see if it blocks a
+    /// quorum.
     pub fn handle_strange(&mut self) {
-        self.together_next = true;
+        self.fan_out_next = true;
         self.no_hint = false;
     }
 
-    /// Too few masters' votes count before this moment (R25): no try before it can win.
+    /// Records that quarantines rule out a quorum before this moment.
     ///
-    /// Nobody tells of it when it comes, since no lock is released then.
+    /// The end of a quarantine sends no notification, so an attempt is scheduled for it.
     pub fn handle_barred_until(&mut self, votes_from: Moment, draw: u64) {
         let tries_at = votes_from.plus(self.retry.spread(draw));
         self.hint = Some(self.hint.map_or(tries_at, |hint| hint.max(tries_at)));
     }
 
-    /// Whether the masters that have just denied are worth a look.
+    /// Whether to read the key and its TTL on the masters that just denied.
     ///
-    /// After the first attempt always: it also shows what is no lock of anybody.
+    /// Always true after the first attempt, to detect keys that are not locks.
     pub fn wants_hint(&self) -> bool {
-        let who = self.hearing.is_trusted() && self.silence.wants_look();
-        self.refusals == 0 || !self.just_told && !self.no_hint && (self.hint.is_none() || who)
+        let sample_holder = self.hearing.is_trusted() && self.silence.wants_sample();
+        self.refusals == 0
+            || !self.after_release && !self.no_hint && (self.hint.is_none() || sample_holder)
     }
 
-    /// What to do, with all that was heard up to now.
+    /// Returns the next step, given all events so far.
     pub fn poll_next(&mut self) -> Next {
-        let heard = self.hearing.due().into_iter().chain(self.hint);
-        let wake = heard.fold(self.pause_until, Moment::min);
-        // A pause that reaches the last attempt ends with it.
+        let triggers = self.hearing.due().into_iter().chain(self.hint);
+        let wake = triggers.fold(self.pause_until, Moment::min);
+        // The delay ends at the last attempt at the latest.
         self.last = self.last_at.is_some_and(|last| wake >= last);
         match self.last_at {
             Some(last) if self.last => Next::PauseUntil(last),
@@ -366,7 +378,7 @@ impl Waiting {
         self.refusals
     }
 
-    /// Whether the last attempt took so much less than feared that there is time for another.
+    /// Whether the supposedly last attempt was fast enough to leave time for another.
     fn fits_another(&mut self, now: Moment) -> bool {
         let took = now.since(self.tried_at);
         self.margin = LAST_TRY_MARGIN.saturating_add(took.saturating_mul(3));
@@ -374,34 +386,35 @@ impl Waiting {
             .is_some_and(|end| now.until(end) > self.margin)
     }
 
-    fn is_busy(&self, now: Moment) -> bool {
-        self.busy_until.is_some_and(|end| now < end)
+    fn is_polling(&self, now: Moment) -> bool {
+        self.polling_until.is_some_and(|end| now < end)
     }
 
-    fn pause(&mut self, now: Moment, growth: u32, draw: u64) -> Next {
+    fn pause(&mut self, now: Moment, backoff_step: u32, draw: u64) -> Next {
         if self.deadline.is_some_and(|end| now >= end) {
             return Next::GiveUp;
         }
-        // A release inside the process is told without fail, one elsewhere by a quorum.
-        let untold = std::mem::take(&mut self.untold);
-        let untold = untold || self.silence.is_proved();
-        let told = growth == u32::MAX || self.hearing.is_trusted() && !untold;
-        let pause = if told {
-            self.retry.long_pause(growth, draw)
+        // Local releases are always reported; remote ones need a quorum of subscriptions.
+        let must_poll = std::mem::take(&mut self.must_poll);
+        let must_poll = must_poll || self.silence.is_detected();
+        let expects_notification =
+            backoff_step == u32::MAX || self.hearing.is_trusted() && !must_poll;
+        let pause = if expects_notification {
+            self.retry.long_pause(backoff_step, draw)
         } else {
-            self.retry.pause(growth, draw)
+            self.retry.pause(backoff_step, draw)
         };
-        // Who was woken in vain knows nothing of the lock that it met, and must look; who does not
-        // listen for a while must hear again.
+        // After a futile wake-up, retry soon to learn the new holder's TTL. While unsubscribed,
+        // retry soon enough to subscribe again.
         let pause = if self.woken {
             pause.min(self.retry.spread(draw))
-        } else if self.busy_until.is_some() {
-            pause.min(BUSY_FOR)
+        } else if self.polling_until.is_some() {
+            pause.min(POLLING_PERIOD)
         } else {
             pause
         };
         self.pause_until = now.plus(pause);
-        self.short_pause = self.retry.pause(growth, draw);
+        self.short_pause = self.retry.pause(backoff_step, draw);
         // The last attempt begins a little before the end; a wait shorter than the margin makes
         // it half-way.
         self.last_at = self
@@ -409,6 +422,44 @@ impl Waiting {
             .map(|end| end.minus(self.margin.min(now.until(end) / 2)));
         self.poll_next()
     }
+}
+
+/// Estimates when enough keys will have expired for a quorum to be free.
+///
+/// `left` holds the TTLs read from masters that denied, and `free` counts the masters known to be
+/// free. Unread masters are ignored, so the estimate errs on the late side. `None` if a TTL is
+/// needed and none was read.
+pub fn expected_free(left: &[Duration], free: usize, quorum: usize, now: Moment) -> Option<Moment> {
+    if free >= quorum {
+        return Some(now);
+    }
+    let mut left = left.to_vec();
+    left.sort_unstable();
+    let needed = quorum.saturating_sub(free);
+    let last = left.len().checked_sub(1)?;
+    // TTLs are rounded down to milliseconds.
+    let span = left[last.min(needed - 1)].saturating_add(Duration::from_millis(1));
+    Some(now.plus(span))
+}
+
+/// Chooses the probe master for `key` among the `available` masters.
+///
+/// It is derived from the key, so clients agree without coordination. If that master is
+/// unavailable, the next in the list is used.
+pub fn asked_first(key: &[u8], available: Members, masters: usize) -> Option<usize> {
+    let hash = number_of(key);
+    // The high bits are mixed best; the number of masters is small.
+    let start = usize::try_from((hash >> 33) % u64::try_from(masters.max(1)).unwrap_or(1)).ok()?;
+    (0..masters)
+        .map(|step| (start + step) % masters)
+        .find(|master| available.contains(*master))
+}
+
+/// A hash that is stable across clients and versions (FNV-1a).
+pub fn number_of(bytes: &[u8]) -> u64 {
+    bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
+        (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
+    })
 }
 
 #[cfg(test)]

@@ -25,7 +25,7 @@ fn nanos(clock: rustix::time::ClockId) -> Moment {
     Moment::from_nanos(seconds.saturating_mul(1_000_000_000).saturating_add(rest))
 }
 
-/// The present moment, from the nearest equal: on Windows the counter goes on in suspension.
+/// The current time from `Instant`, which on Windows includes suspension.
 #[cfg(not(any(target_os = "linux", target_os = "android", target_vendor = "apple")))]
 #[expect(
     clippy::disallowed_methods,
@@ -36,7 +36,7 @@ pub(crate) fn now() -> Moment {
     use std::time::Instant;
     static START: OnceLock<Instant> = OnceLock::new();
     let start = *START.get_or_init(Instant::now);
-    // An hour ahead, so that moments shortly before the start can be told.
+    // Offset by an hour, so that moments shortly before the start are representable.
     Moment::from_nanos(3_600_000_000_000).plus(start.elapsed())
 }
 

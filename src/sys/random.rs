@@ -1,18 +1,17 @@
 //! The only file that draws random numbers.
 //!
-//! Tokens come straight from the operating system, not from a generator in this process: after
-//! a fork parent and child would draw the same tokens from the same generator. They are fetched
-//! some at a time; what was fetched belongs to one process, and a fork of it fetches its own.
+//! Owner tokens come from the operating system, because a userspace generator would repeat its
+//! output after a fork. They are fetched in batches, which a forked child never uses.
 
 use crate::quorum::Token;
 use std::sync::{Mutex, PoisonError};
 
-/// How many bytes one token takes.
+/// Bytes per token.
 const TOKEN: usize = 16;
-/// How many tokens one call of the operating system brings: the call costs more than the bytes.
+/// Tokens per system call; the call costs more than the bytes.
 const BATCH: usize = 64;
 
-/// The tokens of one handle.
+/// One handle's source of owner tokens.
 pub(crate) struct Tokens {
     /// The process that fetched them.
     process: u32,
@@ -30,7 +29,7 @@ impl Default for Tokens {
 }
 
 impl Tokens {
-    /// A fresh token, 122 random bits of the operating system's.
+    /// Returns a new token with 122 random bits.
     pub(crate) fn draw(&self) -> Token {
         if std::process::id() != self.process {
             return Token::from_random_bytes(uuid::Uuid::new_v4().into_bytes());
@@ -45,7 +44,7 @@ impl Tokens {
     }
 }
 
-/// Fetches a batch; where the system gives none, each token is fetched by itself.
+/// Refills the buffer. On failure, tokens are fetched one at a time.
 fn fetch(into: &mut Vec<[u8; TOKEN]>) {
     let mut bytes = [0_u8; TOKEN * BATCH];
     if rand::TryRng::try_fill_bytes(&mut rand::rngs::SysRng, &mut bytes).is_ok() {
@@ -53,7 +52,7 @@ fn fetch(into: &mut Vec<[u8; TOKEN]>) {
     }
 }
 
-/// A random number over the whole range, for pauses.
+/// A uniformly random number, for jitter.
 #[expect(clippy::disallowed_methods, reason = "the one place that draws")]
 pub(crate) fn draw() -> u64 {
     rand::Rng::next_u64(&mut rand::rng())

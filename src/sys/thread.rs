@@ -1,14 +1,13 @@
-//! A thread of our own with a runtime in it, for work that the application's must not hold up.
+//! A background thread with its own runtime, which the application cannot stall.
 //!
-//! It is told nothing but to end. What is still blocking then, such as a name that is looked up, is not
-//! waited for.
+//! Shutdown does not wait for blocking tasks such as DNS lookups.
 
 use crate::error::Error;
 use std::thread::Builder;
 use tokio::runtime::{self, Handle};
 use tokio::sync::oneshot;
 
-/// The thread; dropping this ends it, and waits for nothing.
+/// Dropping this stops the thread without joining it.
 #[derive(Debug)]
 pub(crate) struct OwnThread {
     runtime: Handle,
@@ -17,10 +16,10 @@ pub(crate) struct OwnThread {
 }
 
 impl OwnThread {
-    /// Starts it; names are cut after 15 bytes on Linux.
+    /// Starts the thread. Linux truncates its name to 15 bytes.
     ///
     /// # Errors
-    /// The system gives no thread, or nothing to wait for sockets with.
+    /// The thread or the runtime's I/O driver could not be created.
     pub(crate) fn start(name: &str) -> Result<Self, Error> {
         let failed = |error: std::io::Error| Error::system(format!("the thread {name}: {error}"));
         let runtime = runtime::Builder::new_current_thread().enable_all().build();
@@ -42,7 +41,6 @@ impl OwnThread {
         })
     }
 
-    /// The runtime that it runs.
     pub(crate) fn runtime(&self) -> &Handle {
         &self.runtime
     }

@@ -1,37 +1,37 @@
-//! What masters said of their counters, and what those that were lost are raised to.
+//! Collects the masters' fencing counters and plans the restoration of lost ones.
 //!
-//! It sends nothing, and leaves it to `quorum::Restoration` what follows from the readings.
+//! It does no I/O; `quorum::Restoration` decides the values.
 
 use crate::master::{Keys, is_marker, restore, spread};
 use crate::quorum::{CounterReading, Fence, Members, Restoration, RestoreStep};
 use redis::{Cmd, Value};
 use std::sync::Arc;
 
-/// What was read so far.
+/// The counters read so far.
 pub(super) struct Found {
-    /// The masters whose counters were whole before anything was read.
-    believed: Members,
+    /// The masters known in advance to have intact counters.
+    intact: Members,
     pub(super) answered: Members,
-    /// Of the others, those on which every counter is noted as restored.
+    /// The other masters on which every counter has a restoration note.
     pub(super) noted: Members,
-    /// Those that let us read such notes, and so write them.
+    /// The masters whose ACL lets us read the notes, and therefore write them.
     pub(super) may_note: Members,
-    /// By the place of the key.
+    /// Indexed by key.
     restorations: Vec<Restoration>,
 }
 
-/// What is written to the masters that forgot.
+/// The values to write to masters that lost their counters.
 pub(super) struct Plan {
-    /// What each key's counters are raised to, at least.
+    /// The new minimum of each key's counter.
     numbers: Vec<Option<Fence>>,
-    /// Too many forgot: a greater number may have been given.
+    /// Too many masters lost data, so a higher token may have been issued.
     pub(super) may_repeat: bool,
 }
 
 impl Found {
-    pub(super) fn new(masters: usize, keys: usize, believed: Members) -> Self {
+    pub(super) fn new(masters: usize, keys: usize, intact: Members) -> Self {
         Self {
-            believed,
+            intact,
             answered: Members::NONE,
             noted: Members::NONE,
             may_note: Members::NONE,
@@ -39,19 +39,19 @@ impl Found {
         }
     }
 
-    /// One master's counters, and behind them the notes, if it may have forgotten.
+    /// Records one master's replies: its counters, then its notes if it may have lost data.
     ///
-    /// A note counts for the admission that it names.
+    /// A note is valid only if it names the master's current admission.
     pub(super) fn hear(&mut self, master: usize, answers: &[Value], admission: Option<&Arc<str>>) {
         let Some((counters, notes)) = answers.split_at_checked(self.restorations.len()) else {
             return;
         };
-        let is_noted = |place: usize| {
-            let note = notes.get(place).zip(admission);
+        let is_noted = |index: usize| {
+            let note = notes.get(index).zip(admission);
             note.is_some_and(|(note, admission)| is_marker(note, admission))
         };
         self.answered.insert(master);
-        if !self.believed.contains(master) {
+        if !self.intact.contains(master) {
             if (0..counters.len()).all(is_noted) {
                 self.noted.insert(master);
             }
@@ -59,19 +59,19 @@ impl Found {
                 self.may_note.insert(master);
             }
         }
-        for (place, counter) in counters.iter().enumerate() {
-            let reading = if self.believed.contains(master) || is_noted(place) {
+        for (index, counter) in counters.iter().enumerate() {
+            let reading = if self.intact.contains(master) || is_noted(index) {
                 CounterReading::Whole
             } else {
                 CounterReading::Forgot
             };
             if let Some(counter) = counter_in(counter) {
-                self.restorations[place].handle_reading(master, reading(counter));
+                self.restorations[index].handle_reading(master, reading(counter));
             }
         }
     }
 
-    /// What is to be raised to what, once that is certain for every key.
+    /// Returns the plan once every key's value is decided.
     pub(super) fn plan(&self) -> Option<Plan> {
         let mut plan = Plan {
             numbers: Vec::new(),
@@ -93,16 +93,16 @@ impl Found {
 }
 
 impl Plan {
-    /// The command that raises one master's counters, and notes it for this admission.
+    /// The command that raises one master's counters and notes them as restored for `admission`.
     ///
-    /// What may repeat is never noted: nobody is to take such a counter for a whole one.
+    /// If tokens may repeat, no note is written, so that no client trusts the counter as intact.
     pub(super) fn raise(&self, keys: &Keys, admission: Option<&str>) -> Cmd {
         match admission {
             Some(admission) if !self.may_repeat => restore(keys, &self.numbers, admission),
             Some(_) | None => {
                 let numbers = self.numbers.iter().enumerate();
                 let numbers: Vec<_> = numbers
-                    .filter_map(|(place, number)| Some((place, (*number)?)))
+                    .filter_map(|(index, number)| Some((index, (*number)?)))
                     .collect();
                 spread(keys, &numbers)
             }
@@ -110,7 +110,7 @@ impl Plan {
     }
 }
 
-/// What a counter says; `None` for what is no counter.
+/// Parses a counter: `Some(None)` if it is missing, `None` if it is invalid.
 fn counter_in(answer: &Value) -> Option<Option<Fence>> {
     let text = match answer {
         Value::Nil => return Some(None),
@@ -125,14 +125,14 @@ fn counter_in(answer: &Value) -> Option<Option<Fence>> {
 mod tests {
     use super::*;
 
-    /// Two of three may have forgotten. Which of them a note names for its present admission?
+    /// Two of three masters may have lost data; only a note for the current admission clears one.
     #[test]
     fn a_noted_counter_is_as_good_as_one_that_was_never_lost() {
         let text = |text: &str| Value::BulkString(text.into());
         let admission: Arc<str> = "run 7".into();
         let check = |notes: [Value; 2], expected: Option<(u64, bool)>| {
-            let believed = [2].into_iter().collect();
-            let mut found = Found::new(3, 1, believed);
+            let intact = [2].into_iter().collect();
+            let mut found = Found::new(3, 1, intact);
             for (master, note) in notes.iter().enumerate() {
                 found.hear(master, &[text("5"), note.clone()], Some(&admission));
             }

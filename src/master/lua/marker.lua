@@ -1,15 +1,15 @@
--- Looks at a master's marker, changes it as one client asks, and returns what resulted.
+-- Applies one operation to the restart marker and returns the result.
 -- KEYS[1] the marker
 -- ARGV[1] look, claim, commit, quarantine, seen or admit
--- ARGV[2] the run_id that it is meant for, empty for any
--- ARGV[3] the longest TTL (T), ARGV[4] T and the drift, both in ms
+-- ARGV[2] the expected run_id, empty for any
+-- ARGV[3] the maximum TTL, ARGV[4] the quarantine period, both in ms
 -- Returns run_id, TIME in ms, uptime in ms, 1 if it was a replica before, the marker or an empty string.
 -- Servers before 7.0 replicate scripts by their text unless told otherwise, and then refuse to
 -- write what depends on TIME.
 if redis.replicate_commands then redis.replicate_commands() end
 local info = redis.call('INFO', 'server')
 local run = string.match(info, 'run_id:(%w+)')
--- Both ends of the uptime are whole seconds of the wall clock: it can say one too many.
+-- The uptime is a difference of whole seconds, so it can be one too high.
 local uptime = math.max(tonumber(string.match(info, 'uptime_in_seconds:(%d+)') or '0') - 1, 0) * 1000
 local second = string.match(redis.call('INFO', 'replication'), 'second_repl_offset:(%-?%d+)')
 local promoted = (second and second ~= '-1') and 1 or 0
@@ -27,8 +27,8 @@ end
 if meant ~= '' and meant ~= run then return answer() end
 local state, id, since, theirs = string.match(text, '^(%l+) (%S+) (%d+) (%d+)$')
 if write == 'admit' then
-  -- Who vouches for locks does not vouch for counters: only who never forgot any keeps saying so.
-  -- The time tells this admission from one before a flush, after which counters are restored anew.
+  -- A manual admission vouches only for locks: counters stay trusted only if they were before.
+  -- The time distinguishes this admission from one before a flush, so counters are restored again.
   local kept = state == 'member' and id == run and tonumber(since)
   put('member', kept and (kept == 0 or now >= kept + span) and kept or math.max(now - span, 1))
   return answer()

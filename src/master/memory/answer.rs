@@ -1,19 +1,19 @@
-//! What an in-process master answers to a command, as Valkey 9 does to those that the library sends.
+//! The in-memory master's commands, which behave as in Valkey 9.
 //!
-//! And to a few more, by which a test looks into it or spoils it. All others are unknown.
+//! It supports those that the library sends, and a few for tests to inspect or corrupt keys.
 
 use super::super::Script;
 use super::super::channel;
 use super::marker::{Process, wall_clock};
 use super::scripts::{Call, run};
-use super::store::{Answer, Refusal, Store, number_of};
+use super::store::{Answer, ErrorReply, Store, number_of};
 use crate::quorum::{Moment, ServerFacts};
 use redis::Value;
 
-/// A message that a command caused: its channel and what it says.
+/// A published message: channel and payload.
 pub(super) type Message = (Vec<u8>, Vec<u8>);
 
-/// Carries a command out; what it publishes is added to `messages`.
+/// Executes a command and appends what it publishes to `messages`.
 pub(super) fn answer(
     store: &mut Store,
     process: &Process,
@@ -31,13 +31,13 @@ pub(super) fn answer(
         b"EVAL" => eval(store, words, &process.facts(now), messages),
         b"PUBLISH" => {
             messages.push((word(words, 1).to_vec(), word(words, 2).to_vec()));
-            // How many heard it is told to nobody.
+            // Subscribers are not counted.
             Ok(Value::Int(0))
         }
         _ => on_keys(store, words).unwrap_or_else(|| {
             let name = String::from_utf8_lossy(word(words, 0)).into_owned();
             let name: String = name.chars().filter(|c| c.is_ascii_graphic()).collect();
-            Err(Refusal::new(format!("ERR unknown command '{name}'")))
+            Err(ErrorReply::new(format!("ERR unknown command '{name}'")))
         }),
     }
 }
@@ -86,13 +86,13 @@ fn set(store: &mut Store, words: &[Vec<u8>]) -> Answer {
                 at += 1;
                 ttl = Some(ms(words, at)?);
             }
-            _ => return Err(Refusal::new("ERR this SET knows only NX and PX")),
+            _ => return Err(ErrorReply::new("ERR this SET knows only NX and PX")),
         }
         at += 1;
     }
     let (key, value) = (word(words, 1), word(words, 2));
     if ttl == Some(0) || words.len() < 3 {
-        return Err(Refusal::new(
+        return Err(ErrorReply::new(
             "ERR SET needs a key, a value and no TTL of zero",
         ));
     }
@@ -110,19 +110,25 @@ fn eval(
     messages: &mut Vec<Message>,
 ) -> Answer {
     let Some(script) = Script::of(word(words, 1)) else {
-        return Err(Refusal::new(
+        return Err(ErrorReply::new(
             "ERR an in-process master knows only quorumlock's own scripts",
         ));
     };
     let rest = words.get(3..).unwrap_or_default();
     let count = usize::try_from(number_of(word(words, 2))?).ok();
     let Some((keys, args)) = count.and_then(|count| rest.split_at_checked(count)) else {
-        return Err(Refusal::new("ERR more keys are announced than there are"));
+        return Err(ErrorReply::new(
+            "ERR more keys are announced than there are",
+        ));
     };
-    let mut told = Vec::new();
-    let answer = run(store, script, &Call { keys, args }, server, &mut told);
+    let mut published = Vec::new();
+    let answer = run(store, script, &Call { keys, args }, server, &mut published);
 
-    messages.extend(told.into_iter().map(|(key, token)| (channel(&key), token)));
+    messages.extend(
+        published
+            .into_iter()
+            .map(|(key, token)| (channel(&key), token)),
+    );
     answer
 }
 
@@ -152,7 +158,7 @@ fn info(section: &[u8], server: &ServerFacts) -> String {
     }
 }
 
-/// Seconds and microseconds, on a wall clock that goes as the one by which keys expire.
+/// The reply to `TIME`, derived from the clock that expires keys.
 fn time(now: Moment) -> Value {
     let time = wall_clock(now);
     let text = |text: String| bulk(text.into_bytes());
@@ -161,8 +167,8 @@ fn time(now: Moment) -> Value {
 }
 
 /// A time in milliseconds.
-fn ms(words: &[Vec<u8>], index: usize) -> Result<u64, Refusal> {
-    u64::try_from(number_of(word(words, index))?).map_err(|_| Refusal::not_a_number())
+fn ms(words: &[Vec<u8>], index: usize) -> Result<u64, ErrorReply> {
+    u64::try_from(number_of(word(words, index))?).map_err(|_| ErrorReply::not_a_number())
 }
 
 fn number(count: usize) -> Value {

@@ -1,19 +1,16 @@
-//! The script of the marker on an in-process master (R25): what the master says of itself, and
-//! what becomes of its marker, which floor 0's `Order` says.
+//! The marker script on an in-memory master (R25), implemented by [`Order`].
 //!
-//! Invariant: such a master is one process for as long as it exists. It never restarts, and what
-//! breaks its connections takes nothing from its memory.
+//! Invariant: an in-memory master never restarts, and injected outages lose no data.
 
 use super::scripts::Call;
-use super::store::{Answer, Refusal, Store, number_of};
+use super::store::{Answer, ErrorReply, Store, number_of};
 use crate::quorum::{Marker, Moment, Order, RunId, ServerFacts, ServerTime, Write};
 use redis::Value;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Where the clock that the master was given stands on the master's own wall clock: far enough
-/// from 1970 that a marker without a beginning is older than any TTL, on a host that has just
-/// been started too.
+/// The wall clock's offset from the monotonic clock. It makes a zero timestamp older than any
+/// realistic TTL, even on a host that has just booted.
 const WALL_CLOCK: Duration = Duration::from_secs(1_767_225_600);
 
 const WRITES: [Write; 6] = [
@@ -25,15 +22,15 @@ const WRITES: [Write; 6] = [
     Write::AdmitByHand,
 ];
 
-/// What an in-process master is to those who ask whether it restarted.
+/// The simulated server process, for restart detection.
 pub(super) struct Process {
     run_id: RunId,
-    /// When it was made, on the clock that it was given.
+    /// The start time.
     began: Moment,
 }
 
 impl Process {
-    /// As the random id of a server's process: no other master of this process has it.
+    /// Creates a process with a unique `run_id`.
     pub(super) fn new(began: Moment) -> Self {
         static LAST: AtomicU64 = AtomicU64::new(0);
         let id = LAST.fetch_add(1, Ordering::Relaxed);
@@ -61,12 +58,12 @@ pub(super) fn wall_clock(now: Moment) -> Duration {
     WALL_CLOCK.saturating_add(Duration::from_nanos(now.as_nanos()))
 }
 
-/// Changes the marker as asked, and tells what resulted.
+/// Applies the operation and returns the script's reply.
 pub(super) fn change(store: &mut Store, call: &Call<'_>, server: &ServerFacts) -> Answer {
     let key = call.keys.first().ok_or_else(unusable)?;
     let order = order(call.args)?;
     let mut text = store.get(key)?.unwrap_or_default().to_vec();
-    // What is no marker is somebody's to mend; only one who vouches by hand writes over it.
+    // Only a manual admission overwrites an invalid marker.
     let current = Marker::parse(&text);
     if text.is_empty() || current.is_ok() || order.write == Write::AdmitByHand {
         let current = current.ok();
@@ -87,8 +84,8 @@ pub(super) fn change(store: &mut Store, call: &Call<'_>, server: &ServerFacts) -
     ]))
 }
 
-/// What a client asks for.
-fn order(args: &[Vec<u8>]) -> Result<Order, Refusal> {
+/// Parses the script's arguments.
+fn order(args: &[Vec<u8>]) -> Result<Order, ErrorReply> {
     let [write, meant, longest_ttl, quarantine] = args else {
         return Err(unusable());
     };
@@ -101,7 +98,7 @@ fn order(args: &[Vec<u8>]) -> Result<Order, Refusal> {
         text => Some(text.parse().map_err(|_| unusable())?),
     };
     let span = |text: &[u8]| {
-        let ms = u64::try_from(number_of(text)?).map_err(|_| Refusal::not_a_number())?;
+        let ms = u64::try_from(number_of(text)?).map_err(|_| ErrorReply::not_a_number())?;
         Ok(Duration::from_millis(ms))
     };
     Ok(Order {
@@ -112,8 +109,8 @@ fn order(args: &[Vec<u8>]) -> Result<Order, Refusal> {
     })
 }
 
-fn unusable() -> Refusal {
-    Refusal::new("ERR the script of the marker was called with other words than ours")
+fn unusable() -> ErrorReply {
+    ErrorReply::new("ERR the script of the marker was called with other words than ours")
 }
 
 #[cfg(test)]
@@ -122,7 +119,7 @@ mod tests {
     use super::*;
     use crate::master::marker::marker;
     use crate::master::{MarkerAnswer, read_marker};
-    use crate::quorum::{AdmissionTerms, Drift, MARKER_KEY, MarkerState, RestartPolicy};
+    use crate::quorum::{AdmissionConfig, Drift, MARKER_KEY, MarkerState, RestartPolicy};
     use quorumlock_masters::{Reply, Server, Wire};
 
     /// A clock that stands still ten minutes after it began.
@@ -141,8 +138,8 @@ mod tests {
         words.iter().map(|word| word.to_vec()).collect()
     }
 
-    fn terms() -> AdmissionTerms {
-        AdmissionTerms {
+    fn terms() -> AdmissionConfig {
+        AdmissionConfig {
             masters: 3,
             longest_ttl: Duration::from_secs(60),
             drift: Drift::default(),
@@ -150,12 +147,12 @@ mod tests {
         }
     }
 
-    /// A master to which a script is sent: its answer and what it stores, or the code of an error.
-    trait Asked {
+    /// A real or in-memory master under test.
+    trait Target {
         fn ask(&mut self, words: &[Vec<u8>]) -> Result<Vec<String>, String>;
 
-        /// The answer with this master's own name and time taken out, and what it stores then.
-        fn told(&mut self, words: &[Vec<u8>]) -> String {
+        /// The reply and the stored marker, with the `run_id` and time normalized.
+        fn observed(&mut self, words: &[Vec<u8>]) -> String {
             let parts = match self.ask(words) {
                 Ok(parts) => parts,
                 Err(code) => return code,
@@ -165,7 +162,7 @@ mod tests {
             };
             let stored = self.ask(&texts(&[b"GET", MARKER_KEY.as_bytes()]));
             let stored = stored.unwrap().concat();
-            assert_eq!(&stored, marker, "it told what it keeps");
+            assert_eq!(&stored, marker, "the reply matches the stored marker");
             let time: u64 = time.parse().unwrap();
             let word = |word: &str| match word.parse::<u64>() {
                 Ok(at) if at.abs_diff(time) < 5_000 => "now".to_owned(),
@@ -177,7 +174,7 @@ mod tests {
         }
     }
 
-    impl Asked for Memory {
+    impl Target for Memory {
         fn ask(&mut self, words: &[Vec<u8>]) -> Result<Vec<String>, String> {
             let text = |value: &Value| match value {
                 Value::BulkString(bytes) => String::from_utf8_lossy(bytes).into_owned(),
@@ -192,7 +189,7 @@ mod tests {
         }
     }
 
-    impl Asked for Wire {
+    impl Target for Wire {
         fn ask(&mut self, words: &[Vec<u8>]) -> Result<Vec<String>, String> {
             match self.call(words) {
                 Ok(Reply::Array(parts)) => Ok(parts.iter().map(Reply::text).collect()),
@@ -207,7 +204,7 @@ mod tests {
         }
     }
 
-    /// What is put under the key before a write: own and foreign markers of every age, and worse.
+    /// Initial values: own and inherited markers of every age, and invalid ones.
     fn stored(run_id: &str, now: u64) -> Vec<Vec<Vec<u8>>> {
         let key = MARKER_KEY.as_bytes();
         let mut all = vec![texts(&[b"DEL", key]), texts(&[b"RPUSH", key, b"x"])];
@@ -226,7 +223,7 @@ mod tests {
         all
     }
 
-    /// Every write meets everything that can stand there, here and on a server that has Lua.
+    /// Runs every operation on every initial value, in memory and on a real server.
     #[test]
     fn the_script_does_what_it_does_on_a_real_server() {
         let server = Server::start();
@@ -236,8 +233,8 @@ mod tests {
         let mut kinds = std::collections::BTreeSet::new();
         for write in WRITES {
             for meant in ["own", STRANGER, ""] {
-                let mut told = Vec::new();
-                for asked in [&mut memory as &mut dyn Asked, &mut wire] {
+                let mut observed = Vec::new();
+                for asked in [&mut memory as &mut dyn Target, &mut wire] {
                     asked.ask(&texts(&[b"DEL", MARKER_KEY.as_bytes()])).unwrap();
                     let own = asked.ask(&look).unwrap();
                     let name = if meant == "own" { &own[0] } else { meant };
@@ -247,13 +244,13 @@ mod tests {
                     let answers = stored(&own[0], now).into_iter().map(|before| {
                         asked.ask(&texts(&[b"DEL", MARKER_KEY.as_bytes()])).unwrap();
                         asked.ask(&before).unwrap();
-                        asked.told(&order)
+                        asked.observed(&order)
                     });
-                    told.push(answers.collect::<Vec<_>>());
+                    observed.push(answers.collect::<Vec<_>>());
                 }
-                // What stays as it was set names its own time: the same distance on both clocks.
+                // An unchanged marker keeps a timestamp from its own server's clock.
                 let shown = |answers: &[String]| answers.iter().map(|a| shape(a)).collect();
-                let [ours, theirs]: [Vec<String>; 2] = [shown(&told[0]), shown(&told[1])];
+                let [ours, theirs]: [Vec<String>; 2] = [shown(&observed[0]), shown(&observed[1])];
                 assert_eq!(ours, theirs, "{write:?} for {meant:?}");
                 kinds.extend(ours);
             }
@@ -263,7 +260,7 @@ mod tests {
         }
     }
 
-    /// Times that are neither now nor small differ by the clocks; that they are kept is enough.
+    /// Masks timestamps that differ only because the two clocks do.
     fn shape(answer: &str) -> String {
         let word = |word: &str| match word.parse::<u64>() {
             Ok(at) if at > 1_000_000_000 => "kept".to_owned(),
@@ -272,7 +269,7 @@ mod tests {
         answer.split(' ').map(word).collect::<Vec<_>>().join(" ")
     }
 
-    /// What it says of itself is read as a server's is, and an age is never rounded up.
+    /// The reply parses like a real server's, and the uptime is never rounded up.
     #[test]
     fn it_says_which_process_it_is_and_for_how_long() {
         let (one, other) = (Process::new(Moment::ZERO), Process::new(Moment::ZERO));

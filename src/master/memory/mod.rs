@@ -1,12 +1,11 @@
-//! A master in this process: memory that answers as Valkey 9 does to what the library sends.
+//! An in-memory fake of Valkey 9, limited to what the library sends.
 //!
-//! It is no server: it knows no other commands, no Lua, no users, no other protocol than RESP3,
-//! and it listens on nothing. Clients reach it by streams within the process.
+//! It has no Lua, ACL or sockets, and speaks only RESP3, over in-process streams.
 //!
 //! Invariants:
-//! 1. A command is carried out under one lock, and none after the moment that broke its connection.
-//! 2. Keys expire by the clock that it was given, which is that of the locks themselves.
-//! 3. Nothing of it runs by itself: each connection is served in the runtime that made it.
+//! 1. Commands run under one mutex, and never after their connection was broken.
+//! 2. Keys expire by the same clock as the client's locks.
+//! 3. It has no thread: each connection is served by the runtime that opened it.
 
 mod answer;
 mod marker;
@@ -29,17 +28,17 @@ use store::{Answer, Store};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::sync::watch;
 
-/// Bytes that are under way on a connection in one direction before the sender has to wait.
+/// A connection's buffer size in each direction.
 const PIPE: usize = 64 * 1024;
 
 /// A master in this process.
 pub(crate) struct Memory {
-    /// Its place in the list of masters, from one.
+    /// Its one-based position in the list of masters.
     number: usize,
     process: Process,
     clock: fn() -> Moment,
     state: Mutex<State>,
-    /// Told whenever it stops hanging, or its connections end.
+    /// Signalled when it recovers or its connections are closed.
     woken: watch::Sender<()>,
 }
 
@@ -53,13 +52,13 @@ struct State {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Mode {
     Up,
-    /// Takes connections and commands, and answers none.
+    /// Accepts connections and commands, but does not reply.
     Hung,
-    /// Takes no connection.
+    /// Refuses connections.
     Down,
 }
 
-/// A connection, as the others see it.
+/// A connection's reply channel and subscriptions.
 struct Peer {
     /// Dropping it ends the connection.
     answers: UnboundedSender<Vec<u8>>,
@@ -90,7 +89,7 @@ impl Memory {
         })
     }
 
-    /// How it is called in errors.
+    /// Its display name in errors.
     pub(crate) fn address(&self) -> String {
         format!("memory:{}", self.number)
     }
@@ -112,13 +111,13 @@ impl Memory {
         Ok(connection)
     }
 
-    /// Works again, the same process with all that it keeps.
-    pub(crate) fn mend(&self) {
+    /// Ends an outage or hang, with all data intact.
+    pub(crate) fn recover(&self) {
         self.lock().mode = Mode::Up;
         self.woken.send_replace(());
     }
 
-    /// Breaks every connection and refuses new ones, as a network would: it goes on, and keeps all.
+    /// Closes all connections and refuses new ones, but keeps its data.
     pub(crate) fn fail(&self) {
         let mut state = self.lock();
         state.mode = Mode::Down;
@@ -127,18 +126,18 @@ impl Memory {
         self.woken.send_replace(());
     }
 
-    /// Answers nothing any more; what is sent meanwhile is carried out when it is mended.
+    /// Stops replying. Buffered commands run when it recovers.
     pub(crate) fn hang(&self) {
         self.lock().mode = Mode::Hung;
     }
 
-    /// Carries a command out and says what a client would be answered, whatever became of it.
+    /// Executes a command directly, even while the master is down or hung.
     pub(crate) fn call(&self, words: &[Vec<u8>]) -> RedisResult<Value> {
-        let answer = self.lock().carry_out(self, words);
+        let answer = self.lock().execute(self, words);
         redis::parse_redis_value(&wire::encode(&answer))?.extract_error()
     }
 
-    /// Carries out what came on a connection, and sends the answer there.
+    /// Executes a connection's command and sends the reply.
     fn handle(&self, session: u64, words: &[Vec<u8>]) -> Next {
         let mut state = self.lock();
         if !state.sessions.contains_key(&session) {
@@ -149,7 +148,7 @@ impl Memory {
         }
         let bytes = match state.subscribe(session, words) {
             Some(bytes) => bytes,
-            None => wire::encode(&state.carry_out(self, words)),
+            None => wire::encode(&state.execute(self, words)),
         };
         state.send(session, bytes);
         Next::Read
@@ -176,7 +175,7 @@ impl State {
         Ok(self.last_session)
     }
 
-    fn carry_out(&mut self, memory: &Memory, words: &[Vec<u8>]) -> Answer {
+    fn execute(&mut self, memory: &Memory, words: &[Vec<u8>]) -> Answer {
         let (now, mut messages) = ((memory.clock)(), Vec::new());
         self.store.advance(now);
         let store = &mut self.store;
@@ -190,14 +189,15 @@ impl State {
     fn publish(&mut self, channel: &[u8], text: &[u8]) {
         let bulk = |bytes: &[u8]| Value::BulkString(bytes.to_vec());
         let bytes = wire::push(&[bulk(b"message"), bulk(channel), bulk(text)]);
-        let hears = |peer: &&Peer| peer.channels.contains(channel);
-        for peer in self.sessions.values().filter(hears) {
-            // A connection that has ended hears nothing any more.
+        let is_subscribed = |peer: &&Peer| peer.channels.contains(channel);
+        for peer in self.sessions.values().filter(is_subscribed) {
+            // The subscriber may have disconnected.
             peer.answers.send(bytes.clone()).unwrap_or_default();
         }
     }
 
-    /// Begins or ends subscriptions, and says what tells of it; `None` for another command.
+    /// Handles `SUBSCRIBE` and `UNSUBSCRIBE` and returns the confirmations; `None` for other
+    /// commands.
     fn subscribe(&mut self, session: u64, words: &[Vec<u8>]) -> Option<Vec<u8>> {
         let (name, channels) = words.split_first()?;
         let name = name.to_ascii_lowercase();
@@ -216,8 +216,8 @@ impl State {
             }
             let count = i64::try_from(peer.channels.len()).unwrap_or(i64::MAX);
             let bulk = |bytes: &Vec<u8>| Value::BulkString(bytes.clone());
-            let told = [bulk(&name), bulk(channel), Value::Int(count)];
-            bytes.extend(wire::push(&told));
+            let confirmation = [bulk(&name), bulk(channel), Value::Int(count)];
+            bytes.extend(wire::push(&confirmation));
         }
         Some(bytes)
     }

@@ -1,15 +1,15 @@
-//! What each script of ours does on an in-process master, which has no Lua.
+//! Rust equivalents of the Lua scripts, for the in-memory master.
 //!
-//! What counting and raising mean is floor 0's [`Stored`], as the search proved it; the marker's
-//! script is in `marker.rs`; the rest is said here once. A script is one indivisible step: the memory is locked while it runs.
+//! Fencing reuses the model-checked [`Stored`]; the marker script is in `marker.rs`. Scripts are
+//! atomic because the store is locked while they run.
 
 use super::super::Script;
 use super::marker;
-use super::store::{Answer, Refusal, Store, number_of};
+use super::store::{Answer, ErrorReply, Store, number_of};
 use crate::quorum::{AllFenceRules, Fence, Raised, ServerFacts, Stored};
 use redis::Value;
 
-/// A script as it was called.
+/// A script's `KEYS` and `ARGV`.
 pub(super) struct Call<'a> {
     pub(super) keys: &'a [Vec<u8>],
     pub(super) args: &'a [Vec<u8>],
@@ -21,9 +21,9 @@ impl Call<'_> {
     }
 
     /// The TTL in milliseconds, which follows the token.
-    fn ttl_ms(&self) -> Result<u64, Refusal> {
+    fn ttl_ms(&self) -> Result<u64, ErrorReply> {
         let text = self.args.get(1).map(Vec::as_slice).unwrap_or_default();
-        u64::try_from(number_of(text)?).map_err(|_| Refusal::not_a_number())
+        u64::try_from(number_of(text)?).map_err(|_| ErrorReply::not_a_number())
     }
 
     /// Keys and their counters, which are the second half.
@@ -33,32 +33,32 @@ impl Call<'_> {
     }
 }
 
-/// Carries a script out; what it tells those who wait is added to `told`.
+/// Runs a script and appends its release notifications to `published`.
 pub(super) fn run(
     store: &mut Store,
     script: Script,
     call: &Call<'_>,
     server: &ServerFacts,
-    told: &mut Vec<(Vec<u8>, Vec<u8>)>,
+    published: &mut Vec<(Vec<u8>, Vec<u8>)>,
 ) -> Answer {
     let message = |key: &[u8]| (key.to_vec(), call.token().to_vec());
     match script {
         Script::AcquireAll => acquire_all(store, call),
-        Script::RepairAll => heal_all(store, call),
+        Script::RepairAll => repair_all(store, call),
         Script::Delete => delete_all(store, call, |_| ()),
         Script::Release | Script::ReleaseCounted => {
-            delete_all(store, call, |key| told.push(message(key)))
+            delete_all(store, call, |key| published.push(message(key)))
         }
         Script::DeleteAll => {
-            let tells = call.args.len() > 1;
+            let publishes = call.args.len() > 1;
             delete_all(store, call, |key| {
-                if tells {
-                    told.push(message(key));
+                if publishes {
+                    published.push(message(key));
                 }
             })
         }
         Script::PublishCounted => {
-            told.extend(call.keys.iter().map(|key| message(key)));
+            published.extend(call.keys.iter().map(|key| message(key)));
             Ok(Value::Int(1))
         }
         Script::Extend | Script::ExtendAll => extend(store, call),
@@ -81,7 +81,7 @@ pub(super) fn run(
                 } else {
                     Script::Delete
                 };
-                run(store, script, &Call { keys, args }, server, told)
+                run(store, script, &Call { keys, args }, server, published)
             };
             calls
                 .zip(call.args.last().into_iter().flatten())
@@ -98,7 +98,7 @@ pub(super) fn run(
     }
 }
 
-/// The place, from one, at which a script found a key in its way.
+/// The reply for a conflicting key: its one-based index.
 fn place(index: usize) -> Value {
     Value::Int(i64::try_from(index).unwrap_or(i64::MAX).saturating_add(1))
 }
@@ -114,7 +114,7 @@ fn acquire_all(store: &mut Store, call: &Call<'_>) -> Answer {
     Ok(Value::Int(0))
 }
 
-fn heal_all(store: &mut Store, call: &Call<'_>) -> Answer {
+fn repair_all(store: &mut Store, call: &Call<'_>) -> Answer {
     for (index, key) in call.keys.iter().enumerate() {
         if store.get(key)?.is_some_and(|value| value != call.token()) {
             return Ok(place(index));
@@ -131,21 +131,21 @@ fn heal_all(store: &mut Store, call: &Call<'_>) -> Answer {
     Ok(Value::Int(0))
 }
 
-fn delete_all(store: &mut Store, call: &Call<'_>, mut tell: impl FnMut(&[u8])) -> Answer {
+fn delete_all(store: &mut Store, call: &Call<'_>, mut on_delete: impl FnMut(&[u8])) -> Answer {
     let (mut deleted, mut refused) = (0, None);
     for key in call.keys {
         match store.get(key) {
             Ok(value) if value == Some(call.token()) => {
                 store.delete(key);
                 deleted += 1;
-                tell(key);
+                on_delete(key);
             }
             Ok(_) => {}
-            Err(refusal) => refused = Some(refusal),
+            Err(error) => refused = Some(error),
         }
     }
     match refused {
-        Some(refusal) => Err(refusal),
+        Some(error) => Err(error),
         None => Ok(Value::Int(i64::from(deleted == call.keys.len()))),
     }
 }
@@ -169,7 +169,7 @@ fn extend(store: &mut Store, call: &Call<'_>) -> Answer {
     Ok(Value::Int(1))
 }
 
-/// Pushes an expiry, and never brings it nearer; a key without one gets one.
+/// Extends an expiry but never shortens it. A key without one gets one.
 fn push(store: &mut Store, key: &[u8], ttl_ms: u64) {
     let left = u64::try_from(store.ms_left(key));
     if left.is_ok_and(|left| left < ttl_ms) || left.is_err() {
@@ -184,10 +184,10 @@ fn acquire_fenced(store: &mut Store, call: &Call<'_>) -> Answer {
     }
     let mut all = Vec::new();
     for (_, counter) in call.with_counters() {
-        let stood = store.number(counter)?.unwrap_or_default();
-        let counter = fence(stood);
-        if counter.is_none() && stood != 0 {
-            return Err(run_out());
+        let current = store.number(counter)?.unwrap_or_default();
+        let counter = fence(current);
+        if counter.is_none() && current != 0 {
+            return Err(counter_overflow());
         }
         all.push(Stored {
             holder: None,
@@ -195,7 +195,7 @@ fn acquire_fenced(store: &mut Store, call: &Call<'_>) -> Answer {
         });
     }
     let token = call.token().to_vec();
-    let numbers = Stored::grant(&mut all, &token).ok_or_else(run_out)?;
+    let numbers = Stored::grant(&mut all, &token).ok_or_else(counter_overflow)?;
     let ttl = call.ttl_ms()?;
     for ((key, counter), number) in call.with_counters().zip(&numbers) {
         store.set(key, &token, Some(ttl));
@@ -205,10 +205,10 @@ fn acquire_fenced(store: &mut Store, call: &Call<'_>) -> Answer {
     Ok(Value::Array(numbers.iter().map(number).collect()))
 }
 
-/// A lone key is taken before it is counted, and stays where the counter cannot count.
+/// As in Lua, the key is set first and stays if `INCR` fails.
 fn acquire_one_fenced(store: &mut Store, call: &Call<'_>) -> Answer {
     let Some((key, counter)) = call.with_counters().next() else {
-        return Err(Refusal::new(
+        return Err(ErrorReply::new(
             "ERR a fenced key was to be taken without its counter",
         ));
     };
@@ -221,16 +221,16 @@ fn acquire_one_fenced(store: &mut Store, call: &Call<'_>) -> Answer {
 
 fn raise(store: &mut Store, call: &Call<'_>) -> Answer {
     for (key, _) in call.with_counters() {
-        // Counters are looked at only where the lock is the asker's, as the text does.
+        // As in Lua, ownership is checked before any counter is read.
         if store.get(key)? != Some(call.token()) {
-            return Ok(told(Raised::NotOurs));
+            return Ok(raise_reply(Raised::NotOurs));
         }
     }
     let mut all = Vec::new();
     for (_, counter) in call.with_counters() {
         all.push(Stored {
             holder: Some(call.token().to_vec()),
-            counter: store.number(counter)?.and_then(standing),
+            counter: store.number(counter)?.and_then(clamped),
         });
     }
     let numbers = numbers(call.args.get(1..).unwrap_or_default())?;
@@ -240,7 +240,7 @@ fn raise(store: &mut Store, call: &Call<'_>) -> Answer {
             set_counter(store, counter, *number);
         }
     }
-    Ok(told(raised))
+    Ok(raise_reply(raised))
 }
 
 fn spread(store: &mut Store, call: &Call<'_>) -> Answer {
@@ -248,7 +248,7 @@ fn spread(store: &mut Store, call: &Call<'_>) -> Answer {
     for counter in call.keys {
         all.push(Stored::<()> {
             holder: None,
-            counter: store.number(counter)?.and_then(standing),
+            counter: store.number(counter)?.and_then(clamped),
         });
     }
     let before = all.clone();
@@ -260,7 +260,7 @@ fn spread(store: &mut Store, call: &Call<'_>) -> Answer {
             set_counter(store, counter, number);
         }
     }
-    Ok(told(raised))
+    Ok(raise_reply(raised))
 }
 
 fn restore(store: &mut Store, call: &Call<'_>) -> Answer {
@@ -274,10 +274,10 @@ fn restore(store: &mut Store, call: &Call<'_>) -> Answer {
     for (_, note) in call.with_counters() {
         store.set(note, admission, None);
     }
-    Ok(told(Raised::Raised))
+    Ok(raise_reply(Raised::Raised))
 }
 
-fn told(raised: Raised) -> Value {
+fn raise_reply(raised: Raised) -> Value {
     Value::Int(match raised {
         Raised::Raised => 1,
         Raised::NotOurs => 0,
@@ -285,10 +285,10 @@ fn told(raised: Raised) -> Value {
     })
 }
 
-/// Each number with the place of its resource.
-fn numbers(words: &[Vec<u8>]) -> Result<Vec<(usize, Fence)>, Refusal> {
+/// Pairs each value with its resource's index.
+fn numbers(words: &[Vec<u8>]) -> Result<Vec<(usize, Fence)>, ErrorReply> {
     let number = |(place, word): (usize, &Vec<u8>)| {
-        let number = fence(number_of(word)?).ok_or_else(Refusal::not_a_number)?;
+        let number = fence(number_of(word)?).ok_or_else(ErrorReply::not_a_number)?;
         Ok((place, number))
     };
     words.iter().enumerate().map(number).collect()
@@ -298,9 +298,8 @@ fn fence(number: i64) -> Option<Fence> {
     u64::try_from(number).ok().and_then(Fence::new)
 }
 
-/// Where a counter stands, as something to compare with: beyond the largest number it is as good
-/// as there, below the first as good as missing.
-fn standing(number: i64) -> Option<Fence> {
+/// Clamps a counter for comparison. A value below one counts as missing.
+fn clamped(number: i64) -> Option<Fence> {
     fence(number).or((number > 0).then_some(Fence::LARGEST))
 }
 
@@ -308,6 +307,6 @@ fn set_counter(store: &mut Store, counter: &[u8], number: Fence) {
     store.set(counter, number.number().to_string().as_bytes(), None);
 }
 
-fn run_out() -> Refusal {
-    Refusal::new("ERR the fencing counter has run out")
+fn counter_overflow() -> ErrorReply {
+    ErrorReply::new("ERR the fencing counter has run out")
 }

@@ -1,7 +1,7 @@
-//! One connection of an in-process master: reads requests, and sends what they and others cause.
+//! Serves one connection of an in-memory master.
 //!
-//! It lives in the runtime that connected, and ends with it, as a server's end would not. Nor does
-//! it keep its master alive, for which it may wait: what nobody else can reach ends.
+//! The task ends with the runtime that connected. It holds the master weakly, so that waiting on a
+//! hung master does not keep it alive.
 
 use super::{Memory, Next};
 use std::sync::Weak;
@@ -19,7 +19,7 @@ pub(super) async fn serve(
 ) {
     let mut session = Session { memory, id, awake };
     let (reader, mut writer) = tokio::io::split(stream);
-    // Answers wait in memory, so that a client which sends much before it reads is read on.
+    // Replies are buffered without limit, so that a long pipeline cannot deadlock.
     let writing = async {
         while let Some(bytes) = answers.recv().await {
             if writer.write_all(&bytes).await.is_err() {
@@ -36,7 +36,7 @@ pub(super) async fn serve(
 struct Session {
     memory: Weak<Memory>,
     id: u64,
-    /// Told when a master that hangs may do so no longer; ends with the master.
+    /// Signalled when the master may have recovered; closed when it is dropped.
     awake: watch::Receiver<()>,
 }
 
@@ -45,12 +45,12 @@ impl Session {
         let mut decoder = Default::default();
         while let Ok(request) = redis::parse_redis_value_async(&mut decoder, &mut reader).await
             && let Ok(words) = redis::from_redis_value::<Vec<Vec<u8>>>(request)
-            && self.carry_out(&words).await
+            && self.execute(&words).await
         {}
     }
 
-    /// Has a request carried out, as soon as the master does not hang; `false` at the end.
-    async fn carry_out(&mut self, words: &[Vec<u8>]) -> bool {
+    /// Executes a request once the master is not hung. Returns `false` if the connection has ended.
+    async fn execute(&mut self, words: &[Vec<u8>]) -> bool {
         loop {
             self.awake.mark_unchanged();
             let Some(memory) = self.memory.upgrade() else {

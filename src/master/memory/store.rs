@@ -1,30 +1,30 @@
-//! What an in-process master keeps: keys with their values and the moments of their expiry.
+//! The in-memory master's keyspace, with expiry.
 //!
-//! It reads no clock: [`Store::advance`] is told the time, and takes away what has expired.
+//! It reads no clock; [`Store::advance`] sets the time.
 
 use crate::quorum::Moment;
 use redis::Value;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// What an in-process master answers to a command.
-pub(super) type Answer = Result<Value, Refusal>;
+/// The reply to a command.
+pub(super) type Answer = Result<Value, ErrorReply>;
 
-/// An error, as a server words it: a code, and what is wrong.
+/// An error reply: a code and a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Refusal(String);
+pub(super) struct ErrorReply(String);
 
-impl Refusal {
+impl ErrorReply {
     pub(super) fn new(text: impl Into<String>) -> Self {
         Self(text.into())
     }
 
     pub(super) fn not_a_number() -> Self {
-        Self::new("ERR this is no number, or one that is out of range")
+        Self::new("ERR invalid or out-of-range integer")
     }
 
     fn wrong_type() -> Self {
-        Self::new("WRONGTYPE the key holds something that is no string")
+        Self::new("WRONGTYPE the key does not hold a string")
     }
 
     pub(super) fn text(&self) -> &str {
@@ -33,20 +33,20 @@ impl Refusal {
 }
 
 #[derive(Debug)]
-enum Kept {
+enum Data {
     Text(Vec<u8>),
-    /// A list of so many things, which is there to be no string.
+    /// A list's length. Lists exist only to provoke WRONGTYPE.
     List(i64),
 }
 
 #[derive(Debug)]
 struct Entry {
-    kept: Kept,
-    /// The last moment at which it is there; for ever if there is none.
+    data: Data,
+    /// The last moment before it expires, if it has a TTL.
     until: Option<Moment>,
 }
 
-/// The memory of one master.
+/// The keyspace of one master.
 #[derive(Debug)]
 pub(super) struct Store {
     now: Moment,
@@ -61,7 +61,7 @@ impl Store {
         }
     }
 
-    /// It is now this late: what has expired is gone.
+    /// Advances the time and removes expired keys.
     pub(super) fn advance(&mut self, now: Moment) {
         self.now = self.now.max(now);
         let now = self.now;
@@ -69,11 +69,11 @@ impl Store {
             .retain(|_, entry| entry.until.is_none_or(|until| now <= until));
     }
 
-    /// Sets a string, for so many milliseconds or for ever.
+    /// `SET`, with an optional TTL.
     pub(super) fn set(&mut self, key: &[u8], value: &[u8], ttl_ms: Option<u64>) {
         let until = ttl_ms.map(|ttl| self.in_ms(ttl));
-        let kept = Kept::Text(value.to_vec());
-        self.entries.insert(key.to_vec(), Entry { kept, until });
+        let data = Data::Text(value.to_vec());
+        self.entries.insert(key.to_vec(), Entry { data, until });
     }
 
     pub(super) fn delete(&mut self, key: &[u8]) -> bool {
@@ -87,25 +87,25 @@ impl Store {
         entry.map(|entry| entry.until = Some(until)).is_some()
     }
 
-    /// Counts a number up by one, from none at all to one.
-    pub(super) fn count(&mut self, key: &[u8]) -> Result<i64, Refusal> {
+    /// `INCR`.
+    pub(super) fn count(&mut self, key: &[u8]) -> Result<i64, ErrorReply> {
         let next = self.number(key)?.unwrap_or_default().checked_add(1);
-        let next = next.ok_or_else(Refusal::not_a_number)?;
+        let next = next.ok_or_else(ErrorReply::not_a_number)?;
         let until = self.entries.get(key).and_then(|entry| entry.until);
-        let kept = Kept::Text(next.to_string().into_bytes());
-        self.entries.insert(key.to_vec(), Entry { kept, until });
+        let data = Data::Text(next.to_string().into_bytes());
+        self.entries.insert(key.to_vec(), Entry { data, until });
         Ok(next)
     }
 
-    /// Puts so many more things into a list, and says how many it has.
-    pub(super) fn append(&mut self, key: &[u8], more: usize) -> Result<i64, Refusal> {
+    /// `RPUSH` of `more` elements; returns the new length.
+    pub(super) fn append(&mut self, key: &[u8], more: usize) -> Result<i64, ErrorReply> {
         let entry = self.entries.entry(key.to_vec()).or_insert(Entry {
-            kept: Kept::List(0),
+            data: Data::List(0),
             until: None,
         });
-        match &mut entry.kept {
-            Kept::Text(_) => Err(Refusal::wrong_type()),
-            Kept::List(length) => {
+        match &mut entry.data {
+            Data::Text(_) => Err(ErrorReply::wrong_type()),
+            Data::List(length) => {
                 *length = length.saturating_add(i64::try_from(more).unwrap_or(i64::MAX));
                 Ok(*length)
             }
@@ -121,16 +121,16 @@ impl Store {
     }
 
     /// The string under a key.
-    pub(super) fn get(&self, key: &[u8]) -> Result<Option<&[u8]>, Refusal> {
-        match self.entries.get(key).map(|entry| &entry.kept) {
+    pub(super) fn get(&self, key: &[u8]) -> Result<Option<&[u8]>, ErrorReply> {
+        match self.entries.get(key).map(|entry| &entry.data) {
             None => Ok(None),
-            Some(Kept::Text(value)) => Ok(Some(value)),
-            Some(Kept::List(_)) => Err(Refusal::wrong_type()),
+            Some(Data::Text(value)) => Ok(Some(value)),
+            Some(Data::List(_)) => Err(ErrorReply::wrong_type()),
         }
     }
 
     /// The number under a key.
-    pub(super) fn number(&self, key: &[u8]) -> Result<Option<i64>, Refusal> {
+    pub(super) fn number(&self, key: &[u8]) -> Result<Option<i64>, ErrorReply> {
         self.get(key)?.map(number_of).transpose()
     }
 
@@ -154,11 +154,11 @@ impl Store {
     }
 }
 
-/// A number as it is written.
-pub(super) fn number_of(text: &[u8]) -> Result<i64, Refusal> {
+/// Parses a decimal integer.
+pub(super) fn number_of(text: &[u8]) -> Result<i64, ErrorReply> {
     let number = std::str::from_utf8(text).ok();
     let number = number.and_then(|text| text.parse().ok());
-    number.ok_or_else(Refusal::not_a_number)
+    number.ok_or_else(ErrorReply::not_a_number)
 }
 
 #[cfg(test)]
@@ -180,7 +180,7 @@ mod tests {
         }
         assert_eq!(store.ms_left(b"b"), -1);
         assert!(!store.expire_in(b"a", 5) && store.expire_in(b"b", 5));
-        // Time that goes back brings nothing back.
+        // Moving the clock back does not revive keys.
         store.advance(at_ms(1));
         assert_eq!((store.ms_left(b"a"), store.ms_left(b"b")), (-2, 5));
     }
@@ -193,9 +193,9 @@ mod tests {
         assert_eq!((store.count(b"n"), store.ms_left(b"n")), (Ok(2), 50));
         for odd in ["x", "", "9223372036854775807"] {
             store.set(b"n", odd.as_bytes(), None);
-            assert_eq!(store.count(b"n"), Err(Refusal::not_a_number()), "{odd}");
+            assert_eq!(store.count(b"n"), Err(ErrorReply::not_a_number()), "{odd}");
         }
         assert_eq!(store.append(b"l", 2), Ok(2));
-        assert_eq!(store.count(b"l"), Err(Refusal::wrong_type()));
+        assert_eq!(store.count(b"l"), Err(ErrorReply::wrong_type()));
     }
 }

@@ -1,7 +1,7 @@
-//! In-process masters answer what a real server answers, and keep what it keeps.
+//! Differential tests of the in-memory master against a real server.
 //!
-//! Drawn commands, always the same ones, go to both, and after each both are looked into. The
-//! clock of the in-process master stands still here; `store.rs` tests expiry.
+//! Both get the same seeded random commands; replies and data are compared after each. The
+//! in-memory clock is frozen here; `store.rs` tests expiry.
 
 use super::super::{
     Abilities, Endpoint, Key, Keys, NotifyMode, Push, Script, Subscriber, ask, exclusive, raise,
@@ -15,12 +15,13 @@ use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 const ROUNDS: usize = 3_000;
-/// How many milliseconds a real server's clock may have gone on; TTLs differ by more.
-const GONE_ON: i64 = 15_000;
-/// The largest fencing number.
+/// The tolerance for the real server's elapsed time, in milliseconds. The TTLs in use differ by
+/// more.
+const TTL_TOLERANCE_MS: i64 = 15_000;
+/// The largest fencing token.
 const LARGEST: i64 = (1 << 53) - 1;
 
-/// A fixed sequence without a pattern (splitmix64).
+/// A seeded generator (splitmix64).
 struct Draw(u64);
 
 impl Draw {
@@ -55,7 +56,7 @@ fn flush(memory: &Memory, wire: &mut Wire) {
     wire.call(&flush).unwrap();
 }
 
-/// What is sent to both; the native delete has a script for its equal on the real server.
+/// A random command for each side. The real server gets a script in place of the native delete.
 fn drawn(draw: &mut Draw) -> (Cmd, Cmd) {
     let set = keys(draw.of(&[&["a"][..], &["b"], &["a", "b"]]));
     let token = Token::from_text(draw.of(&["one", "two"]));
@@ -64,7 +65,7 @@ fn drawn(draw: &mut Draw) -> (Cmd, Cmd) {
         .map(|(place, number)| (place, Fence::new(number).unwrap()));
     let restored = numbers.map(|(_, number)| Some(number));
     let numbers = &numbers[..set.len()];
-    let tell = draw.of(&[NotifyMode::Publish, NotifyMode::Silent]);
+    let send_release = draw.of(&[NotifyMode::Publish, NotifyMode::Silent]);
     let name = draw.of(&["a", "b"]).as_bytes();
     let counter = draw
         .of(&["quorumlock:fence:a", "quorumlock:fence:b"])
@@ -86,7 +87,7 @@ fn drawn(draw: &mut Draw) -> (Cmd, Cmd) {
         ),
         0..=2 => same(exclusive(&set, false).acquire(&set, &token, ttl)),
         3 => same(exclusive(&set, false).repair(&set, &token, ttl)),
-        4 => same(delete(Abilities::Script, &set, &token, tell).remove(0)),
+        4 => same(delete(Abilities::Script, &set, &token, send_release).remove(0)),
         5 => (
             delete(Abilities::DelIfEq, &set, &token, NotifyMode::Silent).remove(0),
             delete(Abilities::Script, &set, &token, NotifyMode::Silent).remove(0),
@@ -114,11 +115,11 @@ fn words(cmd: &Cmd) -> Vec<Vec<u8>> {
     cmd.args_iter().map(word).collect()
 }
 
-/// Both answers in one form: of errors the code alone, since servers word them differently.
+/// Normalizes a reply. Errors are compared by code, since their wording differs.
 fn form(reply: &Reply) -> String {
     match reply {
         Reply::Error(text) => format!("error {}", text.split(' ').next().unwrap()),
-        // Scripts count in doubles: what is beyond all numbers is so on either, exact or not.
+        // Lua's doubles are inexact above the largest fencing token.
         Reply::Int(number) if *number > LARGEST => "Int(beyond)".to_owned(),
         other => format!("{other:?}"),
     }
@@ -126,7 +127,7 @@ fn form(reply: &Reply) -> String {
 
 fn reply_of(answer: Answer) -> Reply {
     let bytes = match answer {
-        // The wire of the tests is the older protocol, which writes this one differently.
+        // The test client speaks RESP2, which encodes nil differently.
         Ok(Value::Nil) => b"$-1\r\n".to_vec(),
         other => wire::encode(&other),
     };
@@ -142,7 +143,7 @@ fn ask_server(wire: &mut Wire, words: &[Vec<u8>]) -> Reply {
 }
 
 fn call(memory: &Memory, words: &[Vec<u8>]) -> Reply {
-    reply_of(memory.lock().carry_out(memory, words))
+    reply_of(memory.lock().execute(memory, words))
 }
 
 #[test]
@@ -160,7 +161,7 @@ fn every_command_does_what_it_does_on_a_real_server() {
                 .iter()
                 .map(|word| String::from_utf8_lossy(word).into_owned())
         };
-        let told = || format!("round {round}: {:?}", shown().collect::<Vec<_>>());
+        let context = || format!("round {round}: {:?}", shown().collect::<Vec<_>>());
         let answers = [call(&memory, &ours), ask_server(&mut wire, &theirs)];
         let [ours, theirs] = [&answers[0], &answers[1]].map(form);
         // Where a batch script fails for one key, the in-memory one fails whole, and the client splits it.
@@ -169,7 +170,7 @@ fn every_command_does_what_it_does_on_a_real_server() {
             flush(&memory, &mut wire);
             continue;
         }
-        assert_eq!(ours, theirs, "{}", told());
+        assert_eq!(ours, theirs, "{}", context());
         let refused = ours.starts_with("error");
         seen.insert(ours);
         for (name, is_counter) in [
@@ -179,7 +180,7 @@ fn every_command_does_what_it_does_on_a_real_server() {
             ("quorumlock:fence:b", true),
             ("quorumlock:fence:quorumlock:a", true),
         ] {
-            // A refused script may have counted; such a number is skipped.
+            // A failed script may have incremented the counter, which only skips a token.
             if refused && is_counter {
                 continue;
             }
@@ -189,18 +190,22 @@ fn every_command_does_what_it_does_on_a_real_server() {
                 let theirs = ask_server(&mut wire, &words);
                 let near = match (ours.as_int(), theirs.as_int()) {
                     (Some(ours), Some(theirs)) if ours > 0 && look == "PTTL" => {
-                        (theirs..=theirs + GONE_ON).contains(&ours)
+                        (theirs..=theirs + TTL_TOLERANCE_MS).contains(&ours)
                     }
                     _ => form(&ours) == form(&theirs),
                 };
-                assert!(near, "{} then {look} {name}: {ours:?}, {theirs:?}", told());
+                assert!(
+                    near,
+                    "{} then {look} {name}: {ours:?}, {theirs:?}",
+                    context()
+                );
             }
         }
         if refused || draw.below(12) == 0 {
             flush(&memory, &mut wire);
         }
     }
-    // Every kind of answer was among them.
+    // Check that every kind of reply occurred.
     for kind in [
         "Int(-1)",
         "Int(0)",
@@ -215,53 +220,53 @@ fn every_command_does_what_it_does_on_a_real_server() {
     }
 }
 
-/// What is heard next; nothing, if that takes longer than anything here.
-async fn next(heard: &mut UnboundedReceiver<Push>) -> Option<Push> {
-    let next = tokio::time::timeout(Duration::from_secs(3), heard.recv());
+/// The next push message, or `None` after a timeout.
+async fn next(pushes: &mut UnboundedReceiver<Push>) -> Option<Push> {
+    let next = tokio::time::timeout(Duration::from_secs(3), pushes.recv());
     next.await.ok().flatten()
 }
 
-/// Who listens hears of a key's release however it is told, until listening is given up.
+/// A subscriber is notified by every form of release, until it unsubscribes.
 #[tokio::test]
 async fn releases_are_told_to_those_who_listen() {
     let memory = Memory::new(1, || Moment::ZERO);
-    let (sender, mut heard) = unbounded_channel();
+    let (sender, mut pushes) = unbounded_channel();
     let endpoint = Endpoint::Memory(std::sync::Arc::clone(&memory));
     let hear = move |news| sender.send(news).unwrap_or_default();
     let timeout = Duration::from_secs(3);
-    let ear = Subscriber::connect(&endpoint, timeout, hear).await.unwrap();
+    let subscriber = Subscriber::connect(&endpoint, timeout, hear).await.unwrap();
     let token = Token::from_text("one");
-    let release = |abilities, names: &[&str], tell| {
+    let release = |abilities, names: &[&str], send_release| {
         let set = keys(names);
         call(
             &memory,
             &words(&exclusive(&set, false).acquire(&set, &token, 40_000)),
         );
-        for cmd in delete(abilities, &set, &token, tell) {
+        for cmd in delete(abilities, &set, &token, send_release) {
             call(&memory, &words(&cmd));
         }
     };
     let native = |name: &str| {
         release(Abilities::DelIfEq, &[name], NotifyMode::Publish);
     };
-    // Nobody listens yet.
+    // No subscriber yet.
     native("a");
-    ear.set_subscribed(b"a", true).await.unwrap();
-    assert!(matches!(next(&mut heard).await, Some(Push::Subscribed(key)) if &*key == b"a"));
-    let told: [&dyn Fn(); 3] = [
+    subscriber.set_subscribed(b"a", true).await.unwrap();
+    assert!(matches!(next(&mut pushes).await, Some(Push::Subscribed(key)) if &*key == b"a"));
+    let releases: [&dyn Fn(); 3] = [
         &|| native("a"),
         &|| release(Abilities::Script, &["a"], NotifyMode::Publish),
         &|| release(Abilities::DelIfEq, &["a", "b"], NotifyMode::Publish),
     ];
-    for tell in told {
-        tell();
-        assert!(matches!(next(&mut heard).await, Some(Push::Released(key, _)) if &*key == b"a"));
+    for send_release in releases {
+        send_release();
+        assert!(matches!(next(&mut pushes).await, Some(Push::Released(key, _)) if &*key == b"a"));
     }
-    // What tells nobody, and what is no longer listened to, comes before the end and is not heard.
+    // Neither silent deletes nor unsubscribed keys produce a message before the connection closes.
     release(Abilities::Script, &["a"], NotifyMode::Silent);
     release(Abilities::DelIfEq, &["a", "b"], NotifyMode::Silent);
-    ear.set_subscribed(b"a", false).await.unwrap();
+    subscriber.set_subscribed(b"a", false).await.unwrap();
     native("a");
     memory.fail();
-    assert!(matches!(next(&mut heard).await, Some(Push::Closed)));
+    assert!(matches!(next(&mut pushes).await, Some(Push::Closed)));
 }

@@ -3,17 +3,17 @@
 use super::store::Answer;
 use redis::Value;
 
-/// An answer as it is sent.
+/// Encodes a reply.
 pub(super) fn encode(answer: &Answer) -> Vec<u8> {
     let mut bytes = Vec::new();
     match answer {
         Ok(value) => write(&mut bytes, value),
-        Err(refusal) => line(&mut bytes, '-', refusal.text()),
+        Err(error) => line(&mut bytes, '-', error.text()),
     }
     bytes
 }
 
-/// A message that answers no request, and that tells of a subscription.
+/// Encodes a pub/sub push message.
 pub(super) fn push(values: &[Value]) -> Vec<u8> {
     let mut bytes = Vec::new();
     list(&mut bytes, '>', values);
@@ -38,7 +38,7 @@ fn write(bytes: &mut Vec<u8>, value: &Value) {
                 write(bytes, value);
             }
         }
-        // An in-process master answers nothing of another kind.
+        // Nil; no other type is ever produced.
         _ => line(bytes, '_', ""),
     }
 }

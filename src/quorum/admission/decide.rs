@@ -1,19 +1,19 @@
-//! What to ask which master: the cases of R25, from what was read.
+//! Chooses the next marker operation for each master (R25).
 //!
-//! It changes nothing; `mod.rs` keeps the readings and remembers what was asked.
+//! These functions are pure; `mod.rs` stores the readings and the in-flight requests.
 
 use super::{Admission, Known, RestartPolicy, Rules, View, Write};
 use crate::quorum::Moment;
 
 impl<R: Rules> Admission<R> {
-    /// What this master should be asked.
-    pub(super) fn wish(&self, master: usize, now: Moment) -> Option<Write> {
-        let wish = self.wish_of_any(master, now)?;
+    /// The operation to send to this master, if any.
+    pub(super) fn next_operation(&self, master: usize, now: Moment) -> Option<Write> {
+        let next_operation = self.needed_operation(master, now)?;
         let may_write = self.terms.policy != RestartPolicy::ReadOnly;
-        (may_write || wish == Write::Look).then_some(wish)
+        (may_write || next_operation == Write::Look).then_some(next_operation)
     }
 
-    fn wish_of_any(&self, master: usize, now: Moment) -> Option<Write> {
+    fn needed_operation(&self, master: usize, now: Moment) -> Option<Write> {
         let view = self.view(master);
         if self.is_off() || view.asked.is_some() {
             return None;
@@ -23,23 +23,24 @@ impl<R: Rules> Admission<R> {
             Known::Unread => Some(Write::Look),
             Known::Inherited => Some(Write::Quarantine),
             Known::Fresh if self.may_commit(now) => Some(Write::Commit),
-            Known::Spoilt(_) | Known::Fresh | Known::Member(_) => self.look_again(&view),
+            Known::Spoilt(_) | Known::Fresh | Known::Member(_) => self.reread(&view),
             Known::Missing | Known::Seen(_) => self
-                .look_again(&view)
-                .or_else(|| self.wish_of_missing(&view, now)),
+                .reread(&view)
+                .or_else(|| self.operation_for_missing(&view, now)),
         }
     }
 
-    /// The second reading: of every connected master, once the first has found one missing.
-    fn look_again(&self, view: &View) -> Option<Write> {
+    /// Rereads every connected master once a marker was found missing.
+    fn reread(&self, view: &View) -> Option<Write> {
         let needed = R::SECOND_READING
-            && view.is_to_be_read()
+            && view.needs_read()
             && self.masters.iter().any(|other| other.view.is_missing());
         needed.then_some(Write::Look)
     }
 
-    /// Cases 2 to 4 of R25, for a master that is as good as without a marker.
-    fn wish_of_missing(&self, view: &View, now: Moment) -> Option<Write> {
+    /// For a master without a marker: quarantine it if another is a member, claim it if the
+    /// deployment is new, and otherwise wait for its uptime to pass the quarantine.
+    fn operation_for_missing(&self, view: &View, now: Moment) -> Option<Write> {
         if !self.has_second_reading() {
             return None;
         }
@@ -56,17 +57,17 @@ impl<R: Rules> Admission<R> {
         }
     }
 
-    /// Whether what is *fresh* can become a member.
+    /// Whether *fresh* masters can become members.
     ///
-    /// A quorum of *fresh* is enough, but whoever commits while there is something left to claim
-    /// makes its own deployment an old one, and keeps the rest of it out for T.
+    /// A quorum of *fresh* masters would be safe. But after a commit the deployment is no longer
+    /// new, so any master not yet claimed would be quarantined.
     fn may_commit(&self, now: Moment) -> bool {
         let has_missing = || self.masters.iter().any(|master| master.view.is_missing());
         let is_claiming = self.is_new() && has_missing();
         self.is_settled(now) && !self.has_aged_seen(now) && !is_claiming
     }
 
-    /// Whether nobody was ever admitted, as far as enough masters have said.
+    /// Whether enough masters have replied to show that none was ever admitted.
     pub fn is_new(&self) -> bool {
         self.may_be_new() && !self.sees_a_member()
     }
@@ -75,16 +76,12 @@ impl<R: Rules> Admission<R> {
         self.masters.iter().any(|m| m.view.shows_a_member())
     }
 
-    /// Whether all that is connected was read after the last connect.
+    /// Whether every connected master was read after the latest connect.
     fn has_second_reading(&self) -> bool {
-        !R::SECOND_READING
-            || self
-                .masters
-                .iter()
-                .all(|master| !master.view.is_to_be_read())
+        !R::SECOND_READING || self.masters.iter().all(|master| !master.view.needs_read())
     }
 
-    /// Whether enough masters answered to believe that nobody was ever admitted.
+    /// Whether the policy and the number of replies allow treating the deployment as new.
     fn may_be_new(&self) -> bool {
         let answered = self.masters.iter().filter(|m| m.view.has_answered());
         match self.terms.policy {
@@ -93,7 +90,7 @@ impl<R: Rules> Admission<R> {
         }
     }
 
-    /// Whether a quorum is ready to be admitted, or is.
+    /// Whether a quorum is admitted or ready to be.
     fn is_settled(&self, now: Moment) -> bool {
         let is_ready = |view: &View| match view.known {
             Known::Unreadable | Known::Fresh => true,

@@ -1,31 +1,32 @@
-//! What a master remembers of its own admission: the marker, and the words it is written in.
+//! The restart marker, in which a master records its admission, and its text format.
 //!
-//! Nothing is decided here: `write.rs` says how a marker changes, the machine says when.
+//! `write.rs` defines how a marker changes, and `decide.rs` when.
 
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// The key under which every master keeps its marker; reserved, so that it is no resource (R28).
+/// The reserved key of each master's restart marker.
 pub const MARKER_KEY: &str = "quorumlock:member";
 
 /// An instant on one server's own wall clock, in whole milliseconds since 1970.
 ///
-/// It can only be compared with another of the same server. It is no [`Moment`](super::Moment):
-/// no client reads it to learn what time it is.
+/// It is comparable only with times from the same server, never with a client's
+/// [`Moment`](super::Moment).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ServerTime(u64);
 
 impl ServerTime {
-    /// Before any server was started: a marker that is this old always counts.
+    /// Marks a master that has never lost data, and so needs no quarantine.
     pub const ZERO: Self = Self(0);
 
-    /// As old for locks, but it does not say that counters were never forgotten.
+    /// As [`ZERO`](Self::ZERO) for locks, but fencing counters may have been lost.
     ///
-    /// The least for who was admitted by hand: whoever did that vouched for locks alone.
+    /// The earliest time that a manual admission records, since the operator vouches only for
+    /// locks.
     pub const LONG_AGO: Self = Self(1);
 
-    /// A time so many milliseconds after 1970.
+    /// Creates a time from milliseconds since 1970.
     pub const fn from_millis(millis: u64) -> Self {
         Self(millis)
     }
@@ -58,18 +59,18 @@ fn millis_up(span: Duration) -> u64 {
     u64::try_from(span.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
 }
 
-/// What names one life of one server process: its `run_id`, another after every restart.
+/// A server's `run_id`, which changes on every restart.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RunId {
-    /// Unused places are zero, which no name contains.
+    /// Padded with zero bytes, which no ID contains.
     text: [u8; Self::LONGEST],
 }
 
 impl RunId {
-    /// The most characters; Redis and Valkey use all of them.
+    /// The maximum length, which is the length that Redis and Valkey use.
     pub const LONGEST: usize = 40;
 
-    /// The name as text.
+    /// The ID as text.
     pub fn as_str(&self) -> &str {
         let length = self.text.iter().position(|byte| *byte == 0);
         let text = &self.text[..length.unwrap_or(Self::LONGEST)];
@@ -104,14 +105,14 @@ impl fmt::Debug for RunId {
     }
 }
 
-/// How far a master's admission has come.
+/// The stage of a master's admission.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum MarkerState {
-    /// A client saw the process, and could not tell whether it had forgotten anything.
+    /// A client saw the process, but could not determine whether it had lost data.
     Seen,
-    /// A client found no master admitted anywhere: the deployment is new, this master with it.
+    /// A client found no admitted master, and claimed this one for a new deployment.
     Fresh,
-    /// Admitted: its grants count, as soon as the quarantine that begins with `since` is over.
+    /// Admitted. It may vote after the quarantine that starts at `since`.
     Member,
 }
 
@@ -126,24 +127,24 @@ impl MarkerState {
     }
 }
 
-/// What a master stores under [`MARKER_KEY`]; as text `state run_id since T`, times in ms.
+/// The value of [`MARKER_KEY`]: the text `state run_id since max_ttl`, with times in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Marker {
-    /// How far the admission has come.
+    /// The stage of the admission.
     pub state: MarkerState,
-    /// The process that it is about; under another process it is what that one inherited.
+    /// The process that it was written for. A different running process has inherited it.
     pub run_id: RunId,
-    /// From when on the process forgot nothing, on its own clock.
+    /// The server time since which the process has lost no data.
     pub since: ServerTime,
-    /// The longest TTL in use (T), one per deployment; whole milliseconds.
+    /// The deployment's maximum TTL, in whole milliseconds.
     pub longest_ttl: Duration,
 }
 
 impl Marker {
-    /// Reads the stored bytes.
+    /// Parses a stored marker.
     ///
     /// # Errors
-    /// [`MarkerError`] for whatever this library did not write.
+    /// [`MarkerError`] if the format is invalid.
     pub fn parse(bytes: &[u8]) -> Result<Self, MarkerError> {
         let text = std::str::from_utf8(bytes).map_err(|_| MarkerError::Text)?;
         let mut words = text.split(' ');
@@ -188,26 +189,26 @@ fn number(text: &str) -> Result<u64, MarkerError> {
     }
 }
 
-/// Why stored bytes are no marker of ours.
+/// Why a marker could not be parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum MarkerError {
-    /// Not four words of text.
+    /// It is not UTF-8 with four fields.
     Text,
     /// A state that this version does not know.
     State,
     /// A `run_id` that is empty, too long, or not printable.
     RunId,
-    /// A time or a TTL that is no number of milliseconds.
+    /// A time or TTL that is not an unsigned integer.
     Number,
 }
 
 impl fmt::Display for MarkerError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Text => "not the four words of a marker",
-            Self::State => "a marker in an unknown state",
-            Self::RunId => "a run_id that no server has",
-            Self::Number => "a marker without its times",
+            Self::Text => "the restart marker does not have four fields",
+            Self::State => "the restart marker has an unknown state",
+            Self::RunId => "the restart marker has an invalid run_id",
+            Self::Number => "the restart marker has an invalid timestamp or TTL",
         })
     }
 }

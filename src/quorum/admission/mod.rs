@@ -1,37 +1,35 @@
-//! The admission of masters as a machine: may grants of this master count for a new attempt (R25)?
+//! Restart quarantine: decides which masters may vote in a new attempt (R25).
 //!
-//! A master that lost its memory would give the same vote twice. So each keeps a marker of its
-//! own admission, and every client looks at the markers whenever it connects: a process that
-//! differs from the one that was admitted is kept out until all that it may have forgotten has
-//! expired. No master is told anything about another; the clients carry it between them.
+//! A master that lost its data could grant a lock that is still held. Each master therefore stores
+//! a marker of its admission, which clients read on every connect. A process other than the
+//! admitted one is quarantined until every lock that it may have lost has expired: for the maximum
+//! TTL (T) plus drift. Masters know nothing about each other; the clients compare their markers.
 //!
-//! What is deliberately absent: extensions, deletes, denials, and grants that a guard already
-//! has are not barred. The machine answers for new attempts alone.
+//! Only new attempts are restricted. Extensions, deletes, denials and existing grants are not.
 //!
 //! # Calling order
 //! 1. [`Admission::new`].
-//! 2. [`handle_connected`](Admission::handle_connected) as soon as a connection stands, *before*
+//! 2. [`handle_connected`](Admission::handle_connected) as soon as a connection opens, *before*
 //!    anything is read through it; [`handle_disconnected`](Admission::handle_disconnected) when it
-//!    broke, or when a question was not answered within the per-master timeout (if that answer
-//!    comes later, it is told as a new connection, and the master is asked again). What comes
-//!    through a connection that was told to be broken is not told any more.
+//!    breaks or a request times out. Do not report replies after that; report a late one as a new
+//!    connection, so that the master is read again.
 //! 3. After each of these, and at [`next_due`](Admission::next_due), for every master:
-//!    [`poll`](Admission::poll) until it gives nothing. Each [`Order`] is one run of the
-//!    script; its answer goes to [`handle_answer`](Admission::handle_answer), or to
+//!    [`poll`](Admission::poll) until it returns `None`. Each [`Order`] is one run of the script;
+//!    its answer goes to [`handle_answer`](Admission::handle_answer), or to
 //!    [`handle_spoilt`](Admission::handle_spoilt) or
 //!    [`handle_unreadable`](Admission::handle_unreadable).
 //! 4. [`votes`](Admission::votes) at the moment when an attempt sends its SETs: only grants of
 //!    these masters count for it. [`verdict`](Admission::verdict) says why one is not among them.
 //!
-//! A client that connects to all masters at once spares them writes by telling all connections
-//! before it polls.
+//! When connecting to several masters at once, report all connections before polling to save
+//! writes.
 //!
 //! Invariants:
-//! 1. Decisions are made when they are polled, from readings alone: a connect makes all readings
-//!    old, and so voids whatever was not yet sent.
-//! 2. What is missing is judged only while every connected master's reading is newer than the
-//!    last connect.
-//! 3. At most one question is on its way to a master.
+//! 1. Decisions are made in `poll`, from readings alone. A connect makes all readings stale, which
+//!    cancels any unsent decision.
+//! 2. A missing marker is acted on only if every connected master was read after the latest
+//!    connect.
+//! 3. At most one request per master is in flight.
 
 mod decide;
 mod marker;
@@ -42,36 +40,36 @@ mod view;
 mod write;
 
 pub use marker::{MARKER_KEY, Marker, MarkerError, MarkerState, RunId, ServerTime};
-pub use rules::{AdmissionTerms, Full, RestartPolicy, Rules};
-pub use view::{Asked, Known, Reading, Spoilt, View};
+pub use rules::{AdmissionConfig, Full, RestartPolicy, Rules};
+pub use view::{Asked, InvalidMarker, Known, Reading, View};
 pub use write::{Order, ServerFacts, Write};
 
-use super::{MOST_MASTERS, Members, Moment};
+use super::{MAX_MASTERS, Members, Moment};
 use std::marker::PhantomData;
 use std::time::Duration;
 
-/// What one master's grants are worth to a new attempt.
+/// Whether a master may vote in a new attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Verdict {
-    /// They count.
+    /// It may vote.
     Counts,
-    /// They count, and nobody looks whether it forgot: forbidden there, or switched off.
+    /// It may vote, but restart detection is disabled or not permitted there.
     Unwatched,
-    /// They do not count before this moment.
+    /// It may not vote before this moment.
     QuarantinedUntil(Moment),
-    /// It is not decided yet; `until` is when it can be by itself.
+    /// Its admission is not decided yet.
     Undecided {
-        /// When T has passed since it was first seen, if that is what is waited for.
+        /// When it will have been up for a whole quarantine period, if only that is missing.
         until: Option<Moment>,
     },
     /// It is not connected.
     Away,
-    /// Its marker cannot be used: somebody has to mend a configuration.
-    Spoilt(Spoilt),
+    /// Its marker is unusable, which an operator must fix.
+    Spoilt(InvalidMarker),
 }
 
 impl Verdict {
-    /// When so many of these masters count, if that is still to come and time alone brings it.
+    /// The future moment at which `quorum` of these masters may vote, if waiting is enough.
     pub fn votes_from(
         masters: impl IntoIterator<Item = Self>,
         quorum: usize,
@@ -89,13 +87,13 @@ impl Verdict {
     }
 }
 
-/// What the machine keeps of one master.
+/// The state of one master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Master {
     view: View,
-    /// The process that was read, for the next write to be meant for.
+    /// The process last read, on which the next write is conditional.
     run_id: Option<RunId>,
-    /// What was read, for who compares it with every SET.
+    /// The marker last read, for clients that verify it after each SET.
     marker: Option<Marker>,
 }
 
@@ -110,20 +108,20 @@ impl Master {
 /// The admission of one handle's masters.
 #[derive(Clone, Debug)]
 pub struct Admission<R: Rules = Full> {
-    terms: AdmissionTerms,
+    terms: AdmissionConfig,
     masters: Vec<Master>,
     rules: PhantomData<R>,
 }
 
 impl<R: Rules> Admission<R> {
-    /// All masters away.
+    /// Starts with all masters disconnected.
     ///
     /// # Panics
-    /// With no master, or with more than [`MOST_MASTERS`]: settings are checked before.
-    pub fn new(terms: AdmissionTerms) -> Self {
+    /// If the number of masters is zero or above [`MAX_MASTERS`].
+    pub fn new(terms: AdmissionConfig) -> Self {
         assert!(
-            (1..=MOST_MASTERS).contains(&terms.masters),
-            "a lock has 1 to {MOST_MASTERS} masters"
+            (1..=MAX_MASTERS).contains(&terms.masters),
+            "a lock has 1 to {MAX_MASTERS} masters"
         );
         Self {
             masters: vec![Master::AWAY; terms.masters],
@@ -132,7 +130,7 @@ impl<R: Rules> Admission<R> {
         }
     }
 
-    /// A connection to the master stands, and nothing was read through it yet.
+    /// Records a new connection, before anything is read from it.
     pub fn handle_connected(&mut self, master: usize) {
         for other in &mut self.masters {
             other.view.current = false;
@@ -143,35 +141,35 @@ impl<R: Rules> Admission<R> {
         self.replace(master, Known::Unread);
     }
 
-    /// The connection broke, or a question stayed unanswered for too long.
+    /// Records a broken connection or a timed-out request.
     pub fn handle_disconnected(&mut self, master: usize) {
         self.replace(master, Known::Away);
     }
 
-    /// The master forbids what admission needs: it is off there.
+    /// Disables restart detection for a master that forbids the required commands.
     pub fn handle_unreadable(&mut self, master: usize) {
         self.replace(master, Known::Unreadable);
     }
 
-    /// The master answered, and what it stores is no marker.
-    pub fn handle_spoilt(&mut self, master: usize, why: Spoilt) {
+    /// Records that the master's marker is invalid.
+    pub fn handle_spoilt(&mut self, master: usize, why: InvalidMarker) {
         let current = !self.is_overtaken(master);
         self.replace(master, Known::Spoilt(why));
         self.set_current(master, current);
     }
 
-    /// The master answered a question.
+    /// Records the master's reply.
     ///
-    /// A `run_id` that changed on a standing connection is another server behind the same
-    /// address: it is taken as a new connection.
+    /// If the `run_id` changed on an open connection, another server is behind the address. That is
+    /// treated as a new connection.
     pub fn handle_answer(&mut self, master: usize, reading: &Reading) {
-        let Some(kept) = self.masters.get(master) else {
+        let Some(entry) = self.masters.get(master) else {
             return;
         };
-        if kept.view.known == Known::Away {
+        if entry.view.known == Known::Away {
             return;
         }
-        if kept
+        if entry
             .run_id
             .is_some_and(|before| before != reading.server.run_id)
         {
@@ -181,25 +179,25 @@ impl<R: Rules> Admission<R> {
         let current = !self.is_overtaken(master);
         self.replace(master, Known::of(reading, &self.terms));
         self.set_current(master, current);
-        if let Some(kept) = self.masters.get_mut(master) {
-            kept.run_id = Some(reading.server.run_id);
-            kept.marker = reading.marker;
+        if let Some(entry) = self.masters.get_mut(master) {
+            entry.run_id = Some(reading.server.run_id);
+            entry.marker = reading.marker;
         }
     }
 
-    /// What to ask this master now, if anything; asked once until it is answered.
+    /// Returns the next request for this master, unless one is in flight.
     pub fn poll(&mut self, master: usize, now: Moment) -> Option<Order> {
-        let write = self.wish(master, now)?;
-        let kept = self.masters.get_mut(master)?;
-        kept.view.asked = Some(Asked {
+        let write = self.next_operation(master, now)?;
+        let entry = self.masters.get_mut(master)?;
+        entry.view.asked = Some(Asked {
             write,
             overtaken: false,
         });
         let run_id = match write {
-            // Whoever answers a look is whom the next write is meant for.
+            // A read is unconditional; its reply identifies the process for the next write.
             Write::Look => None,
             Write::Claim | Write::Commit | Write::Quarantine | Write::Seen | Write::AdmitByHand => {
-                kept.run_id
+                entry.run_id
             }
         };
         Some(Order::new(write, run_id, &self.terms))
@@ -207,10 +205,10 @@ impl<R: Rules> Admission<R> {
 
     /// The masters whose grants count for an attempt that sends its SETs now.
     ///
-    /// None if they are fewer than a quorum: a SET that cannot win is not sent either.
+    /// Empty if they are fewer than a quorum, since the attempt could not succeed.
     pub fn votes(&self, now: Moment) -> Members {
         let counting: Members = (0..self.masters.len())
-            .filter(|master| self.does_count(*master, now))
+            .filter(|master| self.may_vote(*master, now))
             .collect();
         if counting.len() < self.terms.quorum() {
             Members::NONE
@@ -219,13 +217,13 @@ impl<R: Rules> Admission<R> {
         }
     }
 
-    /// When a quorum will count, if it does not yet and only time is missing.
+    /// The future moment at which a quorum may vote, if waiting is enough.
     pub fn votes_from(&self, now: Moment) -> Option<Moment> {
         let verdicts = (0..self.masters.len()).map(|master| self.verdict(master, now));
         Verdict::votes_from(verdicts, self.terms.quorum(), now)
     }
 
-    /// What this master's grants are worth, and why.
+    /// Whether this master may vote, and if not, why.
     pub fn verdict(&self, master: usize, now: Moment) -> Verdict {
         if self.is_off() {
             return Verdict::Unwatched;
@@ -251,24 +249,24 @@ impl<R: Rules> Admission<R> {
 
     /// The marker by which this master was admitted, to compare with what it stores later.
     ///
-    /// Its text is what is stored: a master that answers a SET with other bytes was emptied, or
-    /// is another, without a connection having been broken.
+    /// If the stored text differs after a SET, the master was flushed or replaced while its
+    /// connection stayed open.
     pub fn admitted(&self, master: usize, now: Moment) -> Option<Marker> {
         let counts = self.verdict(master, now) == Verdict::Counts;
         counts.then(|| self.masters.get(master)?.marker).flatten()
     }
 
-    /// All that is known of one master.
+    /// The known state of one master.
     pub fn view(&self, master: usize) -> View {
         self.masters
             .get(master)
-            .map_or(View::AWAY, |kept| kept.view)
+            .map_or(View::AWAY, |entry| entry.view)
     }
 
-    /// The same knowledge on a clock whose beginning is so much later.
+    /// Returns a copy with the clock's origin moved forward by `later`.
     ///
-    /// Moments that have passed become [`Moment::ZERO`] on a clock that begins now: machines that
-    /// differ only in when they were made become equal. Searches need that; drivers do not.
+    /// Earlier moments become [`Moment::ZERO`]. The model checker uses this to merge states that
+    /// differ only by a shift in time.
     #[must_use]
     pub fn rebased(&self, later: Duration) -> Self {
         let mut moved = self.clone();
@@ -294,7 +292,7 @@ impl<R: Rules> Admission<R> {
         }
     }
 
-    fn does_count(&self, master: usize, now: Moment) -> bool {
+    fn may_vote(&self, master: usize, now: Moment) -> bool {
         match self.verdict(master, now) {
             Verdict::Counts | Verdict::Unwatched => true,
             Verdict::QuarantinedUntil(_)
@@ -305,7 +303,7 @@ impl<R: Rules> Admission<R> {
     }
 
     fn replace(&mut self, master: usize, known: Known) {
-        if let Some(kept) = self.masters.get_mut(master) {
+        if let Some(entry) = self.masters.get_mut(master) {
             let run_id = match known {
                 Known::Away | Known::Unread | Known::Unreadable => None,
                 Known::Spoilt(_)
@@ -313,9 +311,9 @@ impl<R: Rules> Admission<R> {
                 | Known::Seen(_)
                 | Known::Fresh
                 | Known::Inherited
-                | Known::Member(_) => kept.run_id,
+                | Known::Member(_) => entry.run_id,
             };
-            *kept = Master {
+            *entry = Master {
                 view: View {
                     known,
                     ..View::AWAY
@@ -327,8 +325,8 @@ impl<R: Rules> Admission<R> {
     }
 
     fn set_current(&mut self, master: usize, current: bool) {
-        if let Some(kept) = self.masters.get_mut(master) {
-            kept.view.current = current;
+        if let Some(entry) = self.masters.get_mut(master) {
+            entry.view.current = current;
         }
     }
 

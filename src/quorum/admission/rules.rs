@@ -1,79 +1,78 @@
-//! The rules of admission as constants of a type, and the settings of one deployment.
+//! The admission rules as associated constants, and a deployment's settings.
 //!
-//! Only [`Full`] is made here, and only it is used above floor 0: no flag and no feature takes a
-//! rule away. The search makes types of its own, one for each rule that it does without, to show
-//! that the rule is needed.
+//! The client always uses [`Full`]. The model checker defines types that each disable one rule, to
+//! show that the rule is needed.
 
 use super::super::{Drift, quorum_of};
 use std::fmt::Debug;
 use std::time::Duration;
 
-/// The parts of the protocol (R25) that a search can do without, one by one.
+/// The admission rules that the model checker can disable individually.
 pub trait Rules: Copy + Debug {
-    /// What is missing is judged by readings taken after the last connect.
+    /// A missing marker is acted on only with readings taken after the latest connect.
     const SECOND_READING: bool = true;
-    /// A claim makes *fresh*, which is committed when a quorum is.
+    /// A claim writes *fresh*, which is committed only once a quorum is *fresh*.
     const COMMIT_PHASE: bool = true;
     /// A claim leaves a quarantine as it is.
     const CLAIM_SPARES_QUARANTINE: bool = true;
-    /// A *seen* that is older than T counts towards the quorum of a commit.
+    /// A *seen* marker older than the quarantine period counts towards the quorum of a commit.
     const AGED_SEEN_COUNTS: bool = true;
-    /// A deployment is fresh if no master of *all* (2(N − quorum) + 1 for even N) is a member.
+    /// A deployment is new only if 2(N − quorum) + 1 masters (all, for odd N) show no member.
     const FRESH_BY_ALL: bool = true;
-    /// A promoted replica is as young as the moment it is first seen, however old its process.
+    /// A promoted replica's age counts from when it is first seen, regardless of its uptime.
     const PROMOTED_IS_YOUNG: bool = true;
 }
 
-/// All rules: what ships.
+/// All rules, as used by the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Full;
 
 impl Rules for Full {}
 
-/// What a handle does about masters that may have lost their memory.
+/// How to treat masters that may have lost their data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum RestartPolicy {
-    /// Keeps them out until all that they may have forgotten has expired.
+    /// Quarantines them until every lock that they may have lost has expired.
     ///
-    /// A deployment in which nobody was ever admitted is used at once, if all masters are there.
+    /// A deployment that never admitted a master is usable at once if all masters are reachable.
     #[default]
     Usual,
-    /// The same, but a deployment without any member is never taken for a new one.
+    /// As `Usual`, but without the exception for new deployments.
     ///
-    /// It is used once its processes are older than T, or after `quorumlock masters admit`.
+    /// Masters vote once their uptime exceeds the maximum TTL, or after `quorumlock masters admit`.
     Strict,
-    /// Reads markers and writes none: for who acquires nothing.
+    /// Reads markers but never writes them; for clients that only inspect.
     ReadOnly,
-    /// Asks nothing: for masters that forget nothing, those with `appendfsync always`.
+    /// Disables restart detection; for masters with `appendfsync always`.
     Off,
 }
 
-/// What the admission of all masters of one deployment has in common.
+/// A deployment's admission settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct AdmissionTerms {
+pub struct AdmissionConfig {
     /// How many masters are configured.
     pub masters: usize,
-    /// The longest TTL in use (T), the same for all clients of the deployment; whole milliseconds.
+    /// The maximum TTL in whole milliseconds, which all clients must agree on.
     pub longest_ttl: Duration,
-    /// The allowance for clock rates.
+    /// The allowance for clock drift.
     pub drift: Drift,
-    /// What is done about restarts.
+    /// How restarted masters are treated.
     pub policy: RestartPolicy,
 }
 
-impl AdmissionTerms {
+impl AdmissionConfig {
     /// The quorum of the configured masters.
     pub fn quorum(&self) -> usize {
         quorum_of(self.masters)
     }
 
-    /// How long a master is kept out, T + drift.
+    /// The quarantine period: the maximum TTL plus drift.
     pub fn quarantine(&self) -> Duration {
         let drift = self.drift.of(self.longest_ttl);
         self.longest_ttl.saturating_add(drift)
     }
 
-    /// How many masters have to answer before a deployment can be taken for a new one.
+    /// How many masters must reply before a deployment can be treated as new.
     ///
     /// More than 2(N − quorum): for an odd N all of them.
     pub(super) fn enough_for_fresh<R: Rules>(&self) -> usize {

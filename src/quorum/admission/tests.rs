@@ -1,8 +1,7 @@
-//! The machine alone, against masters that are played by the meaning of the writes.
+//! Unit tests of admission against modelled masters.
 //!
-//! What needs all interleavings is searched in `crates/lab/src/exhaust/admission`; here stand the settings
-//! and the cases that the search leaves out: other numbers of masters, masters that forbid or
-//! store something else, answers that were overtaken, and exact moments.
+//! The lab's model checker covers interleavings. These tests cover what it omits: settings, other
+//! numbers of masters, forbidden or invalid markers, stale replies and exact times.
 
 mod answers;
 
@@ -14,8 +13,8 @@ const T: Duration = Duration::from_secs(60);
 const QUARANTINE: Duration = Duration::from_millis(60_602);
 const NOW: Moment = Moment::from_nanos(5_000_000_000_000);
 
-fn terms(masters: usize, policy: RestartPolicy) -> AdmissionTerms {
-    AdmissionTerms {
+fn terms(masters: usize, policy: RestartPolicy) -> AdmissionConfig {
+    AdmissionConfig {
         masters,
         longest_ttl: T,
         drift: Drift::default(),
@@ -43,12 +42,12 @@ fn member(run_id: &str, since: ServerTime) -> Marker {
 }
 
 /// A client, and the masters that it can reach.
-struct Scene {
+struct Fixture {
     admission: Admission,
     servers: Vec<(ServerFacts, Option<Marker>)>,
 }
 
-impl Scene {
+impl Fixture {
     fn new(masters: usize, policy: RestartPolicy, markers: Vec<Option<Marker>>) -> Self {
         let mut admission = Admission::new(terms(masters, policy));
         for master in 0..markers.len() {
@@ -69,7 +68,7 @@ impl Scene {
         self.admission.handle_answer(master, &reading);
     }
 
-    /// Does all that is wished, and says what was written where.
+    /// Runs all pending operations and returns the writes by master.
     fn settle(&mut self, now: Moment) -> Vec<(usize, Write)> {
         let mut written = Vec::new();
         let (mut asked, mut questions) = (true, 0);
@@ -106,22 +105,22 @@ impl Scene {
 #[test]
 fn a_new_deployment_of_any_size_is_claimed_and_used_at_once() {
     for masters in 1..=7 {
-        let mut scene = Scene::new(masters, RestartPolicy::Usual, vec![None; masters]);
-        let written = scene.settle(NOW);
+        let mut fixture = Fixture::new(masters, RestartPolicy::Usual, vec![None; masters]);
+        let written = fixture.settle(NOW);
         let count = |wanted| written.iter().filter(|(_, w)| *w == wanted).count();
         assert_eq!(
             (count(Write::Claim), count(Write::Commit)),
             (masters, masters)
         );
-        assert_eq!(scene.votes(NOW), (0..masters).collect::<Vec<_>>());
+        assert_eq!(fixture.votes(NOW), (0..masters).collect::<Vec<_>>());
     }
 }
 
 #[test]
 fn a_claim_needs_more_than_twice_the_minority() {
     let check = |masters: usize, answering: usize, claims: bool| {
-        let mut scene = Scene::new(masters, RestartPolicy::Usual, vec![None; answering]);
-        let written = scene.settle(NOW);
+        let mut fixture = Fixture::new(masters, RestartPolicy::Usual, vec![None; answering]);
+        let written = fixture.settle(NOW);
         let claimed = written.iter().any(|(_, write)| *write == Write::Claim);
         assert_eq!(claimed, claims, "{answering} of {masters}");
     };
@@ -138,113 +137,113 @@ fn a_claim_needs_more_than_twice_the_minority() {
 #[test]
 fn an_old_deployment_is_used_after_one_reading_and_no_write() {
     let markers = vec![Some(member("now", ServerTime::ZERO)); 3];
-    let mut scene = Scene::new(3, RestartPolicy::Usual, markers);
+    let mut fixture = Fixture::new(3, RestartPolicy::Usual, markers);
     for master in 0..3 {
-        let order = scene.admission.poll(master, NOW).unwrap();
+        let order = fixture.admission.poll(master, NOW).unwrap();
         assert_eq!(order.write, Write::Look);
-        scene.answer(master, &order, NOW);
+        fixture.answer(master, &order, NOW);
     }
-    assert!((0..3).all(|master| scene.admission.poll(master, NOW).is_none()));
-    assert_eq!(scene.votes(NOW), [0, 1, 2]);
+    assert!((0..3).all(|master| fixture.admission.poll(master, NOW).is_none()));
+    assert_eq!(fixture.votes(NOW), [0, 1, 2]);
 }
 
 #[test]
 fn a_restarted_master_waits_for_t_and_the_drift_by_the_clients_clock() {
     let whole = Some(member("now", ServerTime::ZERO));
     for left in [None, Some(member("before", ServerTime::ZERO))] {
-        let mut scene = Scene::new(3, RestartPolicy::Usual, vec![whole, whole, left]);
-        assert_eq!(scene.settle(NOW), [(2, Write::Quarantine)]);
-        assert_eq!(scene.votes(NOW), [0, 1]);
-        // Its clock may be the slower one, by the drift of what is left.
+        let mut fixture = Fixture::new(3, RestartPolicy::Usual, vec![whole, whole, left]);
+        assert_eq!(fixture.settle(NOW), [(2, Write::Quarantine)]);
+        assert_eq!(fixture.votes(NOW), [0, 1]);
+        // The server's clock may be slower, so drift is added to the remaining time.
         let end = NOW.plus(QUARANTINE + Drift::default().of(QUARANTINE));
         assert_eq!(
-            scene.admission.verdict(2, NOW),
+            fixture.admission.verdict(2, NOW),
             Verdict::QuarantinedUntil(end)
         );
-        assert_eq!(scene.admission.next_due(NOW), Some(end));
-        assert_eq!(scene.votes(end.minus(Duration::from_nanos(1))), [0, 1]);
-        assert_eq!(scene.votes(end), [0, 1, 2]);
+        assert_eq!(fixture.admission.next_due(NOW), Some(end));
+        assert_eq!(fixture.votes(end.minus(Duration::from_nanos(1))), [0, 1]);
+        assert_eq!(fixture.votes(end), [0, 1, 2]);
     }
 }
 
 #[test]
 fn old_processes_without_a_marker_are_used_at_once_with_one_down() {
-    let mut scene = Scene::new(3, RestartPolicy::Usual, vec![None; 2]);
-    scene.pass(QUARANTINE);
-    scene.settle(NOW);
-    assert_eq!(scene.votes(NOW), [0, 1]);
-    // A replica that was promoted may have forgotten something a moment ago.
-    let mut scene = Scene::new(3, RestartPolicy::Usual, vec![None; 2]);
-    scene.pass(QUARANTINE);
-    scene.servers[1].0.promoted = true;
-    scene.settle(NOW);
-    assert_eq!(scene.votes(NOW), [] as [usize; 0]);
+    let mut fixture = Fixture::new(3, RestartPolicy::Usual, vec![None; 2]);
+    fixture.pass(QUARANTINE);
+    fixture.settle(NOW);
+    assert_eq!(fixture.votes(NOW), [0, 1]);
+    // A promoted replica may have lost data just now.
+    let mut fixture = Fixture::new(3, RestartPolicy::Usual, vec![None; 2]);
+    fixture.pass(QUARANTINE);
+    fixture.servers[1].0.promoted = true;
+    fixture.settle(NOW);
+    assert_eq!(fixture.votes(NOW), [] as [usize; 0]);
 }
 
 #[test]
 fn strict_waits_until_the_processes_are_old() {
-    let mut scene = Scene::new(3, RestartPolicy::Strict, vec![None; 3]);
-    assert_eq!(scene.settle(NOW), [0, 1, 2].map(|m| (m, Write::Seen)));
-    assert_eq!(scene.votes(NOW), [] as [usize; 0]);
-    let due = scene.admission.next_due(NOW).unwrap();
+    let mut fixture = Fixture::new(3, RestartPolicy::Strict, vec![None; 3]);
+    assert_eq!(fixture.settle(NOW), [0, 1, 2].map(|m| (m, Write::Seen)));
+    assert_eq!(fixture.votes(NOW), [] as [usize; 0]);
+    let due = fixture.admission.next_due(NOW).unwrap();
     for (now, until) in [(NOW, Some(due)), (due, None)] {
         assert_eq!(
-            scene.admission.verdict(0, now),
+            fixture.admission.verdict(0, now),
             Verdict::Undecided { until }
         );
     }
-    scene.pass(due.since(NOW));
-    // The first that is admitted shows the others that the deployment is not new: old as they
-    // are, their quarantine is over with that write.
+    fixture.pass(due.since(NOW));
+    // After the first admission the deployment is not new. The others are old enough that their
+    // quarantine ends at once.
     let expected = [
         (0, Write::Seen),
         (1, Write::Quarantine),
         (2, Write::Quarantine),
     ];
-    assert_eq!(scene.settle(due), expected);
-    assert_eq!(scene.votes(due), [0, 1, 2]);
+    assert_eq!(fixture.settle(due), expected);
+    assert_eq!(fixture.votes(due), [0, 1, 2]);
 }
 
 #[test]
 fn a_server_clock_that_was_set_back_makes_a_seen_wait_longer_not_for_ever() {
-    let mut scene = Scene::new(3, RestartPolicy::Strict, vec![None; 3]);
-    scene.settle(NOW);
-    let due = scene.admission.next_due(NOW).unwrap();
-    // No time has passed on the servers: they do not admit, and are not asked without end.
-    // The third is not asked: the first two are no longer old enough to make a quorum with it.
-    assert_eq!(scene.settle(due), [(0, Write::Seen), (1, Write::Seen)]);
-    assert_eq!(scene.votes(due), [] as [usize; 0]);
-    assert!(scene.admission.next_due(due).is_some());
+    let mut fixture = Fixture::new(3, RestartPolicy::Strict, vec![None; 3]);
+    fixture.settle(NOW);
+    let due = fixture.admission.next_due(NOW).unwrap();
+    // The servers' clocks have not advanced, so they do not admit, and the client must not spin.
+    // The third is skipped because the first two no longer make a quorum with it.
+    assert_eq!(fixture.settle(due), [(0, Write::Seen), (1, Write::Seen)]);
+    assert_eq!(fixture.votes(due), [] as [usize; 0]);
+    assert!(fixture.admission.next_due(due).is_some());
 }
 
 #[test]
 fn off_asks_nothing_and_counts_all() {
-    let mut scene = Scene::new(3, RestartPolicy::Off, vec![None; 3]);
-    assert_eq!(scene.settle(NOW), []);
-    assert_eq!(scene.votes(NOW), [0, 1, 2]);
-    assert_eq!(scene.admission.verdict(0, NOW), Verdict::Unwatched);
+    let mut fixture = Fixture::new(3, RestartPolicy::Off, vec![None; 3]);
+    assert_eq!(fixture.settle(NOW), []);
+    assert_eq!(fixture.votes(NOW), [0, 1, 2]);
+    assert_eq!(fixture.admission.verdict(0, NOW), Verdict::Unwatched);
 }
 
 #[test]
 fn where_it_is_forbidden_it_is_off_for_that_master_alone() {
-    let mut scene = Scene::new(3, RestartPolicy::Usual, vec![None; 3]);
-    scene.admission.handle_unreadable(2);
-    assert_eq!(scene.admission.verdict(2, NOW), Verdict::Unwatched);
-    // One that says nothing is no witness of a new deployment.
+    let mut fixture = Fixture::new(3, RestartPolicy::Usual, vec![None; 3]);
+    fixture.admission.handle_unreadable(2);
+    assert_eq!(fixture.admission.verdict(2, NOW), Verdict::Unwatched);
+    // An unreadable master is no evidence of a new deployment.
     let written: Vec<_> = [0, 1]
         .into_iter()
         .filter_map(|master| {
-            let look = scene.admission.poll(master, NOW)?;
-            scene.answer(master, &look, NOW);
+            let look = fixture.admission.poll(master, NOW)?;
+            fixture.answer(master, &look, NOW);
             Some(look.write)
         })
         .collect();
     assert_eq!(written, [Write::Look, Write::Look]);
-    assert_eq!(scene.settle(NOW), [(0, Write::Seen), (1, Write::Seen)]);
-    let due = scene.admission.next_due(NOW).unwrap();
-    scene.pass(due.since(NOW));
-    scene.settle(due);
-    assert_eq!(scene.votes(due), [0, 1, 2]);
+    assert_eq!(fixture.settle(NOW), [(0, Write::Seen), (1, Write::Seen)]);
+    let due = fixture.admission.next_due(NOW).unwrap();
+    fixture.pass(due.since(NOW));
+    fixture.settle(due);
+    assert_eq!(fixture.votes(due), [0, 1, 2]);
 }
 
 #[test]
@@ -254,43 +253,45 @@ fn a_marker_that_cannot_be_used_is_told_and_is_taken_for_a_members() {
         longest_ttl: other,
         ..member("now", ServerTime::ZERO)
     };
-    let mut scene = Scene::new(3, RestartPolicy::Usual, vec![Some(theirs), None, None]);
+    let mut fixture = Fixture::new(3, RestartPolicy::Usual, vec![Some(theirs), None, None]);
     let expected = [(1, Write::Quarantine), (2, Write::Quarantine)];
-    assert_eq!(scene.settle(NOW), expected);
+    assert_eq!(fixture.settle(NOW), expected);
     assert_eq!(
-        scene.admission.verdict(0, NOW),
-        Verdict::Spoilt(Spoilt::OtherTtl(other))
+        fixture.admission.verdict(0, NOW),
+        Verdict::Spoilt(InvalidMarker::OtherTtl(other))
     );
-    assert_eq!(scene.servers[0].1, Some(theirs));
-    scene.admission.handle_spoilt(0, MarkerError::State.into());
+    assert_eq!(fixture.servers[0].1, Some(theirs));
+    fixture
+        .admission
+        .handle_spoilt(0, MarkerError::State.into());
     assert_eq!(
-        scene.admission.verdict(0, NOW),
-        Verdict::Spoilt(Spoilt::Text)
+        fixture.admission.verdict(0, NOW),
+        Verdict::Spoilt(InvalidMarker::Text)
     );
 }
 
 #[test]
 fn fewer_than_a_quorum_is_no_vote_at_all() {
     let marker = Some(member("now", ServerTime::ZERO));
-    let mut scene = Scene::new(3, RestartPolicy::Usual, vec![marker]);
-    scene.settle(NOW);
-    assert_eq!(scene.admission.verdict(0, NOW), Verdict::Counts);
-    assert_eq!(scene.votes(NOW), [] as [usize; 0]);
+    let mut fixture = Fixture::new(3, RestartPolicy::Usual, vec![marker]);
+    fixture.settle(NOW);
+    assert_eq!(fixture.admission.verdict(0, NOW), Verdict::Counts);
+    assert_eq!(fixture.votes(NOW), [] as [usize; 0]);
 }
 
 #[test]
 fn a_longest_ttl_beyond_the_servers_whole_time_keeps_no_new_deployment_out() {
     let century = Duration::from_secs(100 * 365 * 24 * 60 * 60);
-    let mut scene = Scene::new(3, RestartPolicy::Usual, vec![None; 3]);
-    scene.admission = Admission::new(AdmissionTerms {
+    let mut fixture = Fixture::new(3, RestartPolicy::Usual, vec![None; 3]);
+    fixture.admission = Admission::new(AdmissionConfig {
         longest_ttl: century,
         ..terms(3, RestartPolicy::Usual)
     });
     for master in 0..3 {
-        scene.admission.handle_connected(master);
+        fixture.admission.handle_connected(master);
     }
-    scene.settle(NOW);
-    assert_eq!(scene.votes(NOW), [0, 1, 2]);
+    fixture.settle(NOW);
+    assert_eq!(fixture.votes(NOW), [0, 1, 2]);
 }
 
 #[test]
@@ -304,7 +305,7 @@ fn a_since_in_the_future_is_brought_to_now() {
     );
 }
 
-/// Its grants count at once, under any longest TTL; whether it may have forgotten counters stays.
+/// It votes at once under any maximum TTL, but its counters remain suspect.
 #[test]
 fn by_hand_a_master_is_a_member_and_nothing_is_said_of_its_counters() {
     let server = facts("now");
@@ -312,9 +313,9 @@ fn by_hand_a_master_is_a_member_and_nothing_is_said_of_its_counters() {
         let order = Order::new(Write::AdmitByHand, None, &terms(3, RestartPolicy::Strict));
         let admitted = order.result(current, &server);
         assert_eq!(admitted, Some(member("now", since)), "{current:?}");
-        let scene = &mut Scene::new(1, RestartPolicy::Usual, vec![admitted]);
-        assert_eq!(scene.settle(NOW), []);
-        assert_eq!(scene.votes(NOW), [0]);
+        let fixture = &mut Fixture::new(1, RestartPolicy::Usual, vec![admitted]);
+        assert_eq!(fixture.settle(NOW), []);
+        assert_eq!(fixture.votes(NOW), [0]);
     };
     let under_another_ttl = |since| Marker {
         longest_ttl: Duration::from_secs(1),
@@ -340,9 +341,13 @@ fn who_only_reads_writes_nothing() {
         vec![whole, whole, None],
         vec![whole, left, whole],
     ] {
-        let mut scene = Scene::new(3, RestartPolicy::ReadOnly, markers);
-        assert_eq!(scene.settle(NOW), []);
-        let votes = scene.servers.iter().filter(|(_, of)| *of == whole).count();
-        assert_eq!(scene.votes(NOW).len(), votes);
+        let mut fixture = Fixture::new(3, RestartPolicy::ReadOnly, markers);
+        assert_eq!(fixture.settle(NOW), []);
+        let votes = fixture
+            .servers
+            .iter()
+            .filter(|(_, of)| *of == whole)
+            .count();
+        assert_eq!(fixture.votes(NOW).len(), votes);
     }
 }

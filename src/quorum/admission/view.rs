@@ -1,25 +1,23 @@
-//! What a client knows of one master's admission: plain data, small enough to compare states by.
-//!
-//! It decides nothing; `mod.rs` does.
+//! A client's view of one master's admission: plain data that the model checker can compare.
 
-use super::{AdmissionTerms, Marker, MarkerError, MarkerState, ServerFacts, ServerTime, Write};
+use super::{AdmissionConfig, Marker, MarkerError, MarkerState, ServerFacts, ServerTime, Write};
 use crate::quorum::Moment;
 use std::time::Duration;
 
-/// One reading of a master: what it says of itself, its marker, and when the client had it.
+/// One reply of the marker script.
 ///
-/// The answer to a look, and to every write, which returns the marker that resulted.
+/// Reads and writes both return one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reading {
-    /// What the server says of itself.
+    /// The server's identity, clock and uptime.
     pub server: ServerFacts,
-    /// Its marker, with what was done to it in the same script.
+    /// The marker after the script ran.
     pub marker: Option<Marker>,
-    /// When the answer arrived, on the client's clock: not before the server read its own.
+    /// When the reply arrived on the client's clock, which is after the server read its own.
     pub at: Moment,
 }
 
-/// What a marker means to a client that is connected to the process that has it.
+/// A master's admission state, as derived from its marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Known {
     /// Not connected.
@@ -28,30 +26,30 @@ pub enum Known {
     Unread,
     /// INFO, TIME, scripts or the marker are forbidden there: admission is off for it.
     Unreadable,
-    /// What is stored there cannot be used.
-    Spoilt(Spoilt),
-    /// No marker, or what another process left that never was admitted.
+    /// The marker is unusable.
+    Spoilt(InvalidMarker),
+    /// No marker, or one from an earlier process that was never admitted.
     Missing,
-    /// *seen*: T has passed since it started at this moment, [`Moment::ZERO`] if long ago.
+    /// *seen*: old enough to be admitted at this moment; [`Moment::ZERO`] if it already was.
     Seen(Moment),
     /// *fresh*, to be committed.
     Fresh,
     /// A *member* before its restart.
     Inherited,
-    /// *member*: its grants count from this moment on, [`Moment::ZERO`] if they did at once.
+    /// *member*: may vote from this moment on; [`Moment::ZERO`] if it already could.
     Member(Moment),
 }
 
 /// Why a marker cannot be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Spoilt {
-    /// Written under another longest TTL: the configurations of two clients differ.
+pub enum InvalidMarker {
+    /// Written under another maximum TTL: the configurations of two clients differ.
     OtherTtl(Duration),
-    /// No marker at all is stored there.
+    /// The stored value is not a marker.
     Text,
 }
 
-impl From<MarkerError> for Spoilt {
+impl From<MarkerError> for InvalidMarker {
     fn from(error: MarkerError) -> Self {
         match error {
             MarkerError::Text | MarkerError::State | MarkerError::RunId | MarkerError::Number => {
@@ -61,23 +59,23 @@ impl From<MarkerError> for Spoilt {
     }
 }
 
-/// A question that was sent to a master and is not answered yet.
+/// An in-flight marker request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Asked {
     /// What was sent.
     pub write: Write,
-    /// A master was connected to since: the answer may be older than that connect.
+    /// Some master has connected since it was sent, so the reply may be stale.
     pub overtaken: bool,
 }
 
-/// All that the machine knows of one master, but for the process's name.
+/// The known state of one master, except for its `run_id`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct View {
-    /// What the last reading said.
+    /// The result of the last reading.
     pub known: Known,
     /// Whether that reading was taken after the last connect to any master.
     pub current: bool,
-    /// What is on its way.
+    /// The in-flight request.
     pub asked: Option<Asked>,
 }
 
@@ -102,7 +100,7 @@ impl View {
         }
     }
 
-    /// Whether the master is as good as without a marker.
+    /// Whether the marker is missing or only *seen*.
     pub(super) fn is_missing(&self) -> bool {
         match self.known {
             Known::Missing | Known::Seen(_) => true,
@@ -116,7 +114,7 @@ impl View {
         }
     }
 
-    /// Whether it shows that the deployment is not new. What cannot be read may show it.
+    /// Whether it shows that the deployment is not new. An invalid marker counts, to be safe.
     pub(super) fn shows_a_member(&self) -> bool {
         match self.known {
             Known::Spoilt(_) | Known::Inherited | Known::Member(_) => true,
@@ -129,8 +127,8 @@ impl View {
         }
     }
 
-    /// Whether a reading that is asked for now would say more than the last.
-    pub(super) fn is_to_be_read(&self) -> bool {
+    /// Whether the reading is missing or stale.
+    pub(super) fn needs_read(&self) -> bool {
         match self.known {
             Known::Unread => true,
             Known::Away | Known::Unreadable => false,
@@ -143,7 +141,7 @@ impl View {
         }
     }
 
-    /// The moment that changes what it means, for a *seen* or a *member* that has one.
+    /// When the waiting period of a *seen* or *member* marker ends.
     pub(super) fn due(&self) -> Option<Moment> {
         match self.known {
             Known::Seen(due) | Known::Member(due) => Some(due),
@@ -159,13 +157,13 @@ impl View {
 }
 
 impl Known {
-    /// What a reading means to the client.
-    pub(super) fn of(reading: &Reading, terms: &AdmissionTerms) -> Self {
+    /// Interprets a reading.
+    pub(super) fn of(reading: &Reading, terms: &AdmissionConfig) -> Self {
         let Some(marker) = reading.marker else {
             return Self::Missing;
         };
         if marker.longest_ttl != terms.longest_ttl {
-            return Self::Spoilt(Spoilt::OtherTtl(marker.longest_ttl));
+            return Self::Spoilt(InvalidMarker::OtherTtl(marker.longest_ttl));
         }
         let own = marker.run_id == reading.server.run_id;
         match marker.state {
@@ -178,16 +176,16 @@ impl Known {
     }
 }
 
-/// When the server's clock will say that T and the drift have passed since the marker's `since`.
+/// When the quarantine that began at the marker's `since` ends, on the client's clock.
 ///
-/// The span that is left is measured by the client, whose clock may be the faster one: the drift
-/// of that span is added. The server's clock may be set meanwhile; the client's counts on.
-fn past_quarantine(reading: &Reading, marker: &Marker, terms: &AdmissionTerms) -> Moment {
+/// The client's clock may run faster, so drift is added to the remaining time. Later jumps of the
+/// server's clock have no effect.
+fn past_quarantine(reading: &Reading, marker: &Marker, terms: &AdmissionConfig) -> Moment {
     let left = reading
         .server
         .time
         .until(marker.since.plus(terms.quarantine()));
-    // Admitted for ever, or long ago: that counts under a T as long as the server's whole time, too.
+    // The two sentinel values skip the quarantine even if it is longer than the time since 1970.
     if marker.since <= ServerTime::LONG_AGO || left.is_zero() {
         Moment::ZERO
     } else {

@@ -1,36 +1,36 @@
-//! What each write makes of a marker: the meaning of the one script that runs on the server.
+//! A Rust model of the marker script, `marker.lua`.
 //!
-//! The machine decides which write is sent; the script decides, by the marker that it finds and
-//! the server's own clock, what comes of it. This file is the script's other half: the search
-//! and the tests run it where a server runs the script.
+//! The client chooses the operation. The script computes the result from the stored marker and the
+//! server's clock. The model checker and the tests run this model in its place.
 //!
 //! Invariants:
-//! 1. A write that was meant for another process changes nothing.
-//! 2. A *member* of the running process stays one; only its future `since` is brought to now.
+//! 1. A write for another process changes nothing.
+//! 2. A *member* marker of the running process stays one; only a `since` in the future is reset to
+//!    now.
 
-use super::{AdmissionTerms, Full, Marker, MarkerState, Rules, RunId, ServerTime};
+use super::{AdmissionConfig, Full, Marker, MarkerState, Rules, RunId, ServerTime};
 use std::time::Duration;
 
-/// What one server says of itself.
+/// A server's identity, clock and uptime.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ServerFacts {
     /// The running process.
     pub run_id: RunId,
     /// Its clock.
     pub time: ServerTime,
-    /// How long the process has surely been running.
+    /// A lower bound on the uptime.
     ///
-    /// Servers subtract whole seconds, and so can say one too many: it is taken off.
+    /// Servers subtract whole seconds and can report one too many, so one is deducted.
     pub uptime: Duration,
     /// Whether it was a replica before (`second_repl_offset` is not −1).
     ///
-    /// What it may have forgotten then is younger than its process.
+    /// If so, it may have lost data more recently than its uptime suggests.
     pub promoted: bool,
 }
 
 impl ServerFacts {
-    /// From when on this process surely forgot nothing.
-    fn forgot_nothing_since<R: Rules>(&self) -> ServerTime {
+    /// The time since which this process has certainly lost no data.
+    fn intact_since<R: Rules>(&self) -> ServerTime {
         if self.promoted && R::PROMOTED_IS_YOUNG {
             self.time
         } else {
@@ -39,27 +39,28 @@ impl ServerFacts {
     }
 }
 
-/// A change that a client wishes to a marker.
+/// An operation on a marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Write {
-    /// None: the marker is read.
+    /// Only reads the marker.
     Look,
-    /// Nobody was ever admitted: missing or *seen* becomes *fresh*.
+    /// The deployment is new: missing or *seen* becomes *fresh*.
     Claim,
-    /// A quorum is ready: *fresh* becomes *member*, as if for ever.
+    /// A quorum is ready: *fresh* becomes *member*, with no quarantine.
     Commit,
-    /// Keep it out from now on: missing, or another process's, becomes *member* since now.
+    /// Starts a quarantine: a missing or inherited marker becomes *member* as of now.
     Quarantine,
-    /// It cannot be told: missing becomes *seen*; a *seen* past T becomes *member*.
+    /// The history is unknown: missing becomes *seen*, which becomes *member* after the quarantine
+    /// period.
     Seen,
-    /// Somebody vouches that it forgot no lock: *member*, and its grants count at once.
+    /// An operator vouches that no lock was lost: the master becomes a *member* and votes at once.
     ///
-    /// That says nothing of counters: only a *member* as if for ever stays one.
+    /// Its fencing counters are trusted only if they were before.
     AdmitByHand,
 }
 
 impl Write {
-    /// The word by which the script knows it.
+    /// The operation's name in the script.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Look => "look",
@@ -72,23 +73,23 @@ impl Write {
     }
 }
 
-/// One write on its way to one server, with all that the script is told.
+/// The arguments of one call of the marker script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Order {
-    /// What is wished.
+    /// The operation.
     pub write: Write,
-    /// The process that it is meant for; `None` for whichever runs: a look, and what is done by hand.
+    /// The process that must be running; `None` for reads and manual admissions.
     pub run_id: Option<RunId>,
-    /// The longest TTL in use (T).
+    /// The maximum TTL.
     pub longest_ttl: Duration,
-    /// How long a master is kept out, T + drift.
+    /// The quarantine period: the maximum TTL plus drift.
     pub quarantine: Duration,
 }
 
-/// A marker as seen by the process that has it.
+/// A marker, interpreted relative to the running process.
 #[derive(Clone, Copy)]
 enum Own {
-    /// None, or what a process before this one left and never was admitted.
+    /// No marker, or one from an earlier process that was never admitted.
     Missing,
     Seen(Marker),
     Fresh,
@@ -98,8 +99,8 @@ enum Own {
 }
 
 impl Order {
-    /// The order of this write under these terms.
-    pub fn new(write: Write, run_id: Option<RunId>, terms: &AdmissionTerms) -> Self {
+    /// Creates a request with the deployment's settings.
+    pub fn new(write: Write, run_id: Option<RunId>, terms: &AdmissionConfig) -> Self {
         Self {
             write,
             run_id,
@@ -113,7 +114,7 @@ impl Order {
         self.result_under::<Full>(current, server)
     }
 
-    /// The same under other rules, for a search that shows what each of them is for.
+    /// As [`result`](Self::result) under other rules, for the model checker.
     pub fn result_under<R: Rules>(
         &self,
         current: Option<Marker>,
@@ -131,7 +132,7 @@ impl Order {
                     marker.since
                 }
                 Own::Missing | Own::Seen(_) | Own::Fresh | Own::Member(_) | Own::Inherited => {
-                    // It counts at once, and names itself apart from an admission before a flush.
+                    // Old enough to vote at once, yet distinct from an admission before a flush.
                     let past = server.time.minus(self.quarantine);
                     past.max(ServerTime::LONG_AGO)
                 }
@@ -141,7 +142,7 @@ impl Order {
         if current.is_some_and(|marker| marker.longest_ttl != self.longest_ttl) {
             return current;
         }
-        // A clock that was set back would keep the master out for as long as it was ahead.
+        // Otherwise, setting the clock back would lengthen the quarantine by that amount.
         let current = current.map(|marker| Marker {
             since: marker.since.min(server.time),
             ..marker
@@ -168,9 +169,7 @@ impl Order {
             (Write::Commit, Own::Fresh) => make(MarkerState::Member, ServerTime::ZERO),
             (Write::Quarantine, Own::Missing | Own::Inherited) => make(MarkerState::Member, now),
             (Write::Quarantine, Own::Seen(marker)) => make(MarkerState::Member, marker.since),
-            (Write::Seen, Own::Missing) => {
-                make(MarkerState::Seen, server.forgot_nothing_since::<R>())
-            }
+            (Write::Seen, Own::Missing) => make(MarkerState::Seen, server.intact_since::<R>()),
             (Write::Seen, Own::Seen(marker)) if self.is_past(marker.since, now) => {
                 make(MarkerState::Member, marker.since)
             }

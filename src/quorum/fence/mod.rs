@@ -1,12 +1,11 @@
-//! Fencing: a number for each acquisition, and how a resource tells an old one from a new one.
+//! Fencing tokens: how they are issued, and how a resource rejects stale ones.
 //!
-//! What is deliberately absent: scripts, keys and commands. Floor 1 has the scripts; what they
-//! mean is [`Stored`] here, so that the same meaning is searched exhaustively and shipped.
+//! The Lua scripts are in `master`. [`Stored`] models them for the model checker.
 //!
 //! Invariants:
-//! 1. A [`Fence`] is between 1 and [`Fence::LARGEST`]: every whole number up to it is exact in
-//!    the servers' scripts, in JavaScript and in JSON, which count in doubles.
-//! 2. No number is handed out before a quorum of masters holds it.
+//! 1. A [`Fence`] is between 1 and [`Fence::LARGEST`], so it is exact as a double in Lua,
+//!    JavaScript and JSON.
+//! 2. No token is issued before a quorum of masters stores it.
 
 mod restore;
 mod round;
@@ -20,25 +19,23 @@ pub use stored::{Raised, Stored};
 
 use std::fmt;
 
-/// A fencing number: it grows with every fenced acquisition of its resource.
+/// A fencing token: a number that increases with every fenced acquisition of a resource.
 ///
-/// Greater means later. Numbers may be skipped; none is given twice, as long as the masters keep
-/// their counters.
+/// Values may be skipped, but never repeat as long as the masters keep their counters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Fence(u64);
 
 impl Fence {
-    /// The first number of a resource.
+    /// A resource's first token.
     pub const FIRST: Self = Self(1);
 
-    /// The largest number there is, 2^53 − 1.
+    /// The largest token, 2^53 − 1.
     ///
-    /// Servers count in signed 64-bit integers, but their scripts in doubles, which are exact up
-    /// to here. At a million acquisitions a second it is reached after 285 years; only a number
-    /// raised by hand comes near it.
+    /// Lua numbers are doubles, which are exact up to this value. A million acquisitions per second
+    /// would reach it in 285 years, so only a manually raised counter gets close.
     pub const LARGEST: Self = Self((1 << 53) - 1);
 
-    /// A number read from elsewhere; `None` for zero and above [`LARGEST`](Self::LARGEST).
+    /// Wraps a number; `None` for zero and above [`LARGEST`](Self::LARGEST).
     pub const fn new(number: u64) -> Option<Self> {
         if number >= 1 && number <= Self::LARGEST.0 {
             Some(Self(number))
@@ -47,9 +44,9 @@ impl Fence {
         }
     }
 
-    /// What a counter says after one more count; `None` where it has run out.
+    /// Returns the counter's next value, or `None` on overflow.
     ///
-    /// A counter that nothing was counted with is `None`.
+    /// Pass `None` for a counter that does not exist yet.
     pub const fn after(counter: Option<Self>) -> Option<Self> {
         match counter {
             None => Some(Self::FIRST),
@@ -69,10 +66,10 @@ impl fmt::Display for Fence {
     }
 }
 
-/// A number was refused at the resource, because a newer holder has been there.
+/// The resource rejected a fencing token because it has seen a newer holder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stale {
-    /// The greatest number that the resource has seen.
+    /// The highest fencing token that the resource has seen.
     pub seen: Fence,
 }
 
@@ -80,7 +77,7 @@ impl fmt::Display for Stale {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "the resource has seen the fencing number {}, which is not older than this one",
+            "the resource has already seen token {}, which is not older than this one",
             self.seen
         )
     }
@@ -88,14 +85,13 @@ impl fmt::Display for Stale {
 
 impl std::error::Error for Stale {}
 
-/// Whether a resource lets a holder in that shows this number and token (R24).
+/// Checks a holder's fencing token and owner token against the pair last accepted, `seen`.
 ///
-/// `seen` is what the resource let in last. A greater number passes; the same number only with
-/// the same token, so that two holders who were given one number after counters were lost never
-/// take turns.
+/// A higher fencing token passes. An equal one passes only with the same owner token, so two
+/// holders that were issued the same value after a data loss cannot interleave.
 ///
 /// # Errors
-/// [`Stale`], with the number seen, for anything else.
+/// [`Stale`] in every other case.
 pub fn check_fence<T: PartialEq>(
     seen: Option<(Fence, &T)>,
     offered: (Fence, &T),
@@ -136,7 +132,7 @@ mod tests {
         assert_eq!(Fence::after(Some(Fence::LARGEST)), None);
     }
 
-    /// Every pair of what was seen and what is shown, against the rule written out.
+    /// Checks every combination against the definition.
     #[test]
     fn a_resource_compares_the_pair() {
         let (a, b) = (Token::from_text("a"), Token::from_text("b"));

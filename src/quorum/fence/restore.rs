@@ -1,46 +1,46 @@
-//! What a counter is raised to on a master that lost its memory (R25), resource by resource.
+//! Chooses the value to which a lost fencing counter is restored (R25).
 //!
-//! It decides nothing about quarantine: it is asked only after one has ended, when every attempt
-//! from before the loss is over. (Restoring at once would be wrong: a second round that is still
-//! under way elsewhere may land behind the reading.)
+//! This runs only after the master's quarantine, when all attempts from before the data loss have
+//! ended. Restoring earlier could miss a second round that is still in flight.
 //!
-//! Why so many: a number stands on a quorum. Of that quorum the masters that lost their memory
-//! may be missing; any N − quorum + 1 of the others still meet what is left of it.
+//! Every issued token was stored on a quorum. Any N − quorum + 1 intact masters intersect that
+//! quorum, so their maximum is at least that token.
 
 use super::super::quorum_of;
 use super::Fence;
 
-/// What one master's counter of one resource says, and whether it can be believed.
+/// One master's counter for one resource, and whether it is intact.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CounterReading {
     /// The master never lost it, or it was restored since.
     Whole(Option<Fence>),
-    /// The master lost its memory, and has not been restored since.
+    /// The master lost its data, and the counter has not been restored.
     Forgot(Option<Fence>),
 }
 
-/// What is to be done with the counter of a master that forgot.
+/// What to do with a lost counter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RestoreStep {
     /// More answers are needed.
     Wait,
-    /// Raise it to this, and it is whole again; `None`: nobody has counted yet.
+    /// Raising it to this value restores it; `None` if no token was ever issued.
     Raise(Option<Fence>),
-    /// Too many forgot: raise it to this, the most that is left, and say that fences may repeat.
+    /// Too many masters lost data. Raise it to this highest surviving value, and report that tokens
+    /// may repeat.
     MayRepeat(Option<Fence>),
 }
 
-/// The readings of one resource's counters, and what follows from them.
+/// Collects one resource's counters to restore the lost ones.
 ///
 /// Calling order: [`new`](Self::new), [`handle_reading`](Self::handle_reading) as answers come,
-/// [`step`](Self::step) after each. Who does not answer is taken to remember.
+/// [`step`](Self::step) after each. A master that has not replied is assumed to be intact.
 #[derive(Clone, Debug)]
 pub struct Restoration {
     readings: Vec<Option<CounterReading>>,
 }
 
 impl Restoration {
-    /// No reading yet of so many configured masters.
+    /// Starts without readings, for this many masters.
     pub fn new(masters: usize) -> Self {
         Self {
             readings: vec![None; masters],
@@ -49,40 +49,39 @@ impl Restoration {
 
     /// A master's counter was read; a later reading replaces it.
     pub fn handle_reading(&mut self, master: usize, reading: CounterReading) {
-        if let Some(place) = self.readings.get_mut(master) {
-            *place = Some(reading);
+        if let Some(index) = self.readings.get_mut(master) {
+            *index = Some(reading);
         }
     }
 
-    /// What to do now with the masters that forgot: the same for each of them.
+    /// The next step, which is the same for every master that lost data.
     ///
-    /// `MayRepeat` is said only when even the masters that are silent could not make up for those
-    /// that forgot: a quorum of them.
+    /// `MayRepeat` requires a quorum to have lost data, so that further replies cannot help.
     pub fn step(&self) -> RestoreStep {
         let masters = self.readings.len();
         let (mut whole, mut forgot) = (0, 0);
-        let (mut most_of_whole, mut most_of_all) = (None, None);
+        let (mut max_intact, mut max_overall) = (None, None);
         for reading in self.readings.iter().flatten() {
             match *reading {
                 CounterReading::Whole(counter) => {
                     whole += 1;
-                    most_of_whole = most_of_whole.max(counter);
-                    most_of_all = most_of_all.max(counter);
+                    max_intact = max_intact.max(counter);
+                    max_overall = max_overall.max(counter);
                 }
                 CounterReading::Forgot(counter) => {
                     forgot += 1;
-                    most_of_all = most_of_all.max(counter);
+                    max_overall = max_overall.max(counter);
                 }
             }
         }
         let quorum = quorum_of(masters);
         let meets_every_quorum = (masters + 1).saturating_sub(quorum);
         if whole >= meets_every_quorum {
-            RestoreStep::Raise(most_of_whole)
+            RestoreStep::Raise(max_intact)
         } else if masters.saturating_sub(forgot) >= meets_every_quorum {
             RestoreStep::Wait
         } else {
-            RestoreStep::MayRepeat(most_of_all)
+            RestoreStep::MayRepeat(max_overall)
         }
     }
 }
@@ -156,8 +155,8 @@ mod tests {
         check(&[FORGOT_0, FORGOT_9], MayRepeat(some(9)));
     }
 
-    /// Whatever quorum a number stood on, and whichever minority of any quorum forgot: a step
-    /// that says `Raise` knows the number.
+    /// For every quorum that stored a token and every minority that lost it, `Raise` covers the
+    /// token.
     #[test]
     fn a_restored_counter_knows_every_number_that_stood_on_a_quorum() {
         let (mut raised, mut repeated) = (0, 0);

@@ -1,22 +1,20 @@
-//! One fenced attempt as a machine: an attempt whose grants bring numbers, and the second round.
+//! One fenced attempt: grants return counters, and a second round aligns them if they differ.
 //!
-//! It does not decide who may have the lock: [`AcquireRound`] does, here as everywhere. It does
-//! not know scripts either; what a master does with a raise is [`Stored`](super::Stored).
+//! [`AcquireRound`] decides who gets the lock. [`Stored`](super::Stored) models the masters' side.
 //!
 //! Invariants:
-//! 1. `Granted` is said only when a quorum of the configured masters holds every number, each
-//!    put there by this attempt's own grant or raise, and while the validity lasts (R8, R23).
-//! 2. The numbers are the maxima of the grants that made the quorum. A grant that comes later
-//!    takes no part, is not raised by the second round, and never counts as an acceptance.
-//! 3. A grant of a master that may not count (R25) is a failed vote; its key is still undone.
-//! 4. The background raise goes out only after `Granted`, and changes nothing but durability.
+//! 1. `Granted` requires that the lock is still valid and that a quorum stores every token, written
+//!    by this attempt's own grant or raise (R8, R23).
+//! 2. Each token is the maximum over the grants that formed the quorum. A later grant does not
+//!    affect it, is not raised in the second round, and does not count towards acceptance.
+//! 3. A grant from an ineligible master (R25) is a failed vote; its key is still rolled back.
+//! 4. Background raises are sent only after `Granted`, and affect only durability.
 
-mod background;
 #[cfg(test)]
 mod tests;
 
 use super::super::{
-    AcquireOutcome, AcquireRound, Lease, Members, Mending, Moment, Tally, Terms, Vote,
+    AcquireOutcome, AcquireRound, ErrorClass, Lease, Members, Moment, QuorumConfig, Tally, Vote,
 };
 use super::{AllFenceRules, Fence, FenceRules, Raised};
 use std::marker::PhantomData;
@@ -24,14 +22,13 @@ use std::time::Duration;
 
 /// One fan-out of a fenced SET, and the round that evens out the counters where they differ.
 ///
-/// Calling order: [`begin`](Self::begin); for each master
-/// [`handle_sent`](Self::handle_sent) or a failed vote; then [`handle_grant`](Self::handle_grant),
-/// [`handle_vote`](Self::handle_vote) for what is no grant, and [`handle_time`](Self::handle_time)
-/// at [`deadline`](Self::deadline). After each of these the masters of
-/// [`due_raises`](Self::due_raises) are sent [`raise_for`](Self::raise_for) them, said through
-/// [`handle_raise_sent`](Self::handle_raise_sent); their answers go to
-/// [`handle_raised`](Self::handle_raised). The round is over once [`outcome`](Self::outcome) is
-/// `Some`. After `Granted`, late grants are still handed in, and
+/// Calling order: [`begin`](Self::begin); for each master [`handle_sent`](Self::handle_sent) or a
+/// failed vote; then [`handle_grant`](Self::handle_grant), [`handle_vote`](Self::handle_vote) for
+/// other replies, and [`handle_time`](Self::handle_time) at [`deadline`](Self::deadline). After
+/// each of these send each master in [`due_raises`](Self::due_raises) its
+/// [`raise_for`](Self::raise_for) and call [`handle_raise_sent`](Self::handle_raise_sent); their
+/// answers go to [`handle_raised`](Self::handle_raised). The round is over once
+/// [`outcome`](Self::outcome) is `Some`. After `Granted`, keep reporting late grants;
 /// [`due_spreads`](Self::due_spreads) names the masters to raise in the background.
 #[derive(Clone, Debug)]
 pub struct FencedRound<R: FenceRules = AllFenceRules> {
@@ -39,11 +36,11 @@ pub struct FencedRound<R: FenceRules = AllFenceRules> {
     resources: usize,
     /// Masters whose grants count in this round (R25).
     may_count: Members,
-    least: Duration,
+    min_validity: Duration,
     timeout: Duration,
     give_up_at: Option<Moment>,
-    /// The counters that came with grants, one per resource, late ones without the number too;
-    /// by master, so that the order of their coming leaves no trace.
+    /// Each grant's counters, including late grants that are too low. Sorted by master, so that the
+    /// state does not depend on arrival order.
     grants: Vec<(usize, Vec<Fence>)>,
     /// The maximum of each resource; empty until a quorum has granted.
     numbers: Vec<Fence>,
@@ -55,9 +52,9 @@ pub struct FencedRound<R: FenceRules = AllFenceRules> {
     accepted: Members,
     refused: Members,
     failed: Members,
-    /// Masters whose counters this attempt moved to every number: what durability counts.
+    /// Masters on which this attempt moved every counter to its token; the basis of durability.
     holders: Members,
-    /// Masters whose late grant came after others had counted there: they can become no holders.
+    /// Masters whose late grant was already above the token, and which cannot add durability.
     passed: Members,
     spread_sent: Members,
     outcome: Option<AcquireOutcome>,
@@ -65,25 +62,24 @@ pub struct FencedRound<R: FenceRules = AllFenceRules> {
 }
 
 impl<R: FenceRules> FencedRound<R> {
-    /// Begins a fenced attempt on so many resources, before its first byte is sent.
+    /// Begins a fenced attempt, before its first byte is sent.
     ///
-    /// `may_count` are the masters whose counters of these resources are whole: all of them, but
-    /// for those that lost their memory and were not restored yet. The rest is as for
-    /// [`AcquireRound::begin`].
+    /// `may_count` holds the masters whose counters for these resources are intact or restored. The
+    /// other arguments are as for [`AcquireRound::begin`].
     pub fn begin(
-        terms: &Terms,
+        terms: &QuorumConfig,
         lease: &Lease,
-        least: Duration,
+        min_validity: Duration,
         give_up_at: Option<Moment>,
         resources: usize,
         may_count: Members,
         now: Moment,
     ) -> Self {
         Self {
-            acquire: AcquireRound::begin(terms, lease, least, give_up_at, now),
+            acquire: AcquireRound::begin(terms, lease, min_validity, give_up_at, now),
             resources,
             may_count,
-            least,
+            min_validity,
             timeout: terms.timeout_for(lease.ttl()),
             give_up_at,
             grants: Vec::new(),
@@ -102,12 +98,12 @@ impl<R: FenceRules> FencedRound<R> {
         }
     }
 
-    /// The SET is on its way to this master.
+    /// Records that the SET was sent to this master.
     pub fn handle_sent(&mut self, master: usize) {
         self.acquire.handle_sent(master);
     }
 
-    /// The one master that was asked first denied, and no other will be asked (R13).
+    /// Ends the attempt because the probed master denied it.
     pub fn handle_stopped(&mut self) {
         if self.acquire.outcome().is_none() {
             self.acquire.handle_stopped();
@@ -115,16 +111,16 @@ impl<R: FenceRules> FencedRound<R> {
         }
     }
 
-    /// A master granted, and said what its counters stand at since.
+    /// Records a grant with the master's incremented counters.
     ///
-    /// Answers with so many counters that they are none of ours count as failed.
+    /// A reply with the wrong number of counters counts as failed.
     pub fn handle_grant(&mut self, master: usize, counters: &[Fence], now: Moment) {
         let tally = self.acquire.tally();
         if master >= tally.masters() || tally.has_voted(master) {
             return;
         }
         if !self.may_count.contains(master) || counters.len() != self.resources {
-            self.handle_vote(master, Vote::Failed(Mending::Passing), now);
+            self.handle_vote(master, Vote::Failed(ErrorClass::Transient), now);
             return;
         }
         let takes_part = self.acquire.outcome().is_none();
@@ -142,27 +138,28 @@ impl<R: FenceRules> FencedRound<R> {
     /// A bare `Granted`, without counters, counts as failed.
     pub fn handle_vote(&mut self, master: usize, vote: Vote, now: Moment) {
         let vote = match vote {
-            Vote::Granted => Vote::Failed(Mending::Passing),
+            Vote::Granted => Vote::Failed(ErrorClass::Transient),
             Vote::Denied | Vote::Failed(_) => vote,
         };
         self.acquire.handle_vote(master, vote, now);
         self.decide(now);
     }
 
-    /// A master answered the SET with an error: its vote failed, and it holds nothing.
+    /// Records an error reply to the SET: the vote failed, and the key was not set.
     pub fn handle_error(&mut self, master: usize, vote: Vote, now: Moment) {
         self.acquire.handle_error(master, vote, now);
         self.decide(now);
     }
 
-    /// The raise is on its way to this master: it gets no second one.
+    /// Records that the raise was sent; each master gets at most one.
     pub fn handle_raise_sent(&mut self, master: usize) {
         self.raise_sent.insert(master);
     }
 
     /// A master answered the raise; `None` where no usable answer came.
     ///
-    /// A lost answer may have raised the counter: that harms nothing, and counts for nothing.
+    /// If the reply was lost, the counter may have been raised. That is harmless, but does not
+    /// count.
     pub fn handle_raised(&mut self, master: usize, answer: Option<Raised>, now: Moment) {
         let asked = self.low.contains(master);
         if !asked || self.answered().contains(master) {
@@ -179,7 +176,7 @@ impl<R: FenceRules> FencedRound<R> {
         self.decide(now);
     }
 
-    /// Time has passed: an undecided round ends at its deadline.
+    /// Ends an undecided round if its deadline has passed.
     pub fn handle_time(&mut self, now: Moment) {
         self.acquire.handle_time(now);
         self.decide(now);
@@ -197,16 +194,16 @@ impl<R: FenceRules> FencedRound<R> {
         let Some(valid_until) = self.valid_until().filter(|_| self.outcome.is_none()) else {
             return self.acquire.deadline();
         };
-        let own = self.raise_by.min(valid_until.minus(self.least));
+        let own = self.raise_by.min(valid_until.minus(self.min_validity));
         self.give_up_at.map_or(own, |end| end.min(own))
     }
 
-    /// How the attempt ended, once it has: granted only with valid numbers.
+    /// The outcome, once decided. `Granted` implies valid fencing tokens.
     pub fn outcome(&self) -> Option<AcquireOutcome> {
         self.outcome
     }
 
-    /// The numbers, in the order of the resources, once they are valid.
+    /// The fencing tokens in resource order, once granted.
     pub fn fences(&self) -> Option<&[Fence]> {
         self.is_granted().then_some(&self.numbers)
     }
@@ -216,7 +213,7 @@ impl<R: FenceRules> FencedRound<R> {
         self.acquire.tally()
     }
 
-    /// The masters on which an attempt that is not `Granted` must be undone (R9).
+    /// The masters to roll back on, unless the attempt is `Granted`.
     pub fn to_undo(&self) -> Members {
         self.acquire.to_undo()
     }
@@ -234,9 +231,9 @@ impl<R: FenceRules> FencedRound<R> {
         self.low.without(self.raise_sent)
     }
 
-    /// What a raise of this master says: resources by their place, each with its number.
+    /// The counters to raise on this master, as resource index and value.
     ///
-    /// A resource whose number came from this very master is not in it.
+    /// Counters that already have their value are omitted.
     pub fn raise_for(&self, master: usize) -> Vec<(usize, Fence)> {
         let counters = self.counters_of(master).unwrap_or_default();
         self.numbers
@@ -244,11 +241,11 @@ impl<R: FenceRules> FencedRound<R> {
             .zip(counters)
             .enumerate()
             .filter(|(_, (number, counter))| counter < number)
-            .map(|(place, (number, _))| (place, *number))
+            .map(|(index, (number, _))| (index, *number))
             .collect()
     }
 
-    /// The masters that refused the second round: the lock there, or the number, had passed on.
+    /// The masters that rejected the second round, because the key or the counter had changed.
     pub fn raise_refused(&self) -> Members {
         self.refused
     }
@@ -256,6 +253,62 @@ impl<R: FenceRules> FencedRound<R> {
     /// The masters that gave no usable answer to the second round, or none yet.
     pub fn raise_failed(&self) -> Members {
         self.low.without(self.accepted).without(self.refused)
+    }
+
+    /// Records that the background raise was sent; each master gets at most one.
+    pub fn handle_spread_sent(&mut self, master: usize) {
+        self.spread_sent.insert(master);
+    }
+
+    /// A master answered the background raise.
+    ///
+    /// It adds durability only if it moved every counter. If a counter already had the value,
+    /// another client may have been granted that value there, and could still complete a quorum
+    /// after another master loses its data.
+    pub fn handle_spread(&mut self, master: usize, answer: Raised) {
+        if answer == Raised::Raised && self.spread_sent.contains(master) {
+            self.holders.insert(master);
+        }
+    }
+
+    /// The masters to raise in the background, to the values of [`spread_for`](Self::spread_for).
+    ///
+    /// Empty unless granted. A master that has not voted is included only after the first round's
+    /// deadline, since its grant usually reaches the value anyway. An ineligible master is never
+    /// included, because a raise does not restore it.
+    pub fn due_spreads(&self, now: Moment) -> Members {
+        if !self.is_granted() {
+            return Members::NONE;
+        }
+        let late = now >= self.acquire.deadline();
+        let settled = [self.holders, self.passed, self.spread_sent];
+        self.may_count
+            .iter()
+            .filter(|master| *master < self.tally().masters())
+            .filter(|master| !settled.iter().any(|set| set.contains(*master)))
+            .filter(|master| late || self.tally().has_voted(*master))
+            .collect()
+    }
+
+    /// The counters to raise in the background on this master, as resource index and value.
+    ///
+    /// Counters that reached their value through a late grant are omitted.
+    pub fn spread_for(&self, master: usize) -> Vec<(usize, Fence)> {
+        if self.counters_of(master).is_some() {
+            return self.raise_for(master);
+        }
+        self.numbers.iter().copied().enumerate().collect()
+    }
+
+    /// How many masters can lose their data while fencing tokens stay unique and increasing.
+    ///
+    /// This is `H + quorum − N − 1`, where H counts the masters on which this attempt moved every
+    /// counter to its token; `None` until granted. It grows as late grants and background raises
+    /// are confirmed, and covers only data losses *after* those confirmations.
+    pub fn durability(&self) -> Option<usize> {
+        let reach = self.holders.len() + self.tally().quorum();
+        self.is_granted()
+            .then(|| reach.saturating_sub(self.tally().masters() + 1))
     }
 
     fn handle_late_grant(&mut self, master: usize, counters: &[Fence]) {
@@ -284,8 +337,8 @@ impl<R: FenceRules> FencedRound<R> {
     }
 
     fn keep(&mut self, master: usize, counters: &[Fence]) {
-        let place = self.grants.partition_point(|(other, _)| *other < master);
-        self.grants.insert(place, (master, counters.to_vec()));
+        let index = self.grants.partition_point(|(other, _)| *other < master);
+        self.grants.insert(index, (master, counters.to_vec()));
     }
 
     fn decide(&mut self, now: Moment) {
@@ -309,10 +362,10 @@ impl<R: FenceRules> FencedRound<R> {
         }
     }
 
-    /// A quorum has granted: from here on the numbers are fixed.
+    /// Fixes the tokens once a quorum has granted.
     fn number(&mut self, now: Moment) {
-        let highest = |place: usize| {
-            let counters = self.grants.iter().filter_map(|(_, all)| all.get(place));
+        let highest = |index: usize| {
+            let counters = self.grants.iter().filter_map(|(_, all)| all.get(index));
             counters.max().copied().unwrap_or(Fence::FIRST)
         };
         self.numbers = (0..self.resources).map(highest).collect();
@@ -326,7 +379,7 @@ impl<R: FenceRules> FencedRound<R> {
 
     fn judge(&mut self, valid_until: Moment, now: Moment) {
         let quorum = self.tally().quorum();
-        let late = now >= valid_until.minus(self.least);
+        let late = now >= valid_until.minus(self.min_validity);
         let open = self.low.without(self.answered()).len();
         let more = if R::RAISE_ONLY_USED {
             0

@@ -1,21 +1,21 @@
-//! The three checks of R23 as constants of a type, so that a search can leave one out.
+//! The three fencing checks (R23) as associated constants, so that the model checker can disable
+//! each.
 //!
-//! Nothing here can be switched at run time or by a feature: the upper floors name
-//! [`AllFenceRules`] alone, and another set is another type, which only a test writes.
+//! The client always uses [`AllFenceRules`]; no setting or feature changes that.
 
 use std::fmt::Debug;
 
-/// Which checks a fenced round, and a master that it raises, makes.
+/// The checks made in the second round of a fenced attempt.
 pub trait FenceRules: Clone + Debug + 'static {
     /// Only masters whose grant was used in the maximum are raised and counted.
     const RAISE_ONLY_USED: bool;
     /// A master accepts a number only where its counter is below it.
     const COMPARE_COUNTER: bool;
-    /// A master accepts a number only from whoever holds the lock there.
+    /// A master accepts a raise only from the client that holds the key there.
     const COMPARE_LOCK: bool;
 }
 
-/// The full set, which ships.
+/// All checks, as used by the client.
 #[derive(Clone, Debug)]
 pub enum AllFenceRules {}
 

@@ -1,16 +1,15 @@
-//! What a master stores of a fenced resource, and what its scripts mean.
+//! A Rust model of the fencing scripts and the data that they store.
 //!
-//! The text of the scripts is on floor 1. A model master that applies these functions does what
-//! a real one does; each is one indivisible step, as a script is.
+//! Each function is one atomic step, like its Lua script in `master`.
 
 use super::{Fence, FenceRules};
 
-/// What one master stores of one resource: who holds it there, and the counter.
+/// One resource's lock and fencing counter on one master.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Stored<T> {
     /// The token under the resource's key.
     pub holder: Option<T>,
-    /// The resource's counter; `None` where nothing was counted yet.
+    /// The fencing counter, if it exists.
     pub counter: Option<Fence>,
 }
 
@@ -19,16 +18,16 @@ pub struct Stored<T> {
 pub enum Raised {
     /// Every counter was moved to its number by this raise.
     Raised,
-    /// The lock is not, or no longer, the asker's there.
+    /// The caller does not hold the key on this master.
     NotOurs,
-    /// A counter stood at the number or above it already.
+    /// A counter was already at or above the value.
     Passed,
 }
 
 impl<T: Clone + PartialEq> Stored<T> {
-    /// `SET NX` of all resources, and one count of each: all or none.
+    /// Sets all keys and increments their counters, or changes nothing.
     ///
-    /// `None` is a denial: somebody holds one of them, or a counter has run out.
+    /// Returns `None` if a key is held or a counter would overflow.
     pub fn grant(all: &mut [Self], token: &T) -> Option<Vec<Fence>> {
         if all.iter().any(|stored| stored.holder.is_some()) {
             return None;
@@ -46,17 +45,17 @@ impl<T: Clone + PartialEq> Stored<T> {
 
     /// The second round: raises the named resources' counters if each check allows it.
     ///
-    /// `numbers` names resources by their place in `all`; one that is not there is not ours.
-    /// All are looked at first, then all are raised: a refusal changes nothing.
+    /// `numbers` refers to resources by index in `all`; an index out of range gives `NotOurs`. All
+    /// checks precede the first write, so a rejection changes nothing.
     pub fn raise<R: FenceRules>(all: &mut [Self], token: &T, numbers: &[(usize, Fence)]) -> Raised {
-        let ours = |place: &usize| {
-            all.get(*place)
+        let ours = |index: &usize| {
+            all.get(*index)
                 .is_some_and(|stored| !R::COMPARE_LOCK || stored.holder.as_ref() == Some(token))
         };
-        if !numbers.iter().all(|(place, _)| ours(place)) {
+        if !numbers.iter().all(|(index, _)| ours(index)) {
             return Raised::NotOurs;
         }
-        let below = |(place, number): &(usize, Fence)| all[*place].counter < Some(*number);
+        let below = |(index, number): &(usize, Fence)| all[*index].counter < Some(*number);
         if R::COMPARE_COUNTER && !numbers.iter().all(below) {
             return Raised::Passed;
         }
@@ -64,13 +63,13 @@ impl<T: Clone + PartialEq> Stored<T> {
         Raised::Raised
     }
 
-    /// The raise in the background: no counter is left below its number, whoever holds the lock.
+    /// The background raise: lifts every lower counter to its value, regardless of the holder.
     ///
-    /// The answer says whether this raise moved every one of them.
+    /// The result shows whether every counter was moved.
     pub fn spread(all: &mut [Self], numbers: &[(usize, Fence)]) -> Raised {
         let mut answer = Raised::Raised;
-        for (place, number) in numbers {
-            match all.get_mut(*place) {
+        for (index, number) in numbers {
+            match all.get_mut(*index) {
                 Some(stored) if stored.counter < Some(*number) => stored.counter = Some(*number),
                 Some(_) | None => answer = Raised::Passed,
             }
@@ -127,8 +126,8 @@ mod tests {
             let answer = Stored::raise::<AllFenceRules>(&mut all, &'a', &numbers);
             assert_eq!(answer, expected);
             if answer == Raised::Raised {
-                for (place, number) in numbers {
-                    assert_eq!(all[place].counter, Some(number));
+                for (index, number) in numbers {
+                    assert_eq!(all[index].counter, Some(number));
                 }
             } else {
                 assert_eq!(all, before, "a refusal changes nothing");

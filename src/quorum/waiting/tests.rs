@@ -1,6 +1,6 @@
 //! Unit tests of one caller's wait, in virtual time.
 
-mod crowd;
+mod contention;
 mod silence;
 
 use super::*;
@@ -16,13 +16,13 @@ fn ms(ms: u64) -> Duration {
 }
 
 fn for_ever() -> Waiting {
-    Waiting::begin(Retry::default(), Patience::Forever, MASTERS, at(0))
+    Waiting::begin(Retry::default(), WaitPolicy::Forever, MASTERS, at(0))
 }
 
-/// A wait that was refused once and is subscribed on a quorum, its tries for that over.
+/// A waiter that is subscribed on a quorum and has made the attempt that this triggers.
 fn subscribed() -> Waiting {
     let mut waiting = for_ever();
-    assert_eq!(waiting.begin_try(at(0)), Approach::Together);
+    assert_eq!(waiting.begin_try(at(0)), Fanout::All);
     waiting.handle_refusal(at(0), u64::MAX);
     for master in 0..3 {
         waiting.hearing().handle_confirmed(master, at(1));
@@ -43,7 +43,7 @@ fn release(waiting: &mut Waiting, name: u64, now: Moment) {
     }
 }
 
-/// No release tells that masters which failed are well again.
+/// A master's recovery sends no notification.
 #[test]
 fn after_failures_the_pause_stays_short_although_releases_would_be_told() {
     let longest = |failed: bool| {
@@ -67,7 +67,7 @@ fn after_failures_the_pause_stays_short_although_releases_would_be_told() {
     assert!(longest(true) <= ms(250));
 }
 
-/// Nobody tells of the end of a quarantine: who waits looks again by itself when it comes.
+/// The end of a quarantine sends no notification.
 #[test]
 fn who_is_barred_tries_as_soon_as_votes_count_again() {
     let mut waiting = subscribed();
@@ -91,7 +91,7 @@ fn who_is_barred_tries_as_soon_as_votes_count_again() {
 
 #[test]
 fn once_is_once() {
-    let mut waiting = Waiting::begin(Retry::default(), Patience::Once, MASTERS, at(0));
+    let mut waiting = Waiting::begin(Retry::default(), WaitPolicy::Once, MASTERS, at(0));
     assert_eq!(waiting.handle_refusal(at(1), 0), Next::GiveUp);
 }
 
@@ -107,7 +107,7 @@ fn forever_never_gives_up() {
 #[test]
 fn a_pause_beyond_the_deadline_becomes_one_last_try_before_it() {
     let retry = Retry::new(ms(1_000), ms(1_000));
-    let mut waiting = Waiting::begin(retry, Patience::AtMost(ms(300)), MASTERS, at(0));
+    let mut waiting = Waiting::begin(retry, WaitPolicy::AtMost(ms(300)), MASTERS, at(0));
     let next = waiting.handle_refusal(at(1), u64::MAX);
     assert_eq!(next, Next::PauseUntil(at(290)));
     waiting.begin_try(at(290));
@@ -118,22 +118,22 @@ fn a_pause_beyond_the_deadline_becomes_one_last_try_before_it() {
 #[test]
 fn a_try_that_was_woken_before_the_last_one_is_not_the_last() {
     let retry = Retry::new(ms(1_000), ms(1_000));
-    let mut waiting = Waiting::begin(retry, Patience::AtMost(ms(300)), MASTERS, at(0));
+    let mut waiting = Waiting::begin(retry, WaitPolicy::AtMost(ms(300)), MASTERS, at(0));
     waiting.begin_try(at(0));
     waiting.handle_refusal(at(1), u64::MAX);
     release(&mut waiting, 1, at(50));
     assert_eq!(waiting.poll_next(), Next::PauseUntil(at(50)));
-    assert_eq!(waiting.begin_try(at(50)), Approach::OneFirst);
+    assert_eq!(waiting.begin_try(at(50)), Fanout::ProbeFirst);
     let next = waiting.handle_refusal(at(51), u64::MAX);
     assert_eq!(next, Next::PauseUntil(at(290)));
-    assert_eq!(waiting.begin_try(at(290)), Approach::Together, "the last");
+    assert_eq!(waiting.begin_try(at(290)), Fanout::All, "the last");
     assert_eq!(waiting.handle_refusal(at(291), 0), Next::GiveUp);
 }
 
 #[test]
 fn a_wait_of_nothing_ends_with_its_first_refusal() {
-    let patience = Patience::AtMost(Duration::ZERO);
-    let mut waiting = Waiting::begin(Retry::default(), patience, MASTERS, at(0));
+    let policy = WaitPolicy::AtMost(Duration::ZERO);
+    let mut waiting = Waiting::begin(Retry::default(), policy, MASTERS, at(0));
     assert_eq!(waiting.handle_refusal(at(0), 7), Next::GiveUp);
 }
 
@@ -157,7 +157,7 @@ fn pauses_grow_to_the_long_cap_only_while_a_quorum_would_tell() {
     assert!(short > ms(240) && short <= ms(250), "{short:?}");
 }
 
-/// The bounds, which the greatest draw comes near.
+/// The largest random draw approaches each bound.
 #[test]
 fn pauses_double_up_to_the_cap_and_grow_fourfold_while_a_quorum_would_tell() {
     let check = |mut waiting: Waiting, bounds: &[u64]| {
@@ -207,7 +207,7 @@ fn a_release_wakes_and_the_pause_grows_from_the_beginning() {
     }
     release(&mut waiting, 9, at(100));
     assert_eq!(waiting.poll_next(), Next::PauseUntil(at(100)));
-    assert_eq!(waiting.begin_try(at(100)), Approach::OneFirst);
+    assert_eq!(waiting.begin_try(at(100)), Fanout::ProbeFirst);
     let Next::PauseUntil(wake) = waiting.handle_refusal(at(101), u64::MAX) else {
         panic!("gave up");
     };
@@ -228,11 +228,11 @@ fn a_hint_brings_the_next_try_nearer_and_is_used_once() {
         panic!("gave up");
     };
     assert!(wake > at(500) && wake <= at(511), "{wake:?}");
-    assert_eq!(waiting.begin_try(wake), Approach::OneFirst);
+    assert_eq!(waiting.begin_try(wake), Fanout::ProbeFirst);
     assert!(waiting.wants_hint(), "it was extended meanwhile");
     waiting.handle_refusal(wake, 0);
     waiting.handle_hint(None, wake, 0);
-    assert!(!waiting.wants_hint(), "nothing was told");
+    assert!(!waiting.wants_hint(), "no TTL was read");
     release(&mut waiting, 1, at(600));
     for (now, looks) in [(at(600), false), (at(605), true)] {
         waiting.begin_try(now);
@@ -245,11 +245,11 @@ fn a_hint_brings_the_next_try_nearer_and_is_used_once() {
     }
 }
 
-/// Who has only begun to listen meets the lock that was there before.
+/// Subscribing does not change the holder.
 #[test]
 fn a_hint_outlives_a_subscription_that_is_confirmed() {
     let retry = Retry::new(Duration::MAX, Duration::MAX);
-    let mut waiting = Waiting::begin(retry, Patience::Forever, MASTERS, at(0));
+    let mut waiting = Waiting::begin(retry, WaitPolicy::Forever, MASTERS, at(0));
     waiting.begin_try(at(0));
     waiting.handle_hint(Some(at(500)), at(0), 0);
     waiting.handle_refusal(at(0), 0);
@@ -277,7 +277,7 @@ fn what_this_process_holds_is_waited_for_without_asking() {
     assert!(wake > at(4_900) && wake <= at(5_000), "{wake:?}");
     waiting.hearing().handle_freed(at(7));
     assert_eq!(waiting.poll_next(), Next::PauseUntil(at(7)));
-    assert_eq!(waiting.begin_try(at(7)), Approach::Together);
+    assert_eq!(waiting.begin_try(at(7)), Fanout::All);
     assert_eq!(waiting.refusals(), 0);
 }
 
@@ -299,8 +299,8 @@ fn a_quorum_is_free_when_as_many_keys_as_it_needs_have_expired() {
 fn the_last_attempt_begins_early_enough_for_a_slow_network() {
     for (attempt, last) in [(1, 990), (120, 880), (5_000, 500)] {
         let retry = Retry::new(Duration::MAX, Duration::MAX);
-        let patience = Patience::AtMost(Duration::from_millis(1_000));
-        let mut waiting = Waiting::begin(retry, patience, 3, at(0));
+        let policy = WaitPolicy::AtMost(Duration::from_millis(1_000));
+        let mut waiting = Waiting::begin(retry, policy, 3, at(0));
         waiting.begin_try(at(0));
         waiting.handle_pace(Duration::from_millis(attempt));
         let next = waiting.handle_refusal(at(0), u64::MAX);
@@ -308,13 +308,13 @@ fn the_last_attempt_begins_early_enough_for_a_slow_network() {
     }
 }
 
-/// One slow round made all look slow: what was thought to be the last attempt is not.
+/// One slow round inflates the estimate, so the "last" attempt starts too early.
 #[test]
 fn a_wait_is_not_over_early_because_a_round_was_slow_before() {
     let retry = Retry::new(Duration::MAX, Duration::MAX);
-    let patience = Patience::AtMost(ms(1_000));
+    let policy = WaitPolicy::AtMost(ms(1_000));
     for (takes, tries) in [(1, &[880, 987][..]), (30, &[880]), (60, &[880])] {
-        let mut waiting = Waiting::begin(retry, patience, 3, at(0));
+        let mut waiting = Waiting::begin(retry, policy, 3, at(0));
         waiting.begin_try(at(0));
         let (mut now, mut made) = (at(0), Vec::new());
         loop {
@@ -330,11 +330,11 @@ fn a_wait_is_not_over_early_because_a_round_was_slow_before() {
     }
 }
 
-/// Long pauses are for what is known: who was woken in vain looks at the lock that it met.
+/// After a futile wake-up, the new holder's TTL is unknown.
 #[test]
 fn who_was_woken_in_vain_looks_again_soon_however_long_its_pauses_are() {
     let long = Duration::from_secs(60);
-    let mut waiting = Waiting::begin(Retry::new(long, long), Patience::Forever, MASTERS, at(0));
+    let mut waiting = Waiting::begin(Retry::new(long, long), WaitPolicy::Forever, MASTERS, at(0));
     waiting.begin_try(at(0));
     waiting.handle_hint(None, at(0), 0);
     waiting.handle_refusal(at(0), u64::MAX);
@@ -368,6 +368,6 @@ fn a_key_that_is_no_lock_on_one_master_is_looked_for_on_all() {
         waiting.handle_strange();
         waiting.handle_refusal(now, 0);
         assert!(waiting.wants_hint());
-        assert_eq!(waiting.clone().begin_try(now), Approach::Together);
+        assert_eq!(waiting.clone().begin_try(now), Fanout::All);
     }
 }

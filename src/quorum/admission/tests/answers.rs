@@ -1,75 +1,75 @@
-//! Answers of masters: which are believed, and for which process a question was meant.
+//! Tests of stale replies, and of writes that are conditional on a `run_id`.
 
 use super::*;
 
 #[test]
 fn an_answer_that_was_asked_for_before_a_connect_is_no_second_reading() {
-    let mut scene = Scene::new(3, RestartPolicy::Usual, vec![None; 3]);
-    let early = scene.admission.poll(0, NOW).unwrap();
-    scene.admission.handle_disconnected(1);
-    scene.admission.handle_connected(1);
-    scene.answer(0, &early, NOW);
+    let mut fixture = Fixture::new(3, RestartPolicy::Usual, vec![None; 3]);
+    let early = fixture.admission.poll(0, NOW).unwrap();
+    fixture.admission.handle_disconnected(1);
+    fixture.admission.handle_connected(1);
+    fixture.answer(0, &early, NOW);
     for master in [1, 2] {
-        let look = scene.admission.poll(master, NOW).unwrap();
-        scene.answer(master, &look, NOW);
-        assert_eq!(scene.admission.poll(master, NOW), None, "nothing decided");
+        let look = fixture.admission.poll(master, NOW).unwrap();
+        fixture.answer(master, &look, NOW);
+        assert_eq!(fixture.admission.poll(master, NOW), None, "nothing decided");
     }
-    let again = scene.admission.poll(0, NOW).unwrap();
+    let again = fixture.admission.poll(0, NOW).unwrap();
     assert_eq!(again.write, Write::Look);
-    scene.answer(0, &again, NOW);
-    assert_eq!(scene.admission.poll(1, NOW).unwrap().write, Write::Claim);
+    fixture.answer(0, &again, NOW);
+    assert_eq!(fixture.admission.poll(1, NOW).unwrap().write, Write::Claim);
 }
 
 #[test]
 fn another_process_behind_a_standing_connection_is_a_new_connect() {
     let markers = vec![Some(member("now", ServerTime::ZERO)); 3];
-    let mut scene = Scene::new(3, RestartPolicy::Usual, markers);
-    scene.settle(NOW);
-    scene.servers[1].0 = facts("other");
+    let mut fixture = Fixture::new(3, RestartPolicy::Usual, markers);
+    fixture.settle(NOW);
+    fixture.servers[1].0 = facts("other");
     let reading = Reading {
-        server: scene.servers[1].0,
-        marker: scene.servers[1].1,
+        server: fixture.servers[1].0,
+        marker: fixture.servers[1].1,
         at: NOW,
     };
-    scene.admission.handle_answer(1, &reading);
-    assert_eq!(scene.admission.view(1).known, Known::Unread);
-    assert_eq!(scene.votes(NOW), [0, 2]);
-    assert_eq!(scene.settle(NOW), [(1, Write::Quarantine)]);
+    fixture.admission.handle_answer(1, &reading);
+    assert_eq!(fixture.admission.view(1).known, Known::Unread);
+    assert_eq!(fixture.votes(NOW), [0, 2]);
+    assert_eq!(fixture.settle(NOW), [(1, Write::Quarantine)]);
 }
 
 #[test]
 fn a_write_is_meant_for_the_process_that_was_read() {
-    let mut scene = Scene::new(1, RestartPolicy::Usual, vec![None]);
-    let look = scene.admission.poll(0, NOW).unwrap();
+    let mut fixture = Fixture::new(1, RestartPolicy::Usual, vec![None]);
+    let look = fixture.admission.poll(0, NOW).unwrap();
     assert_eq!(look.run_id, None);
-    scene.answer(0, &look, NOW);
-    let claim = scene.admission.poll(0, NOW).unwrap();
+    fixture.answer(0, &look, NOW);
+    let claim = fixture.admission.poll(0, NOW).unwrap();
     assert_eq!(claim.run_id, "now".parse().ok());
     for marker in [None, Some(member("before", ServerTime::ZERO))] {
         assert_eq!(claim.result(marker, &facts("other")), marker);
     }
-    assert!(scene.admission.poll(0, NOW).is_none(), "asked once");
+    assert!(fixture.admission.poll(0, NOW).is_none(), "asked once");
 }
 
 #[test]
 fn what_was_admitted_can_be_compared_with_what_is_stored() {
     let marker = member("now", ServerTime::ZERO);
-    let mut scene = Scene::new(3, RestartPolicy::Usual, vec![Some(marker); 3]);
-    assert_eq!(scene.admission.admitted(0, NOW), None);
-    scene.settle(NOW);
-    assert_eq!(scene.admission.admitted(0, NOW), Some(marker));
-    scene.admission.handle_disconnected(0);
-    assert_eq!(scene.admission.admitted(0, NOW), None);
+    let mut fixture = Fixture::new(3, RestartPolicy::Usual, vec![Some(marker); 3]);
+    assert_eq!(fixture.admission.admitted(0, NOW), None);
+    fixture.settle(NOW);
+    assert_eq!(fixture.admission.admitted(0, NOW), Some(marker));
+    fixture.admission.handle_disconnected(0);
+    assert_eq!(fixture.admission.admitted(0, NOW), None);
 }
 
 #[test]
 fn what_comes_through_a_broken_connection_is_not_heard() {
     let markers = vec![Some(member("now", ServerTime::ZERO)); 3];
-    let mut scene = Scene::new(3, RestartPolicy::Usual, markers);
-    let look = scene.admission.poll(0, NOW).unwrap();
-    scene.admission.handle_disconnected(0);
-    scene.answer(0, &look, NOW);
-    assert_eq!(scene.admission.verdict(0, NOW), Verdict::Away);
+    let mut fixture = Fixture::new(3, RestartPolicy::Usual, markers);
+    let look = fixture.admission.poll(0, NOW).unwrap();
+    fixture.admission.handle_disconnected(0);
+    fixture.answer(0, &look, NOW);
+    assert_eq!(fixture.admission.verdict(0, NOW), Verdict::Away);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! One fenced attempt, step by step: three masters unless said otherwise, TTL one second.
 
-use super::super::super::{Drift, LONGEST_TTL};
+use super::super::super::{Drift, MAX_TTL};
 use super::*;
 
 const LEAST: Duration = Duration::ZERO;
@@ -21,15 +21,15 @@ fn members<const N: usize>(masters: [usize; N]) -> Members {
     masters.into_iter().collect()
 }
 
-/// A round that was sent everywhere, of so many resources, where these masters count.
+/// A round whose SET was sent to all masters.
 fn begun(
     masters: usize,
     resources: usize,
     may_count: Members,
     give_up: Option<u64>,
 ) -> FencedRound {
-    let lease = Lease::new(Duration::from_secs(1), Drift::default(), LONGEST_TTL).unwrap();
-    let terms = Terms {
+    let lease = Lease::new(Duration::from_secs(1), Drift::default(), MAX_TTL).unwrap();
+    let terms = QuorumConfig {
         masters,
         timeout: None,
     };
@@ -104,7 +104,7 @@ fn a_refused_or_unanswered_raise_ends_the_attempt_at_once() {
         round.handle_raised(1, answer, at(3));
         assert_eq!(round.outcome(), Some(AcquireOutcome::Refused));
         assert_eq!(round.raise_failed().contains(1), answer.is_none());
-        // What is said afterwards changes nothing.
+        // Later replies change nothing.
         round.handle_raised(1, Some(Raised::Raised), at(4));
         assert_eq!(round.outcome(), Some(AcquireOutcome::Refused));
         assert_eq!((round.fences(), round.durability()), (None, None));
@@ -196,8 +196,8 @@ fn the_second_round_has_the_per_master_timeout_again() {
 
 #[test]
 fn a_number_that_is_valid_after_the_lock_has_ended_is_no_lock() {
-    let lease = Lease::new(Duration::from_millis(100), Drift::default(), LONGEST_TTL).unwrap();
-    let terms = Terms {
+    let lease = Lease::new(Duration::from_millis(100), Drift::default(), MAX_TTL).unwrap();
+    let terms = QuorumConfig {
         masters: 3,
         timeout: Some(Duration::from_secs(1)),
     };
@@ -240,7 +240,7 @@ fn a_first_round_that_ends_without_a_quorum_ends_the_attempt() {
     let mut round = round();
     round.handle_grant(0, &fences(&[4]), at(1));
     round.handle_vote(1, Vote::Denied, at(1));
-    round.handle_error(2, Vote::Failed(Mending::Lasting), at(1));
+    round.handle_error(2, Vote::Failed(ErrorClass::Permanent), at(1));
     assert_eq!(round.outcome(), Some(AcquireOutcome::Refused));
     assert_eq!(round.to_undo(), members([0]));
     let mut round = self::round();
@@ -281,7 +281,7 @@ fn the_number_is_spread_to_the_rest_and_counts_where_it_moved_the_counter() {
         round.durability()
     };
     assert_eq!(spread(1, Raised::Raised), Some(1));
-    // Somebody else's grant may have brought 4 there before.
+    // Another client's grant may have brought 4 there before.
     assert_eq!(spread(1, Raised::Passed), Some(0));
 }
 
@@ -296,7 +296,7 @@ fn a_late_grant_above_the_number_adds_nothing_and_is_left_alone() {
     assert!(round.due_spreads(at(900)).is_empty());
 }
 
-/// Behind for one resource, it is raised for that one; ahead for one, it can become no holder.
+/// A lower counter is raised; a higher one keeps the master from adding durability.
 #[test]
 fn a_late_grant_of_a_set_is_judged_resource_by_resource() {
     let late = |counters: &[u64]| {

@@ -1,9 +1,8 @@
-//! Holders that let go without telling anybody, as other libraries do.
+//! Tests with holders that release without publishing.
 
 use super::*;
 
-/// Refused so many times, each when its pause was over; looks where it wants to, and finds these
-/// holders in turn. Says how long the last pause was.
+/// Refuses `times` attempts, answers samples with `holders` in turn, and returns the last delay.
 fn refuse(waiting: &mut Waiting, now: &mut Moment, times: usize, holders: &[u64]) -> Duration {
     let (mut holders, mut last) = (holders.iter(), Duration::ZERO);
     for _ in 0..times {
@@ -35,7 +34,7 @@ fn a_lock_that_changes_hands_without_a_word_is_asked_for_as_often_as_others_do()
     assert!(refuse(&mut waiting, &mut now, 50, &[8]) <= ms(250));
 }
 
-/// Releases are told after all: by this holder, if not by the one before.
+/// The new holder publishes, although the previous one did not.
 #[test]
 fn a_release_that_is_told_is_counted_on_again() {
     let (mut waiting, mut now) = (subscribed(), at(10));
@@ -44,7 +43,7 @@ fn a_release_that_is_told_is_counted_on_again() {
     assert!(refuse(&mut waiting, &mut now, 12, &[9, 9]) > ms(4_900));
 }
 
-/// Another holder after a release that was told, or after the lock had expired, proves nothing.
+/// A new holder is expected after a notification or an expiry.
 #[test]
 fn a_change_of_hands_that_is_explained_leaves_the_pauses_long() {
     let (mut waiting, mut now) = (subscribed(), at(10));
@@ -59,7 +58,7 @@ fn a_change_of_hands_that_is_explained_leaves_the_pauses_long() {
     assert!(refuse(&mut waiting, &mut now, 12, &[8, 8]) > ms(4_900));
 }
 
-/// Nobody tells when a lock expires: its holder is gone.
+/// An expiry sends no notification, so the hint must survive.
 #[test]
 fn a_look_that_nobody_answers_leaves_what_an_earlier_one_told() {
     let (mut waiting, mut now) = (subscribed(), at(10));

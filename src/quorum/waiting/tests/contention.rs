@@ -1,4 +1,4 @@
-//! What one of many who wait does: it asks one master first, and listens only where that is of use.
+//! Tests of waiting under contention: probing, and falling back to polling.
 
 use super::super::super::Members;
 use super::*;
@@ -13,7 +13,7 @@ fn every_second_try_that_nothing_woke_asks_all_together() {
             approach
         })
         .collect();
-    let (one, all) = (Approach::OneFirst, Approach::Together);
+    let (one, all) = (Fanout::ProbeFirst, Fanout::All);
     assert_eq!(approaches, [one, all, one, all]);
 }
 
@@ -25,7 +25,7 @@ fn one_in_many_asks_all_together_whatever_woke_it() {
         for name in 0..120 {
             let now = at(1_000 + name * step);
             release(&mut waiting, name, now);
-            if waiting.begin_try(now) == Approach::Together {
+            if waiting.begin_try(now) == Fanout::All {
                 together.push(name);
             }
             waiting.handle_refusal(now, draw);
@@ -34,18 +34,18 @@ fn one_in_many_asks_all_together_whatever_woke_it() {
     };
     check(1, 0, &[50, 101]);
     check(1, 255, &[100]);
-    // Far apart: the pauses between bring attempts that nothing woke.
+    // With wake-ups this far apart, timer-driven attempts occur in between.
     check(60, 0, &[]);
 }
 
-/// It is 50 ms after the first of a row that one asks all together, and another row begins.
+/// After 50 ms of probes, one attempt goes to all masters and a new run begins.
 #[test]
 fn a_try_that_asked_all_together_or_was_not_woken_ends_the_row() {
     for lead_lost in [false, true] {
         let mut waiting = subscribed();
         for (name, now) in [(1, at(1_000)), (2, at(1_030))] {
             release(&mut waiting, name, now);
-            assert_eq!(waiting.begin_try(now), Approach::OneFirst);
+            assert_eq!(waiting.begin_try(now), Fanout::ProbeFirst);
             waiting.handle_refusal(now, 0);
         }
         if lead_lost {
@@ -56,14 +56,14 @@ fn a_try_that_asked_all_together_or_was_not_woken_ends_the_row() {
         waiting.handle_refusal(at(1_040), 0);
         release(&mut waiting, 4, at(1_055));
         let approach = waiting.begin_try(at(1_055));
-        assert_eq!(approach, Approach::OneFirst, "{lead_lost}");
+        assert_eq!(approach, Fanout::ProbeFirst, "{lead_lost}");
     }
 }
 
-/// Woken in vain again and again, it stops listening for a while, looks often, and listens again.
+/// Repeated futile wake-ups make the waiter poll for a while, then subscribe again.
 #[test]
 fn a_lock_that_changes_hands_all_the_time_is_looked_at_instead() {
-    let woken_in_vain = |waiting: &mut Waiting, now: Moment, draw| {
+    let futile_wakeup = |waiting: &mut Waiting, now: Moment, draw| {
         release(waiting, now.as_nanos(), now);
         waiting.begin_try(now);
         waiting.handle_refusal(now, draw);
@@ -71,10 +71,10 @@ fn a_lock_that_changes_hands_all_the_time_is_looked_at_instead() {
     };
     for (draw, span) in [(0, ms(200)), (255, ms(400))] {
         let mut waiting = subscribed();
-        // Its try after the subscription was the first in vain.
-        assert!(woken_in_vain(&mut waiting, at(1_000), draw));
-        assert!(woken_in_vain(&mut waiting, at(1_002), draw));
-        assert!(!woken_in_vain(&mut waiting, at(1_004), draw));
+        // The attempt after subscribing was the first futile one.
+        assert!(futile_wakeup(&mut waiting, at(1_000), draw));
+        assert!(futile_wakeup(&mut waiting, at(1_002), draw));
+        assert!(!futile_wakeup(&mut waiting, at(1_004), draw));
         waiting.handle_deaf();
         let end = at(1_004).plus(span);
         let (mut now, mut tries) = (at(1_004), 0);
@@ -92,7 +92,7 @@ fn a_lock_that_changes_hands_all_the_time_is_looked_at_instead() {
         waiting.begin_try(end);
         waiting.handle_refusal(end, 0);
         assert!(waiting.wants_to_listen());
-        assert!(woken_in_vain(&mut waiting, end.plus(ms(1)), 0), "once more");
+        assert!(futile_wakeup(&mut waiting, end.plus(ms(1)), 0), "once more");
     }
 }
 
@@ -100,23 +100,23 @@ fn a_lock_that_changes_hands_all_the_time_is_looked_at_instead() {
 fn who_got_the_first_and_lost_the_others_asks_all_together_once() {
     let mut waiting = subscribed();
     release(&mut waiting, 1, at(100));
-    assert_eq!(waiting.begin_try(at(100)), Approach::OneFirst);
+    assert_eq!(waiting.begin_try(at(100)), Fanout::ProbeFirst);
     waiting.handle_lead_lost();
     waiting.handle_refusal(at(101), 0);
-    for (name, approach) in [(2, Approach::Together), (3, Approach::OneFirst)] {
+    for (name, approach) in [(2, Fanout::All), (3, Fanout::ProbeFirst)] {
         release(&mut waiting, name, at(100 + name));
         assert_eq!(waiting.begin_try(at(100 + name)), approach);
         waiting.handle_refusal(at(100 + name), 0);
     }
 }
 
-/// Only the master that is asked first knows who else would ask it first.
+/// Only the probe master's subscriber count matters.
 #[test]
 fn the_only_one_to_be_told_asks_all_together() {
     for (lead, told_after, expected) in [
-        (0, false, Approach::Together),
-        (1, false, Approach::OneFirst),
-        (0, true, Approach::OneFirst),
+        (0, false, Fanout::All),
+        (1, false, Fanout::ProbeFirst),
+        (0, true, Fanout::ProbeFirst),
     ] {
         let mut waiting = subscribed();
         waiting.hearing().set_lead(Some(lead));
@@ -128,18 +128,18 @@ fn the_only_one_to_be_told_asks_all_together() {
         assert_eq!(waiting.begin_try(at(100)), expected);
         waiting.handle_refusal(at(101), 0);
         release(&mut waiting, 3, at(102));
-        assert_eq!(waiting.begin_try(at(102)), Approach::OneFirst);
+        assert_eq!(waiting.begin_try(at(102)), Fanout::ProbeFirst);
     }
 }
 
 #[test]
 fn who_does_not_ask_one_first_asks_all_together() {
     let retry = Retry::default().with_one_first(false);
-    let mut waiting = Waiting::begin(retry, Patience::Forever, MASTERS, at(0));
+    let mut waiting = Waiting::begin(retry, WaitPolicy::Forever, MASTERS, at(0));
     waiting.begin_try(at(0));
     waiting.handle_refusal(at(0), u64::MAX);
     release(&mut waiting, 1, at(3));
-    assert_eq!(waiting.begin_try(at(3)), Approach::Together);
+    assert_eq!(waiting.begin_try(at(3)), Fanout::All);
 }
 
 #[test]

@@ -1,7 +1,7 @@
-//! Whatever a server sends or a user types is read without a panic, and nothing follows from it
-//! that it does not say.
+//! Properties of the parsers: no server reply or user input causes a panic, a false grant or a
+//! leaked password.
 //!
-//! It does not ship: tests draw the input, and a fuzzer looks for it (`fuzz/`).
+//! Compiled only for property tests and for the fuzzer in `fuzz/`.
 
 use crate::guarded;
 use crate::master::{
@@ -9,19 +9,19 @@ use crate::master::{
 };
 use redis::{PushInfo, Value};
 
-/// A password that may stand in what is read, and never in what is told of it.
+/// A password that may occur in the input, but never in the output.
 const SECRET: &str = "s3cret";
 
-/// Reads bytes as the answer to everything that a server is ever asked.
+/// Feeds `bytes` to every reply parser.
 ///
 /// # Panics
-/// The answer was taken for more than it says.
+/// If a parser misinterprets the reply.
 pub(crate) fn answer(bytes: &[u8]) {
     let Ok(value) = redis::parse_redis_value(bytes) else {
         return;
     };
     if let Value::Push { kind, data } = value {
-        let _heard = parse_push(PushInfo { kind, data });
+        let _push = parse_push(PushInfo { kind, data });
         return;
     }
     let answer = value.extract_error().map_err(Fault::from_redis);
@@ -30,13 +30,16 @@ pub(crate) fn answer(bytes: &[u8]) {
     votes(&answer, &Keys::of(vec![a, b]), &Value::Int(0));
     let number = |least| matches!(answer, Ok(Value::Int(number)) if (least..=1).contains(&number));
     assert_eq!(parse::raised(&answer).is_ok(), number(-1));
-    // A key of another type is an answer to these two: it is not ours.
+    // These two treat WRONGTYPE as "not our lock".
     assert!(parse::extend(&answer).is_ok() == number(-1) || answer.is_err());
     assert!(parse::delete(&answer).is_ok() == number(0) || answer.is_err());
     if let Err(fault) = &answer {
-        let told = fault.clone().without(SECRET);
-        let told = format!("{told} {told:?} {:?}", std::error::Error::source(&told));
-        assert!(!told.contains(SECRET), "{told}");
+        let output = fault.clone().without(SECRET);
+        let output = format!(
+            "{output} {output:?} {:?}",
+            std::error::Error::source(&output)
+        );
+        assert!(!output.contains(SECRET), "{output}");
         assert!(!fault.to_string().contains(['\n', '\r']), "{fault}");
     }
     if let Ok(value) = &answer {
@@ -45,7 +48,7 @@ pub(crate) fn answer(bytes: &[u8]) {
     let _marker = read_marker(answer);
 }
 
-/// A lock is granted by exactly one answer; a fenced one by a number for each key.
+/// Only one exact reply is a grant. A fenced grant needs a counter for each key.
 fn votes(answer: &Result<Value, Fault>, keys: &Keys, grant: &Value) {
     let granted = matches!(parse::acquired(answer, keys), Ok(Acquired::Granted));
     assert_eq!(granted, answer.as_ref().ok() == Some(grant));
@@ -57,17 +60,17 @@ fn votes(answer: &Result<Value, Fault>, keys: &Keys, grant: &Value) {
     }
 }
 
-/// Reads text as the address of a master, and as what a server says of itself.
+/// Parses `text` as a master's address and as `INFO` output.
 ///
 /// # Panics
-/// A password was repeated.
+/// If a password leaks.
 pub(crate) fn text(text: &str) {
     let address = MasterAddress::from(text);
-    let told = match address.clone().resolve() {
+    let output = match address.clone().resolve() {
         Ok((endpoint, shown)) => format!("{endpoint:?} {shown}"),
         Err(reason) => reason,
     };
-    // Elsewhere it is no password and may be told: in the name of a host, in the path of a socket.
+    // In a host name or socket path, the same text is not a password and may be shown.
     let (scheme, behind) = text.split_once("://").unwrap_or(("", text));
     let path = scheme.to_ascii_lowercase().ends_with("unix");
     let logs_in = if path {
@@ -77,8 +80,8 @@ pub(crate) fn text(text: &str) {
     };
     let parts: Vec<_> = logs_in.split(SECRET).skip(1).collect();
     let is_password = !parts.is_empty() && parts.iter().all(|behind| behind.starts_with('@'));
-    let told = format!("{address:?} {told}");
-    assert!(!is_password || !told.contains(SECRET), "{told}");
+    let output = format!("{address:?} {output}");
+    assert!(!is_password || !output.contains(SECRET), "{output}");
     for field in ["run_id", "role", "redis_version"] {
         let value = info_field(text, field);
         assert!(value.is_none_or(|value| text.contains(&value)));
@@ -91,7 +94,7 @@ mod tests {
     use proptest::prelude::*;
     use proptest::test_runner::{Config, RngSeed};
 
-    /// The same draw in every run, unless the environment asks for another, or for more of it.
+    /// A fixed seed and case count, unless the environment overrides them.
     fn config() -> Config {
         let asked = Config::default();
         Config {
@@ -105,7 +108,7 @@ mod tests {
         }
     }
 
-    /// Parts of answers, whole and broken, in any order.
+    /// Random sequences of valid and malformed RESP fragments.
     fn wire() -> impl Strategy<Value = Vec<u8>> {
         let line = |text: &'static [u8]| Just(text.to_vec());
         let part = prop_oneof![
