@@ -40,20 +40,20 @@ const OUTSTANDING: f64 = 6.0 * 4_096.0;
 const SOON: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, Debug)]
-enum Trouble {
+enum Fault {
     Stopped,
     Dead,
 }
 
-impl Trouble {
-    fn strike(self, master: &Server) {
+impl Fault {
+    fn inject(self, master: &Server) {
         match self {
             Self::Stopped => master.pause(),
             Self::Dead => master.kill(),
         }
     }
 
-    fn mend(self, master: &Server) {
+    fn recover(self, master: &Server) {
         match self {
             Self::Stopped => master.resume(),
             Self::Dead => master.restart(),
@@ -97,7 +97,7 @@ async fn single(redlock: &Redlock, name: &str, into: &mut Times) {
 ///
 /// This asks the guards instead of probing the servers. A new connection per probe would sometimes
 /// wait a second for a SYN retransmission, when a firewall still tracks an earlier connection.
-async fn serve_again(redlock: &Redlock, masters: usize) -> Duration {
+async fn recovery_time(redlock: &Redlock, masters: usize) -> Duration {
     let watch = Stopwatch::start();
     for i in 0.. {
         let guard = redlock.lock(format!("serves:{i}")).acquire().await.unwrap();
@@ -114,7 +114,7 @@ async fn serve_again(redlock: &Redlock, masters: usize) -> Duration {
     watch.elapsed()
 }
 
-async fn one_of_three(trouble: Trouble, report: &mut Report) {
+async fn one_of_three(fault: Fault, report: &mut Report) {
     let fleet = Fleet::start(3);
     // Disable the quarantine, so that the restarted master votes at once.
     let builder = Redlock::builder()
@@ -128,20 +128,20 @@ async fn one_of_three(trouble: Trouble, report: &mut Report) {
     }
     for round in 0..ROUNDS {
         single(&redlock, &format!("healthy:{round}"), &mut healthy).await;
-        trouble.strike(&fleet[2]);
+        fault.inject(&fleet[2]);
         let from = hit.acquire.len();
         single(&redlock, &format!("hit:{round}"), &mut hit).await;
         let first = from..from + FIRST;
         acquire_p99.push(percentile(&mut hit.acquire[first.clone()].to_vec(), 99));
         release_p99.push(percentile(&mut hit.release[first].to_vec(), 99));
-        trouble.mend(&fleet[2]);
-        again.push(serve_again(&redlock, 3).await.as_secs_f64());
+        fault.recover(&fleet[2]);
+        again.push(recovery_time(&redlock, 3).await.as_secs_f64());
     }
     let quiet = eventually(SOON, || fleet.total_keys() == 0);
     let (good, bad) = (healthy.p50(), hit.p50());
     let worst = |values: &[f64]| values.iter().copied().fold(0.0, f64::max);
     println!(
-        "one of three {trouble:?}: acquire and release p50 in us, healthy {good:.0?}, faulty {bad:.0?}"
+        "one of three {fault:?}: acquire and release p50 in us, healthy {good:.0?}, faulty {bad:.0?}"
     );
     report.at_most(
         "acquire p99 of the first 200, worst phase, ms",
@@ -246,7 +246,7 @@ struct Hang {
     load: Load,
     /// The commands that the master executed after resuming.
     backlog: f64,
-    serves_again: f64,
+    recovery_secs: f64,
     quiet: bool,
 }
 
@@ -256,12 +256,12 @@ async fn hang(redlock: &Redlock, fleet: &Fleet, name: &str, span: Duration) -> H
     victim.pause();
     let load = load(redlock, name, span, victim).await;
     victim.resume();
-    let serves_again = serve_again(redlock, fleet.len()).await.as_secs_f64();
+    let recovery_secs = recovery_time(redlock, fleet.len()).await.as_secs_f64();
     let quiet = eventually(SOON, || fleet.total_keys() == 0);
     Hang {
         load,
         backlog: commands_run(victim) - before,
-        serves_again,
+        recovery_secs,
         quiet,
     }
 }
@@ -305,7 +305,7 @@ async fn one_of_five(report: &mut Report) {
         worst(|hang| hang.backlog),
         OUTSTANDING,
     );
-    report.at_most("recovery time, s", worst(|hang| hang.serves_again), 1.0);
+    report.at_most("recovery time, s", worst(|hang| hang.recovery_secs), 1.0);
     report.at_most(
         "phases that left a key",
         worst(|hang| f64::from(u8::from(!hang.quiet))),
@@ -319,8 +319,8 @@ fn main() -> ExitCode {
         .build()
         .unwrap();
     let mut report = Report::new();
-    for trouble in [Trouble::Stopped, Trouble::Dead] {
-        runtime.block_on(one_of_three(trouble, &mut report));
+    for fault in [Fault::Stopped, Fault::Dead] {
+        runtime.block_on(one_of_three(fault, &mut report));
     }
     runtime.block_on(one_of_five(&mut report));
     report.finish()

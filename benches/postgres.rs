@@ -97,7 +97,7 @@ async fn hand_over(server: &Postgres, url: &str) -> f64 {
         .spawn()
         .unwrap();
     let mut ask = child.stdin.take().unwrap();
-    let mut told = BufReader::new(child.stdout.take().unwrap());
+    let mut notifications = BufReader::new(child.stdout.take().unwrap());
     let watcher = Bare::connect(&server.url()).await;
     let waits = "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND NOT granted";
     let mut took = Vec::with_capacity(HAND_OVERS);
@@ -114,7 +114,7 @@ async fn hand_over(server: &Postgres, url: &str) -> f64 {
         {}
         let watch = Stopwatch::start();
         guard.release().await.unwrap();
-        told.read_line(&mut String::new()).unwrap();
+        notifications.read_line(&mut String::new()).unwrap();
         took.push(watch.elapsed());
     }
     drop(ask);

@@ -29,7 +29,7 @@ use quorumlock_masters::{Fleet, Server, Stopwatch};
 use report::Report;
 use std::process::ExitCode;
 use std::time::Duration;
-use workers::{Crew, Order, Tally, Way, serve};
+use workers::{Strategy, Tally, WorkerArgs, WorkerPool, serve};
 
 const MASTERS: usize = 5;
 /// How long the work under the lock takes.
@@ -39,7 +39,7 @@ const HELD: Duration = Duration::from_millis(500);
 /// Consecutive hand-overs per strategy before the next takes its turn.
 const IN_A_ROW: usize = 10;
 const TASKS: usize = 16;
-const CROWDS: [usize; 5] = [1, 2, 4, 16, 64];
+const PROCESS_COUNTS: [usize; 5] = [1, 2, 4, 16, 64];
 const WAITING: usize = 50;
 
 /// How long each part is measured.
@@ -51,7 +51,7 @@ struct Times {
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
-    if let Some(order) = Order::read(&args) {
+    if let Some(order) = WorkerArgs::read(&args) {
         serve(&order);
         return ExitCode::SUCCESS;
     }
@@ -92,21 +92,21 @@ fn main() -> ExitCode {
 /// The strategies are interleaved, because CPU wake-up latency varies over time.
 fn hand_over(times: &Times, report: &mut Report) {
     println!("hand-over between two processes, held {HELD:?}");
-    let start = |way| {
+    let start = |strategy| {
         let fleet = Fleet::start(MASTERS);
-        let crew = Crew::start(2, &fleet.urls(), way, "turns", HELD);
-        (way, fleet, crew, Vec::new())
+        let pool = WorkerPool::start(2, &fleet.urls(), strategy, "turns", HELD);
+        (strategy, fleet, pool, Vec::new())
     };
-    let mut all = [Way::OneFirst, Way::Together, Way::Raw].map(start);
+    let mut all = [Strategy::OneFirst, Strategy::Together, Strategy::Raw].map(start);
     for _ in 0..times.hand_overs / IN_A_ROW {
-        for (_, _, crew, waits) in &mut all {
-            waits.extend(crew.hand_overs(IN_A_ROW));
+        for (_, _, pool, waits) in &mut all {
+            waits.extend(pool.hand_overs(IN_A_ROW));
         }
     }
-    let [ours, _, raw] = all.map(|(way, _fleet, crew, mut waits)| {
-        crew.end();
+    let [ours, _, raw] = all.map(|(strategy, _fleet, pool, mut waits)| {
+        pool.end();
         let (p50, p99) = (percentile(&mut waits, 50), percentile(&mut waits, 99));
-        println!("  {way}: p50 {p50:.0} us, p99 {p99:.0} us");
+        println!("  {strategy}: p50 {p50:.0} us, p99 {p99:.0} us");
         (p50, p99)
     });
     // If the absolute target is missed, the ratio shows whether the host or the library is slow.
@@ -186,14 +186,14 @@ fn tasks(times: &Times, report: &mut Report) {
 fn processes(times: &Times, report: &mut Report) {
     println!("processes on one lock");
     let mut alone = 0.0;
-    for way in [Way::OneFirst, Way::Together] {
-        for crowd in CROWDS {
+    for strategy in [Strategy::OneFirst, Strategy::Together] {
+        for crowd in PROCESS_COUNTS {
             let fleet = Fleet::start(MASTERS);
-            let mut crew = Crew::start(crowd, &fleet.urls(), way, "crowd", HOLD);
-            let tallies = crew.crowd(times.rates);
-            crew.end();
+            let mut pool = WorkerPool::start(crowd, &fleet.urls(), strategy, "crowd", HOLD);
+            let tallies = pool.crowd(times.rates);
+            pool.end();
             let rate = rate(&tallies, times.rates);
-            if crowd == 1 && way == Way::OneFirst {
+            if crowd == 1 && strategy == Strategy::OneFirst {
                 alone = rate;
             }
             let sum = |part: fn(&Tally) -> u64| tallies.iter().map(part).sum::<u64>();
@@ -202,7 +202,7 @@ fn processes(times: &Times, report: &mut Report) {
             let mut served: Vec<f64> = tallies.iter().map(|tally| tally.cycles as f64).collect();
             served.sort_by(f64::total_cmp);
             println!(
-                "  {way}, {crowd:2}: {rate:6.0} cycles/s ({:.2} of one alone), longest wait {longest:.1?}, \
+                "  {strategy}, {crowd:2}: {rate:6.0} cycles/s ({:.2} of one alone), longest wait {longest:.1?}, \
                  {:.1} attempts a cycle, split {:.2} %, served {:.0} to {:.0}, median {:.0}",
                 rate / alone,
                 made / sum(|tally| tally.cycles).max(1) as f64,
@@ -211,7 +211,7 @@ fn processes(times: &Times, report: &mut Report) {
                 served[served.len() - 1],
                 median(&served),
             );
-            if crowd == 16 && way == Way::OneFirst {
+            if crowd == 16 && strategy == Strategy::OneFirst {
                 report.at_least(
                     "throughput of 16 processes, ratio to one",
                     rate / alone,
@@ -252,12 +252,12 @@ fn load(times: &Times, report: &mut Report) {
         let holder = Redlock::connect(fleet.urls()).await.unwrap();
         let guard = holder.lock("one").acquire().await.unwrap();
         let before: Vec<_> = fleet.iter().map(all_calls).collect();
-        let crew = Crew::start(WAITING, &fleet.urls(), Way::OneFirst, "wait", HOLD);
+        let pool = WorkerPool::start(WAITING, &fleet.urls(), Strategy::OneFirst, "wait", HOLD);
         let waiting: Vec<_> = fleet.iter().map(all_calls).collect();
         tokio::time::sleep(times.load).await;
         let after: Vec<_> = fleet.iter().map(all_calls).collect();
         guard.release().await.unwrap();
-        crew.end();
+        pool.end();
         let most = |from: &[u64]| {
             let spans = after.iter().zip(from).map(|(after, before)| after - before);
             spans.max().unwrap() as f64 / times.load.as_secs_f64()

@@ -19,16 +19,16 @@ const DELETE: &str = "if redis.call('GET',KEYS[1])==ARGV[1] then \
 pub(crate) struct Raw {
     masters: Masters,
     /// Kept open, so that each published release adds a permit to the semaphore.
-    _ears: Vec<MultiplexedConnection>,
-    told: Arc<Semaphore>,
+    _subscribers: Vec<MultiplexedConnection>,
+    notifications: Arc<Semaphore>,
 }
 
 impl Raw {
     pub(crate) async fn connect(urls: &[String]) -> Self {
-        let told = Arc::new(Semaphore::new(0));
-        let mut ears = Vec::new();
+        let notifications = Arc::new(Semaphore::new(0));
+        let mut subscribers = Vec::new();
         for url in urls {
-            let heard = Arc::clone(&told);
+            let heard = Arc::clone(&notifications);
             let config = AsyncConnectionConfig::new()
                 .set_response_timeout(None)
                 .set_push_sender(move |push: redis::PushInfo| {
@@ -39,21 +39,21 @@ impl Raw {
                 });
             let client = client(url);
             let open = client.get_multiplexed_async_connection_with_config(&config);
-            let mut ear = open.await.unwrap();
-            ear.subscribe("raw:free:one").await.unwrap();
-            ears.push(ear);
+            let mut subscriber = open.await.unwrap();
+            subscriber.subscribe("raw:free:one").await.unwrap();
+            subscribers.push(subscriber);
         }
         Self {
             masters: Masters::connect(urls).await,
-            _ears: ears,
-            told,
+            _subscribers: subscribers,
+            notifications,
         }
     }
 
     pub(crate) async fn acquire(&self, token: &str) {
         loop {
             // Discard earlier notifications.
-            self.told.forget_permits(usize::MAX >> 4);
+            self.notifications.forget_permits(usize::MAX >> 4);
             let mut cmd = redis::cmd("SET");
             cmd.arg("one").arg(token).arg("NX").arg("PX").arg(30_000);
             if self.masters.ask(cmd).await {
@@ -61,8 +61,8 @@ impl Raw {
             }
             let quorum = u32::try_from(self.masters.quorum).unwrap();
             // The timeout retries after a split vote.
-            let told = self.told.acquire_many(quorum);
-            drop(tokio::time::timeout(Duration::from_secs(1), told).await);
+            let notifications = self.notifications.acquire_many(quorum);
+            drop(tokio::time::timeout(Duration::from_secs(1), notifications).await);
         }
     }
 

@@ -10,14 +10,14 @@ use std::time::Duration;
 
 /// The fan-out strategy of waiters that wake together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Way {
+pub(crate) enum Strategy {
     OneFirst,
     Together,
     /// The redis-rs baseline.
     Raw,
 }
 
-impl Way {
+impl Strategy {
     const ALL: [Self; 3] = [Self::OneFirst, Self::Together, Self::Raw];
 
     /// The name used in a worker's arguments.
@@ -30,7 +30,7 @@ impl Way {
     }
 }
 
-impl fmt::Display for Way {
+impl fmt::Display for Strategy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::OneFirst => "probe first",
@@ -51,26 +51,28 @@ pub(crate) struct Tally {
 }
 
 /// A worker's arguments.
-pub(crate) struct Order {
+pub(crate) struct WorkerArgs {
     job: String,
-    way: Way,
+    strategy: Strategy,
     hold: Duration,
     urls: Vec<String>,
 }
 
-impl Order {
+impl WorkerArgs {
     /// Parses the arguments, or returns `None` if this process is not a worker.
     pub(crate) fn read(args: &[String]) -> Option<Self> {
         let rest = args
             .split_first()
             .filter(|(word, _)| *word == "--worker")?
             .1;
-        let [job, way, hold, urls] = rest else {
+        let [job, strategy, hold, urls] = rest else {
             return None;
         };
         Some(Self {
             job: job.clone(),
-            way: Way::ALL.into_iter().find(|known| known.word() == way)?,
+            strategy: Strategy::ALL
+                .into_iter()
+                .find(|known| known.word() == strategy)?,
             hold: Duration::from_micros(hold.parse().unwrap()),
             urls: urls.split(',').map(str::to_owned).collect(),
         })
@@ -84,17 +86,17 @@ fn shared_clock() -> u64 {
 }
 
 /// Runs the worker until stdin closes.
-pub(crate) fn serve(order: &Order) {
+pub(crate) fn serve(order: &WorkerArgs) {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .unwrap();
     runtime.block_on(async {
-        if order.way == Way::Raw {
+        if order.strategy == Strategy::Raw {
             return raw_turns(&Raw::connect(&order.urls).await, order.hold).await;
         }
         let mut builder = Redlock::builder().masters(&order.urls);
-        if order.way == Way::Together {
+        if order.strategy == Strategy::Together {
             builder = builder.without_one_first();
         }
         let redlock = builder.connect().await.unwrap();
@@ -106,14 +108,14 @@ pub(crate) fn serve(order: &Order) {
     });
 }
 
-fn say(line: &str) {
+fn print_line(line: &str) {
     let mut out = std::io::stdout().lock();
     writeln!(out, "{line}").unwrap();
     out.flush().unwrap();
 }
 
 /// The next line of input; none at its end.
-async fn hear() -> Option<String> {
+async fn receive() -> Option<String> {
     let line = tokio::task::spawn_blocking(|| {
         let mut line = String::new();
         std::io::stdin().read_line(&mut line).unwrap();
@@ -125,36 +127,36 @@ async fn hear() -> Option<String> {
 
 /// For each input line, acquires, holds and releases, printing both timestamps.
 async fn turns(redlock: &Redlock, hold: Duration) {
-    say("ready");
-    while hear().await.is_some() {
+    print_line("ready");
+    while receive().await.is_some() {
         let guard = redlock.lock("one").acquire().await.unwrap();
         let got = shared_clock();
-        say(&format!("got {got}"));
+        print_line(&format!("got {got}"));
         tokio::time::sleep(hold).await;
         let let_go = shared_clock();
         guard.release().await.unwrap();
-        say(&format!("released {let_go}"));
+        print_line(&format!("released {let_go}"));
     }
 }
 
 /// Like [`turns`], with the baseline client.
 async fn raw_turns(raw: &Raw, hold: Duration) {
-    say("ready");
+    print_line("ready");
     let token = std::process::id().to_string();
-    while hear().await.is_some() {
+    while receive().await.is_some() {
         raw.acquire(&token).await;
-        say(&format!("got {}", shared_clock()));
+        print_line(&format!("got {}", shared_clock()));
         tokio::time::sleep(hold).await;
         let let_go = shared_clock();
         raw.release(&token).await;
-        say(&format!("released {let_go}"));
+        print_line(&format!("released {let_go}"));
     }
 }
 
 /// For each input line, cycles for that many milliseconds and prints the counters.
 async fn crowd(redlock: &Redlock, hold: Duration) {
-    say("ready");
-    while let Some(line) = hear().await {
+    print_line("ready");
+    while let Some(line) = receive().await {
         let span = Duration::from_millis(line.parse().unwrap());
         let mut tally = Tally::default();
         let watch = Stopwatch::start();
@@ -175,7 +177,7 @@ async fn crowd(redlock: &Redlock, hold: Duration) {
             guard.release().await.unwrap();
         }
         let attempts = redlock.attempts();
-        say(&format!(
+        print_line(&format!(
             "{} {} {} {} {}",
             tally.cycles,
             tally.held.as_nanos(),
@@ -189,14 +191,14 @@ async fn crowd(redlock: &Redlock, hold: Duration) {
 /// Waits for a lock that another process holds, until it has it or its input ends.
 async fn wait(redlock: &Redlock) {
     let waiting = redlock.lock("one").acquire();
-    say("ready");
+    print_line("ready");
     tokio::select! {
         guard = waiting => guard.unwrap().release().await.map(|_| ()).unwrap(),
-        _ = hear() => {}
+        _ = receive() => {}
     }
 }
 
-pub(crate) struct Crew(Vec<Worker>);
+pub(crate) struct WorkerPool(Vec<Worker>);
 
 struct Worker {
     child: Child,
@@ -204,18 +206,18 @@ struct Worker {
     output: BufReader<ChildStdout>,
 }
 
-impl Crew {
+impl WorkerPool {
     /// Starts `count` workers and waits until all are ready.
     pub(crate) fn start(
         count: usize,
         urls: &[String],
-        way: Way,
+        strategy: Strategy,
         job: &str,
         hold: Duration,
     ) -> Self {
         let start = |_| {
             let mut child = Command::new(std::env::current_exe().unwrap())
-                .args(["--worker", job, way.word()])
+                .args(["--worker", job, strategy.word()])
                 .arg(hold.as_micros().to_string())
                 .arg(urls.join(","))
                 .stdin(Stdio::piped())
@@ -230,7 +232,7 @@ impl Crew {
         };
         let mut workers: Vec<Worker> = (0..count).map(start).collect();
         for worker in &mut workers {
-            assert_eq!(worker.hear(), "ready");
+            assert_eq!(worker.receive(), "ready");
         }
         Self(workers)
     }
@@ -238,17 +240,17 @@ impl Crew {
     /// Alternates the lock between two workers, and returns each hand-over's latency.
     pub(crate) fn hand_overs(&mut self, count: usize) -> Vec<Duration> {
         let mut waits = Vec::new();
-        self.0[0].tell("go");
+        self.0[0].send("go");
         let stamp = |line: &str| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap();
-        stamp(&self.0[0].hear());
+        stamp(&self.0[0].receive());
         for turn in 1..=count {
             // The next one waits while this one holds.
-            self.0[turn % 2].tell("go");
-            let released = stamp(&self.0[(turn + 1) % 2].hear());
-            let got = stamp(&self.0[turn % 2].hear());
+            self.0[turn % 2].send("go");
+            let released = stamp(&self.0[(turn + 1) % 2].receive());
+            let got = stamp(&self.0[turn % 2].receive());
             waits.push(Duration::from_nanos(got.saturating_sub(released)));
         }
-        self.0[count % 2].hear();
+        self.0[count % 2].receive();
         waits
     }
 
@@ -256,10 +258,10 @@ impl Crew {
     pub(crate) fn crowd(&mut self, span: Duration) -> Vec<Tally> {
         let millis = span.as_millis().to_string();
         for worker in &mut self.0 {
-            worker.tell(&millis);
+            worker.send(&millis);
         }
         let read = |worker: &mut Worker| {
-            let line = worker.hear();
+            let line = worker.receive();
             let numbers: Vec<u64> = line.split(' ').map(|part| part.parse().unwrap()).collect();
             Tally {
                 cycles: numbers[0],
@@ -285,12 +287,12 @@ impl Crew {
 }
 
 impl Worker {
-    fn tell(&mut self, line: &str) {
+    fn send(&mut self, line: &str) {
         writeln!(self.input, "{line}").unwrap();
         self.input.flush().unwrap();
     }
 
-    fn hear(&mut self) -> String {
+    fn receive(&mut self) -> String {
         let mut line = String::new();
         self.output.read_line(&mut line).unwrap();
         line.trim().to_owned()

@@ -7,6 +7,9 @@ use rand_xoshiro::Xoshiro256PlusPlus;
 use rand_xoshiro::rand_core::{Rng, SeedableRng};
 use std::time::Duration;
 
+// Standard names for the same items.
+pub use self::Draws as SeededRng;
+
 /// A deterministic random number generator.
 #[derive(Clone, Debug)]
 pub struct Draws(Xoshiro256PlusPlus);

@@ -5,6 +5,11 @@ use quorumlock::quorum::{AcquireOutcome, Loss, ReleaseOutcome};
 use std::fmt;
 use std::time::Duration;
 
+// Standard names for the same items.
+pub use self::Deed as Effect;
+pub use self::Kind as RequestKind;
+pub use self::What as EventKind;
+
 /// Identifies an attempt. It stands in for the random owner token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TokenId {

@@ -47,3 +47,7 @@ pub mod time;
 mod world;
 
 pub use world::{run, run_into};
+
+// Standard names for the same items.
+pub use self::exhaust as model_check;
+pub use self::telling as narrative;

@@ -16,16 +16,16 @@ use crate::fail;
 use crate::process::Process;
 
 /// Distinguishes the client's lines from the test runner's output.
-const SAID: &str = "> ";
+const LINE_PREFIX: &str = "> ";
 /// A client that is silent for this long is considered hung.
-const SILENCE: Duration = Duration::from_secs(60);
+const LINE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// One test of this binary, run as a child process that is killed on drop.
 #[derive(Debug)]
 pub struct ClientProcess {
     process: Process,
-    said: Receiver<String>,
-    told: ChildStdin,
+    received: Receiver<String>,
+    stdin: ChildStdin,
 }
 
 impl ClientProcess {
@@ -51,14 +51,14 @@ impl ClientProcess {
             .stdout(Stdio::piped());
         let mut process = Process::spawn(&mut command, None)?;
         let output = process.take_output().ok_or(io::ErrorKind::BrokenPipe)?;
-        let told = process.take_input().ok_or(io::ErrorKind::BrokenPipe)?;
-        let (tell, said) = channel();
+        let stdin = process.take_input().ok_or(io::ErrorKind::BrokenPipe)?;
+        let (tell, received) = channel();
         thread::Builder::new()
             .name("client's output".into())
             .spawn(move || {
                 let lines = BufReader::new(output).lines().map_while(Result::ok);
                 for line in lines {
-                    let Some(line) = line.strip_prefix(SAID) else {
+                    let Some(line) = line.strip_prefix(LINE_PREFIX) else {
                         continue;
                     };
                     if tell.send(line.to_owned()).is_err() {
@@ -68,8 +68,8 @@ impl ClientProcess {
             })?;
         Ok(Self {
             process,
-            said,
-            told,
+            received,
+            stdin,
         })
     }
 
@@ -79,7 +79,7 @@ impl ClientProcess {
     /// The client neither sends a line nor exits within a minute.
     #[track_caller]
     pub fn line(&mut self) -> Option<String> {
-        match self.said.recv_timeout(SILENCE) {
+        match self.received.recv_timeout(LINE_TIMEOUT) {
             Ok(line) => Some(line),
             Err(RecvTimeoutError::Disconnected) => None,
             Err(RecvTimeoutError::Timeout) => {
@@ -97,7 +97,7 @@ impl ClientProcess {
     /// The client has exited.
     #[track_caller]
     pub fn tell(&mut self, line: &str) {
-        if let Err(error) = writeln!(self.told, "{line}") {
+        if let Err(error) = writeln!(self.stdin, "{line}") {
             fail(&format!("writing to the client process: {error}"));
         }
     }
@@ -134,7 +134,7 @@ impl ClientProcess {
 pub fn say(line: &str) {
     let mut out = io::stdout();
     // This fails only if the parent has exited, in which case this process is killed too.
-    drop(writeln!(out, "\n{SAID}{line}").and_then(|()| out.flush()));
+    drop(writeln!(out, "\n{LINE_PREFIX}{line}").and_then(|()| out.flush()));
 }
 
 /// Reads the next line that the parent sent with [`ClientProcess::tell`]. Returns `None` once the

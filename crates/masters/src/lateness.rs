@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// How long the meter sleeps at a time.
-const NAP: Duration = Duration::from_millis(2);
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(2);
 /// The time that one slot covers.
 const SLOT: Duration = Duration::from_secs(2);
 /// The window length in slots. It exceeds any single wait that a test asserts on.
@@ -39,8 +39,8 @@ fn start() -> &'static Meter {
     let run = move || {
         loop {
             let watch = Stopwatch::start();
-            pause(NAP);
-            meter.note(watch.elapsed().saturating_sub(NAP));
+            pause(SAMPLE_INTERVAL);
+            meter.note(watch.elapsed().saturating_sub(SAMPLE_INTERVAL));
         }
     };
     // Without the thread the latency stays zero, which gives the tightest limits.

@@ -49,13 +49,13 @@ impl Request {
 
 /// A request log that assigns sequence numbers.
 #[derive(Debug)]
-pub(crate) struct Journal {
+pub(crate) struct RequestLog {
     watch: Stopwatch,
     next: u64,
     pub(crate) requests: Vec<Request>,
 }
 
-impl Journal {
+impl RequestLog {
     pub(crate) fn start() -> Self {
         Self {
             watch: Stopwatch::start(),

@@ -32,7 +32,7 @@ pub struct Monitor {
 impl Monitor {
     pub(crate) fn start(mut feed: Wire, side: Wire) -> Result<Self, CommandError> {
         feed.call(&["MONITOR"])?;
-        feed.wait_for_ever()?;
+        feed.clear_read_timeout()?;
         let socket = feed.socket()?;
         let lines = Arc::new(Mutex::new(Vec::new()));
         let kept = Arc::clone(&lines);

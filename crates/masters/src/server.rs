@@ -17,20 +17,20 @@ use crate::monitor::Monitor;
 use crate::process::Process;
 use crate::relay::Relay;
 use crate::resp::Reply;
-use crate::start::{Recipe, ServerBuilder, StartError, tail};
+use crate::start::{LaunchConfig, ServerBuilder, StartError, tail};
 use crate::wallclock::Shift;
 use crate::wire::CommandError;
 use crate::{MARKER, fail, lock};
 
 /// The timeout for the harness's own commands.
-const ANSWER: Duration = Duration::from_secs(5);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 /// The wait after a clock step. Valkey 9.1 rereads the wall clock only once per millisecond.
-const SEEN: Duration = Duration::from_millis(2);
+const CLOCK_REFRESH: Duration = Duration::from_millis(2);
 
 /// A server process on loopback, killed on drop.
 #[derive(Debug)]
 pub struct Server {
-    recipe: Recipe,
+    config: LaunchConfig,
     process: Mutex<Process>,
     folder: TempDir,
     /// Stands between clients and a delayed server. The harness's own commands bypass it.
@@ -56,9 +56,9 @@ impl Server {
         ServerBuilder::default()
     }
 
-    pub(crate) fn new(recipe: Recipe, process: Process, folder: TempDir) -> Self {
+    pub(crate) fn new(config: LaunchConfig, process: Process, folder: TempDir) -> Self {
         Self {
-            recipe,
+            config,
             process: Mutex::new(process),
             folder,
             delay: None,
@@ -68,7 +68,7 @@ impl Server {
     /// The port, the same after a restart.
     #[must_use]
     pub fn port(&self) -> u16 {
-        self.delay.as_ref().map_or(self.recipe.port, Relay::port)
+        self.delay.as_ref().map_or(self.config.port, Relay::port)
     }
 
     /// The address on loopback.
@@ -81,7 +81,7 @@ impl Server {
     #[must_use]
     pub fn url(&self) -> String {
         let password = self
-            .recipe
+            .config
             .password
             .as_ref()
             .map(|password| format!(":{password}@"))
@@ -92,7 +92,7 @@ impl Server {
     /// `rediss://localhost:PORT`, if TLS is enabled.
     #[must_use]
     pub fn tls_url(&self) -> Option<String> {
-        self.recipe
+        self.config
             .tls_port
             .map(|port| format!("rediss://localhost:{port}"))
     }
@@ -100,7 +100,7 @@ impl Server {
     /// The path of the Unix socket, if enabled.
     #[must_use]
     pub fn socket(&self) -> Option<&Path> {
-        self.recipe.socket.as_deref()
+        self.config.socket.as_deref()
     }
 
     /// The directory with its log and data.
@@ -124,7 +124,7 @@ impl Server {
     /// The server's log, across restarts.
     #[must_use]
     pub fn log(&self) -> String {
-        String::from_utf8_lossy(&fs::read(&self.recipe.log).unwrap_or_default()).into_owned()
+        String::from_utf8_lossy(&fs::read(&self.config.log).unwrap_or_default()).into_owned()
     }
 
     /// Sends SIGSTOP and waits until the process has stopped. Connections stay open but silent.
@@ -160,7 +160,7 @@ impl Server {
     /// * its directory cannot be written to.
     #[track_caller]
     pub fn shift_clock(&self, shift: Shift) {
-        let Some(clock) = &self.recipe.clock else {
+        let Some(clock) = &self.config.clock else {
             fail("shift_clock requires a server started with `shifted_clock()`");
         };
         if let Err(error) = clock.shift(shift) {
@@ -169,7 +169,7 @@ impl Server {
                 self.address()
             ));
         }
-        pause(SEEN);
+        pause(CLOCK_REFRESH);
     }
 
     /// Kills the process (SIGKILL) and waits for it. Does nothing if it has exited.
@@ -183,7 +183,7 @@ impl Server {
         self.refuse_connections(true);
         let mut process = lock(&self.process);
         drop(process.signal(Signal::CONT));
-        process.terminate(ANSWER);
+        process.terminate(COMMAND_TIMEOUT);
     }
 
     /// Kills the server if it is running, and restarts it with the same port and directory. It
@@ -204,7 +204,7 @@ impl Server {
     pub fn try_restart(&self) -> Result<(), StartError> {
         let mut process = lock(&self.process);
         process.kill();
-        let launched = poll(ANSWER, || match self.recipe.launch() {
+        let launched = poll(COMMAND_TIMEOUT, || match self.config.launch() {
             Err(StartError::PortTaken(_)) => None,
             done => Some(done),
         });
@@ -227,7 +227,7 @@ impl Server {
     /// * the server is down, paused or slow;
     /// * it answered with an error reply.
     pub fn command<A: AsRef<[u8]>>(&self, args: &[A]) -> Result<Reply, CommandError> {
-        self.recipe.wire(ANSWER)?.call(args)
+        self.config.wire(COMMAND_TIMEOUT)?.call(args)
     }
 
     /// The value of a key.
@@ -289,7 +289,10 @@ impl Server {
     /// # Errors
     /// The server does not answer, or forbids MONITOR.
     pub fn monitor(&self) -> Result<Monitor, CommandError> {
-        Monitor::start(self.recipe.wire(ANSWER)?, self.recipe.wire(ANSWER)?)
+        Monitor::start(
+            self.config.wire(COMMAND_TIMEOUT)?,
+            self.config.wire(COMMAND_TIMEOUT)?,
+        )
     }
 
     #[track_caller]

@@ -20,8 +20,8 @@ use crate::wallclock::WallClock;
 use crate::wire::{CommandError, Wire};
 
 /// The start-up timeout, generous for loaded hosts. An early exit is detected at once.
-const START: Duration = Duration::from_secs(20);
-const ASK: Duration = Duration::from_millis(500);
+const START_TIMEOUT: Duration = Duration::from_secs(20);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The certificate files of a TLS server.
 #[derive(Debug, Clone)]
@@ -174,9 +174,9 @@ impl ServerBuilder {
         let folder = tempfile::Builder::new().prefix("quorumlock-").tempdir()?;
         let mut taken = StartError::PortTaken(self.port.unwrap_or_default());
         for _ in 0..20 {
-            let recipe = self.recipe(program.clone(), folder.path())?;
-            match recipe.launch() {
-                Ok(process) => return Ok(Server::new(recipe, process, folder)),
+            let config = self.config(program.clone(), folder.path())?;
+            match config.launch() {
+                Ok(process) => return Ok(Server::new(config, process, folder)),
                 Err(error @ StartError::PortTaken(_)) if self.port.is_none() => taken = error,
                 Err(error) => return Err(error),
             }
@@ -184,7 +184,7 @@ impl ServerBuilder {
         Err(taken)
     }
 
-    fn recipe(&self, program: PathBuf, folder: &Path) -> Result<Recipe, StartError> {
+    fn config(&self, program: PathBuf, folder: &Path) -> Result<LaunchConfig, StartError> {
         let fresh = || free_port().ok_or(StartError::PortTaken(0));
         let port = self.port.map_or_else(fresh, Ok)?;
         let tls_port = self.tls.as_ref().map(|_| fresh()).transpose()?;
@@ -219,7 +219,7 @@ impl ServerBuilder {
             .windows(2)
             .rfind(|pair| pair[0] == "--requirepass")
             .map(|pair| pair[1].to_string_lossy().into_owned());
-        Ok(Recipe {
+        Ok(LaunchConfig {
             program,
             port,
             tls_port,
@@ -258,7 +258,7 @@ fn base_args(port: u16, folder: &Path) -> Vec<OsString> {
 
 /// Everything that is needed to start the same server again.
 #[derive(Debug)]
-pub(crate) struct Recipe {
+pub(crate) struct LaunchConfig {
     program: PathBuf,
     pub(crate) port: u16,
     pub(crate) tls_port: Option<u16>,
@@ -272,7 +272,7 @@ pub(crate) struct Recipe {
     pub(crate) log: PathBuf,
 }
 
-impl Recipe {
+impl LaunchConfig {
     pub(crate) fn launch(&self) -> Result<Process, StartError> {
         let log = OpenOptions::new()
             .create(true)
@@ -291,7 +291,7 @@ impl Recipe {
             .stdout(Stdio::from(log.try_clone()?))
             .stderr(Stdio::from(log));
         let mut process = Process::spawn(&mut command, Some(&self.folder))?;
-        let came_up = poll(START, || {
+        let came_up = poll(START_TIMEOUT, || {
             if !process.is_running() {
                 return Some(false);
             }
@@ -324,7 +324,7 @@ impl Recipe {
 
     /// Whether process `pid` is serving. Uses INFO, or the process's log if INFO is denied.
     fn is_ready(&self, pid: u32, log_from: usize) -> bool {
-        let Ok(mut wire) = self.wire(ASK) else {
+        let Ok(mut wire) = self.wire(PROBE_TIMEOUT) else {
             return false;
         };
         if wire.call(&["PING"]).is_err() {

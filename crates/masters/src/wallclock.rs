@@ -61,10 +61,10 @@ impl WallClock {
     /// Creates the offset file in the server's directory, and builds the library if needed.
     pub(crate) fn set_up(folder: &Path) -> Result<Self, String> {
         let path = folder.join("wallclock");
-        let in_vain = |error: io::Error| format!("{}: {error}", path.display());
-        let file = File::create(&path).map_err(in_vain)?;
+        let context = |error: io::Error| format!("{}: {error}", path.display());
+        let file = File::create(&path).map_err(context)?;
         // The library maps 24 bytes: two slots, the change counter and padding.
-        file.write_all_at(&[0; 24], 0).map_err(in_vain)?;
+        file.write_all_at(&[0; 24], 0).map_err(context)?;
         let program = std::env::current_exe().ok();
         let library = library(program.as_deref().and_then(Path::parent), folder)?;
         Ok(Self {
@@ -107,11 +107,11 @@ impl WallClock {
 fn library(beside: Option<&Path>, folder: &Path) -> Result<PathBuf, String> {
     let kept = beside.filter(|beside| tempfile::tempfile_in(beside).is_ok());
     let library = build(COMPILER, kept.unwrap_or(folder))?;
-    let told = library.to_string_lossy();
+    let shown = library.to_string_lossy();
     // The loader would split such a path and only log a warning.
-    if told.contains([':', ' ', char::REPLACEMENT_CHARACTER]) {
+    if shown.contains([':', ' ', char::REPLACEMENT_CHARACTER]) {
         return Err(format!(
-            "{told}: LD_PRELOAD needs a UTF-8 path without spaces or colons"
+            "{shown}: LD_PRELOAD needs a UTF-8 path without spaces or colons"
         ));
     }
     Ok(library)
@@ -127,19 +127,19 @@ fn build(compiler: &str, folder: &Path) -> Result<PathBuf, String> {
     if library.is_file() {
         return Ok(library);
     }
-    let in_vain = |error: io::Error| format!("{}: {error}", folder.display());
+    let context = |error: io::Error| format!("{}: {error}", folder.display());
     let draft = tempfile::NamedTempFile::new_in(folder)
-        .map_err(in_vain)?
+        .map_err(context)?
         .into_temp_path();
     compile(compiler, &draft)?;
     draft
         .persist(&library)
-        .map_err(|error| in_vain(error.error))?;
+        .map_err(|error| context(error.error))?;
     Ok(library)
 }
 
 fn compile(compiler: &str, into: &Path) -> Result<(), String> {
-    let in_vain = |error: io::Error| format!("running the C compiler `{compiler}`: {error}");
+    let context = |error: io::Error| format!("running the C compiler `{compiler}`: {error}");
     let mut running = Command::new(compiler)
         .args(["-O2", "-fPIC", "-shared", "-x", "c", "-", "-o"])
         .arg(into)
@@ -147,13 +147,13 @@ fn compile(compiler: &str, into: &Path) -> Result<(), String> {
         .stdout(Stdio::null())
         .stderr(Stdio::piped())
         .spawn()
-        .map_err(in_vain)?;
+        .map_err(context)?;
     // If the compiler exits early, its stderr explains more than the write error.
     let written = running
         .stdin
         .take()
         .map(|mut input| input.write_all(SOURCE.as_bytes()));
-    let done = running.wait_with_output().map_err(in_vain)?;
+    let done = running.wait_with_output().map_err(context)?;
     if done.status.success() && matches!(written, Some(Ok(()))) {
         return Ok(());
     }

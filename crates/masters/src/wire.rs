@@ -97,7 +97,7 @@ impl Wire {
     }
 
     /// Removes the read timeout. The caller must shut the socket down to unblock a read.
-    pub(crate) fn wait_for_ever(&self) -> io::Result<()> {
+    pub(crate) fn clear_read_timeout(&self) -> io::Result<()> {
         self.stream.get_ref().set_read_timeout(None)
     }
 }

@@ -4,7 +4,7 @@
 //! state it keeps only a compact key and the parent's index: about 50 bytes, briefly twice that
 //! while the table grows. Full states are dropped once they have been expanded.
 
-use super::report::{Counts, Happened, Promise};
+use super::report::{Counts, Coverage, Promise};
 use indexmap::IndexMap;
 use indexmap::map::Entry;
 use std::hash::Hash;
@@ -27,29 +27,29 @@ pub(super) trait World {
         &mut self,
         state: &Self::State,
         step: Self::Step,
-    ) -> After<Self::State, Self::Property>;
+    ) -> Successor<Self::State, Self::Property>;
     /// Called once for each new state, to check costly invariants or deduplicate its parts.
     fn visit(&mut self, _state: &mut Self::State) -> Option<Self::Property> {
         None
     }
     fn key(&mut self, state: &Self::State) -> Self::Key;
-    fn told(&mut self, state: &Self::State, step: Self::Step) -> String;
+    fn describe(&mut self, state: &Self::State, step: Self::Step) -> String;
 }
 
 /// The result of a transition.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct After<S, P = Promise> {
+pub(super) struct Successor<S, P = Promise> {
     pub(super) state: S,
     /// The coverage events that it triggered.
-    pub(super) happened: Happened,
+    pub(super) happened: Coverage,
     pub(super) broken: Option<P>,
 }
 
-impl<S: Clone, P> After<S, P> {
+impl<S: Clone, P> Successor<S, P> {
     pub(super) fn from(state: &S) -> Self {
         Self {
             state: state.clone(),
-            happened: Happened::default(),
+            happened: Coverage::default(),
             broken: None,
         }
     }
@@ -69,7 +69,7 @@ pub(super) struct Found<P = Promise> {
 }
 
 /// The number of new states between progress reports.
-const REPORTED: u32 = 1 << 16;
+const PROGRESS_INTERVAL: u32 = 1 << 16;
 
 /// Explores every state. If `until` is not empty, stops once all its properties are violated.
 pub(super) fn search<W: World>(
@@ -94,8 +94,8 @@ pub(super) fn search<W: World>(
     let mut level = vec![(0, first)];
     while !level.is_empty() {
         let mut next = Vec::new();
-        for (place, state) in &level {
-            search.look_at(*place, state, &mut next, progress);
+        for (index, state) in &level {
+            search.expand(*index, state, &mut next, progress);
             if !until.is_empty() && until.iter().all(|promise| search.has_broken(*promise)) {
                 return search.found;
             }
@@ -117,9 +117,9 @@ struct Search<'a, W: World> {
 
 impl<W: World> Search<'_, W> {
     /// Takes every transition from `state` and adds the new states to `next`.
-    fn look_at(
+    fn expand(
         &mut self,
-        place: u32,
+        index: u32,
         state: &W::State,
         next: &mut Vec<(u32, W::State)>,
         progress: &mut dyn FnMut(u64),
@@ -131,23 +131,23 @@ impl<W: World> Search<'_, W> {
             let mut after = self.world.after(state, *step);
             self.found.counts.note(after.happened);
             if let Some(promise) = after.broken.filter(|promise| !self.has_broken(*promise)) {
-                let (mut way, last) = self.way_to(place);
-                walk(self.world, last, &mut way, |_, after| {
+                let (mut path, last) = self.path_to(index);
+                walk(self.world, last, &mut path, |_, after| {
                     after.broken == Some(promise)
                 });
-                self.found.broken.push((promise, way));
+                self.found.broken.push((promise, path));
             }
             let fresh = number(self.known.len());
             if let Entry::Vacant(vacant) = self.known.entry(self.world.key(&after.state)) {
-                vacant.insert(place);
+                vacant.insert(index);
                 if let Some(promise) = self.world.visit(&mut after.state)
                     && !self.has_broken(promise)
                 {
-                    let (way, _) = self.way_to(fresh);
-                    self.found.broken.push((promise, way));
+                    let (path, _) = self.path_to(fresh);
+                    self.found.broken.push((promise, path));
                 }
                 next.push((fresh, after.state));
-                if fresh.is_multiple_of(REPORTED) {
+                if fresh.is_multiple_of(PROGRESS_INTERVAL) {
                     progress(fresh.into());
                 }
             }
@@ -164,22 +164,22 @@ impl<W: World> Search<'_, W> {
     ///
     /// Keys erase the identities of masters and clients, so the path is replayed to name them
     /// consistently.
-    fn way_to(&mut self, end: u32) -> (Vec<String>, W::State) {
+    fn path_to(&mut self, end: u32) -> (Vec<String>, W::State) {
         let mut keys = Vec::new();
-        let mut place = end;
-        while let Some((key, before)) = self.known.get_index(place as usize)
-            && place != 0
+        let mut index = end;
+        while let Some((key, before)) = self.known.get_index(index as usize)
+            && index != 0
         {
             keys.push(*key);
-            place = *before;
+            index = *before;
         }
-        let mut way = Vec::with_capacity(keys.len() + 1);
+        let mut path = Vec::with_capacity(keys.len() + 1);
         let mut state = self.world.first();
         for key in keys.into_iter().rev() {
-            let leads_there = |world: &mut W, after: &After<_, _>| world.key(&after.state) == key;
-            state = walk(self.world, state, &mut way, leads_there);
+            let is_target = |world: &mut W, after: &Successor<_, _>| world.key(&after.state) == key;
+            state = walk(self.world, state, &mut path, is_target);
         }
-        (way, state)
+        (path, state)
     }
 }
 
@@ -187,21 +187,21 @@ impl<W: World> Search<'_, W> {
 fn walk<W: World>(
     world: &mut W,
     state: W::State,
-    way: &mut Vec<String>,
-    leads_there: impl Fn(&mut W, &After<W::State, W::Property>) -> bool,
+    path: &mut Vec<String>,
+    is_target: impl Fn(&mut W, &Successor<W::State, W::Property>) -> bool,
 ) -> W::State {
     let mut steps = Vec::new();
     world.steps(&state, &mut steps);
     for step in steps {
         let after = world.after(&state, step);
-        if leads_there(world, &after) {
-            way.push(world.told(&state, step));
+        if is_target(world, &after) {
+            path.push(world.describe(&state, step));
             return after.state;
         }
     }
     unreachable!("every recorded state is reachable from its parent")
 }
 
-fn number(place: usize) -> u32 {
-    u32::try_from(place).unwrap_or_else(|_| unreachable!("2^32 states do not fit in memory"))
+fn number(index: usize) -> u32 {
+    u32::try_from(index).unwrap_or_else(|_| unreachable!("2^32 states do not fit in memory"))
 }

@@ -3,7 +3,7 @@
 //! A search visits a machine's few thousand states millions of times, so the real machine runs only
 //! once per pair of state and input. States are compared by their `Debug` output.
 
-use super::names::{WAYS, Way};
+use super::symmetry::{PERMUTATIONS, Permutation};
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::marker::PhantomData;
@@ -14,10 +14,10 @@ pub(super) trait Machine<R>: Clone + Debug {
     /// The requests and events that one input causes.
     type Output: Copy;
     /// The observable state.
-    type Facts: Copy;
+    type Status: Copy;
 
-    fn tell(&mut self, input: Self::Input) -> Self::Output;
-    fn facts(&self) -> Self::Facts;
+    fn feed(&mut self, input: Self::Input) -> Self::Output;
+    fn facts(&self) -> Self::Status;
 }
 
 /// An event for a client.
@@ -27,18 +27,18 @@ pub(super) trait Input: Copy {
     /// A unique index below `COUNT`.
     fn code(self) -> usize;
     /// The input with the masters permuted.
-    fn renamed(self, way: Way) -> Self;
+    fn permuted(self, permutation: Permutation) -> Self;
 }
 
 /// The index of an interned state.
-pub(super) type Place = u16;
+pub(super) type StateId = u16;
 
 /// All states of a machine that were reached.
 pub(super) struct Machines<M: Machine<R>, R> {
-    all: Vec<Entry<M, M::Facts, M::Input>>,
-    known: BTreeMap<String, Place>,
+    all: Vec<Entry<M, M::Status, M::Input>>,
+    known: BTreeMap<String, StateId>,
     /// Memoized transitions, indexed by state and input.
-    steps: Vec<Option<(Place, M::Output)>>,
+    steps: Vec<Option<(StateId, M::Output)>>,
     rules: PhantomData<fn() -> R>,
 }
 
@@ -46,9 +46,9 @@ struct Entry<M, F, I> {
     machine: M,
     facts: F,
     /// The state and the input from which it was first reached; none for the first one.
-    origin: Option<(Place, I)>,
+    origin: Option<(StateId, I)>,
     /// This state under each permutation of the masters, computed lazily.
-    renamed: [Option<Place>; WAYS.len()],
+    permuted: [Option<StateId>; PERMUTATIONS.len()],
 }
 
 impl<M: Machine<R>, R> Machines<M, R> {
@@ -60,46 +60,46 @@ impl<M: Machine<R>, R> Machines<M, R> {
             steps: Vec::new(),
             rules: PhantomData,
         };
-        machines.place_of(first, None);
+        machines.intern(first, None);
         machines
     }
 
     /// Returns the next state and the output for `input`.
-    pub(super) fn tell(&mut self, place: Place, input: M::Input) -> (Place, M::Output) {
+    pub(super) fn feed(&mut self, place: StateId, input: M::Input) -> (StateId, M::Output) {
         let step = usize::from(place) * M::Input::COUNT + input.code();
         if let Some(known) = self.steps[step] {
             return known;
         }
         let mut machine = self.all[usize::from(place)].machine.clone();
-        let output = machine.tell(input);
-        let after = self.place_of(machine, Some((place, input)));
+        let output = machine.feed(input);
+        let after = self.intern(machine, Some((place, input)));
         self.steps[step] = Some((after, output));
         (after, output)
     }
 
     /// The state with the masters permuted.
-    pub(super) fn renamed(&mut self, place: Place, way: Way) -> Place {
+    pub(super) fn permuted(&mut self, place: StateId, permutation: Permutation) -> StateId {
         let entry = &self.all[usize::from(place)];
-        if let Some(known) = entry.renamed[way] {
+        if let Some(known) = entry.permuted[permutation] {
             return known;
         }
-        let renamed = match entry.origin {
+        let permuted = match entry.origin {
             None => place,
             Some((before, input)) => {
-                let before = self.renamed(before, way);
-                self.tell(before, input.renamed(way)).0
+                let before = self.permuted(before, permutation);
+                self.feed(before, input.permuted(permutation)).0
             }
         };
-        self.all[usize::from(place)].renamed[way] = Some(renamed);
-        renamed
+        self.all[usize::from(place)].permuted[permutation] = Some(permuted);
+        permuted
     }
 
-    pub(super) fn facts(&self, place: Place) -> &M::Facts {
+    pub(super) fn facts(&self, place: StateId) -> &M::Status {
         &self.all[usize::from(place)].facts
     }
 
-    fn place_of(&mut self, machine: M, origin: Option<(Place, M::Input)>) -> Place {
-        let Ok(next) = Place::try_from(self.all.len()) else {
+    fn intern(&mut self, machine: M, origin: Option<(StateId, M::Input)>) -> StateId {
+        let Ok(next) = StateId::try_from(self.all.len()) else {
             unreachable!("too many machine states for a u16 index");
         };
         let place = *self.known.entry(format!("{machine:?}")).or_insert(next);
@@ -108,7 +108,7 @@ impl<M: Machine<R>, R> Machines<M, R> {
                 facts: machine.facts(),
                 machine,
                 origin,
-                renamed: [None; WAYS.len()],
+                permuted: [None; PERMUTATIONS.len()],
             });
             let steps = self.all.len() * M::Input::COUNT;
             self.steps.resize(steps, None);

@@ -50,24 +50,29 @@ mod engine;
 mod fence;
 mod lock;
 mod machines;
-mod names;
 mod report;
 mod sizes;
+mod spec;
+mod symmetry;
 #[cfg(test)]
 mod tests;
-mod wish;
 
 pub use report::{Finding, Promise, Report, Sometimes};
-pub use wish::Wish;
+pub use spec::Wish;
+
+// Standard names for the same items.
+pub use self::Promise as Property;
+pub use self::Sometimes as CoverageEvent;
+pub use self::Wish as CheckSpec;
 
 /// All regular checks, starting with those that remove nothing.
 pub fn all() -> impl Iterator<Item = &'static Wish> {
-    wish::ALL.iter()
+    spec::ALL.iter()
 }
 
 /// Checks of the full rules with wider bounds. Each needs minutes and up to 2 GB.
 pub fn long() -> impl Iterator<Item = &'static Wish> {
-    wish::LONG.iter()
+    spec::LONG.iter()
 }
 
 /// Looks a check up by name in [`all`] and [`long`].

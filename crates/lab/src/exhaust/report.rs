@@ -1,7 +1,7 @@
 //! The result of a model check: verdicts, counterexamples and coverage counts.
 
 use super::engine::Found;
-use super::wish::Wish;
+use super::spec::Wish;
 use crate::claims::{Claim, Verdict};
 use std::fmt;
 
@@ -98,9 +98,9 @@ sometimes! {
 
 /// The coverage events of one transition, as a bit set.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Happened(u32);
+pub(super) struct Coverage(u32);
 
-impl Happened {
+impl Coverage {
     pub(super) fn note(&mut self, what: Sometimes) {
         self.0 |= 1 << what as u32;
     }
@@ -115,10 +115,10 @@ impl Happened {
 pub(super) struct Counts([u64; Sometimes::ALL.len()]);
 
 impl Counts {
-    pub(super) fn note(&mut self, happened: Happened) {
+    pub(super) fn note(&mut self, happened: Coverage) {
         if happened.0 != 0 {
-            for (place, count) in self.0.iter_mut().enumerate() {
-                *count += u64::from(happened.0 >> place & 1);
+            for (index, count) in self.0.iter_mut().enumerate() {
+                *count += u64::from(happened.0 >> index & 1);
             }
         }
     }
@@ -162,17 +162,17 @@ impl Report {
     pub(super) fn new(wish: Wish, found: Found) -> Self {
         let counts = found.counts;
         let finding = |promise: &Promise| {
-            let way = found.broken.iter().find(|(broken, _)| broken == promise);
+            let path = found.broken.iter().find(|(broken, _)| broken == promise);
             let threat = (promise.threat(), counts.of(promise.threat()));
             Finding {
                 promise: *promise,
-                verdict: match way {
+                verdict: match path {
                     Some(_) => Verdict::Broken,
                     None if found.is_complete && threat.1 > 0 => Verdict::Upheld,
                     None => Verdict::Unknown,
                 },
                 threat,
-                steps: way.map_or_else(Vec::new, |(_, steps)| steps.clone()),
+                steps: path.map_or_else(Vec::new, |(_, steps)| steps.clone()),
             }
         };
         let all = Sometimes::ALL.into_iter();

@@ -5,7 +5,7 @@
 )]
 
 use super::report::{Promise, Report};
-use super::wish::{EVEN, FenceBounds, LockBounds, Space};
+use super::spec::{EVEN, FenceBounds, LockBounds, Space};
 use super::{Sometimes, Wish, all, exhaust, find};
 use crate::ablation::ABLATIONS;
 use crate::claims::{Claim, Verdict};

@@ -10,6 +10,14 @@ use crate::time::Time;
 use quorumlock::quorum::RestartPolicy;
 use std::time::Duration;
 
+// Standard names for the same items.
+pub use self::FOR_GOOD as FOREVER;
+pub use self::MOST_MASTERS as MAX_MASTERS;
+pub use self::Recipe as LockStrategy;
+pub use self::Strike as FaultKind;
+pub use self::Way as Direction;
+pub use self::When as Trigger;
+
 /// The maximum number of masters in a plan, and of entries in a client's list.
 pub const MOST_MASTERS: usize = 8;
 

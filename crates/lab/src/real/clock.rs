@@ -16,9 +16,9 @@ const CLOCK: ClockId = ClockId::Monotonic;
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 #[serde(transparent)]
-pub(super) struct Stamp(u64);
+pub(super) struct Timestamp(u64);
 
-impl Stamp {
+impl Timestamp {
     /// Reads the clock.
     pub(super) fn now() -> Self {
         let now = clock_gettime(CLOCK);

@@ -18,20 +18,20 @@
 //!
 //! A program that uses this module must call [`hidden_mode`] at the start of `main`.
 
-mod board;
+mod capture;
 mod client;
 mod clock;
+mod coordinator;
+mod inject;
 mod measured;
 mod plays;
+mod protocol;
 mod record;
 pub mod soak;
-mod stage;
-mod strike;
-mod talk;
-mod tape;
+mod testbed;
 
-use self::plays::Staged;
-use self::stage::Stage;
+use self::plays::Script;
+use self::testbed::Testbed;
 use crate::claims::Judge;
 use crate::plan::{Plan, Setting};
 use crate::scenario::{Outcome, Scenario};
@@ -41,6 +41,9 @@ use std::fmt;
 use std::io;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicUsize, Ordering};
+
+// Standard names for the same items.
+pub use self::Stuck as RunError;
 
 /// The hidden first argument of a client's process.
 const HIDDEN: &str = "@laboratory-client";
@@ -80,11 +83,11 @@ pub fn run(scenario: &Scenario) -> Result<Outcome, Stuck> {
             scenario.name
         ))
     })?;
-    let mut stage = Stage::set(staged.name, staged.plan())?;
-    (staged.play)(&mut stage)?;
-    let history = record::history(&stage);
-    let mut plan = measured::measured(&stage.plan, &history);
-    drop(stage);
+    let mut testbed = Testbed::set(staged.name, staged.plan())?;
+    (staged.play)(&mut testbed)?;
+    let history = record::history(&testbed);
+    let mut plan = measured::measured(&testbed.plan, &history);
+    drop(testbed);
     let findings = Judge::default().judge_story(&plan, &history);
     let exchanges = tell(&plan, &history, &findings).exchanges;
     measured::measure_delays(&mut plan, &exchanges);
@@ -96,31 +99,34 @@ pub fn run(scenario: &Scenario) -> Result<Outcome, Stuck> {
 }
 
 /// The number of concurrent scenarios. They mostly wait for keys to expire.
-const AT_ONCE: usize = 8;
+const CONCURRENCY: usize = 8;
 
-/// Runs scenarios concurrently and calls `heard` with each result as it completes.
+/// Runs scenarios concurrently and calls `callback` with each result as it completes.
 ///
 /// # Panics
-/// If `heard` panics.
-pub fn run_each(scenarios: &[&Scenario], heard: impl Fn(&Scenario, Result<Outcome, Stuck>) + Sync) {
+/// If `callback` panics.
+pub fn run_each(
+    scenarios: &[&Scenario],
+    callback: impl Fn(&Scenario, Result<Outcome, Stuck>) + Sync,
+) {
     let next = AtomicUsize::new(0);
     let work = || {
         while let Some(scenario) = scenarios.get(next.fetch_add(1, Ordering::Relaxed)) {
-            heard(scenario, run(scenario));
+            callback(scenario, run(scenario));
         }
     };
     std::thread::scope(|scope| {
-        for _ in 0..AT_ONCE {
+        for _ in 0..CONCURRENCY {
             scope.spawn(work);
         }
     });
 }
 
-fn find(name: &str) -> Option<&'static Staged> {
+fn find(name: &str) -> Option<&'static Script> {
     plays::all().find(|staged| staged.name == name)
 }
 
-impl Staged {
+impl Script {
     /// The scenario's plan, with TTLs long enough for a busy host.
     fn plan(&self) -> Plan {
         #[expect(

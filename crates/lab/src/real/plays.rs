@@ -9,20 +9,20 @@ mod payment;
 mod servers;
 
 use super::Stuck;
-use super::clock::Stamp;
-use super::stage::Stage;
-use super::tape::Seen;
+use super::capture::Captured;
+use super::clock::Timestamp;
+use super::testbed::Testbed;
 use crate::history::Kind;
 use crate::plan::When;
 use std::time::Duration;
 
-pub(super) struct Staged {
+pub(super) struct Script {
     /// The scenario's name.
     pub(super) name: &'static str,
     /// The TTL of its locks, also used as the maximum TTL.
     pub(super) ttl: Duration,
     /// The script, which starts once every client is ready.
-    pub(super) play: fn(&mut Stage) -> Result<(), Stuck>,
+    pub(super) play: fn(&mut Testbed) -> Result<(), Stuck>,
 }
 
 /// The TTL of locks that must not expire.
@@ -41,7 +41,7 @@ const B: u8 = 1;
 const C: u8 = 2;
 
 /// All scripts.
-pub(super) fn all() -> impl Iterator<Item = &'static Staged> {
+pub(super) fn all() -> impl Iterator<Item = &'static Script> {
     let all = [
         payment::PLAYS,
         debate::PLAYS,
@@ -51,22 +51,27 @@ pub(super) fn all() -> impl Iterator<Item = &'static Staged> {
     all.into_iter().flatten()
 }
 
-impl Stage {
+impl Testbed {
     /// The indices of the faults that are triggered by an event rather than a time.
     fn later(&self) -> Vec<u8> {
         self.faults(|when| !matches!(when, When::At(_)))
     }
 
     /// Resumes a client and waits until it has sent a matching request.
-    fn run_until(&self, client: u8, what: &str, like: impl Fn(&Seen) -> bool) -> Result<(), Stuck> {
-        let from = Stamp::now();
+    fn run_until(
+        &self,
+        client: u8,
+        what: &str,
+        like: impl Fn(&Captured) -> bool,
+    ) -> Result<(), Stuck> {
+        let from = Timestamp::now();
         self.run(client);
         let has_asked = || {
-            let asked = self.asked_by(client);
+            let asked = self.requests_of(client);
             asked.iter().any(|seen| seen.sent >= from && like(seen))
         };
-        self.wait_for(what, |stage| {
-            has_asked() || stage.board.has_finished(client)
+        self.wait_for(what, |testbed| {
+            has_asked() || testbed.coordinator.has_finished(client)
         })?;
         // A finished client sends no further requests.
         match has_asked() {
@@ -77,12 +82,12 @@ impl Stage {
 
     /// Resumes a client and waits until a master denies its SET.
     fn refuse(&self, client: u8) -> Result<(), Stuck> {
-        self.run_until(client, "a refusal", Seen::is_denied)
+        self.run_until(client, "a refusal", Captured::is_denied)
     }
 
     /// Waits for a denial at least `span` from now, which shows that the lock stayed taken.
     fn refuse_for(&self, client: u8, span: Duration) -> Result<(), Stuck> {
-        let from = Stamp::now().plus(span);
+        let from = Timestamp::now().plus(span);
         self.run_until(client, "a late refusal", |seen| {
             seen.sent >= from && seen.is_denied()
         })
@@ -91,23 +96,23 @@ impl Stage {
     /// Starts a client's first attempt and waits for its rollback.
     fn give_up(&self, client: u8) -> Result<(), Stuck> {
         self.run(client);
-        self.wait_for("a rollback", |stage| {
-            let asked = stage.asked_by(client);
+        self.wait_for("a rollback", |testbed| {
+            let asked = testbed.requests_of(client);
             asked.iter().any(|seen| seen.asked.kind == Kind::Release)
         })
     }
 
     /// Waits for `span`, for scenarios in which elapsed time is the point.
     fn let_pass(&self, span: Duration) -> Result<(), Stuck> {
-        let until = Stamp::now().plus(span);
-        self.wait_for("time to pass", |_| Stamp::now() >= until)
+        let until = Timestamp::now().plus(span);
+        self.wait_for("time to pass", |_| Timestamp::now() >= until)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::real::strike::can_be_staged;
+    use crate::real::inject::can_inject;
     use std::collections::BTreeSet;
 
     #[test]
@@ -119,7 +124,7 @@ mod tests {
             let plan = (scenario.plan)();
             let mut faults = plan.faults.iter();
             assert!(
-                faults.all(|fault| can_be_staged(fault.strike)),
+                faults.all(|fault| can_inject(fault.strike)),
                 "{}",
                 staged.name
             );

@@ -8,11 +8,11 @@ mod tokens;
 
 use self::keys::Keys;
 use self::tokens::Tokens;
-use super::board::Note;
-use super::clock::Stamp;
-use super::stage::{Found, Stage};
-use super::talk::{Said, Step};
-use super::tape::Seen;
+use super::capture::Captured;
+use super::clock::Timestamp;
+use super::coordinator::LogEntry;
+use super::protocol::{ClientMessage, Step};
+use super::testbed::{Found, Testbed};
 use crate::history::{Deed, Event, History, Kind, Message, TokenId, What};
 use crate::plan::Recipe;
 use crate::time::Time;
@@ -24,13 +24,13 @@ use std::time::Duration;
 const ROUND: Duration = Duration::from_millis(200);
 
 /// A first request that is delayed by more than this is attributed to a quarantine.
-const KEPT_OUT: Duration = Duration::from_millis(100);
+const QUARANTINE_THRESHOLD: Duration = Duration::from_millis(100);
 
 /// Collects events before they are sorted.
 struct Record<'a> {
-    stage: &'a Stage,
+    testbed: &'a Testbed,
     tokens: Tokens,
-    events: Vec<(Stamp, Rank, What)>,
+    events: Vec<(Timestamp, Rank, What)>,
 }
 
 /// Orders events with equal timestamps.
@@ -48,39 +48,39 @@ enum Rank {
 }
 
 /// The history of the run so far.
-pub(super) fn history(stage: &Stage) -> History {
-    let ended = Stamp::now();
-    let mut seen: Vec<Seen> = stage
-        .everybody()
-        .flat_map(|client| stage.asked_by(client))
-        .filter(|seen| seen.sent >= stage.began)
+pub(super) fn history(testbed: &Testbed) -> History {
+    let ended = Timestamp::now();
+    let mut seen: Vec<Captured> = testbed
+        .client_ids()
+        .flat_map(|client| testbed.requests_of(client))
+        .filter(|seen| seen.sent >= testbed.began)
         .collect();
     seen.sort_by_key(|seen| seen.sent);
     let mut record = Record {
-        stage,
-        tokens: Tokens::new(&seen, &stage.board.notes()),
+        testbed,
+        tokens: Tokens::new(&seen, &testbed.coordinator.notes()),
         events: Vec::new(),
     };
     record.note_faults();
-    record.note_news();
+    record.note_client_messages();
     record.note_attempts(&seen);
     record.note_messages(&seen);
     record.into_history(ended)
 }
 
 impl Record<'_> {
-    fn add(&mut self, at: Stamp, rank: Rank, what: What) {
+    fn add(&mut self, at: Timestamp, rank: Rank, what: What) {
         self.events.push((at, rank, what));
     }
 
-    fn time(&self, at: Stamp) -> Time {
-        Time::ZERO.plus(at.since(self.stage.began))
+    fn time(&self, at: Timestamp) -> Time {
+        Time::ZERO.plus(at.since(self.testbed.began))
     }
 
-    fn into_history(mut self, ended: Stamp) -> History {
+    fn into_history(mut self, ended: Timestamp) -> History {
         self.events.retain(|(at, ..)| *at <= ended);
         self.events.sort_by_key(|(at, rank, _)| (*at, *rank));
-        let event = |(at, _, what): &(Stamp, Rank, What)| Event {
+        let event = |(at, _, what): &(Timestamp, Rank, What)| Event {
             at: self.time(*at),
             what: *what,
         };
@@ -91,7 +91,7 @@ impl Record<'_> {
     }
 
     fn note_faults(&mut self) {
-        for (at, fault, strikes) in &self.stage.strikes {
+        for (at, fault, strikes) in &self.testbed.strikes {
             let what = match strikes {
                 true => What::Struck(*fault),
                 false => What::Mended(*fault),
@@ -101,56 +101,56 @@ impl Record<'_> {
     }
 
     /// Records client messages and account operations.
-    fn note_news(&mut self) {
-        let mut holds: Vec<Option<TokenId>> = vec![None; self.stage.plan.clients.len()];
-        for note in self.stage.board.notes() {
+    fn note_client_messages(&mut self) {
+        let mut holds: Vec<Option<TokenId>> = vec![None; self.testbed.plan.clients.len()];
+        for note in self.testbed.coordinator.notes() {
             let client = note.client;
             let held = &mut holds[usize::from(client)];
-            if let Said::Holds { token, .. } = &note.said {
+            if let ClientMessage::Holds { token, .. } = &note.said {
                 *held = self.tokens.id(token);
             }
             // A client without a lock has no owner token and counts as attempt 1.
             let token = held.unwrap_or(TokenId { client, attempt: 1 });
             let what = match (&note.said, note.answer) {
-                (Said::Holds { until, fence, .. }, _) => What::Holds {
+                (ClientMessage::Holds { until, fence, .. }, _) => What::Holds {
                     token,
                     until: until.map_or(Time::NEVER, |until| self.time(until)),
                     fence: *fence,
                 },
-                (Said::Extended { token, until }, _) => match self.tokens.id(token) {
+                (ClientMessage::Extended { token, until }, _) => match self.tokens.id(token) {
                     Some(token) => What::Extended(token, self.time(*until)),
                     None => continue,
                 },
-                (Said::Lost { token, why }, _) => match self.tokens.id(token) {
+                (ClientMessage::Lost { token, why }, _) => match self.tokens.id(token) {
                     Some(token) => What::Lost(token, (*why).into()),
                     None => continue,
                 },
-                (Said::Released(how), _) => What::Released(token, (*how).into()),
-                (Said::Finished, _) => What::Finished(client),
-                (Said::At(Step::Checks), _) => What::Checks(token),
-                (Said::At(Step::LetsGo), _) => What::LetsGo(token),
-                (Said::At(Step::Looks(job)), Some(answer)) => What::Looked {
+                (ClientMessage::Released(how), _) => What::Released(token, (*how).into()),
+                (ClientMessage::Finished, _) => What::Finished(client),
+                (ClientMessage::At(Step::Checks), _) => What::Checks(token),
+                (ClientMessage::At(Step::LetsGo), _) => What::LetsGo(token),
+                (ClientMessage::At(Step::Looks(job)), Some(answer)) => What::Looked {
                     token,
                     job: *job,
                     answer,
                 },
-                (Said::At(Step::Charges(job)), Some(answer)) => What::Charged {
+                (ClientMessage::At(Step::Charges(job)), Some(answer)) => What::Charged {
                     token,
                     job: *job,
                     answer,
                 },
-                (Said::At(_), _) => continue,
+                (ClientMessage::At(_), _) => continue,
             };
             self.add(note.at, Rank::Other, what);
         }
     }
 
     /// Records the start of each attempt and the end of each failed one.
-    fn note_attempts(&mut self, seen: &[Seen]) {
+    fn note_attempts(&mut self, seen: &[Captured]) {
         for attempt in self.tokens.attempts(seen) {
-            let own = &self.stage.plan.clients[usize::from(attempt.token.client)];
+            let own = &self.testbed.plan.clients[usize::from(attempt.token.client)];
             if attempt.token.attempt == 1 {
-                self.note_kept_out(attempt.token.client, attempt.began);
+                self.note_quarantine(attempt.token.client, attempt.began);
             }
             self.add(attempt.began, Rank::Beginning, What::Tries(attempt.token));
             if let Some((at, outcome)) = attempt.refused(own.list.len()) {
@@ -160,11 +160,12 @@ impl Record<'_> {
     }
 
     /// Records a refused attempt without requests if the client's first request was long delayed.
-    fn note_kept_out(&mut self, client: u8, asked: Stamp) {
-        let wants = |note: &&Note| note.client == client && note.said == Said::At(Step::Wants);
-        let notes = self.stage.board.notes();
+    fn note_quarantine(&mut self, client: u8, asked: Timestamp) {
+        let wants =
+            |note: &&LogEntry| note.client == client && note.said == ClientMessage::At(Step::Wants);
+        let notes = self.testbed.coordinator.notes();
         let wanted = notes.iter().rfind(wants).map(|note| note.at);
-        if let Some(wanted) = wanted.filter(|wanted| asked.since(*wanted) > KEPT_OUT) {
+        if let Some(wanted) = wanted.filter(|wanted| asked.since(*wanted) > QUARANTINE_THRESHOLD) {
             let token = TokenId { client, attempt: 0 };
             let refused = What::Refused(token, AcquireOutcome::Refused);
             self.add(wanted, Rank::Beginning, What::Tries(token));
@@ -173,8 +174,8 @@ impl Record<'_> {
     }
 
     /// Records requests, replies and key changes.
-    fn note_messages(&mut self, seen: &[Seen]) {
-        let mut round: Vec<(TokenId, Stamp)> = Vec::new();
+    fn note_messages(&mut self, seen: &[Captured]) {
+        let mut round: Vec<(TokenId, Timestamp)> = Vec::new();
         let mut done = Vec::new();
         for one in without_repeats(seen) {
             let Some(message) = self.message(one) else {
@@ -182,7 +183,7 @@ impl Record<'_> {
             };
             let mut sent = one.sent;
             if message.kind == Kind::Extend {
-                let is_same = |(token, began): &&(TokenId, Stamp)| {
+                let is_same = |(token, began): &&(TokenId, Timestamp)| {
                     *token == message.token && sent.since(*began) < ROUND
                 };
                 match round.iter().find(is_same) {
@@ -201,13 +202,13 @@ impl Record<'_> {
             }
         }
         done.sort_by_key(|(at, ..)| *at);
-        let mut keys = Keys::new(self.stage.plan.setting.masters);
-        let mut found = self.stage.found.iter().peekable();
+        let mut keys = Keys::new(self.testbed.plan.setting.masters);
+        let mut found = self.testbed.found.iter().peekable();
         for (at, message, deed, one) in done {
             while let Some(found) = found.next_if(|found| found.at <= at) {
                 self.note_found(&mut keys, found);
             }
-            let (deed, key) = keys.carry_out(at, message, deed, one);
+            let (deed, key) = keys.apply(at, message, deed, one);
             self.add(at, Rank::Deed, What::Done(message, deed));
             if let Some((holder, until)) = key {
                 self.note_key(at, message.master, holder, until);
@@ -228,7 +229,13 @@ impl Record<'_> {
         }
     }
 
-    fn note_key(&mut self, at: Stamp, master: u8, holder: Option<TokenId>, until: Option<Stamp>) {
+    fn note_key(
+        &mut self,
+        at: Timestamp,
+        master: u8,
+        holder: Option<TokenId>,
+        until: Option<Timestamp>,
+    ) {
         let until = until.map_or(Time::NEVER, |until| self.time(until));
         let what = What::Key {
             master,
@@ -239,9 +246,9 @@ impl Record<'_> {
     }
 
     /// Converts a captured request to a history message.
-    fn message(&self, seen: &Seen) -> Option<Message> {
-        let by_hand =
-            self.stage.plan.clients[usize::from(seen.client)].recipe != Recipe::Quorumlock;
+    fn message(&self, seen: &Captured) -> Option<Message> {
+        let is_naive =
+            self.testbed.plan.clients[usize::from(seen.client)].recipe != Recipe::Quorumlock;
         let token = match &seen.asked.token {
             Some(token) => self.tokens.id(token)?,
             None if seen.asked.kind == Kind::Admit => TokenId {
@@ -253,7 +260,7 @@ impl Record<'_> {
         let kind = match seen.asked.kind {
             // A SET after an extension recreates a missing key.
             Kind::Set if self.tokens.was_extended(token, seen.sent) => Kind::Heal,
-            Kind::Release if !by_hand && !self.tokens.was_held(token, seen.sent) => Kind::Undo,
+            Kind::Release if !is_naive && !self.tokens.was_held(token, seen.sent) => Kind::Undo,
             kind => kind,
         };
         Some(Message {
@@ -268,17 +275,17 @@ impl Record<'_> {
 ///
 /// For each token and master, keeps the delete that removed the key, or else the first one
 /// answered.
-fn without_repeats(seen: &[Seen]) -> impl Iterator<Item = &Seen> {
-    let delete = |one: &Seen| {
+fn without_repeats(seen: &[Captured]) -> impl Iterator<Item = &Captured> {
+    let delete = |one: &Captured| {
         let token = one.asked.token.clone()?;
         (one.asked.kind == Kind::Release).then_some((one.master, token))
     };
-    let worth = |one: &Seen| match one.done {
+    let worth = |one: &Captured| match one.done {
         Some((at, Deed::Yes)) => (0, at),
         Some((at, _)) => (1, at),
         None => (2, one.sent),
     };
-    let mut best: BTreeMap<(u8, String), (i32, Stamp)> = BTreeMap::new();
+    let mut best: BTreeMap<(u8, String), (i32, Timestamp)> = BTreeMap::new();
     for one in seen {
         if let Some(delete) = delete(one) {
             let best = best.entry(delete).or_insert(worth(one));

@@ -64,7 +64,7 @@ impl World {
 }
 
 /// The maximum clock rate error in parts per million.
-const MOST_PPM: i32 = 4_500;
+const MAX_PPM: i32 = 4_500;
 
 const TTL: Duration = Duration::from_secs(1);
 
@@ -126,7 +126,7 @@ fn setting(draws: &mut Draws, world: World, fenced: bool) -> Setting {
     // Identical hardware drifts alike, so sometimes give all masters the same extreme rate.
     let alike = draws
         .happens(200)
-        .then(|| draws.one_of(&[-MOST_PPM, MOST_PPM]));
+        .then(|| draws.one_of(&[-MAX_PPM, MAX_PPM]));
     let mut setting = Setting {
         masters: world.masters().into(),
         persistence: draws.one_of(&[
@@ -175,9 +175,9 @@ fn setting(draws: &mut Draws, world: World, fenced: bool) -> Setting {
 /// Draws a clock rate. Any two differ by less than the drift allowance of 1%.
 fn rate(draws: &mut Draws) -> i32 {
     match draws.below(4) {
-        0 => -MOST_PPM,
-        1 => MOST_PPM,
-        _ => i32::try_from(draws.below(9_000)).unwrap_or(0) - MOST_PPM,
+        0 => -MAX_PPM,
+        1 => MAX_PPM,
+        _ => i32::try_from(draws.below(9_000)).unwrap_or(0) - MAX_PPM,
     }
 }
 

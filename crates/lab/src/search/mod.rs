@@ -134,14 +134,14 @@ impl Search {
         });
         std::thread::scope(|scope| {
             for _ in 0..self.threads.max(1) {
-                scope.spawn(|| self.take_part(&next, &end, &merging, progress));
+                scope.spawn(|| self.run_worker(&next, &end, &merging, progress));
             }
         });
         let merging = merging.into_inner();
         merging.unwrap_or_else(PoisonError::into_inner).found
     }
 
-    fn take_part(
+    fn run_worker(
         &self,
         next: &AtomicU64,
         end: &AtomicU64,

@@ -3,7 +3,7 @@
 //! Scripts for counters and markers use the library's own models ([`Stored`],
 //! [`Order::result_under`]). The basic lock commands are modelled here.
 
-use super::message::{Ask, Reply};
+use super::message::{Command, Reply};
 use crate::history::{Deed, TokenId};
 use crate::plan::{Persistence, Setting};
 use crate::rules::Rules;
@@ -15,7 +15,7 @@ use quorumlock::quorum::{
 use std::time::Duration;
 
 /// The initial reading of a correct wall clock, larger than any uptime.
-const DAWN: u64 = 1_000_000_000_000_000;
+const INITIAL_WALL_CLOCK: u64 = 1_000_000_000_000_000;
 
 /// What a master stores.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -54,18 +54,18 @@ pub(crate) struct Master {
     /// Whether the compare-and-delete script is cached for EVALSHA.
     has_script: bool,
     /// The connections that subscribe to releases.
-    pub(crate) listeners: Vec<super::message::Line>,
+    pub(crate) listeners: Vec<super::message::ConnectionId>,
 }
 
 impl Master {
     pub(crate) fn new(index: u8, setting: &Setting, keeps_past: bool) -> Self {
-        let place = usize::from(index);
-        let ahead = i64::from(setting.clocks_ahead[place]) * 3_600_000_000_000;
-        let shown = DAWN.saturating_add_signed(ahead);
+        let slot = usize::from(index);
+        let ahead = i64::from(setting.clocks_ahead[slot]) * 3_600_000_000_000;
+        let shown = INITIAL_WALL_CLOCK.saturating_add_signed(ahead);
         let mut master = Self {
             index,
-            clock: Clock::new(shown, setting.clocks_ppm[place]),
-            slow_by: setting.slow_by[place],
+            clock: Clock::new(shown, setting.clocks_ppm[slot]),
+            slow_by: setting.slow_by[slot],
             memory: Memory::default(),
             persistence: setting.persistence,
             saved: (Memory::default(), 0),
@@ -78,7 +78,7 @@ impl Master {
             has_script: false,
             listeners: Vec::new(),
         };
-        let counter = setting.counters[place];
+        let counter = setting.counters[slot];
         master.memory.counter = Fence::new(counter.into());
         if !setting.is_new {
             master.memory.marker = Some(Marker {
@@ -97,13 +97,13 @@ impl Master {
     pub(crate) fn handle<R: Rules>(
         &mut self,
         token: TokenId,
-        ask: &Ask,
+        ask: &Command,
         now: Time,
     ) -> (Reply, Deed) {
         self.expire(now);
         self.save(now);
         let before = self.memory;
-        let (reply, deed) = self.carry_out::<R>(token, ask, now);
+        let (reply, deed) = self.execute::<R>(token, ask, now);
         if now < self.full_until && self.has_written(ask, &before) {
             self.memory = before;
             return (Reply::Full, Deed::Full);
@@ -114,38 +114,38 @@ impl Master {
     /// Whether the request needs a `SET` or `INCR`, which fail with OOM on a full server.
     ///
     /// A plain `SET` fails even if the key exists. A script fails only once it reaches its write.
-    fn has_written(&self, ask: &Ask, before: &Memory) -> bool {
+    fn has_written(&self, ask: &Command, before: &Memory) -> bool {
         let Memory {
             counter, marker, ..
         } = self.memory;
-        matches!(ask, Ask::Set { .. }) || (counter, marker) != (before.counter, before.marker)
+        matches!(ask, Command::Set { .. }) || (counter, marker) != (before.counter, before.marker)
     }
 
-    fn carry_out<R: Rules>(&mut self, token: TokenId, ask: &Ask, now: Time) -> (Reply, Deed) {
+    fn execute<R: Rules>(&mut self, token: TokenId, ask: &Command, now: Time) -> (Reply, Deed) {
         match ask {
-            Ask::Set { ttl, counts } => self.set(token, *ttl, *counts, now),
-            Ask::Expire(ttl) => self.extend::<R>(token, *ttl, (false, false), now),
-            Ask::Extend {
+            Command::Set { ttl, counts } => self.set(token, *ttl, *counts, now),
+            Command::Expire(ttl) => self.extend::<R>(token, *ttl, (false, false), now),
+            Command::Extend {
                 ttl,
                 compares,
                 lengthens,
             } => self.extend::<R>(token, *ttl, (*compares, *lengthens), now),
-            Ask::Delete { compares } => {
+            Command::Delete { compares } => {
                 self.has_script |= *compares;
                 self.delete::<R>(token, *compares)
             }
-            Ask::DeleteByHash if self.has_script => self.delete::<R>(token, true),
-            Ask::DeleteByHash => (Reply::NoScript, Deed::NoScript),
-            Ask::Raise(number) => self.raise::<R>(token, *number),
-            Ask::Spread(number) => {
+            Command::DeleteByHash if self.has_script => self.delete::<R>(token, true),
+            Command::DeleteByHash => (Reply::NoScript, Deed::NoScript),
+            Command::Raise(number) => self.raise::<R>(token, *number),
+            Command::Spread(number) => {
                 let mut stored = [self.stored()];
                 let answer = Stored::spread(&mut stored, &[(0, *number)]);
                 self.memory.counter = stored[0].counter;
                 (Reply::Raised(answer), Deed::Yes)
             }
-            Ask::Count => (Reply::Counter(self.memory.counter), Deed::Yes),
-            Ask::Admit(order) => (self.admit::<R>(order, now), Deed::Yes),
-            Ask::Listen => (Reply::Listening, Deed::Yes),
+            Command::Count => (Reply::Counter(self.memory.counter), Deed::Yes),
+            Command::Admit(order) => (self.admit::<R>(order, now), Deed::Yes),
+            Command::Listen => (Reply::Listening, Deed::Yes),
         }
     }
 

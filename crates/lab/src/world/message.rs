@@ -15,7 +15,7 @@ pub(crate) struct Call {
 
 /// A command for a master.
 #[derive(Clone, Debug)]
-pub(crate) enum Ask {
+pub(crate) enum Command {
     /// `SET NX`, with `PX` if there is a TTL. `counts` also increments the fencing counter.
     Set {
         ttl: Option<Duration>,
@@ -63,23 +63,23 @@ pub(crate) enum Reply {
 
 /// Identifies a connection by its client and an index into that client's master list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Line {
+pub(crate) struct ConnectionId {
     pub(crate) client: u8,
-    pub(crate) place: u8,
+    pub(crate) slot: u8,
     /// The connection's generation. Replies on older generations are dropped.
     pub(crate) epoch: u16,
 }
 
 /// An entry in the event queue.
 #[derive(Debug)]
-pub(crate) enum Due {
+pub(crate) enum Scheduled {
     /// A request reaches a master, if the process that it was sent to still runs.
-    Request(Line, u16, Call, Ask),
-    Answer(Line, Call, Reply),
+    Request(ConnectionId, u16, Call, Command),
+    Answer(ConnectionId, Call, Reply),
     /// A release notification reaches a client.
-    Told(Line, TokenId),
+    ReleaseNotice(ConnectionId, TokenId),
     /// A client notices that its connection is gone.
-    Broken(Line),
+    Broken(ConnectionId),
     /// A client tries to connect again.
     Connect(u8, u8),
     /// A client's timer fires.
@@ -102,10 +102,10 @@ pub(crate) enum Due {
     /// The fault with this index in the plan starts.
     Strike(u8),
     /// The fault with this index ends.
-    Mend(u8),
+    FaultEnd(u8),
 }
 
-impl Due {
+impl Scheduled {
     /// Whether the event is delivered even while the application is blocked.
     pub(crate) fn is_for_watchdog(&self) -> bool {
         match self {
@@ -120,10 +120,12 @@ impl Due {
     /// The client that must be running to handle the event, if any.
     pub(crate) fn client(&self) -> Option<u8> {
         match self {
-            Self::Answer(line, ..) | Self::Told(line, _) | Self::Broken(line) => Some(line.client),
+            Self::Answer(line, ..) | Self::ReleaseNotice(line, _) | Self::Broken(line) => {
+                Some(line.client)
+            }
             Self::Connect(client, _) | Self::Wake(client) => Some(*client),
             Self::Write(token) | Self::Result { token, .. } => Some(token.client),
-            Self::Request(..) | Self::Resource { .. } | Self::Strike(_) | Self::Mend(_) => None,
+            Self::Request(..) | Self::Resource { .. } | Self::Strike(_) | Self::FaultEnd(_) => None,
         }
     }
 }

@@ -4,16 +4,16 @@
 //! and then by insertion. There are no threads or real clocks, so a run is fully deterministic.
 
 mod client;
+mod environment;
+mod inject;
 mod master;
 mod message;
-mod outside;
 mod resource;
-mod strike;
 
 use self::client::Client;
+use self::environment::Environment;
 use self::master::{Key, Master};
-use self::message::{Ask, Call, Due, Line};
-use self::outside::Outside;
+use self::message::{Call, Command, ConnectionId, Scheduled};
 pub(crate) use self::resource::Resource;
 use crate::history::{Deed, History, Kind, What};
 use crate::plan::{Plan, Recipe, Strike};
@@ -41,23 +41,23 @@ pub fn run_into<R: Rules>(plan: &Plan, history: &mut History) {
     let mut world = World::<R>::new(plan, events);
     world.go();
     // Events past the time limit were not executed.
-    history.ended = world.out.now.min(plan.setting.ends);
-    history.events = world.out.events;
+    history.ended = world.env.now.min(plan.setting.ends);
+    history.events = world.env.events;
 }
 
 /// A run with more events is considered livelocked and is stopped.
-const MOST_EVENTS: usize = 20_000;
+const MAX_EVENTS: usize = 20_000;
 
 struct World<'p, R: Rules> {
     plan: &'p Plan,
-    out: Outside,
+    env: Environment,
     masters: Vec<Master>,
     clients: Vec<Client<R>>,
     resource: Resource,
     /// The indices of the faults whose trigger event has not occurred yet.
     expected: Vec<u8>,
     /// The number of events already checked against those triggers.
-    looked_at: usize,
+    events_checked: usize,
 }
 
 impl<'p, R: Rules> World<'p, R> {
@@ -72,7 +72,7 @@ impl<'p, R: Rules> World<'p, R> {
         let clients = 0..u8::try_from(plan.clients.len()).unwrap_or(u8::MAX);
         let mut world = Self {
             plan,
-            out: Outside::new(plan, events),
+            env: Environment::new(plan, events),
             clients: clients
                 .clone()
                 .map(|me| Client::new(me, plan, &masters))
@@ -80,7 +80,7 @@ impl<'p, R: Rules> World<'p, R> {
             masters,
             resource: Resource::new(plan.setting.resource),
             expected: Vec::new(),
-            looked_at: 0,
+            events_checked: 0,
         };
         world.expect_faults();
         clients.for_each(|me| world.begin(me));
@@ -89,19 +89,19 @@ impl<'p, R: Rules> World<'p, R> {
 
     /// Schedules a client's first timer and, if it starts late, its connections.
     fn begin(&mut self, me: u8) {
-        self.out.at(Time::ZERO, Due::Wake(me));
+        self.env.at(Time::ZERO, Scheduled::Wake(me));
         let plan = &self.plan.clients[usize::from(me)];
         if !plan.connects.is_zero() {
-            for place in 0..u8::try_from(plan.list.len()).unwrap_or(0) {
-                let at = Time::ZERO.plus(plan.connects).plus(self.out.delay());
-                self.out.at(at, Due::Connect(me, place));
+            for slot in 0..u8::try_from(plan.list.len()).unwrap_or(0) {
+                let at = Time::ZERO.plus(plan.connects).plus(self.env.delay());
+                self.env.at(at, Scheduled::Connect(me, slot));
             }
         }
     }
 
     fn go(&mut self) {
-        while let Some(due) = self.out.next() {
-            if self.out.now >= self.plan.setting.ends || self.out.events.len() > MOST_EVENTS {
+        while let Some(due) = self.env.next() {
+            if self.env.now >= self.plan.setting.ends || self.env.events.len() > MAX_EVENTS {
                 break;
             }
             if let Some(due) = self.postpone(due) {
@@ -113,11 +113,11 @@ impl<'p, R: Rules> World<'p, R> {
 
     /// Returns the event if it can be handled now. Reschedules it for a paused client or a stalled
     /// connection, and drops it for a dead client.
-    fn postpone(&mut self, due: Due) -> Option<Due> {
-        if let Due::Request(line, ..) = &due
-            && let Some(until) = self.out.stuck_until(*line)
+    fn postpone(&mut self, due: Scheduled) -> Option<Scheduled> {
+        if let Scheduled::Request(line, ..) = &due
+            && let Some(until) = self.env.stuck_until(*line)
         {
-            self.out.at(until, due);
+            self.env.at(until, due);
             return None;
         }
         let Some(client) = due.client() else {
@@ -127,99 +127,102 @@ impl<'p, R: Rules> World<'p, R> {
         if !client.is_alive {
             return None;
         }
-        let mut until = client.held_up_until;
+        let mut until = client.paused_until;
         if !due.is_for_watchdog() {
             until = until.max(client.blocked_until);
         }
-        if self.out.now < until {
-            self.out.at(until, due);
+        if self.env.now < until {
+            self.env.at(until, due);
             return None;
         }
         Some(due)
     }
 
-    fn handle(&mut self, due: Due) {
-        let out = &mut self.out;
+    fn handle(&mut self, due: Scheduled) {
+        let env = &mut self.env;
         match due {
-            Due::Request(line, process, call, ask) => self.serve(line, process, call, &ask),
-            Due::Answer(line, call, reply) => {
-                if out.is_heard(line) {
+            Scheduled::Request(line, process, call, ask) => self.serve(line, process, call, &ask),
+            Scheduled::Answer(line, call, reply) => {
+                if env.is_current(line) {
                     let master = self.plan.clients[usize::from(line.client)]
                         .list
-                        .master(line.place.into());
-                    out.record(What::Heard(outside::message(master, &call), deed(&reply)));
-                    self.clients[usize::from(line.client)].handle_answer(out, line, call, reply);
+                        .master(line.slot.into());
+                    env.record(What::Heard(
+                        environment::message(master, &call),
+                        deed(&reply),
+                    ));
+                    self.clients[usize::from(line.client)].handle_answer(env, line, call, reply);
                 }
             }
-            Due::Told(line, released) => {
-                if out.is_heard(line) {
+            Scheduled::ReleaseNotice(line, released) => {
+                if env.is_current(line) {
                     let client = &mut self.clients[usize::from(line.client)];
-                    client.handle_told(out, line.place.into(), released);
+                    client.handle_release_notice(env, line.slot.into(), released);
                 }
             }
-            Due::Broken(line) => self.handle_broken(line),
-            Due::Connect(client, place) => self.connect(client, place.into()),
-            Due::Wake(client) => self.clients[usize::from(client)].wake(out),
-            Due::Write(token) => self.clients[usize::from(token.client)].write(out, token),
-            Due::Resource {
+            Scheduled::Broken(line) => self.handle_broken(line),
+            Scheduled::Connect(client, slot) => self.connect(client, slot.into()),
+            Scheduled::Wake(client) => self.clients[usize::from(client)].wake(env),
+            Scheduled::Write(token) => self.clients[usize::from(token.client)].write(env, token),
+            Scheduled::Resource {
                 token,
                 fence,
                 job,
                 charges,
             } => {
                 let answer = self.resource.handle(token, fence, job, charges);
-                out.record(if charges {
+                env.record(if charges {
                     What::Charged { token, job, answer }
                 } else {
                     What::Looked { token, job, answer }
                 });
-                let at = out.now.plus(out.delay());
-                out.at(
+                let at = env.now.plus(env.delay());
+                env.at(
                     at,
-                    Due::Result {
+                    Scheduled::Result {
                         token,
                         answer,
                         charged: charges,
                     },
                 );
             }
-            Due::Result {
+            Scheduled::Result {
                 token,
                 answer,
                 charged,
-            } => self.clients[usize::from(token.client)].handle_result(out, token, answer, charged),
-            Due::Strike(fault) => self.strike(fault),
-            Due::Mend(fault) => self.mend(fault),
+            } => self.clients[usize::from(token.client)].handle_result(env, token, answer, charged),
+            Scheduled::Strike(fault) => self.strike(fault),
+            Scheduled::FaultEnd(fault) => self.end_fault(fault),
         }
     }
 
     /// Executes a request, unless the master has crashed since it was sent.
-    fn serve(&mut self, line: Line, process: u16, call: Call, ask: &Ask) {
+    fn serve(&mut self, line: ConnectionId, process: u16, call: Call, ask: &Command) {
         let index = self.plan.clients[usize::from(line.client)]
             .list
-            .master(line.place.into());
+            .master(line.slot.into());
         let master = &mut self.masters[usize::from(index)];
         if !master.is_up || master.process != process {
             return;
         }
         let before = master.memory.key;
-        let (reply, deed) = master.handle::<R>(call.token, ask, self.out.now);
+        let (reply, deed) = master.handle::<R>(call.token, ask, self.env.now);
         let after = master.memory.key;
         let slow_by = master.slow_by;
-        self.out.answer(line, call, reply, (index, deed), slow_by);
-        if let Ask::Listen = ask {
+        self.env.answer(line, call, reply, (index, deed), slow_by);
+        if let Command::Listen = ask {
             master.listeners.retain(|other| other.client != line.client);
             master.listeners.push(line);
         }
         if after != before {
             self.note_key(index, after);
         }
-        let tells = self.plan.clients[usize::from(line.client)].recipe == Recipe::Quorumlock;
-        if let (Kind::Release, None, Some(released), true) = (call.kind, after, before, tells) {
+        let publishes = self.plan.clients[usize::from(line.client)].recipe == Recipe::Quorumlock;
+        if let (Kind::Release, None, Some(released), true) = (call.kind, after, before, publishes) {
             let master = &self.masters[usize::from(index)];
             for listener in &master.listeners {
                 if listener.client != line.client {
-                    self.out.tell(*listener, released.holder);
+                    self.env.publish(*listener, released.holder);
                 }
             }
         }
@@ -227,34 +230,34 @@ impl<'p, R: Rules> World<'p, R> {
 
     fn note_key(&mut self, index: u8, key: Option<Key>) {
         let master = &self.masters[usize::from(index)];
-        self.out.record(What::Key {
+        self.env.record(What::Key {
             master: index,
             holder: key.map(|key| key.holder),
-            until: key.map_or(self.out.now, |key| master.expires_at(key)),
+            until: key.map_or(self.env.now, |key| master.expires_at(key)),
         });
     }
 
-    fn handle_broken(&mut self, line: Line) {
-        if self.out.is_heard(line) {
-            self.out.link(line.client, line.place.into()).is_up = false;
-            client::reconnect(&mut self.out, line.client, line.place.into());
+    fn handle_broken(&mut self, line: ConnectionId) {
+        if self.env.is_current(line) {
+            self.env.link(line.client, line.slot.into()).is_up = false;
+            client::reconnect(&mut self.env, line.client, line.slot.into());
             let client = &mut self.clients[usize::from(line.client)];
-            client.handle_broken(&mut self.out, line.place.into());
+            client.handle_broken(&mut self.env, line.slot.into());
         }
     }
 
-    fn connect(&mut self, client: u8, place: usize) {
-        let master = self.plan.clients[usize::from(client)].list.master(place);
+    fn connect(&mut self, client: u8, slot: usize) {
+        let master = self.plan.clients[usize::from(client)].list.master(slot);
         let master = &self.masters[usize::from(master)];
-        if self.out.link(client, place).is_up {
+        if self.env.link(client, slot).is_up {
             return;
         }
-        if master.is_up && self.out.is_reachable(client, place, master.slow_by) {
-            self.out.connect(client, place, master.process);
-            self.clients[usize::from(client)].handle_connected(&mut self.out, place);
+        if master.is_up && self.env.is_reachable(client, slot, master.slow_by) {
+            self.env.connect(client, slot, master.process);
+            self.clients[usize::from(client)].handle_connected(&mut self.env, slot);
         } else {
-            client::reconnect(&mut self.out, client, place);
-            self.clients[usize::from(client)].handle_unreachable(&mut self.out, place);
+            client::reconnect(&mut self.env, client, slot);
+            self.clients[usize::from(client)].handle_unreachable(&mut self.env, slot);
         }
     }
 }

@@ -38,7 +38,7 @@ impl Resource {
         job: u8,
         charges: bool,
     ) -> Answer {
-        if self.barrier.fence && !self.lets_in(token, fence) {
+        if self.barrier.fence && !self.accepts(token, fence) {
             return Answer::Stale;
         }
         if !charges {
@@ -61,7 +61,7 @@ impl Resource {
         Answer::Accepted
     }
 
-    fn lets_in(&mut self, token: TokenId, fence: Option<Fence>) -> bool {
+    fn accepts(&mut self, token: TokenId, fence: Option<Fence>) -> bool {
         // A missing fencing token counts as the lowest one.
         let number = fence.unwrap_or(Fence::FIRST);
         let seen = self.seen.as_ref().map(|(number, token)| (*number, token));

@@ -18,26 +18,26 @@ use crate::resp::Reply;
 use crate::start::tail;
 use crate::wire::Wire;
 
-const UP: Duration = Duration::from_secs(20);
-const DOWN: Duration = Duration::from_secs(3);
-const ASK: Duration = Duration::from_millis(500);
+const START_TIMEOUT: Duration = Duration::from_secs(20);
+const STOP_TIMEOUT: Duration = Duration::from_secs(3);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Older Redis versions lack commands that locks need. Every Valkey version has them.
-const OLDEST: (u32, u32) = (6, 2);
+const MIN_VERSION: (u32, u32) = (6, 2);
 
 /// Rejects a server binary that is too old. An unknown version is accepted.
 pub(super) fn refuse_old(program: &Path) -> Result<(), LocalError> {
-    let said = Command::new(program)
+    let printed = Command::new(program)
         .arg("--version")
         .stdin(Stdio::null())
         .output()
         .map_err(LocalError::io(program))?;
-    let said = String::from_utf8_lossy(&said.stdout);
-    let version = said.strip_prefix("Redis server v=").unwrap_or_default();
+    let printed = String::from_utf8_lossy(&printed.stdout);
+    let version = printed.strip_prefix("Redis server v=").unwrap_or_default();
     let version = version.split(' ').next().unwrap_or_default();
     let mut parts = version.split('.').map_while(|part| part.parse().ok());
     match (parts.next(), parts.next()) {
-        (Some(major), Some(minor)) if (major, minor) < OLDEST => Err(LocalError::TooOld {
+        (Some(major), Some(minor)) if (major, minor) < MIN_VERSION => Err(LocalError::TooOld {
             program: program.to_owned(),
             version: version.to_owned(),
         }),
@@ -156,7 +156,7 @@ fn launch(program: &Path, port: u16, home: &Path) -> Result<Result<Identity, Str
             text()
         )));
     }
-    let up = poll(UP, || match recognise(port, home) {
+    let up = poll(START_TIMEOUT, || match recognise(port, home) {
         Some(process) => Some(Some(process)),
         None => text().contains("Address already in use").then_some(None),
     });
@@ -165,7 +165,7 @@ fn launch(program: &Path, port: u16, home: &Path) -> Result<Result<Identity, Str
 
 /// Identifies the server on `port`, provided that its working directory is `home`.
 fn recognise(port: u16, home: &Path) -> Option<Identity> {
-    let mut wire = Wire::connect(address(port), ASK).ok()?;
+    let mut wire = Wire::connect(address(port), PROBE_TIMEOUT).ok()?;
     let Reply::Array(dir) = wire.call(&["CONFIG", "GET", "dir"]).ok()? else {
         return None;
     };
@@ -183,22 +183,22 @@ fn recognise(port: u16, home: &Path) -> Option<Identity> {
 }
 
 /// The current status of every recorded master.
-pub(super) fn look(dir: &Path, state: &State) -> Vec<LocalMaster> {
+pub(super) fn statuses(dir: &Path, state: &State) -> Vec<LocalMaster> {
     state
         .masters
         .iter()
-        .map(|record| look_at(dir, state, record))
+        .map(|record| status_of(dir, state, record))
         .collect()
 }
 
-fn look_at(dir: &Path, state: &State, record: &Record) -> LocalMaster {
+fn status_of(dir: &Path, state: &State, record: &Record) -> LocalMaster {
     let process = record
         .process
         .clone()
         .or_else(|| recognise(record.port, &record.home(dir)));
-    let alive = process.as_ref().is_some_and(lives);
+    let alive = process.as_ref().is_some_and(is_alive);
     let answering = alive
-        && Wire::connect(address(record.port), ASK)
+        && Wire::connect(address(record.port), PROBE_TIMEOUT)
             .is_ok_and(|mut wire| wire.call(&["PING"]).is_ok());
     LocalMaster {
         port: record.port,
@@ -218,15 +218,15 @@ pub(super) fn end(dir: &Path, state: &State) -> Result<(), LocalError> {
             .clone()
             .or_else(|| recognise(record.port, &record.home(dir)))
     });
-    let processes: Vec<_> = found.filter(lives).collect();
+    let processes: Vec<_> = found.filter(is_alive).collect();
     for process in &processes {
         signal(process, Signal::TERM);
     }
     for process in &processes {
-        if !eventually(DOWN, || !lives(process)) {
+        if !eventually(STOP_TIMEOUT, || !is_alive(process)) {
             signal(process, Signal::KILL);
         }
-        if !eventually(DOWN, || !lives(process)) {
+        if !eventually(STOP_TIMEOUT, || !is_alive(process)) {
             return Err(LocalError::Stubborn { pid: process.pid });
         }
     }
@@ -235,14 +235,14 @@ pub(super) fn end(dir: &Path, state: &State) -> Result<(), LocalError> {
 
 fn signal(process: &Identity, signal: Signal) {
     if let Some(pid) = i32::try_from(process.pid).ok().and_then(Pid::from_raw)
-        && lives(process)
+        && is_alive(process)
     {
         // This fails only if the process has already exited.
         let _ended_meanwhile = kill_process(pid, signal);
     }
 }
 
-fn lives(process: &Identity) -> bool {
+fn is_alive(process: &Identity) -> bool {
     start_time(process.pid).as_ref() == Some(&process.started)
 }
 
@@ -253,12 +253,12 @@ fn address(port: u16) -> SocketAddr {
 /// A live process's start time: boot ID and field 22 of `/proc/PID/stat`, or else from `ps`.
 fn start_time(pid: u32) -> Option<String> {
     if !cfg!(target_os = "linux") {
-        let said = Command::new("ps")
+        let printed = Command::new("ps")
             .args(["-o", "lstart=", "-p", &pid.to_string()])
             .stdin(Stdio::null())
             .output()
             .ok()?;
-        return Some(String::from_utf8_lossy(&said.stdout).trim().to_owned())
+        return Some(String::from_utf8_lossy(&printed.stdout).trim().to_owned())
             .filter(|text| !text.is_empty());
     }
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
@@ -285,7 +285,7 @@ mod tests {
             pid: std::process::id(),
             started: "another boot/1".to_owned(),
         };
-        assert!(!lives(&stranger));
+        assert!(!is_alive(&stranger));
         signal(&stranger, Signal::KILL);
     }
 }

@@ -19,7 +19,7 @@ use crate::clock::poll;
 
 const NAME: &str = "quorumlock-masters";
 /// The lock timeout, longer than starting many servers on a loaded host.
-const LOCK: Duration = Duration::from_secs(60);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The default state directory, under `XDG_RUNTIME_DIR` or else the temporary directory.
 #[must_use]
@@ -59,7 +59,7 @@ impl Folder {
                 Err(_) if fs::symlink_metadata(path).is_err() => continue,
                 Err(error) => return Err(LocalError::io(path)(error.into())),
             };
-            poll(LOCK, || {
+            poll(LOCK_TIMEOUT, || {
                 flock(&locked, FlockOperation::NonBlockingLockExclusive).ok()
             })
             .ok_or_else(|| LocalError::Busy(path.to_owned()))?;

@@ -86,14 +86,14 @@ fn start_program(
         Folder::lock(&chosen(dir), true)?.ok_or_else(|| LocalError::Missing(chosen(dir)))?;
     let dir = folder.path().to_owned();
     if let Some(mut state) = State::read(&dir)? {
-        let masters = daemon::look(&dir, &state);
+        let masters = daemon::statuses(&dir, &state);
         if masters.iter().any(|master| master.alive) {
             let dead = masters.iter().filter(|master| !master.alive);
             let revived: Vec<u16> = dead.map(|master| master.port).collect();
             daemon::revive(&dir, &mut state, &revived)?;
             return Ok(Started {
                 fresh: false,
-                masters: daemon::look(&dir, &state),
+                masters: daemon::statuses(&dir, &state),
                 revived,
                 dir,
             });
@@ -109,7 +109,7 @@ fn start_program(
         Ok(state) => Ok(Started {
             fresh: true,
             revived: Vec::new(),
-            masters: daemon::look(&dir, &state),
+            masters: daemon::statuses(&dir, &state),
             dir,
         }),
         Err(error) => {
@@ -132,7 +132,7 @@ pub fn stop(dir: Option<&Path>) -> Result<Vec<LocalMaster>, LocalError> {
     let Some(state) = State::read(folder.path())? else {
         return Ok(Vec::new());
     };
-    let mut masters = daemon::look(folder.path(), &state);
+    let mut masters = daemon::statuses(folder.path(), &state);
     masters.retain(|master| master.alive);
     daemon::end(folder.path(), &state)?;
     state.remove(folder.path())?;
@@ -151,7 +151,7 @@ pub fn status(dir: Option<&Path>) -> Result<Vec<LocalMaster>, LocalError> {
         return Ok(Vec::new());
     }
     Ok(State::read(&path)?
-        .map(|state| daemon::look(&path, &state))
+        .map(|state| daemon::statuses(&path, &state))
         .unwrap_or_default())
 }
 
@@ -178,8 +178,8 @@ mod tests {
         use std::os::unix::fs::PermissionsExt;
         let parent = tempfile::tempdir().unwrap();
         let (dir, program) = (parent.path().join("masters"), parent.path().join("server"));
-        let said = "Redis server v=6.0.16 sha=00000000:0 malloc=jemalloc-5.2.1 bits=64";
-        std::fs::write(&program, format!("#!/bin/sh\necho '{said}'\n")).unwrap();
+        let printed = "Redis server v=6.0.16 sha=00000000:0 malloc=jemalloc-5.2.1 bits=64";
+        std::fs::write(&program, format!("#!/bin/sh\necho '{printed}'\n")).unwrap();
         std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).unwrap();
         let error = start_program(Some(program), 3, Some(&dir)).unwrap_err();
         assert!(error.to_string().contains("Redis 6.0.16"), "{error}");

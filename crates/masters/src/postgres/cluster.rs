@@ -65,8 +65,8 @@ impl Programs {
         let output = Command::new(self.program("postgres"))
             .arg("--version")
             .output()?;
-        let said = String::from_utf8_lossy(&output.stdout);
-        let number = said.split_whitespace().nth(2).unwrap_or("unknown");
+        let printed = String::from_utf8_lossy(&output.stdout);
+        let number = printed.split_whitespace().nth(2).unwrap_or("unknown");
         Ok(number.replace('/', "_"))
     }
 }
@@ -194,8 +194,8 @@ fn initdb(programs: &Programs, user: User, folder: &Path) -> Result<(), StartErr
     if output.status.success() {
         return Ok(());
     }
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    Err(StartError::NotReady(format!("initdb: {said}")))
+    let printed = String::from_utf8_lossy(&output.stderr).into_owned();
+    Err(StartError::NotReady(format!("initdb: {printed}")))
 }
 
 /// Preserves owners and modes, because the server rejects data that others can read.
@@ -204,6 +204,6 @@ fn copy(from: &Path, to: &Path) -> Result<(), StartError> {
     if output.status.success() {
         return Ok(());
     }
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    Err(io::Error::other(format!("copying a cluster: {said}")).into())
+    let printed = String::from_utf8_lossy(&output.stderr).into_owned();
+    Err(io::Error::other(format!("copying a cluster: {printed}")).into())
 }

@@ -8,8 +8,8 @@
 //! Although `fsync` is off, commits survive [`Postgres::kill`] in the page cache.
 
 mod cluster;
-mod family;
 mod pooler;
+mod process_tree;
 mod start;
 
 pub use pooler::PgBouncer;
@@ -33,15 +33,15 @@ use crate::process::Process;
 use crate::start::{StartError, tail};
 use crate::{fail, lock};
 use cluster::Programs;
-use start::Recipe;
+use start::LaunchConfig;
 
 /// The timeout for a graceful shutdown.
-const END: Duration = Duration::from_secs(10);
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A PostgreSQL server on loopback, killed and removed on drop.
 #[derive(Debug)]
 pub struct Postgres {
-    recipe: Recipe,
+    config: LaunchConfig,
     process: Mutex<Process>,
     databases: AtomicU32,
     folder: TempDir,
@@ -76,9 +76,9 @@ impl Postgres {
         SHARED.get_or_init(Self::start)
     }
 
-    fn new(recipe: Recipe, process: Process, folder: TempDir) -> Self {
+    fn new(config: LaunchConfig, process: Process, folder: TempDir) -> Self {
         Self {
-            recipe,
+            config,
             process: Mutex::new(process),
             databases: AtomicU32::new(0),
             folder,
@@ -99,15 +99,15 @@ impl Postgres {
         }
         Database {
             url: self.url_of(&name),
-            programs: self.recipe.programs.clone(),
-            log: self.recipe.log.clone(),
+            programs: self.config.programs.clone(),
+            log: self.config.log.clone(),
         }
     }
 
     /// The port, the same after a restart.
     #[must_use]
     pub fn port(&self) -> u16 {
-        self.recipe.port
+        self.config.port
     }
 
     /// The address on loopback.
@@ -135,7 +135,7 @@ impl Postgres {
     /// The directory with `psql`, `pg_dump` and the like.
     #[must_use]
     pub fn programs(&self) -> &Path {
-        self.recipe.programs.folder()
+        self.config.programs.folder()
     }
 
     /// The postmaster's process ID.
@@ -153,7 +153,7 @@ impl Postgres {
     /// The server's log, across restarts.
     #[must_use]
     pub fn log(&self) -> String {
-        read(&self.recipe.log)
+        read(&self.config.log)
     }
 
     /// Runs SQL with `psql` in the database `postgres`. Returns one `|`-separated line per row.
@@ -161,7 +161,7 @@ impl Postgres {
     /// # Errors
     /// The output of `psql`, if a statement failed or the server cannot be reached.
     pub fn sql(&self, text: &str) -> Result<String, SqlError> {
-        self.recipe.programs.sql(&self.url(), text)
+        self.config.programs.sql(&self.url(), text)
     }
 
     /// Enables TLS with a PEM certificate and key. Plain connections remain allowed.
@@ -171,8 +171,8 @@ impl Postgres {
     #[track_caller]
     pub fn offer_tls(&self, certificate: &str, key: &str) {
         if let Err(error) = self
-            .recipe
-            .keep_secret(&[("server.crt", certificate), ("server.key", key)])
+            .config
+            .write_private_files(&[("server.crt", certificate), ("server.key", key)])
         {
             fail(&format!(
                 "writing the certificate for {}: {error}",
@@ -181,7 +181,7 @@ impl Postgres {
         }
         let offered = self.sql("ALTER SYSTEM SET ssl = on; SELECT pg_reload_conf()");
         let offers = || self.sql("SHOW ssl").is_ok_and(|shown| shown == "on");
-        if offered.is_err() || !eventually(END, offers) {
+        if offered.is_err() || !eventually(STOP_TIMEOUT, offers) {
             fail(&format!(
                 "cannot enable TLS on {}: {}",
                 self.address(),
@@ -201,7 +201,7 @@ impl Postgres {
         if let Err(error) = process.pause() {
             fail(&format!("pausing {}: {error}", self.address()));
         }
-        family::stop_children(process.id());
+        process_tree::stop_children(process.id());
     }
 
     /// Resumes a paused server (SIGCONT).
@@ -211,7 +211,7 @@ impl Postgres {
     #[track_caller]
     pub fn resume(&self) {
         let mut process = lock(&self.process);
-        family::signal_children(process.id(), Signal::CONT);
+        process_tree::signal_children(process.id(), Signal::CONT);
         if let Err(error) = process.signal(Signal::CONT) {
             fail(&format!("resuming {}: {error}", self.address()));
         }
@@ -219,17 +219,17 @@ impl Postgres {
 
     /// Kills all server processes (SIGKILL) and waits for them. Does nothing if they have exited.
     pub fn kill(&self) {
-        family::kill(&mut lock(&self.process));
+        process_tree::kill(&mut lock(&self.process));
     }
 
     /// Performs a fast shutdown (SIGINT), and kills the server if that takes more than 10 s.
     pub fn stop(&self) {
         let mut process = lock(&self.process);
-        family::signal_children(process.id(), Signal::CONT);
+        process_tree::signal_children(process.id(), Signal::CONT);
         drop(process.signal(Signal::CONT));
         drop(process.signal(Signal::INT));
-        if !eventually(END, || !process.is_running()) {
-            family::kill(&mut process);
+        if !eventually(STOP_TIMEOUT, || !process.is_running()) {
+            process_tree::kill(&mut process);
         }
     }
 
@@ -249,8 +249,8 @@ impl Postgres {
     /// As [`PostgresBuilder::start`]; a port in use is retried for 10 s.
     pub fn try_restart(&self) -> Result<(), StartError> {
         let mut process = lock(&self.process);
-        family::kill(&mut process);
-        let launched = poll(END, || match self.recipe.launch() {
+        process_tree::kill(&mut process);
+        let launched = poll(STOP_TIMEOUT, || match self.config.launch() {
             Err(StartError::PortTaken(_)) => None,
             done => Some(done),
         });
@@ -261,9 +261,9 @@ impl Postgres {
 
 impl Drop for Postgres {
     fn drop(&mut self) {
-        show_if_failing(&self.recipe.log);
-        family::kill(&mut lock(&self.process));
-        family::free_memory(self.folder.path());
+        show_if_failing(&self.config.log);
+        process_tree::kill(&mut lock(&self.process));
+        process_tree::free_memory(self.folder.path());
     }
 }
 
@@ -336,8 +336,8 @@ impl Programs {
             })
             .map_err(|error| SqlError(format!("psql: {error}")))?;
         if !output.status.success() {
-            let said = String::from_utf8_lossy(&output.stderr);
-            return Err(SqlError(said.trim_end().to_owned()));
+            let printed = String::from_utf8_lossy(&output.stderr);
+            return Err(SqlError(printed.trim_end().to_owned()));
         }
         let rows = String::from_utf8_lossy(&output.stdout);
         Ok(rows.trim_end_matches('\n').to_owned())

@@ -18,7 +18,7 @@ use crate::process::Process;
 use crate::start::{StartError, tail};
 use crate::{fail, lock};
 
-const START: Duration = Duration::from_secs(20);
+const START_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A PgBouncer on loopback, killed on drop.
 #[derive(Debug)]
@@ -62,7 +62,7 @@ impl PgBouncer {
             let mut command = Command::new(&program);
             user.run(&mut command, folder.path());
             command.arg(&file);
-            match launch(&mut command, folder.path(), port, &server.recipe.programs) {
+            match launch(&mut command, folder.path(), port, &server.config.programs) {
                 Ok(process) => {
                     return Ok(Self {
                         port,
@@ -150,7 +150,7 @@ fn launch(
         .stdout(output?)
         .stderr(Stdio::from(log));
     let mut process = Process::spawn(command, Some(folder))?;
-    let came_up = poll(START, || {
+    let came_up = poll(START_TIMEOUT, || {
         if !process.is_running() {
             return Some(false);
         }
@@ -161,10 +161,10 @@ fn launch(
         return Ok(process);
     }
     process.kill();
-    let said = read(&file);
-    if said.contains("Address already in use") {
+    let printed = read(&file);
+    if printed.contains("Address already in use") {
         Err(StartError::PortTaken(port))
     } else {
-        Err(StartError::NotReady(tail(&said)))
+        Err(StartError::NotReady(tail(&printed)))
     }
 }

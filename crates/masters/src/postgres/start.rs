@@ -10,14 +10,14 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use super::cluster::{self, Programs, User};
-use super::{Postgres, family, read};
+use super::{Postgres, process_tree, read};
 use crate::clock::poll;
 use crate::ports::free_port;
 use crate::process::Process;
 use crate::start::{StartError, tail};
 
 /// The start-up timeout, generous for loaded hosts. An early exit is detected at once.
-const START: Duration = Duration::from_secs(30);
+const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Disables syncing to disk and background work.
 const SETTINGS: [(&str, &str); 13] = [
@@ -76,7 +76,7 @@ impl PostgresBuilder {
         let mut taken = StartError::PortTaken(self.port.unwrap_or_default());
         for _ in 0..20 {
             let port = self.port.or_else(free_port);
-            let recipe = Recipe {
+            let config = LaunchConfig {
                 programs: programs.clone(),
                 user,
                 port: port.ok_or(StartError::PortTaken(0))?,
@@ -84,8 +84,8 @@ impl PostgresBuilder {
                 folder: folder.path().to_owned(),
                 log: folder.path().join("log"),
             };
-            match recipe.launch() {
-                Ok(process) => return Ok(Postgres::new(recipe, process, folder)),
+            match config.launch() {
+                Ok(process) => return Ok(Postgres::new(config, process, folder)),
                 Err(error @ StartError::PortTaken(_)) if self.port.is_none() => taken = error,
                 Err(error) => return Err(error),
             }
@@ -96,7 +96,7 @@ impl PostgresBuilder {
 
 /// Everything that is needed to start the same server again.
 #[derive(Debug)]
-pub(crate) struct Recipe {
+pub(crate) struct LaunchConfig {
     pub(super) programs: Programs,
     user: User,
     pub(super) port: u16,
@@ -105,9 +105,9 @@ pub(crate) struct Recipe {
     pub(super) log: PathBuf,
 }
 
-impl Recipe {
+impl LaunchConfig {
     /// Writes files into the data directory that only the server may read.
-    pub(super) fn keep_secret(&self, files: &[(&str, &str)]) -> io::Result<()> {
+    pub(super) fn write_private_files(&self, files: &[(&str, &str)]) -> io::Result<()> {
         for (name, text) in files {
             let path = self.folder.join("data").join(name);
             fs::write(&path, text)?;
@@ -140,8 +140,9 @@ impl Recipe {
         for (name, value) in SETTINGS.into_iter().chain(own) {
             command.arg("-c").arg(format!("{name}={value}"));
         }
-        let mut process = Process::spawn_watched(&mut command, Some(&self.folder), family::WATCH)?;
-        let came_up = poll(START, || {
+        let mut process =
+            Process::spawn_watched(&mut command, Some(&self.folder), process_tree::WATCH)?;
+        let came_up = poll(START_TIMEOUT, || {
             if !process.is_running() {
                 return Some(false);
             }
@@ -150,13 +151,13 @@ impl Recipe {
         if came_up == Some(true) {
             return Ok(process);
         }
-        family::kill(&mut process);
-        let said = read(&self.log);
-        let said = said.get(before..).unwrap_or_default();
-        if said.contains("Address already in use") {
+        process_tree::kill(&mut process);
+        let printed = read(&self.log);
+        let printed = printed.get(before..).unwrap_or_default();
+        if printed.contains("Address already in use") {
             Err(StartError::PortTaken(self.port))
         } else {
-            Err(StartError::NotReady(tail(said)))
+            Err(StartError::NotReady(tail(printed)))
         }
     }
 }

@@ -11,7 +11,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
 use super::pipe::pipe;
-use super::rules::{Close, Rules, Shared, Way};
+use super::rules::{Close, Direction, Rules, Shared};
 use crate::lock;
 
 /// Accepts connections until the relay shuts down.
@@ -127,7 +127,7 @@ async fn joined(
         id,
         client,
         target,
-        Way::Requests,
+        Direction::Requests,
         shared,
         rules.clone(),
         Some(open),
@@ -136,7 +136,7 @@ async fn joined(
         id,
         target,
         client,
-        Way::Answers,
+        Direction::Answers,
         shared,
         rules.clone(),
         None,

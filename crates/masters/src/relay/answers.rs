@@ -33,7 +33,7 @@ pub struct Answer {
 /// The replies of all connections. Recording is opt-in, because parsing takes time.
 #[derive(Debug, Default)]
 pub(super) struct Answers {
-    pub(super) are_wanted: bool,
+    pub(super) enabled: bool,
     connections: BTreeMap<u64, Stream>,
 }
 
@@ -52,8 +52,8 @@ struct Stream {
 
 impl Answers {
     /// Records bytes received from the master.
-    pub(super) fn note_came(&mut self, connection: u64, bytes: &[u8], at: Duration) {
-        if !self.are_wanted {
+    pub(super) fn record_received(&mut self, connection: u64, bytes: &[u8], at: Duration) {
+        if !self.enabled {
             return;
         }
         let stream = self.connections.entry(connection).or_default();
@@ -78,7 +78,7 @@ impl Answers {
     }
 
     /// Records that `count` more bytes were forwarded to the client.
-    pub(super) fn note_passed_on(&mut self, connection: u64, count: usize, at: Duration) {
+    pub(super) fn record_forwarded(&mut self, connection: u64, count: usize, at: Duration) {
         let Some(stream) = self.connections.get_mut(&connection) else {
             return;
         };
@@ -154,11 +154,11 @@ mod tests {
         let requests = ["SET", "SUBSCRIBE", "INCR", "GET"].map(|name| request(3, name));
         for cut in 1..wire.len() {
             let mut answers = Answers {
-                are_wanted: true,
+                enabled: true,
                 ..Answers::default()
             };
             for part in wire.chunks(cut) {
-                answers.note_came(3, part, Duration::ZERO);
+                answers.record_received(3, part, Duration::ZERO);
             }
             let replies = |answers: &Answers| -> Vec<Option<Reply>> {
                 let pairs = answers.pair(&requests).into_iter();
@@ -177,11 +177,11 @@ mod tests {
     #[test]
     fn an_answer_is_passed_on_with_its_last_byte() {
         let mut answers = Answers {
-            are_wanted: true,
+            enabled: true,
             ..Answers::default()
         };
         let at = Duration::from_millis;
-        answers.note_came(1, b"+OK\r\n:1\r\n", at(5));
+        answers.record_received(1, b"+OK\r\n:1\r\n", at(5));
         let requests = [request(1, "SET"), request(1, "GET")];
         let passed_on = |answers: &Answers| -> Vec<Option<Duration>> {
             let pairs = answers.pair(&requests).into_iter();
@@ -189,28 +189,28 @@ mod tests {
                 .map(|pair| pair.answer.and_then(|answer| answer.passed_on))
                 .collect()
         };
-        answers.note_passed_on(1, 4, at(6));
+        answers.record_forwarded(1, 4, at(6));
         assert_eq!(passed_on(&answers), [None, None]);
-        answers.note_passed_on(1, 1, at(7));
+        answers.record_forwarded(1, 1, at(7));
         assert_eq!(passed_on(&answers), [Some(at(7)), None]);
-        answers.note_passed_on(1, 4, at(8));
+        answers.record_forwarded(1, 4, at(8));
         assert_eq!(passed_on(&answers), [Some(at(7)), Some(at(8))]);
     }
 
     #[test]
     fn what_is_forgotten_takes_no_answer_from_what_is_left() {
         let mut answers = Answers {
-            are_wanted: true,
+            enabled: true,
             ..Answers::default()
         };
         let mut requests: Vec<Request> = [(1, "SET"), (2, "GET"), (1, "SUBSCRIBE"), (1, "INCR")]
             .map(|(connection, name)| request(connection, name))
             .into();
-        answers.note_came(1, b"+OK\r\n", Duration::ZERO);
-        answers.note_came(2, b":4\r\n", Duration::ZERO);
+        answers.record_received(1, b"+OK\r\n", Duration::ZERO);
+        answers.record_received(2, b":4\r\n", Duration::ZERO);
         answers.forget(&mut requests, &BTreeSet::from([1]));
         assert_eq!(requests, [request(1, "INCR")], "connection 2 is gone");
-        answers.note_came(1, b":7\r\n", Duration::ZERO);
+        answers.record_received(1, b":7\r\n", Duration::ZERO);
         let pairs = answers.pair(&requests);
         let reply = pairs[0].answer.as_ref().map(|answer| &answer.reply);
         assert_eq!(reply, Some(&Reply::Int(7)));

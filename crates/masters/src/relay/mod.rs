@@ -32,7 +32,7 @@ use crate::ports::free_listener;
 use crate::{fail, lock};
 
 /// The timeout for the relay's thread to apply a change.
-const OBEY: Duration = Duration::from_secs(10);
+const CONTROL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A TCP proxy whose faults can be switched at run time.
 #[derive(Debug)]
@@ -154,7 +154,7 @@ impl Relay {
 
     /// Starts recording replies for [`Relay::exchanges`]. Call it before any client connects.
     pub fn keep_answers(&self) {
-        lock(&self.shared.answers).are_wanted = true;
+        lock(&self.shared.answers).enabled = true;
     }
 
     /// Every request with its reply. Requires [`Relay::keep_answers`] and an uncleared log.
@@ -239,7 +239,7 @@ impl Relay {
     }
 
     fn await_thread(&self, what: &str, done: impl Fn() -> bool) {
-        if !eventually(OBEY, done) && !std::thread::panicking() {
+        if !eventually(CONTROL_TIMEOUT, done) && !std::thread::panicking() {
             fail(&format!("the relay on port {} timed out {what}", self.port));
         }
     }

@@ -11,7 +11,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use super::accept::Open;
-use super::rules::{Close, Rule, Rules, Shared, Way};
+use super::rules::{Close, Direction, Rule, Rules, Shared};
 use crate::clock::timer_now;
 use crate::lock;
 use crate::resp::CommandParser;
@@ -28,7 +28,7 @@ pub(super) async fn pipe(
     id: u64,
     from: &TcpStream,
     to: &TcpStream,
-    way: Way,
+    direction: Direction,
     shared: &Shared,
     rules: watch::Receiver<Rules>,
     open: Option<Open>,
@@ -36,18 +36,18 @@ pub(super) async fn pipe(
     let (queue, queued) = mpsc::unbounded_channel();
     let lost = AtomicBool::new(false);
     let reader = async {
-        read(id, from, way, shared, &rules, queue, &lost).await;
+        read(id, from, direction, shared, &rules, queue, &lost).await;
         drop(open);
         Ok(())
     };
-    let writer = write(id, to, way, shared, rules.clone(), queued, &lost);
+    let writer = write(id, to, direction, shared, rules.clone(), queued, &lost);
     tokio::try_join!(reader, writer).map(|_| ())
 }
 
 async fn read(
     id: u64,
     from: &TcpStream,
-    way: Way,
+    direction: Direction,
     shared: &Shared,
     rules: &watch::Receiver<Rules>,
     queue: mpsc::UnboundedSender<(Instant, Part)>,
@@ -58,7 +58,7 @@ async fn read(
     // A request that takes several reads lags only once.
     let mut drained = true;
     loop {
-        if drained && way == Way::Requests && !rules.borrow().lag.is_zero() {
+        if drained && direction == Direction::Requests && !rules.borrow().lag.is_zero() {
             drop(from.peek(&mut [0]).await);
             let lag = rules.borrow().lag;
             tokio::time::sleep(lag).await;
@@ -74,15 +74,15 @@ async fn read(
         };
         drained = count < buffer.len();
         let bytes = buffer.get(..count).unwrap_or_default();
-        if way == Way::Requests {
+        if direction == Direction::Requests {
             for args in parser.push(bytes) {
                 lock(&shared.log).note(id, args);
             }
         } else {
             let at = lock(&shared.log).elapsed();
-            lock(&shared.answers).note_came(id, bytes, at);
+            lock(&shared.answers).record_received(id, bytes, at);
         }
-        let rule = rules.borrow().of(way);
+        let rule = rules.borrow().of(direction);
         let arrived = timer_now();
         let due = if let Rule::Delay(time) = rule {
             arrived + time
@@ -109,7 +109,7 @@ async fn read(
 async fn write(
     id: u64,
     to: &TcpStream,
-    way: Way,
+    direction: Direction,
     shared: &Shared,
     mut rules: watch::Receiver<Rules>,
     mut queue: mpsc::UnboundedReceiver<(Instant, Part)>,
@@ -119,9 +119,9 @@ async fn write(
     while let Some((due, part)) = queue.recv().await {
         tokio::time::sleep_until(due).await;
         let Ok(rule) = rules
-            .wait_for(|rules| !rules.keep(id, way))
+            .wait_for(|rules| !rules.keep(id, direction))
             .await
-            .map(|rules| rules.of(way))
+            .map(|rules| rules.of(direction))
         else {
             return Err(Close::Finish);
         };
@@ -135,15 +135,15 @@ async fn write(
         broken = match part {
             Part::End => shut(to),
             Part::Bytes(bytes) => {
-                let (sent, cut) = if way == Way::Answers {
+                let (sent, cut) = if direction == Direction::Answers {
                     within_budget(shared, &bytes)
                 } else {
                     (bytes.as_slice(), false)
                 };
                 let failed = write_all(to, sent).await;
-                if way == Way::Answers && !failed {
+                if direction == Direction::Answers && !failed {
                     let at = lock(&shared.log).elapsed();
-                    lock(&shared.answers).note_passed_on(id, sent.len(), at);
+                    lock(&shared.answers).record_forwarded(id, sent.len(), at);
                 }
                 if cut {
                     return Err(Close::Finish);

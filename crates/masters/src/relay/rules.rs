@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::answers::Answers;
 use crate::lock;
-use crate::log::Journal;
+use crate::log::RequestLog;
 
 /// What happens to the bytes of one direction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -58,27 +58,28 @@ pub(super) struct Rules {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Way {
+pub(super) enum Direction {
     Requests,
     Answers,
 }
 
 impl Rules {
-    pub(super) fn of(&self, way: Way) -> Rule {
-        match way {
-            Way::Requests => self.requests,
-            Way::Answers => self.answers,
+    pub(super) fn of(&self, direction: Direction) -> Rule {
+        match direction {
+            Direction::Requests => self.requests,
+            Direction::Answers => self.answers,
         }
     }
 
     /// Whether this direction of the connection is currently held.
-    pub(super) fn keep(&self, id: u64, way: Way) -> bool {
-        self.of(way) == Rule::Hold || (way == Way::Requests && id <= self.stranded_through)
+    pub(super) fn keep(&self, id: u64, direction: Direction) -> bool {
+        self.of(direction) == Rule::Hold
+            || (direction == Direction::Requests && id <= self.stranded_through)
     }
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Known {
+pub(super) struct ConnectionTable {
     pub(super) total: u64,
     pub(super) open: usize,
     /// Connections with a socket on either side. A departed client can have requests in flight.
@@ -89,9 +90,9 @@ pub(super) struct Known {
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) target: SocketAddr,
-    pub(super) log: Mutex<Journal>,
+    pub(super) log: Mutex<RequestLog>,
     pub(super) answers: Mutex<Answers>,
-    pub(super) connections: Mutex<Known>,
+    pub(super) connections: Mutex<ConnectionTable>,
     pub(super) answer_budget: Mutex<Option<usize>>,
     pub(super) listening: Mutex<bool>,
 }
@@ -100,7 +101,7 @@ impl Shared {
     pub(super) fn new(target: SocketAddr) -> Self {
         Self {
             target,
-            log: Mutex::new(Journal::start()),
+            log: Mutex::new(RequestLog::start()),
             answers: Mutex::default(),
             connections: Mutex::default(),
             answer_budget: Mutex::default(),

@@ -1,12 +1,12 @@
 //! Runs a command on the real server, unless it concerns the identity or features that a test can set.
 
+use super::state::State;
 use super::store::Store;
-use super::world::World;
 use crate::resp::Reply;
 
 /// Returns the command's replies; only subscriptions have several.
 pub(super) fn answer(
-    world: &mut World,
+    state: &mut State,
     connection: u64,
     name: &str,
     args: &[Vec<u8>],
@@ -14,29 +14,29 @@ pub(super) fn answer(
     let word = |index| String::from_utf8_lossy(arg(args, index)).to_ascii_lowercase();
     let key = arg(args, 1);
     let reply = match name {
-        "HELLO" => hello(world, connection, args),
+        "HELLO" => hello(state, connection, args),
         "CLIENT" if word(1) == "id" => Reply::Int(connection.cast_signed()),
         "AUTH" | "SELECT" | "CLIENT" | "QUIT" | "RESET" | "READONLY" => Reply::ok(),
-        "INFO" => Reply::bulk(world.info_text(&word(1))),
+        "INFO" => Reply::bulk(state.info_text(&word(1))),
         "COMMAND" if word(1) == "info" => Reply::Array(
             args.iter()
                 .skip(2)
-                .map(|name| command_info(world, name))
+                .map(|name| command_info(state, name))
                 .collect(),
         ),
-        "SCRIPT" => world.scripts.manage(args),
+        "SCRIPT" => state.scripts.manage(args),
         "EVAL" | "EVALSHA" => {
-            let info = world.info_text("all");
-            world.scripts.run(&mut world.store, &info, name, args)
+            let info = state.info_text("all");
+            state.scripts.run(&mut state.store, &info, name, args)
         }
-        "DELIFEQ" if world.delifeq => delete_if(&mut world.store, key, arg(args, 2)),
-        "DELEX" if world.delex && word(2) == "ifeq" => {
-            delete_if(&mut world.store, key, arg(args, 3))
+        "DELIFEQ" if state.delifeq => delete_if(&mut state.store, key, arg(args, 2)),
+        "DELEX" if state.delex && word(2) == "ifeq" => {
+            delete_if(&mut state.store, key, arg(args, 3))
         }
-        "DELEX" if world.delex => Reply::Int(world.store.del(key).into()),
+        "DELEX" if state.delex => Reply::Int(state.store.del(key).into()),
         "DELIFEQ" | "DELEX" => Reply::Error(format!("ERR unknown command '{name}'")),
         _ => {
-            let peer = world.connections.get_mut(&connection);
+            let peer = state.connections.get_mut(&connection);
             return peer.map_or_else(Vec::new, |peer| peer.upstream.call(name, args));
         }
     };
@@ -50,23 +50,23 @@ fn delete_if(store: &mut Store, key: &[u8], token: &[u8]) -> Reply {
     }
 }
 
-fn hello(world: &mut World, connection: u64, args: &[Vec<u8>]) -> Reply {
+fn hello(state: &mut State, connection: u64, args: &[Vec<u8>]) -> Reply {
     let resp3 = match arg(args, 1) {
         b"3" => true,
         b"2" => false,
-        b"" => world
+        b"" => state
             .connections
             .get(&connection)
             .is_some_and(|peer| peer.resp3),
         _ => return Reply::Error("NOPROTO unsupported protocol version".to_owned()),
     };
-    if let Some(peer) = world.connections.get_mut(&connection) {
+    if let Some(peer) = state.connections.get_mut(&connection) {
         peer.resp3 = resp3;
         // Without the credentials.
         peer.upstream.call("HELLO", args.get(..2).unwrap_or(args));
     }
-    let version = world.info_field("redis_version");
-    let role = if world.info_field("role") == "slave" {
+    let version = state.info_field("redis_version");
+    let role = if state.info_field("role") == "slave" {
         "replica"
     } else {
         "master"
@@ -89,10 +89,10 @@ fn hello(world: &mut World, connection: u64, args: &[Vec<u8>]) -> Reply {
     )
 }
 
-fn command_info(world: &World, name: &[u8]) -> Reply {
+fn command_info(state: &State, name: &[u8]) -> Reply {
     let known = match name.to_ascii_uppercase().as_slice() {
-        b"DELIFEQ" => world.delifeq,
-        b"DELEX" => world.delex,
+        b"DELIFEQ" => state.delifeq,
+        b"DELEX" => state.delex,
         _ => true,
     };
     if !known {

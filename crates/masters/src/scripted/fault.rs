@@ -100,7 +100,7 @@ impl FaultRule {
     }
 
     /// Returns whether the rule triggers on this command, and updates its counters.
-    pub(super) fn strikes(&mut self, name: &str, args: &[Vec<u8>], script: Option<&str>) -> bool {
+    pub(super) fn triggers(&mut self, name: &str, args: &[Vec<u8>], script: Option<&str>) -> bool {
         let named = self
             .command
             .as_ref()

@@ -12,9 +12,9 @@ mod answer;
 mod fault;
 mod scripts;
 mod session;
+mod state;
 mod store;
 mod upstream;
-mod world;
 
 use std::io;
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -24,8 +24,8 @@ use std::time::Duration;
 
 pub use self::fault::{ConnectFault, Fault, FaultRule};
 pub use self::scripts::ScriptCall;
+use self::state::State;
 pub use self::store::{Store, WRONG_TYPE};
-use self::world::World;
 use crate::clock::poll;
 use crate::log::Request;
 use crate::ports::free_listener;
@@ -40,7 +40,7 @@ pub struct RuleId(u64);
 #[derive(Debug)]
 pub struct ScriptedMaster {
     port: u16,
-    world: Arc<Mutex<World>>,
+    state: Arc<Mutex<State>>,
     thread: Option<JoinHandle<()>>,
     _server: Server,
 }
@@ -66,14 +66,14 @@ impl ScriptedMaster {
         let server = Server::builder().start().map_err(io::Error::other)?;
         let address = server.address();
         let store = Store(Wire::connect(address, upstream::TIMEOUT)?);
-        let world = Arc::new(Mutex::new(World::new(port, store)));
-        let served = Arc::clone(&world);
+        let state = Arc::new(Mutex::new(State::new(port, store)));
+        let served = Arc::clone(&state);
         let thread = std::thread::Builder::new()
             .name(format!("scripted-{port}"))
             .spawn(move || accept(&listener, address, &served))?;
         Ok(Self {
             port,
-            world,
+            state,
             thread: Some(thread),
             _server: server,
         })
@@ -86,25 +86,25 @@ impl ScriptedMaster {
 
     /// Adds a rule. If several match, the newest applies.
     pub fn rule(&self, rule: FaultRule) -> RuleId {
-        RuleId(lock(&self.world).add_rule(rule))
+        RuleId(lock(&self.state).add_rule(rule))
     }
 
     /// Removes a rule.
     pub fn lift(&self, id: RuleId) {
-        lock(&self.world).rules.remove(&id.0);
+        lock(&self.state).rules.remove(&id.0);
     }
 
     /// Removes all rules, including the connect fault.
     pub fn lift_all(&self) {
-        let mut world = lock(&self.world);
-        world.rules.clear();
-        world.on_connect = None;
+        let mut state = lock(&self.state);
+        state.rules.clear();
+        state.on_connect = None;
     }
 
     /// How often a rule has triggered; zero once it is removed.
     #[must_use]
     pub fn struck(&self, id: RuleId) -> u64 {
-        lock(&self.world)
+        lock(&self.state)
             .rules
             .get(&id.0)
             .map_or(0, |rule| rule.struck)
@@ -112,48 +112,48 @@ impl ScriptedMaster {
 
     /// Sets or clears the fault for new connections.
     pub fn on_connect(&self, fault: Option<ConnectFault>) {
-        lock(&self.world).on_connect = fault;
+        lock(&self.state).on_connect = fault;
     }
 
     /// Runs `effect` instead of any script whose text matches. The first registered match applies.
     pub fn on_script(
         &self,
-        likes: impl Fn(&str) -> bool + Send + 'static,
+        matcher: impl Fn(&str) -> bool + Send + 'static,
         effect: impl Fn(&mut Store, &ScriptCall) -> Reply + Send + 'static,
     ) {
-        lock(&self.world)
+        lock(&self.state)
             .scripts
-            .register(Box::new(likes), Box::new(effect));
+            .register(Box::new(matcher), Box::new(effect));
     }
 
     /// Offers `DELIFEQ` (as Valkey 9) or not.
     pub fn offer_delifeq(&self, offered: bool) {
-        lock(&self.world).delifeq = offered;
+        lock(&self.state).delifeq = offered;
     }
 
     /// Offers `DELEX` (as Redis 8.4) or not.
     pub fn offer_delex(&self, offered: bool) {
-        lock(&self.world).delex = offered;
+        lock(&self.state).delex = offered;
     }
 
     /// Changes or adds a field of INFO: `run_id`, `redis_version`, `role`, `master_host` …
     pub fn set_info(&self, field: &str, value: &str) {
-        lock(&self.world).set_info(field, value);
+        lock(&self.state).set_info(field, value);
     }
 
     /// Reads or modifies the stored keys directly.
     pub fn with_store<T>(&self, look: impl FnOnce(&mut Store) -> T) -> T {
-        look(&mut lock(&self.world).store)
+        look(&mut lock(&self.state).store)
     }
 
     /// Closes all current connections.
     pub fn cut_all(&self) {
-        lock(&self.world).cut_all();
+        lock(&self.state).cut_all();
     }
 
     /// Clears the request log. Sequence numbers keep counting.
     pub fn clear_log(&self) {
-        lock(&self.world).journal.requests.clear();
+        lock(&self.state).journal.requests.clear();
     }
 
     /// The port it listens on.
@@ -177,7 +177,7 @@ impl ScriptedMaster {
     /// Every command so far, in the order of arrival.
     #[must_use]
     pub fn commands(&self) -> Vec<Request> {
-        lock(&self.world).journal.requests.clone()
+        lock(&self.state).journal.requests.clone()
     }
 
     /// The logged requests for one command, matched case-insensitively.
@@ -193,7 +193,7 @@ impl ScriptedMaster {
     #[must_use]
     pub fn wait_for(&self, within: Duration, like: impl Fn(&Request) -> bool) -> Option<Request> {
         poll(within, || {
-            lock(&self.world)
+            lock(&self.state)
                 .journal
                 .requests
                 .iter()
@@ -205,7 +205,7 @@ impl ScriptedMaster {
     /// The time since the start, comparable with [`Request::at`].
     #[must_use]
     pub fn elapsed(&self) -> Duration {
-        lock(&self.world).journal.elapsed()
+        lock(&self.state).journal.elapsed()
     }
 
     /// All keys except [`MARKER`], sorted.
@@ -231,16 +231,16 @@ impl ScriptedMaster {
     /// How many connections are open.
     #[must_use]
     pub fn connections(&self) -> usize {
-        lock(&self.world).connections.len()
+        lock(&self.state).connections.len()
     }
 }
 
 impl Drop for ScriptedMaster {
     fn drop(&mut self) {
-        let mut world = lock(&self.world);
-        world.end = true;
-        world.cut_all();
-        drop(world);
+        let mut state = lock(&self.state);
+        state.end = true;
+        state.cut_all();
+        drop(state);
         // Unblock `accept`. If that fails, leak the thread rather than hang the test.
         if TcpStream::connect(self.address()).is_ok()
             && let Some(thread) = self.thread.take()
@@ -250,13 +250,13 @@ impl Drop for ScriptedMaster {
     }
 }
 
-fn accept(listener: &TcpListener, server: SocketAddr, world: &Arc<Mutex<World>>) {
+fn accept(listener: &TcpListener, server: SocketAddr, state: &Arc<Mutex<State>>) {
     for client in listener.incoming() {
-        if lock(world).end {
+        if lock(state).end {
             return;
         }
         let Ok(client) = client else { continue };
-        let started = session::start(client, server, Arc::clone(world));
+        let started = session::start(client, server, Arc::clone(state));
         if let Err(client) = started {
             drop(client.shutdown(Shutdown::Both));
         }

@@ -15,13 +15,13 @@ pub struct ScriptCall {
     pub args: Vec<Vec<u8>>,
 }
 
-type Likes = Box<dyn Fn(&str) -> bool + Send>;
+type Matcher = Box<dyn Fn(&str) -> bool + Send>;
 type Effect = Box<dyn Fn(&mut Store, &ScriptCall) -> Reply + Send>;
 
 #[derive(Default)]
 pub(super) struct Scripts {
     by_hash: BTreeMap<String, String>,
-    registered: Vec<(Likes, Effect)>,
+    registered: Vec<(Matcher, Effect)>,
 }
 
 impl fmt::Debug for Scripts {
@@ -34,8 +34,8 @@ impl fmt::Debug for Scripts {
 }
 
 impl Scripts {
-    pub(super) fn register(&mut self, likes: Likes, effect: Effect) {
-        self.registered.push((likes, effect));
+    pub(super) fn register(&mut self, matcher: Matcher, effect: Effect) {
+        self.registered.push((matcher, effect));
     }
 
     /// The script text of an EVAL, or of an EVALSHA with a known hash.
@@ -104,7 +104,7 @@ impl Scripts {
             keys: keys.to_vec(),
             args: values.to_vec(),
         };
-        if let Some((_, effect)) = self.registered.iter().find(|(likes, _)| likes(&text)) {
+        if let Some((_, effect)) = self.registered.iter().find(|(matcher, _)| matcher(&text)) {
             return effect(store, &call);
         }
         // Scripts must see the same INFO as clients.

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use super::answer::answer;
 use super::fault::{ConnectFault, Fault};
+use super::state::{Peer, State};
 use super::upstream::Upstream;
-use super::world::{Peer, World};
 use crate::clock::pause;
 use crate::lock;
 use crate::resp::CommandParser;
@@ -20,7 +20,7 @@ struct Session {
     id: u64,
     socket: TcpStream,
     writer: Arc<Mutex<TcpStream>>,
-    world: Arc<Mutex<World>>,
+    state: Arc<Mutex<State>>,
     /// Commands are logged but neither executed nor answered.
     silent: bool,
 }
@@ -36,7 +36,7 @@ enum Next {
 pub(super) fn start(
     client: TcpStream,
     server: SocketAddr,
-    world: Arc<Mutex<World>>,
+    state: Arc<Mutex<State>>,
 ) -> Result<(), TcpStream> {
     let ready = client
         .set_nodelay(true)
@@ -48,7 +48,7 @@ pub(super) fn start(
     let Ok(upstream) = Upstream::connect(server, Arc::clone(&writer)) else {
         return Err(client);
     };
-    let mut known = lock(&world);
+    let mut known = lock(&state);
     known.last_connection += 1;
     let id = known.last_connection;
     let peer = Peer {
@@ -63,7 +63,7 @@ pub(super) fn start(
         id,
         socket: client,
         writer,
-        world,
+        state,
         silent: fault.is_some(),
     };
     let name = format!("scripted-connection-{id}");
@@ -95,7 +95,7 @@ impl Session {
                 return;
             }
             for command in parser.push(buffer.get(..count).unwrap_or_default()) {
-                lock(&self.world).journal.note(self.id, command.clone());
+                lock(&self.state).journal.note(self.id, command.clone());
                 if !self.silent && self.handle(&command) == Next::Close {
                     return;
                 }
@@ -108,14 +108,14 @@ impl Session {
             .first()
             .map(|name| String::from_utf8_lossy(name).to_ascii_uppercase())
             .unwrap_or_default();
-        let fault = lock(&self.world).fault_for(&name, args);
+        let fault = lock(&self.state).fault_for(&name, args);
         let Some((fault, after_effect)) = fault else {
-            let answer = self.honest(&name, args);
+            let answer = self.execute(&name, args);
             return self.send(&answer);
         };
         let half = matches!(fault, Fault::HalfThenSilence | Fault::HalfThenCut);
         let answer = if after_effect || half {
-            self.honest(&name, args)
+            self.execute(&name, args)
         } else {
             Vec::new()
         };
@@ -142,7 +142,7 @@ impl Session {
                 let answer = if after_effect {
                     answer
                 } else {
-                    self.honest(&name, args)
+                    self.execute(&name, args)
                 };
                 self.send(&answer)
             }
@@ -152,13 +152,13 @@ impl Session {
     /// Executes a command normally and returns the encoded reply.
     ///
     /// Like a real server, it executes nothing for a connection that has been closed.
-    fn honest(&self, name: &str, args: &[Vec<u8>]) -> Vec<u8> {
-        let mut world = lock(&self.world);
-        if !world.connections.contains_key(&self.id) {
+    fn execute(&self, name: &str, args: &[Vec<u8>]) -> Vec<u8> {
+        let mut state = lock(&self.state);
+        if !state.connections.contains_key(&self.id) {
             return Vec::new();
         }
-        let replies = answer(&mut world, self.id, name, args);
-        let resp3 = world
+        let replies = answer(&mut state, self.id, name, args);
+        let resp3 = state
             .connections
             .get(&self.id)
             .is_some_and(|peer| peer.resp3);
@@ -169,7 +169,7 @@ impl Session {
     }
 
     fn is_resp3(&self) -> bool {
-        lock(&self.world)
+        lock(&self.state)
             .connections
             .get(&self.id)
             .is_some_and(|peer| peer.resp3)
@@ -187,6 +187,6 @@ impl Session {
 impl Drop for Session {
     fn drop(&mut self) {
         drop(self.socket.shutdown(Shutdown::Both));
-        lock(&self.world).connections.remove(&self.id);
+        lock(&self.state).connections.remove(&self.id);
     }
 }

@@ -25,7 +25,7 @@ impl Upstream {
     /// Connects, and starts a thread that passes published messages straight to `client`.
     pub(super) fn connect(server: SocketAddr, client: Arc<Mutex<TcpStream>>) -> io::Result<Self> {
         let mut wire = Wire::connect(server, TIMEOUT)?;
-        wire.wait_for_ever()?;
+        wire.clear_read_timeout()?;
         let (socket, (sender, replies)) = (wire.socket()?, channel());
         std::thread::Builder::new().spawn(move || {
             while let Ok(reply) = wire.receive() {

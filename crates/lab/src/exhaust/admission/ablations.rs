@@ -3,7 +3,7 @@
 use super::claims::{back_after_t, one_holder, usable_at_once};
 use super::model::{Bounds, Found, Premise, search};
 use super::world::{Action, Restart};
-use super::{BIRTH, ONE_RESTART, TWO_REACHED, is_upheld};
+use super::{NEW_DEPLOYMENT, ONE_RESTART, TWO_REACHED, is_upheld};
 use crate::ablation::{OnePhase, OneReading};
 use quorumlock::quorum::{Rules, Write};
 
@@ -39,13 +39,13 @@ const fn with(restarts: &'static [Restart]) -> Bounds {
 }
 
 fn breaks(name: &str, found: &Found, expected: &[&str]) {
-    let told = found.broken.as_deref().expect("a violation");
+    let trace = found.broken.as_deref().expect("a violation");
     println!(
         "{name}, after {} states:\n    {}",
         found.states,
-        told.join("\n    ")
+        trace.join("\n    ")
     );
-    assert_eq!(told, expected, "{name}");
+    assert_eq!(trace, expected, "{name}");
 }
 
 #[test]
@@ -192,7 +192,7 @@ fn a_claim_may_not_end_a_quarantine() {
 fn without_a_commit_phase_the_first_client_locks_out_the_second() {
     breaks(
         "without the commit phase",
-        &search::<OnePhase>(&BIRTH, usable_at_once),
+        &search::<OnePhase>(&NEW_DEPLOYMENT, usable_at_once),
         &[
             "1 connects to A",
             "1 connects to B",

@@ -13,10 +13,10 @@ pub(super) fn one_holder<R: Rules>(world: &State<R>, _: &Bounds) -> bool {
 pub(super) fn usable_at_once<R: Rules>(world: &State<R>, bounds: &Bounds) -> bool {
     (0..CLIENTS).all(|c| {
         let mut present = world.clone();
-        alone(&mut present, c, bounds.reachable);
+        run_alone(&mut present, c, bounds.reachable);
         let mut new = world.clone();
         new.clients[c] = Client::new(bounds.policy);
-        alone(&mut new, c, bounds.reachable);
+        run_alone(&mut new, c, bounds.reachable);
         [present, new]
             .iter()
             .all(|world| !world.clients[c].machine.votes(HERE).is_empty())
@@ -27,11 +27,11 @@ pub(super) fn usable_at_once<R: Rules>(world: &State<R>, bounds: &Bounds) -> boo
 pub(super) fn back_after_t<R: Rules>(world: &State<R>, bounds: &Bounds) -> bool {
     let mut later = world.clone();
     later.clients[0] = Client::new(bounds.policy);
-    alone(&mut later, 0, bounds.reachable);
+    run_alone(&mut later, 0, bounds.reachable);
     for _ in 0..T {
         later.left[2] = u8::MAX;
         later.tick();
-        alone(&mut later, 0, bounds.reachable);
+        run_alone(&mut later, 0, bounds.reachable);
     }
     later.clients[0].machine.votes(HERE).len() == bounds.reachable
 }
@@ -47,7 +47,7 @@ pub(super) fn quarantine_respected<R: Rules>(world: &State<R>, bounds: &Bounds) 
 }
 
 /// Runs client `c` alone until it has nothing left to send.
-fn alone<R: Rules>(world: &mut State<R>, c: usize, reachable: usize) {
+fn run_alone<R: Rules>(world: &mut State<R>, c: usize, reachable: usize) {
     for m in 0..reachable {
         if world.clients[c].machine.view(m).known == Known::Away {
             world.connect(c, m);
@@ -58,7 +58,7 @@ fn alone<R: Rules>(world: &mut State<R>, c: usize, reachable: usize) {
         for m in 0..reachable {
             if world.clients[c].sent[m].is_some() {
                 world.apply(c, m);
-            } else if let Some(order) = world.question(c, m) {
+            } else if let Some(order) = world.next_request(c, m) {
                 match order.write {
                     Write::Look => world.look(c, m),
                     _ => world.send(c, m),

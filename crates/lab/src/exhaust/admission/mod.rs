@@ -16,7 +16,7 @@ mod pack;
 mod world;
 
 use claims::{back_after_t, one_holder, quarantine_respected, usable_at_once};
-use model::{Bounds, ENDLESS, Found, Premise, search};
+use model::{Bounds, Found, Premise, UNLIMITED, search};
 use quorumlock::quorum::{Full, RestartPolicy, Write};
 use world::{Action, Restart};
 
@@ -84,7 +84,7 @@ const TWO_RESTARTS: Bounds = Bounds {
 };
 
 /// Clients meet a new deployment; all masters are up and no time passes.
-const BIRTH: Bounds = Bounds {
+const NEW_DEPLOYMENT: Bounds = Bounds {
     left: [0, 1, 0],
     locks: false,
     premise: Premise::Anything,
@@ -95,16 +95,16 @@ const BIRTH: Bounds = Bounds {
 const TWO_REACHED: Bounds = Bounds {
     left: [2, 0, 2],
     reachable: 2,
-    ..BIRTH
+    ..NEW_DEPLOYMENT
 };
 
 fn is_upheld(name: &str, found: &Found) {
     println!("{name}: {} states, {:?}", found.states, found.sometimes);
-    let way = found.broken.as_ref().map(|way| format!("{way:#?}"));
+    let path = found.broken.as_ref().map(|path| format!("{path:#?}"));
     assert!(
         found.broken.is_none(),
         "{name}: {}",
-        way.unwrap_or_default()
+        path.unwrap_or_default()
     );
 }
 
@@ -134,7 +134,7 @@ fn no_two_holders_when_restarts_follow_each_other() {
 
 #[test]
 fn a_new_deployment_is_usable_at_once_by_all_who_meet_it() {
-    let found = search::<Full>(&BIRTH, usable_at_once);
+    let found = search::<Full>(&NEW_DEPLOYMENT, usable_at_once);
     is_upheld("birth", &found);
     assert!(found.sometimes.claim_raced, "never claimed by both");
 }
@@ -188,9 +188,9 @@ fn no_two_holders_within_wider_bounds() {
     let unbounded = std::env::var("QUORUMLOCK_SEARCH").as_deref() == Ok("unbounded");
     let any_crashes = Bounds {
         left: if unbounded {
-            [ENDLESS; 3]
+            [UNLIMITED; 3]
         } else {
-            [1, ENDLESS, 2]
+            [1, UNLIMITED, 2]
         },
         ..ONE_RESTART
     };

@@ -1,6 +1,6 @@
 //! The transitions of the admission model, and their bounds.
 
-use super::super::engine::{self, After, World};
+use super::super::engine::{self, Successor, World};
 use super::pack::key;
 use super::world::{Action, CLIENTS, Client, HERE, MASTERS, Restart, Server, State};
 use quorumlock::quorum::{Admission, Known, Members, RestartPolicy, Rules, Verdict, View, Write};
@@ -13,7 +13,7 @@ pub(super) struct Bounds {
     pub(super) policy: RestartPolicy,
     /// Actions that lead to the initial state.
     pub(super) start: &'static [Action],
-    /// Restarts, crashes and ticks; [`ENDLESS`] for any number.
+    /// Restarts, crashes and ticks; [`UNLIMITED`] for any number.
     pub(super) left: [u8; 3],
     pub(super) restarts: &'static [Restart],
     /// Whether other actions can happen between sending a write and applying it.
@@ -28,7 +28,7 @@ pub(super) struct Bounds {
 }
 
 /// An unlimited budget.
-pub(super) const ENDLESS: u8 = u8::MAX;
+pub(super) const UNLIMITED: u8 = u8::MAX;
 
 /// The assumed limit on data loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,14 +98,14 @@ impl<R: Rules> World for Model<R> {
         actions(state, &self.bounds, found);
     }
 
-    fn after(&mut self, state: &State<R>, step: Action) -> After<State<R>, ()> {
-        let mut after = After::from(state);
+    fn after(&mut self, state: &State<R>, step: Action) -> Successor<State<R>, ()> {
+        let mut after = Successor::from(state);
         perform(&mut after.state, step, &self.bounds, &mut self.sometimes);
         // A step that contradicts the premise leads nowhere.
         if is_assumed(&after.state, self.bounds.premise) {
             after
         } else {
-            After::from(state)
+            Successor::from(state)
         }
     }
 
@@ -119,7 +119,7 @@ impl<R: Rules> World for Model<R> {
         key(state, self.bounds.reachable)
     }
 
-    fn told(&mut self, _: &State<R>, step: Action) -> String {
+    fn describe(&mut self, _: &State<R>, step: Action) -> String {
         format!("{step:?}")
     }
 }
@@ -137,7 +137,7 @@ fn share<R: Rules>(
 }
 
 fn started<R: Rules>(bounds: &Bounds) -> State<R> {
-    let mut world = State::new(bounds.policy, [ENDLESS; 3]);
+    let mut world = State::new(bounds.policy, [UNLIMITED; 3]);
     for action in bounds.start {
         perform(&mut world, *action, bounds, &mut Sometimes::default());
     }
@@ -154,7 +154,7 @@ fn actions<R: Rules>(world: &State<R>, bounds: &Bounds, found: &mut Vec<Action>)
             }
             if let Some(write) = client.sent[m] {
                 found.push(Action::Apply(c, m, write));
-            } else if let Some(order) = world.question(c, m) {
+            } else if let Some(order) = world.next_request(c, m) {
                 found.push(match order.write {
                     Write::Look => Action::Look(c, m),
                     write => Action::Send(c, m, write),
@@ -221,7 +221,7 @@ fn perform<R: Rules>(
             world.give_up(bounds.policy);
         }
         Action::Tick => {
-            let before = kept_out(world);
+            let before = quarantined(world);
             world.tick();
             sometimes.came_back |= (0..CLIENTS).any(|c| {
                 let votes = world.clients[c].machine.votes(HERE);
@@ -230,8 +230,8 @@ fn perform<R: Rules>(
         }
     }
     for (left, full) in world.left.iter_mut().zip(bounds.left) {
-        if full == ENDLESS {
-            *left = ENDLESS;
+        if full == UNLIMITED {
+            *left = UNLIMITED;
         }
     }
 }
@@ -241,7 +241,7 @@ fn is_away<R: Rules>(client: &Client<R>, m: usize) -> bool {
 }
 
 /// The masters whose quarantine each client waits for.
-fn kept_out<R: Rules>(world: &State<R>) -> [Members; CLIENTS] {
+fn quarantined<R: Rules>(world: &State<R>) -> [Members; CLIENTS] {
     let waits = |c: usize, m: &usize| {
         let verdict = world.clients[c].machine.verdict(*m, HERE);
         matches!(verdict, Verdict::QuarantinedUntil(_))

@@ -208,7 +208,7 @@ impl<R: Rules> State<R> {
     }
 
     /// The client's next request to this master.
-    pub(super) fn question(&self, c: usize, m: usize) -> Option<Order> {
+    pub(super) fn next_request(&self, c: usize, m: usize) -> Option<Order> {
         Admission::clone(&self.clients[c].machine).poll(m, HERE)
     }
 

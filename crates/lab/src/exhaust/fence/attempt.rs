@@ -3,7 +3,7 @@
 //! Its clock never advances, so its keys can expire at any point without its knowledge.
 
 use super::super::machines::{self, Machine};
-use super::super::names::{MASTERS, Set, Way, renamed, to_set};
+use super::super::symmetry::{MASTERS, Permutation, Set, permuted, to_set};
 use crate::rules::Rules;
 use quorumlock::quorum::{
     AcquireOutcome, Drift, Fence, FenceRules, FencedRound, LONGEST_TTL, Lease, Moment, Raised,
@@ -43,7 +43,7 @@ pub(super) struct Output {
 
 /// The observable state of an attempt.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Facts {
+pub(super) struct Status {
     pub(super) has_begun: bool,
     /// It ended without a lock.
     pub(super) is_over: bool,
@@ -69,9 +69,9 @@ impl<F: FenceRules> Attempt<F> {
 impl<R: Rules> Machine<R> for Attempt<R::Fencing> {
     type Input = Input;
     type Output = Output;
-    type Facts = Facts;
+    type Status = Status;
 
-    fn tell(&mut self, input: Input) -> Output {
+    fn feed(&mut self, input: Input) -> Output {
         let round = self.round.get_or_insert_with(begin);
         let chosen = number_of(round);
         match input {
@@ -110,12 +110,12 @@ impl<R: Rules> Machine<R> for Attempt<R::Fencing> {
         }
     }
 
-    fn facts(&self) -> Facts {
+    fn facts(&self) -> Status {
         let Some(round) = &self.round else {
-            return Facts::default();
+            return Status::default();
         };
         let is_valid = matches!(round.outcome(), Some(AcquireOutcome::Granted { .. }));
-        Facts {
+        Status {
             has_begun: true,
             is_over: round.outcome().is_some() && !is_valid,
             is_valid,
@@ -174,15 +174,15 @@ impl machines::Input for Input {
         })
     }
 
-    fn renamed(self, way: Way) -> Self {
+    fn permuted(self, permutation: Permutation) -> Self {
         match self {
             Self::Begins => self,
-            Self::Spread(master, moved) => Self::Spread(renamed(master, way), moved),
-            Self::Granted(master, counter) => Self::Granted(renamed(master, way), counter),
-            Self::Denied(master) => Self::Denied(renamed(master, way)),
-            Self::Raised(master) => Self::Raised(renamed(master, way)),
-            Self::NotOurs(master) => Self::NotOurs(renamed(master, way)),
-            Self::Passed(master) => Self::Passed(renamed(master, way)),
+            Self::Spread(master, moved) => Self::Spread(permuted(master, permutation), moved),
+            Self::Granted(master, counter) => Self::Granted(permuted(master, permutation), counter),
+            Self::Denied(master) => Self::Denied(permuted(master, permutation)),
+            Self::Raised(master) => Self::Raised(permuted(master, permutation)),
+            Self::NotOurs(master) => Self::NotOurs(permuted(master, permutation)),
+            Self::Passed(master) => Self::Passed(permuted(master, permutation)),
         }
     }
 }

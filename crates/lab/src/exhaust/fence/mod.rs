@@ -6,19 +6,19 @@
 //! client retries while attempts remain.
 
 mod attempt;
-mod judge;
+mod properties;
 mod state;
 #[cfg(test)]
 mod tests;
-mod told;
+mod trace;
 
-use self::attempt::{Attempt, Facts, Input};
-use self::state::{Line, Master, Raise, Set, State};
-use super::engine::{After, World};
+use self::attempt::{Attempt, Input, Status};
+use self::state::{InFlight, Master, Raise, Set, State};
+use super::engine::{Successor, World};
 use super::machines::Machines;
-use super::names::{MASTERS, PLACES, WAYS, has, reordered};
 use super::report::{Promise, Sometimes};
-use super::wish::FenceBounds;
+use super::spec::FenceBounds;
+use super::symmetry::{MASTER_IDS, MASTERS, PERMUTATIONS, has, reordered};
 use crate::rules::Rules;
 use quorumlock::quorum::{Fence, Raised, Stored};
 
@@ -40,32 +40,33 @@ pub(super) enum Step {
     /// A late or duplicate SET arrives; its reply is not read.
     SetsLate(u8, u8),
     /// The attempt receives a grant.
-    Hears(u8, u8),
+    ReceivesGrant(u8, u8),
     /// A master executes a second-round raise.
     Raises(u8, u8),
-    HearsRaise(u8, u8),
+    ReceivesRaise(u8, u8),
     /// A master executes a background raise.
     Spreads(u8, u8),
-    HearsSpread(u8, u8),
+    ReceivesSpread(u8, u8),
     /// A master's key expires or is deleted.
     Ends(u8),
     /// A master loses all its data.
-    Forgets(u8),
+    LosesData(u8),
 }
 
 impl<R: Rules, const N: usize> Fences<R, N> {
     pub(super) fn new(bounds: FenceBounds) -> Self {
         // The permutations of three elements that fix every index from N on.
-        let is_fixed = |way: &&[u8; 3]| (N..3).all(|place| usize::from(way[place]) == place);
-        let order = |way: &[u8; 3]| std::array::from_fn(|place| way[place].into());
+        let is_fixed =
+            |permutation: &&[u8; 3]| (N..3).all(|place| usize::from(permutation[place]) == place);
+        let order = |permutation: &[u8; 3]| std::array::from_fn(|place| permutation[place].into());
         Self {
             machines: Machines::new(Attempt::new()),
             bounds,
-            orders: WAYS.iter().filter(is_fixed).map(order).collect(),
+            orders: PERMUTATIONS.iter().filter(is_fixed).map(order).collect(),
         }
     }
 
-    fn facts(&self, state: &State<N>, attempt: u8) -> &Facts {
+    fn facts(&self, state: &State<N>, attempt: u8) -> &Status {
         self.machines.facts(state.attempts[usize::from(attempt)])
     }
 
@@ -74,7 +75,7 @@ impl<R: Rules, const N: usize> Fences<R, N> {
     }
 
     /// Counts the attempts that satisfy the predicate.
-    fn count(&self, state: &State<N>, is: fn(&Facts) -> bool) -> usize {
+    fn count(&self, state: &State<N>, is: fn(&Status) -> bool) -> usize {
         Self::attempts()
             .filter(|attempt| is(self.facts(state, *attempt)))
             .count()
@@ -86,7 +87,7 @@ impl<R: Rules, const N: usize> Fences<R, N> {
         match line.set {
             Set::None | Set::Done | Set::Denied => {}
             Set::Sent => found.push(Step::Sets(attempt, master)),
-            Set::Granted => found.push(Step::Hears(attempt, master)),
+            Set::Granted => found.push(Step::ReceivesGrant(attempt, master)),
         }
         let was_carried_out = matches!(line.set, Set::Granted | Set::Done | Set::Denied);
         if was_carried_out && state.late > 0 && at.holder.is_none() {
@@ -96,14 +97,14 @@ impl<R: Rules, const N: usize> Fences<R, N> {
             Raise::None => {}
             Raise::Sent => found.push(Step::Raises(attempt, master)),
             Raise::Raised | Raise::NotOurs | Raise::Passed => {
-                found.push(Step::HearsRaise(attempt, master))
+                found.push(Step::ReceivesRaise(attempt, master))
             }
         }
         match line.spread {
             Raise::None => {}
             Raise::Sent => found.push(Step::Spreads(attempt, master)),
             Raise::Raised | Raise::NotOurs | Raise::Passed => {
-                found.push(Step::HearsSpread(attempt, master))
+                found.push(Step::ReceivesSpread(attempt, master))
             }
         }
     }
@@ -122,12 +123,12 @@ impl<R: Rules, const N: usize> Fences<R, N> {
     }
 
     /// Feeds an input to an attempt and sends the resulting requests.
-    fn tell(&mut self, after: &mut After<State<N>>, attempt: u8, input: Input) {
+    fn feed(&mut self, after: &mut Successor<State<N>>, attempt: u8, input: Input) {
         let was_valid = self.facts(&after.state, attempt).is_valid;
         let place = &mut after.state.attempts[usize::from(attempt)];
         let output;
-        (*place, output) = self.machines.tell(*place, input);
-        for master in PLACES {
+        (*place, output) = self.machines.feed(*place, input);
+        for master in MASTER_IDS {
             let line = after.state.line(attempt, master);
             if has(output.raises, master) {
                 line.raise = Raise::Sent;
@@ -136,7 +137,7 @@ impl<R: Rules, const N: usize> Fences<R, N> {
                 line.spread = Raise::Sent;
             }
         }
-        self.settle(&mut after.state, attempt);
+        self.normalize(&mut after.state, attempt);
         let facts = *self.facts(&after.state, attempt);
         if facts.is_valid && !was_valid {
             let is_second = matches!(input, Input::Raised(_));
@@ -146,9 +147,9 @@ impl<R: Rules, const N: usize> Fences<R, N> {
     }
 
     /// Drops placements that no token can rely on and replies that will not be read.
-    fn settle(&self, state: &mut State<N>, attempt: u8) {
+    fn normalize(&self, state: &mut State<N>, attempt: u8) {
         let facts = *self.facts(state, attempt);
-        for master in PLACES {
+        for master in MASTER_IDS {
             let line = state.line(attempt, master);
             if facts.is_over {
                 (line.granted, line.latest, line.relies) = (None, 0, 0);
@@ -166,7 +167,7 @@ impl<R: Rules, const N: usize> Fences<R, N> {
                     line.relies = 0;
                 }
             }
-            state.master(master).count_anew();
+            state.master(master).renumber_placements();
         }
     }
 
@@ -180,23 +181,23 @@ impl<R: Rules, const N: usize> Fences<R, N> {
         counters.first().copied()
     }
 
-    fn set(&mut self, after: &mut After<State<N>>, attempt: u8, master: u8) {
+    fn set(&mut self, after: &mut Successor<State<N>>, attempt: u8, master: u8) {
         let granted = Self::place(&mut after.state, attempt, master);
         let line = after.state.line(attempt, master);
         if granted.is_some() {
             (line.set, line.granted, line.relies) = (Set::Granted, granted, line.latest);
-            self.settle(&mut after.state, attempt);
+            self.normalize(&mut after.state, attempt);
         } else if self.bounds.delayed_refusals {
             line.set = Set::Denied;
             after.happened.note(Sometimes::Denied);
         } else {
             line.set = Set::Done;
             after.happened.note(Sometimes::Denied);
-            self.tell(after, attempt, Input::Denied(master));
+            self.feed(after, attempt, Input::Denied(master));
         }
     }
 
-    fn raise(&mut self, after: &mut After<State<N>>, attempt: u8, master: u8) {
+    fn raise(&mut self, after: &mut Successor<State<N>>, attempt: u8, master: u8) {
         let number = self.number(&after.state, attempt);
         let at = after.state.master(master);
         let mut stored = at.stored();
@@ -210,7 +211,7 @@ impl<R: Rules, const N: usize> Fences<R, N> {
         match answer {
             Raised::Raised => {
                 (line.raise, line.relies) = (Raise::Raised, line.latest);
-                self.settle(&mut after.state, attempt);
+                self.normalize(&mut after.state, attempt);
             }
             Raised::NotOurs | Raised::Passed if self.bounds.delayed_refusals => {
                 line.raise = if answer == Raised::Passed {
@@ -218,10 +219,10 @@ impl<R: Rules, const N: usize> Fences<R, N> {
                 } else {
                     Raise::NotOurs
                 };
-                self.settle(&mut after.state, attempt);
+                self.normalize(&mut after.state, attempt);
             }
-            Raised::NotOurs => self.tell(after, attempt, Input::NotOurs(master)),
-            Raised::Passed => self.tell(after, attempt, Input::Passed(master)),
+            Raised::NotOurs => self.feed(after, attempt, Input::NotOurs(master)),
+            Raised::Passed => self.feed(after, attempt, Input::Passed(master)),
         }
     }
 
@@ -241,7 +242,7 @@ impl<R: Rules, const N: usize> World for Fences<R, N> {
         let master = |counter: u8| Master {
             holder: None,
             counter: Fence::new(counter.into()),
-            lines: [Line::default(); N],
+            lines: [InFlight::default(); N],
         };
         State {
             masters: self.bounds.counters.map(master),
@@ -265,55 +266,55 @@ impl<R: Rules, const N: usize> World for Fences<R, N> {
         let busy = self.count(state, |facts| facts.has_begun && !facts.is_over);
         for attempt in Self::attempts() {
             if self.facts(state, attempt).has_begun {
-                PLACES
+                MASTER_IDS
                     .into_iter()
                     .for_each(|m| self.steps_between(state, attempt, m, found));
             } else if busy < 2 {
                 found.push(Step::Begins(attempt));
             }
         }
-        for master in PLACES {
+        for master in MASTER_IDS {
             if state.masters[usize::from(master)].holder.is_some() {
                 found.push(Step::Ends(master));
             }
             if state.losses > 0 {
-                found.push(Step::Forgets(master));
+                found.push(Step::LosesData(master));
             }
         }
     }
 
-    fn after(&mut self, state: &State<N>, step: Step) -> After<State<N>> {
-        let mut after = After::from(state);
+    fn after(&mut self, state: &State<N>, step: Step) -> Successor<State<N>> {
+        let mut after = Successor::from(state);
         match step {
             Step::Begins(attempt) => {
                 let valid = Self::attempts().filter(|other| self.is_durable(state, *other));
                 after.state.earlier[usize::from(attempt)] = valid.fold(0, |all, a| all | 1 << a);
-                for master in PLACES {
+                for master in MASTER_IDS {
                     after.state.line(attempt, master).set = Set::Sent;
                 }
-                self.tell(&mut after, attempt, Input::Begins);
+                self.feed(&mut after, attempt, Input::Begins);
             }
             Step::Sets(attempt, master) => self.set(&mut after, attempt, master),
             Step::SetsLate(attempt, master) => {
                 after.happened.note(Sometimes::Late);
                 after.state.late -= 1;
                 Self::place(&mut after.state, attempt, master);
-                self.settle(&mut after.state, attempt);
+                self.normalize(&mut after.state, attempt);
             }
-            Step::Hears(attempt, master) => {
+            Step::ReceivesGrant(attempt, master) => {
                 let line = after.state.line(attempt, master);
                 let counter = line.granted.take().map_or(0, attempt::small);
                 line.set = Set::Done;
-                self.tell(&mut after, attempt, Input::Granted(master, counter));
+                self.feed(&mut after, attempt, Input::Granted(master, counter));
             }
             Step::Raises(attempt, master) => self.raise(&mut after, attempt, master),
-            Step::HearsRaise(attempt, master) => {
+            Step::ReceivesRaise(attempt, master) => {
                 let reply = match std::mem::take(&mut after.state.line(attempt, master).raise) {
                     Raise::NotOurs => Input::NotOurs,
                     Raise::Passed => Input::Passed,
                     _ => Input::Raised,
                 };
-                self.tell(&mut after, attempt, reply(master));
+                self.feed(&mut after, attempt, reply(master));
             }
             Step::Spreads(attempt, master) => {
                 let number = self.number(state, attempt);
@@ -328,16 +329,16 @@ impl<R: Rules, const N: usize> World for Fences<R, N> {
                     Raised::NotOurs | Raised::Passed => Raise::Passed,
                 };
             }
-            Step::HearsSpread(attempt, master) => {
+            Step::ReceivesSpread(attempt, master) => {
                 let reply = std::mem::take(&mut after.state.line(attempt, master).spread);
-                self.tell(
+                self.feed(
                     &mut after,
                     attempt,
                     Input::Spread(master, reply == Raise::Raised),
                 );
             }
             Step::Ends(master) => after.state.master(master).holder = None,
-            Step::Forgets(master) => {
+            Step::LosesData(master) => {
                 after.state.losses -= 1;
                 for (attempt, exposed) in Self::attempts().zip(&mut after.state.exposed) {
                     *exposed |=
@@ -355,8 +356,8 @@ impl<R: Rules, const N: usize> World for Fences<R, N> {
         let mut least = [u64::MAX; 4];
         for order in &self.orders {
             let packed = state.masters.map(|master| master.packed(order));
-            for way in 0..WAYS.len() {
-                let masters: [u64; MASTERS] = reordered(&packed, way);
+            for permutation in 0..PERMUTATIONS.len() {
+                let masters: [u64; MASTERS] = reordered(&packed, permutation);
                 if !masters.is_sorted() || masters[..] > least[..MASTERS] {
                     continue;
                 }
@@ -367,7 +368,9 @@ impl<R: Rules, const N: usize> World for Fences<R, N> {
                         .iter()
                         .rev()
                         .fold(0, |all, other| all << 1 | u64::from(earlier >> other & 1));
-                    let place = self.machines.renamed(state.attempts[*attempt], way);
+                    let place = self
+                        .machines
+                        .permuted(state.attempts[*attempt], permutation);
                     rest = rest << 19 | u64::from(place) << 3 | earlier;
                     rest = rest << 1 | u64::from(state.exposed[*attempt]);
                 }
@@ -378,7 +381,7 @@ impl<R: Rules, const N: usize> World for Fences<R, N> {
         least
     }
 
-    fn told(&mut self, state: &State<N>, step: Step) -> String {
-        self.tell_step(state, step)
+    fn describe(&mut self, state: &State<N>, step: Step) -> String {
+        self.describe_step(state, step)
     }
 }

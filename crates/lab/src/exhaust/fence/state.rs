@@ -3,8 +3,8 @@
 //! Each successful SET on a master is a *placement*. Placements are numbered in order, and a
 //! fencing token relies on one placement on each master that contributed to it.
 
-use super::super::machines::Place;
-use super::super::names::MASTERS;
+use super::super::machines::StateId;
+use super::super::symmetry::MASTERS;
 use super::attempt::small;
 use quorumlock::quorum::{Fence, Stored};
 
@@ -12,7 +12,7 @@ use quorumlock::quorum::{Fence, Stored};
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct State<const N: usize> {
     pub(super) masters: [Master<N>; MASTERS],
-    pub(super) attempts: [Place; N],
+    pub(super) attempts: [StateId; N],
     /// Per attempt, a bit set of the attempts whose tokens were valid before it began.
     pub(super) earlier: [u8; N],
     /// By attempt: a master lost its data before the token was durable enough to survive that.
@@ -27,12 +27,12 @@ pub(crate) struct State<const N: usize> {
 pub(super) struct Master<const N: usize> {
     pub(super) holder: Option<u8>,
     pub(super) counter: Option<Fence>,
-    pub(super) lines: [Line; N],
+    pub(super) lines: [InFlight; N],
 }
 
 /// The messages in flight between an attempt and a master.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Line {
+pub(super) struct InFlight {
     pub(super) set: Set,
     /// The counter value in an undelivered grant.
     pub(super) granted: Option<Fence>,
@@ -74,7 +74,7 @@ impl<const N: usize> State<N> {
         &mut self.masters[usize::from(master)]
     }
 
-    pub(super) fn line(&mut self, attempt: u8, master: u8) -> &mut Line {
+    pub(super) fn line(&mut self, attempt: u8, master: u8) -> &mut InFlight {
         &mut self.masters[usize::from(master)].lines[usize::from(attempt)]
     }
 }
@@ -92,7 +92,7 @@ impl<const N: usize> Master<N> {
     }
 
     /// Renumbers the remaining placements from one, so that equivalent states compare equal.
-    pub(super) fn count_anew(&mut self) {
+    pub(super) fn renumber_placements(&mut self) {
         let mut next = 1;
         for old in 1..=u8::MAX {
             let all = self.lines.iter_mut();
@@ -134,9 +134,9 @@ impl<const N: usize> Master<N> {
             .iter()
             .fold(holder << 4 | counter(self.counter), |all, attempt| {
                 let line = &self.lines[*attempt];
-                let way = (line.set as u64) << 4 | counter(line.granted);
-                let way = way << 6 | (line.raise as u64) << 3 | line.spread as u64;
-                all << 19 | way << 6 | u64::from(line.latest << 3 | line.relies)
+                let messages = (line.set as u64) << 4 | counter(line.granted);
+                let messages = messages << 6 | (line.raise as u64) << 3 | line.spread as u64;
+                all << 19 | messages << 6 | u64::from(line.latest << 3 | line.relies)
             })
     }
 }

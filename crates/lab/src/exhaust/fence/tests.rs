@@ -1,8 +1,8 @@
 //! Fencing with delayed refusals, repeated SETs and data loss: two attempts, three masters.
 
-use super::super::engine::{After, Found, World, search};
+use super::super::engine::{Found, Successor, World, search};
 use super::super::report::{Promise, Sometimes};
-use super::super::wish::{DIVERGED, EVEN, FenceBounds};
+use super::super::spec::{DIVERGED, EVEN, FenceBounds};
 use super::state::{Raise, State};
 use super::{Fences, Step};
 use crate::ablation::{RaisesEqual, RaisesLate, RaisesOthers};
@@ -48,19 +48,19 @@ impl World for Counted {
         self.0.steps(state, found);
     }
 
-    fn after(&mut self, state: &State<2>, step: Step) -> After<State<2>> {
+    fn after(&mut self, state: &State<2>, step: Step) -> Successor<State<2>> {
         let after = self.0.after(state, step);
         let (mut old, mut new) = (*state, after.state);
         let [was, is] =
             [state, &after.state].map(|state| self.0.facts(state, Fences::<All, 2>::subject(step)));
         let threat = match step {
-            Step::Hears(..) if was.number != 0 => "late grant",
-            Step::Hears(..) if is.is_valid => "valid in one round",
+            Step::ReceivesGrant(..) if was.number != 0 => "late grant",
+            Step::ReceivesGrant(..) if is.is_valid => "valid in one round",
             Step::Raises(a, m) if new.line(a, m).raise == Raise::NotOurs => "raise without lock",
             Step::Raises(a, m) if new.line(a, m).raise == Raise::Passed => "raise overtaken",
             Step::Spreads(_, m) if new.master(m).counter > old.master(m).counter => "spread",
-            Step::HearsSpread(..) if is.durability > was.durability => "durability grew",
-            Step::Forgets(_) if new.exposed.contains(&false) => "loss under a durable token",
+            Step::ReceivesSpread(..) if is.durability > was.durability => "durability grew",
+            Step::LosesData(_) if new.exposed.contains(&false) => "loss under a durable token",
             _ => return after,
         };
         *self.1.entry(threat).or_default() += 1;
@@ -71,8 +71,8 @@ impl World for Counted {
         self.0.key(state)
     }
 
-    fn told(&mut self, state: &State<2>, step: Step) -> String {
-        self.0.told(state, step)
+    fn describe(&mut self, state: &State<2>, step: Step) -> String {
+        self.0.describe(state, step)
     }
 }
 

@@ -5,8 +5,8 @@
 //! is disabled outside the state machines.
 
 use super::super::machines::Machine;
-use super::super::names::{ALL, MASTERS, PLACES, Set, has, to_set};
-use super::talk::{Facts, Input, News, Output, StageName};
+use super::super::symmetry::{ALL, MASTER_IDS, MASTERS, Set, has, to_set};
+use super::events::{Change, Input, Output, StageName, Status};
 use crate::rules::Rules;
 use quorumlock::quorum::{
     AcquireOutcome, AcquireRound, Deletion, Drift, ExtendOutcome, ExtendRound, Extension, Hold,
@@ -25,7 +25,7 @@ pub(super) struct Client {
 
 #[derive(Clone, Debug)]
 enum Stage {
-    Resting,
+    Idle,
     Trying {
         round: AcquireRound,
         /// The number of masters reached, from which the ablated quorum is computed.
@@ -68,23 +68,23 @@ fn first_end() -> Moment {
 impl<R: Rules> Machine<R> for Client {
     type Input = Input;
     type Output = Output;
-    type Facts = Facts;
+    type Status = Status;
 
-    fn tell(&mut self, input: Input) -> Output {
+    fn feed(&mut self, input: Input) -> Output {
         let output = match input {
             Input::Begins(to) => self.begin::<R>(to),
-            Input::Granted(master) => self.hear_vote::<R>(master, Vote::Granted),
-            Input::Denied(master) => self.hear_vote::<R>(master, Vote::Denied),
+            Input::Granted(master) => self.on_vote::<R>(master, Vote::Granted),
+            Input::Denied(master) => self.on_vote::<R>(master, Vote::Denied),
             Input::GivesUp => self.give_up::<R>(),
             Input::Ends => self.pass_an_end(),
             Input::Extends => self.extend(),
-            Input::Extended(master) => self.hear::<R>(master, Extension::Extended),
-            Input::Missing(master) => self.hear::<R>(master, Extension::Missing),
-            Input::Foreign(master) => self.hear::<R>(master, Extension::Foreign),
-            Input::IsTold => self.be_told(),
-            Input::LetsGo => self.let_go(),
-            Input::Deleted(master) => self.hear_deletion(master, Deletion::Deleted),
-            Input::NotThere(master) => self.hear_deletion(master, Deletion::NotOurs),
+            Input::Extended(master) => self.on_extension::<R>(master, Extension::Extended),
+            Input::Missing(master) => self.on_extension::<R>(master, Extension::Missing),
+            Input::Foreign(master) => self.on_extension::<R>(master, Extension::Foreign),
+            Input::LossNotified => self.notify_loss(),
+            Input::Releases => self.release(),
+            Input::Deleted(master) => self.on_deletion(master, Deletion::Deleted),
+            Input::NotThere(master) => self.on_deletion(master, Deletion::NotOurs),
         };
         if let Stage::Holding(holding) = &mut self.stage {
             holding.was_lost |= !holding.hold.is_held(self.now);
@@ -92,9 +92,9 @@ impl<R: Rules> Machine<R> for Client {
         output
     }
 
-    fn facts(&self) -> Facts {
+    fn facts(&self) -> Status {
         let (stage, holding) = match &self.stage {
-            Stage::Resting | Stage::Releasing(_) => (StageName::Resting, None),
+            Stage::Idle | Stage::Releasing(_) => (StageName::Idle, None),
             Stage::Trying { .. } => (StageName::Trying, None),
             Stage::Holding(holding) => (StageName::Holding, Some(holding)),
         };
@@ -105,10 +105,10 @@ impl<R: Rules> Machine<R> for Client {
         };
         let ended = count(|end, now| end <= now);
         let believes = holding.is_some_and(|holding| holding.hold.is_held(self.now));
-        Facts {
+        Status {
             attempts: self.attempts,
             stage,
-            is_hopeful: believes || stage == StageName::Trying && ended == 0,
+            is_viable: believes || stage == StageName::Trying && ended == 0,
             believes,
             may_extend: holding.is_some_and(|holding| holding.may_extend(self.now)),
             has_extended: holding.is_some_and(|holding| holding.extension.is_some()),
@@ -123,7 +123,7 @@ impl Client {
         Self {
             attempts: 0,
             now: BEGINNING,
-            stage: Stage::Resting,
+            stage: Stage::Idle,
         }
     }
 
@@ -131,7 +131,7 @@ impl Client {
         self.attempts += 1;
         self.now = BEGINNING;
         let mut round = AcquireRound::begin(&TERMS, &lease(), Duration::ZERO, None, self.now);
-        for master in PLACES {
+        for master in MASTER_IDS {
             if has(to, master) {
                 round.handle_sent(master.into());
             } else if R::CONFIGURED_QUORUM {
@@ -139,7 +139,10 @@ impl Client {
                 round.handle_vote(master.into(), failed, self.now);
             }
         }
-        let reached = PLACES.into_iter().filter(|master| has(to, *master)).count();
+        let reached = MASTER_IDS
+            .into_iter()
+            .filter(|master| has(to, *master))
+            .count();
         self.stage = Stage::Trying { round, reached };
         Output {
             sets: to,
@@ -147,7 +150,7 @@ impl Client {
         }
     }
 
-    fn hear_vote<R: Rules>(&mut self, master: u8, vote: Vote) -> Output {
+    fn on_vote<R: Rules>(&mut self, master: u8, vote: Vote) -> Output {
         if let Stage::Trying { round, .. } = &mut self.stage {
             round.handle_vote(master.into(), vote, self.now);
         }
@@ -168,7 +171,7 @@ impl Client {
         };
         let deletes = to_set(round.to_undo());
         let has_quorum = round.tally().standing() == Standing::Won;
-        let news = match outcome::<R>(round, *reached, self.now) {
+        let status_change = match outcome::<R>(round, *reached, self.now) {
             None => return Output::default(),
             Some(AcquireOutcome::Granted { valid_until }) => {
                 self.stage = Stage::Holding(Holding {
@@ -178,27 +181,27 @@ impl Client {
                     second_end: (valid_until > first_end()).then_some(valid_until),
                     was_lost: false,
                 });
-                return News::Holds.alone();
+                return Change::Holds.into_output();
             }
-            Some(AcquireOutcome::TooSlow) if has_quorum => News::TooSlow,
+            Some(AcquireOutcome::TooSlow) if has_quorum => Change::TooSlow,
             Some(
                 AcquireOutcome::TooSlow
                 | AcquireOutcome::Refused
                 | AcquireOutcome::TimedOut
                 | AcquireOutcome::CutShort,
-            ) => News::Refused,
+            ) => Change::Refused,
         };
         self.rest();
         Output {
             deletes,
-            ..news.alone()
+            ..status_change.into_output()
         }
     }
 
     /// The ends of the client's validities, in order.
     fn ends(&self) -> [Option<Moment>; 2] {
         match &self.stage {
-            Stage::Resting | Stage::Releasing(_) => [None, None],
+            Stage::Idle | Stage::Releasing(_) => [None, None],
             Stage::Trying { .. } => [Some(first_end()), None],
             Stage::Holding(holding) => [Some(first_end()), holding.second_end],
         }
@@ -224,14 +227,14 @@ impl Client {
         }
     }
 
-    fn hear<R: Rules>(&mut self, master: u8, answer: Extension) -> Output {
+    fn on_extension<R: Rules>(&mut self, master: u8, answer: Extension) -> Output {
         match &mut self.stage {
-            Stage::Holding(holding) => holding.hear::<R>(master, answer, self.now),
-            Stage::Resting | Stage::Trying { .. } | Stage::Releasing(_) => Output::default(),
+            Stage::Holding(holding) => holding.on_extension::<R>(master, answer, self.now),
+            Stage::Idle | Stage::Trying { .. } | Stage::Releasing(_) => Output::default(),
         }
     }
 
-    fn be_told(&mut self) -> Output {
+    fn notify_loss(&mut self) -> Output {
         if let Stage::Holding(holding) = &mut self.stage {
             self.now = self.now.max(holding.hold.lose_at());
             let action = holding.hold.poll(self.now);
@@ -243,7 +246,7 @@ impl Client {
         Output::default()
     }
 
-    fn let_go(&mut self) -> Output {
+    fn release(&mut self) -> Output {
         let Stage::Holding(holding) = &mut self.stage else {
             return Output::default();
         };
@@ -260,24 +263,24 @@ impl Client {
         }
     }
 
-    fn hear_deletion(&mut self, master: u8, answer: Deletion) -> Output {
+    fn on_deletion(&mut self, master: u8, answer: Deletion) -> Output {
         let Stage::Releasing(round) = &mut self.stage else {
             return Output::default();
         };
         round.handle_answer(master.into(), answer);
-        let news = match round.outcome() {
+        let status_change = match round.outcome() {
             None => return Output::default(),
-            Some(ReleaseOutcome::WasOurs) => News::WasOurs,
-            Some(ReleaseOutcome::NoLongerOurs) => News::NotOurs,
-            Some(ReleaseOutcome::Unconfirmed) => News::None,
+            Some(ReleaseOutcome::WasOurs) => Change::WasOurs,
+            Some(ReleaseOutcome::NoLongerOurs) => Change::NotOurs,
+            Some(ReleaseOutcome::Unconfirmed) => Change::None,
         };
         self.rest();
-        news.alone()
+        status_change.into_output()
     }
 
     fn rest(&mut self) {
         self.now = BEGINNING;
-        self.stage = Stage::Resting;
+        self.stage = Stage::Idle;
     }
 }
 
@@ -307,7 +310,7 @@ impl Holding {
         self.extension.is_none() && now <= at && self.hold.clone().poll(at) == HoldAction::Extend
     }
 
-    fn hear<R: Rules>(&mut self, master: u8, answer: Extension, now: Moment) -> Output {
+    fn on_extension<R: Rules>(&mut self, master: u8, answer: Extension, now: Moment) -> Output {
         let Some(round) = &mut self.extension else {
             return Output::default();
         };
@@ -317,16 +320,17 @@ impl Holding {
         heals
             .iter()
             .for_each(|master| round.handle_heal_sent(master));
-        let news = outcome.map_or(News::None, |outcome| self.conclude::<R>(outcome, now));
+        let status_change =
+            outcome.map_or(Change::None, |outcome| self.conclude::<R>(outcome, now));
         let is_held = self.hold.is_held(now);
         Output {
             heals: if is_held { to_set(heals) } else { 0 },
-            ..news.alone()
+            ..status_change.into_output()
         }
     }
 
     /// Passes the extension's outcome to the hold.
-    fn conclude<R: Rules>(&mut self, outcome: ExtendOutcome, now: Moment) -> News {
+    fn conclude<R: Rules>(&mut self, outcome: ExtendOutcome, now: Moment) -> Change {
         self.concluded = true;
         self.hold.handle_extension(outcome, now);
         if let ExtendOutcome::Extended { valid_until } = outcome
@@ -336,11 +340,11 @@ impl Holding {
             self.hold = Hold::begin(lease(), valid_until, true, None, now);
         }
         match outcome {
-            _ if self.was_lost && self.hold.is_held(now) => News::Revived,
-            ExtendOutcome::Extended { .. } if self.was_lost => News::ExtendedLate,
-            ExtendOutcome::Extended { .. } => News::Extended,
-            ExtendOutcome::NotOurs { .. } if !self.was_lost => News::NotOurs,
-            ExtendOutcome::NotOurs { .. } | ExtendOutcome::Unsure => News::None,
+            _ if self.was_lost && self.hold.is_held(now) => Change::Revived,
+            ExtendOutcome::Extended { .. } if self.was_lost => Change::ExtendedLate,
+            ExtendOutcome::Extended { .. } => Change::Extended,
+            ExtendOutcome::NotOurs { .. } if !self.was_lost => Change::NotOurs,
+            ExtendOutcome::NotOurs { .. } | ExtendOutcome::Unsure => Change::None,
         }
     }
 }

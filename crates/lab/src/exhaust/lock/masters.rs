@@ -3,12 +3,12 @@
 //! The documentation of [`exhaust`](super::super) explains why the state-space reductions used here
 //! preserve every property.
 
-use super::super::engine::After;
-use super::super::names::{PLACES, has};
+use super::super::engine::Successor;
 use super::super::report::{Promise, Sometimes};
+use super::super::symmetry::{MASTER_IDS, has};
 use super::Locks;
+use super::events::{Change, Input, Output, StageName};
 use super::state::{Extension, Key, Set, State};
-use super::talk::{Input, News, Output, StageName};
 use crate::claims::Claim;
 use crate::rules::Rules;
 
@@ -26,20 +26,20 @@ impl Extension {
 
 impl<R: Rules> Locks<R> {
     /// Feeds an input to a client and sends the resulting requests.
-    pub(super) fn tell(&mut self, after: &mut After<State>, client: u8, input: Input) {
+    pub(super) fn feed(&mut self, after: &mut Successor<State>, client: u8, input: Input) {
         let place = &mut after.state.clients[usize::from(client)];
         let output;
-        (*place, output) = self.machines.tell(*place, input);
+        (*place, output) = self.machines.feed(*place, input);
         self.send(&mut after.state, client, &output);
         self.delete(after, client, &output);
-        self.settle(&mut after.state, client);
+        self.normalize(&mut after.state, client);
         self.judge(after, client, &output);
     }
 
     fn send(&self, state: &mut State, client: u8, output: &Output) {
         let facts = *self.facts(state, client);
         let can_be_late = state.left.late > 0;
-        for master in PLACES {
+        for master in MASTER_IDS {
             let line = state.line(client, master);
             if has(output.sets, master) {
                 line.set = Set::Sent;
@@ -55,7 +55,7 @@ impl<R: Rules> Locks<R> {
             if !facts.is_busy() {
                 line.extension = Extension::None;
             }
-            if !facts.is_hopeful {
+            if !facts.is_viable {
                 line.heal = false;
                 if line.set == Set::Sent {
                     line.set = Set::None;
@@ -68,8 +68,8 @@ impl<R: Rules> Locks<R> {
     }
 
     /// Executes a rollback or release, and delivers the replies at once.
-    fn delete(&mut self, after: &mut After<State>, client: u8, output: &Output) {
-        for master in PLACES
+    fn delete(&mut self, after: &mut Successor<State>, client: u8, output: &Output) {
+        for master in MASTER_IDS
             .into_iter()
             .filter(|master| has(output.deletes, *master))
         {
@@ -81,76 +81,79 @@ impl<R: Rules> Locks<R> {
             } else {
                 Input::NotThere(master)
             };
-            self.tell(after, client, input);
+            self.feed(after, client, input);
         }
     }
 
-    fn judge(&self, after: &mut After<State>, client: u8, output: &Output) {
+    fn judge(&self, after: &mut Successor<State>, client: u8, output: &Output) {
         let other = self.facts(&after.state, 1 - client);
-        let (happened, news) = (&mut after.happened, output.news);
-        happened.note_if(news == News::TooSlow, Sometimes::TooSlow);
-        happened.note_if(news == News::Extended, Sometimes::Extended);
-        happened.note_if(news == News::ExtendedLate, Sometimes::ExtendedLate);
-        let has_outlived = news == News::Holds && other.stage == StageName::Holding;
+        let (happened, status_change) = (&mut after.happened, output.status_change);
+        happened.note_if(status_change == Change::TooSlow, Sometimes::TooSlow);
+        happened.note_if(status_change == Change::Extended, Sometimes::Extended);
+        happened.note_if(
+            status_change == Change::ExtendedLate,
+            Sometimes::ExtendedLate,
+        );
+        let has_outlived = status_change == Change::Holds && other.stage == StageName::Holding;
         happened.note_if(has_outlived, Sometimes::Outlived);
-        let is_own = matches!(news, News::Extended | News::WasOurs);
+        let is_own = matches!(status_change, Change::Extended | Change::WasOurs);
         happened.note_if(is_own && other.is_busy(), Sometimes::Defended);
 
-        let nobody_forgot = after.state.left.restarts == self.bounds.restarts;
+        let no_restarts = after.state.left.restarts == self.bounds.restarts;
         if other.believes && self.facts(&after.state, client).believes {
             after.broken = Some(Promise::Of(Claim::OneHolder));
-        } else if news == News::Revived {
+        } else if status_change == Change::Revived {
             after.broken = Some(Promise::LostIsFinal);
-        } else if news == News::NotOurs && nobody_forgot {
+        } else if status_change == Change::NotOurs && no_restarts {
             after.broken = Some(Promise::Of(Claim::Kept));
         }
     }
 
     /// Clears constraints on key expiry and quarantine that no longer apply.
-    fn settle(&self, state: &mut State, client: u8) {
+    fn normalize(&self, state: &mut State, client: u8) {
         let facts = *self.facts(state, client);
         for master in &mut state.masters {
             if let Some((holder, attempt)) = master.key.holder()
                 && holder == client
             {
                 let is_present = facts.is_busy() && attempt == facts.attempt();
-                if !is_present || master.key.rests <= facts.ended {
-                    master.key.rests = 0;
+                if !is_present || master.key.protected_until <= facts.ended {
+                    master.key.protected_until = 0;
                 }
             }
         }
-        let owed = &mut state.owed[usize::from(client)];
-        if !facts.is_busy() || *owed <= facts.ended {
-            *owed = 0;
+        let quarantine_until = &mut state.quarantine_until[usize::from(client)];
+        if !facts.is_busy() || *quarantine_until <= facts.ended {
+            *quarantine_until = 0;
         }
     }
 
-    pub(super) fn set(&mut self, after: &mut After<State>, client: u8, master: u8) {
+    pub(super) fn set(&mut self, after: &mut Successor<State>, client: u8, master: u8) {
         let facts = *self.facts(&after.state, client);
         let at = after.state.master(master);
         at.lines[usize::from(client)].set = Set::None;
         if at.key != Key::NONE {
             let is_others = !at.key.is_of(client);
             after.happened.note_if(is_others, Sometimes::Denied);
-            self.tell(after, client, Input::Denied(master));
+            self.feed(after, client, Input::Denied(master));
             return;
         }
         at.key = Key::of(client, facts.attempt(), 1);
         if facts.stage == StageName::Trying {
             at.lines[usize::from(client)].set = Set::Granted;
         }
-        self.settle(&mut after.state, client);
-        self.hear_what_is_idle(&mut after.state, client);
+        self.normalize(&mut after.state, client);
+        self.deliver_inert_replies(&mut after.state, client);
     }
 
-    pub(super) fn extend(&mut self, after: &mut After<State>, client: u8, master: u8) {
+    pub(super) fn extend(&mut self, after: &mut Successor<State>, client: u8, master: u8) {
         let attempt = self.facts(&after.state, client).attempt();
         let at = after.state.master(master);
         let is_others = at.key != Key::NONE && !at.key.is_of(client);
         at.lines[usize::from(client)].extension = if at.key == Key::NONE {
             Extension::Missing
         } else if Self::is_own(at.key, client, attempt) {
-            at.key.rests = 2;
+            at.key.protected_until = 2;
             Extension::Extended
         } else if R::EXTENSION_COMPARES {
             Extension::Foreign
@@ -161,24 +164,24 @@ impl<R: Rules> Locks<R> {
         if is_others && !R::EXTENSION_COMPARES {
             after.broken = Some(Promise::Of(Claim::OwnKeysOnly));
         }
-        self.settle(&mut after.state, client);
-        self.hear_what_is_idle(&mut after.state, client);
+        self.normalize(&mut after.state, client);
+        self.deliver_inert_replies(&mut after.state, client);
     }
 
-    pub(super) fn heal(&mut self, after: &mut After<State>, client: u8, master: u8) {
+    pub(super) fn heal(&mut self, after: &mut Successor<State>, client: u8, master: u8) {
         let attempt = self.facts(&after.state, client).attempt();
         let at = after.state.master(master);
         at.lines[usize::from(client)].heal = false;
         if at.key == Key::NONE {
             at.key = Key::of(client, attempt, 2);
             after.happened.note(Sometimes::Healed);
-            self.settle(&mut after.state, client);
+            self.normalize(&mut after.state, client);
         }
     }
 
     pub(super) fn set_late(
         &mut self,
-        after: &mut After<State>,
+        after: &mut Successor<State>,
         client: u8,
         attempt: u8,
         master: u8,
@@ -186,12 +189,12 @@ impl<R: Rules> Locks<R> {
         after.happened.note(Sometimes::Late);
         self.use_up_late(&mut after.state);
         after.state.master(master).key = Key::of(client, attempt, 1);
-        self.settle(&mut after.state, client);
+        self.normalize(&mut after.state, client);
     }
 
     pub(super) fn delete_late(
         &mut self,
-        after: &mut After<State>,
+        after: &mut Successor<State>,
         client: u8,
         attempt: u8,
         master: u8,
@@ -209,13 +212,13 @@ impl<R: Rules> Locks<R> {
     }
 
     /// Restarts a master with no data.
-    pub(super) fn restart(&self, after: &mut After<State>, master: u8) {
+    pub(super) fn restart(&self, after: &mut Successor<State>, master: u8) {
         after.happened.note(Sometimes::Restarted);
         let state = &mut after.state;
         state.left.restarts -= 1;
         let at = state.master(master);
         at.key = Key::NONE;
-        at.is_out = R::QUARANTINE;
+        at.is_quarantined = R::QUARANTINE;
         for line in &mut at.lines {
             line.sent = 0;
             line.heal = false;
@@ -226,31 +229,31 @@ impl<R: Rules> Locks<R> {
                 line.extension = Extension::None;
             }
         }
-        if state.masters.iter().all(|master| master.is_out) {
+        if state.masters.iter().all(|master| master.is_quarantined) {
             // This is indistinguishable from a new deployment, so all masters vote at once.
             state
                 .masters
                 .iter_mut()
-                .for_each(|master| master.is_out = false);
+                .for_each(|master| master.is_quarantined = false);
         }
         for client in [0, 1] {
-            let is_anybody_out = state.masters.iter().any(|master| master.is_out);
+            let any_quarantined = state.masters.iter().any(|master| master.is_quarantined);
             let begun = self.facts(state, client).begun;
-            state.owed[usize::from(client)] = if is_anybody_out { begun } else { 0 };
-            self.settle(state, client);
+            state.quarantine_until[usize::from(client)] = if any_quarantined { begun } else { 0 };
+            self.normalize(state, client);
         }
     }
 
     /// Delivers at once every reply that has no effect visible to others.
-    fn hear_what_is_idle(&mut self, state: &mut State, client: u8) {
-        for master in PLACES {
+    fn deliver_inert_replies(&mut self, state: &mut State, client: u8) {
+        for master in MASTER_IDS {
             let line = *state.line(client, master);
             let granted = (line.set == Set::Granted).then_some(Input::Granted(master));
             let Some(answer) = granted.or(line.extension.answer(master)) else {
                 continue;
             };
             let place = state.clients[usize::from(client)];
-            let (next, output) = self.machines.tell(place, answer);
+            let (next, output) = self.machines.feed(place, answer);
             if output == Output::default() {
                 state.clients[usize::from(client)] = next;
                 let line = state.line(client, master);

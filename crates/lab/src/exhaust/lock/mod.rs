@@ -3,19 +3,19 @@
 //! `client.rs` drives the library's state machines, and `masters.rs` executes requests.
 
 mod client;
+mod events;
 mod masters;
 mod state;
-mod talk;
-mod told;
+mod trace;
 
 use self::client::Client;
-use self::state::{Extension, Key, Left, MASTER_BITS, Master, Order, Set, State};
-use self::talk::{Facts, Input, StageName};
-use super::engine::{After, World};
+use self::events::{Input, StageName, Status};
+use self::state::{Budget, Extension, Key, MASTER_BITS, Master, Order, Set, State};
+use super::engine::{Successor, World};
 use super::machines::Machines;
-use super::names::{self, ALL, MASTERS, PLACES, WAYS, Way, only, reordered};
 use super::report::{Promise, Sometimes};
-use super::wish::LockBounds;
+use super::spec::LockBounds;
+use super::symmetry::{self, ALL, MASTER_IDS, MASTERS, PERMUTATIONS, Permutation, only, reordered};
 use crate::rules::Rules;
 
 /// The lock model under the rules `R`.
@@ -28,23 +28,23 @@ pub(super) struct Locks<R: Rules> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     /// A client starts an attempt by sending SET to these masters.
-    Begins(u8, names::Set),
+    Begins(u8, symmetry::Set),
     /// A master executes a SET.
     Sets(u8, u8),
     /// The client receives a grant.
-    Hears(u8, u8),
+    ReceivesGrant(u8, u8),
     GivesUp(u8),
     /// The client's next validity ends, whether or not it notices.
     Ends(u8),
     Extends(u8),
     /// A master executes an extension.
     ExtendsAt(u8, u8),
-    HearsExtension(u8, u8),
+    ReceivesExtension(u8, u8),
     /// A missing key is recreated on a master.
     Heals(u8, u8),
     /// The client is notified that its lock is about to expire.
-    IsTold(u8),
-    LetsGo(u8),
+    LossNotified(u8),
+    Releases(u8),
     /// A late or duplicate SET arrives. The middle field is the attempt.
     SetsLate(u8, u8, u8),
     /// A late or duplicate delete arrives.
@@ -68,17 +68,17 @@ impl<R: Rules> Locks<R> {
         }
     }
 
-    fn facts(&self, state: &State, client: u8) -> &Facts {
+    fn facts(&self, state: &State, client: u8) -> &Status {
         self.machines.facts(state.clients[usize::from(client)])
     }
 
     fn steps_of(&self, state: &State, client: u8, found: &mut Vec<Step>) {
         let facts = self.facts(state, client);
         match facts.stage {
-            StageName::Resting if facts.attempts < self.bounds.attempts => {
-                let voting = PLACES
+            StageName::Idle if facts.attempts < self.bounds.attempts => {
+                let voting = MASTER_IDS
                     .into_iter()
-                    .filter(|m| !state.masters[usize::from(*m)].is_out);
+                    .filter(|m| !state.masters[usize::from(*m)].is_quarantined);
                 let voting = voting.fold(0, |all, master| all | only(master));
                 // An unreachable master acts like a slow one, unless the quorum rule is disabled.
                 let reached = if R::CONFIGURED_QUORUM { ALL } else { 1 };
@@ -89,13 +89,13 @@ impl<R: Rules> Locks<R> {
                         .map(|to| Step::Begins(client, to)),
                 );
             }
-            StageName::Resting => {}
+            StageName::Idle => {}
             StageName::Trying => found.push(Step::GivesUp(client)),
             StageName::Holding => {
-                found.push(Step::LetsGo(client));
+                found.push(Step::Releases(client));
                 // Without an extension in flight, this is equivalent to a release.
                 if facts.believes && facts.has_extended {
-                    found.push(Step::IsTold(client));
+                    found.push(Step::LossNotified(client));
                 }
             }
         }
@@ -105,7 +105,7 @@ impl<R: Rules> Locks<R> {
         if facts.may_extend && state.left.extensions > 0 {
             found.push(Step::Extends(client));
         }
-        for master in PLACES {
+        for master in MASTER_IDS {
             self.steps_between(state, client, master, found);
         }
     }
@@ -119,13 +119,13 @@ impl<R: Rules> Locks<R> {
         match line.set {
             Set::None => {}
             Set::Sent => found.push(Step::Sets(client, master)),
-            Set::Granted => found.push(Step::Hears(client, master)),
+            Set::Granted => found.push(Step::ReceivesGrant(client, master)),
         }
         match line.extension {
             Extension::None => {}
             Extension::Sent => found.push(Step::ExtendsAt(client, master)),
             Extension::Extended | Extension::Missing | Extension::Foreign => {
-                found.push(Step::HearsExtension(client, master));
+                found.push(Step::ReceivesExtension(client, master));
             }
         }
         if line.heal {
@@ -144,14 +144,20 @@ impl<R: Rules> Locks<R> {
 
 impl<R: Rules> Locks<R> {
     /// Packs the state into one integer, given the already packed masters.
-    fn joined(&mut self, state: &State, masters: [u32; MASTERS], order: Order, way: Way) -> u128 {
+    fn joined(
+        &mut self,
+        state: &State,
+        masters: [u32; MASTERS],
+        order: Order,
+        permutation: Permutation,
+    ) -> u128 {
         let mut all = u128::from(state.left.packed());
         for master in masters {
             all = all << MASTER_BITS | u128::from(master);
         }
         for client in order {
-            let place = self.machines.renamed(state.clients[client], way);
-            all = all << 18 | u128::from(place) << 2 | u128::from(state.owed[client]);
+            let place = self.machines.permuted(state.clients[client], permutation);
+            all = all << 18 | u128::from(place) << 2 | u128::from(state.quarantine_until[client]);
         }
         all
     }
@@ -167,8 +173,8 @@ impl<R: Rules> World for Locks<R> {
         State {
             masters: [Master::default(); MASTERS],
             clients: [0, 0],
-            owed: [0, 0],
-            left: Left {
+            quarantine_until: [0, 0],
+            left: Budget {
                 extensions: self.bounds.extensions,
                 restarts: self.bounds.restarts,
                 late: self.bounds.late,
@@ -179,46 +185,46 @@ impl<R: Rules> World for Locks<R> {
     fn steps(&self, state: &State, found: &mut Vec<Step>) {
         self.steps_of(state, 0, found);
         self.steps_of(state, 1, found);
-        for master in PLACES {
+        for master in MASTER_IDS {
             let at = &state.masters[usize::from(master)];
-            let may_expire = at.key.rests == 0 || !self.bounds.keys_outlive_validity;
+            let may_expire = at.key.protected_until == 0 || !self.bounds.keys_outlive_validity;
             if at.key != Key::NONE && may_expire {
                 found.push(Step::Expires(master));
             }
             if state.left.restarts > 0 {
                 found.push(Step::Restarts(master));
             }
-            if at.is_out && state.owed == [0, 0] {
+            if at.is_quarantined && state.quarantine_until == [0, 0] {
                 found.push(Step::Returns(master));
             }
         }
     }
 
-    fn after(&mut self, state: &State, step: Step) -> After<State> {
-        let mut after = After::from(state);
+    fn after(&mut self, state: &State, step: Step) -> Successor<State> {
+        let mut after = Successor::from(state);
         match step {
-            Step::Begins(client, to) => self.tell(&mut after, client, Input::Begins(to)),
+            Step::Begins(client, to) => self.feed(&mut after, client, Input::Begins(to)),
             Step::Sets(client, master) => self.set(&mut after, client, master),
-            Step::Hears(client, master) => {
+            Step::ReceivesGrant(client, master) => {
                 after.state.line(client, master).set = Set::None;
-                self.tell(&mut after, client, Input::Granted(master));
+                self.feed(&mut after, client, Input::Granted(master));
             }
-            Step::GivesUp(client) => self.tell(&mut after, client, Input::GivesUp),
-            Step::Ends(client) => self.tell(&mut after, client, Input::Ends),
+            Step::GivesUp(client) => self.feed(&mut after, client, Input::GivesUp),
+            Step::Ends(client) => self.feed(&mut after, client, Input::Ends),
             Step::Extends(client) => {
                 after.state.left.extensions -= 1;
-                self.tell(&mut after, client, Input::Extends);
+                self.feed(&mut after, client, Input::Extends);
             }
             Step::ExtendsAt(client, master) => self.extend(&mut after, client, master),
-            Step::HearsExtension(client, master) => {
+            Step::ReceivesExtension(client, master) => {
                 let line = after.state.line(client, master);
                 if let Some(answer) = std::mem::take(&mut line.extension).answer(master) {
-                    self.tell(&mut after, client, answer);
+                    self.feed(&mut after, client, answer);
                 }
             }
             Step::Heals(client, master) => self.heal(&mut after, client, master),
-            Step::IsTold(client) => self.tell(&mut after, client, Input::IsTold),
-            Step::LetsGo(client) => self.tell(&mut after, client, Input::LetsGo),
+            Step::LossNotified(client) => self.feed(&mut after, client, Input::LossNotified),
+            Step::Releases(client) => self.feed(&mut after, client, Input::Releases),
             Step::SetsLate(client, attempt, master) => {
                 self.set_late(&mut after, client, attempt, master);
             }
@@ -232,7 +238,7 @@ impl<R: Rules> World for Locks<R> {
             Step::Restarts(master) => self.restart(&mut after, master),
             Step::Returns(master) => {
                 after.happened.note(Sometimes::Returned);
-                after.state.master(master).is_out = false;
+                after.state.master(master).is_quarantined = false;
             }
         }
         after
@@ -243,19 +249,19 @@ impl<R: Rules> World for Locks<R> {
         let mut least = u128::MAX;
         for order in [[0, 1], [1, 0]] {
             let packed = state.masters.map(|master| master.packed(order));
-            for way in 0..WAYS.len() {
-                let masters = reordered(&packed, way);
+            for permutation in 0..PERMUTATIONS.len() {
+                let masters = reordered(&packed, permutation);
                 if !masters.is_sorted() {
                     continue;
                 }
-                least = least.min(self.joined(state, masters, order, way));
+                least = least.min(self.joined(state, masters, order, permutation));
             }
         }
         least
     }
 
-    fn told(&mut self, state: &State, step: Step) -> String {
-        self.tell_step(state, step)
+    fn describe(&mut self, state: &State, step: Step) -> String {
+        self.describe_step(state, step)
     }
 }
 
@@ -286,7 +292,7 @@ mod tests {
             self.world.steps(state, found);
         }
 
-        fn after(&mut self, state: &State, step: Step) -> After<State> {
+        fn after(&mut self, state: &State, step: Step) -> Successor<State> {
             self.world.after(state, step)
         }
 
@@ -296,8 +302,8 @@ mod tests {
             self.world.joined(state, masters, [0, 1], 0)
         }
 
-        fn told(&mut self, state: &State, step: Step) -> String {
-            self.world.told(state, step)
+        fn describe(&mut self, state: &State, step: Step) -> String {
+            self.world.describe(state, step)
         }
     }
 

@@ -1,21 +1,21 @@
 //! The state of the lock model: stored keys, in-flight messages and client states.
 
-use super::super::machines::Place;
-use super::super::names::MASTERS;
+use super::super::machines::StateId;
+use super::super::symmetry::MASTERS;
 
 /// Everything that can affect later transitions.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct State {
     pub(super) masters: [Master; MASTERS],
-    pub(super) clients: [Place; 2],
+    pub(super) clients: [StateId; 2],
     /// Per client, which validity must end before a restarted master may vote.
-    pub(super) owed: [u8; 2],
-    pub(super) left: Left,
+    pub(super) quarantine_until: [u8; 2],
+    pub(super) left: Budget,
 }
 
 /// The remaining budgets of bounded transitions.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Left {
+pub(super) struct Budget {
     pub(super) extensions: u8,
     pub(super) restarts: u8,
     pub(super) late: u8,
@@ -26,8 +26,8 @@ pub(super) struct Left {
 pub(crate) struct Master {
     pub(super) key: Key,
     /// Quarantined after a restart.
-    pub(super) is_out: bool,
-    pub(super) lines: [Line; 2],
+    pub(super) is_quarantined: bool,
+    pub(super) lines: [InFlight; 2],
 }
 
 /// The key of the lock on one master.
@@ -36,19 +36,19 @@ pub(super) struct Key {
     /// Zero if absent, otherwise `1 + client + 2 * attempt`.
     holder: u8,
     /// Which of the holder's validities must end before the key may expire; zero for none.
-    pub(super) rests: u8,
+    pub(super) protected_until: u8,
 }
 
 impl Key {
     pub(super) const NONE: Self = Self {
         holder: 0,
-        rests: 0,
+        protected_until: 0,
     };
 
-    pub(super) fn of(client: u8, attempt: u8, rests: u8) -> Self {
+    pub(super) fn of(client: u8, attempt: u8, protected_until: u8) -> Self {
         Self {
             holder: 1 + client + 2 * attempt,
-            rests,
+            protected_until,
         }
     }
 
@@ -65,7 +65,7 @@ impl Key {
 
 /// The messages in flight between a client and a master.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Line {
+pub(super) struct InFlight {
     pub(super) set: Set,
     pub(super) heal: bool,
     pub(super) extension: Extension,
@@ -98,7 +98,7 @@ impl State {
         &mut self.masters[usize::from(master)]
     }
 
-    pub(super) fn line(&mut self, client: u8, master: u8) -> &mut Line {
+    pub(super) fn line(&mut self, client: u8, master: u8) -> &mut InFlight {
         &mut self.masters[usize::from(master)].lines[usize::from(client)]
     }
 }
@@ -117,7 +117,7 @@ impl Master {
             code if order == [0, 1] => code,
             code => ((code - 1) ^ 1) + 1,
         };
-        let own = holder << 3 | self.key.rests << 1 | u8::from(self.is_out);
+        let own = holder << 3 | self.key.protected_until << 1 | u8::from(self.is_quarantined);
         order.into_iter().fold(own.into(), |all, client| {
             let line = &self.lines[client];
             let set = (line.set as u32) << 6 | u32::from(line.heal) << 5;
@@ -126,7 +126,7 @@ impl Master {
     }
 }
 
-impl Left {
+impl Budget {
     pub(super) fn packed(self) -> u8 {
         self.extensions << 4 | self.restarts << 2 | self.late
     }

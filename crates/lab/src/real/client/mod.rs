@@ -3,13 +3,13 @@
 //! It is the current executable in a hidden mode. Its stdin is a socket to the coordinator, which
 //! holds it at the scenario's breakpoints. The client exits when that socket closes.
 
-mod by_hand;
+mod control;
+mod naive;
 mod quorum;
 mod soak;
-mod voice;
 
-use self::voice::Voice;
-use super::talk::{How, Said, Step};
+use self::control::Control;
+use super::protocol::{ClientMessage, ReleaseResult, Step};
 use crate::plan::{Plan, Recipe};
 use std::error::Error;
 use std::ffi::OsString;
@@ -24,31 +24,31 @@ pub(super) fn main(arguments: &[OsString]) -> Result<(), Failure> {
     let word = |place: usize| arguments.get(place).and_then(|word| word.to_str());
     let me: u8 = word(1).ok_or("missing client index")?.parse()?;
     if let Some(seed) = word(0).and_then(|name| name.strip_prefix(super::soak::NAME)) {
-        return soak::work(Voice::new()?, seed.parse()?, me);
+        return soak::work(Control::new()?, seed.parse()?, me);
     }
     let staged = word(0).and_then(super::find).ok_or("no such scenario")?;
     let plan = staged.plan();
     let recipe = plan.clients.get(usize::from(me)).map(|own| own.recipe);
-    let mut voice = Voice::new()?;
-    let masters = voice.masters()?;
+    let mut control = Control::new()?;
+    let masters = control.masters()?;
     match recipe.ok_or("no such client")? {
-        Recipe::Quorumlock => quorum::work(&mut voice, &plan, me, &masters)?,
+        Recipe::Quorumlock => quorum::work(&mut control, &plan, me, &masters)?,
         Recipe::ByHand { expiry, compares } => {
-            by_hand::work(&mut voice, &plan, me, &masters, (expiry, compares))?;
+            naive::work(&mut control, &plan, me, &masters, (expiry, compares))?;
         }
-        Recipe::None => without_a_lock(&mut voice, &plan, me)?,
+        Recipe::None => without_a_lock(&mut control, &plan, me)?,
     }
-    voice.tell(Said::Finished)?;
+    control.send(ClientMessage::Finished)?;
     Ok(())
 }
 
 /// Runs every job that is not done yet, without locking.
-fn without_a_lock(voice: &mut Voice, plan: &Plan, me: u8) -> Result<(), Failure> {
-    voice.stand(Step::Wants)?;
+fn without_a_lock(control: &mut Control, plan: &Plan, me: u8) -> Result<(), Failure> {
+    control.wait_at(Step::Wants)?;
     for job in jobs(plan, me) {
-        if voice.is_to_be_done(job)? {
-            voice.stand(Step::Works)?;
-            voice.charge(job)?;
+        if control.is_to_be_done(job)? {
+            control.wait_at(Step::Works)?;
+            control.charge(job)?;
         }
     }
     Ok(())
@@ -61,9 +61,9 @@ fn jobs(plan: &Plan, me: u8) -> impl Iterator<Item = u8> + use<> {
 }
 
 /// The message for the result of a naive lock's delete.
-fn released(deleted: bool) -> Said {
-    Said::Released(match deleted {
-        true => How::WasOurs,
-        false => How::NoLongerOurs,
+fn released(deleted: bool) -> ClientMessage {
+    ClientMessage::Released(match deleted {
+        true => ReleaseResult::WasOurs,
+        false => ReleaseResult::NoLongerOurs,
     })
 }

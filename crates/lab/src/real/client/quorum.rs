@@ -3,11 +3,11 @@
 //! Its single-threaded runtime blocks at every step, so only the library's background watchdog
 //! keeps the lock alive.
 
-use super::voice::{News, Voice};
+use super::control::{Control, Reporter};
 use super::{Failure, RESOURCE, jobs};
 use crate::plan::{ClientPlan, Plan};
-use crate::real::clock::Stamp;
-use crate::real::talk::{How, Reply, Said, Step};
+use crate::real::clock::Timestamp;
+use crate::real::protocol::{ClientMessage, ReleaseResult, Reply, Step};
 use quorumlock::quorum::RestartPolicy;
 use quorumlock::{Guard, Held, Membership, Redlock, Released, Restarts};
 use std::sync::Arc;
@@ -16,25 +16,25 @@ use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
 
 /// The attempt timeout, generous enough for a busy host.
-const ANSWER: Duration = Duration::from_millis(500);
+const REPLY_TIMEOUT: Duration = Duration::from_millis(500);
 /// The maximum retry delay, in case a fault blocks the release notification.
-const PAUSE: Duration = Duration::from_millis(250);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 /// The polling interval for admission, and the smallest extension that is reported.
-const LOOK: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The timeout for pending deletes at shutdown.
-pub(super) const CLOSE: Duration = Duration::from_secs(1);
+pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The simulated work of a job, in addition to any wait at a breakpoint.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Toil {
+pub(super) struct Workload {
     /// How long it takes.
     pub(super) span: Duration,
     /// Whether the work blocks the application's only thread.
     pub(super) blocks: bool,
 }
 
-impl Toil {
-    async fn endure(self) {
+impl Workload {
+    async fn perform(self) {
         match self.blocks {
             true => quorumlock_masters::pause(self.span),
             false => tokio::time::sleep(self.span).await,
@@ -44,20 +44,20 @@ impl Toil {
 
 /// Does every job under the lock.
 pub(super) fn work(
-    voice: &mut Voice,
+    control: &mut Control,
     plan: &Plan,
     me: u8,
     masters: &[String],
 ) -> Result<(), Failure> {
     runtime()?.block_on(async {
         let redlock = connect(plan, masters).await?;
-        voice.stand(Step::Wants)?;
+        control.wait_at(Step::Wants)?;
         for job in jobs(plan, me) {
             // A client that the account rejects must acquire the lock again.
-            while !one_job(voice, &redlock, plan, me, (job, Toil::default())).await? {}
+            while !one_job(control, &redlock, plan, me, (job, Workload::default())).await? {}
         }
         // Anything still pending is for a master that is down or partitioned away.
-        let _left = redlock.close(CLOSE).await;
+        let _left = redlock.close(CLOSE_TIMEOUT).await;
         Ok(())
     })
 }
@@ -81,49 +81,49 @@ pub(super) async fn connect(plan: &Plan, masters: &[String]) -> Result<Redlock, 
         .masters(masters.iter().map(|address| format!("redis://{address}")))
         .restarts(restarts(plan.setting.restarts))
         .longest_ttl(plan.setting.longest_ttl)
-        .attempt_timeout(ANSWER)
-        .long_pause(PAUSE);
+        .attempt_timeout(REPLY_TIMEOUT)
+        .long_pause(RETRY_DELAY);
     let redlock = builder.connect().await?;
     let may_vote = |of: &Membership| matches!(of, Membership::Member | Membership::Unwatched);
     while !redlock.memberships().iter().all(may_vote) {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Ok(redlock)
 }
 
 /// Acquires the lock and runs a job. Returns whether the job is now done.
 pub(super) async fn one_job(
-    voice: &mut Voice,
+    control: &mut Control,
     redlock: &Redlock,
     plan: &Plan,
     me: u8,
-    (job, toil): (u8, Toil),
+    (job, workload): (u8, Workload),
 ) -> Result<bool, Failure> {
     let own = &plan.clients[usize::from(me)];
     let guard = ask_for(redlock, plan, own).acquire().await?;
-    let (now, left) = (Stamp::now(), guard.remaining());
+    let (now, left) = (Timestamp::now(), guard.remaining());
     if left.is_zero() {
         // The process was paused right after acquiring, so it never considered the lock held.
         return Ok(false);
     }
     let until = now.plus(left);
-    let is_over = watch(guard.held(), until, voice.news());
-    let holds = Said::Holds {
+    let is_over = watch(guard.held(), until, control.reporter());
+    let holds = ClientMessage::Holds {
         token: guard.token().to_owned(),
         until: Some(until),
         fence: guard.fence().map_or(0, |fence| fence.number()),
     };
     // Use the earlier timestamp, because the process may have been paused since.
-    voice.ask_of(now, holds)?;
-    let done = do_job(voice, &guard, plan, (job, toil)).await?;
+    control.ask_at(now, holds)?;
+    let done = do_job(control, &guard, plan, (job, workload)).await?;
     if guard.loss().is_none() {
-        voice.stand(Step::LetsGo)?;
+        control.wait_at(Step::LetsGo)?;
     }
     is_over.store(true, Ordering::Relaxed);
-    voice.tell(Said::Released(match guard.release().await {
-        Ok(Released::WasOurs) => How::WasOurs,
-        Ok(Released::NoLongerOurs) => How::NoLongerOurs,
-        Err(_) => How::Unconfirmed,
+    control.send(ClientMessage::Released(match guard.release().await {
+        Ok(Released::WasOurs) => ReleaseResult::WasOurs,
+        Ok(Released::NoLongerOurs) => ReleaseResult::NoLongerOurs,
+        Err(_) => ReleaseResult::Unconfirmed,
     }))?;
     Ok(done)
 }
@@ -138,30 +138,30 @@ pub(super) fn ask_for(redlock: &Redlock, plan: &Plan, own: &ClientPlan) -> quoru
 
 /// Reads the account, works, checks the lock and writes. Each step blocks the thread.
 async fn do_job(
-    voice: &mut Voice,
+    control: &mut Control,
     guard: &Guard,
     plan: &Plan,
-    (job, toil): (u8, Toil),
+    (job, workload): (u8, Workload),
 ) -> Result<bool, Failure> {
-    match voice.stand(Step::Looks(job))? {
+    match control.wait_at(Step::Looks(job))? {
         Reply::Accepted => {}
         reply => return Ok(reply == Reply::Again),
     }
-    while voice.stand(Step::Works)? == Reply::Extend {
+    while control.wait_at(Step::Works)? == Reply::Extend {
         let span = plan.setting.extension.unwrap_or(plan.setting.ttl);
         // If the replies are lost, the validity stays unchanged.
         let _unheard = guard.extend(span).await;
     }
-    toil.endure().await;
+    workload.perform().await;
     if !guard.is_held() {
         return Ok(false);
     }
-    voice.stand(Step::Checks)?;
-    voice.charge(job)
+    control.wait_at(Step::Checks)?;
+    control.charge(job)
 }
 
 /// Reports extensions and loss from a separate thread, until the returned flag is set.
-fn watch(held: Held, mut until: Stamp, news: News) -> Arc<AtomicBool> {
+fn watch(held: Held, mut until: Timestamp, reporter: Reporter) -> Arc<AtomicBool> {
     let is_over = Arc::new(AtomicBool::new(false));
     let over = Arc::clone(&is_over);
     let token = held.token().to_owned();
@@ -169,13 +169,13 @@ fn watch(held: Held, mut until: Stamp, news: News) -> Arc<AtomicBool> {
         loop {
             if let Some(loss) = held.loss() {
                 let why = loss.into();
-                return news.tell(Said::Lost { token, why });
+                return reporter.send(ClientMessage::Lost { token, why });
             }
-            let (now, left) = (Stamp::now(), held.remaining());
+            let (now, left) = (Timestamp::now(), held.remaining());
             let (token, moved) = (token.clone(), now.plus(left));
-            if !left.is_zero() && moved > until.plus(LOOK) {
+            if !left.is_zero() && moved > until.plus(POLL_INTERVAL) {
                 until = moved;
-                news.tell_of(now, Said::Extended { token, until })?;
+                reporter.send_at(now, ClientMessage::Extended { token, until })?;
             }
             held.changed().await;
             if over.load(Ordering::Relaxed) {
@@ -185,7 +185,7 @@ fn watch(held: Held, mut until: Stamp, news: News) -> Arc<AtomicBool> {
     };
     std::thread::spawn(move || {
         // The coordinator may have exited.
-        let _told = runtime().and_then(|runtime| runtime.block_on(watch));
+        let _sent = runtime().and_then(|runtime| runtime.block_on(watch));
     });
     is_over
 }

@@ -3,42 +3,50 @@
 //! It occasionally cancels an acquisition, which must leave no key behind.
 
 use super::Failure;
-use super::quorum::{CLOSE, Toil, ask_for, connect, one_job, runtime};
-use super::voice::Voice;
+use super::control::Control;
+use super::quorum::{CLOSE_TIMEOUT, Workload, ask_for, connect, one_job, runtime};
 use crate::draws::Draws;
 use crate::plan::Plan;
+use crate::real::protocol::{ClientMessage, Reply, Step};
 use crate::real::soak;
-use crate::real::talk::{Reply, Said, Step};
 use quorumlock::Redlock;
 use std::time::Duration;
 
 /// Runs jobs until the coordinator has no more.
-pub(super) fn work(mut voice: Voice, seed: u64, me: u8) -> Result<(), Failure> {
+pub(super) fn work(mut control: Control, seed: u64, me: u8) -> Result<(), Failure> {
     let plan = soak::plan(seed);
     let mut draws = Draws::new(seed.wrapping_add(me.into()));
-    let masters = voice.masters()?;
+    let masters = control.masters()?;
     runtime()?.block_on(async {
         let redlock = connect(&plan, &masters).await?;
-        while let Reply::Do(job) = voice.stand(Step::Wants)? {
+        while let Reply::Do(job) = control.wait_at(Step::Wants)? {
             if draws.happens(150) {
-                think_better(&redlock, &plan, me, &mut draws).await;
+                cancel_acquisition(&redlock, &plan, me, &mut draws).await;
             }
             // Retry after a lost lock or a rejected write. Draw a new duration each time, because
             // without a watchdog some work never fits into a TTL.
-            while !one_job(&mut voice, &redlock, &plan, me, (job, toil(&mut draws))).await? {}
+            while !one_job(
+                &mut control,
+                &redlock,
+                &plan,
+                me,
+                (job, workload(&mut draws)),
+            )
+            .await?
+            {}
         }
-        match redlock.close(CLOSE).await.is_empty() {
+        match redlock.close(CLOSE_TIMEOUT).await.is_empty() {
             true => Ok::<(), Failure>(()),
             false => {
                 Err("cleanup was still pending at shutdown although no fault was active".into())
             }
         }
     })?;
-    voice.tell(Said::Finished)
+    control.send(ClientMessage::Finished)
 }
 
 /// Cancels an acquisition at a random stage: not started, in flight, waiting or granted.
-async fn think_better(redlock: &Redlock, plan: &Plan, me: u8, draws: &mut Draws) {
+async fn cancel_acquisition(redlock: &Redlock, plan: &Plan, me: u8, draws: &mut Draws) {
     let own = &plan.clients[usize::from(me)];
     let patience = draws.span(Duration::ZERO, Duration::from_millis(20));
     let asked = ask_for(redlock, plan, own).acquire();
@@ -46,13 +54,13 @@ async fn think_better(redlock: &Redlock, plan: &Plan, me: u8, draws: &mut Draws)
 }
 
 /// Draws work that is usually short but occasionally exceeds the TTL.
-fn toil(draws: &mut Draws) -> Toil {
+fn workload(draws: &mut Draws) -> Workload {
     let most = match draws.below(100) {
         0 => soak::TTL * 3 / 2,
         1..10 => Duration::from_millis(400),
         _ => Duration::from_millis(40),
     };
-    Toil {
+    Workload {
         span: draws.span(Duration::ZERO, most),
         blocks: draws.happens(300),
     }

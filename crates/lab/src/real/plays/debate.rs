@@ -1,134 +1,134 @@
 //! The scenarios of the 2016 debate between Kleppmann and antirez.
 
-use super::{A, B, KEPT, LONG, SHORT, Staged};
+use super::{A, B, KEPT, LONG, SHORT, Script};
 use crate::history::Kind;
 use crate::real::Stuck;
-use crate::real::stage::Stage;
-use crate::real::talk::Step;
+use crate::real::protocol::Step;
+use crate::real::testbed::Testbed;
 use quorumlock::quorum::quorum_of;
 use quorumlock_masters::Rule;
 
 /// The holder is paused between its last lock check and its write.
-fn paused(stage: &mut Stage) -> Result<(), Stuck> {
-    stage.run_to(A, Step::Checks)?;
-    stage.strike(&[0])?;
-    stage.finish_one(B)?;
-    stage.mend(&[0])?;
-    stage.finish()
+fn paused(testbed: &mut Testbed) -> Result<(), Stuck> {
+    testbed.run_to(A, Step::Checks)?;
+    testbed.inject(&[0])?;
+    testbed.finish_one(B)?;
+    testbed.clear_faults(&[0])?;
+    testbed.finish()
 }
 
 /// The holder's write is sent in time, but arrives after the other client has finished.
-fn late_write(stage: &mut Stage) -> Result<(), Stuck> {
-    stage.run_to(A, Step::Checks)?;
-    stage.strike(&[0])?;
-    stage.run_to(A, Step::Charges(0))?;
-    stage.finish_one(B)?;
-    stage.mend(&[0])?;
-    stage.finish()
+fn late_write(testbed: &mut Testbed) -> Result<(), Stuck> {
+    testbed.run_to(A, Step::Checks)?;
+    testbed.inject(&[0])?;
+    testbed.run_to(A, Step::Charges(0))?;
+    testbed.finish_one(B)?;
+    testbed.clear_faults(&[0])?;
+    testbed.finish()
 }
 
 /// Restarts M3, the only master that both clients reach, while `a` holds the lock.
-fn on_m3(stage: &mut Stage) -> Result<(), Stuck> {
-    stage.run_to(A, Step::Works)?;
-    let faults = stage.later();
-    stage.restart(&faults)
+fn on_m3(testbed: &mut Testbed) -> Result<(), Stuck> {
+    testbed.run_to(A, Step::Works)?;
+    let faults = testbed.later();
+    testbed.restart(&faults)
 }
 
-pub(super) const PLAYS: &[Staged] = &[
-    Staged {
+pub(super) const PLAYS: &[Script] = &[
+    Script {
         name: "kleppmann-1-pause",
         ttl: SHORT,
         play: paused,
     },
-    Staged {
+    Script {
         name: "kleppmann-1-fenced",
         ttl: SHORT,
         play: paused,
     },
-    Staged {
+    Script {
         name: "kleppmann-2-packet",
         ttl: SHORT,
         play: late_write,
     },
-    Staged {
+    Script {
         name: "kleppmann-2-fenced",
         ttl: SHORT,
         play: late_write,
     },
-    Staged {
+    Script {
         name: "kleppmann-3-clock",
         ttl: LONG,
-        play: |stage| {
-            stage.run_to(A, Step::Works)?;
-            let jump = stage.later();
-            stage.strike(&jump)?;
-            stage.run_to(B, Step::Works)?;
-            stage.finish()
+        play: |testbed| {
+            testbed.run_to(A, Step::Works)?;
+            let jump = testbed.later();
+            testbed.inject(&jump)?;
+            testbed.run_to(B, Step::Works)?;
+            testbed.finish()
         },
     },
-    Staged {
+    Script {
         name: "kleppmann-4-restart",
         ttl: LONG,
-        play: |stage| {
-            on_m3(stage)?;
-            stage.run_to(B, Step::Works)?;
-            stage.finish()
+        play: |testbed| {
+            on_m3(testbed)?;
+            testbed.run_to(B, Step::Works)?;
+            testbed.finish()
         },
     },
-    Staged {
+    Script {
         name: "antirez-4-fsync",
         ttl: LONG,
-        play: |stage| {
-            on_m3(stage)?;
-            stage.refuse(B)?;
-            stage.finish()
+        play: |testbed| {
+            on_m3(testbed)?;
+            testbed.refuse(B)?;
+            testbed.finish()
         },
     },
-    Staged {
+    Script {
         name: "antirez-4-delayed",
         ttl: KEPT,
-        play: |stage| {
-            on_m3(stage)?;
-            stage.run_until(B, "a marker read on M3", |seen| {
+        play: |testbed| {
+            on_m3(testbed)?;
+            testbed.run_until(B, "a marker read on M3", |seen| {
                 seen.master == 2 && seen.asked.kind == Kind::Admit && seen.heard.is_some()
             })?;
-            stage.finish()
+            testbed.finish()
         },
     },
-    Staged {
+    Script {
         name: "antirez-5-clock",
         ttl: SHORT,
-        play: |stage| {
+        play: |testbed| {
             // Hold the replies, so that the client is paused before it reads any.
-            stage
+            testbed
                 .relays_of(A)
                 .for_each(|relay| relay.answers(Rule::Hold));
-            stage.run(A);
-            stage.wait_for("a majority of grants", |stage| {
-                let asked = stage.asked_by(A);
+            testbed.run(A);
+            testbed.wait_for("a majority of grants", |testbed| {
+                let asked = testbed.requests_of(A);
                 let granted = asked.iter().filter(|seen| seen.is_granted()).count();
-                granted >= quorum_of(stage.plan.setting.masters)
+                granted >= quorum_of(testbed.plan.setting.masters)
             })?;
-            stage.strike(&[0])?;
-            stage
+            testbed.inject(&[0])?;
+            testbed
                 .relays_of(A)
                 .for_each(|relay| relay.answers(Rule::Pass));
-            stage.run_to(B, Step::Works)?;
-            stage.mend(&[0])?;
-            stage.give_up(A)?;
-            stage.finish()
+            testbed.run_to(B, Step::Works)?;
+            testbed.clear_faults(&[0])?;
+            testbed.give_up(A)?;
+            testbed.finish()
         },
     },
-    Staged {
+    Script {
         name: "antirez-6-clock",
         ttl: SHORT,
-        play: |stage| {
-            let slow = stage.later();
-            stage.strike(&slow)?;
-            stage.give_up(A)?;
-            stage.run_to(B, Step::Works)?;
-            stage.mend(&slow)?;
-            stage.finish()
+        play: |testbed| {
+            let slow = testbed.later();
+            testbed.inject(&slow)?;
+            testbed.give_up(A)?;
+            testbed.run_to(B, Step::Works)?;
+            testbed.clear_faults(&slow)?;
+            testbed.finish()
         },
     },
 ];

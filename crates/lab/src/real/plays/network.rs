@@ -1,154 +1,159 @@
 //! Scenarios with network delays and inconsistent master lists.
 
-use super::{A, B, C, EXTENDED, KEPT, LONG, SHORT, Staged};
+use super::{A, B, C, EXTENDED, KEPT, LONG, SHORT, Script};
 use crate::history::Kind;
 use crate::plan::When;
 use crate::real::Stuck;
-use crate::real::stage::Stage;
-use crate::real::talk::Step;
+use crate::real::protocol::Step;
+use crate::real::testbed::Testbed;
 use quorumlock_masters::Rule;
 use std::time::Duration;
 
 /// Both clients acquire the lock through disjoint majorities.
-fn both_hold(stage: &mut Stage) -> Result<(), Stuck> {
-    stage.run_to(A, Step::Works)?;
-    stage.run_to(B, Step::Works)?;
-    stage.finish()
+fn both_hold(testbed: &mut Testbed) -> Result<(), Stuck> {
+    testbed.run_to(A, Step::Works)?;
+    testbed.run_to(B, Step::Works)?;
+    testbed.finish()
 }
 
 /// Delays the traffic of `a` until it rolls back, then runs all clients.
-fn held_up(stage: &mut Stage) -> Result<(), Stuck> {
-    stage.give_up(A)?;
-    let all = stage.faults(|_| true);
-    stage.mend(&all)?;
-    stage.finish()
+fn held_up(testbed: &mut Testbed) -> Result<(), Stuck> {
+    testbed.give_up(A)?;
+    let all = testbed.faults(|_| true);
+    testbed.clear_faults(&all)?;
+    testbed.finish()
 }
 
-pub(super) const PLAYS: &[Staged] = &[
-    Staged {
+pub(super) const PLAYS: &[Script] = &[
+    Script {
         name: "split-votes",
         ttl: KEPT,
-        play: |stage| {
-            stage.everybody().for_each(|client| stage.run(client));
-            stage.wait_for("one vote for each", |stage| {
-                let has_vote = |client| stage.asked_by(client).iter().any(|seen| seen.is_granted());
+        play: |testbed| {
+            testbed.client_ids().for_each(|client| testbed.run(client));
+            testbed.wait_for("one vote for each", |testbed| {
+                let has_vote = |client| {
+                    testbed
+                        .requests_of(client)
+                        .iter()
+                        .any(|seen| seen.is_granted())
+                };
                 [A, B, C].into_iter().all(has_vote)
             })?;
-            let all = stage.faults(|_| true);
-            stage.mend(&all)?;
-            stage.finish()
+            let all = testbed.faults(|_| true);
+            testbed.clear_faults(&all)?;
+            testbed.finish()
         },
     },
-    Staged {
+    Script {
         name: "late-set",
         ttl: KEPT,
-        play: |stage| {
+        play: |testbed| {
             // Hold the requests, so that none arrives before the connections break.
-            stage
+            testbed
                 .relays_of(A)
                 .for_each(|relay| relay.requests(Rule::Hold));
-            stage.run(A);
-            stage.wait_for("a request to each master", |stage| {
-                let asked = stage.asked_by(A);
+            testbed.run(A);
+            testbed.wait_for("a request to each master", |testbed| {
+                let asked = testbed.requests_of(A);
                 let is_asked = |master| {
                     let mut asked = asked.iter().filter(|seen| seen.asked.kind == Kind::Set);
                     asked.any(|seen| seen.master == master)
                 };
                 (0..3).all(is_asked)
             })?;
-            let late = stage.later();
-            stage.strike(&late)?;
-            stage
+            let late = testbed.later();
+            testbed.inject(&late)?;
+            testbed
                 .relays_of(A)
                 .for_each(|relay| relay.requests(Rule::Pass));
-            stage.finish_one(A)?;
-            stage.mend(&late)?;
+            testbed.finish_one(A)?;
+            testbed.clear_faults(&late)?;
             // Connections break one by one, so on the last the rollback may still follow its SET.
-            stage.wait_for("a late key", |stage| {
-                (0..3).any(|master| stage.look_up(master).is_some())
+            testbed.wait_for("a late key", |testbed| {
+                (0..3).any(|master| testbed.look_up(master).is_some())
             })?;
-            stage.refuse(B)?;
-            stage.finish()
+            testbed.refuse(B)?;
+            testbed.finish()
         },
     },
-    Staged {
+    Script {
         name: "late-set-in-order",
         ttl: KEPT,
         play: held_up,
     },
-    Staged {
+    Script {
         name: "ghost-script-whole",
         ttl: KEPT,
-        play: |stage| {
-            let unheard = stage.later();
-            stage.strike(&unheard)?;
-            held_up(stage)
+        play: |testbed| {
+            let unheard = testbed.later();
+            testbed.inject(&unheard)?;
+            held_up(testbed)
         },
     },
-    Staged {
+    Script {
         name: "short-extension-kept",
         ttl: KEPT,
-        play: |stage| {
-            stage.run_to(A, Step::Works)?;
-            let answers = stage.faults(|when| matches!(when, When::Holds(..)));
-            let requests = stage.faults(|when| matches!(when, When::Sends(..)));
-            stage.strike(&answers)?;
-            stage.extend(A)?;
-            stage.strike(&requests)?;
-            let extension = stage.plan.setting.extension.unwrap_or(Duration::ZERO);
-            stage.refuse_for(B, extension)?;
-            let all = stage.later();
-            stage.mend(&all)?;
-            stage.finish()
+        play: |testbed| {
+            testbed.run_to(A, Step::Works)?;
+            let answers = testbed.faults(|when| matches!(when, When::Holds(..)));
+            let requests = testbed.faults(|when| matches!(when, When::Sends(..)));
+            testbed.inject(&answers)?;
+            testbed.extend(A)?;
+            testbed.inject(&requests)?;
+            let extension = testbed.plan.setting.extension.unwrap_or(Duration::ZERO);
+            testbed.refuse_for(B, extension)?;
+            let all = testbed.later();
+            testbed.clear_faults(&all)?;
+            testbed.finish()
         },
     },
-    Staged {
+    Script {
         name: "majority-cut",
         ttl: SHORT,
-        play: |stage| {
-            stage.give_up(A)?;
-            stage.give_up(B)?;
-            stage.let_pass(SHORT)
+        play: |testbed| {
+            testbed.give_up(A)?;
+            testbed.give_up(B)?;
+            testbed.let_pass(SHORT)
         },
     },
-    Staged {
+    Script {
         name: "minority-cut",
         ttl: LONG,
-        play: |stage| stage.finish(),
+        play: |testbed| testbed.finish(),
     },
-    Staged {
+    Script {
         name: "listed-once",
         ttl: LONG,
-        play: |stage| stage.finish(),
+        play: |testbed| testbed.finish(),
     },
-    Staged {
+    Script {
         name: "listed-once-extended",
         ttl: EXTENDED,
-        play: |stage| {
-            stage.run_to(A, Step::Works)?;
-            let unseen = stage.later();
-            stage.strike(&unseen)?;
-            stage.refuse_for(B, EXTENDED * 5 / 4)?;
-            stage.finish()
+        play: |testbed| {
+            testbed.run_to(A, Step::Works)?;
+            let unseen = testbed.later();
+            testbed.inject(&unseen)?;
+            testbed.refuse_for(B, EXTENDED * 5 / 4)?;
+            testbed.finish()
         },
     },
-    Staged {
+    Script {
         name: "list-swapped",
         ttl: LONG,
         play: both_hold,
     },
-    Staged {
+    Script {
         name: "list-two-added",
         ttl: LONG,
         play: both_hold,
     },
-    Staged {
+    Script {
         name: "list-one-added",
         ttl: LONG,
-        play: |stage| {
-            stage.run_to(A, Step::Works)?;
-            stage.refuse(B)?;
-            stage.finish()
+        play: |testbed| {
+            testbed.run_to(A, Step::Works)?;
+            testbed.refuse(B)?;
+            testbed.finish()
         },
     },
 ];

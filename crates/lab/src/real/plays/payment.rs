@@ -1,118 +1,118 @@
 //! The payment scenarios.
 
-use super::{A, B, C, EXTENDED, LONG, SHORT, Staged};
+use super::{A, B, C, EXTENDED, LONG, SHORT, Script};
 use crate::real::Stuck;
-use crate::real::stage::Stage;
-use crate::real::talk::Step;
+use crate::real::protocol::Step;
+use crate::real::testbed::Testbed;
 
 /// The holder checks its lock and is paused until the other client has acquired and finished.
-fn paused(stage: &mut Stage) -> Result<(), Stuck> {
-    stage.run_to(A, Step::Checks)?;
-    stage.strike(&[0])?;
-    stage.finish_one(B)?;
-    stage.mend(&[0])?;
-    stage.finish()
+fn paused(testbed: &mut Testbed) -> Result<(), Stuck> {
+    testbed.run_to(A, Step::Checks)?;
+    testbed.inject(&[0])?;
+    testbed.finish_one(B)?;
+    testbed.clear_faults(&[0])?;
+    testbed.finish()
 }
 
 /// The holder dies without releasing, and the other client is denied for longer than a TTL.
-fn in_vain(stage: &mut Stage, dies_at: Step) -> Result<(), Stuck> {
-    stage.run_to(A, dies_at)?;
-    stage.strike(&[0])?;
-    stage.refuse_for(B, SHORT * 3 / 2)
+fn blocked_forever(testbed: &mut Testbed, dies_at: Step) -> Result<(), Stuck> {
+    testbed.run_to(A, dies_at)?;
+    testbed.inject(&[0])?;
+    testbed.refuse_for(B, SHORT * 3 / 2)
 }
 
-pub(super) const PLAYS: &[Staged] = &[
-    Staged {
+pub(super) const PLAYS: &[Script] = &[
+    Script {
         name: "payment-no-lock",
         ttl: LONG,
-        play: |stage| {
-            stage.run_to(A, Step::Works)?;
-            stage.run_to(B, Step::Works)?;
-            stage.finish()
+        play: |testbed| {
+            testbed.run_to(A, Step::Works)?;
+            testbed.run_to(B, Step::Works)?;
+            testbed.finish()
         },
     },
-    Staged {
+    Script {
         name: "payment-no-ttl",
         ttl: SHORT,
-        play: |stage| in_vain(stage, Step::Works),
+        play: |testbed| blocked_forever(testbed, Step::Works),
     },
-    Staged {
+    Script {
         name: "payment-two-commands",
         ttl: SHORT,
-        play: |stage| in_vain(stage, Step::Granted),
+        play: |testbed| blocked_forever(testbed, Step::Granted),
     },
-    Staged {
+    Script {
         name: "payment-one-command",
         ttl: SHORT,
-        play: |stage| {
-            stage.run_to(A, Step::Granted)?;
-            stage.strike(&[0])?;
-            stage.finish()
+        play: |testbed| {
+            testbed.run_to(A, Step::Granted)?;
+            testbed.inject(&[0])?;
+            testbed.finish()
         },
     },
-    Staged {
+    Script {
         name: "payment-blind-delete",
         ttl: SHORT,
-        play: |stage| {
-            stage.run_to(A, Step::Works)?;
-            stage.run_to(B, Step::Works)?;
-            stage.finish_one(A)?;
-            stage.run_to(C, Step::Holds)?;
-            stage.finish()
+        play: |testbed| {
+            testbed.run_to(A, Step::Works)?;
+            testbed.run_to(B, Step::Works)?;
+            testbed.finish_one(A)?;
+            testbed.run_to(C, Step::Holds)?;
+            testbed.finish()
         },
     },
-    Staged {
+    Script {
         name: "payment-token",
         ttl: SHORT,
-        play: |stage| {
-            stage.run_to(A, Step::Works)?;
-            stage.run_to(B, Step::Works)?;
-            stage.finish_one(A)?;
-            stage.finish()
+        play: |testbed| {
+            testbed.run_to(A, Step::Works)?;
+            testbed.run_to(B, Step::Works)?;
+            testbed.finish_one(A)?;
+            testbed.finish()
         },
     },
-    Staged {
+    Script {
         name: "payment-watchdog",
         ttl: EXTENDED,
-        play: |stage| {
-            stage.run_to(A, Step::Works)?;
-            stage.refuse_for(B, EXTENDED * 5 / 4)?;
-            stage.finish()
+        play: |testbed| {
+            testbed.run_to(A, Step::Works)?;
+            testbed.refuse_for(B, EXTENDED * 5 / 4)?;
+            testbed.finish()
         },
     },
-    Staged {
+    Script {
         name: "payment-watchdog-starved",
         ttl: SHORT,
-        play: |stage| {
-            stage.run_to(A, Step::Works)?;
-            stage.strike(&[0])?;
-            stage.run_to(B, Step::Works)?;
-            stage.mend(&[0])?;
-            stage.finish()
+        play: |testbed| {
+            testbed.run_to(A, Step::Works)?;
+            testbed.inject(&[0])?;
+            testbed.run_to(B, Step::Works)?;
+            testbed.clear_faults(&[0])?;
+            testbed.finish()
         },
     },
-    Staged {
+    Script {
         name: "payment-watchdog-apart",
         ttl: EXTENDED,
-        play: |stage| {
-            stage.run_to(A, Step::Works)?;
-            stage.strike(&[0])?;
-            stage.refuse_for(B, EXTENDED * 5 / 4)?;
-            stage.mend(&[0])?;
-            stage.finish()
+        play: |testbed| {
+            testbed.run_to(A, Step::Works)?;
+            testbed.inject(&[0])?;
+            testbed.refuse_for(B, EXTENDED * 5 / 4)?;
+            testbed.clear_faults(&[0])?;
+            testbed.finish()
         },
     },
-    Staged {
+    Script {
         name: "payment-paused-holder",
         ttl: SHORT,
         play: paused,
     },
-    Staged {
+    Script {
         name: "payment-fenced",
         ttl: SHORT,
         play: paused,
     },
-    Staged {
+    Script {
         name: "payment-idempotency-key",
         ttl: SHORT,
         play: paused,

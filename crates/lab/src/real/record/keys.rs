@@ -4,8 +4,8 @@
 //! attributed to another client only if that client certainly had it before the request was sent.
 
 use crate::history::{Deed, Kind, Message, TokenId};
-use crate::real::clock::Stamp;
-use crate::real::tape::Seen;
+use crate::real::capture::Captured;
+use crate::real::clock::Timestamp;
 
 pub(super) struct Keys(Vec<Option<Key>>);
 
@@ -13,13 +13,13 @@ pub(super) struct Keys(Vec<Option<Key>>);
 struct Key {
     holder: TokenId,
     /// The latest time at which the key can have been set.
-    since: Stamp,
+    since: Timestamp,
     /// The expiry, if any.
-    until: Option<Stamp>,
+    until: Option<Timestamp>,
 }
 
 /// A key's new owner and expiry.
-type Change = (Option<TokenId>, Option<Stamp>);
+type Change = (Option<TokenId>, Option<Timestamp>);
 
 impl Keys {
     pub(super) fn new(masters: usize) -> Self {
@@ -29,9 +29,9 @@ impl Keys {
     /// Records a direct lookup. Returns `false` if the key was and still is absent.
     pub(super) fn replace(
         &mut self,
-        at: Stamp,
+        at: Timestamp,
         master: u8,
-        key: Option<(TokenId, Option<Stamp>)>,
+        key: Option<(TokenId, Option<Timestamp>)>,
     ) -> bool {
         let place = &mut self.0[usize::from(master)];
         let is_news = place.is_some() || key.is_some();
@@ -44,12 +44,12 @@ impl Keys {
     }
 
     /// Applies an executed request. Returns its effect given the key's owner, and any key change.
-    pub(super) fn carry_out(
+    pub(super) fn apply(
         &mut self,
-        at: Stamp,
+        at: Timestamp,
         message: Message,
         deed: Deed,
-        seen: &Seen,
+        seen: &Captured,
     ) -> (Deed, Option<Change>) {
         let place = &mut self.0[usize::from(message.master)];
         let own = message.token;
@@ -99,7 +99,7 @@ impl Keys {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::real::tape::Asked;
+    use crate::real::capture::LockRequest;
     use std::time::Duration;
 
     const A: TokenId = TokenId {
@@ -111,12 +111,12 @@ mod tests {
         attempt: 1,
     };
 
-    fn at(millis: u64) -> Stamp {
-        Stamp::default().plus(Duration::from_millis(millis))
+    fn at(millis: u64) -> Timestamp {
+        Timestamp::default().plus(Duration::from_millis(millis))
     }
 
     /// Applies a request with the given send and reply times.
-    fn carry_out(
+    fn apply(
         keys: &mut Keys,
         (token, kind, blind): (TokenId, Kind, bool),
         deed: Deed,
@@ -127,12 +127,12 @@ mod tests {
             master: 0,
             kind,
         };
-        let asked = Asked {
+        let asked = LockRequest {
             kind,
             token: (!blind).then(|| token.to_string()),
             ttl: Some(Duration::from_millis(1_000)),
         };
-        let seen = Seen {
+        let seen = Captured {
             client: token.client,
             master: 0,
             asked,
@@ -140,7 +140,7 @@ mod tests {
             done: Some((at(done), deed)),
             heard: None,
         };
-        let (deed, change) = keys.carry_out(at(done), message, deed, &seen);
+        let (deed, change) = keys.apply(at(done), message, deed, &seen);
         (deed, change.map(|(holder, _)| holder))
     }
 
@@ -149,11 +149,11 @@ mod tests {
         let mut keys = Keys::new(1);
         let (set, delete) = ((B, Kind::Set, false), (A, Kind::Release, true));
         assert_eq!(
-            carry_out(&mut keys, set, Deed::Yes, (1, 2)),
+            apply(&mut keys, set, Deed::Yes, (1, 2)),
             (Deed::Yes, Some(Some(B)))
         );
         assert_eq!(
-            carry_out(&mut keys, delete, Deed::Yes, (5, 6)),
+            apply(&mut keys, delete, Deed::Yes, (5, 6)),
             (Deed::ToAnother(B), Some(None))
         );
     }
@@ -163,15 +163,15 @@ mod tests {
     #[test]
     fn answers_that_are_seen_in_another_order_take_no_key_away() {
         let mut keys = Keys::new(1);
-        carry_out(&mut keys, (A, Kind::Set, false), Deed::Yes, (1, 2));
-        carry_out(&mut keys, (B, Kind::Set, false), Deed::Yes, (5, 7));
+        apply(&mut keys, (A, Kind::Set, false), Deed::Yes, (1, 2));
+        apply(&mut keys, (B, Kind::Set, false), Deed::Yes, (5, 7));
         let delete = (A, Kind::Release, false);
         assert_eq!(
-            carry_out(&mut keys, delete, Deed::Yes, (4, 8)),
+            apply(&mut keys, delete, Deed::Yes, (4, 8)),
             (Deed::Yes, None)
         );
         let delete = (B, Kind::Release, false);
-        let deleted = carry_out(&mut keys, delete, Deed::Yes, (9, 10));
+        let deleted = apply(&mut keys, delete, Deed::Yes, (9, 10));
         assert_eq!(deleted, (Deed::Yes, Some(None)));
     }
 
@@ -179,13 +179,13 @@ mod tests {
     fn a_key_that_was_left_alone_is_anothers_or_missing() {
         let mut keys = Keys::new(1);
         let delete = (A, Kind::Release, false);
-        let left = carry_out(&mut keys, delete, Deed::Missing, (1, 2));
+        let left = apply(&mut keys, delete, Deed::Missing, (1, 2));
         assert_eq!(left, (Deed::Missing, None));
-        carry_out(&mut keys, (B, Kind::Set, false), Deed::Yes, (3, 4));
-        let left = carry_out(&mut keys, delete, Deed::Missing, (5, 6));
+        apply(&mut keys, (B, Kind::Set, false), Deed::Yes, (3, 4));
+        let left = apply(&mut keys, delete, Deed::Missing, (5, 6));
         assert_eq!(left, (Deed::Foreign, None));
         // The key has expired by then.
-        let late = carry_out(&mut keys, delete, Deed::Missing, (2_000, 2_001));
+        let late = apply(&mut keys, delete, Deed::Missing, (2_000, 2_001));
         assert_eq!(late, (Deed::Missing, None));
     }
 }

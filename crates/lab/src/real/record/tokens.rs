@@ -1,10 +1,10 @@
 //! Maps random owner tokens to numbered attempts.
 
 use crate::history::{Deed, Kind, TokenId};
-use crate::real::board::Note;
-use crate::real::clock::Stamp;
-use crate::real::talk::Said;
-use crate::real::tape::Seen;
+use crate::real::capture::Captured;
+use crate::real::clock::Timestamp;
+use crate::real::coordinator::LogEntry;
+use crate::real::protocol::ClientMessage;
 use quorumlock::quorum::{AcquireOutcome, quorum_of};
 use std::collections::BTreeMap;
 
@@ -12,30 +12,30 @@ use std::collections::BTreeMap;
 pub(super) struct Tokens {
     by_text: BTreeMap<String, TokenId>,
     /// When each acquisition was reported.
-    held: BTreeMap<TokenId, Stamp>,
-    extended: BTreeMap<TokenId, Stamp>,
+    held: BTreeMap<TokenId, Timestamp>,
+    extended: BTreeMap<TokenId, Timestamp>,
     /// When attempts began.
-    began: BTreeMap<TokenId, Stamp>,
+    began: BTreeMap<TokenId, Timestamp>,
 }
 
 /// An attempt to get the lock, as the relays saw it.
 pub(super) struct Attempt {
     pub(super) token: TokenId,
-    pub(super) began: Stamp,
+    pub(super) began: Timestamp,
     /// How many masters were asked.
     asked: usize,
     denied: usize,
     granted: usize,
     /// When the last reply reached the client.
-    heard: Option<Stamp>,
+    heard: Option<Timestamp>,
     /// When the client first rolled back or retried.
-    over: Option<Stamp>,
+    over: Option<Timestamp>,
     was_held: bool,
 }
 
 impl Tokens {
     /// Numbers each client's tokens in the order in which they were first sent.
-    pub(super) fn new(seen: &[Seen], notes: &[Note]) -> Self {
+    pub(super) fn new(seen: &[Captured], notes: &[LogEntry]) -> Self {
         let mut tokens = Self {
             by_text: BTreeMap::new(),
             held: BTreeMap::new(),
@@ -62,7 +62,7 @@ impl Tokens {
             }
         }
         for note in notes {
-            if let Said::Holds { token, .. } = &note.said
+            if let ClientMessage::Holds { token, .. } = &note.said
                 && let Some(token) = tokens.id(token)
             {
                 tokens.held.insert(token, note.at);
@@ -76,24 +76,24 @@ impl Tokens {
     }
 
     /// The latest attempt of a client that had begun by then.
-    pub(super) fn latest(&self, client: u8, by: Stamp) -> Option<TokenId> {
+    pub(super) fn latest(&self, client: u8, by: Timestamp) -> Option<TokenId> {
         let own = self.began.iter().rev();
         let mut own = own.filter(|(token, _)| token.client == client);
         own.find(|(_, began)| **began <= by)
             .map(|(token, _)| *token)
     }
 
-    pub(super) fn was_held(&self, token: TokenId, by: Stamp) -> bool {
+    pub(super) fn was_held(&self, token: TokenId, by: Timestamp) -> bool {
         self.held.get(&token).is_some_and(|held| *held <= by)
     }
 
-    pub(super) fn was_extended(&self, token: TokenId, by: Stamp) -> bool {
+    pub(super) fn was_extended(&self, token: TokenId, by: Timestamp) -> bool {
         self.extended.get(&token).is_some_and(|first| *first <= by)
     }
 
     /// All attempts with their vote counts.
-    pub(super) fn attempts(&self, seen: &[Seen]) -> Vec<Attempt> {
-        let attempt = |(token, began): (&TokenId, &Stamp)| {
+    pub(super) fn attempts(&self, seen: &[Captured]) -> Vec<Attempt> {
+        let attempt = |(token, began): (&TokenId, &Timestamp)| {
             let next = TokenId {
                 attempt: token.attempt + 1,
                 ..*token
@@ -133,7 +133,7 @@ impl Tokens {
 }
 
 impl Attempt {
-    fn count(&mut self, set: &Seen) {
+    fn count(&mut self, set: &Captured) {
         self.asked += 1;
         let (Some((_, deed)), Some(heard)) = (set.done, set.heard) else {
             return;
@@ -148,7 +148,7 @@ impl Attempt {
     }
 
     /// When and how the attempt failed, or `None` if no failure was observed.
-    pub(super) fn refused(&self, masters: usize) -> Option<(Stamp, AcquireOutcome)> {
+    pub(super) fn refused(&self, masters: usize) -> Option<(Timestamp, AcquireOutcome)> {
         let quorum = quorum_of(masters);
         // A master that got no request was down, which counts as an immediate failure.
         let against = self.denied + masters.saturating_sub(self.asked);

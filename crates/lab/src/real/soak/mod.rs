@@ -4,21 +4,24 @@
 //! faults, clears them, requires every client to finish and every key to disappear, and checks its
 //! history. The seed determines the faults, but not how they interleave with the clients.
 
+mod fault_schedule;
 mod part;
 mod report;
 mod usage;
-mod weather;
 
 pub use self::report::{Broke, Counts, Report};
 pub use self::usage::Usage;
 
-use self::weather::Weather;
+use self::fault_schedule::FaultSchedule;
 use super::Stuck;
-use super::clock::Stamp;
+use super::clock::Timestamp;
 use super::plays::SOON;
-use super::stage::Stage;
+use super::testbed::Testbed;
 use crate::plan::{Barrier, ClientPlan, Jobs, Plan, Setting};
 use std::time::Duration;
+
+// Standard names for the same items.
+pub use self::Broke as Failure;
 
 /// The number of masters.
 pub const MASTERS: u8 = 5;
@@ -60,30 +63,30 @@ pub(super) fn plan(seed: u64) -> Plan {
     }
 }
 
-/// Runs for about `span` or until the first failure, calling `heard` with the report after each
+/// Runs for about `span` or until the first failure, calling `callback` with the report after each
 /// part.
 ///
 /// # Errors
 /// A program is missing or a server did not start. An error is not a verdict on the lock.
-pub fn run(seed: u64, span: Duration, mut heard: impl FnMut(&Report)) -> Result<Report, Stuck> {
-    let mut weather = Weather::new(seed);
+pub fn run(seed: u64, span: Duration, mut callback: impl FnMut(&Report)) -> Result<Report, Stuck> {
+    let mut schedule = FaultSchedule::new(seed);
     let mut plan = plan(seed);
     // Only servers whose clock the initial plan steps are started with an adjustable clock.
-    plan.faults = weather.set_clocks();
-    let mut stage = Stage::set(&format!("{NAME}{seed}"), plan)?;
+    plan.faults = schedule.set_clocks();
+    let mut testbed = Testbed::set(&format!("{NAME}{seed}"), plan)?;
     let mut report = Report::default();
-    let began = Stamp::now();
-    while let left = span.saturating_sub(Stamp::now().since(began))
+    let began = Timestamp::now();
+    while let left = span.saturating_sub(Timestamp::now().since(began))
         && !left.is_zero()
         && report.broke.is_none()
     {
-        stage.play_part(&mut weather, left.min(PART), &mut report)?;
-        report.length = Stamp::now().since(began);
-        heard(&report);
+        testbed.play_part(&mut schedule, left.min(PART), &mut report)?;
+        report.length = Timestamp::now().since(began);
+        callback(&report);
     }
     if report.broke.is_none() {
-        stage.end(&mut report);
+        testbed.end(&mut report);
     }
-    report.length = Stamp::now().since(began);
+    report.length = Timestamp::now().since(began);
     Ok(report)
 }

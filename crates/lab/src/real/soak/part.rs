@@ -1,39 +1,39 @@
 //! One part of a soak test: inject faults, clear them, drain the clients and check the history.
 
 use super::Usage;
+use super::fault_schedule::FaultSchedule;
 use super::report::{Broke, Report};
-use super::weather::Weather;
 use crate::claims::{Claim, Judge};
 use crate::plan::{Plan, Strike, When};
-use crate::real::clock::Stamp;
-use crate::real::stage::Stage;
-use crate::real::talk::Step;
+use crate::real::clock::Timestamp;
+use crate::real::protocol::Step;
+use crate::real::testbed::Testbed;
 use crate::real::{Stuck, measured, record};
 use crate::scenario::Outcome;
 use crate::time::Time;
 use std::time::Duration;
 
 /// Keys that could not be deleted expire within this time, even after a backward clock step.
-const GONE: Duration = Duration::from_secs(30);
+const EXPIRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The prefix of fencing counters, which never expire.
 const COUNTER: &[u8] = b"quorumlock:fence:";
 
-impl Stage {
+impl Testbed {
     /// Injects faults for `length`, drains the clients and adds the results to `report`.
     ///
     /// Only harness failures, such as a process that does not start, are returned as errors.
     pub(super) fn play_part(
         &mut self,
-        weather: &mut Weather,
+        schedule: &mut FaultSchedule,
         length: Duration,
         report: &mut Report,
     ) -> Result<(), Stuck> {
-        self.begin(weather, length)?;
-        self.suffer(length)?;
-        let unfinished = self.calm_down().err().map(|stuck| stuck.to_string());
-        let wrong = unfinished.or_else(|| self.left_behind());
+        self.begin(schedule, length)?;
+        self.run_faults(length)?;
+        let unfinished = self.drain_clients().err().map(|stuck| stuck.to_string());
+        let wrong = unfinished.or_else(|| self.leaked_key());
         let part = self.judged();
-        report.add(&part, &self.board.waits());
+        report.add(&part, &self.coordinator.waits());
         let broken = part.findings.all_broken().map(Claim::sentence).next();
         let broken = broken.map(|claim| format!("claim violated: {claim}"));
         if let Some(why) = wrong.or(broken) {
@@ -41,8 +41,8 @@ impl Stage {
             return Ok(());
         }
         report.note_usage(Usage::of(self.clients[0].id()));
-        self.replace_the_dead()?;
-        self.note_stuck(self.await_everybody(), report);
+        self.restart_killed_clients()?;
+        self.note_stuck(self.await_clients(), report);
         Ok(())
     }
 
@@ -50,7 +50,8 @@ impl Stage {
     fn judged(&self) -> Outcome {
         let history = record::history(self);
         let plan = measured::measured(&self.plan, &history);
-        let findings = Judge::after(self.board.fence_before()).judge(&excusing(&plan), &history);
+        let findings =
+            Judge::after(self.coordinator.fence_before()).judge(&excusing(&plan), &history);
         Outcome {
             plan,
             history,
@@ -66,24 +67,24 @@ impl Stage {
         });
     }
 
-    fn begin(&mut self, weather: &mut Weather, length: Duration) -> Result<(), Stuck> {
-        self.plan.faults = weather.draw(length);
+    fn begin(&mut self, schedule: &mut FaultSchedule, length: Duration) -> Result<(), Stuck> {
+        self.plan.faults = schedule.draw(length);
         self.strikes.clear();
         self.found.clear();
-        self.slowness.fill_with(|| weather.slowness());
+        self.latency.fill_with(|| schedule.latency());
         for (between, relay) in &self.relays {
             relay.forget_exchanges();
             self.heal(*between, relay);
         }
-        self.began = Stamp::now();
+        self.began = Timestamp::now();
         let clocks = self.faults(|when| when == When::At(Time::ZERO));
-        self.strike_at(self.began, &clocks)?;
-        self.board.open();
+        self.inject_at(self.began, &clocks)?;
+        self.coordinator.open();
         Ok(())
     }
 
     /// Injects and clears each fault on schedule.
-    fn suffer(&mut self, length: Duration) -> Result<(), Stuck> {
+    fn run_faults(&mut self, length: Duration) -> Result<(), Stuck> {
         let mut due = Vec::new();
         for (place, fault) in (0_u8..).zip(&self.plan.faults) {
             let When::At(at) = fault.when else { continue };
@@ -98,8 +99,8 @@ impl Stage {
         for (at, is_over, place) in due {
             self.sleep_until(at);
             match is_over {
-                false => self.strike(&[place])?,
-                true => self.mend(&[place])?,
+                false => self.inject(&[place])?,
+                true => self.clear_faults(&[place])?,
             }
         }
         self.sleep_until(length);
@@ -107,24 +108,27 @@ impl Stage {
     }
 
     fn sleep_until(&self, at: Duration) {
-        let elapsed = Stamp::now().since(self.began);
+        let elapsed = Timestamp::now().since(self.began);
         quorumlock_masters::pause(at.saturating_sub(elapsed));
     }
 
     /// Waits for every live client to finish its job, after all faults have ended.
-    fn calm_down(&self) -> Result<(), Stuck> {
-        self.board.close();
-        for client in self.everybody().filter(|client| !self.has_crashed(*client)) {
-            self.wait_for("a client to finish after all faults ended", |stage| {
-                stage.board.is_at(client, Step::Wants)
+    fn drain_clients(&self) -> Result<(), Stuck> {
+        self.coordinator.close();
+        for client in self
+            .client_ids()
+            .filter(|client| !self.has_crashed(*client))
+        {
+            self.wait_for("a client to finish after all faults ended", |testbed| {
+                testbed.coordinator.is_at(client, Step::Wants)
             })?;
-            self.board.note_finished(client);
+            self.coordinator.note_finished(client);
         }
         Ok(())
     }
 
     /// Waits for all lock keys to disappear, and describes the first one that does not.
-    fn left_behind(&self) -> Option<String> {
+    fn leaked_key(&self) -> Option<String> {
         let keys = || {
             let masters = self.masters.iter().enumerate();
             let mut keys = masters.flat_map(|(master, server)| {
@@ -134,22 +138,22 @@ impl Stage {
             });
             keys.next()
         };
-        if quorumlock_masters::eventually(GONE, || keys().is_none()) {
+        if quorumlock_masters::eventually(EXPIRY_TIMEOUT, || keys().is_none()) {
             return None;
         }
         let (master, key) = keys()?;
         let key = key.escape_ascii();
         Some(format!(
-            "leaked key: {key} is still on M{} after {GONE:?}",
+            "leaked key: {key} is still on M{} after {EXPIRY_TIMEOUT:?}",
             master + 1
         ))
     }
 
     /// Restarts the clients that were killed.
-    fn replace_the_dead(&mut self) -> Result<(), Stuck> {
+    fn restart_killed_clients(&mut self) -> Result<(), Stuck> {
         while let Some(client) = self.killed.first().copied() {
-            self.wait_for("a killed client to exit", |stage| {
-                stage.board.is_gone(client)
+            self.wait_for("a killed client to exit", |testbed| {
+                testbed.coordinator.is_gone(client)
             })?;
             self.clients[usize::from(client)] = self.start_client(client)?;
             self.killed.remove(&client);
@@ -158,17 +162,17 @@ impl Stage {
     }
 
     /// Waits until all clients are ready. A new client first waits out any quarantine.
-    fn await_everybody(&self) -> Result<(), Stuck> {
-        self.everybody().try_for_each(|client| {
-            self.wait_for("a client to be ready", |stage| {
-                stage.board.is_at(client, Step::Wants)
+    fn await_clients(&self) -> Result<(), Stuck> {
+        self.client_ids().try_for_each(|client| {
+            self.wait_for("a client to be ready", |testbed| {
+                testbed.coordinator.is_at(client, Step::Wants)
             })
         })
     }
 
     /// Lets every client close its handle and exit. No cleanup may remain pending.
     pub(super) fn end(&self, report: &mut Report) {
-        self.board.end();
+        self.coordinator.end();
         self.note_stuck(self.finish(), report);
     }
 }

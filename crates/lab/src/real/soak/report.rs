@@ -45,8 +45,8 @@ impl Report {
     }
 
     /// The given percentile (0 to 100) of the acquisition latency.
-    pub fn wait(&self, of_hundred: usize) -> Duration {
-        let place = (self.waits.len() * of_hundred).div_ceil(100);
+    pub fn wait(&self, percentile: usize) -> Duration {
+        let place = (self.waits.len() * percentile).div_ceil(100);
         let wait = self.waits.get(place.saturating_sub(1));
         wait.copied().unwrap_or_default()
     }

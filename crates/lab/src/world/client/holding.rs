@@ -2,10 +2,10 @@
 //!
 //! The watchdog maintains the lock even while the application, which runs the job, is blocked.
 
-use super::super::message::{Ask, Call, Due, Reply};
-use super::super::outside::Outside;
-use super::trying::feed;
-use super::{Client, Releasing, Stage, Trying};
+use super::super::environment::Environment;
+use super::super::message::{Call, Command, Reply, Scheduled};
+use super::acquiring::feed;
+use super::{Acquiring, Client, Releasing, Stage};
 use crate::history::{Answer, Kind, TokenId, What};
 use crate::rules::Rules;
 use crate::time::Clock;
@@ -56,24 +56,24 @@ enum Work {
 impl<R: Rules> Holding<R> {
     pub(super) fn begin(
         client: &Client<R>,
-        out: &mut Outside,
-        trying: Trying<R>,
+        env: &mut Environment,
+        acquiring: Acquiring<R>,
         valid_until: Moment,
         now: Moment,
     ) -> Stage<R> {
-        let fence = trying.fence();
-        out.record(What::Holds {
-            token: trying.token,
+        let fence = acquiring.fence();
+        env.record(What::Holds {
+            token: acquiring.token,
             until: client.clock.when(valid_until.as_nanos()),
             fence: fence.map_or(0, Fence::number),
         });
         let watchdog = client.plan.watchdog;
         Stage::Holding(Box::new(Self {
-            token: trying.token,
+            token: acquiring.token,
             hold: Hold::begin(client.lease, valid_until, watchdog, None, now),
-            sent: trying.attempt.to_roll_back(),
-            contested: !trying.tally().denied().is_empty(),
-            attempt: trying.attempt,
+            sent: acquiring.attempt.to_roll_back(),
+            contested: !acquiring.tally().denied().is_empty(),
+            attempt: acquiring.attempt,
             fence,
             extension: None,
             concluded: true,
@@ -92,18 +92,18 @@ impl<R: Rules> Holding<R> {
         self.hold.valid_until()
     }
 
-    pub(super) fn handle_answer(&mut self, place: usize, call: Call, reply: Reply, now: Moment) {
+    pub(super) fn handle_answer(&mut self, slot: usize, call: Call, reply: Reply, now: Moment) {
         self.contested |= matches!(reply, Reply::Denied(_) | Reply::Foreign);
         match call.kind {
-            Kind::Set | Kind::Spread => feed(&mut self.attempt, place, call.kind, &reply, now),
+            Kind::Set | Kind::Spread => feed(&mut self.attempt, slot, call.kind, &reply, now),
             Kind::Extend if call.round == self.extensions => {
                 if let Some(extension) = &mut self.extension {
-                    extension.handle_answer(place, said(&reply), now);
+                    extension.handle_answer(slot, to_extension(&reply), now);
                 }
             }
             Kind::Heal => {
                 if let (Some((revived, _)), Reply::Granted(_)) = (&mut self.revival, reply) {
-                    revived.insert(place);
+                    revived.insert(slot);
                 }
             }
             Kind::Extend
@@ -117,16 +117,16 @@ impl<R: Rules> Holding<R> {
         }
     }
 
-    pub(super) fn handle_broken(&mut self, place: usize, now: Moment) {
+    pub(super) fn handle_broken(&mut self, slot: usize, now: Moment) {
         if let Some(extension) = &mut self.extension {
-            extension.handle_answer(place, Extension::Failed(Mending::Passing), now);
+            extension.handle_answer(slot, Extension::Failed(Mending::Passing), now);
         }
     }
 
     /// Sends the write, regardless of what has happened since the lock check.
-    pub(super) fn charge(&mut self, out: &mut Outside, job: u8) {
+    pub(super) fn charge(&mut self, env: &mut Environment, job: u8) {
         if self.work == Work::Writes {
-            self.ask_resource(out, job, true);
+            self.ask_resource(env, job, true);
         }
     }
 
@@ -140,13 +140,13 @@ impl<R: Rules> Holding<R> {
         }
     }
 
-    fn ask_resource(&mut self, out: &mut Outside, job: u8, charges: bool) {
+    fn ask_resource(&mut self, env: &mut Environment, job: u8, charges: bool) {
         self.work = Work::Asks;
-        let at = out.resource_arrives(self.token.client, charges);
+        let at = env.resource_arrives(self.token.client, charges);
         let (token, fence) = (self.token, self.fence);
-        out.at(
+        env.at(
             at,
-            Due::Resource {
+            Scheduled::Resource {
                 token,
                 fence,
                 job,
@@ -156,16 +156,16 @@ impl<R: Rules> Holding<R> {
     }
 
     /// Advances the job, or returns the time at which its work ends.
-    fn go_on_working(&mut self, out: &mut Outside, job: u8, now: Moment) -> Option<Moment> {
+    fn advance_job(&mut self, env: &mut Environment, job: u8, now: Moment) -> Option<Moment> {
         match self.work {
-            Work::Begins => self.ask_resource(out, job, false),
+            Work::Begins => self.ask_resource(env, job, false),
             Work::Until(until) if now < until => return Some(until),
             Work::Until(_) => {
                 // The library's `run` cancels the work of a lost lock.
                 if self.hold.is_held(now) || self.revival.is_some() {
                     self.work = Work::Writes;
-                    out.record(What::Checks(self.token));
-                    out.at(out.now.plus(self.gap), Due::Write(self.token));
+                    env.record(What::Checks(self.token));
+                    env.at(env.now.plus(self.gap), Scheduled::Write(self.token));
                 }
             }
             Work::Asks | Work::Writes | Work::Over { .. } => {}
@@ -174,7 +174,7 @@ impl<R: Rules> Holding<R> {
     }
 
     /// Passes the extension's outcome to the hold.
-    fn conclude(&mut self, out: &mut Outside, clock: &Clock, now: Moment) {
+    fn conclude(&mut self, env: &mut Environment, clock: &Clock, now: Moment) {
         let Some(extension) = &mut self.extension else {
             return;
         };
@@ -188,7 +188,7 @@ impl<R: Rules> Holding<R> {
         self.hold.handle_extension(outcome, now);
         let until = self.hold.valid_until();
         if until > before {
-            out.record(What::Extended(self.token, clock.when(until.as_nanos())));
+            env.record(What::Extended(self.token, clock.when(until.as_nanos())));
         }
     }
 }
@@ -196,33 +196,33 @@ impl<R: Rules> Holding<R> {
 impl<R: Rules> Client<R> {
     pub(super) fn step_holding(
         &mut self,
-        out: &mut Outside,
+        env: &mut Environment,
         mut holding: Box<Holding<R>>,
         now: Moment,
     ) -> (Stage<R>, Option<Moment>) {
-        holding.conclude(out, &self.clock, now);
-        self.heal(out, &mut holding, now);
-        self.transmit(out, &mut holding.attempt, holding.token, Members::NONE, now);
+        holding.conclude(env, &self.clock, now);
+        self.heal(env, &mut holding, now);
+        self.transmit(env, &mut holding.attempt, holding.token, Members::NONE, now);
         if R::HEALS && holding.concluded && std::mem::take(&mut holding.contested) {
             holding.hold.handle_missing_grant(now);
         }
         let mut due = match holding.hold.poll(now) {
             HoldAction::Extend => {
-                self.extend(out, &mut holding, now);
+                self.extend(env, &mut holding, now);
                 return (Stage::Holding(holding), None);
             }
             HoldAction::Lose(loss) => {
-                out.record(What::Lost(holding.token, loss));
+                env.record(What::Lost(holding.token, loss));
                 if R::LOST_IS_FINAL {
                     // The library's `run` cancels the work once the application is unblocked.
                     holding.work = Work::Over { done: false };
                 } else {
-                    self.ask_back(out, &mut holding, now);
+                    self.reacquire(env, &mut holding, now);
                 }
                 now.plus(self.lease.ttl())
             }
             HoldAction::WaitUntil(due) => due,
-            HoldAction::Over => self.revive(out, &mut holding, now),
+            HoldAction::Over => self.revive(env, &mut holding, now),
         };
         if let Some(round) = holding.attempt.fencing()
             && now < round.deadline()
@@ -236,32 +236,32 @@ impl<R: Rules> Client<R> {
             due = due.min(extension.deadline());
         }
         let job = self.plan.jobs.id(self.me, self.job);
-        if self.is_blocked(out) {
+        if self.is_blocked(env) {
             due = due.min(self.unblocked());
-        } else if let Some(next) = holding.go_on_working(out, job, now) {
+        } else if let Some(next) = holding.advance_job(env, job, now) {
             due = due.min(next);
         } else if let Work::Over { done } = holding.work {
-            return (self.release(out, &holding, done, now), None);
+            return (self.release(env, &holding, done, now), None);
         }
         (Stage::Holding(holding), Some(due))
     }
 
-    fn extend(&self, out: &mut Outside, holding: &mut Holding<R>, now: Moment) {
+    fn extend(&self, env: &mut Environment, holding: &mut Holding<R>, now: Moment) {
         holding.extensions += 1;
         holding.hold.handle_extension_begun();
         let mut round = ExtendRound::begin(&self.terms, &self.extension, now);
-        for place in 0..self.terms.masters {
+        for slot in 0..self.terms.masters {
             let call = Call {
                 round: holding.extensions,
                 ..self.call(holding.token, Kind::Extend)
             };
-            let ask = Ask::Extend {
+            let ask = Command::Extend {
                 ttl: self.extension.ttl(),
                 compares: R::EXTENSION_COMPARES,
                 lengthens: R::EXTENSION_LENGTHENS,
             };
-            if !self.ask(out, place, call, ask) {
-                round.handle_answer(place, Extension::Failed(Mending::Passing), now);
+            if !self.ask(env, slot, call, ask) {
+                round.handle_answer(slot, Extension::Failed(Mending::Passing), now);
             }
         }
         holding.extension = Some(round);
@@ -269,22 +269,22 @@ impl<R: Rules> Client<R> {
     }
 
     /// Recreates missing keys, once the extension has confirmed ownership.
-    fn heal(&self, out: &mut Outside, holding: &mut Holding<R>, now: Moment) {
+    fn heal(&self, env: &mut Environment, holding: &mut Holding<R>, now: Moment) {
         let Some(extension) = holding.extension.as_mut().filter(|_| R::HEALS) else {
             return;
         };
-        for place in extension.due_for_heal(now).iter() {
-            extension.handle_heal_sent(place);
+        for slot in extension.due_for_heal(now).iter() {
+            extension.handle_heal_sent(slot);
             if holding.hold.is_held(now) {
                 let call = self.call(holding.token, Kind::Heal);
-                self.ask(out, place, call, self.set_again());
-                holding.sent.insert(place);
+                self.ask(env, slot, call, self.set_again());
+                holding.sent.insert(slot);
             }
         }
     }
 
-    fn set_again(&self) -> Ask {
-        Ask::Set {
+    fn set_again(&self) -> Command {
+        Command::Set {
             ttl: Some(self.lease.ttl()),
             counts: false,
         }
@@ -293,20 +293,20 @@ impl<R: Rules> Client<R> {
     /// Sends deletes to all masters after the job ends or the lock is lost.
     fn release(
         &mut self,
-        out: &mut Outside,
+        env: &mut Environment,
         holding: &Holding<R>,
         done: bool,
         now: Moment,
     ) -> Stage<R> {
         if holding.hold.loss().is_none() {
-            out.record(What::LetsGo(holding.token));
+            env.record(What::LetsGo(holding.token));
         }
         if done {
             self.job += 1;
         }
         Stage::Releasing(Releasing::begin(
             self,
-            out,
+            env,
             holding.token,
             holding.sent,
             now,
@@ -314,34 +314,34 @@ impl<R: Rules> Client<R> {
     }
 
     /// Without [`Rules::LOST_IS_FINAL`], tries to reacquire with the same owner token.
-    fn ask_back(&self, out: &mut Outside, holding: &mut Holding<R>, now: Moment) {
+    fn reacquire(&self, env: &mut Environment, holding: &mut Holding<R>, now: Moment) {
         holding.revival = Some((Members::NONE, now));
-        for place in 0..self.terms.masters {
+        for slot in 0..self.terms.masters {
             self.ask(
-                out,
-                place,
+                env,
+                slot,
                 self.call(holding.token, Kind::Heal),
                 self.set_again(),
             );
-            holding.sent.insert(place);
+            holding.sent.insert(slot);
         }
     }
 
     /// Revives the lock once a quorum has granted it again.
-    fn revive(&self, out: &mut Outside, holding: &mut Holding<R>, now: Moment) -> Moment {
+    fn revive(&self, env: &mut Environment, holding: &mut Holding<R>, now: Moment) -> Moment {
         let Some((revived, since)) = holding.revival else {
             return Moment::MAX;
         };
         if revived.len() < self.terms.quorum() {
             if now >= self.lease.valid_until(since) {
-                self.ask_back(out, holding, now);
+                self.reacquire(env, holding, now);
             }
             return self.lease.valid_until(now);
         }
         let until = self.lease.valid_until(since);
         holding.hold = Hold::begin(self.lease, until, self.plan.watchdog, None, now);
         holding.revival = None;
-        out.record(What::Extended(
+        env.record(What::Extended(
             holding.token,
             self.clock.when(until.as_nanos()),
         ));
@@ -349,7 +349,7 @@ impl<R: Rules> Client<R> {
     }
 }
 
-fn said(reply: &Reply) -> Extension {
+fn to_extension(reply: &Reply) -> Extension {
     match reply {
         Reply::Done => Extension::Extended,
         Reply::Missing => Extension::Missing,

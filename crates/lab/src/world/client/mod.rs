@@ -13,25 +13,25 @@
 //! | `releasing.rs` | releasing |
 //! | `naive.rs` | all phases for a naive lock, or no lock |
 
-mod belief;
-mod by_hand;
+mod admission;
+mod clock_change;
 mod holding;
-mod members;
-pub(super) use members::reconnect;
-mod refused;
+mod naive;
+pub(super) use admission::reconnect;
+mod acquiring;
 mod releasing;
 mod restoring;
-mod trying;
+mod retry;
 
-use self::by_hand::ByHand;
+use self::acquiring::{Acquiring, RESOURCE};
+use self::admission::Members as Masters;
 use self::holding::Holding;
-use self::members::Members as Masters;
+use self::naive::ByHand;
 use self::releasing::Releasing;
 use self::restoring::Restoring;
-use self::trying::{RESOURCE, Trying};
+use super::environment::Environment;
 use super::master::Master;
-use super::message::{Ask, Call, Line, Reply};
-use super::outside::Outside;
+use super::message::{Call, Command, ConnectionId, Reply};
 use crate::history::{Answer, Kind, TokenId, What};
 use crate::plan::{ClientPlan, Plan, Recipe};
 use crate::rules::Rules;
@@ -56,7 +56,7 @@ pub(crate) struct Client<R: Rules> {
     pub(crate) clock: Clock,
     pub(crate) is_alive: bool,
     /// The whole process is paused until this time.
-    pub(crate) held_up_until: Time,
+    pub(crate) paused_until: Time,
     /// The application's threads are blocked until then; the rest of the process is not.
     pub(crate) blocked_until: Time,
     attempts: u16,
@@ -78,7 +78,7 @@ enum Stage<R: Rules> {
     /// Backing off after a refusal.
     Pausing,
     Restoring(Restoring),
-    Trying(Box<Trying<R>>),
+    Acquiring(Box<Acquiring<R>>),
     Holding(Box<Holding<R>>),
     Releasing(Releasing),
     ByHand(ByHand),
@@ -110,7 +110,7 @@ impl<R: Rules> Client<R> {
             extension: lease(plan.setting.extension.unwrap_or(plan.setting.ttl)),
             clock,
             is_alive: true,
-            held_up_until: Time::ZERO,
+            paused_until: Time::ZERO,
             blocked_until: Time::ZERO,
             attempts: 0,
             job: 0,
@@ -122,13 +122,13 @@ impl<R: Rules> Client<R> {
         }
     }
 
-    fn now(&self, out: &Outside) -> Moment {
-        Moment::from_nanos(self.clock.at(out.now))
+    fn now(&self, env: &Environment) -> Moment {
+        Moment::from_nanos(self.clock.at(env.now))
     }
 
     /// Whether its application is blocked.
-    fn is_blocked(&self, out: &Outside) -> bool {
-        out.now < self.blocked_until
+    fn is_blocked(&self, env: &Environment) -> bool {
+        env.now < self.blocked_until
     }
 
     /// A local time just after the application unblocks.
@@ -137,51 +137,51 @@ impl<R: Rules> Client<R> {
         until.plus(Duration::from_micros(1))
     }
 
-    /// Handles a timer by calling [`go_on`](Self::go_on).
-    pub(crate) fn wake(&mut self, out: &mut Outside) {
+    /// Handles a timer by calling [`advance`](Self::advance).
+    pub(crate) fn wake(&mut self, env: &mut Environment) {
         // Ignore a stale timer; the current one is still scheduled.
-        let is_early = out.now < self.armed.0 && self.armed != NEVER;
+        let is_early = env.now < self.armed.0 && self.armed != NEVER;
         if is_early && !matches!(self.stage, Stage::Finished) {
             return;
         }
         self.armed = NEVER;
-        self.go_on(out);
+        self.advance(env);
     }
 
     /// Handles a master's reply.
     pub(crate) fn handle_answer(
         &mut self,
-        out: &mut Outside,
-        line: Line,
+        env: &mut Environment,
+        line: ConnectionId,
         call: Call,
         reply: Reply,
     ) {
-        let (now, place) = (self.now(out), usize::from(line.place));
+        let (now, slot) = (self.now(env), usize::from(line.slot));
         match (call.kind, &mut self.stage) {
             (kind, Stage::ByHand(own)) => own.handle_answer(call.token, kind, &reply),
-            (Kind::Admit, _) => self.masters.handle_marker(place, reply, now),
-            (Kind::Undo, _) => self.masters.settle(place, call.token),
+            (Kind::Admit, _) => self.masters.handle_marker(slot, reply, now),
+            (Kind::Undo, _) => self.masters.settle(slot, call.token),
             (Kind::Listen, _) => {
                 if let Some(waiting) = &mut self.waiting {
-                    waiting.hearing().handle_confirmed(place, now);
+                    waiting.hearing().handle_confirmed(slot, now);
                 }
             }
-            (Kind::Set | Kind::Raise | Kind::Spread, Stage::Trying(trying))
-                if trying.token == call.token =>
+            (Kind::Set | Kind::Raise | Kind::Spread, Stage::Acquiring(acquiring))
+                if acquiring.token == call.token =>
             {
-                trying.handle_answer(place, call.kind, reply, now);
+                acquiring.handle_answer(slot, call.kind, reply, now);
             }
             (Kind::Count | Kind::Spread, Stage::Restoring(restoring)) => {
-                restoring.handle_answer(place, &reply);
+                restoring.handle_answer(slot, &reply);
             }
             (_, Stage::Holding(holding)) if holding.token == call.token => {
-                holding.handle_answer(place, call, reply, now);
+                holding.handle_answer(slot, call, reply, now);
             }
             (Kind::Release, Stage::Releasing(releasing)) if releasing.token == call.token => {
-                self.masters.settle(place, call.token);
-                releasing.handle_answer(place, &reply);
+                self.masters.settle(slot, call.token);
+                releasing.handle_answer(slot, &reply);
             }
-            (Kind::Release, _) => self.masters.settle(place, call.token),
+            (Kind::Release, _) => self.masters.settle(slot, call.token),
             // A stale reply. A delete already follows any key that its request set.
             (
                 Kind::Set
@@ -194,72 +194,77 @@ impl<R: Rules> Client<R> {
                 _,
             ) => {}
         }
-        self.go_on(out);
+        self.advance(env);
     }
 
     /// Handles a release notification.
-    pub(crate) fn handle_told(&mut self, out: &mut Outside, place: usize, released: TokenId) {
-        let now = self.now(out);
+    pub(crate) fn handle_release_notice(
+        &mut self,
+        env: &mut Environment,
+        slot: usize,
+        released: TokenId,
+    ) {
+        let now = self.now(env);
         if let Some(waiting) = &mut self.waiting {
             let name = u64::from(released.client) << 16 | u64::from(released.attempt);
-            waiting.hearing().handle_release(place, name, now);
-            self.go_on(out);
+            waiting.hearing().handle_release(slot, name, now);
+            self.advance(env);
         }
     }
 
     /// Handles a disconnect.
-    pub(crate) fn handle_broken(&mut self, out: &mut Outside, place: usize) {
-        let now = self.now(out);
-        self.masters.handle_broken(place);
+    pub(crate) fn handle_broken(&mut self, env: &mut Environment, slot: usize) {
+        let now = self.now(env);
+        self.masters.handle_broken(slot);
         if let Some(waiting) = &mut self.waiting {
-            waiting.handle_lost(place, now);
+            waiting.handle_lost(slot, now);
         }
         match &mut self.stage {
-            Stage::Trying(trying) => trying.handle_broken(place, now),
-            Stage::Holding(holding) => holding.handle_broken(place, now),
-            Stage::Releasing(releasing) => releasing.handle_broken(place),
-            Stage::Restoring(restoring) => restoring.handle_broken(place),
+            Stage::Acquiring(acquiring) => acquiring.handle_broken(slot, now),
+            Stage::Holding(holding) => holding.handle_broken(slot, now),
+            Stage::Releasing(releasing) => releasing.handle_broken(slot),
+            Stage::Restoring(restoring) => restoring.handle_broken(slot),
             Stage::ByHand(own) => own.handle_broken(),
             Stage::Resting(_) | Stage::Readying(_) | Stage::Pausing | Stage::Finished => {}
         }
-        self.go_on(out);
+        self.advance(env);
     }
 
     /// Handles a new connection.
-    pub(crate) fn handle_connected(&mut self, out: &mut Outside, place: usize) {
-        let now = self.now(out);
-        self.masters.handle_connected(place, now);
-        self.send_deletes(out, place, false, now);
-        self.go_on(out);
+    pub(crate) fn handle_connected(&mut self, env: &mut Environment, slot: usize) {
+        let now = self.now(env);
+        self.masters.handle_connected(slot, now);
+        self.send_deletes(env, slot, false, now);
+        self.advance(env);
     }
 
     /// Handles a failed connection attempt.
-    pub(crate) fn handle_unreachable(&mut self, out: &mut Outside, place: usize) {
-        self.masters.note_tried(place);
-        self.go_on(out);
+    pub(crate) fn handle_unreachable(&mut self, env: &mut Environment, slot: usize) {
+        self.masters.note_tried(slot);
+        self.advance(env);
     }
 
     /// Sends the write, regardless of what has happened since the lock check.
-    pub(crate) fn write(&mut self, out: &mut Outside, token: TokenId) {
+    pub(crate) fn write(&mut self, env: &mut Environment, token: TokenId) {
         if let Stage::Holding(holding) = &mut self.stage
             && holding.token == token
         {
             let job = self.plan.jobs.id(self.me, self.job);
-            holding.charge(out, job);
+            holding.charge(env, job);
         }
-        self.go_on(out);
+        self.advance(env);
     }
 
     /// Handles the resource's reply.
     pub(crate) fn handle_result(
         &mut self,
-        out: &mut Outside,
+        env: &mut Environment,
         token: TokenId,
         answer: Answer,
         charged: bool,
     ) {
-        let more = out.draws.span(Duration::ZERO, self.plan.more_work);
-        let worked = self.now(out).plus(self.plan.work + more);
+        let more = env.draws.span(Duration::ZERO, self.plan.more_work);
+        let worked = self.now(env).plus(self.plan.work + more);
         match &mut self.stage {
             Stage::Holding(holding) if holding.token == token => {
                 holding.handle_result(answer, charged, worked);
@@ -267,20 +272,20 @@ impl<R: Rules> Client<R> {
             Stage::ByHand(own) => own.handle_result(answer, charged, worked),
             _ => {}
         }
-        self.go_on(out);
+        self.advance(env);
     }
 
     /// Runs everything that is due and arms the next timer.
-    fn go_on(&mut self, out: &mut Outside) {
+    fn advance(&mut self, env: &mut Environment) {
         loop {
-            let now = self.now(out);
+            let now = self.now(env);
             self.masters
-                .poll(out, self.me, &self.plan.list, self.timeout, now);
+                .poll(env, self.me, &self.plan.list, self.timeout, now);
             let stage = std::mem::replace(&mut self.stage, Stage::Finished);
-            let (stage, due) = self.step(out, stage, now);
+            let (stage, due) = self.step(env, stage, now);
             self.stage = stage;
             if let Some(due) = due {
-                self.arm(out, due, now);
+                self.arm(env, due, now);
                 return;
             }
         }
@@ -289,7 +294,7 @@ impl<R: Rules> Client<R> {
     /// Returns the next stage and its deadline. `None` means to step again at once.
     fn step(
         &mut self,
-        out: &mut Outside,
+        env: &mut Environment,
         stage: Stage<R>,
         now: Moment,
     ) -> (Stage<R>, Option<Moment>) {
@@ -299,42 +304,42 @@ impl<R: Rules> Client<R> {
             | Stage::Readying(_)
             | Stage::Pausing
             | Stage::Restoring(_)
-            | Stage::Trying(_)
-                if self.is_blocked(out) =>
+            | Stage::Acquiring(_)
+                if self.is_blocked(env) =>
             {
                 (stage, Some(self.unblocked()))
             }
             Stage::Resting(until) if now < until => (stage, Some(until)),
-            Stage::Resting(_) => (self.next_job(out, now), None),
+            Stage::Resting(_) => (self.next_job(env, now), None),
             Stage::Finished => (stage, Some(Moment::MAX)),
             Stage::Readying(until)
                 if now < until && !self.masters.is_ready(self.terms.masters, now) =>
             {
                 (stage, Some(until))
             }
-            Stage::Readying(_) => (self.begin_try(out, now), None),
+            Stage::Readying(_) => (self.begin_try(env, now), None),
             Stage::Pausing => match self.waiting.as_mut().map(Waiting::poll_next) {
                 Some(Next::PauseUntil(until)) if now < until => (stage, Some(until)),
                 Some(_) | None => (Stage::Readying(now.plus(CONNECT_TIMEOUT)), None),
             },
-            Stage::Restoring(restoring) => self.step_restoring(out, restoring, now),
-            Stage::Trying(trying) => self.step_trying(out, trying, now),
-            Stage::Holding(holding) => self.step_holding(out, holding, now),
-            Stage::Releasing(releasing) => self.step_releasing(out, releasing, now),
-            Stage::ByHand(own) => self.step_by_hand(out, own, now),
+            Stage::Restoring(restoring) => self.step_restoring(env, restoring, now),
+            Stage::Acquiring(acquiring) => self.step_acquiring(env, acquiring, now),
+            Stage::Holding(holding) => self.step_holding(env, holding, now),
+            Stage::Releasing(releasing) => self.step_releasing(env, releasing, now),
+            Stage::ByHand(own) => self.step_naive(env, own, now),
         }
     }
 
-    fn next_job(&mut self, out: &mut Outside, now: Moment) -> Stage<R> {
+    fn next_job(&mut self, env: &mut Environment, now: Moment) -> Stage<R> {
         if self.job >= self.plan.jobs.count() {
-            out.record(What::Finished(self.me));
+            env.record(What::Finished(self.me));
             return Stage::Finished;
         }
         if self.plan.recipe != Recipe::Quorumlock {
-            return self.begin_by_hand(out);
+            return self.begin_naive(env);
         }
         if self.plan.once && self.attempts > 0 {
-            return self.give_up(out);
+            return self.give_up(env);
         }
         let patience = match self.plan.once {
             true => Patience::Once,
@@ -348,12 +353,12 @@ impl<R: Rules> Client<R> {
         Stage::Readying(now.plus(CONNECT_TIMEOUT))
     }
 
-    fn give_up(&self, out: &mut Outside) -> Stage<R> {
-        out.record(What::GivesUp(self.me));
+    fn give_up(&self, env: &mut Environment) -> Stage<R> {
+        env.record(What::GivesUp(self.me));
         Stage::Finished
     }
 
-    fn arm(&mut self, out: &mut Outside, due: Moment, now: Moment) {
+    fn arm(&mut self, env: &mut Environment, due: Moment, now: Moment) {
         if matches!(self.stage, Stage::Finished) {
             return;
         }
@@ -364,7 +369,7 @@ impl<R: Rules> Client<R> {
         let at = self.clock.when(due.as_nanos());
         if at < self.armed.0 {
             self.armed = (at, due);
-            out.at(at, super::message::Due::Wake(self.me));
+            env.at(at, super::message::Scheduled::Wake(self.me));
         }
     }
 
@@ -376,9 +381,9 @@ impl<R: Rules> Client<R> {
         }
     }
 
-    /// Sends a request to the master at index `place` of the client's list.
-    fn ask(&self, out: &mut Outside, place: usize, call: Call, ask: Ask) -> bool {
-        out.ask(self.me, place, self.plan.list.master(place), call, ask)
+    /// Sends a request to the master at index `slot` of the client's list.
+    fn ask(&self, env: &mut Environment, slot: usize, call: Call, ask: Command) -> bool {
+        env.ask(self.me, slot, self.plan.list.master(slot), call, ask)
     }
 }
 

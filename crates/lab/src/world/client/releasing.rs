@@ -1,7 +1,7 @@
 //! A release: sends deletes to all masters and collects the replies.
 
+use super::super::environment::Environment;
 use super::super::message::Reply;
-use super::super::outside::Outside;
 use super::{Client, Stage};
 use crate::history::{Kind, TokenId, What};
 use crate::rules::Rules;
@@ -16,24 +16,24 @@ pub(super) struct Releasing {
 impl Releasing {
     pub(super) fn begin<R: Rules>(
         client: &mut Client<R>,
-        out: &mut Outside,
+        env: &mut Environment,
         token: TokenId,
         sent: Members,
         now: Moment,
     ) -> Self {
         let mut round = ReleaseRound::begin(&client.terms, client.lease.ttl(), now);
-        for place in 0..client.terms.masters {
-            if !client.undo(out, place, token, Kind::Release, now) {
-                round.handle_answer(place, Deletion::Failed);
+        for slot in 0..client.terms.masters {
+            if !client.undo(env, slot, token, Kind::Release, now) {
+                round.handle_answer(slot, Deletion::Failed);
             }
-            if !sent.contains(place) {
-                client.masters.settle(place, token);
+            if !sent.contains(slot) {
+                client.masters.settle(slot, token);
             }
         }
         Self { token, round }
     }
 
-    pub(super) fn handle_answer(&mut self, place: usize, reply: &Reply) {
+    pub(super) fn handle_answer(&mut self, slot: usize, reply: &Reply) {
         let answer = match reply {
             Reply::Done => Deletion::Deleted,
             Reply::Missing | Reply::Foreign => Deletion::NotOurs,
@@ -46,26 +46,26 @@ impl Releasing {
             | Reply::Full
             | Reply::NoScript => Deletion::Failed,
         };
-        self.round.handle_answer(place, answer);
+        self.round.handle_answer(slot, answer);
     }
 
-    pub(super) fn handle_broken(&mut self, place: usize) {
-        self.round.handle_answer(place, Deletion::Failed);
+    pub(super) fn handle_broken(&mut self, slot: usize) {
+        self.round.handle_answer(slot, Deletion::Failed);
     }
 }
 
 impl<R: Rules> Client<R> {
     pub(super) fn step_releasing(
         &mut self,
-        out: &mut Outside,
+        env: &mut Environment,
         mut releasing: Releasing,
         now: Moment,
     ) -> (Stage<R>, Option<Moment>) {
         releasing.round.handle_time(now);
         match releasing.round.outcome() {
             Some(outcome) => {
-                out.record(What::Released(releasing.token, outcome));
-                (self.next_job(out, now), None)
+                env.record(What::Released(releasing.token, outcome));
+                (self.next_job(env, now), None)
             }
             None => {
                 let due = releasing.round.deadline();

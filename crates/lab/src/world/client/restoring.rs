@@ -1,7 +1,7 @@
 //! Restores lost fencing counters from the other masters before a fenced attempt.
 
-use super::super::message::{Ask, Reply};
-use super::super::outside::Outside;
+use super::super::environment::Environment;
+use super::super::message::{Command, Reply};
 use super::{Client, Stage};
 use crate::history::{Kind, TokenId};
 use crate::rules::Rules;
@@ -20,7 +20,7 @@ pub(super) struct Restoring {
 impl Restoring {
     pub(super) fn begin<R: Rules>(
         client: &Client<R>,
-        out: &mut Outside,
+        env: &mut Environment,
         forgot: Vec<(usize, ServerTime)>,
         now: Moment,
     ) -> Self {
@@ -28,8 +28,8 @@ impl Restoring {
             client: client.me,
             attempt: 0,
         };
-        for place in client.masters.votes(now).iter() {
-            client.ask(out, place, client.call(token, Kind::Count), Ask::Count);
+        for slot in client.masters.votes(now).iter() {
+            client.ask(env, slot, client.call(token, Kind::Count), Command::Count);
         }
         Self {
             token,
@@ -40,37 +40,37 @@ impl Restoring {
         }
     }
 
-    pub(super) fn handle_answer(&mut self, place: usize, reply: &Reply) {
+    pub(super) fn handle_answer(&mut self, slot: usize, reply: &Reply) {
         match (reply, &mut self.raised) {
             (Reply::Counter(counter), None) => {
-                let reading = if self.forgot.iter().any(|(of, _)| *of == place) {
+                let reading = if self.forgot.iter().any(|(of, _)| *of == slot) {
                     CounterReading::Forgot(*counter)
                 } else {
                     CounterReading::Whole(*counter)
                 };
-                self.restoration.handle_reading(place, reading);
+                self.restoration.handle_reading(slot, reading);
             }
-            (Reply::Raised(_), Some(raised)) => raised.insert(place),
+            (Reply::Raised(_), Some(raised)) => raised.insert(slot),
             _ => {}
         }
     }
 
     /// Stops waiting for a raise on a broken connection. That counter is not marked as restored.
-    pub(super) fn handle_broken(&mut self, place: usize) {
+    pub(super) fn handle_broken(&mut self, slot: usize) {
         self.forgot
-            .retain(|(of, _)| *of != place || self.raised.is_none());
+            .retain(|(of, _)| *of != slot || self.raised.is_none());
     }
 
     fn is_done(&self) -> bool {
         self.raised
-            .is_some_and(|raised| self.forgot.iter().all(|(place, _)| raised.contains(*place)))
+            .is_some_and(|raised| self.forgot.iter().all(|(slot, _)| raised.contains(*slot)))
     }
 }
 
 impl<R: Rules> Client<R> {
     pub(super) fn step_restoring(
         &mut self,
-        out: &mut Outside,
+        env: &mut Environment,
         mut restoring: Restoring,
         now: Moment,
     ) -> (Stage<R>, Option<Moment>) {
@@ -81,13 +81,13 @@ impl<R: Rules> Client<R> {
             };
             if let Some(number) = number {
                 let mut raised = Members::NONE;
-                for (place, _) in &restoring.forgot {
+                for (slot, _) in &restoring.forgot {
                     match number {
                         Some(number) => {
                             let call = self.call(restoring.token, Kind::Spread);
-                            self.ask(out, *place, call, Ask::Spread(number));
+                            self.ask(env, *slot, call, Command::Spread(number));
                         }
-                        None => raised.insert(*place),
+                        None => raised.insert(*slot),
                     }
                 }
                 restoring.raised = Some(raised);
@@ -99,13 +99,13 @@ impl<R: Rules> Client<R> {
         }
         let raised = restoring.raised.unwrap_or(Members::NONE);
         let mut barred = Members::NONE;
-        for (place, since) in restoring.forgot {
-            if raised.contains(place) {
-                self.masters.note_restored(place, since);
+        for (slot, since) in restoring.forgot {
+            if raised.contains(slot) {
+                self.masters.note_restored(slot, since);
             } else {
-                barred.insert(place);
+                barred.insert(slot);
             }
         }
-        (self.send_try(out, barred, now), None)
+        (self.send_try(env, barred, now), None)
     }
 }

@@ -5,8 +5,8 @@
 use super::engine::{Found, search};
 use super::fence::Fences;
 use super::lock::Locks;
-use super::names::MASTERS;
 use super::report::Promise;
+use super::symmetry::MASTERS;
 use crate::ablation as without;
 use crate::claims::{Claim, Verdict};
 use crate::rules::{All, Rules};

@@ -3,28 +3,28 @@
 //! Commands are recognized by name and scripts by their text. Handshakes and subscriptions are
 //! ignored.
 
-use super::clock::Stamp;
+use super::clock::Timestamp;
 use crate::history::{Deed, Kind};
 use quorumlock_masters::{Exchange, Relay, Reply, Request};
 use std::time::Duration;
 
 /// A captured request and its reply.
 #[derive(Clone, Debug)]
-pub(super) struct Seen {
+pub(super) struct Captured {
     pub(super) client: u8,
     pub(super) master: u8,
-    pub(super) asked: Asked,
+    pub(super) asked: LockRequest,
     /// When the request reached the relay.
-    pub(super) sent: Stamp,
+    pub(super) sent: Timestamp,
     /// When the reply reached the relay, and its meaning.
-    pub(super) done: Option<(Stamp, Deed)>,
+    pub(super) done: Option<(Timestamp, Deed)>,
     /// When the reply was forwarded to the client.
-    pub(super) heard: Option<Stamp>,
+    pub(super) heard: Option<Timestamp>,
 }
 
 /// A decoded request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Asked {
+pub(super) struct LockRequest {
     /// On the wire, a key repair looks like `Set` and a rollback like `Release`.
     pub(super) kind: Kind,
     /// The owner token; `None` for an unconditional command.
@@ -33,8 +33,8 @@ pub(super) struct Asked {
 }
 
 /// The lock requests that passed through a relay, in order.
-pub(super) fn exchanges(client: u8, master: u8, relay: &Relay) -> Vec<Seen> {
-    let began = Stamp::now().minus(relay.elapsed());
+pub(super) fn exchanges(client: u8, master: u8, relay: &Relay) -> Vec<Captured> {
+    let began = Timestamp::now().minus(relay.elapsed());
     let read = |Exchange { request, answer }: Exchange| {
         let asked = read(&request)?;
         let done = answer.as_ref().and_then(|answer| {
@@ -42,7 +42,7 @@ pub(super) fn exchanges(client: u8, master: u8, relay: &Relay) -> Vec<Seen> {
             Some((began.plus(answer.at), deed))
         });
         let heard = answer.and_then(|answer| answer.passed_on);
-        Some(Seen {
+        Some(Captured {
             client,
             master,
             asked,
@@ -54,7 +54,7 @@ pub(super) fn exchanges(client: u8, master: u8, relay: &Relay) -> Vec<Seen> {
     relay.exchanges().into_iter().filter_map(read).collect()
 }
 
-impl Seen {
+impl Captured {
     /// Whether this is a SET that was denied.
     pub(super) fn is_denied(&self) -> bool {
         self.asked.kind == Kind::Set && matches!(self.done, Some((_, Deed::Foreign)))
@@ -66,13 +66,13 @@ impl Seen {
     }
 }
 
-fn read(request: &Request) -> Option<Asked> {
+fn read(request: &Request) -> Option<LockRequest> {
     let word = |place: usize| {
         let word = request.args.get(place)?;
         Some(String::from_utf8_lossy(word).into_owned())
     };
     let ttl = |place: usize| Some(Duration::from_millis(word(place)?.parse().ok()?));
-    let asked = |kind, token, ttl| Some(Asked { kind, token, ttl });
+    let asked = |kind, token, ttl| Some(LockRequest { kind, token, ttl });
     match request.name().as_str() {
         "SET" => asked(Kind::Set, word(2), ttl(5)),
         "SETNX" => asked(Kind::Set, word(2), None),
@@ -107,7 +107,7 @@ fn script(text: &str) -> Option<Kind> {
 }
 
 /// Interprets a reply, which does not reveal the key's owner.
-fn deed(asked: &Asked, reply: &Reply) -> Option<Deed> {
+fn deed(asked: &LockRequest, reply: &Reply) -> Option<Deed> {
     let number = match reply {
         Reply::Error(text) if text.starts_with("OOM") => return Some(Deed::Full),
         Reply::Error(_) => return None,
@@ -138,7 +138,7 @@ mod tests {
     #[test]
     fn commands_are_known_by_their_words() {
         let check = |words: &[&str], kind, token: Option<&str>, ttl: Option<u64>| {
-            let asked = Asked {
+            let asked = LockRequest {
                 kind,
                 token: token.map(str::to_owned),
                 ttl: ttl.map(Duration::from_millis),

@@ -3,7 +3,7 @@
 //! As in TCP, each direction of a connection preserves order, and blocked messages arrive once the
 //! fault ends.
 
-use super::message::{Ask, Call, Due, Line, Reply};
+use super::message::{Call, Command, ConnectionId, Reply, Scheduled};
 use crate::draws::Draws;
 use crate::history::{Deed, Event, Message, TokenId, What};
 use crate::plan::{MOST_MASTERS, Plan, Setting};
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// One connection between a client and a master.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Link {
+pub(crate) struct Connection {
     /// Whether the client considers the connection open.
     pub(crate) is_up: bool,
     pub(crate) epoch: u16,
@@ -26,25 +26,25 @@ pub(crate) struct Link {
 }
 
 /// True time, the event queue, the network and the history.
-pub(crate) struct Outside {
+pub(crate) struct Environment {
     pub(crate) now: Time,
     pub(crate) draws: Draws,
     pub(crate) events: Vec<Event>,
     /// The event queue, latest first. Most new events are due soon and so are inserted near the
     /// end.
-    due: Vec<(Time, Due)>,
+    due: Vec<(Time, Scheduled)>,
     least_delay: Duration,
     most_delay: Duration,
     /// The number of possible delays, in steps of a microsecond.
     delays: u64,
-    links: Vec<Link>,
+    links: Vec<Connection>,
     /// How much longer each client's next write to the resource takes.
     pub(crate) slow_writes: Vec<Duration>,
 }
 
-impl Outside {
+impl Environment {
     pub(crate) fn new(plan: &Plan, events: Vec<Event>) -> Self {
-        let link = Link {
+        let link = Connection {
             is_up: true,
             epoch: 0,
             process: 0,
@@ -80,51 +80,50 @@ impl Outside {
         self.events.push(Event { at: self.now, what });
     }
 
-    pub(crate) fn at(&mut self, at: Time, due: Due) {
+    pub(crate) fn at(&mut self, at: Time, due: Scheduled) {
         let at = at.max(self.now);
         // Events with equal times are popped in insertion order.
         let later = self.due.iter().rposition(|(other, _)| *other > at);
-        self.due
-            .insert(later.map_or(0, |place| place + 1), (at, due));
+        self.due.insert(later.map_or(0, |slot| slot + 1), (at, due));
     }
 
     /// Pops the next event and advances true time to it.
-    pub(crate) fn next(&mut self) -> Option<Due> {
+    pub(crate) fn next(&mut self) -> Option<Scheduled> {
         let (at, due) = self.due.pop()?;
         self.now = at;
         Some(due)
     }
 
-    pub(crate) fn link(&mut self, client: u8, place: usize) -> &mut Link {
-        &mut self.links[usize::from(client) * MOST_MASTERS + place]
+    pub(crate) fn link(&mut self, client: u8, slot: usize) -> &mut Connection {
+        &mut self.links[usize::from(client) * MOST_MASTERS + slot]
     }
 
     /// Sends a request; `false` if the client knows that there is no connection.
     pub(crate) fn ask(
         &mut self,
         client: u8,
-        place: usize,
+        slot: usize,
         master: u8,
         call: Call,
-        ask: Ask,
+        ask: Command,
     ) -> bool {
-        if !self.link(client, place).is_up {
+        if !self.link(client, slot).is_up {
             return false;
         }
         self.record(What::Sent(message(master, &call)));
         let arrives = self.now.plus(self.delay());
-        let link = self.link(client, place);
+        let link = self.link(client, slot);
         link.requests_from = link.requests_from.max(arrives);
-        let line = line(client, place, link.epoch);
+        let line = line(client, slot, link.epoch);
         let (at, process) = (link.requests_from, link.process);
-        self.at(at, Due::Request(line, process, call, ask));
+        self.at(at, Scheduled::Request(line, process, call, ask));
         true
     }
 
     /// Records a request's execution and schedules its reply, with `slow_by` extra latency.
     pub(crate) fn answer(
         &mut self,
-        line: Line,
+        line: ConnectionId,
         call: Call,
         reply: Reply,
         done: (u8, Deed),
@@ -132,24 +131,24 @@ impl Outside {
     ) {
         self.record(What::Done(message(done.0, &call), done.1));
         let at = self.answers_at(line, slow_by);
-        self.at(at, Due::Answer(line, call, reply));
+        self.at(at, Scheduled::Answer(line, call, reply));
     }
 
-    pub(crate) fn tell(&mut self, line: Line, released: TokenId) {
+    pub(crate) fn publish(&mut self, line: ConnectionId, released: TokenId) {
         let at = self.answers_at(line, Duration::ZERO);
-        self.at(at, Due::Told(line, released));
+        self.at(at, Scheduled::ReleaseNotice(line, released));
     }
 
-    fn answers_at(&mut self, line: Line, slow_by: Duration) -> Time {
+    fn answers_at(&mut self, line: ConnectionId, slow_by: Duration) -> Time {
         let arrives = self.now.plus(self.delay() + slow_by);
-        let link = self.link(line.client, line.place.into());
+        let link = self.link(line.client, line.slot.into());
         link.answers_from = link.answers_from.max(arrives);
         link.answers_from
     }
 
     /// Blocks requests, replies or both until `until`.
-    pub(crate) fn cut(&mut self, client: u8, place: usize, ways: (bool, bool), until: Time) {
-        let link = self.link(client, place);
+    pub(crate) fn cut(&mut self, client: u8, slot: usize, ways: (bool, bool), until: Time) {
+        let link = self.link(client, slot);
         if ways.0 {
             link.requests_from = link.requests_from.max(until);
         }
@@ -159,53 +158,53 @@ impl Outside {
     }
 
     /// Breaks a connection. The client notices after a delay; in-flight messages may still arrive.
-    pub(crate) fn sever(&mut self, client: u8, place: usize) {
+    pub(crate) fn sever(&mut self, client: u8, slot: usize) {
         let at = self.now.plus(self.delay());
-        let at = at.max(self.link(client, place).answers_from);
-        self.break_off(client, place, at);
+        let at = at.max(self.link(client, slot).answers_from);
+        self.break_off(client, slot, at);
     }
 
     /// Breaks a connection, holding in-flight requests until `until` and losing their replies.
-    pub(crate) fn strand(&mut self, client: u8, place: usize, until: Time) {
+    pub(crate) fn strand(&mut self, client: u8, slot: usize, until: Time) {
         let at = self.now.plus(self.delay());
-        let link = self.link(client, place);
+        let link = self.link(client, slot);
         link.stranded = (link.epoch, until);
-        self.break_off(client, place, at);
+        self.break_off(client, slot, at);
     }
 
     /// Schedules the client's detection of a disconnect.
-    fn break_off(&mut self, client: u8, place: usize, at: Time) {
-        let link = self.link(client, place);
+    fn break_off(&mut self, client: u8, slot: usize, at: Time) {
+        let link = self.link(client, slot);
         if link.is_up {
-            let line = line(client, place, link.epoch);
-            self.at(at, Due::Broken(line));
+            let line = line(client, slot, link.epoch);
+            self.at(at, Scheduled::Broken(line));
         }
     }
 
     /// Whether this is still the client's open connection.
-    pub(crate) fn is_heard(&mut self, line: Line) -> bool {
-        let link = self.link(line.client, line.place.into());
+    pub(crate) fn is_current(&mut self, line: ConnectionId) -> bool {
+        let link = self.link(line.client, line.slot.into());
         link.is_up && link.epoch == line.epoch
     }
 
     /// The time until which this connection's requests are held, if they are.
-    pub(crate) fn stuck_until(&mut self, line: Line) -> Option<Time> {
-        let (epoch, until) = self.link(line.client, line.place.into()).stranded;
+    pub(crate) fn stuck_until(&mut self, line: ConnectionId) -> Option<Time> {
+        let (epoch, until) = self.link(line.client, line.slot.into()).stranded;
         (epoch == line.epoch && self.now < until).then_some(until)
     }
 
     /// Opens a connection to the given generation of a master.
-    pub(crate) fn connect(&mut self, client: u8, place: usize, process: u16) {
-        let link = self.link(client, place);
+    pub(crate) fn connect(&mut self, client: u8, slot: usize, process: u16) {
+        let link = self.link(client, slot);
         link.is_up = true;
         link.epoch += 1;
         link.process = process;
     }
 
     /// Whether neither direction is blocked for longer than the normal latency.
-    pub(crate) fn is_reachable(&mut self, client: u8, place: usize, slow_by: Duration) -> bool {
+    pub(crate) fn is_reachable(&mut self, client: u8, slot: usize, slow_by: Duration) -> bool {
         let soon = self.now.plus(self.most_delay + slow_by);
-        let link = self.link(client, place);
+        let link = self.link(client, slot);
         link.requests_from <= soon && link.answers_from <= soon
     }
 
@@ -224,10 +223,10 @@ impl Outside {
     }
 }
 
-fn line(client: u8, place: usize, epoch: u16) -> Line {
-    Line {
+fn line(client: u8, slot: usize, epoch: u16) -> ConnectionId {
+    ConnectionId {
         client,
-        place: u8::try_from(place).unwrap_or(u8::MAX),
+        slot: u8::try_from(slot).unwrap_or(u8::MAX),
         epoch,
     }
 }

@@ -1,19 +1,19 @@
 //! Updates a client's recorded validity after its clock has changed.
 
-use super::super::outside::Outside;
+use super::super::environment::Environment;
 use super::{Client, NEVER, Stage};
 use crate::history::What;
 use crate::rules::Rules;
 
 impl<R: Rules> Client<R> {
     /// Records the true time at which the validity now ends.
-    pub(crate) fn clock_changed(&mut self, out: &mut Outside) {
+    pub(crate) fn clock_changed(&mut self, env: &mut Environment) {
         // A lost or expired lock must not be revived.
         if let Stage::Holding(holding) = &self.stage
-            && holding.is_valid(self.now(out))
+            && holding.is_valid(self.now(env))
         {
             let until = self.clock.when(holding.valid_until().as_nanos());
-            out.record(What::Extended(holding.token, until));
+            env.record(What::Extended(holding.token, until));
         }
         self.armed = NEVER;
     }

@@ -1,28 +1,28 @@
 //! Describes lock transitions for counterexamples. Client `a` makes attempts `a1` and `a2`.
 
 use super::super::engine::World;
-use super::super::names::{PLACES, Set, has, master};
+use super::super::symmetry::{MASTER_IDS, Set, has, master};
+use super::events::StageName;
 use super::state::{Key, Master, State};
-use super::talk::StageName;
 use super::{Locks, Step};
 use crate::history::{TokenId, name};
 use crate::rules::Rules;
 
 impl<R: Rules> Locks<R> {
-    pub(super) fn tell_step(&mut self, state: &State, step: Step) -> String {
+    pub(super) fn describe_step(&mut self, state: &State, step: Step) -> String {
         let after = self.after(state, step).state;
         let key = |at: u8| state.masters[usize::from(at)].key;
         let own = |client: u8| token(client, self.facts(state, client).attempt());
-        let news = |client: u8| self.news(state, &after, client);
+        let status_change = |client: u8| self.status_change(state, &after, client);
         match step {
             Step::Begins(client, to) => self.beginning(&after, client, to),
             Step::Sets(client, at) => self.voting(state, &after, client, at),
-            Step::Hears(client, at) => {
+            Step::ReceivesGrant(client, at) => {
                 format!(
                     "{} learns that {} granted{}",
                     name(client),
                     master(at),
-                    news(client)
+                    status_change(client)
                 )
             }
             Step::GivesUp(client) => {
@@ -31,25 +31,25 @@ impl<R: Rules> Locks<R> {
             Step::Ends(client) => self.ending(state, client),
             Step::Extends(client) => format!("{} extends {}", name(client), own(client)),
             Step::ExtendsAt(client, at) => extending::<R>(client, &own(client), key(at), at),
-            Step::HearsExtension(client, at) => {
+            Step::ReceivesExtension(client, at) => {
                 format!(
                     "{} receives the reply of {}{}",
                     name(client),
                     master(at),
-                    news(client)
+                    status_change(client)
                 )
             }
             Step::Heals(client, at) => {
                 format!("{} recreates the key of {}", master(at), own(client))
             }
-            Step::IsTold(client) => {
+            Step::LossNotified(client) => {
                 format!(
                     "{} is notified that {} is about to expire",
                     name(client),
                     own(client)
                 )
             }
-            Step::LetsGo(client) => {
+            Step::Releases(client) => {
                 let has = |master: &&Master| master.key.is_of(client);
                 let left = state.masters.iter().filter(has).count();
                 let (who, own) = (name(client), own(client));
@@ -76,7 +76,7 @@ impl<R: Rules> Locks<R> {
 
     fn beginning(&self, after: &State, client: u8, to: Set) -> String {
         let attempt = token(client, self.facts(after, client).attempt());
-        let to = PLACES.into_iter().filter(|place| has(to, *place));
+        let to = MASTER_IDS.into_iter().filter(|place| has(to, *place));
         let to = to.map(master).collect::<Vec<_>>().join(", ");
         format!("{} begins attempt {attempt}: SET to {to}", name(client))
     }
@@ -87,9 +87,9 @@ impl<R: Rules> Locks<R> {
         let key = before.masters[usize::from(at)].key;
         let place = usize::from(client);
         if key != Key::NONE {
-            let (denial, news) = (master(at), self.news(before, after, client));
+            let (denial, status_change) = (master(at), self.status_change(before, after, client));
             format!(
-                "{denial} denies {attempt}: it has the key of {}{news}",
+                "{denial} denies {attempt}: it has the key of {}{status_change}",
                 holder(key)
             )
         } else if before.clients[place] != after.clients[place] {
@@ -110,12 +110,12 @@ impl<R: Rules> Locks<R> {
     }
 
     /// A suffix that states how the step changed the client.
-    fn news(&self, before: &State, after: &State, client: u8) -> String {
+    fn status_change(&self, before: &State, after: &State, client: u8) -> String {
         let [was, is] = [before, after].map(|state| self.facts(state, client));
         let change = match (was.stage, is.stage) {
             (StageName::Trying, StageName::Holding) => ": it holds the lock",
-            (StageName::Trying, StageName::Resting) if was.ended > 0 => ": too late",
-            (StageName::Trying, StageName::Resting) => ": it is refused",
+            (StageName::Trying, StageName::Idle) if was.ended > 0 => ": too late",
+            (StageName::Trying, StageName::Idle) => ": it is refused",
             _ if was.believes && !is.believes => ": it has lost the lock",
             _ if is.believes && !was.believes => ": it considers the lock held again",
             _ => "",

@@ -1,7 +1,7 @@
 //! Fault triggers and fault injection in the simulator.
 
 use super::World;
-use super::message::Due;
+use super::message::Scheduled;
 use crate::history::{Deed, Event, Kind, What};
 use crate::plan::{Recipe, Strike, Way, When};
 use crate::rules::Rules;
@@ -11,16 +11,16 @@ use std::time::Duration;
 impl<R: Rules> World<'_, R> {
     /// Schedules timed faults and registers event-triggered ones.
     pub(super) fn expect_faults(&mut self) {
-        for (place, fault) in self.plan.faults.iter().enumerate() {
-            let place = u8::try_from(place).unwrap_or(u8::MAX);
+        for (slot, fault) in self.plan.faults.iter().enumerate() {
+            let slot = u8::try_from(slot).unwrap_or(u8::MAX);
             match fault.when {
-                When::At(time) => self.out.at(time, Due::Strike(place)),
+                When::At(time) => self.env.at(time, Scheduled::Strike(slot)),
                 When::Chance(per_mille) => {
-                    if self.out.draws.happens(per_mille) {
-                        self.out.at(Time::ZERO, Due::Strike(place));
+                    if self.env.draws.happens(per_mille) {
+                        self.env.at(Time::ZERO, Scheduled::Strike(slot));
                     }
                 }
-                _ => self.expected.push(place),
+                _ => self.expected.push(slot),
             }
         }
     }
@@ -30,12 +30,12 @@ impl<R: Rules> World<'_, R> {
         if self.expected.is_empty() {
             return;
         }
-        while let Some(event) = self.out.events.get(self.looked_at).copied() {
-            self.looked_at += 1;
+        while let Some(event) = self.env.events.get(self.events_checked).copied() {
+            self.events_checked += 1;
             while let Some((waits, span)) = self.awaited(&event) {
-                let at = self.out.now.plus(span);
+                let at = self.env.now.plus(span);
                 let fault = self.expected.remove(waits);
-                self.out.at(at, Due::Strike(fault));
+                self.env.at(at, Scheduled::Strike(fault));
             }
         }
     }
@@ -68,7 +68,7 @@ impl<R: Rules> World<'_, R> {
             (When::Granted(client, count), What::Done(last, Deed::Yes))
                 if last.token.client == client && last.kind == Kind::Set =>
             {
-                let events = &self.out.events[..self.looked_at];
+                let events = &self.env.events[..self.events_checked];
                 let grants = events.iter().filter(|event| match event.what {
                     What::Done(message, Deed::Yes) => {
                         message.token == last.token && message.kind == Kind::Set
@@ -87,16 +87,16 @@ impl<R: Rules> World<'_, R> {
     }
 
     pub(super) fn strike(&mut self, fault: u8) {
-        self.out.record(What::Struck(fault));
-        let now = self.out.now;
+        self.env.record(What::Struck(fault));
+        let now = self.env.now;
         let strike = self.plan.faults[usize::from(fault)].strike;
         let until = now.plus(strike.lasts());
         match strike {
-            Strike::Pause(client, _) => self.hold_up(client, until, false),
-            Strike::Suspend(client, _) => self.hold_up(client, until, !R::COUNTS_SUSPENSION),
-            Strike::Freeze(client, _) => self.hold_up(client, until, true),
+            Strike::Pause(client, _) => self.pause(client, until, false),
+            Strike::Suspend(client, _) => self.pause(client, until, !R::COUNTS_SUSPENSION),
+            Strike::Freeze(client, _) => self.pause(client, until, true),
             Strike::Block(client, _) if !self.has_watchdog_apart(client) => {
-                self.hold_up(client, until, false);
+                self.pause(client, until, false);
             }
             Strike::Block(client, _) => {
                 let client = &mut self.clients[usize::from(client)];
@@ -127,8 +127,8 @@ impl<R: Rules> World<'_, R> {
                 ..
             } => {
                 let ways = (way != Way::Answers, way != Way::Requests);
-                for place in self.places(client, master) {
-                    self.out.cut(client, place, ways, until);
+                for slot in self.places(client, master) {
+                    self.env.cut(client, slot, ways, until);
                 }
             }
             Strike::Part {
@@ -138,27 +138,27 @@ impl<R: Rules> World<'_, R> {
                 span,
             } => self.part(clients, masters, breaks, span),
             Strike::Break(client, master) => {
-                for place in self.places(client, master) {
-                    self.out.sever(client, place);
+                for slot in self.places(client, master) {
+                    self.env.sever(client, slot);
                 }
             }
             Strike::Strand(client, master, _) => {
-                for place in self.places(client, master) {
-                    self.out.strand(client, place, until);
+                for slot in self.places(client, master) {
+                    self.env.strand(client, slot, until);
                 }
             }
-            Strike::DelayWrites(client, by) => self.out.slow_writes[usize::from(client)] = by,
+            Strike::DelayWrites(client, by) => self.env.slow_writes[usize::from(client)] = by,
         }
         if until > now {
-            self.out.at(until, Due::Mend(fault));
+            self.env.at(until, Scheduled::FaultEnd(fault));
         }
     }
 
     /// Ends a fault. Only a restart needs action; other faults expire by themselves.
-    pub(super) fn mend(&mut self, fault: u8) {
-        self.out.record(What::Mended(fault));
+    pub(super) fn end_fault(&mut self, fault: u8) {
+        self.env.record(What::Mended(fault));
         if let Strike::Restart(master, _) = self.plan.faults[usize::from(fault)].strike {
-            let now = self.out.now;
+            let now = self.env.now;
             let restarted = &mut self.masters[usize::from(master)];
             restarted.start(now);
             restarted.expire(now);
@@ -181,26 +181,26 @@ impl<R: Rules> World<'_, R> {
         list.places(master)
     }
 
-    fn hold_up(&mut self, client: u8, until: Time, clock_stands: bool) {
-        let now = self.out.now;
+    fn pause(&mut self, client: u8, until: Time, clock_stands: bool) {
+        let now = self.env.now;
         let client = &mut self.clients[usize::from(client)];
-        client.held_up_until = client.held_up_until.max(until);
+        client.paused_until = client.paused_until.max(until);
         if clock_stands {
             client.clock.stand_still(now, until);
-            client.clock_changed(&mut self.out);
+            client.clock_changed(&mut self.env);
         }
     }
 
     fn part(&mut self, clients: u8, masters: u8, breaks: bool, span: Duration) {
-        let until = self.out.now.plus(span);
+        let until = self.env.now.plus(span);
         for (client, plan) in (0_u8..).zip(&self.plan.clients) {
-            for place in 0..plan.list.len() {
-                let here = masters >> plan.list.master(place) & 1;
+            for slot in 0..plan.list.len() {
+                let here = masters >> plan.list.master(slot) & 1;
                 if clients >> client & 1 != here {
                     if breaks {
-                        self.out.sever(client, place);
+                        self.env.sever(client, slot);
                     }
-                    self.out.cut(client, place, (true, true), until);
+                    self.env.cut(client, slot, (true, true), until);
                 }
             }
         }
@@ -210,7 +210,7 @@ impl<R: Rules> World<'_, R> {
         for (client, plan) in (0_u8..).zip(&self.plan.clients) {
             plan.list
                 .places(master)
-                .for_each(|place| self.out.sever(client, place));
+                .for_each(|slot| self.env.sever(client, slot));
         }
     }
 }

@@ -4,8 +4,8 @@
 //! checks nothing before writing, and publishes no release. Its optional watchdog is a timer on the
 //! application's threads.
 
-use super::super::message::{Ask, Due, Reply};
-use super::super::outside::Outside;
+use super::super::environment::Environment;
+use super::super::message::{Command, Reply, Scheduled};
 use super::{Client, Stage};
 use crate::history::{Answer, Kind, TokenId, What};
 use crate::plan::{Expiry, Recipe};
@@ -74,16 +74,16 @@ impl ByHand {
         }
     }
 
-    fn ask_resource(&mut self, out: &mut Outside, job: u8, charges: bool) {
+    fn ask_resource(&mut self, env: &mut Environment, job: u8, charges: bool) {
         self.step = Step::Asks;
-        let due = Due::Resource {
+        let due = Scheduled::Resource {
             token: self.token,
             fence: None,
             job,
             charges,
         };
-        let at = out.resource_arrives(self.token.client, charges);
-        out.at(at, due);
+        let at = env.resource_arrives(self.token.client, charges);
+        env.at(at, due);
     }
 
     /// The next timer deadline.
@@ -97,7 +97,7 @@ impl ByHand {
 
 impl<R: Rules> Client<R> {
     /// Begins a job, or the next attempt to get the key for it.
-    pub(super) fn begin_by_hand(&mut self, out: &mut Outside) -> Stage<R> {
+    pub(super) fn begin_naive(&mut self, env: &mut Environment) -> Stage<R> {
         self.attempts += 1;
         let mut own = ByHand {
             token: TokenId {
@@ -109,32 +109,32 @@ impl<R: Rules> Client<R> {
             extend_at: Moment::MAX,
         };
         if let Recipe::ByHand { expiry, .. } = self.plan.recipe {
-            out.record(What::Tries(own.token));
+            env.record(What::Tries(own.token));
             let ttl = (expiry == Expiry::AtOnce).then_some(self.lease.ttl());
-            let ask = Ask::Set { ttl, counts: false };
-            self.ask_server(out, &mut own, (Step::Locks, Kind::Set), ask);
+            let ask = Command::Set { ttl, counts: false };
+            self.ask_server(env, &mut own, (Step::Locks, Kind::Set), ask);
         } else {
-            own.ask_resource(out, self.plan.jobs.id(self.me, self.job), false);
+            own.ask_resource(env, self.plan.jobs.id(self.me, self.job), false);
         }
         Stage::ByHand(own)
     }
 
-    pub(super) fn step_by_hand(
+    pub(super) fn step_naive(
         &mut self,
-        out: &mut Outside,
+        env: &mut Environment,
         mut own: ByHand,
         now: Moment,
     ) -> (Stage<R>, Option<Moment>) {
-        self.extend_by_hand(out, &mut own, now);
+        self.extend_naive(env, &mut own, now);
         let job = self.plan.jobs.id(self.me, self.job);
         match (own.step, own.heard.take()) {
-            (Step::Pauses(until), _) if now >= until => return (self.begin_by_hand(out), None),
+            (Step::Pauses(until), _) if now >= until => return (self.begin_naive(env), None),
             (Step::Locks, Some(true)) if self.sets_expiry_afterwards() => {
-                let ask = Ask::Expire(self.lease.ttl());
-                self.ask_server(out, &mut own, (Step::Expires, Kind::Expire), ask);
+                let ask = Command::Expire(self.lease.ttl());
+                self.ask_server(env, &mut own, (Step::Expires, Kind::Expire), ask);
             }
             (Step::Locks, Some(true)) | (Step::Expires, Some(_)) => {
-                out.record(What::Holds {
+                env.record(What::Holds {
                     token: own.token,
                     until: Time::NEVER,
                     fence: 0,
@@ -142,22 +142,22 @@ impl<R: Rules> Client<R> {
                 if self.plan.watchdog {
                     own.extend_at = now.plus(self.lease.ttl() / 3);
                 }
-                own.ask_resource(out, job, false);
+                own.ask_resource(env, job, false);
             }
             (Step::Locks, Some(false)) => {
-                out.record(What::Refused(own.token, AcquireOutcome::Refused));
-                own.step = Step::Pauses(now.plus(out.draws.span(PAUSE.0, PAUSE.1)));
+                env.record(What::Refused(own.token, AcquireOutcome::Refused));
+                own.step = Step::Pauses(now.plus(env.draws.span(PAUSE.0, PAUSE.1)));
             }
-            (Step::Works(until), _) if now >= until => own.ask_resource(out, job, true),
+            (Step::Works(until), _) if now >= until => own.ask_resource(env, job, true),
             (Step::Done, _) => {
                 self.job += 1;
                 let Recipe::ByHand { compares, .. } = self.plan.recipe else {
-                    return (self.next_job(out, now), None);
+                    return (self.next_job(env, now), None);
                 };
-                out.record(What::LetsGo(own.token));
+                env.record(What::LetsGo(own.token));
                 own.extend_at = Moment::MAX;
-                let ask = Ask::Delete { compares };
-                self.ask_server(out, &mut own, (Step::Unlocks, Kind::Release), ask);
+                let ask = Command::Delete { compares };
+                self.ask_server(env, &mut own, (Step::Unlocks, Kind::Release), ask);
             }
             (Step::Unlocks, Some(deleted)) => {
                 let outcome = if deleted {
@@ -165,8 +165,8 @@ impl<R: Rules> Client<R> {
                 } else {
                     ReleaseOutcome::NoLongerOurs
                 };
-                out.record(What::Released(own.token, outcome));
-                return (self.next_job(out, now), None);
+                env.record(What::Released(own.token, outcome));
+                return (self.next_job(env, now), None);
             }
             (Step::Pauses(_) | Step::Works(_) | Step::Asks, _)
             | (Step::Locks | Step::Expires | Step::Unlocks, None) => {
@@ -177,21 +177,27 @@ impl<R: Rules> Client<R> {
         (Stage::ByHand(own), None)
     }
 
-    fn extend_by_hand(&self, out: &mut Outside, own: &mut ByHand, now: Moment) {
+    fn extend_naive(&self, env: &mut Environment, own: &mut ByHand, now: Moment) {
         if now >= own.extend_at {
-            let ask = Ask::Extend {
+            let ask = Command::Extend {
                 ttl: self.lease.ttl(),
                 compares: true,
                 lengthens: false,
             };
-            self.ask(out, 0, self.call(own.token, Kind::Extend), ask);
+            self.ask(env, 0, self.call(own.token, Kind::Extend), ask);
             own.extend_at = now.plus(self.lease.ttl() / 3);
         }
     }
 
     /// Sends a request to the server. It fails at once if there is no connection.
-    fn ask_server(&self, out: &mut Outside, own: &mut ByHand, next: (Step, Kind), ask: Ask) {
-        let sent = self.ask(out, 0, self.call(own.token, next.1), ask);
+    fn ask_server(
+        &self,
+        env: &mut Environment,
+        own: &mut ByHand,
+        next: (Step, Kind),
+        ask: Command,
+    ) {
+        let sent = self.ask(env, 0, self.call(own.token, next.1), ask);
         own.step = next.0;
         own.heard = (!sent).then_some(false);
     }

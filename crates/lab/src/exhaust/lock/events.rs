@@ -1,7 +1,7 @@
 //! The inputs, outputs and observable state of a modelled client.
 
 use super::super::machines;
-use super::super::names::{Set, Way, renamed, renamed_set};
+use super::super::symmetry::{Permutation, Set, permuted, permuted_set};
 
 /// An event for a client. A `u8` field is a master's index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,8 +20,8 @@ pub(super) enum Input {
     Missing(u8),
     Foreign(u8),
     /// The client is notified that its lock is about to expire.
-    IsTold,
-    LetsGo,
+    LossNotified,
+    Releases,
     Deleted(u8),
     NotThere(u8),
 }
@@ -42,22 +42,24 @@ impl machines::Input for Input {
             Self::GivesUp => 32,
             Self::Ends => 33,
             Self::Extends => 34,
-            Self::IsTold => 35,
-            Self::LetsGo => 36,
+            Self::LossNotified => 35,
+            Self::Releases => 36,
         })
     }
 
-    fn renamed(self, way: Way) -> Self {
+    fn permuted(self, permutation: Permutation) -> Self {
         match self {
-            Self::Begins(to) => Self::Begins(renamed_set(to, way)),
-            Self::Granted(master) => Self::Granted(renamed(master, way)),
-            Self::Denied(master) => Self::Denied(renamed(master, way)),
-            Self::Extended(master) => Self::Extended(renamed(master, way)),
-            Self::Missing(master) => Self::Missing(renamed(master, way)),
-            Self::Foreign(master) => Self::Foreign(renamed(master, way)),
-            Self::Deleted(master) => Self::Deleted(renamed(master, way)),
-            Self::NotThere(master) => Self::NotThere(renamed(master, way)),
-            Self::GivesUp | Self::Ends | Self::Extends | Self::IsTold | Self::LetsGo => self,
+            Self::Begins(to) => Self::Begins(permuted_set(to, permutation)),
+            Self::Granted(master) => Self::Granted(permuted(master, permutation)),
+            Self::Denied(master) => Self::Denied(permuted(master, permutation)),
+            Self::Extended(master) => Self::Extended(permuted(master, permutation)),
+            Self::Missing(master) => Self::Missing(permuted(master, permutation)),
+            Self::Foreign(master) => Self::Foreign(permuted(master, permutation)),
+            Self::Deleted(master) => Self::Deleted(permuted(master, permutation)),
+            Self::NotThere(master) => Self::NotThere(permuted(master, permutation)),
+            Self::GivesUp | Self::Ends | Self::Extends | Self::LossNotified | Self::Releases => {
+                self
+            }
         }
     }
 }
@@ -69,11 +71,11 @@ pub(super) struct Output {
     pub(super) extends: Set,
     pub(super) heals: Set,
     pub(super) deletes: Set,
-    pub(super) news: News,
+    pub(super) status_change: Change,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum News {
+pub(super) enum Change {
     #[default]
     None,
     /// It holds the lock.
@@ -93,10 +95,10 @@ pub(super) enum News {
     Revived,
 }
 
-impl News {
-    pub(super) fn alone(self) -> Output {
+impl Change {
+    pub(super) fn into_output(self) -> Output {
         Output {
-            news: self,
+            status_change: self,
             ..Output::default()
         }
     }
@@ -104,12 +106,12 @@ impl News {
 
 /// The observable state of a client.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Facts {
+pub(super) struct Status {
     /// How many attempts it has begun.
     pub(super) attempts: u8,
     pub(super) stage: StageName,
     /// The attempt can still succeed, or the client considers the lock held.
-    pub(super) is_hopeful: bool,
+    pub(super) is_viable: bool,
     pub(super) believes: bool,
     pub(super) may_extend: bool,
     pub(super) has_extended: bool,
@@ -121,12 +123,12 @@ pub(super) struct Facts {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StageName {
-    Resting,
+    Idle,
     Trying,
     Holding,
 }
 
-impl Facts {
+impl Status {
     /// The zero-based index of the current attempt.
     pub(super) fn attempt(&self) -> u8 {
         self.attempts.saturating_sub(1)
@@ -134,6 +136,6 @@ impl Facts {
 
     /// Whether the client is acquiring or has an unreleased lock, even a lost one.
     pub(super) fn is_busy(&self) -> bool {
-        self.stage != StageName::Resting
+        self.stage != StageName::Idle
     }
 }

@@ -3,18 +3,18 @@
 //! It assumes that it holds the lock until it releases it, and never checks a clock. Its optional
 //! watchdog is a timer on the worker thread.
 
-use super::voice::Voice;
+use super::control::Control;
 use super::{Failure, RESOURCE, jobs, released};
 use crate::history::name;
 use crate::plan::{Expiry, Plan};
-use crate::real::talk::{Said, Step};
+use crate::real::protocol::{ClientMessage, Step};
 use quorumlock_masters::{Reply, Wire, pause};
 use std::time::Duration;
 
 /// The delay between attempts.
-const PAUSE: Duration = Duration::from_millis(30);
+const RETRY_DELAY: Duration = Duration::from_millis(30);
 /// The timeout for each server reply.
-const ANSWER: Duration = Duration::from_secs(10);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 const DELETE: &str =
     "if redis.call('get',KEYS[1])==ARGV[1] then return redis.call('del',KEYS[1]) end return 0";
 const EXTEND: &str = "if redis.call('get',KEYS[1])==ARGV[1] then \
@@ -22,18 +22,18 @@ const EXTEND: &str = "if redis.call('get',KEYS[1])==ARGV[1] then \
 
 /// Does every job under a key on the first master of the list.
 pub(super) fn work(
-    voice: &mut Voice,
+    control: &mut Control,
     plan: &Plan,
     me: u8,
     masters: &[String],
     (expiry, compares): (Expiry, bool),
 ) -> Result<(), Failure> {
     let address = masters.first().ok_or("the master list is empty")?.parse()?;
-    let mut server = Wire::connect(address, ANSWER)?;
+    let mut server = Wire::connect(address, REPLY_TIMEOUT)?;
     let ttl = plan.setting.ttl;
     let millis = ttl.as_millis().to_string();
     let mut attempts = 0;
-    voice.stand(Step::Wants)?;
+    control.wait_at(Step::Wants)?;
     for job in jobs(plan, me) {
         let token = loop {
             attempts += 1;
@@ -41,34 +41,34 @@ pub(super) fn work(
             if set(&mut server, expiry, &token, &millis)? {
                 break token;
             }
-            pause(PAUSE);
+            pause(RETRY_DELAY);
         };
-        voice.stand(Step::Granted)?;
+        control.wait_at(Step::Granted)?;
         if expiry == Expiry::Afterwards {
             server.call(&["PEXPIRE", RESOURCE, &millis])?;
         }
-        voice.ask(Said::Holds {
+        control.ask(ClientMessage::Holds {
             token: token.clone(),
             until: None,
             fence: 0,
         })?;
-        if voice.is_to_be_done(job)? {
+        if control.is_to_be_done(job)? {
             if plan.clients[usize::from(me)].watchdog {
-                voice.stand_and(Step::Works, ttl / 3, || {
+                control.wait_at_with_timer(Step::Works, ttl / 3, || {
                     server.call(&["EVAL", EXTEND, "1", RESOURCE, &token, &millis])?;
                     Ok(())
                 })?;
             } else {
-                voice.stand(Step::Works)?;
+                control.wait_at(Step::Works)?;
             }
-            voice.charge(job)?;
+            control.charge(job)?;
         }
-        voice.stand(Step::LetsGo)?;
+        control.wait_at(Step::LetsGo)?;
         let deleted = match compares {
             true => server.call(&["EVAL", DELETE, "1", RESOURCE, &token])?,
             false => server.call(&["DEL", RESOURCE])?,
         };
-        voice.tell(released(deleted == Reply::Int(1)))?;
+        control.send(released(deleted == Reply::Int(1)))?;
     }
     Ok(())
 }

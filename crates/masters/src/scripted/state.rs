@@ -7,7 +7,7 @@ use super::fault::{ConnectFault, Fault, FaultRule};
 use super::scripts::Scripts;
 use super::store::Store;
 use super::upstream::Upstream;
-use crate::log::Journal;
+use crate::log::RequestLog;
 
 /// The shared state of one connection.
 #[derive(Debug)]
@@ -19,10 +19,10 @@ pub(super) struct Peer {
 }
 
 #[derive(Debug)]
-pub(super) struct World {
+pub(super) struct State {
     pub(super) store: Store,
     pub(super) scripts: Scripts,
-    pub(super) journal: Journal,
+    pub(super) journal: RequestLog,
     pub(super) rules: BTreeMap<u64, FaultRule>,
     next_rule: u64,
     pub(super) on_connect: Option<ConnectFault>,
@@ -34,12 +34,12 @@ pub(super) struct World {
     pub(super) end: bool,
 }
 
-impl World {
+impl State {
     pub(super) fn new(port: u16, store: Store) -> Self {
         Self {
             store,
             scripts: Scripts::default(),
-            journal: Journal::start(),
+            journal: RequestLog::start(),
             rules: BTreeMap::new(),
             next_rule: 0,
             on_connect: None,
@@ -62,8 +62,8 @@ impl World {
     pub(super) fn fault_for(&mut self, name: &str, args: &[Vec<u8>]) -> Option<(Fault, bool)> {
         let script = self.scripts.text_of(name, args);
         self.rules.values_mut().rev().find_map(|rule| {
-            let strikes = rule.strikes(name, args, script.as_deref());
-            strikes.then(|| (rule.fault.clone(), rule.after_effect))
+            let triggers = rule.triggers(name, args, script.as_deref());
+            triggers.then(|| (rule.fault.clone(), rule.after_effect))
         })
     }
 

@@ -3,8 +3,8 @@
 //! It also hosts the protected resource, an account. Reads and charges are serialized and
 //! timestamped under one mutex.
 
-use super::clock::Stamp;
-use super::talk::{Line, Reply, Said, Step};
+use super::clock::Timestamp;
+use super::protocol::{ClientMessage, Line, Reply, Step};
 use crate::history::{Answer, TokenId};
 use crate::plan::Barrier;
 use crate::world::Resource;
@@ -15,14 +15,14 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// The shared state of all clients.
-pub(super) struct Board {
+pub(super) struct Coordinator {
     state: Mutex<State>,
     changed: Condvar,
 }
 
 struct State {
-    notes: Vec<Note>,
-    actors: Vec<Actor>,
+    notes: Vec<LogEntry>,
+    actors: Vec<ClientState>,
     account: Resource,
     /// The jobs to hand out, or `None` if clients take theirs from the plan.
     queue: Option<Queue>,
@@ -32,18 +32,18 @@ struct State {
     fence_before: u64,
 }
 
-/// An at-least-once queue: jobs are handed out in order, each to [`GIVEN`] clients.
+/// An at-least-once queue: jobs are handed out in order, each to [`DELIVERIES`] clients.
 #[derive(Debug, Default)]
 struct Queue {
     handed_out: u16,
 }
 
 /// How many clients are given the same job.
-const GIVEN: u16 = 2;
+const DELIVERIES: u16 = 2;
 
 impl Queue {
     fn next(&mut self) -> Option<u8> {
-        let job = u8::try_from(self.handed_out / GIVEN).ok()?;
+        let job = u8::try_from(self.handed_out / DELIVERIES).ok()?;
         self.handed_out += 1;
         Some(job)
     }
@@ -51,31 +51,31 @@ impl Queue {
 
 /// A logged client message or account operation.
 #[derive(Clone, Debug)]
-pub(super) struct Note {
-    pub(super) at: Stamp,
+pub(super) struct LogEntry {
+    pub(super) at: Timestamp,
     pub(super) client: u8,
-    pub(super) said: Said,
+    pub(super) said: ClientMessage,
     /// The account's reply, for an account operation.
     pub(super) answer: Option<Answer>,
 }
 
 /// The coordinator's record of one client.
-struct Actor {
+struct ClientState {
     to: UnixStream,
     /// The message that awaits a reply.
-    stands: Option<Said>,
+    pending: Option<ClientMessage>,
     /// The client's next breakpoint.
-    stops_at: Option<Step>,
+    breakpoint: Option<Step>,
     /// The number of acquisitions and the latest fencing token.
     holds: (u16, Option<Fence>),
     has_finished: bool,
     /// When the current job was assigned; cleared on acquisition.
-    told: Option<Stamp>,
+    assigned_at: Option<Timestamp>,
     /// Its process has ended.
     is_gone: bool,
 }
 
-impl Board {
+impl Coordinator {
     pub(super) fn new(barrier: Barrier) -> Arc<Self> {
         Arc::new(Self {
             state: Mutex::new(State {
@@ -105,13 +105,13 @@ impl Board {
     ) -> std::io::Result<()> {
         let mut to = stream.try_clone()?;
         write_line(&mut to, &masters)?;
-        let mut actor = Actor {
+        let mut actor = ClientState {
             to,
-            stands: None,
-            stops_at: Some(Step::Wants),
+            pending: None,
+            breakpoint: Some(Step::Wants),
             holds: (0, None),
             has_finished: false,
-            told: None,
+            assigned_at: None,
             is_gone: false,
         };
         let mut state = self.state();
@@ -123,8 +123,8 @@ impl Board {
             None => state.actors.push(actor),
         }
         drop(state);
-        let board = Arc::clone(self);
-        std::thread::spawn(move || board.listen(client, stream));
+        let coordinator = Arc::clone(self);
+        std::thread::spawn(move || coordinator.listen(client, stream));
         Ok(())
     }
 
@@ -133,7 +133,7 @@ impl Board {
         for line in lines {
             // A killed client can leave a partial line, which is ignored.
             if let Ok(line) = serde_json::from_str(&line) {
-                self.state().hear(client, line);
+                self.state().receive(client, line);
                 self.changed.notify_all();
             }
         }
@@ -142,9 +142,9 @@ impl Board {
     }
 
     /// Resumes a client until `up_to`, or to the end.
-    pub(super) fn let_go(&self, client: u8, up_to: Option<Step>) {
+    pub(super) fn resume(&self, client: u8, up_to: Option<Step>) {
         let mut state = self.state();
-        state.actor(client).stops_at = up_to;
+        state.actor(client).breakpoint = up_to;
         state.answer(client, None);
     }
 
@@ -162,8 +162,8 @@ impl Board {
         state.queue = Some(Queue::default());
         let fences = state.actors.iter().filter_map(|actor| actor.holds.1);
         state.fence_before = fences.map(Fence::number).max().unwrap_or(0);
-        for client in state.everybody() {
-            state.actor(client).stops_at = None;
+        for client in state.client_ids() {
+            state.actor(client).breakpoint = None;
             state.answer(client, None);
         }
     }
@@ -176,8 +176,8 @@ impl Board {
     /// Stops handing out jobs. Each client finishes its current one and waits before acquiring.
     pub(super) fn close(&self) {
         let mut state = self.state();
-        for client in state.everybody() {
-            state.actor(client).stops_at = Some(Step::Wants);
+        for client in state.client_ids() {
+            state.actor(client).breakpoint = Some(Step::Wants);
         }
     }
 
@@ -188,10 +188,10 @@ impl Board {
 
     /// Logs that the client has finished its assigned jobs.
     pub(super) fn note_finished(&self, client: u8) {
-        self.state().notes.push(Note {
-            at: Stamp::now(),
+        self.state().notes.push(LogEntry {
+            at: Timestamp::now(),
             client,
-            said: Said::Finished,
+            said: ClientMessage::Finished,
             answer: None,
         });
     }
@@ -210,8 +210,12 @@ impl Board {
     /// Whether the client is waiting at `step`.
     pub(super) fn is_at(&self, client: u8, step: Step) -> bool {
         let mut state = self.state();
-        let stands = state.actor(client).stands.as_ref().and_then(Said::step);
-        stands.is_some_and(|stands| stands.is_like(step))
+        let pending = state
+            .actor(client)
+            .pending
+            .as_ref()
+            .and_then(ClientMessage::step);
+        pending.is_some_and(|pending| pending.is_like(step))
     }
 
     /// Whether the client's socket has closed.
@@ -235,7 +239,7 @@ impl Board {
     pub(super) fn place(&self, client: u8) -> String {
         let mut state = self.state();
         let actor = state.actor(client);
-        match (&actor.stands, actor.has_finished) {
+        match (&actor.pending, actor.has_finished) {
             (_, true) => "has finished".to_owned(),
             (Some(said), _) => format!("waits at {said:?}"),
             (None, _) => "is running".to_owned(),
@@ -243,37 +247,38 @@ impl Board {
     }
 
     /// The log so far.
-    pub(super) fn notes(&self) -> Vec<Note> {
+    pub(super) fn notes(&self) -> Vec<LogEntry> {
         self.state().notes.clone()
     }
 }
 
 impl State {
-    fn everybody(&self) -> std::ops::Range<u8> {
+    fn client_ids(&self) -> std::ops::Range<u8> {
         0..u8::try_from(self.actors.len()).unwrap_or(u8::MAX)
     }
 
-    fn actor(&mut self, client: u8) -> &mut Actor {
+    fn actor(&mut self, client: u8) -> &mut ClientState {
         &mut self.actors[usize::from(client)]
     }
 
-    fn hear(&mut self, client: u8, Line { at, said }: Line) {
+    fn receive(&mut self, client: u8, Line { at, said }: Line) {
         let actor = &mut self.actors[usize::from(client)];
-        if let Said::Holds { fence, .. } = said {
+        if let ClientMessage::Holds { fence, .. } = said {
             actor.holds = (actor.holds.0.wrapping_add(1), Fence::new(fence));
-            let told = actor.told.take();
-            self.waits.extend(told.map(|told| at.since(told)));
+            let assigned_at = actor.assigned_at.take();
+            self.waits
+                .extend(assigned_at.map(|assigned_at| at.since(assigned_at)));
         }
-        actor.has_finished |= said == Said::Finished;
+        actor.has_finished |= said == ClientMessage::Finished;
         let step = said.step();
         if step.is_some() {
-            actor.stands = Some(said.clone());
+            actor.pending = Some(said.clone());
         }
-        let stops = match (actor.stops_at, step) {
+        let stops = match (actor.breakpoint, step) {
             (Some(stop), Some(step)) => stop.is_like(step),
             _ => false,
         };
-        self.notes.push(Note {
+        self.notes.push(LogEntry {
             at,
             client,
             said,
@@ -289,29 +294,29 @@ impl State {
         let actor = self.actor(client);
         if reply == Some(Reply::Stuck) {
             // The client keeps waiting.
-            return tell(actor, Reply::Stuck);
+            return send(actor, Reply::Stuck);
         }
-        let Some(said) = actor.stands.take() else {
+        let Some(said) = actor.pending.take() else {
             return;
         };
-        if let (Said::At(Step::Wants), Some(queue)) = (&said, &mut self.queue) {
+        if let (ClientMessage::At(Step::Wants), Some(queue)) = (&said, &mut self.queue) {
             let Some(job) = queue.next() else {
                 // The client waits until there are more jobs.
-                self.actor(client).stands = Some(said);
+                self.actor(client).pending = Some(said);
                 return;
             };
-            self.actor(client).told = Some(Stamp::now());
+            self.actor(client).assigned_at = Some(Timestamp::now());
             reply = Some(Reply::Do(job));
         }
         let answer = match said {
-            Said::At(Step::Looks(job)) => Some(self.ask_account(client, job, false)),
-            Said::At(Step::Charges(job)) => Some(self.ask_account(client, job, true)),
+            ClientMessage::At(Step::Looks(job)) => Some(self.ask_account(client, job, false)),
+            ClientMessage::At(Step::Charges(job)) => Some(self.ask_account(client, job, true)),
             _ => None,
         };
         // Log the first step again on resuming, because the acquisition only starts now.
-        if answer.is_some() || said == Said::At(Step::Wants) {
-            self.notes.push(Note {
-                at: Stamp::now(),
+        if answer.is_some() || said == ClientMessage::At(Step::Wants) {
+            self.notes.push(LogEntry {
+                at: Timestamp::now(),
                 client,
                 said,
                 answer,
@@ -322,7 +327,7 @@ impl State {
             Answer::Again => Reply::Again,
             Answer::Stale => Reply::Stale,
         });
-        tell(self.actor(client), reply.unwrap_or(own));
+        send(self.actor(client), reply.unwrap_or(own));
     }
 
     fn ask_account(&mut self, client: u8, job: u8, charges: bool) -> Answer {
@@ -332,9 +337,9 @@ impl State {
     }
 }
 
-fn tell(actor: &mut Actor, reply: Reply) {
+fn send(actor: &mut ClientState, reply: Reply) {
     // The client may have exited.
-    let _told = write_line(&mut actor.to, &reply);
+    let _sent = write_line(&mut actor.to, &reply);
 }
 
 fn write_line(to: &mut UnixStream, what: &impl serde::Serialize) -> std::io::Result<()> {

@@ -8,9 +8,9 @@
 //! An *exposed* token (see `State::exposed`) guarantees nothing, and lock order is checked only if
 //! neither token is exposed.
 
-use super::super::engine::After;
-use super::super::names::{PLACES, has};
+use super::super::engine::Successor;
 use super::super::report::{Promise, Sometimes};
+use super::super::symmetry::{MASTER_IDS, has};
 use super::Fences;
 use super::state::State;
 use crate::claims::Claim;
@@ -18,7 +18,7 @@ use crate::rules::Rules;
 
 impl<R: Rules, const N: usize> Fences<R, N> {
     /// Compares a token that has just become valid with all other valid tokens.
-    pub(super) fn judge(&self, after: &mut After<State<N>>, attempt: u8) {
+    pub(super) fn judge(&self, after: &mut Successor<State<N>>, attempt: u8) {
         let others = Self::attempts().filter(|other| *other != attempt);
         for other in others.filter(|other| self.facts(&after.state, *other).is_valid) {
             let state = &after.state;
@@ -38,7 +38,9 @@ impl<R: Rules, const N: usize> Fences<R, N> {
                 after.broken = Some(Promise::Of(Claim::FencesGrow));
                 return;
             }
-            let common = PLACES.into_iter().filter(|m| has(own.used & its.used, *m));
+            let common = MASTER_IDS
+                .into_iter()
+                .filter(|m| has(own.used & its.used, *m));
             let mut by_lock = common.map(|master| {
                 let lines = &state.masters[usize::from(master)].lines;
                 let [own, its] = [attempt, other].map(|of| lines[usize::from(of)].relies);

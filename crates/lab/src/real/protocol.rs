@@ -4,36 +4,36 @@
 //! history really overlapped. At each [`Step`] it waits for a reply, which the coordinator can
 //! withhold as a breakpoint.
 
-use super::clock::Stamp;
+use super::clock::Timestamp;
 use quorumlock::quorum::{Loss, ReleaseOutcome};
 use serde::{Deserialize, Serialize};
 
 /// A timestamped client message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Line {
-    pub(super) at: Stamp,
-    pub(super) said: Said,
+    pub(super) at: Timestamp,
+    pub(super) said: ClientMessage,
 }
 
 /// A message from a client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Said {
+pub(super) enum ClientMessage {
     /// The client reached a step and awaits a reply.
     At(Step),
     /// The client acquired the lock and awaits a reply.
     Holds {
         token: String,
         /// The end of the validity; `None` for a naive lock.
-        until: Option<Stamp>,
+        until: Option<Timestamp>,
         /// The fencing token, or zero if the lock is not fenced.
         fence: u64,
     },
     /// The lock with this owner token was extended.
-    Extended { token: String, until: Stamp },
+    Extended { token: String, until: Timestamp },
     /// The lock with this token is lost.
-    Lost { token: String, why: Why },
+    Lost { token: String, why: LossReason },
     /// The outcome of a release.
-    Released(How),
+    Released(ReleaseResult),
     /// All jobs are done.
     Finished,
 }
@@ -80,7 +80,7 @@ pub(super) enum Reply {
 
 /// Why a lock was lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Why {
+pub(super) enum LossReason {
     Expired,
     NotOurs { missing: usize, foreign: usize },
     Otherwise,
@@ -88,13 +88,13 @@ pub(super) enum Why {
 
 /// The outcome of a release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum How {
+pub(super) enum ReleaseResult {
     WasOurs,
     NoLongerOurs,
     Unconfirmed,
 }
 
-impl Said {
+impl ClientMessage {
     /// The step at which this client waits now, if it does.
     pub(super) fn step(&self) -> Option<Step> {
         match self {
@@ -115,7 +115,7 @@ impl Step {
     }
 }
 
-impl From<Loss> for Why {
+impl From<Loss> for LossReason {
     fn from(loss: Loss) -> Self {
         match loss {
             Loss::Expired => Self::Expired,
@@ -125,23 +125,23 @@ impl From<Loss> for Why {
     }
 }
 
-impl From<Why> for Loss {
-    fn from(why: Why) -> Self {
+impl From<LossReason> for Loss {
+    fn from(why: LossReason) -> Self {
         match why {
-            Why::Expired => Self::Expired,
-            Why::NotOurs { missing, foreign } => Self::NotOurs { missing, foreign },
+            LossReason::Expired => Self::Expired,
+            LossReason::NotOurs { missing, foreign } => Self::NotOurs { missing, foreign },
             // These clients neither fork nor exceed a maximum hold time.
-            Why::Otherwise => Self::WatchdogDied,
+            LossReason::Otherwise => Self::WatchdogDied,
         }
     }
 }
 
-impl From<How> for ReleaseOutcome {
-    fn from(how: How) -> Self {
+impl From<ReleaseResult> for ReleaseOutcome {
+    fn from(how: ReleaseResult) -> Self {
         match how {
-            How::WasOurs => Self::WasOurs,
-            How::NoLongerOurs => Self::NoLongerOurs,
-            How::Unconfirmed => Self::Unconfirmed,
+            ReleaseResult::WasOurs => Self::WasOurs,
+            ReleaseResult::NoLongerOurs => Self::NoLongerOurs,
+            ReleaseResult::Unconfirmed => Self::Unconfirmed,
         }
     }
 }

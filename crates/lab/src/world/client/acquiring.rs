@@ -1,7 +1,7 @@
 //! One attempt: sends SETs, counts votes, and rolls back on failure.
 
-use super::super::message::{Ask, Reply};
-use super::super::outside::Outside;
+use super::super::environment::Environment;
+use super::super::message::{Command, Reply};
 use super::{Client, HAND_OVER, Holding, Restoring, Stage};
 use crate::history::{Kind, TokenId, What};
 use crate::rules::Rules;
@@ -15,7 +15,7 @@ const FAILED: Vote = Vote::Failed(Mending::Passing);
 /// All clients of a history want the same resource.
 pub(super) const RESOURCE: &[u8] = b"payment:4821";
 
-pub(super) struct Trying<R: Rules> {
+pub(super) struct Acquiring<R: Rules> {
     pub(super) token: TokenId,
     pub(super) attempt: Attempt<R::Fencing>,
     began: Moment,
@@ -26,23 +26,28 @@ pub(super) struct Trying<R: Rules> {
     won: Option<(Moment, Moment)>,
     pub(super) approach: Approach,
     /// The owners and expiries of conflicting keys, as reported by the masters.
-    pub(super) in_the_way: Vec<(TokenId, Moment)>,
+    pub(super) conflicts: Vec<(TokenId, Moment)>,
 }
 
 impl<R: Rules> Client<R> {
     /// Starts an attempt, restoring lost fencing counters first if needed.
-    pub(super) fn begin_try(&mut self, out: &mut Outside, now: Moment) -> Stage<R> {
+    pub(super) fn begin_try(&mut self, env: &mut Environment, now: Moment) -> Stage<R> {
         if self.plan.fenced && R::RESTORES_COUNTERS {
-            let forgot = self.masters.forgetful(&self.plan.list, now);
+            let forgot = self.masters.unrestored(&self.plan.list, now);
             if !forgot.is_empty() {
-                return Stage::Restoring(Restoring::begin(self, out, forgot, now));
+                return Stage::Restoring(Restoring::begin(self, env, forgot, now));
             }
         }
-        self.send_try(out, Members::NONE, now)
+        self.send_try(env, Members::NONE, now)
     }
 
     /// Creates the attempt. Grants from `barred` masters do not count towards its fencing token.
-    pub(super) fn send_try(&mut self, out: &mut Outside, barred: Members, now: Moment) -> Stage<R> {
+    pub(super) fn send_try(
+        &mut self,
+        env: &mut Environment,
+        barred: Members,
+        now: Moment,
+    ) -> Stage<R> {
         let approach = match &mut self.waiting {
             Some(waiting) => waiting.begin_try(now),
             None => Approach::Together,
@@ -52,10 +57,10 @@ impl<R: Rules> Client<R> {
             client: self.me,
             attempt: self.attempts,
         };
-        out.record(What::Tries(token));
+        env.record(What::Tries(token));
         let (terms, lease) = (&self.terms, &self.lease);
         let mut attempt = if self.plan.fenced {
-            let may_count = (0..terms.masters).filter(|place| !barred.contains(*place));
+            let may_count = (0..terms.masters).filter(|slot| !barred.contains(*slot));
             let may_count = may_count.collect();
             Attempt::fenced(FencedRound::begin(
                 terms,
@@ -70,19 +75,19 @@ impl<R: Rules> Client<R> {
             Attempt::plain(AcquireRound::begin(terms, lease, Duration::ZERO, None, now))
         };
         let counting = self.masters.votes(now);
-        let reached = (0..terms.masters).filter(|place| out.link(self.me, *place).is_up);
+        let reached = (0..terms.masters).filter(|slot| env.link(self.me, *slot).is_up);
         // A client that miscounts its quorum sends even if the true one is out of reach.
-        for place in
-            (0..terms.masters).filter(|place| R::CONFIGURED_QUORUM && !counting.contains(*place))
+        for slot in
+            (0..terms.masters).filter(|slot| R::CONFIGURED_QUORUM && !counting.contains(*slot))
         {
-            attempt.handle_error(place, FAILED, now);
+            attempt.handle_error(slot, FAILED, now);
         }
         if approach == Approach::OneFirst
-            && let Some(place) = asked_first(RESOURCE, counting, terms.masters)
+            && let Some(slot) = asked_first(RESOURCE, counting, terms.masters)
         {
-            attempt.probe_first(place, now.plus(self.pace.patience(self.timeout)));
+            attempt.probe_first(slot, now.plus(self.pace.patience(self.timeout)));
         }
-        let trying = Trying {
+        let acquiring = Acquiring {
             token,
             attempt,
             began: now,
@@ -91,67 +96,73 @@ impl<R: Rules> Client<R> {
 
             won: None,
             approach,
-            in_the_way: Vec::new(),
+            conflicts: Vec::new(),
         };
-        Stage::Trying(Box::new(trying))
+        Stage::Acquiring(Box::new(acquiring))
     }
 
     /// Sends what the attempt asks for. SETs go only to the `admitted` masters.
     pub(super) fn transmit(
         &self,
-        out: &mut Outside,
+        env: &mut Environment,
         attempt: &mut Attempt<R::Fencing>,
         token: TokenId,
         admitted: Members,
         now: Moment,
     ) {
-        let mut send = |place, kind, ask| self.ask(out, place, self.call(token, kind), ask);
+        let mut send = |slot, kind, ask| self.ask(env, slot, self.call(token, kind), ask);
         while let Some(transmit) = attempt.poll_transmit(now) {
             match transmit {
                 Transmit::Set(places) => {
-                    for place in places.iter() {
-                        let set = Ask::Set {
+                    for slot in places.iter() {
+                        let set = Command::Set {
                             ttl: Some(self.lease.ttl()),
                             counts: self.plan.fenced,
                         };
-                        if !(admitted.contains(place) && send(place, Kind::Set, set)) {
-                            attempt.handle_error(place, FAILED, now);
+                        if !(admitted.contains(slot) && send(slot, Kind::Set, set)) {
+                            attempt.handle_error(slot, FAILED, now);
                         }
                     }
                 }
-                Transmit::Raise(place, values) => {
-                    if !send(place, Kind::Raise, Ask::Raise(values[0].1)) {
-                        attempt.handle_raised(place, None, now);
+                Transmit::Raise(slot, values) => {
+                    if !send(slot, Kind::Raise, Command::Raise(values[0].1)) {
+                        attempt.handle_raised(slot, None, now);
                     }
                 }
-                Transmit::Spread(place, values) => {
+                Transmit::Spread(slot, values) => {
                     for (_, value) in values {
-                        send(place, Kind::Spread, Ask::Spread(value));
+                        send(slot, Kind::Spread, Command::Spread(value));
                     }
                 }
             }
         }
     }
 
-    pub(super) fn step_trying(
+    pub(super) fn step_acquiring(
         &mut self,
-        out: &mut Outside,
-        mut trying: Box<Trying<R>>,
+        env: &mut Environment,
+        mut acquiring: Box<Acquiring<R>>,
         now: Moment,
     ) -> (Stage<R>, Option<Moment>) {
-        self.transmit(out, &mut trying.attempt, trying.token, trying.counting, now);
-        trying.attempt.handle_time(now);
-        let mut outcome = trying.outcome(&self.lease, now);
+        self.transmit(
+            env,
+            &mut acquiring.attempt,
+            acquiring.token,
+            acquiring.counting,
+            now,
+        );
+        acquiring.attempt.handle_time(now);
+        let mut outcome = acquiring.outcome(&self.lease, now);
         if let Some(AcquireOutcome::Granted { valid_until }) = outcome {
-            let Some((until, hand_over)) = trying.won else {
-                out.record(What::Wins(trying.token));
-                self.note_pace(&trying, now);
+            let Some((until, hand_over)) = acquiring.won else {
+                env.record(What::Wins(acquiring.token));
+                self.note_pace(&acquiring, now);
                 let hand_over = now.plus(HAND_OVER);
-                trying.won = Some((valid_until, hand_over));
-                return (Stage::Trying(trying), Some(hand_over));
+                acquiring.won = Some((valid_until, hand_over));
+                return (Stage::Acquiring(acquiring), Some(hand_over));
             };
             if now < hand_over {
-                return (Stage::Trying(trying), Some(hand_over));
+                return (Stage::Acquiring(acquiring), Some(hand_over));
             }
             let is_over = R::CHECKS_HAND_OVER && now >= until;
             outcome = Some(if is_over {
@@ -163,31 +174,34 @@ impl<R: Rules> Client<R> {
         match outcome {
             Some(AcquireOutcome::Granted { valid_until }) => {
                 self.waiting = None;
-                (Holding::begin(self, out, *trying, valid_until, now), None)
+                (
+                    Holding::begin(self, env, *acquiring, valid_until, now),
+                    None,
+                )
             }
             Some(outcome) => {
-                out.record(What::Refused(trying.token, outcome));
+                env.record(What::Refused(acquiring.token, outcome));
                 if outcome == AcquireOutcome::Refused {
-                    self.note_pace(&trying, now);
+                    self.note_pace(&acquiring, now);
                 }
-                self.roll_back(out, &trying, now);
-                (self.after_refusal(out, &trying, now), None)
+                self.roll_back(env, &acquiring, now);
+                (self.after_refusal(env, &acquiring, now), None)
             }
             None => {
-                let due = trying.due();
-                (Stage::Trying(trying), Some(due))
+                let due = acquiring.due();
+                (Stage::Acquiring(acquiring), Some(due))
             }
         }
     }
 
-    fn roll_back(&mut self, out: &mut Outside, trying: &Trying<R>, now: Moment) {
+    fn roll_back(&mut self, env: &mut Environment, acquiring: &Acquiring<R>, now: Moment) {
         if !R::ROLLS_BACK {
             return;
         }
-        let granted = trying.tally().granted();
-        for place in trying.attempt.to_roll_back().iter() {
-            if R::ROLLS_BACK_UNANSWERED || granted.contains(place) {
-                self.undo(out, place, trying.token, Kind::Undo, now);
+        let granted = acquiring.tally().granted();
+        for slot in acquiring.attempt.to_roll_back().iter() {
+            if R::ROLLS_BACK_UNANSWERED || granted.contains(slot) {
+                self.undo(env, slot, acquiring.token, Kind::Undo, now);
             }
         }
     }
@@ -195,33 +209,33 @@ impl<R: Rules> Client<R> {
     /// Queues a delete, and returns whether it was sent at once.
     pub(super) fn undo(
         &mut self,
-        out: &mut Outside,
-        place: usize,
+        env: &mut Environment,
+        slot: usize,
         token: TokenId,
         kind: Kind,
         now: Moment,
     ) -> bool {
         let ttl = self.lease.ttl().max(self.extension.ttl());
-        self.masters.cleanup[place].push(token.attempt, kind, ttl, now);
-        self.send_deletes(out, place, true, now)
+        self.masters.cleanup[slot].push(token.attempt, kind, ttl, now);
+        self.send_deletes(env, slot, true, now)
     }
 
     /// Sends the deletes that are due on one master, and returns whether any was sent.
     pub(super) fn send_deletes(
         &mut self,
-        out: &mut Outside,
-        place: usize,
+        env: &mut Environment,
+        slot: usize,
         first_try: bool,
         now: Moment,
     ) -> bool {
         let mut sent = false;
-        while out.link(self.me, place).is_up
-            && let Some((attempt, &kind)) = self.masters.cleanup[place].poll_transmit(now)
+        while env.link(self.me, slot).is_up
+            && let Some((attempt, &kind)) = self.masters.cleanup[slot].poll_transmit(now)
         {
             let ask = if first_try && kind == Kind::Undo && !R::UNDO_IS_WHOLE {
-                Ask::DeleteByHash
+                Command::DeleteByHash
             } else {
-                Ask::Delete {
+                Command::Delete {
                     compares: R::RELEASE_COMPARES,
                 }
             };
@@ -232,30 +246,30 @@ impl<R: Rules> Client<R> {
                 },
                 if first_try { kind } else { Kind::Undo },
             );
-            sent |= self.ask(out, place, call, ask);
+            sent |= self.ask(env, slot, call, ask);
         }
         sent
     }
 
     /// Updates the round-trip estimate from a decided attempt.
-    fn note_pace(&mut self, trying: &Trying<R>, now: Moment) {
-        if trying.approach == Approach::Together {
-            self.pace.handle_round(now.since(trying.began));
+    fn note_pace(&mut self, acquiring: &Acquiring<R>, now: Moment) {
+        if acquiring.approach == Approach::Together {
+            self.pace.handle_round(now.since(acquiring.began));
         }
     }
 }
 
-impl<R: Rules> Trying<R> {
-    pub(super) fn handle_answer(&mut self, place: usize, kind: Kind, reply: Reply, now: Moment) {
+impl<R: Rules> Acquiring<R> {
+    pub(super) fn handle_answer(&mut self, slot: usize, kind: Kind, reply: Reply, now: Moment) {
         if let Reply::Denied(Some((holder, left))) = reply {
-            self.in_the_way.push((holder, now.plus(left)));
+            self.conflicts.push((holder, now.plus(left)));
         }
-        feed(&mut self.attempt, place, kind, &reply, now);
+        feed(&mut self.attempt, slot, kind, &reply, now);
     }
 
-    pub(super) fn handle_broken(&mut self, place: usize, now: Moment) {
-        self.attempt.handle_vote(place, FAILED, now);
-        self.attempt.handle_raised(place, None, now);
+    pub(super) fn handle_broken(&mut self, slot: usize, now: Moment) {
+        self.attempt.handle_vote(slot, FAILED, now);
+        self.attempt.handle_raised(slot, None, now);
     }
 
     pub(super) fn tally(&self) -> &Tally {
@@ -306,18 +320,18 @@ impl<R: Rules> Trying<R> {
 /// Passes a master's reply to the attempt that asked for it.
 pub(super) fn feed<F: FenceRules>(
     attempt: &mut Attempt<F>,
-    place: usize,
+    slot: usize,
     kind: Kind,
     reply: &Reply,
     now: Moment,
 ) {
     match (kind, reply) {
-        (Kind::Spread, Reply::Raised(raised)) => attempt.handle_spread(place, *raised),
+        (Kind::Spread, Reply::Raised(raised)) => attempt.handle_spread(slot, *raised),
         (Kind::Spread, _) => {}
-        (Kind::Raise, Reply::Raised(raised)) => attempt.handle_raised(place, Some(*raised), now),
-        (Kind::Raise, _) => attempt.handle_raised(place, None, now),
-        (_, Reply::Granted(counter)) => attempt.handle_grant(place, counter.as_slice(), now),
-        (_, Reply::Denied(_)) => attempt.handle_vote(place, Vote::Denied, now),
-        (_, _) => attempt.handle_error(place, FAILED, now),
+        (Kind::Raise, Reply::Raised(raised)) => attempt.handle_raised(slot, Some(*raised), now),
+        (Kind::Raise, _) => attempt.handle_raised(slot, None, now),
+        (_, Reply::Granted(counter)) => attempt.handle_grant(slot, counter.as_slice(), now),
+        (_, Reply::Denied(_)) => attempt.handle_vote(slot, Vote::Denied, now),
+        (_, _) => attempt.handle_error(slot, FAILED, now),
     }
 }

@@ -17,7 +17,7 @@ const BACK: Duration = Duration::from_millis(1_500);
 const LONGEST: Duration = Duration::from_millis(4_000);
 
 /// Generates the faults of successive parts.
-pub(super) struct Weather {
+pub(super) struct FaultSchedule {
     draws: Draws,
     /// How far the masters' clocks are ahead of the host's, in milliseconds.
     clocks: [i64; MASTERS as usize],
@@ -25,7 +25,7 @@ pub(super) struct Weather {
     spared: Duration,
 }
 
-impl Weather {
+impl FaultSchedule {
     pub(super) fn new(seed: u64) -> Self {
         Self {
             draws: Draws::new(seed),
@@ -45,7 +45,7 @@ impl Weather {
     }
 
     /// Draws one master's extra latency for the next part.
-    pub(super) fn slowness(&mut self) -> Duration {
+    pub(super) fn latency(&mut self) -> Duration {
         let most = self.draws.one_of(&[0, 0, 2, 20]);
         self.draws.span(Duration::ZERO, Duration::from_millis(most))
     }
@@ -148,7 +148,7 @@ fn millis(span: Duration) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::real::strike::can_be_staged;
+    use crate::real::inject::can_inject;
 
     const LENGTH: Duration = Duration::from_secs(20);
 
@@ -156,16 +156,16 @@ mod tests {
     fn masters_forget_one_at_a_time_and_clocks_only_go_back_while_locks_are_held() {
         let mut restarts = 0;
         for seed in 0..250 {
-            let mut weather = Weather::new(seed);
+            let mut schedule = FaultSchedule::new(seed);
             let (mut free, mut clocks) = (Time::ZERO, [0; MASTERS as usize]);
             // Parts never overlap.
             for part in 0..2 {
-                let faults = weather.draw(LENGTH);
+                let faults = schedule.draw(LENGTH);
                 for fault in &faults {
                     let When::At(when) = fault.when else {
                         panic!("{fault:?}");
                     };
-                    assert!(can_be_staged(fault.strike), "{fault:?}");
+                    assert!(can_inject(fault.strike), "{fault:?}");
                     let ends = when.plus(fault.strike.lasts());
                     assert!(ends <= Time::ZERO.plus(LENGTH), "{fault:?}");
                     match fault.strike {
@@ -183,7 +183,7 @@ mod tests {
                         _ => {}
                     }
                 }
-                assert_eq!(clocks, weather.clocks, "steps add up");
+                assert_eq!(clocks, schedule.clocks, "steps add up");
             }
         }
         assert!(restarts > 500, "only {restarts}");

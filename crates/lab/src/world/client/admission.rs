@@ -1,8 +1,8 @@
 //! A client's connections, admission state and pending deletes.
 
+use super::super::environment::Environment;
 use super::super::master::{Master, admission_terms};
-use super::super::message::{Ask, Call, Due, Reply};
-use super::super::outside::Outside;
+use super::super::message::{Call, Command, Reply, Scheduled};
 use crate::history::{Kind, TokenId};
 use crate::plan::{ClientPlan, List, MOST_MASTERS, Recipe, Setting};
 use crate::rules::Rules;
@@ -50,12 +50,12 @@ impl<R: Rules> Members<R> {
         } else {
             0
         };
-        (0..connected).for_each(|place| admission.handle_connected(place));
-        for place in 0..connected {
-            if admission.poll(place, now).is_some() {
-                let master = &masters[usize::from(list.master(place))];
+        (0..connected).for_each(|slot| admission.handle_connected(slot));
+        for slot in 0..connected {
+            if admission.poll(slot, now).is_some() {
+                let master = &masters[usize::from(list.master(slot))];
                 let reading = master.reading(crate::time::Time::ZERO);
-                admission.handle_answer(place, &Reading { at: now, ..reading });
+                admission.handle_answer(slot, &Reading { at: now, ..reading });
             }
         }
         Self {
@@ -87,22 +87,22 @@ impl<R: Rules> Members<R> {
     }
 
     /// The masters whose counters still need restoring, with their admission times.
-    pub(super) fn forgetful(&self, list: &List, now: Moment) -> Vec<(usize, ServerTime)> {
-        let since = |place: usize| Some(self.admission.admitted(place, now)?.since);
+    pub(super) fn unrestored(&self, list: &List, now: Moment) -> Vec<(usize, ServerTime)> {
+        let since = |slot: usize| Some(self.admission.admitted(slot, now)?.since);
         (0..list.len())
-            .filter_map(|place| Some((place, since(place)?)))
-            .filter(|(place, since)| {
-                *since != ServerTime::ZERO && self.restored[*place] != Some(*since)
+            .filter_map(|slot| Some((slot, since(slot)?)))
+            .filter(|(slot, since)| {
+                *since != ServerTime::ZERO && self.restored[*slot] != Some(*since)
             })
             .collect()
     }
 
-    pub(super) fn note_restored(&mut self, place: usize, since: ServerTime) {
-        self.restored[place] = Some(since);
+    pub(super) fn note_restored(&mut self, slot: usize, since: ServerTime) {
+        self.restored[slot] = Some(since);
     }
 
-    pub(super) fn handle_marker(&mut self, place: usize, reply: Reply, now: Moment) {
-        let Some(until) = &mut self.asked_until[place] else {
+    pub(super) fn handle_marker(&mut self, slot: usize, reply: Reply, now: Moment) {
+        let Some(until) = &mut self.asked_until[slot] else {
             return;
         };
         if let Reply::Marker(reading) = reply {
@@ -110,8 +110,8 @@ impl<R: Rules> Members<R> {
                 at: now,
                 ..*reading
             };
-            self.asked_until[place] = None;
-            self.admission.handle_answer(place, &reading);
+            self.asked_until[slot] = None;
+            self.admission.handle_answer(slot, &reading);
         } else {
             // Treat an error like a timeout, and retry on a new connection.
             *until = now;
@@ -119,49 +119,49 @@ impl<R: Rules> Members<R> {
         self.is_due = true;
     }
 
-    pub(super) fn handle_broken(&mut self, place: usize) {
-        self.asked_until[place] = None;
-        self.admission.handle_disconnected(place);
+    pub(super) fn handle_broken(&mut self, slot: usize) {
+        self.asked_until[slot] = None;
+        self.admission.handle_disconnected(slot);
         self.is_due = true;
     }
 
     /// A new connection is up, and every unacknowledged delete is due on it.
-    pub(super) fn handle_connected(&mut self, place: usize, now: Moment) {
-        self.admission.handle_connected(place);
-        self.tried.insert(place);
+    pub(super) fn handle_connected(&mut self, slot: usize, now: Moment) {
+        self.admission.handle_connected(slot);
+        self.tried.insert(slot);
         self.is_due = true;
         if R::REPEATS_UNDOS {
-            self.cleanup[place].handle_disconnected(now);
+            self.cleanup[slot].handle_disconnected(now);
         } else {
-            self.cleanup[place] = CleanupQueue::default();
+            self.cleanup[slot] = CleanupQueue::default();
         }
     }
 
     /// A connection was tried, and may have failed.
-    pub(super) fn note_tried(&mut self, place: usize) {
-        self.is_due |= !self.tried.contains(place);
-        self.tried.insert(place);
+    pub(super) fn note_tried(&mut self, slot: usize) {
+        self.is_due |= !self.tried.contains(slot);
+        self.tried.insert(slot);
     }
 
     /// Whether admission may proceed for this master.
     ///
     /// As in the library, a missing marker is evaluated only after every connection has been
     /// attempted. Otherwise a new deployment would look like an old one with masters down.
-    fn may_judge(&self, place: usize, masters: usize) -> bool {
-        let known = self.admission.view(place).known;
+    fn may_judge(&self, slot: usize, masters: usize) -> bool {
+        let known = self.admission.view(slot).known;
         let is_open = matches!(known, Known::Missing | Known::Seen(_) | Known::Fresh);
         !is_open || self.tried.len() == masters
     }
 
     /// Removes a delete from the master's cleanup queue.
-    pub(super) fn settle(&mut self, place: usize, token: TokenId) {
-        self.cleanup[place].handle_acknowledged(token.attempt);
+    pub(super) fn settle(&mut self, slot: usize, token: TokenId) {
+        self.cleanup[slot].handle_acknowledged(token.attempt);
     }
 
     /// Sends admission requests, and times out unanswered ones.
     pub(super) fn poll(
         &mut self,
-        out: &mut Outside,
+        env: &mut Environment,
         me: u8,
         list: &List,
         patience: Duration,
@@ -171,16 +171,16 @@ impl<R: Rules> Members<R> {
             return;
         }
         self.is_due = false;
-        for place in 0..list.len() {
-            if self.asked_until[place].is_some_and(|until| now >= until) {
-                self.asked_until[place] = None;
-                self.admission.handle_disconnected(place);
-                give_up(out, me, place);
+        for slot in 0..list.len() {
+            if self.asked_until[slot].is_some_and(|until| now >= until) {
+                self.asked_until[slot] = None;
+                self.admission.handle_disconnected(slot);
+                give_up(env, me, slot);
             }
         }
-        for place in 0..list.len() {
-            while self.may_judge(place, list.len())
-                && let Some(order) = self.admission.poll(place, now)
+        for slot in 0..list.len() {
+            while self.may_judge(slot, list.len())
+                && let Some(order) = self.admission.poll(slot, now)
             {
                 let call = call(
                     TokenId {
@@ -189,14 +189,14 @@ impl<R: Rules> Members<R> {
                     },
                     Kind::Admit,
                 );
-                if out.ask(
+                if env.ask(
                     me,
-                    place,
-                    list.master(place),
+                    slot,
+                    list.master(slot),
                     call,
-                    Ask::Admit(Box::new(order)),
+                    Command::Admit(Box::new(order)),
                 ) {
-                    self.asked_until[place] = Some(now.plus(patience));
+                    self.asked_until[slot] = Some(now.plus(patience));
                 }
             }
         }
@@ -212,17 +212,17 @@ impl<R: Rules> Members<R> {
 }
 
 /// Closes the connection and schedules a reconnect.
-pub(super) fn give_up(out: &mut Outside, me: u8, place: usize) {
-    let link = out.link(me, place);
+pub(super) fn give_up(env: &mut Environment, me: u8, slot: usize) {
+    let link = env.link(me, slot);
     link.is_up = false;
-    reconnect(out, me, place);
+    reconnect(env, me, slot);
 }
 
 /// Schedules a connection attempt after a random delay.
-pub(crate) fn reconnect(out: &mut Outside, me: u8, place: usize) {
-    let at = out.now.plus(out.draws.span(RECONNECT.0, RECONNECT.1));
-    let place = u8::try_from(place).unwrap_or(u8::MAX);
-    out.at(at, Due::Connect(me, place));
+pub(crate) fn reconnect(env: &mut Environment, me: u8, slot: usize) {
+    let at = env.now.plus(env.draws.span(RECONNECT.0, RECONNECT.1));
+    let slot = u8::try_from(slot).unwrap_or(u8::MAX);
+    env.at(at, Scheduled::Connect(me, slot));
 }
 
 fn call(token: TokenId, kind: Kind) -> Call {

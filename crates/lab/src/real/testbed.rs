@@ -4,12 +4,12 @@
 //! denial, inject a fault and continue. All processes end with the testbed, even if this process is
 //! killed.
 
-use super::board::Board;
+use super::capture::{Captured, exchanges};
 use super::client::RESOURCE;
-use super::clock::Stamp;
-use super::strike::can_be_staged;
-use super::talk::{Reply, Step};
-use super::tape::{Seen, exchanges};
+use super::clock::Timestamp;
+use super::coordinator::Coordinator;
+use super::inject::can_inject;
+use super::protocol::{Reply, Step};
 use super::{HIDDEN, Stuck};
 use crate::plan::{Persistence, Plan, Strike, When};
 use crate::time::Time;
@@ -26,24 +26,24 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 /// The timeout for every wait in a script.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The interval for polling the relays' logs.
-const LOOK: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The processes and state of one running scenario.
 ///
 /// Clients are declared before servers, so that they are dropped first.
-pub(super) struct Stage {
+pub(super) struct Testbed {
     pub(super) plan: Plan,
     pub(super) clients: Vec<Process>,
-    pub(super) board: Arc<Board>,
+    pub(super) coordinator: Arc<Coordinator>,
     /// By client and master.
     pub(super) relays: BTreeMap<(u8, u8), Relay>,
     pub(super) masters: Fleet,
     /// When the history begins.
-    pub(super) began: Stamp,
+    pub(super) began: Timestamp,
     /// For each start (`true`) or end of a fault: the time and the fault's index.
-    pub(super) strikes: Vec<(Stamp, u8, bool)>,
+    pub(super) strikes: Vec<(Timestamp, u8, bool)>,
     /// Clients that a fault killed and that have not been replaced.
     pub(super) killed: BTreeSet<u8>,
     /// How far each master's wall clock is ahead of the host's, in milliseconds.
@@ -51,7 +51,7 @@ pub(super) struct Stage {
     /// The results of direct key lookups on the masters.
     pub(super) found: Vec<Found>,
     /// The extra latency of each master.
-    pub(super) slowness: Vec<Duration>,
+    pub(super) latency: Vec<Duration>,
     /// The scenario name passed to clients.
     name: String,
     /// The clients' logs.
@@ -61,16 +61,16 @@ pub(super) struct Stage {
 /// A key lookup: the owner token and remaining TTL, or `None` if the key is absent.
 #[derive(Clone, Debug)]
 pub(super) struct Found {
-    pub(super) at: Stamp,
+    pub(super) at: Timestamp,
     pub(super) master: u8,
     pub(super) key: Option<(String, Option<Duration>)>,
 }
 
-impl Stage {
+impl Testbed {
     /// Starts servers, relays and clients. The history begins once all clients are ready.
     pub(super) fn set(name: &str, plan: Plan) -> Result<Self, Stuck> {
         let mut strikes = plan.faults.iter().map(|fault| fault.strike);
-        if let Some(strike) = strikes.find(|strike| !can_be_staged(*strike)) {
+        if let Some(strike) = strikes.find(|strike| !can_inject(*strike)) {
             return Err(Stuck::new(format!(
                 "cannot inject {strike:?} on real servers"
             )));
@@ -87,35 +87,35 @@ impl Stage {
                 relays.insert((client, master), relay);
             }
         }
-        let mut stage = Self {
-            board: Board::new(plan.setting.resource),
+        let mut testbed = Self {
+            coordinator: Coordinator::new(plan.setting.resource),
             clients: Vec::new(),
             relays,
             masters,
-            began: Stamp::default(),
+            began: Timestamp::default(),
             strikes: Vec::new(),
             killed: BTreeSet::new(),
             shifts: vec![0; plan.setting.masters],
             found: Vec::new(),
-            slowness: vec![Duration::ZERO; plan.setting.masters],
+            latency: vec![Duration::ZERO; plan.setting.masters],
             name: name.to_owned(),
             folder: tempfile::Builder::new().prefix("quorumlock-").tempdir()?,
             plan,
         };
-        for client in stage.everybody() {
-            let process = stage.start_client(client)?;
-            stage.clients.push(process);
+        for client in testbed.client_ids() {
+            let process = testbed.start_client(client)?;
+            testbed.clients.push(process);
         }
-        for client in stage.everybody() {
-            stage.wait_for("a client to be ready", |stage| {
-                stage.board.is_at(client, Step::Wants)
+        for client in testbed.client_ids() {
+            testbed.wait_for("a client to be ready", |testbed| {
+                testbed.coordinator.is_at(client, Step::Wants)
             })?;
         }
-        stage.began = Stamp::now();
+        testbed.began = Timestamp::now();
         let at_once = |when: When| when == When::At(Time::ZERO);
-        let faults = stage.faults(at_once);
-        stage.strike_at(stage.began, &faults)?;
-        Ok(stage)
+        let faults = testbed.faults(at_once);
+        testbed.inject_at(testbed.began, &faults)?;
+        Ok(testbed)
     }
 
     /// Starts a client process, which connects and waits at its first breakpoint.
@@ -134,7 +134,7 @@ impl Stage {
         let addresses: Vec<String> = places
             .map(|master| self.relays[&(client, master)].address().to_string())
             .collect();
-        self.board.admit(client, here, &addresses)?;
+        self.coordinator.admit(client, here, &addresses)?;
         Ok(process)
     }
 
@@ -142,7 +142,7 @@ impl Stage {
         self.folder.path().join(format!("client-{client}"))
     }
 
-    pub(super) fn everybody(&self) -> std::ops::Range<u8> {
+    pub(super) fn client_ids(&self) -> std::ops::Range<u8> {
         0..u8::try_from(self.plan.clients.len()).unwrap_or(u8::MAX)
     }
 
@@ -157,18 +157,18 @@ impl Stage {
     pub(super) fn wait_for(&self, what: &str, is_so: impl Fn(&Self) -> bool) -> Result<(), Stuck> {
         let watch = Stopwatch::start();
         while !is_so(self) {
-            let failed = self.everybody().find(|client| self.has_failed(*client));
-            if failed.is_some() || watch.elapsed() > PATIENCE {
+            let failed = self.client_ids().find(|client| self.has_failed(*client));
+            if failed.is_some() || watch.elapsed() > WAIT_TIMEOUT {
                 return Err(self.stuck(what));
             }
-            self.board.wait(LOOK);
+            self.coordinator.wait(POLL_INTERVAL);
         }
         Ok(())
     }
 
     /// Whether a client exited early without being killed.
     fn has_failed(&self, client: u8) -> bool {
-        !self.has_crashed(client) && self.board.has_failed(client)
+        !self.has_crashed(client) && self.coordinator.has_failed(client)
     }
 
     /// Whether a fault killed the client.
@@ -178,9 +178,9 @@ impl Stage {
 
     /// An error that names the awaited event, with each client's position and log.
     pub(super) fn stuck(&self, what: &str) -> Stuck {
-        let clients = self.everybody().map(|client| {
+        let clients = self.client_ids().map(|client| {
             let log = fs::read_to_string(self.log_of(client)).unwrap_or_default();
-            let place = self.board.place(client);
+            let place = self.coordinator.place(client);
             format!("{} {place}. {}", crate::history::name(client), log.trim())
         });
         let clients: Vec<String> = clients.collect();
@@ -192,37 +192,40 @@ impl Stage {
 
     /// Resumes a client and waits until it reaches `step`.
     pub(super) fn run_to(&self, client: u8, step: Step) -> Result<(), Stuck> {
-        self.board.let_go(client, Some(step));
-        self.wait_for(&format!("{step:?}"), |stage| {
-            stage.board.is_at(client, step)
+        self.coordinator.resume(client, Some(step));
+        self.wait_for(&format!("{step:?}"), |testbed| {
+            testbed.coordinator.is_at(client, step)
         })
     }
 
     /// Resumes a client without waiting.
     pub(super) fn run(&self, client: u8) {
-        self.board.let_go(client, None);
+        self.coordinator.resume(client, None);
     }
 
     /// Resumes a client and waits until all its jobs are done.
     pub(super) fn finish_one(&self, client: u8) -> Result<(), Stuck> {
         self.run(client);
-        self.wait_for("a client to finish", |stage| {
-            stage.board.has_finished(client)
+        self.wait_for("a client to finish", |testbed| {
+            testbed.coordinator.has_finished(client)
         })
     }
 
     /// Resumes all live clients and waits until all jobs are done.
     pub(super) fn finish(&self) -> Result<(), Stuck> {
-        let living = || self.everybody().filter(|client| !self.has_crashed(*client));
+        let living = || {
+            self.client_ids()
+                .filter(|client| !self.has_crashed(*client))
+        };
         living().for_each(|client| self.run(client));
         living().try_for_each(|client| self.finish_one(client))
     }
 
     /// Makes a working holder extend its lock, and waits until it is working again.
     pub(super) fn extend(&self, client: u8) -> Result<(), Stuck> {
-        self.board.answer(client, Reply::Extend);
-        self.wait_for("an extension", |stage| {
-            stage.board.is_at(client, Step::Works)
+        self.coordinator.answer(client, Reply::Extend);
+        self.wait_for("an extension", |testbed| {
+            testbed.coordinator.is_at(client, Step::Works)
         })
     }
 
@@ -234,7 +237,7 @@ impl Stage {
     }
 
     /// The client's captured requests.
-    pub(super) fn asked_by(&self, client: u8) -> Vec<Seen> {
+    pub(super) fn requests_of(&self, client: u8) -> Vec<Captured> {
         let own = self.relays.iter().filter(|((of, _), _)| *of == client);
         own.flat_map(|((client, master), relay)| exchanges(*client, *master, relay))
             .collect()
@@ -277,8 +280,8 @@ fn admit(plan: &Plan, masters: &Fleet) -> Result<(), Stuck> {
             .masters(masters.urls())
             .restarts(quorumlock::Restarts::Off)
             .longest_ttl(plan.setting.longest_ttl)
-            .connect_timeout(PATIENCE)
-            .attempt_timeout(PATIENCE)
+            .connect_timeout(WAIT_TIMEOUT)
+            .attempt_timeout(WAIT_TIMEOUT)
             .connect()
             .await?;
         redlock.admit_masters(&all).await

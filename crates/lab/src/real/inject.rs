@@ -1,15 +1,15 @@
 //! Fault injection on the testbed: signals, restarts, clock steps and relay rules.
 
 use super::Stuck;
-use super::clock::Stamp;
-use super::stage::{Found, Stage};
-use super::talk::Reply;
+use super::clock::Timestamp;
+use super::protocol::Reply;
+use super::testbed::{Found, Testbed};
 use crate::plan::{Fault, Recipe, Strike, Way};
 use quorumlock_masters::{Close, Relay, Rule, Shift};
 use std::time::Duration;
 
 /// Whether the fault can be injected on real servers.
-pub(super) fn can_be_staged(strike: Strike) -> bool {
+pub(super) fn can_inject(strike: Strike) -> bool {
     match strike {
         Strike::Pause(..)
         | Strike::Block(..)
@@ -28,13 +28,13 @@ pub(super) fn can_be_staged(strike: Strike) -> bool {
     }
 }
 
-impl Stage {
+impl Testbed {
     /// Injects the plan's faults with these indices, all at once.
-    pub(super) fn strike(&mut self, faults: &[u8]) -> Result<(), Stuck> {
-        self.strike_at(Stamp::now(), faults)
+    pub(super) fn inject(&mut self, faults: &[u8]) -> Result<(), Stuck> {
+        self.inject_at(Timestamp::now(), faults)
     }
 
-    pub(super) fn strike_at(&mut self, at: Stamp, faults: &[u8]) -> Result<(), Stuck> {
+    pub(super) fn inject_at(&mut self, at: Timestamp, faults: &[u8]) -> Result<(), Stuck> {
         self.strikes
             .extend(faults.iter().map(|fault| (at, *fault, true)));
         let mut down = Vec::new();
@@ -61,12 +61,12 @@ impl Stage {
                     });
                     self.note_key(at, master);
                 }
-                Strike::Cut { way, .. } => self.each_way(strike, |_, relay| hold(relay, way)),
-                Strike::Part { .. } => match alone(strike) {
+                Strike::Cut { way, .. } => self.for_each_relay(strike, |_, relay| hold(relay, way)),
+                Strike::Part { .. } => match isolated_master(strike) {
                     Some(master) => self.masters[usize::from(master)].pause(),
-                    None => self.each_way(strike, |_, relay| relay.both(Rule::Hold)),
+                    None => self.for_each_relay(strike, |_, relay| relay.both(Rule::Hold)),
                 },
-                Strike::Strand(..) => self.each_way(strike, |_, relay| relay.strand()),
+                Strike::Strand(..) => self.for_each_relay(strike, |_, relay| relay.strand()),
                 // The script delays the write with a breakpoint.
                 Strike::DelayWrites(..) => {}
                 // Rejected when the testbed is created.
@@ -87,7 +87,7 @@ impl Stage {
     }
 
     /// Ends these faults, all at once.
-    pub(super) fn mend(&mut self, faults: &[u8]) -> Result<(), Stuck> {
+    pub(super) fn clear_faults(&mut self, faults: &[u8]) -> Result<(), Stuck> {
         let strikes = self.named(faults);
         let restarted: Vec<u8> = strikes
             .iter()
@@ -97,7 +97,7 @@ impl Stage {
             })
             .collect();
         self.start_again(&restarted)?;
-        let at = Stamp::now();
+        let at = Timestamp::now();
         self.strikes
             .extend(faults.iter().map(|fault| (at, *fault, false)));
         for strike in strikes {
@@ -111,13 +111,16 @@ impl Stage {
                 }
                 Strike::Restart(master, _) => self.note_key(at, master),
                 Strike::Cut { .. } | Strike::Part { .. } | Strike::Strand(..) => {
-                    match alone(strike) {
+                    match isolated_master(strike) {
                         Some(master) => {
-                            if !self.open().any(|other| alone(other) == Some(master)) {
+                            if !self
+                                .open()
+                                .any(|other| isolated_master(other) == Some(master))
+                            {
                                 self.masters[usize::from(master)].resume();
                             }
                         }
-                        None => self.each_way(strike, |way, relay| self.heal(way, relay)),
+                        None => self.for_each_relay(strike, |way, relay| self.heal(way, relay)),
                     }
                 }
                 _ => {}
@@ -128,8 +131,8 @@ impl Stage {
 
     /// Kills these masters, and starts them again when all of them are down.
     pub(super) fn restart(&mut self, faults: &[u8]) -> Result<(), Stuck> {
-        self.strike(faults)?;
-        self.mend(faults)
+        self.inject(faults)?;
+        self.clear_faults(faults)
     }
 
     /// Kills a master and closes all client connections to it before returning.
@@ -171,11 +174,11 @@ impl Stage {
     /// that thread, needs a message.
     fn block(&self, client: u8) {
         if self.plan.clients[usize::from(client)].recipe != Recipe::Quorumlock {
-            self.board.answer(client, Reply::Stuck);
+            self.coordinator.answer(client, Reply::Stuck);
         }
     }
 
-    fn note_key(&mut self, at: Stamp, master: u8) {
+    fn note_key(&mut self, at: Timestamp, master: u8) {
         let key = self.look_up(master);
         self.found.push(Found { at, master, key });
     }
@@ -187,9 +190,9 @@ impl Stage {
 
     /// Restores a relay to the master's usual latency, except where another fault is still active.
     pub(super) fn heal(&self, between: (u8, u8), relay: &Relay) {
-        let usual = match self.slowness[usize::from(between.1)] {
+        let usual = match self.latency[usize::from(between.1)] {
             Duration::ZERO => Rule::Pass,
-            slowness => Rule::Delay(slowness),
+            latency => Rule::Delay(latency),
         };
         let is_held = |way| self.open().any(|strike| holds(strike, between, way));
         let rule = |way| if is_held(way) { Rule::Hold } else { usual };
@@ -202,7 +205,7 @@ impl Stage {
     }
 
     /// Calls `act` for every relay that a network fault affects.
-    fn each_way(&self, strike: Strike, act: impl Fn((u8, u8), &Relay)) {
+    fn for_each_relay(&self, strike: Strike, act: impl Fn((u8, u8), &Relay)) {
         for (between, relay) in &self.relays {
             if concerns(strike, *between) {
                 act(*between, relay);
@@ -212,7 +215,7 @@ impl Stage {
 }
 
 /// The faults that are still active.
-fn open(faults: &[Fault], strikes: &[(Stamp, u8, bool)]) -> impl Iterator<Item = Strike> {
+fn open(faults: &[Fault], strikes: &[(Timestamp, u8, bool)]) -> impl Iterator<Item = Strike> {
     let lasts = |fault: u8| {
         let mut strikes = strikes.iter().rev();
         let last = strikes.find(|(_, of, _)| *of == fault);
@@ -242,14 +245,14 @@ fn concerns(strike: Strike, (client, master): (u8, u8)) -> bool {
 fn holds(strike: Strike, between: (u8, u8), way: Way) -> bool {
     let is_held = match strike {
         Strike::Cut { way: held, .. } => held == Way::Both || held == way,
-        Strike::Part { .. } => alone(strike).is_none(),
+        Strike::Part { .. } => isolated_master(strike).is_none(),
         _ => false,
     };
     is_held && concerns(strike, between)
 }
 
 /// The master that a partition isolates, if it is just one. Pausing its process is equivalent.
-fn alone(strike: Strike) -> Option<u8> {
+fn isolated_master(strike: Strike) -> Option<u8> {
     match strike {
         Strike::Part {
             clients: 0,
@@ -296,9 +299,12 @@ mod tests {
         });
         let is_held = |over: &[u8], way| {
             let mut past: Vec<_> = (0..3)
-                .map(|fault| (Stamp::default(), fault, true))
+                .map(|fault| (Timestamp::default(), fault, true))
                 .collect();
-            past.extend(over.iter().map(|fault| (Stamp::default(), *fault, false)));
+            past.extend(
+                over.iter()
+                    .map(|fault| (Timestamp::default(), *fault, false)),
+            );
             open(&faults, &past).any(|strike| holds(strike, (0, 0), way))
         };
         assert!(is_held(&[0], Way::Requests) && is_held(&[0], Way::Answers));

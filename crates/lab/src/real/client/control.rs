@@ -1,8 +1,8 @@
 //! The client's end of the control socket.
 
 use super::Failure;
-use crate::real::clock::Stamp;
-use crate::real::talk::{Line, Reply, Said, Step};
+use crate::real::clock::Timestamp;
+use crate::real::protocol::{ClientMessage, Line, Reply, Step};
 use std::io::{self, BufRead, BufReader, ErrorKind, Write};
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
@@ -10,23 +10,23 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 /// Sends messages to the coordinator and reads its replies.
-pub(super) struct Voice {
-    news: News,
+pub(super) struct Control {
+    reporter: Reporter,
     answers: BufReader<UnixStream>,
 }
 
 /// The sending half, for threads that expect no reply.
 #[derive(Clone)]
-pub(super) struct News(Arc<Mutex<UnixStream>>);
+pub(super) struct Reporter(Arc<Mutex<UnixStream>>);
 
-impl News {
+impl Reporter {
     /// Sends a message with the current time.
-    pub(super) fn tell(&self, said: Said) -> Result<(), Failure> {
-        self.tell_of(Stamp::now(), said)
+    pub(super) fn send(&self, said: ClientMessage) -> Result<(), Failure> {
+        self.send_at(Timestamp::now(), said)
     }
 
     /// Sends a message with the given timestamp.
-    pub(super) fn tell_of(&self, at: Stamp, said: Said) -> Result<(), Failure> {
+    pub(super) fn send_at(&self, at: Timestamp, said: ClientMessage) -> Result<(), Failure> {
         let mut line = serde_json::to_vec(&Line { at, said })?;
         line.push(b'\n');
         let mut stream = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -35,13 +35,13 @@ impl News {
     }
 }
 
-impl Voice {
+impl Control {
     /// Opens the socket that was passed as stdin.
     pub(super) fn new() -> Result<Self, Failure> {
         let socket = io::stdin().as_fd().try_clone_to_owned()?;
         let stream = UnixStream::from(socket);
         Ok(Self {
-            news: News(Arc::new(Mutex::new(stream.try_clone()?))),
+            reporter: Reporter(Arc::new(Mutex::new(stream.try_clone()?))),
             answers: BufReader::new(stream),
         })
     }
@@ -54,28 +54,28 @@ impl Voice {
     }
 
     /// Clones the sending half.
-    pub(super) fn news(&self) -> News {
-        self.news.clone()
+    pub(super) fn reporter(&self) -> Reporter {
+        self.reporter.clone()
     }
 
     /// Sends a message without waiting for a reply.
-    pub(super) fn tell(&self, said: Said) -> Result<(), Failure> {
-        self.news.tell(said)
+    pub(super) fn send(&self, said: ClientMessage) -> Result<(), Failure> {
+        self.reporter.send(said)
     }
 
     /// Reports a step and blocks until the coordinator replies.
-    pub(super) fn stand(&mut self, step: Step) -> Result<Reply, Failure> {
-        self.ask(Said::At(step))
+    pub(super) fn wait_at(&mut self, step: Step) -> Result<Reply, Failure> {
+        self.ask(ClientMessage::At(step))
     }
 
     /// Sends a message and blocks until the reply.
-    pub(super) fn ask(&mut self, said: Said) -> Result<Reply, Failure> {
-        self.ask_of(Stamp::now(), said)
+    pub(super) fn ask(&mut self, said: ClientMessage) -> Result<Reply, Failure> {
+        self.ask_at(Timestamp::now(), said)
     }
 
     /// Sends a message with the given timestamp and blocks until the reply.
-    pub(super) fn ask_of(&mut self, at: Stamp, said: Said) -> Result<Reply, Failure> {
-        self.news.tell_of(at, said)?;
+    pub(super) fn ask_at(&mut self, at: Timestamp, said: ClientMessage) -> Result<Reply, Failure> {
+        self.reporter.send_at(at, said)?;
         loop {
             match self.answer(None)? {
                 Some(Reply::Stuck) | None => {}
@@ -85,13 +85,13 @@ impl Voice {
     }
 
     /// Waits at a step, calling `act` periodically until the coordinator sends [`Reply::Stuck`].
-    pub(super) fn stand_and(
+    pub(super) fn wait_at_with_timer(
         &mut self,
         step: Step,
         every: Duration,
         mut act: impl FnMut() -> Result<(), Failure>,
     ) -> Result<Reply, Failure> {
-        self.tell(Said::At(step))?;
+        self.send(ClientMessage::At(step))?;
         let mut every = Some(every);
         loop {
             match self.answer(every)? {
@@ -104,12 +104,12 @@ impl Voice {
 
     /// Asks the account whether the job is still pending.
     pub(super) fn is_to_be_done(&mut self, job: u8) -> Result<bool, Failure> {
-        Ok(self.stand(Step::Looks(job))? == Reply::Accepted)
+        Ok(self.wait_at(Step::Looks(job))? == Reply::Accepted)
     }
 
     /// Charges the account. Returns whether the job is now done.
     pub(super) fn charge(&mut self, job: u8) -> Result<bool, Failure> {
-        Ok(self.stand(Step::Charges(job))? != Reply::Stale)
+        Ok(self.wait_at(Step::Charges(job))? != Reply::Stale)
     }
 
     /// Reads the next reply, or returns `None` on timeout.

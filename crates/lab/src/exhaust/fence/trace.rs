@@ -1,7 +1,7 @@
 //! Describes fencing transitions for counterexamples. Attempts are named `a`, `b` and `c`.
 
 use super::super::engine::World;
-use super::super::names::master;
+use super::super::symmetry::master;
 use super::state::{Raise, State};
 use super::{Fences, Step};
 use crate::history::name;
@@ -9,7 +9,7 @@ use crate::rules::Rules;
 use quorumlock::quorum::Fence;
 
 impl<R: Rules, const N: usize> Fences<R, N> {
-    pub(super) fn tell_step(&mut self, state: &State<N>, step: Step) -> String {
+    pub(super) fn describe_step(&mut self, state: &State<N>, step: Step) -> String {
         let mut after = self.after(state, step).state;
         let number = self.facts(&after, Self::subject(step)).number;
         let ending = self.ending(state, &after, step);
@@ -28,7 +28,7 @@ impl<R: Rules, const N: usize> Fences<R, N> {
                 );
                 format!("{what} and is granted: {counter}")
             }
-            Step::Hears(attempt, at) => {
+            Step::ReceivesGrant(attempt, at) => {
                 format!(
                     "{} learns that {} granted{ending}",
                     name(attempt),
@@ -44,12 +44,12 @@ impl<R: Rules, const N: usize> Fences<R, N> {
                     name(attempt)
                 )
             }
-            Step::HearsRaise(attempt, at) => {
+            Step::ReceivesRaise(attempt, at) => {
                 let is_raised = { *state }.line(attempt, at).raise == Raise::Raised;
                 let did = if is_raised { "accepted" } else { "refused" };
                 format!("{} learns that {} {did}{ending}", name(attempt), master(at))
             }
-            Step::HearsSpread(attempt, at) => format!(
+            Step::ReceivesSpread(attempt, at) => format!(
                 "{} receives the background raise reply of {}",
                 name(attempt),
                 master(at)
@@ -63,7 +63,7 @@ impl<R: Rules, const N: usize> Fences<R, N> {
                 let holder = state.masters[usize::from(at)].holder.map_or('-', name);
                 format!("the key of {holder} on {} expires", master(at))
             }
-            Step::Forgets(at) => format!("{} loses its data", master(at)),
+            Step::LosesData(at) => format!("{} loses its data", master(at)),
         }
     }
 
@@ -73,12 +73,12 @@ impl<R: Rules, const N: usize> Fences<R, N> {
             Step::Begins(attempt)
             | Step::Sets(attempt, _)
             | Step::SetsLate(attempt, _)
-            | Step::Hears(attempt, _)
+            | Step::ReceivesGrant(attempt, _)
             | Step::Raises(attempt, _)
-            | Step::HearsRaise(attempt, _)
+            | Step::ReceivesRaise(attempt, _)
             | Step::Spreads(attempt, _)
-            | Step::HearsSpread(attempt, _) => attempt,
-            Step::Ends(_) | Step::Forgets(_) => 0,
+            | Step::ReceivesSpread(attempt, _) => attempt,
+            Step::Ends(_) | Step::LosesData(_) => 0,
         }
     }
 
