@@ -1,7 +1,7 @@
-//! One rule taken away at a time: what breaks without it.
+//! Ablations: disable one protocol rule at a time to show what it prevents.
 //!
-//! Each set of rules is a type of its own, made here and nowhere else; scenarios run some of them,
-//! and the shipped path cannot name one.
+//! Each reduced rule set is a type defined only here, so the library cannot select one. Scenarios
+//! use some of them too.
 
 use crate::history::History;
 use crate::plan::Plan;
@@ -10,39 +10,39 @@ use crate::search::{FAULTS, Found, Search, World};
 use crate::world::run_into;
 use quorumlock::quorum::{self, AllFenceRules, FenceRules, Full};
 
-/// A rule that can be taken away.
+/// A rule that can be disabled.
 #[derive(Clone, Copy, Debug)]
 pub struct Ablation {
     /// Its name on the command line.
     pub name: &'static str,
     /// Its number in the guarantees.
     pub rule: &'static str,
-    /// What is done without it, in a few words.
+    /// A short description of the behaviour without it.
     pub without: &'static str,
     /// Runs a plan without it.
     pub run: fn(&Plan, &mut History),
-    /// Where its lack is found.
+    /// Which method finds the resulting violation.
     pub found: Place,
 }
 
-/// Where the lack of a rule is found; with all rules, nothing breaks there.
+/// The method that finds an ablation's violation. With all rules enabled, it finds none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
-    /// By chance, among all that the assumptions allow.
+    /// Random search over all faults that the assumptions allow.
     Search,
-    /// By chance, where what the rule is about happens more often: and why that is needed.
+    /// Random search in a specialized world, and the reason that one is needed.
     Among(World, &'static str),
-    /// Not by chance: by the exhaustive search of the same name, and why.
+    /// The model check named after the ablation, and the reason that random search fails.
     Exhaustive(&'static str),
-    /// Not by chance: by the scenario of this name, whose twin keeps the rule.
+    /// The named scenario, whose twin has the rule enabled.
     Scenario(&'static str),
 }
 
 impl Ablation {
-    /// Takes the rule away, and searches until something breaks, over at most so many seeds.
+    /// Searches up to `seeds` histories without the rule, stopping at the first violation.
     ///
-    /// `None` where chance does not find it: the [exhaustive search](crate::exhaust::find) of its name does,
-    /// or a [scenario](crate::scenario::find).
+    /// Returns `None` if the violation needs a [model check](crate::exhaust::find) or a
+    /// [scenario](crate::scenario::find) instead.
     pub fn search(
         &self,
         seeds: u64,
@@ -66,7 +66,7 @@ impl Ablation {
     }
 }
 
-/// A set of rules that lacks one: its name, and what is different.
+/// Defines a rule set with the given rules disabled.
 macro_rules! without {
     ($name:ident, $($constant:ident),+) => {
         pub(crate) enum $name {}
@@ -161,7 +161,7 @@ const fn row<R: Rules>(name: &'static str, rule: &'static str, without: &'static
     }
 }
 
-/// The same, where chance alone seldom comes by.
+/// Like `row`, for a violation that the default random search rarely or never finds.
 const fn rare<R: Rules>(
     name: &'static str,
     rule: &'static str,
@@ -180,7 +180,7 @@ const BIRTHS: Place = Place::Among(
 );
 const FENCES: Place = Place::Exhaustive("the check only matters when the timing assumptions fail");
 
-/// Every rule that can be taken away.
+/// Every rule that can be disabled.
 pub const ABLATIONS: [Ablation; 25] = [
     row::<QuorumOfReached>(
         "configured-quorum",
@@ -305,7 +305,7 @@ mod tests {
     use crate::claims::{Claim, Verdict};
     use crate::scenario;
 
-    /// How far each is searched here; the command goes further by default.
+    /// Seeds per rule; fewer than the command's default.
     const SEEDS: u64 = 60_000;
 
     #[test]

@@ -1,8 +1,7 @@
-//! Sweeps: how often something breaks, or how long it takes, along one parameter.
+//! Parameter sweeps: a failure rate or latency as a function of one parameter.
 //!
-//! Each point is a share of many plans that differ in nothing but their seed. The parameters are
-//! those of which Redlock's critics and defenders speak; the assumptions hold at the left end of
-//! each axis, and stop holding somewhere on it.
+//! Each point summarizes many histories that differ only in their seed. The parameters come from
+//! the Redlock debate; a fault's axis starts within the assumptions and extends beyond them.
 
 mod axes;
 
@@ -21,16 +20,16 @@ pub struct Sweep {
     pub name: &'static str,
     /// Its headline.
     pub title: &'static str,
-    /// What it shows, in plain words.
+    /// An explanation of the setup and result.
     pub story: &'static str,
-    /// What is changed from point to point, with its unit.
+    /// The varied parameter, with its unit.
     pub x: &'static str,
     /// What is measured, with its unit.
     pub y: &'static str,
     /// The values of the parameter.
     pub values: &'static [u32],
     lines: &'static [&'static str],
-    /// A plan for a line and a value, with what chance leaves out of it; its seed is set afterwards.
+    /// Builds the plan for a line and parameter value. The caller sets its seed.
     plan: fn(usize, u32, &mut Draws) -> Plan,
     run: fn(usize) -> fn(&Plan, &mut History),
     measure: Measure,
@@ -39,19 +38,18 @@ pub struct Sweep {
 /// What is measured at each point.
 #[derive(Clone, Copy, Debug)]
 enum Measure {
-    /// The share of histories in which a claim broke, in per cent.
+    /// The percentage of histories that violate the claim.
     Broken(Claim),
-    /// The share of histories in which nobody got the lock within so long, in per cent.
+    /// The percentage of histories with no acquisition within this time.
     NotWithin(Duration),
-    /// The time from the first attempt to the lock that half of the clients stay below, in
-    /// milliseconds.
-    HalfWithin,
+    /// The median time from a client's first attempt to its acquisition, in milliseconds.
+    MedianWait,
 }
 
 /// One line of a chart.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Line {
-    /// What it stands for.
+    /// Its label in the legend.
     pub name: &'static str,
     /// One figure for each of the sweep's values.
     pub points: Vec<f64>,
@@ -63,7 +61,7 @@ pub fn all() -> &'static [Sweep] {
 }
 
 impl Sweep {
-    /// The chart of what a run measured.
+    /// Builds a chart from the result of [`run`](Self::run).
     pub fn chart(&self, lines: &[Line]) -> Chart<'static> {
         let axis = |name| Axis {
             name,
@@ -84,13 +82,13 @@ impl Sweep {
         }
     }
 
-    /// How many histories a run with so many a point needs.
+    /// The total number of histories for `each` per point.
     pub fn histories(&self, each: u32) -> u64 {
         let points = self.lines.len() * self.values.len();
         u64::try_from(points).unwrap_or(0) * u64::from(each)
     }
 
-    /// Runs so many histories for each point; `progress` hears how many are done.
+    /// Runs `each` histories per point, calling `progress` with the number completed.
     pub fn run(&self, each: u32, progress: &mut dyn FnMut(u64)) -> Vec<Line> {
         let mut done = 0;
         let (mut history, mut judge) = (History::default(), Judge::default());
@@ -100,7 +98,8 @@ impl Sweep {
             let points = self.values.iter().map(|value| {
                 let mut tally = Tally::default();
                 for seed in 0..u64::from(each) {
-                    // Not the stream from which the history itself is drawn.
+                    // Invert the seed so that the plan and the simulation use different random
+                    // streams.
                     let mut plan = (self.plan)(line, *value, &mut Draws::new(!seed));
                     plan.seed = seed;
                     run(&plan, &mut history);
@@ -136,7 +135,7 @@ impl Tally {
                 let first = history.events.iter().find(|event| held(event));
                 first.is_none_or(|event| event.at.since(Time::ZERO) > span)
             }
-            Measure::HalfWithin => {
+            Measure::MedianWait => {
                 self.spans.extend(waits(history));
                 false
             }
@@ -149,7 +148,7 @@ impl Tally {
             Measure::Broken(_) | Measure::NotWithin(_) => {
                 f64::from(self.hits) * 100.0 / f64::from(self.histories.max(1))
             }
-            Measure::HalfWithin => {
+            Measure::MedianWait => {
                 self.spans.sort_unstable();
                 let middle = self.spans.get(self.spans.len() / 2);
                 middle.map_or(f64::NAN, |span| span.as_secs_f64() * 1_000.0)
@@ -203,7 +202,8 @@ mod tests {
         assert!(fenced.iter().all(|share| *share == 0.0), "{fenced:?}");
     }
 
-    /// Two hold when a majority has forgotten the first. Of two numbers that may be down together, the even one is safer.
+    /// Two holders require a majority to lose the key. For equal quorum sizes, the even count is
+    /// safer.
     #[test]
     fn more_masters_are_safer_as_long_as_each_is_likely_to_remember() {
         let seldom = line("forgetting", 1);

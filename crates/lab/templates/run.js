@@ -1,4 +1,4 @@
-// Walks through the steps of a run. Without it the page is still a picture and a list.
+// Step navigation and tooltips. The timeline and the list also work without JavaScript.
 (() => {
   const all = (query) => [...document.querySelectorAll(query)];
   const [picture, track, now, told] = ["#picture", ".track", "#now", "#told"].map((query) => document.querySelector(query));
@@ -7,7 +7,7 @@
   const first = steps.findIndex((step) => step.classList.contains("breaks"));
   let here = Math.max(first, 0);
 
-  // Until when the page scrolls by itself, which hides nothing.
+  // Scrolling before this time is programmatic and must not hide the tooltip.
   let scrolls = 0;
   const go = (to, behavior = "auto") => {
     scrolls = performance.now() + 500;
@@ -21,7 +21,7 @@
     const count = document.createElement("small");
     count.textContent = `Step ${here + 1} of ${steps.length}, at ${step.querySelector(".time").textContent}`;
     told.replaceChildren(count, ...[...step.querySelectorAll(".text, strong")].flatMap((part) => [part.cloneNode(true), " "]));
-    // The moment in the middle of the picture, the step in sight of its list: the page stays where it is.
+    // Centre the step in the timeline and reveal it in the list, without scrolling the page.
     const middle = now.getBoundingClientRect().left - picture.getBoundingClientRect().left + picture.scrollLeft;
     const names = document.querySelector(".name").offsetWidth;
     picture.scrollTo({ left: middle - (picture.clientWidth + names) / 2, behavior });
@@ -49,7 +49,7 @@
     if (!event.target.closest("details")) go(place);
   }));
 
-  // What is pointed at says what it is: at once, and also to a finger.
+  // Unlike the title attribute, this tooltip appears immediately and works on touch screens.
   const say = document.createElement("div");
   say.id = "say";
   say.hidden = true;

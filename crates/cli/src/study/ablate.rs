@@ -1,4 +1,4 @@
-//! What each rule of the lock is for: the table of what breaks without it.
+//! `study ablate`: disables each rule in turn and reports what breaks.
 
 use quorumlock_lab::ablation::{ABLATIONS, Ablation, Place};
 use quorumlock_lab::claims::Verdict;
@@ -15,7 +15,6 @@ use crate::args::study::AblateArgs;
 use crate::failure::Failure;
 use crate::render::Answer;
 
-/// Takes each rule away in turn.
 pub(super) fn ablate(args: &AblateArgs) -> Result<Answer, Failure> {
     let rows: Vec<&Ablation> = match &args.rule {
         Some(name) => vec![rule(name)?],
@@ -31,9 +30,9 @@ pub(super) fn ablate(args: &AblateArgs) -> Result<Answer, Failure> {
     );
     let (mut all_found, mut json) = (true, Vec::new());
     for row in rows {
-        let (told, value) = study(row, args.seeds);
+        let (row_text, value) = study(row, args.seeds);
         all_found &= value["found"] == json!(true);
-        line(&mut text, &told);
+        line(&mut text, &row_text);
         json.push(value);
     }
     if !all_found {
@@ -64,19 +63,19 @@ pub(super) fn ablate(args: &AblateArgs) -> Result<Answer, Failure> {
     })
 }
 
-/// What came of one row.
+/// The result of one ablation.
 struct Found {
-    /// The first seed at which something broke, if chance found it.
+    /// The first failing seed, for a random search.
     seed: Option<u64>,
-    /// The name of what broke, and what happened.
+    /// The violated claim's name and a description.
     broken: Option<(&'static str, String)>,
 }
 
 fn study(row: &Ablation, seeds: u64) -> (String, Value) {
     let found = match row.found {
-        Place::Search | Place::Among(..) => by_chance(row, seeds),
-        Place::Exhaustive(_) => in_order(row),
-        Place::Scenario(name) => in_a_story(name),
+        Place::Search | Place::Among(..) => by_search(row, seeds),
+        Place::Exhaustive(_) => by_model_check(row),
+        Place::Scenario(name) => by_scenario(name),
     };
     let seed = match (row.found, found.seed) {
         (Place::Exhaustive(_) | Place::Scenario(_), _) => "–".to_owned(),
@@ -95,7 +94,7 @@ fn study(row: &Ablation, seeds: u64) -> (String, Value) {
         Place::Scenario(name) => format!(" (see `study run {name}`)"),
     };
     let (name, what) = found.broken.unzip();
-    let told = format!(
+    let row_text = format!(
         "{:5} {:21} {seed:>9}  {}: {}{why}",
         row.rule,
         row.name,
@@ -110,10 +109,10 @@ fn study(row: &Ablation, seeds: u64) -> (String, Value) {
         "seed": found.seed,
         "broken": name,
     });
-    (told, value)
+    (row_text, value)
 }
 
-fn by_chance(row: &Ablation, seeds: u64) -> Found {
+fn by_search(row: &Ablation, seeds: u64) -> Found {
     let progress = Progress::begin(row.name, seeds);
     let found = row.search(seeds, threads(), &|done| progress.set(done));
     let first = found.and_then(|found| found.first_break());
@@ -123,8 +122,8 @@ fn by_chance(row: &Ablation, seeds: u64) -> Found {
     }
 }
 
-/// In the scenario of this name: what that is about.
-fn in_a_story(name: &str) -> Found {
+/// Runs the named scenario and checks its primary claim.
+fn by_scenario(name: &str) -> Found {
     let broken = scenario::find(name).and_then(|scenario| {
         let (claim, _) = scenario.expected.first()?;
         let findings = scenario.run(None).findings;
@@ -134,11 +133,11 @@ fn in_a_story(name: &str) -> Found {
     Found { seed: None, broken }
 }
 
-/// Through all that can happen, by the search that has the rule's name.
-fn in_order(row: &Ablation) -> Found {
+/// Runs the model check named after the rule.
+fn by_model_check(row: &Ablation) -> Found {
     let progress = Progress::begin_open(row.name);
     let report = exhaust::find(row.name)
-        .map(|wish| exhaust::exhaust(wish, &mut |states| progress.set(states)));
+        .map(|spec| exhaust::exhaust(spec, &mut |states| progress.set(states)));
     let findings = report.into_iter().flat_map(|report| report.findings);
     let mut broken = findings.filter(|finding| finding.verdict == Verdict::Broken);
     Found {

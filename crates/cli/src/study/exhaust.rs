@@ -1,4 +1,4 @@
-//! Exhaustive searches: every interleaving, and the shortest way to what breaks.
+//! `study exhaust`: model-checks every interleaving and prints the shortest counterexamples.
 
 use quorumlock_lab::exhaust::{self, Report, Wish};
 use serde_json::{Value, json};
@@ -9,12 +9,12 @@ use super::{unknown, verdict};
 use crate::failure::Failure;
 use crate::render::Answer;
 
-/// One search, or those in which nothing is taken away.
+/// Runs the named check, or by default those with all rules enabled.
 pub(super) fn exhaust(name: Option<&str>) -> Result<Answer, Failure> {
-    let wishes: Vec<&Wish> = match name {
+    let specs: Vec<&Wish> = match name {
         Some("complete") => exhaust::all().collect(),
         Some(name) => match exhaust::find(name) {
-            Some(wish) => vec![wish],
+            Some(spec) => vec![spec],
             None => {
                 return Err(unknown(
                     "search",
@@ -24,21 +24,21 @@ pub(super) fn exhaust(name: Option<&str>) -> Result<Answer, Failure> {
             }
         },
         None => exhaust::all()
-            .filter(|wish| wish.without.is_none())
+            .filter(|spec| spec.without.is_none())
             .collect(),
     };
     let (mut text, mut right, mut json) = (String::new(), true, Vec::new());
-    for wish in wishes {
-        let what = format!("states of '{}'", wish.name);
-        let progress = match wish.states() {
+    for spec in specs {
+        let what = format!("states of '{}'", spec.name);
+        let progress = match spec.states() {
             Some(states) => Progress::begin(&what, states),
             None => Progress::begin_open(&what),
         };
-        let report = exhaust::exhaust(wish, &mut |states| progress.set(states));
+        let report = exhaust::exhaust(spec, &mut |states| progress.set(states));
         drop(progress);
         right &= report.is_as_expected();
-        text += &told(wish, &report);
-        json.push(value(wish, &report));
+        text += &format_report(spec, &report);
+        json.push(value(spec, &report));
     }
     let name = name.map_or(String::new(), |name| format!(" {name}"));
     line(
@@ -52,9 +52,9 @@ pub(super) fn exhaust(name: Option<&str>) -> Result<Answer, Failure> {
     })
 }
 
-fn told(wish: &Wish, report: &Report) -> String {
-    let mut text = format!("{}: {}\n{}\n", wish.name, wish.title, wish.bounds());
-    wish.assumed
+fn format_report(spec: &Wish, report: &Report) -> String {
+    let mut text = format!("{}: {}\n{}\n", spec.name, spec.title, spec.bounds());
+    spec.assumed
         .iter()
         .for_each(|assumed| line(&mut text, &format!("Assumed: {assumed}")));
     let whole = if report.is_complete {
@@ -85,7 +85,7 @@ fn told(wish: &Wish, report: &Report) -> String {
     text + "\n"
 }
 
-fn value(wish: &Wish, report: &Report) -> Value {
+fn value(spec: &Wish, report: &Report) -> Value {
     let findings = report.findings.iter().map(|finding| {
         json!({
             "promise": finding.promise.to_string(),
@@ -94,8 +94,8 @@ fn value(wish: &Wish, report: &Report) -> Value {
         })
     });
     json!({
-        "search": wish.name,
-        "without": wish.without,
+        "search": spec.name,
+        "without": spec.without,
         "states": report.states,
         "depth": report.depth,
         "complete": report.is_complete,

@@ -1,6 +1,4 @@
-//! `quorumlock study`: the laboratory, in which the guarantees can be seen, run and broken.
-//!
-//! Everything that is studied is the laboratory's; here it is asked for and printed.
+//! `quorumlock study`: the command-line front end of the `quorumlock-lab` crate.
 
 mod ablate;
 mod exhaust;
@@ -26,7 +24,7 @@ pub(crate) fn hidden_mode(arguments: &[OsString]) -> Option<ExitCode> {
     quorumlock_lab::real::hidden_mode(arguments)
 }
 
-/// Does what is asked of the laboratory.
+/// Runs a `study` subcommand.
 pub(crate) fn study(asked: &Study) -> Result<Answer, Failure> {
     match asked {
         Study::List => Ok(run::list()),
@@ -41,7 +39,7 @@ pub(crate) fn study(asked: &Study) -> Result<Answer, Failure> {
     }
 }
 
-/// How many histories are run at a time.
+/// The number of histories to simulate in parallel.
 fn threads() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
@@ -51,9 +49,9 @@ fn verdict(as_expected: bool) -> Exit {
     if as_expected { Exit::Done } else { Exit::Other }
 }
 
-/// Writes a page beside an answer, if one is wanted.
+/// Writes the HTML page, if requested.
 ///
-/// The answer stands also where that fails: it may have taken hours, and what it tells may never come again.
+/// A failed write keeps the result, which may have taken hours and may not be reproducible.
 fn with_page(answer: Answer, file: Option<&Path>, page: impl FnOnce() -> String) -> Answer {
     let Some(file) = file else {
         return answer;
@@ -75,19 +73,17 @@ fn with_page(answer: Answer, file: Option<&Path>, page: impl FnOnce() -> String)
     }
 }
 
-/// No scenario, rule or sweep has this name: which one is most like it, and what there is.
-///
-/// A list that is too long to be read is named by the command that prints it, not repeated.
+/// The error for an unknown name, with the closest match and the valid names.
 fn unknown<'a>(what: &str, name: &str, names: impl Iterator<Item = &'a str>) -> Failure {
-    /// As many names as can be taken in at a glance.
+    /// A longer list is replaced by the command that prints it.
     const FEW: usize = 30;
     let names: Vec<&str> = names.collect();
-    let likeness = |other: &str| strsim::normalized_damerau_levenshtein(name, other);
-    let likest = names
+    let similarity = |other: &str| strsim::normalized_damerau_levenshtein(name, other);
+    let closest = names
         .iter()
         .copied()
-        .max_by(|one, other| likeness(one).total_cmp(&likeness(other)));
-    let meant = likest.filter(|likest| likeness(likest) > 0.6);
+        .max_by(|one, other| similarity(one).total_cmp(&similarity(other)));
+    let meant = closest.filter(|closest| similarity(closest) > 0.6);
     let meant = meant.map_or(String::new(), |meant| format!(" Did you mean '{meant}'?"));
     let there_are = if names.len() > FEW {
         "`quorumlock study list` prints the names".to_owned()

@@ -1,15 +1,15 @@
-//! How far long work has come: a line on standard error, if somebody looks.
+//! Progress bars for long-running subcommands.
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-/// What is counted, and how far it has come; seen only where standard error is a terminal.
+/// A progress bar on standard error, shown only on a terminal.
 pub(super) struct Progress(ProgressBar);
 
 impl Progress {
-    /// Begins to count to `total`.
+    /// Starts a bar with a known total.
     pub(super) fn begin(what: &str, total: u64) -> Self {
         let bar = ProgressBar::with_draw_target(Some(total), ProgressDrawTarget::stderr_with_hz(5));
-        // The template is ours: that it cannot be read would be seen in every test of it.
+        // The template is constant, and the default style is an adequate fallback.
         if let Ok(style) =
             ProgressStyle::with_template("{msg} {bar:30} {human_pos} of {human_len}, {eta} left")
         {
@@ -19,7 +19,7 @@ impl Progress {
         Self(bar)
     }
 
-    /// Begins to count to nobody knows where.
+    /// Starts a counter with no known total.
     pub(super) fn begin_open(what: &str) -> Self {
         let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr_with_hz(5));
         if let Ok(style) = ProgressStyle::with_template("{human_pos} {msg}, {elapsed}") {

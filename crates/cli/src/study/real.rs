@@ -1,4 +1,4 @@
-//! Scenarios on real servers: one of them told, or all of them judged.
+//! `study real`: runs scenarios on real servers.
 
 use std::sync::Mutex;
 
@@ -8,15 +8,15 @@ use quorumlock_lab::scenario::Scenario;
 use serde_json::json;
 
 use super::progress::Progress;
-use super::run::{judged, line, told, verdicts};
+use super::run::{format_report, line, verdicts, verdicts_json};
 use super::{unknown, verdict, with_page};
 use crate::args::study::RealArgs;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::render::Answer;
 
-/// What a scenario came to, or why it could not be staged.
-type Staged<'a> = (&'a str, Result<Findings, String>);
+/// A scenario's name with its verdicts, or the reason it failed to run.
+type RunResult<'a> = (&'a str, Result<Findings, String>);
 
 pub(super) fn real(args: &RealArgs) -> Result<Answer, Failure> {
     let Some(name) = &args.name else {
@@ -32,15 +32,15 @@ pub(super) fn real(args: &RealArgs) -> Result<Answer, Failure> {
         let names = real::all().map(|scenario| scenario.name);
         return Err(unknown("real-server scenario", name, names));
     };
-    let outcome = real::run(scenario).map_err(|stuck| {
-        let message = format!("'{name}' failed to run: {stuck}");
+    let outcome = real::run(scenario).map_err(|error| {
+        let message = format!("'{name}' failed to run: {error}");
         Failure::new("system", Exit::Other, message)
     })?;
     let again = format!("quorumlock study real {name}");
-    let mut json = judged(scenario, &outcome.findings);
+    let mut json = verdicts_json(scenario, &outcome.findings);
     json["replay"] = json!(again);
     let answer = Answer {
-        text: told(scenario, &outcome, args.full, "On real servers", &again),
+        text: format_report(scenario, &outcome, args.full, "On real servers", &again),
         json: Some(json),
         ..Answer::only(verdict(scenario.is_as_expected(&outcome.findings)))
     };
@@ -53,27 +53,27 @@ fn all() -> Answer {
     let scenarios: Vec<&Scenario> = real::all().collect();
     let total = scenarios.len();
     let progress = Progress::begin("scenarios", total.try_into().unwrap_or(u64::MAX));
-    let staged: Mutex<Vec<Staged<'_>>> = Mutex::default();
+    let results: Mutex<Vec<RunResult<'_>>> = Mutex::default();
     real::run_each(&scenarios, |scenario, outcome| {
-        let came = outcome.map(|outcome| outcome.findings);
-        if let Ok(mut staged) = staged.lock() {
-            staged.push((scenario.name, came.map_err(|stuck| stuck.to_string())));
-            progress.set(staged.len().try_into().unwrap_or(u64::MAX));
+        let actual = outcome.map(|outcome| outcome.findings);
+        if let Ok(mut results) = results.lock() {
+            results.push((scenario.name, actual.map_err(|error| error.to_string())));
+            progress.set(results.len().try_into().unwrap_or(u64::MAX));
         }
     });
     drop(progress);
-    let staged = staged.into_inner().unwrap_or_default();
+    let results = results.into_inner().unwrap_or_default();
     let (mut text, mut right, mut json) = (String::new(), 0, Vec::new());
     for scenario in scenarios {
-        match staged.iter().find(|(name, _)| *name == scenario.name) {
+        match results.iter().find(|(name, _)| *name == scenario.name) {
             Some((_, Ok(findings))) => {
                 right += usize::from(scenario.is_as_expected(findings));
                 line(&mut text, &verdicts(scenario, findings));
-                json.push(judged(scenario, findings));
+                json.push(verdicts_json(scenario, findings));
             }
-            Some((name, Err(stuck))) => {
-                line(&mut text, &format!("BAD {name:34} {stuck}"));
-                json.push(json!({ "scenario": name, "as_expected": false, "error": stuck }));
+            Some((name, Err(error))) => {
+                line(&mut text, &format!("BAD {name:34} {error}"));
+                json.push(json!({ "scenario": name, "as_expected": false, "error": error }));
             }
             None => {}
         }

@@ -1,4 +1,4 @@
-//! Scenarios: their names, one of them told, all of them judged.
+//! `study list`, `study run` and `study all`: simulated scenarios.
 
 use std::fmt::Write as _;
 
@@ -16,7 +16,7 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::render::Answer;
 
-/// The names, by family.
+/// Lists the scenarios by family.
 pub(super) fn list() -> Answer {
     let mut text = String::new();
     let mut family = None;
@@ -59,7 +59,7 @@ fn can_be_real(scenario: &Scenario) -> bool {
     real::all().any(|real| real.name == scenario.name)
 }
 
-/// One scenario, told.
+/// Runs one scenario and prints its trace.
 pub(super) fn run(args: &RunArgs) -> Result<Answer, Failure> {
     let Some(scenario) = scenario::find(&args.name) else {
         return Err(unknown(
@@ -76,7 +76,7 @@ pub(super) fn run(args: &RunArgs) -> Result<Answer, Failure> {
     );
     let as_expected = scenario.is_as_expected(&outcome.findings);
     let answer = Answer {
-        text: told(scenario, &outcome, args.full, &seed, &replay),
+        text: format_report(scenario, &outcome, args.full, &seed, &replay),
         json: Some(json!({
             "scenario": scenario.name,
             "seed": outcome.plan.seed,
@@ -92,8 +92,8 @@ pub(super) fn run(args: &RunArgs) -> Result<Answer, Failure> {
     Ok(with_page(answer, args.page.as_deref(), page))
 }
 
-/// What it comes from and its settings first, the command that runs it again last.
-pub(super) fn told(
+/// Formats a run: description, settings, trace, verdicts and replay command.
+pub(super) fn format_report(
     scenario: &Scenario,
     outcome: &Outcome,
     full: bool,
@@ -106,30 +106,30 @@ pub(super) fn told(
     line(&mut text, &format!("Source: {}", scenario.told_by));
     line(&mut text, &format!("{from}: {}", setting(&outcome.plan)));
     if full {
-        text += &every_setting(&outcome.plan);
+        text += &dump_plan(&outcome.plan);
     }
     text += &format!("\n{telling}\n");
     if full {
-        line(&mut text, &every_event(&outcome.history));
+        line(&mut text, &dump_events(&outcome.history));
     }
     for (claim, expected) in scenario.expected {
-        let came = outcome.findings.verdict(*claim);
-        let note = if came == *expected {
+        let actual = outcome.findings.verdict(*claim);
+        let note = if actual == *expected {
             "as expected"
         } else {
             "NOT as expected"
         };
         line(
             &mut text,
-            &format!("{came:8} {} ({note})", claim.sentence()),
+            &format!("{actual:8} {} ({note})", claim.sentence()),
         );
     }
     line(&mut text, &format!("\nReplay: {replay}"));
     text
 }
 
-/// All that a history follows from, as the laboratory itself has it.
-pub(super) fn every_setting(plan: &Plan) -> String {
+/// Dumps the plan in `Debug` format.
+pub(super) fn dump_plan(plan: &Plan) -> String {
     let mut text = format!("{:?}\n", plan.setting);
     let clients = plan.clients.iter();
     clients.for_each(|client| line(&mut text, &format!("{client:?}")));
@@ -138,8 +138,8 @@ pub(super) fn every_setting(plan: &Plan) -> String {
     text
 }
 
-/// All that happened, as the laboratory itself has it.
-pub(super) fn every_event(history: &History) -> String {
+/// Dumps every event in `Debug` format.
+pub(super) fn dump_events(history: &History) -> String {
     let mut text = "All events:\n".to_owned();
     for event in &history.events {
         let at = event.at.to_string();
@@ -155,7 +155,7 @@ pub(super) fn all(seed: Option<u64>) -> Answer {
         let findings = scenario.run(seed).findings;
         right += usize::from(scenario.is_as_expected(&findings));
         line(&mut text, &verdicts(scenario, &findings));
-        json.push(judged(scenario, &findings));
+        json.push(verdicts_json(scenario, &findings));
     }
     let all = json.len();
     line(
@@ -174,13 +174,13 @@ pub(super) fn all(seed: Option<u64>) -> Answer {
 /// A scenario's verdicts in a line.
 pub(super) fn verdicts(scenario: &Scenario, findings: &Findings) -> String {
     let verdicts = scenario.expected.iter().map(|(claim, expected)| {
-        let came = findings.verdict(*claim);
-        let wrong = if came == *expected {
+        let actual = findings.verdict(*claim);
+        let wrong = if actual == *expected {
             ""
         } else {
             " (NOT as expected)"
         };
-        format!("{claim} {came}{wrong}")
+        format!("{claim} {actual}{wrong}")
     });
     let verdicts: Vec<String> = verdicts.collect();
     let as_expected = scenario.is_as_expected(findings);
@@ -188,8 +188,8 @@ pub(super) fn verdicts(scenario: &Scenario, findings: &Findings) -> String {
     format!("{mark} {:34} {}", scenario.name, verdicts.join(", "))
 }
 
-/// The same as JSON.
-pub(super) fn judged(scenario: &Scenario, findings: &Findings) -> Value {
+/// A scenario's verdicts as JSON.
+pub(super) fn verdicts_json(scenario: &Scenario, findings: &Findings) -> Value {
     json!({
         "scenario": scenario.name,
         "as_expected": scenario.is_as_expected(findings),

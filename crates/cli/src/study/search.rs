@@ -1,4 +1,4 @@
-//! Random search: how often claims broke, or the shortest history that breaks one.
+//! `study search`: random search, reporting violation counts or a shrunk counterexample.
 
 use quorumlock_lab::ablation::{ABLATIONS, Ablation, Place};
 use quorumlock_lab::claims::Claim;
@@ -13,13 +13,12 @@ use quorumlock_lab::telling::{broken, details, setting, tell};
 use serde_json::{Value, json};
 
 use super::progress::Progress;
-use super::run::{every_event, every_setting, line};
+use super::run::{dump_events, dump_plan, line};
 use super::{threads, unknown, verdict, with_page};
 use crate::args::study::SearchArgs;
 use crate::failure::Failure;
 use crate::render::Answer;
 
-/// Searches, and tells the shortest history that breaks something, if one does.
 pub(super) fn search(args: &SearchArgs) -> Result<Answer, Failure> {
     let world = World::ALL
         .into_iter()
@@ -60,7 +59,7 @@ pub(super) fn search(args: &SearchArgs) -> Result<Answer, Failure> {
         json["broken"] = json!(claim.name());
         page = Some(page_of(&shrunk, claim, &replay));
     }
-    // With every assumption kept and every rule in place nothing may break; elsewhere that is what is looked for.
+    // A violation is the expected result if a rule is disabled or an assumption does not hold.
     let must_break = rule.is_some() || !world.keeps_assumptions();
     if found.first_break().is_none() {
         if must_break {
@@ -105,7 +104,7 @@ fn command(args: &SearchArgs, rule: Option<&Ablation>) -> String {
     command
 }
 
-/// Where the lack of a rule is found, if not in this world.
+/// Suggests how to find this ablation's violation, if `world` is unsuitable.
 fn elsewhere(rule: &Ablation, world: World) -> Option<String> {
     let found = match rule.found {
         Place::Search => format!("--world {}", World::Assumed.name()),
@@ -182,7 +181,7 @@ fn counts(found: &Found) -> Vec<Value> {
     Claim::ALL.into_iter().map(count).collect()
 }
 
-/// Seed and settings first, then the story.
+/// Formats a counterexample: seed, settings and trace.
 fn shortest(shrunk: &Shrunk, seed: u64, claim: Claim, full: bool) -> String {
     let telling = tell(&shrunk.plan, &shrunk.history, &shrunk.findings);
     let mut text = format!(
@@ -196,11 +195,11 @@ fn shortest(shrunk: &Shrunk, seed: u64, claim: Claim, full: bool) -> String {
         .iter()
         .for_each(|detail| line(&mut text, &detail.to_string()));
     if full {
-        text += &every_setting(&shrunk.plan);
+        text += &dump_plan(&shrunk.plan);
     }
     text += &format!("\n{telling}");
     if full {
-        text += &format!("\n{}", every_event(&shrunk.history));
+        text += &format!("\n{}", dump_events(&shrunk.history));
     }
     text
 }

@@ -1,4 +1,4 @@
-//! Real servers and clients under random faults: how far it has come, and what came of it.
+//! `study soak`: runs real servers and clients under random faults.
 
 use std::time::Duration;
 
@@ -17,7 +17,6 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::render::Answer;
 
-/// Soaks for as long as was asked for, and says what came of it.
 pub(super) fn soak(args: &SoakArgs) -> Result<Answer, Failure> {
     if args.span.is_zero() {
         return Err(Failure::bad_input(
@@ -29,8 +28,8 @@ pub(super) fn soak(args: &SoakArgs) -> Result<Answer, Failure> {
         progress.set(report.length.as_secs());
     });
     drop(progress);
-    let report = report.map_err(|stuck| {
-        let message = format!("the soak test failed to run: {stuck}");
+    let report = report.map_err(|error| {
+        let message = format!("the soak test failed to run: {error}");
         Failure::new("system", Exit::Other, message)
     })?;
     let span = match args.span.subsec_millis() {
@@ -38,9 +37,9 @@ pub(super) fn soak(args: &SoakArgs) -> Result<Answer, Failure> {
         _ => format!("{}ms", args.span.as_millis()),
     };
     let replay = format!("quorumlock study soak --for {span} --seed {}", args.seed);
-    let mut text = told(args.seed, &report);
+    let mut text = format_report(args.seed, &report);
     if let Some(broke) = &report.broke {
-        text += &what_broke(broke);
+        text += &format_failure(broke);
     }
     line(&mut text, &format!("\nReplay: {replay}"));
     let mut json = figures(&report);
@@ -57,7 +56,7 @@ pub(super) fn soak(args: &SoakArgs) -> Result<Answer, Failure> {
     })
 }
 
-fn told(seed: u64, report: &Report) -> String {
+fn format_report(seed: u64, report: &Report) -> String {
     let seconds = Duration::from_secs(report.length.as_secs());
     let parts = if report.parts == 1 { "part" } else { "parts" };
     let mut text = format!(
@@ -121,9 +120,9 @@ fn told(seed: u64, report: &Report) -> String {
     text
 }
 
-/// What broke, and what happened around it.
-fn what_broke(broke: &Broke) -> String {
-    /// So many events before the one that counts, and behind it.
+/// Formats a failure with the surrounding events and all faults.
+fn format_failure(broke: &Broke) -> String {
+    /// Events of context on each side.
     const AROUND: usize = 60;
     let mut text = format!("\n{}\n", broke.why);
     let events = &broke.part.history.events;
@@ -182,7 +181,7 @@ fn figures(report: &Report) -> Value {
         json!({ "claim": claim.name(), "tested": counts.tested, "broken": counts.broken })
     };
     let used = |of: &Usage| json!({ "resident_kib": of.resident_kib, "descriptors": of.descriptors, "threads": of.threads });
-    let millis = |of_hundred: usize| report.wait(of_hundred).as_millis();
+    let millis = |percentile: usize| report.wait(percentile).as_millis();
     json!({
         "as_expected": report.is_good(),
         "seconds": report.length.as_secs(),

@@ -1,4 +1,4 @@
-//! Sweeps: a table in the terminal, charts on a page.
+//! `study sweep`: prints parameter sweeps as tables and renders them as charts.
 
 use quorumlock_lab::page::{Chart, charts};
 use quorumlock_lab::sweep::{self, Line, Sweep};

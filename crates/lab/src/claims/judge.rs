@@ -1,60 +1,60 @@
-//! One pass over a history that finds what broke.
+//! Checks a history for violations.
 //!
-//! A client believes in its lock from the moment it is handed over until the first of: the end of
-//! the validity by its own clock, the news of its loss, its letting go, its death. The end is no part of
-//! the span: at that very moment the holder says that it holds nothing. So spans that only touch do not
-//! overlap, and of two events at one moment the order in which they are told counts.
+//! A hold lasts from acquisition until the earliest of: the end of validity on the client's clock,
+//! a detected loss, a release or a crash. The interval is half-open, because a guard reports "not
+//! held" at its deadline, so adjacent holds do not overlap. Simultaneous events count in recorded
+//! order.
 
+use super::faults::{FaultLog, InjectedFault};
 use super::progress::{Progress, judge_first_use};
-use super::troubles::{Trouble, Troubles};
-use super::{Claim, Findings, left, threats};
+use super::{Claim, Findings, coverage, orphans};
 use crate::history::{Answer, Deed, History, TokenId, What};
 use crate::plan::{MOST_MASTERS, Plan, Strike};
 use crate::time::Time;
 use quorumlock::quorum::quorum_of;
 use std::time::Duration;
 
-/// Judges histories; keeps its memory from one to the next.
+/// Checks histories against the claims, reusing its buffers between them.
 #[derive(Debug, Default)]
 pub struct Judge {
     holds: Vec<Hold>,
     jobs: Vec<(u8, usize)>,
-    /// The greatest number that was given before the history began.
+    /// The highest fencing token issued before this history.
     first_fence: u64,
-    /// By client: the greatest number that was given before its attempt began.
+    /// For each client, the highest fencing token issued before its attempt began.
     fences_before: Vec<u64>,
-    /// Some lock outlived its first validity, or was extended after a master of its own had restarted.
+    /// Whether a lock was extended past its initial validity or after a master restarted.
     outlived: bool,
-    troubles: Troubles,
-    /// Whose key each master stores and until when; or none, and since when.
+    faults: FaultLog,
+    /// For each master, the key's owner and expiry, or `None` and the time it was removed.
     keys: [(Option<TokenId>, Time); MOST_MASTERS],
     progress: Progress,
-    left: left::Left,
-    threats: threats::Threats,
+    orphans: orphans::Orphans,
+    coverage: coverage::Coverage,
 }
 
-/// One hold, in the order of their beginning.
+/// One hold. Holds are stored in acquisition order.
 #[derive(Clone, Copy, Debug)]
 struct Hold {
     token: TokenId,
     event: usize,
     began: Time,
     until: Time,
-    /// How long it was valid when it was handed over.
+    /// The validity at acquisition.
     given: Duration,
-    /// The holder still claims it, as far as its clock lets it.
+    /// The holder has not released or lost it. It may still have expired.
     is_claimed: bool,
     fence: u64,
-    /// Since when it has been valid for as long as it is: when it was handed over, or extended last.
+    /// The time of the acquisition or latest extension.
     since: Time,
-    /// The masters that stored its key then, one bit for each.
+    /// A bitmask of the masters that stored the key at `since`.
     stored_by: u8,
     /// A master restarted meanwhile.
-    is_hit: bool,
+    saw_restart: bool,
 }
 
 impl Judge {
-    /// One for a history that goes on where others ended: up to this fencing number all were given.
+    /// Creates a judge for a continued history, in which tokens up to `fence` were already issued.
     #[cfg(feature = "real")]
     pub(crate) fn after(fence: u64) -> Self {
         Self {
@@ -63,13 +63,13 @@ impl Judge {
         }
     }
 
-    /// What this history says of every claim.
+    /// Checks every claim against `history`.
     pub fn judge(&mut self, plan: &Plan, history: &History) -> Findings {
-        self.forget(plan);
+        self.reset(plan);
         let mut findings = Findings::default();
         let mut newest = 0;
         for (at, event) in history.events.iter().enumerate() {
-            if is_step(&event.what) {
+            if is_progress(&event.what) {
                 self.progress.note_step(&mut findings, at, event.at);
             }
             match event.what {
@@ -134,7 +134,7 @@ impl Judge {
         findings
     }
 
-    /// What only the whole history says.
+    /// Runs the checks that need the complete history.
     fn judge_whole(&mut self, plan: &Plan, history: &History, findings: &mut Findings) {
         self.progress.judge(history, findings);
         if plan.setting.is_new {
@@ -143,24 +143,24 @@ impl Judge {
         if self.outlived {
             findings.test(Claim::Kept);
         }
-        self.left.judge(plan, history, &self.troubles, findings);
-        self.threats.find(plan, history, findings);
+        self.orphans.judge(plan, history, &self.faults, findings);
+        self.coverage.find(plan, history, findings);
     }
 
-    /// The same for a run that shows what its faults do: if one of them never struck, it shows nothing.
+    /// Like [`judge`](Self::judge), but upholds no claim if a planned fault was never injected.
     pub fn judge_story(&mut self, plan: &Plan, history: &History) -> Findings {
         let mut findings = self.judge(plan, history);
-        if !threats::has_everything_struck(plan, history) {
-            findings.doubt();
+        if !coverage::all_faults_injected(plan, history) {
+            findings.discard_upheld();
         }
         findings
     }
 
-    fn forget(&mut self, plan: &Plan) {
+    fn reset(&mut self, plan: &Plan) {
         self.holds.clear();
         self.jobs.clear();
         self.outlived = false;
-        self.troubles.clear();
+        self.faults.clear();
         self.progress.begin(plan);
         self.keys = [(None, Time::ZERO); MOST_MASTERS];
         self.fences_before.clear();
@@ -169,12 +169,12 @@ impl Judge {
     }
 
     fn note_strike(&mut self, strike: Strike, now: Time) {
-        self.troubles.add(strike, now);
-        self.progress.note_trouble(strike, now);
+        self.faults.add(strike, now);
+        self.progress.note_fault(strike, now);
         match strike {
             Strike::Restart(..) => {
                 for hold in &mut self.holds {
-                    hold.is_hit |= hold.is_claimed;
+                    hold.saw_restart |= hold.is_claimed;
                 }
             }
             Strike::Crash(client) => {
@@ -185,27 +185,29 @@ impl Judge {
         }
     }
 
-    /// The masters that store the key of a hold that began then and is valid until then, one bit for each.
+    /// A bitmask of the masters that should store the key for `hold`, given as (start, deadline).
     ///
-    /// A master that was there for a whole TTL, and that nobody has used, had the time to be given the key again.
-    /// One that was not may still store what was set before: that key ends sooner than the hold.
+    /// A master that was reachable and free for a whole TTL counts, because the client had time to
+    /// recreate the key. A recently faulty master with an older, shorter-lived key does not.
     fn stored_by(&self, plan: &Plan, token: TokenId, hold: (Time, Time), now: Time) -> u8 {
         let (began, valid_until) = hold;
         let ttl = plan.setting.ttl;
-        let had_time = |master: u8, since: Time, hinders: fn(&Trouble, u8, u8) -> bool| {
-            let mut troubles = self.troubles.felt_since(since);
-            let is_recent = |trouble: &Trouble| {
-                hinders(trouble, token.client, master) && trouble.felt_until().plus(ttl) >= now
+        let had_time = |master: u8, since: Time, obstructs: fn(&InjectedFault, u8, u8) -> bool| {
+            let mut faults = self.faults.obstructing_since(since);
+            let is_recent = |fault: &InjectedFault| {
+                obstructs(fault, token.client, master) && fault.obstructs_until().plus(ttl) >= now
             };
-            !troubles.any(is_recent)
+            !faults.any(is_recent)
         };
         let stores = |master: &u8| match self.keys[usize::from(*master)] {
             (Some(holder), until) if now < until => {
-                holder == token && (until >= valid_until || had_time(*master, began, Trouble::bars))
+                holder == token
+                    && (until >= valid_until
+                        || had_time(*master, began, InjectedFault::makes_unusable))
             }
             (_, free_since) => {
                 let unused = free_since.max(began);
-                now.since(unused) > ttl && had_time(*master, unused, Trouble::keeps_out)
+                now.since(unused) > ttl && had_time(*master, unused, InjectedFault::prevents_set)
             }
         };
         masters(plan)
@@ -213,7 +215,7 @@ impl Judge {
             .fold(0, |all, one| all | 1 << one)
     }
 
-    /// Somebody was at the resource: says who is the newest holder that has been there.
+    /// Checks an access to the resource. Returns the index of the newest hold that has accessed it.
     fn note_request(
         &self,
         findings: &mut Findings,
@@ -222,7 +224,7 @@ impl Judge {
         is_write: bool,
         newest: usize,
     ) -> usize {
-        // Who never had a lock is no holder, neither an old one nor a new one.
+        // A client without a lock has no position in the order of holds.
         let place = self.holds.iter().position(|hold| hold.token == token);
         match answer {
             Answer::Stale => return newest,
@@ -244,7 +246,7 @@ impl Judge {
     ) {
         let stored_by = self.stored_by(plan, token, (now, until), now);
         if now < until {
-            self.collide(findings, at, now, token);
+            self.check_overlap(findings, at, now, token);
         } else {
             findings.break_at(Claim::Alive, at, None);
         }
@@ -266,7 +268,7 @@ impl Judge {
             fence,
             since: now,
             stored_by,
-            is_hit: false,
+            saw_restart: false,
         });
     }
 
@@ -283,15 +285,15 @@ impl Judge {
             let stored_by = self.stored_by(plan, token, span, now);
             let hold = &mut self.holds[place];
             let is_old = now >= hold.began.plus(hold.given);
-            self.outlived |= now < hold.until && (is_old || hold.is_hit);
+            self.outlived |= now < hold.until && (is_old || hold.saw_restart);
             (hold.until, hold.since, hold.stored_by) = (until, now, stored_by);
             hold.is_claimed = true;
-            self.collide(findings, at, now, token);
+            self.check_overlap(findings, at, now, token);
         }
     }
 
-    /// A client believes in its lock from now on: does another one, too?
-    fn collide(&self, findings: &mut Findings, at: usize, now: Time, token: TokenId) {
+    /// Records a violation if another client also holds the lock at `now`.
+    fn check_overlap(&self, findings: &mut Findings, at: usize, now: Time, token: TokenId) {
         let others = self
             .holds
             .iter()
@@ -324,26 +326,27 @@ impl Judge {
         }
     }
 
-    /// Whether there was a reason for this loss: nobody extended the lock, or there was hardly time to.
+    /// Whether a loss is legitimate.
     ///
-    /// Or, since it was extended last, its holder stood still for a good part of the TTL, or fewer than a quorum of the
-    /// masters that had its key were free of trouble.
+    /// It is if there was no watchdog or too little validity to extend. It also is if, since the
+    /// last extension, the holder was paused for a quarter of the TTL, or fewer than a quorum of
+    /// the masters with its key stayed healthy.
     fn is_excused(&self, plan: &Plan, token: TokenId) -> bool {
         let client = &plan.clients[usize::from(token.client)];
         let hold = self.holds.iter().rev().find(|hold| hold.token == token);
         let Some(hold) = hold.filter(|_| client.watchdog) else {
             return true;
         };
-        let troubles = || self.troubles.felt_since(hold.since);
+        let faults = || self.faults.obstructing_since(hold.since);
         let helps = |master: &u8| {
-            let mut troubles = troubles();
+            let mut faults = faults();
             client.list.places(*master).next().is_some()
                 && hold.stored_by >> master & 1 == 1
-                && !troubles.any(|trouble| trouble.bars(token.client, *master))
+                && !faults.any(|fault| fault.makes_unusable(token.client, *master))
         };
         hold.until.since(hold.since) <= plan.setting.ttl * 4 / 5
-            || troubles().any(|trouble| {
-                trouble.stops(token.client) && trouble.strike.lasts() * 4 >= plan.setting.ttl
+            || faults().any(|fault| {
+                fault.stops(token.client) && fault.strike.lasts() * 4 >= plan.setting.ttl
             })
             || masters(plan).filter(helps).count() < quorum_of(client.list.len())
     }
@@ -356,8 +359,8 @@ impl Judge {
     }
 }
 
-/// Whether somebody has got on with what it does; to be extended is not that.
-fn is_step(what: &What) -> bool {
+/// Whether an event counts as progress. An extension does not.
+fn is_progress(what: &What) -> bool {
     matches!(
         what,
         What::Holds { .. }

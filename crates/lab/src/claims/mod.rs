@@ -1,52 +1,49 @@
-//! What must hold, judged by true time; and whether a history put it to the test at all.
+//! The safety and liveness properties ("claims") that histories are checked against, in true time.
 //!
-//! A claim that nothing threatened is [`Verdict::Unknown`], not upheld: two clients that never met
-//! say nothing about exclusion.
+//! A claim that nothing threatened is [`Verdict::Unknown`], not upheld: a run without contention is
+//! no evidence of mutual exclusion.
 
+mod coverage;
+mod faults;
 mod judge;
-mod left;
+mod orphans;
 mod progress;
 #[cfg(test)]
 mod tests;
-mod threats;
-mod troubles;
 
 pub use judge::Judge;
 
 use std::fmt;
 
-/// What must hold in a history.
+/// A property that must hold in a history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Claim {
     /// No two clients believe at the same time that they hold the lock.
     OneHolder,
-    /// No lock is handed over that has already run out.
+    /// An acquired lock has not already expired.
     Alive,
-    /// Nobody writes after a newer holder has been at the resource.
+    /// No write is accepted after a newer holder has accessed the resource.
     InOrder,
     /// No job is done twice.
     Once,
-    /// Fencing numbers are unique, and greater than all that were given before the attempt began.
+    /// A fencing token is unique and exceeds all tokens issued before its attempt began.
     FencesGrow,
-    /// Nobody extends or deletes the key of somebody else.
+    /// No client extends or deletes a key that it does not own.
     OwnKeysOnly,
-    /// The keys of an attempt or a hold that is over are gone soon, and none lives for ever.
+    /// Keys of ended attempts and holds are deleted promptly, and no key lives forever.
     NothingLeft,
-    /// A lock under the watchdog is not lost without a reason.
-    ///
-    /// A blocked application is none, and neither is a minority of masters in trouble.
+    /// The watchdog keeps a lock unless a fault prevents it. Blocked application threads or a
+    /// faulty minority of masters must not cause a loss.
     Kept,
-    /// A new deployment whose masters are all there is used at once.
+    /// A new deployment with all masters up is usable immediately.
     AtOnce,
-    /// Everybody gets the lock in the end, and finishes.
-    ///
-    /// While nothing is wrong, somebody gets on within the time that a dead holder's key and a
-    /// restarted master's lack of a vote may cost.
+    /// Every client eventually acquires the lock and finishes. While no fault is active, some
+    /// client makes progress within the time needed for key expiry and restart quarantine.
     Progress,
 }
 
 impl Claim {
-    /// All of them.
+    /// Every claim.
     pub const ALL: [Self; 10] = [
         Self::OneHolder,
         Self::Alive,
@@ -76,7 +73,7 @@ impl Claim {
         }
     }
 
-    /// What it says, in a sentence.
+    /// A one-sentence description.
     pub fn sentence(self) -> &'static str {
         match self {
             Self::OneHolder => "at most one client at a time believes that it holds the lock",
@@ -99,14 +96,14 @@ impl fmt::Display for Claim {
     }
 }
 
-/// What became of a claim.
+/// The result of checking a claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Verdict {
-    /// It was put to the test, and held.
+    /// It was tested and held.
     Upheld,
-    /// It was never put to the test.
+    /// Nothing in the history tested it.
     Unknown,
-    /// It did not hold.
+    /// It was violated.
     Broken,
 }
 
@@ -120,24 +117,24 @@ impl fmt::Display for Verdict {
     }
 }
 
-/// What one history says of every claim.
+/// The verdicts for one history.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Findings {
     tested: u16,
     broken: [Option<Break>; Claim::ALL.len()],
 }
 
-/// Where a claim broke: places in the history's list of events.
+/// A violation, as indices into the history's events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Break {
-    /// The event that broke it.
+    /// The violating event.
     pub at: usize,
-    /// What it collided with, if that is an event.
+    /// The earlier event that it conflicts with, if any.
     pub with: Option<usize>,
 }
 
 impl Findings {
-    /// What became of a claim in this history.
+    /// The verdict for `claim`.
     pub fn verdict(&self, claim: Claim) -> Verdict {
         if self.broken(claim).is_some() {
             Verdict::Broken
@@ -148,17 +145,17 @@ impl Findings {
         }
     }
 
-    /// Where it broke first.
+    /// The first violation of `claim`.
     pub fn broken(&self, claim: Claim) -> Option<Break> {
         self.broken[claim as usize]
     }
 
-    /// Whether anything threatened it.
+    /// Whether anything in the history threatened `claim`.
     pub fn is_tested(&self, claim: Claim) -> bool {
         self.tested & (1 << claim as usize) != 0
     }
 
-    /// The claims that broke, in their order.
+    /// The violated claims, in declaration order.
     pub fn all_broken(&self) -> impl Iterator<Item = Claim> {
         let broken = self.broken;
         Claim::ALL
@@ -166,8 +163,8 @@ impl Findings {
             .filter(move |claim| broken[*claim as usize].is_some())
     }
 
-    /// Nothing that held counts as tested.
-    fn doubt(&mut self) {
+    /// Downgrades every upheld claim to unknown.
+    fn discard_upheld(&mut self) {
         let broken = |claim: &Claim| self.broken(*claim).is_some();
         let broken = Claim::ALL.into_iter().filter(broken);
         self.tested = broken.fold(0, |tested, claim| tested | 1 << claim as usize);

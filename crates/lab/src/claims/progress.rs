@@ -1,4 +1,4 @@
-//! Whether everybody comes to an end of what it does, and a new deployment is used at once.
+//! Liveness checks: every client finishes, and a new deployment is usable immediately.
 
 use super::{Claim, Findings};
 use crate::history::{History, What};
@@ -6,56 +6,55 @@ use crate::plan::{Plan, Strike};
 use crate::time::Time;
 use std::time::Duration;
 
-/// Who has come to an end, and when somebody last got on; keeps its memory.
+/// Tracks finished clients and the time of the last progress.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
     ended: Vec<bool>,
-    /// When somebody last got on, or else when all was well for the first time after that.
+    /// The last progress or the end of the last fault, whichever is later.
     since: Time,
-    /// How long it may take from then until somebody gets on.
-    patience: Duration,
+    /// The longest time allowed without progress.
+    max_stall: Duration,
 }
 
 impl Progress {
-    /// Begins anew with these clients.
+    /// Resets the state for a new history.
     pub(super) fn begin(&mut self, plan: &Plan) {
         self.ended.clear();
         self.ended.resize(plan.clients.len(), false);
         let clients = || plan.clients.iter();
         let begin = clients().map(|client| client.connects.max(client.starts));
         self.since = Time::ZERO.plus(begin.max().unwrap_or_default());
-        // Whoever works may need so long for it; who died leaves a key until its TTL; and masters
-        // that restarted have no vote until the longest one has passed.
+        // Allow for the longest job, the expiry of a crashed holder's key, and restart quarantine.
         let work = clients().map(|client| client.work + client.more_work + client.gap);
         let setting = &plan.setting;
-        self.patience = work.max().unwrap_or_default() + setting.ttl * 2 + setting.longest_ttl;
+        self.max_stall = work.max().unwrap_or_default() + setting.ttl * 2 + setting.longest_ttl;
     }
 
-    /// Somebody has got the lock, has worked, or has let go.
+    /// Records progress, such as an acquisition, a write or a release.
     pub(super) fn note_step(&mut self, findings: &mut Findings, at: usize, now: Time) {
-        if now > self.since.plus(self.patience) {
+        if now > self.since.plus(self.max_stall) {
             findings.break_at(Claim::Progress, at, None);
         }
         self.since = self.since.max(now);
     }
 
-    /// Something goes wrong: nobody need get on before that is over.
-    pub(super) fn note_trouble(&mut self, strike: Strike, now: Time) {
+    /// Records a fault. No progress is required until it ends.
+    pub(super) fn note_fault(&mut self, strike: Strike, now: Time) {
         let lasts = match strike {
-            // What is stuck in an old connection holds up nobody.
+            // Requests stranded on an old connection block no client.
             Strike::Strand(..) => Duration::ZERO,
             Strike::DelayWrites(_, by) => {
-                self.patience += by;
+                self.max_stall += by;
                 Duration::ZERO
             }
-            // A master that is set back waits for the same time once more.
+            // Stepping a clock back delays expiry by the same amount.
             Strike::SetClock(_, by_ms) => Duration::from_millis(by_ms.min(0).unsigned_abs()),
             _ => strike.lasts(),
         };
         self.since = self.since.max(now.plus(lasts));
     }
 
-    /// This client has finished, has given up, or is dead.
+    /// Records that a client finished, gave up or crashed.
     pub(super) fn note_end(&mut self, client: u8) {
         self.ended[usize::from(client)] = true;
     }
@@ -68,7 +67,7 @@ impl Progress {
     }
 }
 
-/// Whether somebody has the lock soon after somebody wants it, as long as nothing is wrong.
+/// Checks that, without faults, the first acquisition takes at most half the maximum TTL.
 pub(super) fn judge_first_use(findings: &mut Findings, plan: &Plan, history: &History) {
     let first = |wanted: fn(&What) -> bool| {
         let event = history.events.iter().position(|event| wanted(&event.what));

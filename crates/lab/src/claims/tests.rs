@@ -1,4 +1,4 @@
-//! Small histories, and what claims say of them.
+//! Checks the verdicts for small constructed histories.
 
 use super::{Claim, Judge, Verdict};
 use crate::history::{Event, History, Kind, Message, TokenId, What};
@@ -16,7 +16,7 @@ fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// Two clients that are extended, five masters, a TTL of a second; these faults strike beside what happens.
+/// Two clients with watchdogs, five masters, a one-second TTL and the given faults.
 fn plan(faults: &[(u64, Strike)]) -> Plan {
     let client = ClientPlan {
         watchdog: true,
@@ -112,17 +112,17 @@ fn a_fault_excuses_only_keys_that_it_can_have_touched() {
         assert_eq!(verdict, expected, "{faults:?}");
     };
     check(&[], Verdict::Broken);
-    // Long before, long after, elsewhere, or no hindrance at all.
+    // Faults that are too early, too late, on another master, or irrelevant.
     check(&[(500, Strike::Break(0, 0))], Verdict::Broken);
     check(&[(1_500, Strike::Restart(0, ms(10)))], Verdict::Broken);
     check(&[(1_001, Strike::Break(0, 1))], Verdict::Broken);
     check(&[(1_001, Strike::SetClock(0, -500))], Verdict::Broken);
     check(&[(1_001, cut(0, 0, 500))], Verdict::Broken);
-    // Who is excused tests nothing. A process that is killed may go on for a moment.
+    // An excused key does not test the claim. A killed process may keep running briefly.
     check(&[(999, Strike::Crash(0))], Verdict::Unknown);
     check(&[(1_001, Strike::Break(0, 0))], Verdict::Unknown);
     check(&[(1_001, cut(0, 0, 950))], Verdict::Unknown);
-    // One fault goes on where the other ends.
+    // Consecutive faults add up.
     let both = [(900, cut(0, 0, 600)), (1_550, Strike::Pause(0, ms(400)))];
     check(&both, Verdict::Unknown);
     check(&both[..1], Verdict::Broken);
@@ -194,7 +194,7 @@ fn a_master_that_missed_the_extension_does_not_help_with_its_old_key() {
     let missed = [0, 1].map(|master| (50, cut(0, master, 340)));
     let restart = (900, Strike::Restart(3, ms(100)));
     check(&[missed[0], missed[1], restart], false);
-    // Each alone is no reason, and who missed it without one is to blame.
+    // Neither fault alone excuses the loss, nor does an extension missed without a fault.
     check(&missed, true);
     check(&[restart], true);
 }
@@ -248,8 +248,8 @@ fn somebody_gets_on_soon_after_all_is_well_again() {
         let verdict = judge(Claim::Progress, faults, &holds(at));
         assert_eq!(verdict == Verdict::Broken, expected, "{faults:?} {at}");
     };
-    let patience = Setting::default().ttl * 2 + Setting::default().longest_ttl;
-    let most = u64::try_from(patience.as_millis()).unwrap();
+    let max_stall = Setting::default().ttl * 2 + Setting::default().longest_ttl;
+    let most = u64::try_from(max_stall.as_millis()).unwrap();
     check(&[], most, false);
     check(&[], most + 1, true);
     let full = (100, Strike::Full(0, ms(300)));

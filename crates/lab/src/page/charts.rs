@@ -1,51 +1,51 @@
-//! Line charts for sweeps: the same looks as a run's page, and every number in a table as well.
+//! Renders sweeps as line charts, each with a table of its values.
 //!
-//! Lines differ in colour, dashes and marks. Nothing is measured here, and nothing smoothed.
+//! Lines differ in colour, dash pattern and marker. Values are not smoothed.
 
 use super::{STYLE, render};
 use askama::Template;
 
-/// A chart: what was measured, over what was varied.
+/// A line chart.
 #[derive(Clone, Debug)]
 pub struct Chart<'a> {
-    /// Its headline: what it shows, as a sentence.
+    /// The heading.
     pub title: &'a str,
-    /// What was done, and how to read it.
+    /// The caption.
     pub note: &'a str,
-    /// What was varied.
+    /// The x axis.
     pub across: Axis<'a>,
-    /// What was measured; it begins at zero.
+    /// The y axis, which starts at zero.
     pub up: Axis<'a>,
     /// The lines, in the order of the legend.
     pub lines: Vec<Line<'a>>,
 }
 
-/// What an axis shows.
+/// A chart axis.
 #[derive(Clone, Copy, Debug)]
 pub struct Axis<'a> {
     /// Its name, with the unit.
     pub name: &'a str,
-    /// How its numbers are written.
+    /// The format of its values.
     pub numbers: Numbers,
-    /// How they are spaced.
+    /// Its scale.
     pub spacing: Spacing,
 }
 
-/// How numbers are written.
+/// A number format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Numbers {
-    /// As they are.
+    /// A plain decimal.
     Plain,
-    /// A share of one, in per cent.
+    /// A fraction, shown as a percentage.
     Percent,
 }
 
-/// How numbers are spaced on an axis.
+/// An axis scale.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Spacing {
-    /// The same difference has the same room.
+    /// Linear.
     Even,
-    /// The same factor has the same room; for numbers above zero.
+    /// Logarithmic, for positive values.
     Doubling,
 }
 
@@ -67,7 +67,7 @@ struct Charts<'a> {
     charts: Vec<Drawn<'a>>,
 }
 
-/// A chart with places in per cent of its area, from the left and from the top.
+/// A laid-out chart. Coordinates are percentages from the top left.
 struct Drawn<'a> {
     of: &'a Chart<'a>,
     across: Vec<(f64, String)>,
@@ -81,7 +81,7 @@ struct DrawnLine<'a> {
     points: Vec<(f64, f64, String)>,
 }
 
-/// A page of charts: one HTML file, complete in itself.
+/// Renders charts as a self-contained HTML page.
 pub fn charts(title: &str, intro: &str, charts: &[Chart<'_>]) -> String {
     render(&Charts {
         style: STYLE,
@@ -140,7 +140,7 @@ fn draw<'a>(chart: &'a Chart<'a>) -> Drawn<'a> {
     }
 }
 
-/// The places among these that have room for their number.
+/// Positions tick labels, skipping those that would overlap.
 fn named(
     values: impl Iterator<Item = f64>,
     place: impl Fn(f64) -> f64,
@@ -149,7 +149,7 @@ fn named(
     let mut named: Vec<(f64, String)> = Vec::new();
     for value in values {
         let at = place(value);
-        // A tenth of a phone's width is enough for four figures.
+        // Four digits need about a tenth of a phone's width.
         if named.last().is_none_or(|(last, _)| at - last >= 11.0) {
             named.push((at, numbers.write(value)));
         }
@@ -157,7 +157,7 @@ fn named(
     named
 }
 
-/// Where a value is between the ends, in per cent.
+/// A value's position between `from` and `to`, as a percentage.
 fn place(spacing: Spacing, value: f64, from: Option<f64>, to: Option<f64>) -> f64 {
     let scaled = |value: f64| match spacing {
         Spacing::Even => value,
@@ -171,7 +171,7 @@ fn place(spacing: Spacing, value: f64, from: Option<f64>, to: Option<f64>) -> f6
     }
 }
 
-/// From zero to at least this, in four to six round steps.
+/// Round tick values from zero to at least `highest`.
 fn round_numbers(highest: f64) -> Vec<f64> {
     let highest = if highest > 0.0 { highest } else { 1.0 };
     let magnitude = 10_f64.powf((highest / 5.0).log10().floor());
@@ -186,7 +186,7 @@ fn round_numbers(highest: f64) -> Vec<f64> {
 }
 
 impl Numbers {
-    /// To three figures after the point at most, and none in vain.
+    /// Formats with at most three decimals and no trailing zeros.
     fn write(self, number: f64) -> String {
         let (number, sign) = match self {
             Self::Plain => (number, ""),

@@ -1,9 +1,9 @@
-//! The picture: a lane for everybody, with what lasts as bars and what happens as marks.
+//! Lays out the timeline: one lane per participant, with bars for intervals and marks for events.
 //!
-//! Places along time are parts of the width, so that the picture fits every screen; heights are
-//! pixels. No colour stands alone: every bar and mark has words.
+//! Horizontal positions are fractions of the width, to fit any screen; heights are in pixels. Every
+//! item has text, so no meaning depends on colour alone.
 
-use super::scale::{Scale, Share};
+use super::scale::{Fraction, Scale};
 use super::tone;
 use crate::history::{Answer, Deed, History, Kind, What};
 use crate::plan::{Plan, Strike};
@@ -11,7 +11,7 @@ use crate::telling::{Exchange, Telling, Trouble, Who, exact, is_alike, label, mo
 use crate::time::Time;
 use std::collections::BTreeSet;
 
-/// Somebody's lane.
+/// One participant's row.
 #[derive(Debug)]
 pub(super) struct Lane {
     pub(super) who: Who,
@@ -22,36 +22,36 @@ pub(super) struct Lane {
     pub(super) bars: Vec<Bar>,
 }
 
-/// Something in a lane: a bar if it lasts, a mark if its width is nothing.
+/// An interval in a lane, or an event if its width is zero.
 #[derive(Debug)]
 pub(super) struct Bar {
-    pub(super) from: Share,
-    pub(super) width: Share,
+    pub(super) from: Fraction,
+    pub(super) width: Fraction,
     /// From the top of its lane, in pixels.
     pub(super) top: u64,
-    /// What it is, for the style.
+    /// The CSS class for its type.
     pub(super) kind: &'static str,
-    /// On which side of its place its words stand; in the middle if empty.
+    /// The CSS class for its label's alignment; empty for centred.
     pub(super) side: &'static str,
-    /// Whose colour it has.
+    /// The CSS class for its colour.
     pub(super) tone: String,
     pub(super) text: String,
-    /// What is said when it is pointed at.
-    pub(super) say: String,
+    /// The tooltip.
+    pub(super) tooltip: String,
     pub(super) step: usize,
 }
 
-/// The way of a message between two lanes.
+/// A message between two lanes.
 #[derive(Debug)]
 pub(super) struct Arrow {
-    pub(super) from: (Share, u64),
-    pub(super) to: (Share, u64),
+    pub(super) from: (Fraction, u64),
+    pub(super) to: (Fraction, u64),
     pub(super) tone: String,
     pub(super) kind: &'static str,
     pub(super) step: usize,
 }
 
-/// Heights, in pixels: of a bar or a mark with words, of what masters did, of a fault, between them.
+/// Heights in pixels: a labelled bar, a row of votes, a fault, and the gap between rows.
 const MAIN: u64 = 24;
 const DOTS: u64 = 11;
 const FAULT: u64 = 18;
@@ -65,7 +65,7 @@ pub(super) struct Drawing<'a> {
 }
 
 impl Drawing<'_> {
-    /// The account, the clients, the masters: from what is protected to what protects it.
+    /// The lanes from top to bottom: account, clients, masters.
     pub(super) fn lanes(&self) -> Vec<Lane> {
         let clients = 0..u8::try_from(self.plan.clients.len()).unwrap_or(u8::MAX);
         let masters = 0..u8::try_from(self.plan.setting.masters).unwrap_or(u8::MAX);
@@ -109,12 +109,12 @@ impl Drawing<'_> {
             side: self.scale.at(from).side(),
             tone: tone(&who),
             text: String::new(),
-            say: String::new(),
+            tooltip: String::new(),
             step: self.step_at(from, who),
         }
     }
 
-    /// The step that tells of this moment: the latest that is about them, or at all.
+    /// The last step up to `time` that concerns `who`, or else the last of any participant.
     fn step_at(&self, time: Time, who: Who) -> usize {
         let begun = self
             .telling
@@ -152,14 +152,14 @@ impl Drawing<'_> {
                 bar.kind = "pays wrong";
             }
             bar.text = format!("{who} {does}");
-            bar.say = format!("{who} {does} at {}", exact(event.at));
+            bar.tooltip = format!("{who} {does} at {}", exact(event.at));
             bars.push(bar);
         }
         self.stack(&mut bars);
         bars
     }
 
-    /// Puts marks with words below one another where they would overlap.
+    /// Moves overlapping labels to separate rows.
     fn stack(&self, bars: &mut [Bar]) {
         let mut ends: Vec<u64> = Vec::new();
         for bar in bars {
@@ -194,7 +194,7 @@ impl Drawing<'_> {
             let (over, kind) = over.unwrap_or((self.history.ended, "tries"));
             if token.client == client {
                 let mut bar = self.bar(event.at, over, kind, who);
-                bar.say = format!(
+                bar.tooltip = format!(
                     "{who} tries to acquire the lock from {} to {}",
                     exact(event.at),
                     exact(over)
@@ -210,11 +210,11 @@ impl Drawing<'_> {
                     fence => whole(&who, &format!("holds the lock, fence {fence}")),
                 };
                 let (from, until) = (exact(belief.from), exact(belief.until));
-                bar.say = format!("{who} relies on the lock from {from} to {until}");
+                bar.tooltip = format!("{who} relies on the lock from {from} to {until}");
                 bars.push(bar);
             }
         }
-        self.add_troubles(&mut bars, |clients, _| clients.contains(&client), who);
+        self.add_faults(&mut bars, |clients, _| clients.contains(&client), who);
         bars
     }
 
@@ -235,7 +235,7 @@ impl Drawing<'_> {
                 "is removed at"
             };
             let (from, until) = (exact(key.from), exact(key.until));
-            bar.say = format!("{who} stores {holder}'s key from {from}; it {end} {until}");
+            bar.tooltip = format!("{who} stores {holder}'s key from {from}; it {end} {until}");
             bars.push(bar);
         }
         for (place, exchange) in self.telling.exchanges.iter().enumerate() {
@@ -246,17 +246,17 @@ impl Drawing<'_> {
                     vote(exchange, deed),
                     Who::Client(exchange.message.token.client),
                 );
-                bar.say = exchange.sentence().to_string();
+                bar.tooltip = exchange.sentence().to_string();
                 bar.step = self.step_of(place).unwrap_or(bar.step);
                 bars.push(bar);
             }
         }
-        // What befalls it stands above what keeps others from it.
+        // Draw the master's own faults above its network faults.
         for is_own in [true, false] {
             let concerns = |clients: &[u8], masters: &[u8]| {
                 masters.contains(&master) && clients.is_empty() == is_own
             };
-            self.add_troubles(&mut bars, concerns, who);
+            self.add_faults(&mut bars, concerns, who);
         }
         bars
     }
@@ -266,8 +266,8 @@ impl Drawing<'_> {
         steps.position(|step| step.exchanges.contains(&exchange))
     }
 
-    /// Faults stand below what they disturb, in as many rows as their words need.
-    fn add_troubles(&self, bars: &mut Vec<Bar>, concerns: impl Fn(&[u8], &[u8]) -> bool, who: Who) {
+    /// Adds faults below the lane's other bars, in as many rows as their labels need.
+    fn add_faults(&self, bars: &mut Vec<Bar>, concerns: impl Fn(&[u8], &[u8]) -> bool, who: Who) {
         let lowest = bars.iter().map(|bar| bar.top + height_of(bar.kind)).max();
         let lowest = lowest.unwrap_or(GAP + MAIN) + 1;
         let mut ends: Vec<u64> = Vec::new();
@@ -275,10 +275,10 @@ impl Drawing<'_> {
             let mut bar = self.bar(trouble.from, trouble.until, "trouble", who);
             bar.text = label(&strikes, who);
             let (from, until) = (exact(trouble.from), exact(trouble.until));
-            bar.say = format!("{who}: {}, from {from} to {until}", bar.text);
+            bar.tooltip = format!("{who}: {}, from {from} to {until}", bar.text);
             let start = bar.from.pixels(self.scale.width());
             let (width, words) = (bar.width.pixels(self.scale.width()), width_of(&bar.text));
-            // The words of a short one stand beside it.
+            // A short bar has its label beside it.
             let end = start + if width < 96 { width + words } else { width };
             let free = ends.iter().position(|end| start > *end);
             let row = free.unwrap_or(ends.len());
@@ -289,7 +289,7 @@ impl Drawing<'_> {
         }
     }
 
-    /// Faults with what strikes, those together that are alike and last as long.
+    /// The matching faults, grouped by kind and interval.
     fn troubles(&self, concerns: impl Fn(&[u8], &[u8]) -> bool) -> Vec<(Trouble, Vec<Strike>)> {
         let mut groups: Vec<(Trouble, Vec<Strike>)> = Vec::new();
         for trouble in &self.telling.troubles {
@@ -313,7 +313,7 @@ impl Drawing<'_> {
         groups
     }
 
-    /// The ways of all messages, from lane to lane.
+    /// An arrow for every request and reply.
     pub(super) fn arrows(&self, lanes: &[Lane]) -> Vec<Arrow> {
         let height = |who: Who| {
             let lane = lanes.iter().find(|lane| lane.who == who);
@@ -356,7 +356,7 @@ impl Drawing<'_> {
     }
 }
 
-/// How a master's answer is drawn.
+/// The CSS classes for a master's reply.
 fn vote(exchange: &Exchange, deed: Deed) -> &'static str {
     match (exchange.message.kind, deed) {
         (Kind::Admit | Kind::Listen | Kind::Count | Kind::Spread | Kind::Raise, _) => "dot quiet",
@@ -374,12 +374,12 @@ fn height_of(kind: &str) -> u64 {
     }
 }
 
-/// About how wide these words are in the picture, in pixels.
+/// Estimates a label's width in pixels.
 fn width_of(words: &str) -> u64 {
     u64::try_from(words.chars().count()).unwrap_or(0) * 7 + 20
 }
 
-/// A name, and words that are shown only if all of them have room.
+/// Joins `words` with non-breaking spaces, so that they are shown whole or not at all.
 fn whole(name: &Who, words: &str) -> String {
     format!("{name} {}", words.replace(' ', "\u{a0}"))
 }

@@ -1,7 +1,7 @@
-//! One self-contained page for a run, and one for charts: no network, no other file.
+//! Renders runs and charts as self-contained HTML pages.
 //!
-//! The markup, the style and the script stand in `templates/`. Words come from
-//! [`telling`](crate::telling); places from `drawing.rs`; nothing is judged here.
+//! Markup, CSS and JavaScript are in `templates/`. The text comes from [`telling`](crate::telling)
+//! and the layout from `drawing.rs`.
 
 mod charts;
 mod drawing;
@@ -9,7 +9,7 @@ mod scale;
 
 pub use self::charts::{Axis, Chart, Line, Numbers, Spacing, charts};
 use self::drawing::{Arrow, Drawing, Lane};
-use self::scale::{Scale, Share};
+use self::scale::{Fraction, Scale};
 use crate::claims::{Claim, Findings, Verdict};
 use crate::history::History;
 use crate::plan::Plan;
@@ -17,24 +17,24 @@ use crate::telling::{Part, Sentence, Step, Summary, Telling, Who, broken, moment
 use crate::time::Time;
 use askama::Template;
 
-/// What a run's page is about.
+/// The input for a run's page.
 #[derive(Clone, Copy, Debug)]
 pub struct PageOf<'a> {
     /// Its headline.
     pub title: &'a str,
-    /// What it is about, in plain words.
+    /// The introductory paragraph.
     pub story: &'a str,
-    /// More to know, by name: who told it first, which assumption it breaks.
+    /// Labelled footer notes, such as the source and the assumption.
     pub notes: &'a [(&'a str, &'a str)],
     /// What was run.
     pub plan: &'a Plan,
     /// What happened.
     pub history: &'a History,
-    /// What that says of every claim.
+    /// The verdicts.
     pub findings: &'a Findings,
-    /// The verdicts that were expected, if any were.
+    /// The expected verdicts, if any.
     pub expected: &'a [(Claim, Verdict)],
-    /// The command that runs it again.
+    /// The command that replays the run.
     pub replay: &'a str,
 }
 
@@ -47,39 +47,39 @@ struct Run<'a> {
     summary: &'a Summary,
     as_expected: bool,
     claims: Vec<(Claim, Verdict)>,
-    /// The least width of the picture, in pixels.
-    least: u64,
+    /// The timeline's minimum width, in pixels.
+    min_width: u64,
     height: u64,
     ticks: Vec<Mark>,
     folds: Vec<Mark>,
     marks: Vec<Mark>,
     lanes: Vec<Lane>,
     arrows: Vec<Arrow>,
-    steps: Vec<Told<'a>>,
+    steps: Vec<StepView<'a>>,
 }
 
 /// A step in the list.
-struct Told<'a> {
+struct StepView<'a> {
     at: String,
     text: &'a Sentence,
     kind: &'static str,
-    from: Share,
-    width: Share,
+    from: Fraction,
+    width: Fraction,
     breaks: Vec<&'static str>,
     messages: Vec<Sentence>,
 }
 
 /// A moment across all lanes.
 struct Mark {
-    at: Share,
-    width: Share,
+    at: Fraction,
+    width: Fraction,
     kind: &'static str,
     text: String,
 }
 
 const STYLE: &str = include_str!("../../templates/style.css");
 
-/// The page of a run: one HTML file, complete in itself.
+/// Renders a run as a self-contained HTML page.
 pub fn page(of: &PageOf<'_>) -> String {
     let telling = tell(of.plan, of.history, of.findings);
     let busy = telling
@@ -96,7 +96,7 @@ pub fn page(of: &PageOf<'_>) -> String {
     };
     let lanes = drawing.lanes();
     let is_met = |(claim, verdict): &(Claim, Verdict)| of.findings.verdict(*claim) == *verdict;
-    // The headline is about the first.
+    // The headline describes the first violation.
     let leads = |(claim, _): &(Claim, _)| of.expected.contains(&(*claim, Verdict::Broken));
     let mut claims = Claim::ALL
         .map(|claim| (claim, of.findings.verdict(claim)))
@@ -114,7 +114,7 @@ pub fn page(of: &PageOf<'_>) -> String {
         as_expected: telling.summary.breaks.first().is_some_and(leads)
             && of.expected.iter().all(is_met),
         claims,
-        least: scale.width(),
+        min_width: scale.width(),
         height: lanes.last().map_or(0, |lane| lane.top + lane.height),
         ticks: ticks(&telling, &scale),
         folds: folds(&scale),
@@ -136,7 +136,7 @@ fn render(view: &impl Template) -> String {
     }
 }
 
-/// Everything that begins or ends, and needs room between it and the next.
+/// The start and end times that the scale must keep apart.
 fn moments(of: &PageOf<'_>, telling: &Telling) -> Vec<Time> {
     let mut moments = vec![Time::ZERO, of.history.ended];
     moments.extend(telling.steps.iter().flat_map(|step| [step.at, step.until]));
@@ -155,9 +155,9 @@ fn moments(of: &PageOf<'_>, telling: &Telling) -> Vec<Time> {
     moments
 }
 
-fn line<'a>(telling: &'a Telling, scale: &Scale, step: &'a Step) -> Told<'a> {
+fn line<'a>(telling: &'a Telling, scale: &Scale, step: &'a Step) -> StepView<'a> {
     let messages = step.exchanges.iter();
-    Told {
+    StepView {
         at: moment(step.at),
         text: &step.text,
         kind: match (step.breaks.is_empty(), step.collides.is_empty()) {
@@ -175,7 +175,7 @@ fn line<'a>(telling: &'a Telling, scale: &Scale, step: &'a Step) -> Told<'a> {
     }
 }
 
-/// Times on the axis: where claims break first, then others as there is room.
+/// Axis labels: violations first, then other steps where they fit.
 fn ticks(telling: &Telling, scale: &Scale) -> Vec<Mark> {
     let weight = |step: &&Step| (step.breaks.is_empty(), step.collides.is_empty(), step.aside);
     let mut steps: Vec<&Step> = telling.steps.iter().collect();
@@ -186,16 +186,16 @@ fn ticks(telling: &Telling, scale: &Scale) -> Vec<Mark> {
         let text = moment(step.at).replace(" ms", "");
         let at = scale.at(step.at);
         let half = u64::try_from(text.len()).unwrap_or(0) * 4 + 4;
-        // Paper does not scroll: all of the picture has to be in sight.
+        // A printout cannot scroll, so it has space for fewer labels.
         let paper = scale.width().min(PAPER);
-        let has_room = claim_room(&mut on_screen, at.pixels(scale.width()), half);
+        let has_room = reserve(&mut on_screen, at.pixels(scale.width()), half);
         if !has_room {
             continue;
         }
-        let is_printed = claim_room(&mut on_paper, at.pixels(paper), half);
+        let is_printed = reserve(&mut on_paper, at.pixels(paper), half);
         ticks.push(Mark {
             at,
-            width: Share::default(),
+            width: Fraction::default(),
             kind: match (step.breaks.is_empty(), is_printed) {
                 (false, _) => "tick wrong",
                 (true, true) => "tick",
@@ -207,12 +207,12 @@ fn ticks(telling: &Telling, scale: &Scale) -> Vec<Mark> {
     ticks
 }
 
-/// How many pixels there are for time on a sheet of paper.
+/// The printed width of the time axis, in pixels.
 const PAPER: u64 = 470;
 
-/// Takes the room around a place, if nobody has taken it.
-fn claim_room(taken: &mut Vec<(u64, u64)>, middle: u64, half: u64) -> bool {
-    // Both ends are moved to the right, so that none is below zero.
+/// Reserves the range `middle ± half`. Returns false if it overlaps a reserved range.
+fn reserve(taken: &mut Vec<(u64, u64)>, middle: u64, half: u64) -> bool {
+    // The offset prevents underflow.
     let (from, to) = (middle + 100 - half, middle + 100 + half);
     let is_free = taken.iter().all(|(start, end)| to < *start || from > *end);
     if is_free {
@@ -221,7 +221,7 @@ fn claim_room(taken: &mut Vec<(u64, u64)>, middle: u64, half: u64) -> bool {
     is_free
 }
 
-/// Where the axis shows that much time has little room.
+/// Marks the compressed parts of the axis.
 fn folds(scale: &Scale) -> Vec<Mark> {
     let fold = |(from, until)| Mark {
         at: scale.at(from),
@@ -232,7 +232,7 @@ fn folds(scale: &Scale) -> Vec<Mark> {
     scale.folds().into_iter().map(fold).collect()
 }
 
-/// Where claims break, and the times in which two clients relied on the lock at once.
+/// Marks violations and the intervals with two holders.
 fn marks(telling: &Telling, scale: &Scale) -> Vec<Mark> {
     let mut marks = Vec::new();
     for (place, one) in telling.beliefs.iter().enumerate() {
@@ -260,12 +260,12 @@ fn marks(telling: &Telling, scale: &Scale) -> Vec<Mark> {
         let place = at.pixels(scale.width());
         let has_flag = kind == "breaks" && (flag_ends == 0 || place > flag_ends);
         if has_flag {
-            // About as wide as its words; twice that, since it may stand before its place.
+            // Reserve twice the label's width, because it may be drawn on either side.
             flag_ends = place + 240;
         }
         marks.push(Mark {
             at,
-            width: Share::default(),
+            width: Fraction::default(),
             kind,
             text: if has_flag { "violation" } else { "" }.to_owned(),
         });
@@ -273,7 +273,7 @@ fn marks(telling: &Telling, scale: &Scale) -> Vec<Mark> {
     marks
 }
 
-/// The class of somebody's colour; masters have none.
+/// The CSS class for a participant's colour. Masters are neutral.
 fn tone(who: &Who) -> String {
     match who {
         Who::Client(client) => format!("c{}", client % 8),

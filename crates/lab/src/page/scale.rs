@@ -1,29 +1,27 @@
-//! From time to place: quiet times are folded, so that one picture shows milliseconds and minutes.
+//! Maps time to position, compressing idle periods so that milliseconds and minutes fit together.
 //!
-//! Between two moments at which something begins or ends the scale is even. How much room such a
-//! stretch gets grows with its logarithm.
+//! The scale is piecewise linear. A segment's width grows with the logarithm of its duration.
 
 use crate::time::Time;
 use std::fmt;
 
-/// A part of the picture's width, in thousandths of a per cent.
+/// A fraction of the timeline's width, in units of 0.001%.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Share(u64);
+pub(super) struct Fraction(u64);
 
 const WHOLE: u64 = 100_000;
 
-/// Moments that are closer than this, in nanoseconds, need no room between them.
+/// Times closer than this many nanoseconds share a knot.
 const SAME: u64 = 150_000;
 
-/// From time to place.
 #[derive(Debug)]
 pub(super) struct Scale {
-    /// Moments, and the room up to each, in pixels of the narrowest picture.
+    /// Pairs of time in nanoseconds and position in pixels, at the minimum width.
     knots: Vec<(u64, u64)>,
 }
 
 impl Scale {
-    /// A scale with room for what begins or ends at these moments; more where much is said at once.
+    /// Builds a scale that separates `moments`. Segments within `busy` are three times as wide.
     pub(super) fn new(moments: impl IntoIterator<Item = Time>, busy: &[(Time, Time)]) -> Self {
         let mut moments: Vec<u64> = moments.into_iter().map(Time::as_nanos).collect();
         moments.sort_unstable();
@@ -44,13 +42,13 @@ impl Scale {
         Self { knots }
     }
 
-    /// How many pixels the picture needs, at least.
+    /// The minimum width in pixels.
     pub(super) fn width(&self) -> u64 {
         self.knots.last().map_or(1, |(_, room)| *room).max(1)
     }
 
-    /// Where this time is; at an end if it is beyond it.
-    pub(super) fn at(&self, time: Time) -> Share {
+    /// The position of `time`, clamped to the scale.
+    pub(super) fn at(&self, time: Time) -> Fraction {
         let time = time.as_nanos();
         let next = self.knots.partition_point(|(moment, _)| *moment <= time);
         let room = match (
@@ -65,10 +63,10 @@ impl Scale {
                 room + u64::try_from(part).unwrap_or(0)
             }
         };
-        Share(room * WHOLE / self.width())
+        Fraction(room * WHOLE / self.width())
     }
 
-    /// Stretches in which much time takes little room: five milliseconds a pixel and more.
+    /// The segments compressed to more than 5 ms per pixel.
     pub(super) fn folds(&self) -> Vec<(Time, Time)> {
         let stretches = self.knots.windows(2).map(|ends| (ends[0], ends[1]));
         let folded =
@@ -78,25 +76,25 @@ impl Scale {
         folded.collect()
     }
 
-    /// The room between two times.
-    pub(super) fn between(&self, from: Time, until: Time) -> Share {
-        Share(self.at(until).0.saturating_sub(self.at(from).0))
+    /// The distance between two times.
+    pub(super) fn between(&self, from: Time, until: Time) -> Fraction {
+        Fraction(self.at(until).0.saturating_sub(self.at(from).0))
     }
 }
 
-/// The room for a stretch of so many nanoseconds: 8 pixels for a millisecond, 36 for a second.
+/// A segment's width in pixels: 9 for a millisecond, 36 for a second.
 fn width_of(nanos: u64) -> u64 {
     let size = u64::from((nanos / 1_000).max(1).ilog2()) + 1;
     (size * size / 11).max(3)
 }
 
-impl Share {
-    /// The same in pixels, if the whole is so many.
+impl Fraction {
+    /// Converts to pixels, given the total width.
     pub(super) fn pixels(self, whole: u64) -> u64 {
         self.0 * whole / WHOLE
     }
 
-    /// Where words stand that belong to this place, so that they stay inside the picture.
+    /// The alignment that keeps a label at this position inside the timeline.
     pub(super) fn side(self) -> &'static str {
         match self.0 * 100 / WHOLE {
             0..10 => "after",
@@ -106,8 +104,8 @@ impl Share {
     }
 }
 
-impl fmt::Display for Share {
-    /// In per cent, without the sign.
+impl fmt::Display for Fraction {
+    /// Writes a percentage without the unit.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}.{:03}", self.0 / 1_000, self.0 % 1_000)
     }
@@ -128,6 +126,9 @@ mod tests {
             ("0.000".into(), "100.000".into())
         );
         let (short, long) = (places[1], scale.between(moments[3], moments[4]));
-        assert!(long > short && long < Share(short.0 * 6), "{short} {long}");
+        assert!(
+            long > short && long < Fraction(short.0 * 6),
+            "{short} {long}"
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! Clocks that are set, run at the wrong rate, or stand still.
+//! Scenarios with clocks that are stepped, drift or stop.
 
 use super::parts::{each, masters, ms, play, worker};
 use super::{Family, Scenario};
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 const MINUTE: i64 = 60_000;
 
-/// Somebody sets the clocks of these masters forward while a holds the lock; then b comes.
+/// Steps these masters' clocks forward while a holds the lock; then b requests it.
 fn forward(which: Range<u8>) -> Plan {
     let faults = each(which, When::Holds(0, ms(10)), |master| {
         Strike::SetClock(master, MINUTE)
@@ -22,7 +22,7 @@ fn forward(which: Range<u8>) -> Plan {
     play(masters(5), clients, &faults)
 }
 
-/// Somebody sets them back, and a crashes with the lock in its hands.
+/// Steps these masters' clocks back; then a crashes while holding the lock.
 fn back(which: Range<u8>) -> Plan {
     let mut faults = each(which, When::Holds(0, ms(10)), |master| {
         Strike::SetClock(master, -MINUTE)
@@ -36,7 +36,7 @@ fn back(which: Range<u8>) -> Plan {
     play(setting, clients, &faults)
 }
 
-/// The clocks of all masters run too fast; a works to the end of its lock, or nearly, and b waits for it.
+/// All masters' clocks run fast. Worker a uses nearly all its validity while b waits.
 fn drift(ppm: i32, work: Duration) -> Plan {
     let setting = Setting {
         clocks_ppm: [ppm; MOST_MASTERS],
@@ -45,7 +45,7 @@ fn drift(ppm: i32, work: Duration) -> Plan {
         ends: Time::from_millis(90_000),
         ..masters(5)
     };
-    // It would get the lock back before b, for ever: its work takes longer than a lock lasts.
+    // Without `once`, a would keep reacquiring ahead of b, because its work outlasts the TTL.
     let unwatched = ClientPlan {
         watchdog: false,
         once: true,
@@ -58,7 +58,7 @@ fn drift(ppm: i32, work: Duration) -> Plan {
     )
 }
 
-/// The holder is not there for three seconds; b comes meanwhile, and works for longer.
+/// Stops the holder for three seconds. Worker b takes over and is still working when it resumes.
 fn away(strike: Strike) -> Plan {
     let unwatched = ClientPlan {
         watchdog: false,

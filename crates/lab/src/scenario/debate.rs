@@ -1,4 +1,4 @@
-//! The debate of 2016: six schedules against Redlock by Martin Kleppmann, and what answers them.
+//! The 2016 debate: Martin Kleppmann's six schedules against Redlock, and the replies.
 
 use super::parts::{FOR_GOOD, cut, each, masters, ms, play, worker, writer};
 use super::{Family, Scenario};
@@ -34,8 +34,7 @@ fn delayed_write(fenced: bool, watchdog: bool, delay: Strike) -> Plan {
     )
 }
 
-/// The write of client a is late. Who does not know what became of it leaves the job to others: done again, it would
-/// be another story.
+/// Delays a's write. Client a does not retry the job, which would obscure the stale write.
 fn late_packet(fenced: bool) -> Plan {
     let mut plan = delayed_write(fenced, false, Strike::DelayWrites(0, ms(3_000)));
     plan.clients[0].once = true;
@@ -70,7 +69,8 @@ fn slewed_m3() -> Plan {
             once: true,
             ..worker(5, ms(0), ms(30_000))
         },
-        // Connected late, it knows whom it does not reach, and wastes no time on them.
+        // Connecting late, b already knows which masters are unreachable and does not wait for
+        // them.
         ClientPlan {
             connects: ms(28_000),
             ..worker(5, ms(28_010), ms(100))
@@ -79,7 +79,7 @@ fn slewed_m3() -> Plan {
     plan
 }
 
-/// M3 restarts at once after it granted.
+/// M3 restarts immediately after granting the lock.
 fn restart_of_m3(persistence: Persistence, restarts: RestartPolicy) -> Plan {
     let setting = Setting {
         persistence,
@@ -89,8 +89,7 @@ fn restart_of_m3(persistence: Persistence, restarts: RestartPolicy) -> Plan {
     split_at_m3(setting, Some(Strike::Restart(2, ms(1))))
 }
 
-/// All masters grant to a, which gets to read their answers after three seconds; b comes when a's
-/// keys have expired, and is still at work then.
+/// Client a reads its grants three seconds late. By then its keys have expired and b is working.
 fn late_answers(fenced: bool, faults: &[(When, Strike)]) -> Plan {
     let client = |starts, work| ClientPlan {
         fenced,
@@ -106,7 +105,7 @@ fn late_answers(fenced: bool, faults: &[(When, Strike)]) -> Plan {
     play(setting, vec![client(0, 100), client(1_500, 2_000)], faults)
 }
 
-/// At once after the first master granted, and before a has read anything.
+/// Just after the first grant, before a has read any reply.
 const ASKING: When = When::Granted(0, 1);
 
 fn slow_network() -> Vec<(When, Strike)> {

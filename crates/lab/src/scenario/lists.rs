@@ -1,4 +1,4 @@
-//! Clients that do not agree on the masters: a server listed twice, and lists that change.
+//! Scenarios with inconsistent master lists: duplicate entries and membership changes.
 
 use super::parts::{FOR_GOOD, cut, each, masters, ms, play, worker};
 use super::{Family, Scenario};
@@ -24,7 +24,7 @@ fn one_dies(list: [u8; 3]) -> Plan {
     play(setting, vec![worker(0), worker(5)], &[dies])
 }
 
-/// Worker a has this list, and loses sight of M2 while it holds the lock; b has M1, M2 and M3.
+/// Worker a uses `list` and loses its link to M2 while holding the lock; b uses M1, M2 and M3.
 fn one_unseen(list: [u8; 3]) -> Plan {
     let holder = ClientPlan {
         list: List::of(list),
@@ -38,7 +38,7 @@ fn one_unseen(list: [u8; 3]) -> Plan {
     )
 }
 
-/// Worker a has M1, M2 and M3, and does not reach M2; b has this list already.
+/// Worker a uses M1, M2 and M3 but cannot reach M2; b already uses the new `list`.
 fn changed(list: &[u8]) -> Plan {
     let newer = ClientPlan {
         list: List::of(list.iter().copied()),

@@ -1,4 +1,4 @@
-//! Named scenarios: a story, what it assumes or breaks, and the verdict that it must come to.
+//! Named scenarios, each with a description, a fault schedule and expected verdicts.
 
 mod clocks;
 mod debate;
@@ -13,45 +13,43 @@ use crate::history::History;
 use crate::page::{PageOf, page};
 use crate::plan::Plan;
 
-/// A schedule that somebody told, to be run and looked at.
+/// A scripted run that demonstrates one failure or defence.
 #[derive(Clone, Copy, Debug)]
 pub struct Scenario {
     /// Its name on the command line.
     pub name: &'static str,
-    /// Which others it is told with.
+    /// The group that it is listed under.
     pub family: Family,
-    /// The scenario that differs from it in one thing, and so ends differently.
+    /// The scenario that differs in one respect and has a different outcome.
     pub twin: &'static str,
     /// Its headline.
     pub title: &'static str,
-    /// What happens and why, in plain words, for somebody who has never seen the code.
+    /// What happens and why, for a reader who does not know the code.
     pub story: &'static str,
-    /// Which assumption it keeps or breaks.
+    /// The assumption that holds or is violated.
     pub assumption: &'static str,
-    /// Who told it first.
+    /// The source of the scenario.
     pub told_by: &'static str,
-    /// What it is run from.
+    /// Builds its plan.
     pub plan: fn() -> Plan,
-    /// The rules that it is run under: [`run_into`](crate::run_into) with one set of them.
+    /// [`run_into`](crate::run_into), instantiated with the scenario's rule set.
     pub run: fn(&Plan, &mut History),
-    /// The verdicts that it must come to.
-    ///
-    /// The first is what the story is about; what is not named is not looked at.
+    /// The expected verdicts, primary claim first. Unlisted claims are ignored.
     pub expected: &'static [(Claim, Verdict)],
 }
 
-/// Scenarios that are told together.
+/// A group of related scenarios.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Family {
-    /// Two workers and one payment: every way to lock, one after the other.
+    /// Two workers and one payment, under progressively safer locks.
     Payment,
-    /// Kleppmann's six schedules, and what answers them.
+    /// Kleppmann's six schedules and the replies.
     Debate,
-    /// Masters that forget.
+    /// Masters that lose data in a restart.
     Restarts,
-    /// Clocks that are set, run wrong or stand still.
+    /// Clocks that are stepped, drift or stop.
     Clocks,
-    /// Messages that are late, lost or cut off.
+    /// Delayed messages, lost messages and partitions.
     Network,
     /// Clients that do not agree on the masters.
     Lists,
@@ -71,19 +69,19 @@ impl Family {
     }
 }
 
-/// A scenario that was run.
+/// The result of running a scenario.
 #[derive(Clone, Debug)]
 pub struct Outcome {
-    /// What it was run from.
+    /// The plan that was run.
     pub plan: Plan,
     /// What happened.
     pub history: History,
-    /// What that says of every claim.
+    /// The verdicts.
     pub findings: Findings,
 }
 
 impl Scenario {
-    /// A run of it as a page for a browser; `replay` is the command that runs it again.
+    /// Renders a run as an HTML page. `replay` is the command that reproduces it.
     pub fn page(&self, outcome: &Outcome, replay: &str) -> String {
         page(&PageOf {
             title: self.title,
@@ -97,7 +95,7 @@ impl Scenario {
         })
     }
 
-    /// Runs it; `seed` takes the place of its own for delays and chance.
+    /// Runs the scenario. `seed` overrides its default random seed.
     pub fn run(&self, seed: Option<u64>) -> Outcome {
         let mut plan = (self.plan)();
         plan.seed = seed.unwrap_or(plan.seed);
@@ -119,7 +117,7 @@ impl Scenario {
     }
 }
 
-/// Every scenario, in the order in which they are best read.
+/// Every scenario, in suggested reading order.
 pub fn all() -> impl Iterator<Item = &'static Scenario> {
     let families = [
         payment::SCENARIOS,

@@ -1,4 +1,4 @@
-//! Messages that are late, lost, or cut off; and what is left behind.
+//! Scenarios with delayed messages, lost messages and partitions.
 
 use super::parts::{FOR_GOOD, cut, each, masters, ms, play, worker, writer};
 use super::{Family, Scenario};
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 const AT_ONCE: When = When::At(Time::ZERO);
 
-/// Three clients, three masters, and each client is the first at another one.
+/// Three clients each reach a different one of three masters first.
 fn split() -> Plan {
     let client = ClientPlan {
         jobs: Jobs::Own(3),
@@ -27,13 +27,13 @@ fn split() -> Plan {
     play(masters(3), vec![client; 3], &faults)
 }
 
-/// What a sent first is held up for two seconds; when it arrives, b comes as well.
+/// Client b starts just after a's first SETs arrive, two seconds late.
 fn late_set(faults: &[(When, Strike)]) -> Plan {
     let clients = vec![writer(3, ms(0), ms(20)), writer(3, ms(2_100), ms(20))];
     play(masters(3), clients, faults)
 }
 
-/// What a sent to undo its first attempt arrives while it holds the lock by a later one.
+/// The rollback of a's first attempt arrives after a later attempt has succeeded.
 fn late_undo() -> Plan {
     let setting = Setting {
         ttl: ms(10_000),
@@ -56,7 +56,7 @@ fn late_undo() -> Plan {
     )
 }
 
-/// Client a is granted everything, and hears nothing of it in time.
+/// Every master grants the lock to a, but the replies miss its timeout.
 fn unheard() -> Plan {
     let begins = When::Tries(0, Duration::ZERO);
     let faults = each(0..3, begins, cut(0, Way::Answers, ms(150)));
@@ -64,7 +64,7 @@ fn unheard() -> Plan {
     play(masters(3), clients, &faults)
 }
 
-/// Client a extends its lock for half a second only, and hears nothing more from any master.
+/// Client a extends its lock to only 500 ms and receives no further replies.
 fn short_extension() -> Plan {
     let setting = Setting {
         ttl: ms(3_000),
@@ -80,7 +80,7 @@ fn short_extension() -> Plan {
     play(setting, clients, &faults)
 }
 
-/// Nobody reaches the masters from this one on.
+/// Partitions the masters with index `first` and above from the clients.
 fn cut_off(first: u8) -> Plan {
     let setting = Setting {
         ends: Time::from_millis(5_000),

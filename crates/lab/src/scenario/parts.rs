@@ -1,4 +1,4 @@
-//! What the plans of scenarios are put together from.
+//! Helpers for building scenario plans.
 
 pub(super) use crate::plan::FOR_GOOD;
 use crate::plan::{
@@ -10,7 +10,7 @@ pub(super) const fn ms(count: u64) -> Duration {
     Duration::from_millis(count)
 }
 
-/// A worker on the first so many masters; like every other it was given the one payment.
+/// A client that uses the first `masters` masters and processes the shared payment.
 pub(super) fn worker(masters: u8, starts: Duration, work: Duration) -> ClientPlan {
     ClientPlan {
         list: List::of(0..masters),
@@ -22,7 +22,7 @@ pub(super) fn worker(masters: u8, starts: Duration, work: Duration) -> ClientPla
     }
 }
 
-/// The same, but it writes something of its own, and not what others write as well.
+/// Like [`worker`], but with a job of its own.
 pub(super) fn writer(masters: u8, starts: Duration, work: Duration) -> ClientPlan {
     ClientPlan {
         jobs: Jobs::Own(1),
@@ -30,7 +30,7 @@ pub(super) fn writer(masters: u8, starts: Duration, work: Duration) -> ClientPla
     }
 }
 
-/// A worker that locks by hand on one server, without a watchdog.
+/// A worker that locks one server with plain Redis commands and has no watchdog.
 pub(super) fn by_hand(
     expiry: Expiry,
     compares: bool,
@@ -44,7 +44,7 @@ pub(super) fn by_hand(
     }
 }
 
-/// So many masters, and all else as usual.
+/// The default settings with this number of masters.
 pub(super) fn masters(masters: usize) -> Setting {
     Setting {
         masters,
@@ -65,7 +65,7 @@ pub(super) fn play(setting: Setting, clients: Vec<ClientPlan>, faults: &[(When, 
     }
 }
 
-/// The same thing happens to each of these masters at the same moment.
+/// Applies the same fault to several masters simultaneously.
 pub(super) fn each(
     masters: impl IntoIterator<Item = u8>,
     when: When,
@@ -75,7 +75,7 @@ pub(super) fn each(
     faults.collect()
 }
 
-/// What cuts a client off from a master, for `each` of some.
+/// A link failure between `client` and a master, for use with [`each`].
 pub(super) fn cut(client: u8, way: Way, span: Duration) -> impl Fn(u8) -> Strike {
     move |master| Strike::Cut {
         client,

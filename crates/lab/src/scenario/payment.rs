@@ -1,4 +1,4 @@
-//! The payment story, one trap after the other: two workers, one account, one job that came twice.
+//! Scenarios in which two workers receive the same payment, under progressively safer locks.
 
 use super::parts::{by_hand, masters, ms, play, worker};
 use super::{Family, Scenario};
@@ -8,12 +8,12 @@ use crate::rules::All;
 use crate::run_into;
 use crate::time::Time;
 
-/// A worker that takes a key with its expiry, and deletes only its own.
+/// A worker that uses `SET NX PX` and compare-and-delete.
 fn careful(starts: u64, work: u64) -> ClientPlan {
     by_hand(Expiry::AtOnce, true, ms(starts), ms(work))
 }
 
-/// One server, and a history that ends soon: who waits for ever would wait no less.
+/// One server and a short time limit, since a blocked client would wait forever.
 fn one_server() -> Setting {
     Setting {
         ends: Time::from_millis(5_000),
@@ -21,14 +21,14 @@ fn one_server() -> Setting {
     }
 }
 
-/// Two workers that set the key like this; the first of them crashes.
+/// Two workers with manual locks, the first of which crashes.
 fn crash(expiry: Expiry, when: When) -> Plan {
     let worker = |starts| by_hand(expiry, false, ms(starts), ms(100));
     let clients = vec![worker(0), worker(5)];
     play(one_server(), clients, &[(when, Strike::Crash(0))])
 }
 
-/// The worker that holds the lock looks at it, and stands still before it writes.
+/// Pauses the holder between its validity check and its write.
 fn paused(fenced: bool, resource: Barrier) -> Plan {
     let worker = |starts| ClientPlan {
         fenced,
@@ -47,7 +47,7 @@ fn paused(fenced: bool, resource: Barrier) -> Plan {
 }
 
 const BLOCKED: (When, Strike) = (When::Holds(0, ms(10)), Strike::Block(0, ms(2_000)));
-/// The replica is further behind than the lock is old.
+/// The replication lag exceeds the lock's age.
 const DIES: (When, Strike) = (When::Holds(0, ms(2)), Strike::Failover(0, ms(10)));
 
 pub(super) const SCENARIOS: &[Scenario] = &[

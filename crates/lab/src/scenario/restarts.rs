@@ -1,4 +1,4 @@
-//! Masters that forget: restarts without persistence, and what is done about them.
+//! Scenarios in which masters restart without persistence.
 
 use super::parts::{each, masters, ms, play, worker};
 use super::{Family, Scenario};
@@ -10,7 +10,7 @@ use crate::run_into;
 use quorumlock::quorum::RestartPolicy;
 use std::time::Duration;
 
-/// Three masters without persistence restart at these times after a got the lock; then b comes.
+/// Restarts some of three masters at these offsets from a's acquisition; then b requests the lock.
 fn restarts(policy: RestartPolicy, times: &[(u8, Duration)]) -> Plan {
     let setting = Setting {
         restarts: policy,
@@ -27,7 +27,7 @@ fn restarts(policy: RestartPolicy, times: &[(u8, Duration)]) -> Plan {
 const ROLLING: &[(u8, Duration)] = &[(0, ms(50)), (1, ms(100))];
 const TOGETHER: &[(u8, Duration)] = &[(0, ms(50)), (1, ms(50)), (2, ms(50))];
 
-/// One long piece of work, and two masters that restart while it lasts, well apart.
+/// Two masters restart, well apart, during one long job.
 fn two_lost() -> Plan {
     let restart = |master| Strike::Restart(master, ms(50));
     let mut faults = each([0], When::Holds(0, ms(1_500)), restart);

@@ -1,5 +1,4 @@
-//! Every scenario shows its point whatever the delays are, and stands beside one that ends
-//! differently.
+//! Every scenario reaches its verdicts for any seed and has a twin with a different outcome.
 
 use super::*;
 use crate::ablation::NoDrift;
@@ -9,7 +8,7 @@ use crate::run_into;
 use crate::telling::tell;
 use std::collections::BTreeSet;
 
-/// Chance is in the delays, the pauses and the order of what meets; never in the verdict.
+/// The seed changes delays, backoff and interleaving, but never a verdict.
 #[test]
 fn every_scenario_comes_to_the_verdicts_expected_for_any_seed() {
     let mut wrong = Vec::new();
@@ -29,7 +28,7 @@ fn every_scenario_comes_to_the_verdicts_expected_for_any_seed() {
     assert!(wrong.is_empty(), "{}", wrong.join("\\n"));
 }
 
-/// What keeps a promise where nothing else would: without it, the same run breaks it.
+/// A scenario that credits a rule must fail when that rule is disabled.
 #[test]
 fn what_a_story_says_of_a_rule_is_wrong_without_the_rule() {
     let broken_without = |name: &str, run: fn(&Plan, &mut History), claim| {
@@ -44,7 +43,7 @@ fn what_a_story_says_of_a_rule_is_wrong_without_the_rule() {
     broken_without("antirez-3-slewed", run_into::<NoDrift>, Claim::OneHolder);
 }
 
-/// Where all that is assumed holds, nothing breaks: not only what the story looks at.
+/// Covers every claim, not only those that the scenario lists.
 #[test]
 fn where_all_assumptions_are_kept_nothing_at_all_breaks() {
     let kept = all().filter(|scenario| scenario.assumption.starts_with("all hold"));
@@ -60,8 +59,7 @@ fn where_all_assumptions_are_kept_nothing_at_all_breaks() {
     assert!(count > 5, "only {count} scenarios");
 }
 
-/// One client, one lock: what it promises to several was not put to the test, and neither was what a fault does that
-/// never strikes.
+/// A run without contention, or whose fault never triggers, must not uphold the claims concerned.
 #[test]
 fn what_nothing_threatened_is_unknown() {
     let verdict = |plan: &Plan, claim| {
@@ -108,7 +106,6 @@ fn no_verdict_expected_is_unknown() {
     }
 }
 
-/// What a story is about breaks here, or breaks in its twin.
 #[test]
 fn every_scenario_has_a_twin_that_ends_differently() {
     for scenario in all() {
@@ -122,7 +119,7 @@ fn every_scenario_has_a_twin_that_ends_differently() {
     }
 }
 
-/// What a page says in red is what the run is there to show, and it says that, too.
+/// The violation in a page's headline must be an expected one.
 #[test]
 fn the_headline_is_what_the_story_is_about() {
     for scenario in all() {
@@ -154,7 +151,6 @@ fn names_are_unique_and_families_stand_together() {
     }
 }
 
-/// Three to seven sentences, as somebody would tell it who has not much time.
 #[test]
 fn stories_are_short() {
     let sentences = |scenario: &Scenario| {

@@ -1,4 +1,4 @@
-//! The sweeps there are: their plans, line by line and value by value.
+//! The sweep definitions and their plans.
 
 use super::{Measure, Sweep};
 use crate::ablation::StoppingClock;
@@ -138,7 +138,7 @@ pub(super) const SWEEPS: &[Sweep] = &[
         lines: &["held for 5 ms", "held for 20 ms"],
         plan: contenders,
         run: |_| run_into::<All>,
-        measure: Measure::HalfWithin,
+        measure: Measure::MedianWait,
     },
 ];
 
@@ -163,7 +163,7 @@ fn plan(clients: Vec<ClientPlan>, faults: Vec<Fault>) -> Plan {
     }
 }
 
-/// So many per cent of the TTL.
+/// A percentage of the TTL.
 fn share(per_cent: u32) -> Duration {
     ms(TTL_MS) * per_cent / 100
 }
@@ -218,7 +218,7 @@ fn restart(line: usize, per_cent: u32, _: &mut Draws) -> Plan {
     plan
 }
 
-/// Each master crashes once, or not at all, at any time of a TTL in which somebody holds the lock.
+/// Each master may crash once, at a random time within one TTL of the acquisition.
 fn crashes(line: usize, per_cent: u32, draws: &mut Draws) -> Plan {
     let away = [1, TTL_MS / 2, TTL_MS, 1][line];
     let mut faults = Vec::new();

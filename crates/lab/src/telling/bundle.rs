@@ -1,7 +1,7 @@
-//! Events that belong together: an attempt with its votes, a release with its deletes.
+//! Groups related events, such as an attempt and its votes or a release and its deletes.
 //!
-//! Every event gets a place in exactly one bundle. What a master does long after the bundle's
-//! own end is a bundle of its own: it happens in another chapter of the story.
+//! Every event belongs to exactly one bundle. A request that arrives long after its bundle ended
+//! starts a new one, so that the trace stays chronological.
 
 use super::exchange::Exchanges;
 use crate::history::{Event, History, Kind, Message, TokenId, What};
@@ -12,39 +12,39 @@ use std::time::Duration;
 /// What a bundle is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Topic {
-    /// An attempt, with its votes and its undoing.
+    /// An attempt, with its votes and rollback.
     Attempt(TokenId),
-    /// What comes of an attempt long after it was made.
+    /// The outcome of an attempt that was decided long after it began.
     Decision(TokenId),
-    /// A lock that was got.
+    /// A successful acquisition.
     Holds(TokenId),
-    /// One extension, and the keys that it gave back to masters.
+    /// An extension, including any keys that it recreated.
     Extension(TokenId),
-    /// The news of a loss.
+    /// The client detects a lost lock.
     Loss(TokenId),
-    /// The lock, or what is left of it, is let go.
+    /// A release, or the cleanup after a loss.
     Release(TokenId),
-    /// Requests of a client that reach masters long after their story was over.
+    /// A client's requests that arrive long after their operation ended.
     Late(u8),
-    /// The resource is asked whether a job is done.
+    /// A read of a job's status from the resource.
     Look(TokenId),
-    /// The holder looks at its lock.
+    /// The holder checks its lock's validity.
     Check(TokenId),
-    /// The resource is told to do a job.
+    /// A write to the resource.
     Charge(TokenId),
-    /// Masters are asked whether they may vote.
+    /// A check of which masters may vote.
     Admission(u8),
-    /// Numbers that masters lost are written down again.
+    /// Lost fencing counters are restored.
     Restoring(u8),
-    /// A fault, or several alike at once.
+    /// A fault, or several simultaneous faults of the same kind.
     Strike,
-    /// The end of one.
-    Mend,
-    /// A client is done, or gives up.
+    /// The end of a fault.
+    Recovery,
+    /// A client finishes or gives up.
     Finish(u8),
-    /// The end of a validity that its holder does not notice, by its place among the beliefs.
+    /// A validity ends unnoticed by its holder. Indexes the beliefs.
     RunsOut(usize),
-    /// Keys of one attempt whose time is up.
+    /// One attempt's keys expire.
     Expiry(TokenId),
 }
 
@@ -54,13 +54,13 @@ pub(super) struct Bundle {
     pub(super) topic: Topic,
     pub(super) at: Time,
     pub(super) until: Time,
-    /// Places in the history's list.
+    /// Indices into the history's events.
     pub(super) events: Vec<usize>,
-    /// Places in the list of exchanges, each once.
+    /// Unique indices into the exchanges.
     pub(super) exchanges: Vec<usize>,
-    /// The faults that strike or end, by their places in the plan.
+    /// Indices into the plan's faults.
     pub(super) faults: Vec<u8>,
-    /// Nothing more is to come but stragglers.
+    /// When the operation ended. Only late messages can follow.
     ended: Option<Time>,
 }
 
@@ -78,17 +78,17 @@ impl Bundle {
     }
 }
 
-/// How much later than usual something is late.
-pub(super) fn patience(plan: &Plan) -> Duration {
+/// The delay beyond which an event is reported as late.
+pub(super) fn late_threshold(plan: &Plan) -> Duration {
     (plan.setting.most_delay * 5).max(Duration::from_millis(10))
 }
 
 struct Bundler<'a> {
     exchanges: &'a Exchanges,
     bundles: Vec<Bundle>,
-    /// By exchange: the bundle that it is in by now.
-    home: Vec<Option<usize>>,
-    patience: Duration,
+    /// The current bundle of each exchange.
+    assigned: Vec<Option<usize>>,
+    late_threshold: Duration,
     plan: &'a Plan,
 }
 
@@ -97,18 +97,18 @@ pub(super) fn bundle(plan: &Plan, history: &History, exchanges: &Exchanges) -> V
     let mut bundler = Bundler {
         exchanges,
         bundles: Vec::new(),
-        home: vec![None; exchanges.all.len()],
-        patience: patience(plan),
+        assigned: vec![None; exchanges.all.len()],
+        late_threshold: late_threshold(plan),
         plan,
     };
-    for (place, event) in history.events.iter().enumerate() {
-        let bundle = match exchanges.of[place] {
+    for (index, event) in history.events.iter().enumerate() {
+        let bundle = match exchanges.of[index] {
             Some(exchange) => bundler.place_message(exchange, event),
             None => bundler.place_event(event),
         };
         let is_heard = matches!(event.what, What::Heard(..));
         let bundle = &mut bundler.bundles[bundle];
-        bundle.events.push(place);
+        bundle.events.push(index);
         if !is_heard {
             bundle.until = event.at;
         }
@@ -132,37 +132,37 @@ impl Bundler<'_> {
             .unwrap_or_else(|| self.open(topic, at))
     }
 
-    /// The same, but a bundle in which nothing has happened for a while is not gone on with.
+    /// Like `of`, but opens a new bundle if the latest has been idle too long.
     fn recent(&mut self, topic: Topic, at: Time) -> usize {
-        let patience = self.patience;
-        self.latest(|bundle| bundle.topic == topic && at <= bundle.until.plus(patience))
+        let late_threshold = self.late_threshold;
+        self.latest(|bundle| bundle.topic == topic && at <= bundle.until.plus(late_threshold))
             .unwrap_or_else(|| self.open(topic, at))
     }
 
     fn place_message(&mut self, exchange: usize, event: &Event) -> usize {
         let message = self.exchanges.all[exchange].message;
-        let home = match (self.home[exchange], event.what) {
-            (Some(home), What::Heard(..)) => home,
-            (home, _) => {
-                let home = home.unwrap_or_else(|| self.home_of(message, event.at));
-                let ended = self.bundles[home].ended;
-                if ended.is_some_and(|ended| event.at > ended.plus(self.patience)) {
+        let assigned = match (self.assigned[exchange], event.what) {
+            (Some(assigned), What::Heard(..)) => assigned,
+            (assigned, _) => {
+                let assigned = assigned.unwrap_or_else(|| self.bundle_for(message, event.at));
+                let ended = self.bundles[assigned].ended;
+                if ended.is_some_and(|ended| event.at > ended.plus(self.late_threshold)) {
                     self.recent(Topic::Late(message.token.client), event.at)
                 } else {
-                    home
+                    assigned
                 }
             }
         };
-        self.home[exchange] = Some(home);
-        let exchanges = &mut self.bundles[home].exchanges;
+        self.assigned[exchange] = Some(assigned);
+        let exchanges = &mut self.bundles[assigned].exchanges;
         if !exchanges.contains(&exchange) {
             exchanges.push(exchange);
         }
-        home
+        assigned
     }
 
-    /// Where a request belongs that is on its way now.
-    fn home_of(&mut self, message: Message, at: Time) -> usize {
+    /// The bundle for a newly sent request.
+    fn bundle_for(&mut self, message: Message, at: Time) -> usize {
         let token = message.token;
         match message.kind {
             Kind::Admit => self.recent(Topic::Admission(token.client), at),
@@ -212,7 +212,7 @@ impl Bundler<'_> {
             What::Looked { token, .. } => self.open(Topic::Look(token), at),
             What::Checks(token) => self.open(Topic::Check(token), at),
             What::Charged { token, .. } => match self.bundles.last_mut() {
-                // Nothing came between the last look and the write.
+                // Merge the check and the write if nothing happened between them.
                 Some(last) if last.topic == Topic::Check(token) => {
                     last.topic = Topic::Charge(token);
                     self.bundles.len() - 1
@@ -228,8 +228,8 @@ impl Bundler<'_> {
                     .unwrap_or_else(|| self.open(Topic::Finish(client), at))
             }
             What::Struck(fault) => self.with_alike(Topic::Strike, fault, at),
-            What::Mended(fault) => self.with_alike(Topic::Mend, fault, at),
-            // A key that changes without a request changes by the fault before it.
+            What::Mended(fault) => self.with_alike(Topic::Recovery, fault, at),
+            // A key change without a request was caused by the preceding fault.
             What::Key { .. } => match self.bundles.len().checked_sub(1) {
                 Some(last) => last,
                 None => self.open(Topic::Strike, at),
@@ -240,7 +240,7 @@ impl Bundler<'_> {
         }
     }
 
-    /// An attempt is over; if the story has long gone on, that is a chapter of its own.
+    /// Ends an attempt. A decision over half a TTL after its last event gets its own bundle.
     fn decide(&mut self, token: TokenId, at: Time) -> usize {
         let attempt = self.of(Topic::Attempt(token), at);
         let long = self.plan.setting.ttl / 2;
@@ -256,21 +256,21 @@ impl Bundler<'_> {
     }
 
     fn end(&mut self, topic: Topic, at: Time) -> usize {
-        let place = self.of(topic, at);
-        self.bundles[place].ended.get_or_insert(at);
-        place
+        let index = self.of(topic, at);
+        self.bundles[index].ended.get_or_insert(at);
+        index
     }
 
-    /// Faults that are alike and strike at once are told as one.
+    /// Bundles simultaneous faults of the same kind.
     fn with_alike(&mut self, topic: Topic, fault: u8, at: Time) -> usize {
         let last = self.bundles.len().checked_sub(1);
         let last = last.filter(|last| {
             let last = &self.bundles[*last];
             last.topic == topic && last.at == at && self.is_alike(last, fault)
         });
-        let place = last.unwrap_or_else(|| self.open(topic, at));
-        self.bundles[place].faults.push(fault);
-        place
+        let index = last.unwrap_or_else(|| self.open(topic, at));
+        self.bundles[index].faults.push(fault);
+        index
     }
 
     fn is_alike(&self, bundle: &Bundle, fault: u8) -> bool {

@@ -1,28 +1,28 @@
-//! Requests and their answers, paired: what became of each message.
+//! Pairs requests with their replies.
 //!
-//! A history names a message by attempt, master and kind alone. Where two alike are under way at
-//! once, the older one is taken to arrive first, as on one connection. While the older is stranded
-//! behind a broken connection, the newer arrives first, on the next.
+//! A history identifies a message only by attempt, master and kind. Identical in-flight messages
+//! are assumed to arrive in FIFO order, as on one connection. If the older one is stranded on a
+//! broken connection, the newer one arrives first.
 
 use super::sentence::{Sentence, client, exact, master, moment};
 use crate::history::{Deed, History, Kind, Message, TokenId, What};
 use crate::plan::{Plan, Strike};
 use crate::time::Time;
 
-/// A request to a master, and what became of it.
+/// A request to a master and its outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Exchange {
-    /// What was asked of whom.
+    /// The request.
     pub message: Message,
-    /// When the request left, as far as that is known.
+    /// When it was sent, if known.
     pub sent: Option<Time>,
-    /// When the master carried it out, and what that came to.
+    /// When the master executed it, and the result.
     pub done: Option<(Time, Deed)>,
-    /// When the client heard the answer.
+    /// When the client received the reply.
     pub heard: Option<Time>,
-    /// Whose key the master had when the request arrived.
+    /// The key's owner when the request arrived.
     pub holder: Option<TokenId>,
-    /// Until when the key lives from then on, if this request set or extended it.
+    /// The key's new expiry, if this request set or extended it.
     pub until: Option<Time>,
     /// The master's process ended before the request arrived.
     is_lost: bool,
@@ -32,11 +32,11 @@ pub struct Exchange {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Exchanges {
     pub(super) all: Vec<Exchange>,
-    /// By event.
+    /// The exchange index of each event.
     pub(super) of: Vec<Option<usize>>,
-    /// The key of every master, as the events so far tell.
+    /// Each master's key and expiry after the events so far.
     keys: Vec<Option<(TokenId, Time)>>,
-    /// Clients and masters between whom requests are stranded now.
+    /// The (client, master) pairs that currently have stranded requests.
     stranded: Vec<(u8, u8)>,
 }
 
@@ -59,23 +59,23 @@ impl Exchanges {
             What::Done(message, deed) => {
                 let open = |exchange: &Exchange| exchange.done.is_none() && !exchange.is_lost;
                 let way = (message.token.client, message.master);
-                let place = match self.stranded.contains(&way) {
+                let index = match self.stranded.contains(&way) {
                     true => self.find_newest(message, open),
                     false => self.find(message, open),
                 };
                 let key = self.keys.get(usize::from(message.master)).copied();
                 let key = key.flatten().filter(|(_, until)| at <= *until);
-                self.all[place].done = Some((at, deed));
-                self.all[place].holder = key.map(|(holder, _)| holder);
-                Some(place)
+                self.all[index].done = Some((at, deed));
+                self.all[index].holder = key.map(|(holder, _)| holder);
+                Some(index)
             }
             What::Heard(message, _) => {
-                // What is heard says less than what was done: not whose key it was.
+                // Keep the result from `Done`: a reply does not identify the key's owner.
                 let open =
                     |exchange: &Exchange| exchange.heard.is_none() && exchange.done.is_some();
-                let place = self.find(message, open);
-                self.all[place].heard = Some(at);
-                Some(place)
+                let index = self.find(message, open);
+                self.all[index].heard = Some(at);
+                Some(index)
             }
             What::Key {
                 master,
@@ -85,7 +85,7 @@ impl Exchanges {
                 if let Some(key) = self.keys.get_mut(usize::from(master)) {
                     *key = holder.map(|holder| (holder, until));
                 }
-                // A key changes in the same breath as the request that changes it.
+                // A key change directly follows the request that caused it.
                 let cause = self.of.last().copied().flatten()?;
                 let exchange = &mut self.all[cause];
                 let is_cause = exchange.message.master == master
@@ -130,20 +130,21 @@ impl Exchanges {
         self.all.len() - 1
     }
 
-    /// The oldest exchange of this message for which that holds; a new one if nobody saw it leave.
+    /// Finds the oldest exchange of `message` that satisfies `open`, or creates one if the send was
+    /// not recorded.
     fn find(&mut self, message: Message, open: impl Fn(&Exchange) -> bool) -> usize {
         let fits = |exchange: &Exchange| exchange.message == message && open(exchange);
         match self.all.iter().position(fits) {
-            Some(place) => place,
+            Some(index) => index,
             None => self.begin(message, None),
         }
     }
 
-    /// The same, but the newest.
+    /// Like `find`, but prefers the newest.
     fn find_newest(&mut self, message: Message, open: impl Fn(&Exchange) -> bool) -> usize {
         let fits = |exchange: &Exchange| exchange.message == message && open(exchange);
         match self.all.iter().rposition(fits) {
-            Some(place) => place,
+            Some(index) => index,
             None => self.begin(message, None),
         }
     }
@@ -155,7 +156,7 @@ fn strike(plan: &Plan, fault: u8) -> Option<Strike> {
 }
 
 impl Exchange {
-    /// The whole of it in a sentence or two, with exact times.
+    /// Describes the exchange with exact times.
     pub fn sentence(&self) -> Sentence {
         let a = client(self.message.token.client);
         let m = master(self.message.master);
@@ -173,7 +174,7 @@ impl Exchange {
         })
     }
 
-    /// What the client did, as in "a …".
+    /// The verb phrase for the client's request.
     fn request(&self) -> String {
         let m = master(self.message.master);
         match self.message.kind {
@@ -190,7 +191,7 @@ impl Exchange {
         }
     }
 
-    /// What the master did, as in "M3 …".
+    /// The verb phrase for the master's response.
     pub(super) fn deed(&self) -> String {
         let Some((_, deed)) = self.done else {
             return "never receives it".to_owned();

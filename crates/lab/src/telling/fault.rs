@@ -1,17 +1,17 @@
-//! Faults in plain words: what strikes whom, and what its end is like.
+//! Describes the start and end of injected faults.
 
 use super::sentence::{Sentence, Who, client, list, master, masters_among, span};
 use crate::plan::{FOR_GOOD, Persistence, Plan, Strike, Way};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Whether two faults differ in nothing but whom they strike.
+/// Whether two faults differ only in their targets.
 pub fn is_alike(one: Strike, other: Strike) -> bool {
-    nameless(one) == nameless(other)
+    without_targets(one) == without_targets(other)
 }
 
-/// The same fault as if it struck the first there is.
-fn nameless(strike: Strike) -> Strike {
+/// Zeroes a fault's targets, for comparison.
+fn without_targets(strike: Strike) -> Strike {
     match strike {
         Strike::Pause(_, span) => Strike::Pause(0, span),
         Strike::Suspend(_, span) => Strike::Suspend(0, span),
@@ -28,7 +28,7 @@ fn nameless(strike: Strike) -> Strike {
             way,
             span,
         },
-        // Each falls apart in its own way.
+        // Different partitions are never merged.
         Strike::Part { .. } => strike,
         Strike::Break(..) => Strike::Break(0, 0),
         Strike::Strand(_, _, by) => Strike::Strand(0, 0, by),
@@ -36,7 +36,7 @@ fn nameless(strike: Strike) -> Strike {
     }
 }
 
-/// Whom a fault concerns: clients, and masters.
+/// The clients and masters that a fault affects.
 pub fn struck(strike: Strike) -> (Vec<u8>, Vec<u8>) {
     match strike {
         Strike::Pause(client, _)
@@ -58,20 +58,20 @@ pub fn struck(strike: Strike) -> (Vec<u8>, Vec<u8>) {
     }
 }
 
-/// A set of one bit for each.
+/// The indices of the set bits.
 fn members(set: u8) -> Vec<u8> {
     (0..8).filter(|member| set >> member & 1 == 1).collect()
 }
 
-/// Those whom several faults strike.
-struct Struck {
+/// The combined targets of several faults.
+struct Targets {
     clients: BTreeSet<u8>,
     masters: BTreeSet<u8>,
-    /// How many masters there are.
+    /// The total number of masters.
     all: usize,
 }
 
-impl Struck {
+impl Targets {
     fn by(strikes: &[Strike], all: usize) -> Self {
         let whom = strikes.iter().map(|strike| struck(*strike));
         let (clients, masters): (Vec<_>, Vec<_>) = whom.unzip();
@@ -98,7 +98,7 @@ impl Struck {
         list(clients.chain(self.masters.iter().copied().map(master)))
     }
 
-    /// The form of a verb that fits how many there are.
+    /// Picks the singular or plural form.
     fn form<'a>(&self, one: &'a str, many: &'a str) -> &'a str {
         match self.clients.len() + self.masters.len() {
             1 => one,
@@ -107,9 +107,9 @@ impl Struck {
     }
 }
 
-/// What happens when faults that are alike strike at once, where there are so many masters.
+/// Describes simultaneous faults of one kind. `masters` is the total number of masters.
 pub(super) fn strike(strikes: &[Strike], masters: usize) -> String {
-    let who = Struck::by(strikes, masters);
+    let who = Targets::by(strikes, masters);
     let Some(first) = strikes.first() else {
         return "A key changes on a master".to_owned();
     };
@@ -179,7 +179,7 @@ pub(super) fn strike(strikes: &[Strike], masters: usize) -> String {
     }
 }
 
-/// Clients that are cut off from the same masters are told together.
+/// Describes link failures, grouping clients that lost the same masters.
 fn cuts(strikes: &[Strike], way: Way, all: usize) -> String {
     let mut from: BTreeMap<u8, Vec<u8>> = BTreeMap::new();
     for (clients, masters) in strikes.iter().map(|strike| struck(*strike)) {
@@ -194,7 +194,7 @@ fn cuts(strikes: &[Strike], way: Way, all: usize) -> String {
             None => groups.push((vec![client], masters)),
         }
     }
-    let told = groups.into_iter().map(|(clients, masters)| {
+    let text = groups.into_iter().map(|(clients, masters)| {
         let is_one = clients.len() == 1;
         let clients = list(clients.into_iter().map(client));
         let masters = masters_among(masters, all);
@@ -207,11 +207,11 @@ fn cuts(strikes: &[Strike], way: Way, all: usize) -> String {
             Way::Answers => format!("replies from {masters} to {clients} are delayed"),
         }
     });
-    let mut told: Vec<String> = told.collect();
-    let last = told.pop().unwrap_or_default();
-    match told.is_empty() {
+    let mut text: Vec<String> = text.collect();
+    let last = text.pop().unwrap_or_default();
+    match text.is_empty() {
         true => last,
-        false => format!("{}, and {last}", told.join(", ")),
+        false => format!("{}, and {last}", text.join(", ")),
     }
 }
 
@@ -221,9 +221,9 @@ fn step(by_ms: i64) -> String {
     format!("{way} by {by}")
 }
 
-/// What happens when faults that are alike end at once.
-pub(super) fn mend(plan: &Plan, strikes: &[Strike]) -> String {
-    let who = Struck::by(strikes, plan.setting.masters);
+/// Describes the simultaneous end of faults of one kind.
+pub(super) fn recovery(plan: &Plan, strikes: &[Strike]) -> String {
+    let who = Targets::by(strikes, plan.setting.masters);
     let (all, is, has) = (
         who.everybody(),
         who.form("is", "are"),
@@ -252,7 +252,7 @@ pub(super) fn mend(plan: &Plan, strikes: &[Strike]) -> String {
         Strike::Cut { .. } | Strike::Break(..) => {
             format!("{} can reach {} again", who.clients(), who.masters())
         }
-        // They have long had another one.
+        // The client reconnected long ago, so connectivity does not change here.
         Strike::Strand(..) => format!(
             "The old connection between {} and {} delivers any delayed requests",
             who.clients(),
@@ -263,12 +263,10 @@ pub(super) fn mend(plan: &Plan, strikes: &[Strike]) -> String {
     }
 }
 
-/// Faults that are alike, in a few words for a drawing.
-///
-/// They are named as one of those sees them whom they strike.
+/// A short timeline label for faults of one kind, from the perspective of `seen_by`.
 pub fn label(strikes: &[Strike], seen_by: Who) -> String {
-    // Names are shorter than `all masters`, and a drawing has little room.
-    let who = Struck::by(strikes, 0);
+    // A total of zero forces a list of names instead of `all five masters`.
+    let who = Targets::by(strikes, 0);
     let others = match seen_by {
         Who::Client(_) => who.masters(),
         Who::Master(_) | Who::Account => who.clients(),

@@ -1,29 +1,20 @@
-//! A history told in plain words: the steps that a person can follow, and a summary.
+//! Turns a history into a readable trace and summary, for the terminal and the HTML page.
 //!
-//! The same words serve a terminal and a page. Nothing is judged here: what breaks is taken from
-//! the [findings](crate::claims::Findings), and nothing is drawn.
-//!
-//! | file | tells |
-//! |---|---|
-//! | `exchange.rs` | what became of one message |
-//! | `spans.rs` | what lasts: belief in a lock, keys, faults |
-//! | `bundle.rs` | which events belong together |
-//! | `steps.rs`, `repeat.rs` | the bundles in order, with repetition told once |
-//! | `tale.rs`, `asking.rs`, `work.rs`, `fault.rs` | the sentence for a bundle |
-//! | `summary.rs` | the whole in a few sentences |
-//! | `settings.rs` | what a run is made from, in a line or a few |
+//! Requests are paired with replies (`exchange`), related events are grouped (`bundle`), and each
+//! group becomes a sentence (`narrator`). `steps` orders them and collapses repetition. Verdicts
+//! come from the [findings](crate::claims::Findings); this module checks nothing.
 
-mod asking;
 mod bundle;
 mod exchange;
 mod fault;
+mod narrator;
 mod repeat;
+mod requests;
 pub(crate) mod sentence;
 mod settings;
 mod spans;
 mod steps;
 mod summary;
-mod tale;
 #[cfg(test)]
 mod tests;
 mod work;
@@ -37,36 +28,36 @@ pub use steps::Step;
 pub use summary::{Summary, broken};
 
 use self::exchange::Exchanges;
-use self::tale::Tale;
+use self::narrator::Narrator;
 use crate::claims::Findings;
 use crate::history::History;
 use crate::plan::Plan;
 use std::fmt;
 
-/// A history in plain words, and what a drawing of it needs.
+/// A readable trace of a history, with the intervals needed to draw its timeline.
 #[derive(Clone, Debug)]
 pub struct Telling {
-    /// The whole in a few sentences.
+    /// The setup and the outcome.
     pub summary: Summary,
     /// What happened, step by step. Every event belongs to one step.
     pub steps: Vec<Step>,
-    /// Every message, with its answer.
+    /// Every request and its reply.
     pub exchanges: Vec<Exchange>,
-    /// Who relied on the lock, when.
+    /// The intervals in which clients relied on the lock.
     pub beliefs: Vec<Belief>,
-    /// What masters kept, when.
+    /// The intervals in which masters stored keys.
     pub keys: Vec<Kept>,
-    /// What went wrong, when.
+    /// The intervals in which faults were active.
     pub troubles: Vec<Trouble>,
 }
 
-/// Tells what happened, and what matters to the findings.
+/// Builds the trace of a history, marking the violations in `findings`.
 pub fn tell(plan: &Plan, history: &History, findings: &Findings) -> Telling {
     let exchanges = Exchanges::pair(plan, history);
     let beliefs = spans::beliefs(plan, history);
     let keys = spans::keys(plan, history);
     let troubles = spans::troubles(plan, history);
-    let tale = Tale {
+    let narrator = Narrator {
         plan,
         history,
         exchanges: &exchanges.all,
@@ -74,8 +65,8 @@ pub fn tell(plan: &Plan, history: &History, findings: &Findings) -> Telling {
         keys: &keys,
         troubles: &troubles,
     };
-    let summary = summary::summary(&tale, findings);
-    let steps = steps::steps(&tale, findings, &exchanges);
+    let summary = summary::summary(&narrator, findings);
+    let steps = steps::steps(&narrator, findings, &exchanges);
     Telling {
         summary,
         steps,
@@ -87,7 +78,8 @@ pub fn tell(plan: &Plan, history: &History, findings: &Findings) -> Telling {
 }
 
 impl fmt::Display for Telling {
-    /// The summary, then a line a step; `!!` marks what breaks a claim, `!` what it collides with.
+    /// Writes the summary, then one line per step. `!!` marks a violation and `!` the earlier step
+    /// that it conflicts with.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}", self.summary)?;
         for step in &self.steps {

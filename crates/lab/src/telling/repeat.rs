@@ -1,116 +1,124 @@
-//! What happens again and again is told once, with how often.
+//! Collapses repeated attempts and extensions into one step with a count.
 
 use super::bundle::{Bundle, Topic};
+use super::narrator::Narrator;
 use super::sentence::{client, list, moment, number};
-use super::tale::Tale;
 use crate::time::Time;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What has been told already.
+/// Outcomes that the trace has already reported.
 #[derive(Debug, Default)]
-pub(super) struct Told {
-    /// By client: who had the lock when it was last refused.
+pub(super) struct Reported {
+    /// For each client, the holder that blocked its last attempt.
     holders: BTreeMap<u8, u8>,
-    /// How attempts and extensions failed.
+    /// Descriptions of failed attempts and extensions.
     failures: BTreeSet<String>,
 }
 
-/// Why a bundle is no news.
+/// Why a bundle can be collapsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Again {
+enum Repeat {
     /// The same client has the lock as before.
     Refused(u8),
-    /// An attempt failed as one before it.
-    InVain,
-    /// An extension went as it should.
+    /// An attempt failed in the same way as an earlier one.
+    Failed,
+    /// An uneventful, successful extension.
     Extended,
-    /// An extension failed as one before it.
+    /// An extension failed in the same way as an earlier one.
     NotExtended,
 }
 
-impl Told {
-    pub(super) fn remember(&mut self, tale: &Tale<'_>, bundle: &Bundle) {
+impl Reported {
+    pub(super) fn remember(&mut self, narrator: &Narrator<'_>, bundle: &Bundle) {
         match bundle.topic {
             Topic::Attempt(token) => {
                 self.holders.remove(&token.client);
-                if let Some(holder) = tale.refused_because_of(bundle) {
+                if let Some(holder) = narrator.refused_because_of(bundle) {
                     self.holders.insert(token.client, holder);
                 }
-                if tale.has_failed(bundle) {
-                    self.failures.insert(tale.attempt(bundle, token));
+                if narrator.has_failed(bundle) {
+                    self.failures.insert(narrator.attempt(bundle, token));
                 }
             }
-            Topic::Extension(token) if !tale.has_extended(bundle) => {
-                self.failures.insert(tale.extension(bundle, token));
+            Topic::Extension(token) if !narrator.has_extended(bundle) => {
+                self.failures.insert(narrator.extension(bundle, token));
             }
             _ => {}
         }
     }
 
-    fn again(&self, tale: &Tale<'_>, bundle: &Bundle) -> Option<Again> {
+    fn again(&self, narrator: &Narrator<'_>, bundle: &Bundle) -> Option<Repeat> {
         match bundle.topic {
             Topic::Attempt(token) => {
-                let holder = tale.refused_because_of(bundle);
+                let holder = narrator.refused_because_of(bundle);
                 let known = self.holders.get(&token.client);
                 match holder.filter(|holder| known == Some(holder)) {
-                    Some(holder) => Some(Again::Refused(holder)),
-                    None if !tale.has_failed(bundle) => None,
+                    Some(holder) => Some(Repeat::Refused(holder)),
+                    None if !narrator.has_failed(bundle) => None,
                     None => {
-                        let is_told = self.failures.contains(&tale.attempt(bundle, token));
-                        is_told.then_some(Again::InVain)
+                        let is_reported = self.failures.contains(&narrator.attempt(bundle, token));
+                        is_reported.then_some(Repeat::Failed)
                     }
                 }
             }
-            Topic::Extension(_) if tale.is_smooth_extension(bundle) => Some(Again::Extended),
+            Topic::Extension(_) if narrator.is_smooth_extension(bundle) => Some(Repeat::Extended),
             Topic::Extension(token) => {
-                let is_told = self.failures.contains(&tale.extension(bundle, token));
-                is_told.then_some(Again::NotExtended)
+                let is_reported = self.failures.contains(&narrator.extension(bundle, token));
+                is_reported.then_some(Repeat::NotExtended)
             }
             _ => None,
         }
     }
 
-    /// How many of the next bundles are no news, and what they come to; `None` if the next is.
-    pub(super) fn repeated(&self, tale: &Tale<'_>, next: &[Bundle]) -> Option<(usize, String)> {
-        let again = next.iter().map_while(|bundle| self.again(tale, bundle));
-        let again: Vec<Again> = again.collect();
+    /// Counts and summarizes the repetitions at the start of `next`, if there are any.
+    pub(super) fn repeated(
+        &self,
+        narrator: &Narrator<'_>,
+        next: &[Bundle],
+    ) -> Option<(usize, String)> {
+        let again = next.iter().map_while(|bundle| self.again(narrator, bundle));
+        let again: Vec<Repeat> = again.collect();
         let run = &next[..again.len()];
         match again[..] {
-            // One extension is worth its own sentence: it says until when.
-            [] | [Again::Extended] => None,
-            _ => Some((run.len(), tell_run(tale, run, &again))),
+            // A single extension keeps its own sentence, which shows the new deadline.
+            [] | [Repeat::Extended] => None,
+            _ => Some((run.len(), summarize(narrator, run, &again))),
         }
     }
 }
 
-fn tell_run(tale: &Tale<'_>, run: &[Bundle], again: &[Again]) -> String {
+fn summarize(narrator: &Narrator<'_>, run: &[Bundle], again: &[Repeat]) -> String {
     let last = moment(run.last().map_or(Time::ZERO, |bundle| bundle.at));
-    let mut triers = BTreeSet::new();
+    let mut contenders = BTreeSet::new();
     let mut holders = BTreeSet::new();
     let mut extenders = BTreeSet::new();
-    let mut is_in_vain = false;
+    let mut has_other_failure = false;
     for (bundle, again) in run.iter().zip(again) {
         match (bundle.topic, again) {
             (Topic::Attempt(token), again) => {
-                triers.insert(client(token.client));
+                contenders.insert(client(token.client));
                 match again {
-                    Again::Refused(holder) => _ = holders.insert(*holder),
-                    _ => is_in_vain = true,
+                    Repeat::Refused(holder) => _ = holders.insert(*holder),
+                    _ => has_other_failure = true,
                 }
             }
             (Topic::Extension(token), _) => _ = extenders.insert(client(token.client)),
             _ => {}
         }
     }
-    let count = |kind: Again| again.iter().filter(|other| **other == kind).count();
-    let (extended, failed) = (count(Again::Extended), count(Again::NotExtended));
+    let count = |kind: Repeat| again.iter().filter(|other| **other == kind).count();
+    let (extended, failed) = (count(Repeat::Extended), count(Repeat::NotExtended));
     let tries = again.len() - extended - failed;
     if tries == 0 {
         return extensions(&list(&extenders), (extended, failed), &last);
     }
     let (who, verb) = (
-        list(&triers),
-        if triers.len() == 1 { "tries" } else { "try" },
+        list(&contenders),
+        if contenders.len() == 1 {
+            "tries"
+        } else {
+            "try"
+        },
     );
     let often = match tries {
         1 => "again".to_owned(),
@@ -118,9 +126,9 @@ fn tell_run(tale: &Tale<'_>, run: &[Bundle], again: &[Again]) -> String {
     };
     let holder = holders
         .first()
-        .filter(|_| !is_in_vain && holders.len() == 1);
+        .filter(|_| !has_other_failure && holders.len() == 1);
     let why = match holder {
-        Some(holder) if tale.holds_at(*holder, run[0].at) => {
+        Some(holder) if narrator.holds_at(*holder, run[0].at) => {
             format!(": {} still holds the lock", client(*holder))
         }
         Some(holder) => format!(": {}'s key still exists", client(*holder)),
@@ -141,7 +149,7 @@ fn tell_run(tale: &Tale<'_>, run: &[Bundle], again: &[Again]) -> String {
     format!("{who} {verb} {often}{why}{also}")
 }
 
-/// Nothing but extensions: so many that went well, and so many that did not.
+/// Summarizes a sequence that contains only extensions.
 fn extensions(who: &str, (extended, failed): (usize, usize), last: &str) -> String {
     match (extended, failed) {
         (_, 0) => {

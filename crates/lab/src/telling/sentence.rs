@@ -1,14 +1,14 @@
-//! Sentences in which names are marked: a terminal prints them plainly, a page gives them colours.
+//! Sentences with marked participant names, which the HTML page colours, and formatting helpers.
 //!
-//! While a sentence is put together it is a plain string, in which every name stands between two
-//! marks ([`Name`]). Only the laboratory's own words and names come in, so nobody can forge one.
+//! A sentence is built as a string in which [`Name`] wraps each name in delimiters. It never
+//! contains user input, so the delimiters need no escaping.
 
 use crate::history;
 use crate::time::{Time, nanos};
 use std::fmt;
 use std::time::Duration;
 
-/// Control characters that no name and no word has.
+/// Delimiters: control characters that occur in no name or text.
 const MARKS: [char; 2] = ['\u{2}', '\u{3}'];
 
 /// A sentence whose names are marked.
@@ -18,13 +18,13 @@ pub struct Sentence(Vec<Part>);
 /// A piece of a sentence.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Part {
-    /// Plain words.
+    /// Plain text.
     Words(String),
     /// A participant's name.
     Name(Who),
 }
 
-/// Somebody who takes part in a history.
+/// A participant in a history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Who {
     /// A client, counted from zero.
@@ -35,27 +35,25 @@ pub enum Who {
     Account,
 }
 
-/// A name as it stands in a sentence that is being put together.
+/// Displays a participant's name between delimiters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Name(pub(crate) Who);
 
-/// A client's name.
 pub(crate) fn client(client: u8) -> Name {
     Name(Who::Client(client))
 }
 
-/// A master's name.
 pub(crate) fn master(master: u8) -> Name {
     Name(Who::Master(master))
 }
 
 impl Sentence {
-    /// Finds the names in a string that was put together.
+    /// Parses a string with delimited names.
     pub(crate) fn read(marked: &str) -> Self {
         let mut parts = Vec::new();
-        for (place, piece) in marked.split(MARKS).enumerate() {
+        for (index, piece) in marked.split(MARKS).enumerate() {
             // Marks come in pairs: every second piece is a name.
-            match (place % 2, who(piece)) {
+            match (index % 2, who(piece)) {
                 (1, Some(who)) => parts.push(Part::Name(who)),
                 _ if piece.is_empty() => {}
                 _ => parts.push(Part::Words(piece.to_owned())),
@@ -116,7 +114,7 @@ pub fn exact(at: Time) -> String {
     format!("{}.{:03} ms", grouped(micros / 1_000), micros % 1_000)
 }
 
-/// A length of time in the unit that suits it, as `1.5 s`.
+/// Formats a duration in a suitable unit, such as `1.5 s`.
 pub fn span(span: Duration) -> String {
     let micros = nanos(span) / 1_000;
     let (unit, name) = match micros {
@@ -125,21 +123,21 @@ pub fn span(span: Duration) -> String {
         _ => (1_000_000, "s"),
     };
     let hundredths = micros * 100 / unit;
-    let places = format!("{:02}", hundredths % 100);
-    let (whole, places) = (grouped(hundredths / 100), places.trim_end_matches('0'));
-    match (places, hundredths) {
-        // Nobody counts the microseconds of a hundred milliseconds.
+    let indices = format!("{:02}", hundredths % 100);
+    let (whole, indices) = (grouped(hundredths / 100), indices.trim_end_matches('0'));
+    match (indices, hundredths) {
+        // Omit the decimals from 100 upwards.
         ("", _) | (_, 10_000..) => format!("{whole} {name}"),
-        _ => format!("{whole}.{places} {name}"),
+        _ => format!("{whole}.{indices} {name}"),
     }
 }
 
-/// A number with its thousands set apart.
+/// Adds thousands separators.
 fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::new();
-    for (place, digit) in digits.chars().enumerate() {
-        if place > 0 && (digits.len() - place).is_multiple_of(3) {
+    for (index, digit) in digits.chars().enumerate() {
+        if index > 0 && (digits.len() - index).is_multiple_of(3) {
             text.push(',');
         }
         text.push(digit);
@@ -147,7 +145,7 @@ fn grouped(number: u64) -> String {
     text
 }
 
-/// A number in words, as far as people do that.
+/// Spells out numbers up to twelve.
 pub(crate) fn number(count: usize) -> String {
     const WORDS: [&str; 13] = [
         "no", "one", "two", "three", "four", "five", "six", "seven", "eight", "nine", "ten",
@@ -157,23 +155,23 @@ pub(crate) fn number(count: usize) -> String {
     word.map_or_else(|| count.to_string(), |word| (*word).to_owned())
 }
 
-/// The same at the beginning of a sentence.
+/// Like [`number`], but capitalized.
 pub(crate) fn capital_number(count: usize) -> String {
     let word = number(count);
     let first = word[..1].to_uppercase();
     format!("{first}{}", &word[1..])
 }
 
-/// A sentence on its own: it begins with a capital, unless with a client's name.
-pub(crate) fn begun(sentence: &str) -> String {
+/// Capitalizes a leading "all". Client names stay lowercase.
+pub(crate) fn capitalize(sentence: &str) -> String {
     match sentence.strip_prefix("all ") {
         Some(rest) => format!("All {rest}"),
         None => sentence.to_owned(),
     }
 }
 
-/// The same sentence as it goes on behind a colon: it begins small, unless with a name.
-pub(crate) fn within(sentence: &str) -> String {
+/// Lowercases the first letter for use after a colon. Names are unaffected.
+pub(crate) fn uncapitalize(sentence: &str) -> String {
     let mut letters = sentence.chars();
     let first = letters.next().map(|first| first.to_ascii_lowercase());
     first.into_iter().chain(letters).collect()

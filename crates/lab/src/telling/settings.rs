@@ -1,9 +1,9 @@
-//! What a run is made from, in plain words: a line for the whole, and one for each client and fault.
+//! Describes a plan: one line for the settings, and one per client and fault.
 //!
-//! What is as usual is left out, but for the few things that everybody asks for first.
+//! Defaults are omitted, except for the basics such as the number of masters and the TTL.
 
 use super::fault;
-use super::sentence::{Sentence, capital_number, client, list, master, number, span, within};
+use super::sentence::{Sentence, capital_number, client, list, master, number, span, uncapitalize};
 use crate::history::Kind;
 use crate::plan::{
     ClientPlan, Expiry, Fault, Jobs, List, Persistence, Plan, Recipe, Setting, Strike, When,
@@ -14,64 +14,64 @@ use std::time::Duration;
 
 /// Masters, network and resource in a line, as `5 masters, TTL 1 s, …`.
 pub fn setting(plan: &Plan) -> String {
-    let (setting, usual) = (&plan.setting, Setting::default());
-    let mut told = match lasting(plan) {
+    let (setting, default) = (&plan.setting, Setting::default());
+    let mut parts = match expiry_mode(plan) {
         None => vec!["no lock".to_owned()],
         Some(_) => masters(plan),
     };
-    let mut tell = |is_told: bool, words: String| told.extend(is_told.then_some(words));
+    let mut push_if = |condition: bool, words: String| parts.extend(condition.then_some(words));
     let (least, most) = (setting.least_delay, setting.most_delay);
     let delay = match least == most {
         true => millis(least),
         false => format!("{}–{}", millis(least), millis(most)),
     };
-    tell(true, format!("one-way latency {delay} ms"));
+    push_if(true, format!("one-way latency {delay} ms"));
     let barrier = setting.resource;
     let (fences, remembers) = (barrier.fence, barrier.idempotency_key);
-    tell(fences, "the account checks fencing tokens".to_owned());
-    tell(barrier.token, "the account checks owner tokens".to_owned());
-    tell(remembers, "the account checks idempotency keys".to_owned());
+    push_if(fences, "the account checks fencing tokens".to_owned());
+    push_if(barrier.token, "the account checks owner tokens".to_owned());
+    push_if(remembers, "the account checks idempotency keys".to_owned());
     let ends = setting.ends;
     let latest = span(ends.since(Time::ZERO));
-    tell(ends != usual.ends, format!("time limit {latest}"));
-    told.join(", ")
+    push_if(ends != default.ends, format!("time limit {latest}"));
+    parts.join(", ")
 }
 
-/// What there is to say of masters that are asked for a lock.
+/// Describes the masters' settings.
 fn masters(plan: &Plan) -> Vec<String> {
-    let (setting, usual) = (&plan.setting, Setting::default());
+    let (setting, default) = (&plan.setting, Setting::default());
     let s = if setting.masters == 1 { "" } else { "s" };
-    let ttl = match lasting(plan) {
+    let ttl = match expiry_mode(plan) {
         Some(Expiry::Never) => "no TTL".to_owned(),
         _ => format!("TTL {}", span(setting.ttl)),
     };
-    let mut told = vec![format!("{} master{s}", setting.masters), ttl];
-    let mut tell = |is_told: bool, words: String| told.extend(is_told.then_some(words));
+    let mut parts = vec![format!("{} master{s}", setting.masters), ttl];
+    let mut push_if = |condition: bool, words: String| parts.extend(condition.then_some(words));
     let longest = setting.longest_ttl;
-    tell(longest != setting.ttl, format!("max TTL {}", span(longest)));
+    push_if(longest != setting.ttl, format!("max TTL {}", span(longest)));
     if let Some(extension) = setting.extension {
-        tell(true, format!("extension TTL {}", span(extension)));
+        push_if(true, format!("extension TTL {}", span(extension)));
     }
     let kept = match setting.persistence {
         Persistence::None => "no persistence",
         Persistence::EverySecond => "appendfsync everysec",
         Persistence::Always => "appendfsync always",
     };
-    tell(true, kept.to_owned());
+    push_if(true, kept.to_owned());
     let restarts = match setting.restarts {
         RestartPolicy::Usual => "",
         RestartPolicy::Strict => "strict restart policy",
         RestartPolicy::ReadOnly => "read-only restart policy",
         RestartPolicy::Off => "no restart quarantine",
     };
-    tell(!restarts.is_empty(), restarts.to_owned());
-    tell(setting.is_new, "new deployment".to_owned());
+    push_if(!restarts.is_empty(), restarts.to_owned());
+    push_if(setting.is_new, "new deployment".to_owned());
     let age = setting.age;
     let run = match age.is_zero() {
         true => "masters have just started".to_owned(),
         false => format!("master uptime {}", span(age)),
     };
-    tell(age != usual.age, run);
+    push_if(age != default.age, run);
     let clocks = &setting.clocks_ppm[..setting.masters];
     let rates = match clocks.windows(2).all(|two| two[0] == two[1]) {
         true => clocks.first().map_or_else(String::new, |ppm| rate(*ppm)),
@@ -81,26 +81,26 @@ fn masters(plan: &Plan) -> Vec<String> {
         }
     };
     let is_off = clocks.iter().any(|ppm| *ppm != 0);
-    tell(is_off, format!("masters' clocks {rates}"));
+    push_if(is_off, format!("masters' clocks {rates}"));
     let ahead = &setting.clocks_ahead[..setting.masters];
     let hours: Vec<String> = ahead.iter().map(ToString::to_string).collect();
     let is_apart = ahead.iter().any(|hours| *hours != 0);
-    tell(
+    push_if(
         is_apart,
         format!("masters' clocks {} h ahead", hours.join("/")),
     );
-    for (place, by) in (1..).zip(&setting.slow_by[..setting.masters]) {
-        let late = format!("M{place} replies {} late", span(*by));
-        tell(!by.is_zero(), late);
+    for (index, by) in (1..).zip(&setting.slow_by[..setting.masters]) {
+        let late = format!("M{index} replies {} late", span(*by));
+        push_if(!by.is_zero(), late);
     }
     let counters = &setting.counters[..setting.masters];
     let stand: Vec<String> = counters.iter().map(ToString::to_string).collect();
     let is_used = counters.iter().any(|counter| *counter != 0);
-    tell(is_used, format!("fencing counters at {}", stand.join("/")));
-    told
+    push_if(is_used, format!("fencing counters at {}", stand.join("/")));
+    parts
 }
 
-/// A line for each client, and for all faults that are alike and strike together.
+/// One line per client and per group of simultaneous faults of the same kind.
 pub fn details(plan: &Plan) -> Vec<Sentence> {
     let clients = (0_u8..).zip(&plan.clients);
     let clients = clients.map(|(me, of)| format!("{} {}", client(me), one_client(plan, of)));
@@ -116,25 +116,25 @@ pub fn details(plan: &Plan) -> Vec<Sentence> {
     }
     let faults = faults.iter().map(|(when, strikes)| {
         let strike = fault::strike(strikes, plan.setting.masters);
-        format!("fault: {}, {}", within(&strike), moment_of(*when))
+        format!("fault: {}, {}", uncapitalize(&strike), trigger(*when))
     });
     let lines: Vec<String> = clients.chain(faults).collect();
     lines.iter().map(|line| Sentence::read(line)).collect()
 }
 
-/// What a client does, as in "a …".
+/// Describes a client's plan, without the client's name.
 fn one_client(plan: &Plan, of: &ClientPlan) -> String {
-    let usual = ClientPlan::default();
+    let default = ClientPlan::default();
     let at = |from: Duration| match from.is_zero() {
         true => "immediately".to_owned(),
         false => format!("at {}", span(from)),
     };
-    let mut told = vec![format!("starts {}", at(of.starts))];
-    let mut tell = |is_told: bool, words: String| told.extend(is_told.then_some(words));
+    let mut parts = vec![format!("starts {}", at(of.starts))];
+    let mut push_if = |condition: bool, words: String| parts.extend(condition.then_some(words));
     let connects = of.connects;
-    tell(!connects.is_zero(), format!("connects {}", at(connects)));
-    let lists = list((0..of.list.len()).map(|place| master(of.list.master(place))));
-    tell(!is_whole(&of.list, plan), format!("uses {lists}"));
+    push_if(!connects.is_zero(), format!("connects {}", at(connects)));
+    let lists = list((0..of.list.len()).map(|index| master(of.list.master(index))));
+    push_if(!is_whole(&of.list, plan), format!("uses {lists}"));
     let locks = match of.recipe {
         Recipe::Quorumlock => "",
         Recipe::None => "does not lock",
@@ -144,7 +144,7 @@ fn one_client(plan: &Plan, of: &ClientPlan) -> String {
             Expiry::AtOnce => "locks with SET NX PX",
         },
     };
-    tell(!locks.is_empty(), locks.to_owned());
+    push_if(!locks.is_empty(), locks.to_owned());
     let is_blind = matches!(
         of.recipe,
         Recipe::ByHand {
@@ -152,7 +152,7 @@ fn one_client(plan: &Plan, of: &ClientPlan) -> String {
             ..
         }
     );
-    tell(is_blind, "releases with a plain DEL".to_owned());
+    push_if(is_blind, "releases with a plain DEL".to_owned());
     let jobs = match of.jobs {
         Jobs::Own(1) => "a payment of its own".to_owned(),
         Jobs::Own(count) => format!("{} payments of its own", number(count.into())),
@@ -163,22 +163,22 @@ fn one_client(plan: &Plan, of: &ClientPlan) -> String {
         true => span(of.work),
         false => format!("{} to {}", span(of.work), span(of.work + of.more_work)),
     };
-    tell(true, format!("works for {work} on {jobs}"));
+    push_if(true, format!("works for {work} on {jobs}"));
     let gap = span(of.gap);
-    tell(
-        of.gap != usual.gap,
+    push_if(
+        of.gap != default.gap,
         format!("writes {gap} after checking the lock"),
     );
-    tell(of.once, "takes the lock at most once".to_owned());
-    tell(of.watchdog, "has a watchdog".to_owned());
-    tell(of.fenced, "uses fencing tokens".to_owned());
+    push_if(of.once, "takes the lock at most once".to_owned());
+    push_if(of.watchdog, "has a watchdog".to_owned());
+    push_if(of.fenced, "uses fencing tokens".to_owned());
     let rate = rate(of.clock_ppm);
-    tell(of.clock_ppm != 0, format!("has a clock {rate}"));
-    told.join(", ")
+    push_if(of.clock_ppm != 0, format!("has a clock {rate}"));
+    parts.join(", ")
 }
 
-/// When a fault strikes, as it stands behind what it does.
-fn moment_of(when: When) -> String {
+/// Describes a fault's trigger as a trailing clause.
+fn trigger(when: When) -> String {
     let after = |span: Duration, what: String| match span.is_zero() {
         true => format!("when {what}"),
         false => format!("{} after {what}", super::span(span)),
@@ -204,7 +204,7 @@ fn moment_of(when: When) -> String {
     }
 }
 
-/// What a client does with such a request.
+/// The verb phrase for sending a request of this kind.
 fn sends(kind: Kind) -> &'static str {
     match kind {
         Kind::Set => "asks for the lock",
@@ -219,10 +219,10 @@ fn sends(kind: Kind) -> &'static str {
     }
 }
 
-/// Who votes on the lock, and for how long it is given; `None` if nobody locks.
-pub(super) fn masters_wanted(plan: &Plan) -> Option<String> {
+/// Describes the quorum and TTL, or returns `None` if no client locks.
+pub(super) fn describe_quorum(plan: &Plan) -> Option<String> {
     let ttl = span(plan.setting.ttl);
-    let lasts = match lasting(plan)? {
+    let lasts = match expiry_mode(plan)? {
         Expiry::Never => "with no TTL".to_owned(),
         Expiry::Afterwards => format!("with a TTL of {ttl} set by a second command"),
         Expiry::AtOnce => format!("with a TTL of {ttl}"),
@@ -252,15 +252,15 @@ pub(super) fn masters_wanted(plan: &Plan) -> Option<String> {
         let s = if clients.len() == 1 { "s" } else { "" };
         let clients = list(clients.iter().copied().map(client));
         let votes = votes(masters.len());
-        let masters = list((0..masters.len()).map(|place| master(masters.master(place))));
+        let masters = list((0..masters.len()).map(|index| master(masters.master(index))));
         format!("{clients} need{s} {votes} votes from {masters}")
     });
     let needs: Vec<String> = needs.collect();
     Some(format!("It is granted {lasts}: {}", needs.join("; ")))
 }
 
-/// How keys end in this run; `None` if nobody locks.
-fn lasting(plan: &Plan) -> Option<Expiry> {
+/// How keys expire in this run, or `None` if no client locks.
+fn expiry_mode(plan: &Plan) -> Option<Expiry> {
     let mut recipes = plan.clients.iter().map(|client| client.recipe);
     recipes.find_map(|recipe| match recipe {
         Recipe::None => None,
@@ -271,11 +271,11 @@ fn lasting(plan: &Plan) -> Option<Expiry> {
 
 /// Whether a client's list has every master once, in their order.
 fn is_whole(list: &List, plan: &Plan) -> bool {
-    let masters = (0..list.len()).map(|place| usize::from(list.master(place)));
+    let masters = (0..list.len()).map(|index| usize::from(list.master(index)));
     masters.eq(0..plan.setting.masters)
 }
 
-/// How wrong a clock runs.
+/// Formats a clock's drift.
 fn rate(ppm: i32) -> String {
     match ppm < 0 {
         true => format!("{} % slow", percent(ppm.saturating_neg())),
@@ -283,7 +283,7 @@ fn rate(ppm: i32) -> String {
     }
 }
 
-/// Millionths as per cent.
+/// Formats parts per million as a percentage, without the unit.
 fn percent(ppm: i32) -> String {
     let sign = if ppm < 0 { "−" } else { "" };
     let ppm = ppm.unsigned_abs();

@@ -1,47 +1,47 @@
-//! What lasts for a while: belief in a lock, keys on masters, faults.
+//! Extracts intervals from a history: holds, stored keys and active faults.
 
 use crate::history::{History, TokenId, What};
 use crate::plan::{Plan, Strike};
 use crate::time::Time;
 
-/// A time in which a client relied on its lock.
+/// An interval in which a client relied on its lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Belief {
-    /// Its attempt.
+    /// The attempt that acquired it.
     pub token: TokenId,
-    /// From when.
+    /// The start of the interval.
     pub from: Time,
-    /// Until when, by true time.
+    /// The end of the interval, in true time.
     pub until: Time,
-    /// Its fencing number; zero without.
+    /// The fencing token, or zero without fencing.
     pub fence: u64,
-    /// When the client knew that it was over; not before the history ended, if never.
+    /// When the client learned that the hold had ended, if it did.
     pub noticed: Option<Time>,
 }
 
-/// A time in which a master kept somebody's key.
+/// An interval in which a master stored a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Kept {
     /// The master.
     pub master: u8,
-    /// Whose key.
+    /// The key's owner.
     pub holder: TokenId,
-    /// From when.
+    /// The start of the interval.
     pub from: Time,
-    /// Until when.
+    /// The end of the interval.
     pub until: Time,
-    /// Nobody deleted it: its time was up.
+    /// Whether the key expired, as opposed to being removed.
     pub expired: bool,
 }
 
-/// A fault for as long as it lasted.
+/// An interval in which a fault was active.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Trouble {
-    /// Its place in the plan.
+    /// Its index in the plan's faults.
     pub fault: u8,
-    /// When it struck.
+    /// When it was injected.
     pub from: Time,
-    /// When it was over; the same time for what has no length.
+    /// When it ended; equal to `from` for an instantaneous fault.
     pub until: Time,
 }
 
@@ -123,17 +123,17 @@ pub(super) fn keys(plan: &Plan, history: &History) -> Vec<Kept> {
         else {
             continue;
         };
-        let Some(place) = open.get_mut(usize::from(master)) else {
+        let Some(index) = open.get_mut(usize::from(master)) else {
             continue;
         };
-        match (place.as_mut(), holder) {
+        match (index.as_mut(), holder) {
             (Some(key), Some(holder)) if key.holder == holder && event.at <= key.until => {
                 key.until = until;
                 continue;
             }
-            _ => kept.extend(place.take().map(|key| close(key, event.at))),
+            _ => kept.extend(index.take().map(|key| close(key, event.at))),
         }
-        *place = holder.map(|holder| Kept {
+        *index = holder.map(|holder| Kept {
             master,
             holder,
             from: event.at,
@@ -186,7 +186,7 @@ pub(super) fn troubles(plan: &Plan, history: &History) -> Vec<Trouble> {
     troubles
 }
 
-/// Those that were still going on at this time.
+/// The faults that are active at `at`.
 pub(super) fn lasting(troubles: &[Trouble], at: Time) -> impl Iterator<Item = &Trouble> {
     troubles
         .iter()

@@ -1,51 +1,55 @@
-//! The steps of a story: bundles in the order of time, with repetition told once.
+//! Orders bundles into the steps of a trace and collapses repetition.
 
-use super::bundle::{Bundle, Topic, bundle, patience};
+use super::bundle::{Bundle, Topic, bundle, late_threshold};
 use super::exchange::Exchanges;
-use super::repeat::Told;
+use super::narrator::Narrator;
+use super::repeat::Reported;
 use super::sentence::{Sentence, Who};
-use super::tale::Tale;
 use crate::claims::{Break, Claim, Findings};
 use crate::time::Time;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// A step of a story: events that belong together, in a sentence.
+/// One line of a trace, describing a group of related events.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {
     /// When it begins.
     pub at: Time,
-    /// When the last of it happens, but for answers that are still on their way.
+    /// The time of its last event, excluding replies.
     pub until: Time,
-    /// Whom it is about.
+    /// The main participant.
     pub who: Who,
     /// What happens.
     pub text: Sentence,
-    /// Whether a reader in a hurry may pass over it.
+    /// Whether this is a minor step, shown with less emphasis.
     pub aside: bool,
-    /// The claims that break here.
+    /// The claims that this step violates.
     pub breaks: Vec<Claim>,
-    /// The claims whose break collides with what happens here.
+    /// The claims that are violated by a conflict with this step.
     pub collides: Vec<Claim>,
-    /// Its events, by their places in the history.
+    /// Indices into the history's events.
     pub events: Vec<usize>,
-    /// Its messages, by their places among all exchanges.
+    /// Indices into the exchanges.
     pub exchanges: Vec<usize>,
 }
 
-/// Keys that expire within this time are told as one.
+/// Keys that expire within this window are reported in one step.
 const TOGETHER: Duration = Duration::from_millis(20);
 
-pub(super) fn steps(tale: &Tale<'_>, findings: &Findings, exchanges: &Exchanges) -> Vec<Step> {
-    let mut bundles = bundle(tale.plan, tale.history, exchanges);
-    bundles.extend(unseen_ends(tale));
-    bundles.extend(expiries(tale));
+pub(super) fn steps(
+    narrator: &Narrator<'_>,
+    findings: &Findings,
+    exchanges: &Exchanges,
+) -> Vec<Step> {
+    let mut bundles = bundle(narrator.plan, narrator.history, exchanges);
+    bundles.extend(unseen_ends(narrator));
+    bundles.extend(expiries(narrator));
     bundles.sort_by_key(|bundle| bundle.at);
     let broken = Claim::ALL
         .into_iter()
         .filter_map(|claim| Some((claim, findings.broken(claim)?)));
     let broken = broken.map(|(claim, broken)| {
-        let at = tale.breaks_at(claim, broken);
+        let at = narrator.breaks_at(claim, broken);
         (claim, Break { at, ..broken })
     });
     let broken: Vec<_> = broken.collect();
@@ -54,16 +58,16 @@ pub(super) fn steps(tale: &Tale<'_>, findings: &Findings, exchanges: &Exchanges)
         .flat_map(|(_, broken)| broken.with.into_iter().chain([broken.at]))
         .collect();
     let mut steps = Vec::new();
-    for (group, sentence, aside) in groups(tale, &bundles, &marked) {
+    for (group, sentence, aside) in groups(narrator, &bundles, &marked) {
         let events: Vec<usize> = group
             .iter()
             .flat_map(|bundle| &bundle.events)
             .copied()
             .collect();
-        let claims = |place: &dyn Fn(usize, Option<usize>) -> bool| {
+        let claims = |index: &dyn Fn(usize, Option<usize>) -> bool| {
             let here = broken
                 .iter()
-                .filter(|(_, broken)| place(broken.at, broken.with));
+                .filter(|(_, broken)| index(broken.at, broken.with));
             here.map(|(claim, _)| *claim).collect()
         };
         steps.push(Step {
@@ -73,7 +77,7 @@ pub(super) fn steps(tale: &Tale<'_>, findings: &Findings, exchanges: &Exchanges)
                 .map(|bundle| bundle.until)
                 .max()
                 .unwrap_or_default(),
-            who: who(tale, &group[0]),
+            who: who(narrator, &group[0]),
             text: sentence,
             aside,
             breaks: claims(&|at, _| events.contains(&at)),
@@ -89,23 +93,23 @@ pub(super) fn steps(tale: &Tale<'_>, findings: &Findings, exchanges: &Exchanges)
     steps
 }
 
-/// Validities that end while their holder stands still.
-fn unseen_ends(tale: &Tale<'_>) -> Vec<Bundle> {
-    let late = patience(tale.plan);
-    let unseen = tale.beliefs.iter().enumerate().filter(|(_, belief)| {
-        belief.until < tale.history.ended
+/// Validities that end without the holder noticing promptly.
+fn unseen_ends(narrator: &Narrator<'_>) -> Vec<Bundle> {
+    let late = late_threshold(narrator.plan);
+    let unseen = narrator.beliefs.iter().enumerate().filter(|(_, belief)| {
+        belief.until < narrator.history.ended
             && belief
                 .noticed
                 .is_none_or(|noticed| noticed > belief.until.plus(late))
     });
     unseen
-        .map(|(place, belief)| Bundle::new(Topic::RunsOut(place), belief.until))
+        .map(|(index, belief)| Bundle::new(Topic::RunsOut(index), belief.until))
         .collect()
 }
 
-/// Keys that nobody deletes in time.
-fn expiries(tale: &Tale<'_>) -> Vec<Bundle> {
-    let mut expired: Vec<_> = tale.keys.iter().filter(|key| key.expired).collect();
+/// Keys that expire instead of being deleted.
+fn expiries(narrator: &Narrator<'_>) -> Vec<Bundle> {
+    let mut expired: Vec<_> = narrator.keys.iter().filter(|key| key.expired).collect();
     expired.sort_by_key(|key| (key.until, key.holder));
     let mut bundles: Vec<Bundle> = Vec::new();
     for key in expired {
@@ -121,22 +125,28 @@ fn expiries(tale: &Tale<'_>) -> Vec<Bundle> {
     bundles
 }
 
-/// What one step tells: some bundles, their sentence, and whether it is an aside.
+/// A step's bundles, its sentence, and whether it is minor.
 type Group<'b> = (&'b [Bundle], Sentence, bool);
 
-fn groups<'b>(tale: &Tale<'_>, bundles: &'b [Bundle], marked: &BTreeSet<usize>) -> Vec<Group<'b>> {
+fn groups<'b>(
+    narrator: &Narrator<'_>,
+    bundles: &'b [Bundle],
+    marked: &BTreeSet<usize>,
+) -> Vec<Group<'b>> {
     let mut groups = Vec::new();
     let mut rest = bundles;
-    let mut told = Told::default();
+    let mut reported = Reported::default();
     while let Some(first) = rest.first() {
         let is_marked = |bundle: &Bundle| bundle.events.iter().any(|event| marked.contains(event));
         let free = &rest[..rest.iter().position(is_marked).unwrap_or(rest.len())];
-        let (count, sentence, aside) = match told.repeated(tale, free) {
+        let (count, sentence, aside) = match reported.repeated(narrator, free) {
             Some((count, sentence)) => (count, Sentence::read(&sentence), true),
-            None => (1, tale.sentence(first), is_aside(first.topic)),
+            None => (1, narrator.sentence(first), is_aside(first.topic)),
         };
         let group = &rest[..count];
-        group.iter().for_each(|bundle| told.remember(tale, bundle));
+        group
+            .iter()
+            .for_each(|bundle| reported.remember(narrator, bundle));
         groups.push((group, sentence, aside));
         rest = &rest[count..];
     }
@@ -156,13 +166,13 @@ fn is_aside(topic: Topic) -> bool {
         | Topic::Check(_)
         | Topic::Charge(_)
         | Topic::Strike
-        | Topic::Mend
+        | Topic::Recovery
         | Topic::RunsOut(_)
         | Topic::Expiry(_) => false,
     }
 }
 
-fn who(tale: &Tale<'_>, bundle: &Bundle) -> Who {
+fn who(narrator: &Narrator<'_>, bundle: &Bundle) -> Who {
     match bundle.topic {
         Topic::Attempt(token)
         | Topic::Decision(token)
@@ -178,7 +188,7 @@ fn who(tale: &Tale<'_>, bundle: &Bundle) -> Who {
         | Topic::Admission(client)
         | Topic::Restoring(client)
         | Topic::Finish(client) => Who::Client(client),
-        Topic::RunsOut(belief) => Who::Client(tale.beliefs[belief].token.client),
-        Topic::Strike | Topic::Mend => tale.struck(bundle),
+        Topic::RunsOut(belief) => Who::Client(narrator.beliefs[belief].token.client),
+        Topic::Strike | Topic::Recovery => narrator.struck(bundle),
     }
 }

@@ -1,9 +1,9 @@
-//! A history in a few sentences: what was run, what broke, when, and by whom.
+//! Summarizes a history's setup and violations.
 
 use super::fault;
-use super::sentence::{Name, Sentence, capital_number, client, list, master, moment, within};
-use super::settings::masters_wanted;
-use super::tale::Tale;
+use super::narrator::Narrator;
+use super::sentence::{Name, Sentence, capital_number, client, list, master, moment, uncapitalize};
+use super::settings::describe_quorum;
 use crate::claims::{Break, Claim, Findings};
 use crate::history::{Deed, TokenId, What};
 use crate::plan::Strike;
@@ -13,15 +13,15 @@ use std::collections::BTreeSet;
 /// A history in a few sentences.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Summary {
-    /// What came of it, in one line.
+    /// The outcome in one line.
     pub headline: String,
-    /// Who took part, and what went wrong.
+    /// The participants and injected faults.
     pub run: Vec<Sentence>,
-    /// How each claim broke that did.
+    /// An explanation of each violated claim.
     pub breaks: Vec<(Claim, Vec<Sentence>)>,
 }
 
-/// What a broken claim means, the plainest first.
+/// The headline for each violation, the easiest to understand first.
 const HEADLINES: [(Claim, &str); Claim::ALL.len()] = [
     (Claim::Once, "The same job was done twice"),
     (
@@ -50,19 +50,19 @@ const HEADLINES: [(Claim, &str); Claim::ALL.len()] = [
     ),
 ];
 
-/// What a claim means when it is broken, in a few words.
+/// The headline for a violation of `claim`.
 pub fn broken(claim: Claim) -> &'static str {
     let found = HEADLINES.iter().find(|(other, _)| *other == claim);
     found.map_or(claim.sentence(), |(_, headline)| headline)
 }
 
-pub(super) fn summary(tale: &Tale<'_>, findings: &Findings) -> Summary {
+pub(super) fn summary(narrator: &Narrator<'_>, findings: &Findings) -> Summary {
     let broken = HEADLINES
         .iter()
         .filter_map(|(claim, _)| Some((*claim, findings.broken(*claim)?)));
     let mut broken: Vec<(Claim, Break)> = broken.collect();
-    // What broke first leads; of several that broke at once, the plainest.
-    broken.sort_by_key(|(claim, broken)| tale.breaks_at(*claim, *broken));
+    // Earliest first. The sort is stable, so ties keep the order of `HEADLINES`.
+    broken.sort_by_key(|(claim, broken)| narrator.breaks_at(*claim, *broken));
     let tested = Claim::ALL
         .into_iter()
         .any(|claim| findings.is_tested(claim));
@@ -73,25 +73,25 @@ pub(super) fn summary(tale: &Tale<'_>, findings: &Findings) -> Summary {
     };
     let mut causes = BTreeSet::new();
     let breaks = broken.into_iter().map(|(claim, broken)| {
-        let cause = tale
-            .cause(tale.breaks_at(claim, broken))
+        let cause = narrator
+            .cause(narrator.breaks_at(claim, broken))
             .filter(|cause| causes.insert(cause.clone()));
-        let told = [Some(tale.broken(claim, broken)), cause];
-        let told = told.iter().flatten().map(|told| Sentence::read(told));
-        (claim, told.collect())
+        let text = [Some(narrator.broken(claim, broken)), cause];
+        let text = text.iter().flatten().map(|text| Sentence::read(text));
+        (claim, text.collect())
     });
     Summary {
         headline: headline.to_owned(),
-        run: tale.run(),
+        run: narrator.run(),
         breaks: breaks.collect(),
     }
 }
 
-impl Tale<'_> {
-    /// Who took part, and what went wrong.
+impl Narrator<'_> {
+    /// The participants and injected faults.
     fn run(&self) -> Vec<Sentence> {
         let clients = self.plan.clients.len();
-        let kept = masters_wanted(self.plan);
+        let kept = describe_quorum(self.plan);
         let who = match (clients, &kept) {
             (_, None) => format!("{} clients work without a lock", capital_number(clients)),
             (1, _) => "One client requests a lock".to_owned(),
@@ -100,7 +100,7 @@ impl Tale<'_> {
         let strikes = self.strikes_at_once().into_iter();
         let strikes = strikes.map(|(at, strikes)| {
             let strike = fault::strike(&strikes, self.plan.setting.masters);
-            format!("{}, at {}", within(&strike), moment(at))
+            format!("{}, at {}", uncapitalize(&strike), moment(at))
         });
         let strikes: Vec<String> = strikes.collect();
         let faults = match strikes.len() {
@@ -108,22 +108,22 @@ impl Tale<'_> {
             1 => format!("One fault was injected: {}", strikes[0]),
             count => {
                 let count = capital_number(count);
-                let told = if strikes.len() > 3 {
+                let text = if strikes.len() > 3 {
                     String::new()
                 } else {
                     format!(": {}", strikes.join("; "))
                 };
-                format!("{count} faults were injected{told}")
+                format!("{count} faults were injected{text}")
             }
         };
-        let told = [Some(who), kept, Some(faults)];
-        told.iter()
+        let text = [Some(who), kept, Some(faults)];
+        text.iter()
             .flatten()
-            .map(|told| Sentence::read(told))
+            .map(|text| Sentence::read(text))
             .collect()
     }
 
-    /// What happened when a claim broke.
+    /// Describes a violation.
     fn broken(&self, claim: Claim, broken: Break) -> String {
         let event = self.history.events[broken.at];
         let with = broken.with.map(|with| self.history.events[with]);
@@ -226,7 +226,7 @@ impl Tale<'_> {
             .collect()
     }
 
-    /// The latest fault before this event that held up who made it, or else the latest at all.
+    /// The last fault before `event` that delayed its client, or else the last fault of any kind.
     fn cause(&self, event: usize) -> Option<String> {
         let event = self.history.events[event];
         let who = whose(event.what).map(|token| token.client);
@@ -241,7 +241,7 @@ impl Tale<'_> {
         Some(format!(
             "Preceding fault at {}: {}",
             moment(*at),
-            within(&fault::strike(strikes, self.plan.setting.masters))
+            uncapitalize(&fault::strike(strikes, self.plan.setting.masters))
         ))
     }
 }
@@ -261,7 +261,7 @@ fn name(token: TokenId) -> String {
     client(token.client).to_string()
 }
 
-/// Whose doing an event is.
+/// The attempt that an event belongs to.
 fn whose(what: What) -> Option<TokenId> {
     match what {
         What::Tries(token)

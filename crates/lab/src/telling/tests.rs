@@ -1,4 +1,4 @@
-//! Stories are short and complete, and say what a person would.
+//! Traces are concise, complete and accurate.
 
 use super::*;
 use crate::claims::{Claim, Judge};
@@ -8,10 +8,10 @@ use crate::search::{World, draw};
 use crate::time::Time;
 use std::time::Duration;
 
-/// So long that the other worker comes meanwhile.
+/// Long enough for the two workers to contend.
 const LONG: Duration = Duration::from_millis(300);
 
-/// Two workers with the same payment: one needs so long for it, and these faults strike.
+/// Runs two workers with the same payment. The first takes `work` to process it.
 fn story(work: Duration, faults: Vec<Fault>) -> (Plan, History, Telling) {
     let worker = |starts, work| ClientPlan {
         starts: Duration::from_millis(starts),
@@ -20,7 +20,7 @@ fn story(work: Duration, faults: Vec<Fault>) -> (Plan, History, Telling) {
         watchdog: true,
         ..ClientPlan::default()
     };
-    told(Plan {
+    simulate(Plan {
         seed: 1,
         setting: Setting::default(),
         clients: vec![worker(0, work), worker(5, Duration::from_millis(100))],
@@ -28,7 +28,7 @@ fn story(work: Duration, faults: Vec<Fault>) -> (Plan, History, Telling) {
     })
 }
 
-fn told(plan: Plan) -> (Plan, History, Telling) {
+fn simulate(plan: Plan) -> (Plan, History, Telling) {
     let history = crate::run::<All>(&plan);
     let findings = Judge::default().judge(&plan, &history);
     let telling = tell(&plan, &history, &findings);
@@ -101,7 +101,7 @@ fn faults_that_are_alike_and_strike_at_once_are_one_sentence() {
     assert_eq!(found, 1, "{telling}");
 }
 
-/// A new connection stands long before the old one lets go.
+/// The client reconnects long before the stranded requests are delivered.
 #[test]
 fn who_has_connected_again_is_not_told_to_be_cut_off() {
     let strand = Fault {
@@ -114,8 +114,8 @@ fn who_has_connected_again_is_not_told_to_be_cut_off() {
         !lines.iter().any(|line| line.contains("can reach")),
         "{telling}"
     );
-    let told = "The old connection between a and M1 delivers any delayed requests";
-    assert!(lines.iter().any(|line| line == told), "{telling}");
+    let trace = "The old connection between a and M1 delivers any delayed requests";
+    assert!(lines.iter().any(|line| line == trace), "{telling}");
 }
 
 #[test]
@@ -137,8 +137,8 @@ fn what_strikes_all_masters_is_told_of_many() {
         "All five masters crash and are down for 5 ms",
         "All five masters are back",
     ] {
-        let told = lines(&telling).iter().any(|line| line.starts_with(begin));
-        assert!(told, "{begin}\n{telling}");
+        let trace = lines(&telling).iter().any(|line| line.starts_with(begin));
+        assert!(trace, "{begin}\n{telling}");
     }
 }
 
@@ -168,7 +168,8 @@ fn two_holders_at_once_are_named_where_it_happens() {
 fn every_event_and_every_message_belongs_to_one_step_whatever_happens() {
     for seed in 0..300 {
         let world = [World::Assumed, World::Careless, World::Fenced][seed % 3];
-        let (_, history, telling) = told(draw(world, u64::try_from(seed).expect("it is small")));
+        let (_, history, telling) =
+            simulate(draw(world, u64::try_from(seed).expect("it is small")));
         let events = telling.steps.iter().flat_map(|step| &step.events);
         let mut events: Vec<usize> = events.copied().collect();
         events.sort_unstable();
@@ -194,7 +195,7 @@ fn every_event_and_every_message_belongs_to_one_step_whatever_happens() {
     }
 }
 
-/// A scenario as its reader gets it, on one line.
+/// A scenario's settings and trace, as printed.
 fn scenario(name: &str) -> String {
     let scenario = crate::scenario::find(name).expect(name);
     let outcome = scenario.run(None);
@@ -205,12 +206,12 @@ fn scenario(name: &str) -> String {
 #[test]
 fn what_is_said_of_a_run_is_true_of_it() {
     let check = |name: &str, says: &[&str], never: &[&str]| {
-        let told = scenario(name);
+        let trace = scenario(name);
         says.iter()
-            .for_each(|words| assert!(told.contains(words), "{name}: {words}\n{told}"));
+            .for_each(|words| assert!(trace.contains(words), "{name}: {words}\n{trace}"));
         never
             .iter()
-            .for_each(|words| assert!(!told.contains(words), "{name}: {words}\n{told}"));
+            .for_each(|words| assert!(!trace.contains(words), "{name}: {words}\n{trace}"));
     };
     check(
         "payment-no-lock",
@@ -271,14 +272,14 @@ fn a_late_request_leaves_a_key_only_where_it_arrived() {
     let mut history = History::default();
     (row.expect("a row").run)(&plan, &mut history);
     let findings = Judge::default().judge(&plan, &history);
-    let told = tell(&plan, &history, &findings);
-    let late = lines(&told)
+    let trace = tell(&plan, &history, &findings);
+    let late = lines(&trace)
         .into_iter()
         .find(|line| line.contains(" late, "));
     let late = late.expect("a request is late");
     assert!(
         late.ends_with("reaches M3 late, leaving a key on M3"),
-        "{told}"
+        "{trace}"
     );
 }
 
@@ -294,14 +295,14 @@ fn every_drawn_setting_is_told_in_words() {
     for seed in 0..300 {
         for world in World::ALL {
             let plan = draw(world, seed);
-            let told = details(&plan)
+            let trace = details(&plan)
                 .iter()
                 .map(ToString::to_string)
                 .collect::<Vec<_>>();
-            let told = format!("{}\n{}", setting(&plan), told.join("\n"));
+            let trace = format!("{}\n{}", setting(&plan), trace.join("\n"));
             assert!(
-                !told.contains(['{', '(']) && told.lines().all(|line| line.len() < 300),
-                "{told}"
+                !trace.contains(['{', '(']) && trace.lines().all(|line| line.len() < 300),
+                "{trace}"
             );
         }
     }

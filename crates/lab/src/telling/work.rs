@@ -1,13 +1,13 @@
-//! What clients do at the protected resource, in sentences.
+//! Describes clients' accesses to the protected resource.
 
 use super::bundle::{Bundle, Topic};
+use super::narrator::Narrator;
 use super::sentence::{client, moment, span};
-use super::tale::Tale;
 use crate::history::{Answer, TokenId, What};
 use std::time::Duration;
 
-impl Tale<'_> {
-    /// A look at the resource, a last look at the lock, a write, or the last two at once.
+impl Narrator<'_> {
+    /// Describes a read, a validity check, a write, or a check followed by a write.
     pub(super) fn work(&self, bundle: &Bundle, token: TokenId) -> String {
         let a = client(token.client);
         let checks = self
@@ -17,11 +17,11 @@ impl Tale<'_> {
             true => "finds its lock still valid and ",
             false => "",
         };
-        for place in &bundle.events {
-            match self.history.events[*place].what {
+        for index in &bundle.events {
+            match self.history.events[*index].what {
                 What::Looked { job, answer, .. } => return self.look(token, job, answer),
                 What::Charged { job, answer, .. } => {
-                    let charge = self.charge(token, (*place, job), answer);
+                    let charge = self.charge(token, (*index, job), answer);
                     return format!("{a} {checks}{charge}");
                 }
                 _ => {}
@@ -31,7 +31,7 @@ impl Tale<'_> {
     }
 
     fn look(&self, token: TokenId, job: u8, answer: Answer) -> String {
-        // Where chance adds to the work, how long it takes is seen by the write.
+        // Omit a randomized duration; the time of the write shows it.
         let work = self.plan.clients.get(usize::from(token.client));
         let work = work.filter(|client| client.more_work.is_zero());
         let work = work.map_or(Duration::ZERO, |client| client.work);
@@ -48,8 +48,8 @@ impl Tale<'_> {
         )
     }
 
-    fn charge(&self, token: TokenId, (place, job): (usize, u8), answer: Answer) -> String {
-        let mut before = self.history.events[..place].iter();
+    fn charge(&self, token: TokenId, (index, job): (usize, u8), answer: Answer) -> String {
+        let mut before = self.history.events[..index].iter();
         let earlier = before.find_map(|event| match event.what {
             What::Charged {
                 token,
@@ -81,18 +81,18 @@ impl Tale<'_> {
         }
     }
 
-    /// A job's name: they are counted from one over all clients.
+    /// A job's name. Jobs are numbered from one across all clients.
     fn job(&self, job: u8) -> String {
         let clients = (0_u8..).zip(&self.plan.clients);
         let ids = clients.flat_map(|(me, client)| {
-            let places = 0..client.jobs.count();
-            places.map(move |place| client.jobs.id(me, place))
+            let indices = 0..client.jobs.count();
+            indices.map(move |index| client.jobs.id(me, index))
         });
         let mut ids: Vec<u8> = ids.collect();
         ids.sort_unstable();
         ids.dedup();
         match ids.iter().position(|id| *id == job) {
-            Some(place) if ids.len() > 1 => format!("payment {}", place + 1),
+            Some(index) if ids.len() > 1 => format!("payment {}", index + 1),
             _ => "the payment".to_owned(),
         }
     }

@@ -1,25 +1,25 @@
-//! What masters were asked, and what they made of it: attempts, releases, and what comes late.
+//! Describes acquire attempts, releases and delayed requests.
 
-use super::bundle::{Bundle, patience};
+use super::bundle::{Bundle, late_threshold};
 use super::exchange::Exchange;
+use super::narrator::Narrator;
 use super::sentence::{client, master, moment};
-use super::tale::Tale;
 use crate::history::{Deed, Kind, Message, TokenId, What};
 use crate::time::Time;
 use quorumlock::quorum::{AcquireOutcome, quorum_of};
 
-/// What a master's answer to an attempt means; in the order in which it is told.
+/// A master's response to an attempt, in display order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Vote {
     Granted,
-    /// It granted, but the client did not hear of it in time.
-    Unheard,
+    /// Granted, but the reply did not arrive in time.
+    GrantedLate,
     Denied(Option<u8>),
     Full,
     Silent,
 }
 
-/// What a master did when it was told to delete a key.
+/// The result of a delete on one master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Deletion {
     Deleted,
@@ -29,10 +29,10 @@ enum Deletion {
     Silent,
 }
 
-/// Masters by what they did.
-type Deeds<T> = Vec<(T, Vec<u8>)>;
+/// Masters grouped by result.
+type ByResult<T> = Vec<(T, Vec<u8>)>;
 
-impl Tale<'_> {
+impl Narrator<'_> {
     pub(super) fn attempt(&self, bundle: &Bundle, token: TokenId) -> String {
         let votes = self.votes(bundle);
         let a = client(token.client);
@@ -42,14 +42,14 @@ impl Tale<'_> {
             return format!("{a} cannot request the lock: too few masters can vote");
         }
         let (is_one, whom) = (asked.len() == 1, self.masters(asked));
-        let told = match (is_one && self.plan.setting.masters > 1, &votes[..]) {
-            // One is asked first: what it says is not yet what all say.
+        let text = match (is_one && self.plan.setting.masters > 1, &votes[..]) {
+            // A probe of one master does not show how the others would vote.
             (true, [(Vote::Denied(Some(holder)), _)]) => {
                 format!("{a} probes {whom} first: held by {}", client(*holder))
             }
             _ => format!("{a} asks {whom} for the lock: {}", result(self, &votes)),
         };
-        let granted = |(vote, _): &&(Vote, _)| matches!(vote, Vote::Granted | Vote::Unheard);
+        let granted = |(vote, _): &&(Vote, _)| matches!(vote, Vote::Granted | Vote::GrantedLate);
         let granted = votes
             .iter()
             .filter(granted)
@@ -60,16 +60,16 @@ impl Tale<'_> {
             Some(AcquireOutcome::TooSlow) => "Too little validity remains",
             Some(AcquireOutcome::TimedOut) => "The attempt times out",
             Some(AcquireOutcome::CutShort) => "The wait deadline passes",
-            Some(AcquireOutcome::Refused | AcquireOutcome::Granted { .. }) | None => return told,
+            Some(AcquireOutcome::Refused | AcquireOutcome::Granted { .. }) | None => return text,
         };
-        let takes_back = self.exchanges(bundle, Kind::Undo).next().is_some();
-        match granted > 0 && takes_back {
-            true => format!("{told}. {why}: {a} rolls back"),
-            false => format!("{told}. {why}"),
+        let rolls_back = self.exchanges(bundle, Kind::Undo).next().is_some();
+        match granted > 0 && rolls_back {
+            true => format!("{text}. {why}: {a} rolls back"),
+            false => format!("{text}. {why}"),
         }
     }
 
-    /// What comes of an attempt long after it was made.
+    /// Describes an attempt that was decided long after it began.
     pub(super) fn decision(&self, bundle: &Bundle, token: TokenId) -> String {
         let a = client(token.client);
         match self.outcome(bundle) {
@@ -93,24 +93,24 @@ impl Tale<'_> {
         })
     }
 
-    fn votes(&self, bundle: &Bundle) -> Deeds<Vote> {
-        let late = bundle.until.plus(patience(self.plan));
+    fn votes(&self, bundle: &Bundle) -> ByResult<Vote> {
+        let late = bundle.until.plus(late_threshold(self.plan));
         let vote = |exchange: &Exchange| {
             let heard = exchange.heard.is_some_and(|heard| heard <= late);
             match exchange.done {
                 Some((at, _)) if at > bundle.until => Vote::Silent,
                 Some((_, Deed::Yes)) if heard => Vote::Granted,
-                Some((_, Deed::Yes)) => Vote::Unheard,
+                Some((_, Deed::Yes)) => Vote::GrantedLate,
                 Some((_, Deed::Full)) if heard => Vote::Full,
                 Some(_) if heard => Vote::Denied(exchange.holder.map(|holder| holder.client)),
                 Some(_) | None => Vote::Silent,
             }
         };
         let sets = self.exchanges(bundle, Kind::Set);
-        by_deed(sets.map(|exchange| (vote(exchange), exchange.message.master)))
+        group_by_result(sets.map(|exchange| (vote(exchange), exchange.message.master)))
     }
 
-    /// Who has the lock, if a refused client learnt that from enough masters, or the only one asked.
+    /// The holder that blocked a refused attempt, if a quorum or every master asked had its key.
     pub(super) fn refused_because_of(&self, bundle: &Bundle) -> Option<u8> {
         if self.outcome(bundle) != Some(AcquireOutcome::Refused) {
             return None;
@@ -134,10 +134,10 @@ impl Tale<'_> {
 
     pub(super) fn release(&self, bundle: &Bundle, token: TokenId) -> String {
         let a = client(token.client);
-        let (mut lets_go, mut finished) = (false, "");
+        let (mut releases, mut finished) = (false, "");
         for event in self.events(bundle) {
             match event.what {
-                What::LetsGo(_) => lets_go = true,
+                What::LetsGo(_) => releases = true,
                 What::Finished(_) => finished = " and finishes",
                 What::GivesUp(_) => finished = " and gives up on the payment",
                 _ => {}
@@ -152,8 +152,9 @@ impl Tale<'_> {
             None => Deletion::Silent,
         };
         let deletes = self.exchanges(bundle, Kind::Release);
-        let deletes = by_deed(deletes.map(|delete| (deletion(delete), delete.message.master)));
-        let told = match lets_go {
+        let deletes =
+            group_by_result(deletes.map(|delete| (deletion(delete), delete.message.master)));
+        let text = match releases {
             true => format!("{a} releases the lock{finished}"),
             false => format!("{a} deletes its remaining keys{finished}"),
         };
@@ -162,8 +163,8 @@ impl Tale<'_> {
             .map(|(deletion, masters)| self.deletion(*deletion, masters));
         let done: Vec<String> = done.collect();
         match done.is_empty() {
-            true => told,
-            false => format!("{told}: {}", done.join("; ")),
+            true => text,
+            false => format!("{text}: {}", done.join("; ")),
         }
     }
 
@@ -191,7 +192,7 @@ impl Tale<'_> {
     }
 
     pub(super) fn late(&self, bundle: &Bundle, who: u8) -> String {
-        let exchanges = || bundle.exchanges.iter().map(|place| &self.exchanges[*place]);
+        let exchanges = || bundle.exchanges.iter().map(|index| &self.exchanges[*index]);
         let masters = self.masters(
             exchanges()
                 .map(|exchange| exchange.message.master)
@@ -199,7 +200,7 @@ impl Tale<'_> {
         );
         let sent = exchanges().filter_map(|exchange| exchange.sent).min();
         let a = client(who);
-        let told = match sent {
+        let text = match sent {
             Some(sent) if sent < bundle.at => {
                 let sent = moment(sent);
                 format!("A request that {a} sent at {sent} reaches {masters} late")
@@ -226,14 +227,14 @@ impl Tale<'_> {
         let left = exchanges().filter(leaves_key);
         let left: Vec<u8> = left.map(|exchange| exchange.message.master).collect();
         match left.is_empty() {
-            true => format!("{told}, leaving no key{harm}"),
-            false => format!("{told}, leaving a key on {}{harm}", self.masters(left)),
+            true => format!("{text}, leaving no key{harm}"),
+            false => format!("{text}, leaving a key on {}{harm}", self.masters(left)),
         }
     }
 }
 
-/// What came of an attempt, as in "a asks all masters: …".
-fn result(tale: &Tale<'_>, votes: &Deeds<Vote>) -> String {
+/// Formats the votes that follow "a asks all masters for the lock: ".
+fn result(narrator: &Narrator<'_>, votes: &ByResult<Vote>) -> String {
     let is_all = votes.len() == 1;
     let said = votes.iter().map(|(vote, masters)| {
         let one = masters.len() == 1;
@@ -242,11 +243,13 @@ fn result(tale: &Tale<'_>, votes: &Deeds<Vote>) -> String {
         let who = match (is_all, one) {
             (true, true) => "it".to_owned(),
             (true, false) => "all".to_owned(),
-            _ => tale.masters(masters.clone()),
+            _ => narrator.masters(masters.clone()),
         };
         match vote {
             Vote::Granted => format!("{who} grant{s} it"),
-            Vote::Unheard => format!("{who} grant{s} it, but the reply does not arrive in time"),
+            Vote::GrantedLate => {
+                format!("{who} grant{s} it, but the reply does not arrive in time")
+            }
             Vote::Denied(Some(holder)) if is_all => format!("held by {}", client(*holder)),
             Vote::Denied(Some(holder)) => format!("{who} {has} granted it to {}", client(*holder)),
             Vote::Denied(None) => format!("{who} refuse{s}"),
@@ -258,9 +261,9 @@ fn result(tale: &Tale<'_>, votes: &Deeds<Vote>) -> String {
     said.collect::<Vec<_>>().join("; ")
 }
 
-/// Masters by what they did, in the order in which that is told.
-fn by_deed<T: Ord + Copy>(deeds: impl Iterator<Item = (T, u8)>) -> Deeds<T> {
-    let mut groups: Deeds<T> = Vec::new();
+/// Groups masters by result, in display order.
+fn group_by_result<T: Ord + Copy>(deeds: impl Iterator<Item = (T, u8)>) -> ByResult<T> {
+    let mut groups: ByResult<T> = Vec::new();
     for (deed, master) in deeds {
         match groups.iter_mut().find(|(other, _)| *other == deed) {
             Some((_, masters)) => masters.push(master),

@@ -1,9 +1,9 @@
-//! All that is known of a history, and the sentence for each of its bundles.
+//! Produces the sentence for each bundle of events.
 
-use super::bundle::{Bundle, Topic, patience};
+use super::bundle::{Bundle, Topic, late_threshold};
 use super::exchange::Exchange;
 use super::fault;
-use super::sentence::{Sentence, Who, begun, client, list, master, masters_among, moment};
+use super::sentence::{Sentence, Who, capitalize, client, list, master, masters_among, moment};
 use super::spans::{Belief, Kept, Trouble, lasting};
 use crate::claims::{Break, Claim};
 use crate::history::{Deed, Event, History, Kind, TokenId, What};
@@ -12,8 +12,8 @@ use crate::time::Time;
 use quorumlock::quorum::Loss;
 use std::collections::BTreeSet;
 
-/// All that is known of a history.
-pub(super) struct Tale<'a> {
+/// A history and the data derived from it.
+pub(super) struct Narrator<'a> {
     pub(super) plan: &'a Plan,
     pub(super) history: &'a History,
     pub(super) exchanges: &'a [Exchange],
@@ -22,8 +22,7 @@ pub(super) struct Tale<'a> {
     pub(super) troubles: &'a [Trouble],
 }
 
-impl Tale<'_> {
-    /// What a bundle of events comes to, in a sentence or two.
+impl Narrator<'_> {
     pub(super) fn sentence(&self, bundle: &Bundle) -> Sentence {
         Sentence::read(&match bundle.topic {
             Topic::Attempt(token) => self.attempt(bundle, token),
@@ -43,9 +42,9 @@ impl Tale<'_> {
             }
             Topic::Strike => {
                 let strike = fault::strike(&self.strikes(bundle), self.plan.setting.masters);
-                format!("{}{}", begun(&strike), self.keys_gone(bundle))
+                format!("{}{}", capitalize(&strike), self.keys_gone(bundle))
             }
-            Topic::Mend => begun(&fault::mend(self.plan, &self.strikes(bundle))),
+            Topic::Recovery => capitalize(&fault::recovery(self.plan, &self.strikes(bundle))),
             Topic::Finish(of) => {
                 let gives_up = |event: &Event| event.what == What::GivesUp(of);
                 let does = match self.events(bundle).any(gives_up) {
@@ -60,8 +59,8 @@ impl Tale<'_> {
     }
 
     pub(super) fn events<'b>(&'b self, bundle: &'b Bundle) -> impl Iterator<Item = &'b Event> {
-        let places = bundle.events.iter();
-        places.map(|place| &self.history.events[*place])
+        let indices = bundle.events.iter();
+        indices.map(|index| &self.history.events[*index])
     }
 
     pub(super) fn exchanges<'b>(
@@ -69,7 +68,7 @@ impl Tale<'_> {
         bundle: &'b Bundle,
         kind: Kind,
     ) -> impl Iterator<Item = &'b Exchange> {
-        let all = bundle.exchanges.iter().map(|place| &self.exchanges[*place]);
+        let all = bundle.exchanges.iter().map(|index| &self.exchanges[*index]);
         all.filter(move |exchange| exchange.message.kind == kind)
     }
 
@@ -99,15 +98,15 @@ impl Tale<'_> {
             let (a, until) = (client(token.client), moment(until));
             return format!("{a} acquires the lock{numbered}, although it expired at {until}");
         }
-        let (a, rely, rivals) = (
+        let (a, validity, rivals) = (
             client(token.client),
-            rely(until),
+            validity(until),
             self.rivals(token, bundle.at),
         );
-        format!("{a} acquires the lock{numbered}, {rely}{rivals}")
+        format!("{a} acquires the lock{numbered}, {validity}{rivals}")
     }
 
-    /// Who else relies on a lock at this time.
+    /// Names any other clients that rely on the lock at `at`.
     fn rivals(&self, token: TokenId, at: Time) -> String {
         let rivals = self.beliefs.iter().filter(|belief| {
             belief.token.client != token.client && belief.from <= at && at < belief.until
@@ -126,9 +125,9 @@ impl Tale<'_> {
             _ => None,
         });
         let asked = self.exchanges(bundle, Kind::Extend).next().is_some();
-        let told = match (until.last(), asked) {
-            (Some(until), true) => format!("{a} extends the lock, {}", rely(until)),
-            // Its clock was changed, or it takes up again what it had lost.
+        let text = match (until.last(), asked) {
+            (Some(until), true) => format!("{a} extends the lock, {}", validity(until)),
+            // Without a request, either its clock changed or it resumed a lost lock.
             (Some(until), false) => {
                 format!(
                     "By its own clock, {a} holds the lock until {}",
@@ -144,33 +143,33 @@ impl Tale<'_> {
         let gets = if healed.len() == 1 { "gets" } else { "get" };
         let healed = list(healed.into_iter().map(master));
         let mut beliefs = self.beliefs.iter();
-        // Who relied on a lock all the while has been told of already.
+        // An overlap with an uninterrupted hold has already been reported.
         let is_new = beliefs.any(|belief| belief.token == token && belief.from == bundle.until);
         let rivals = match is_new {
             true => self.rivals(token, bundle.until),
             false => String::new(),
         };
         match healed.is_empty() {
-            true => format!("{told}{rivals}"),
-            false => format!("{told}; {healed} had lost the key and {gets} it back{rivals}"),
+            true => format!("{text}{rivals}"),
+            false => format!("{text}; {healed} had lost the key and {gets} it back{rivals}"),
         }
     }
 
-    /// Whether a lock lives longer by this extension, as far as its holder can tell.
+    /// Whether the extension succeeded from the holder's perspective.
     pub(super) fn has_extended(&self, bundle: &Bundle) -> bool {
         let mut events = self.events(bundle);
-        let is_told = events.any(|event| matches!(event.what, What::Extended(..)));
-        // Who locks by hand does not count: it sends, and believes.
+        let is_recorded = events.any(|event| matches!(event.what, What::Extended(..)));
+        // A client with a manual lock counts no votes and records no `Extended` event.
         let Topic::Extension(token) = bundle.topic else {
-            return is_told;
+            return is_recorded;
         };
         let plan = self.plan.clients.get(usize::from(token.client));
         let by_hand = plan.is_some_and(|client| client.recipe != Recipe::Quorumlock);
         let mut asked = self.exchanges(bundle, Kind::Extend);
-        is_told || by_hand && asked.any(|exchange| exchange.until.is_some())
+        is_recorded || by_hand && asked.any(|exchange| exchange.until.is_some())
     }
 
-    /// Whether an extension came to what it should, with nothing else to tell.
+    /// Whether an extension succeeded without recreating a key or touching another client's.
     pub(super) fn is_smooth_extension(&self, bundle: &Bundle) -> bool {
         let harms = |exchange: &Exchange| matches!(exchange.done, Some((_, Deed::ToAnother(_))));
         self.has_extended(bundle)
@@ -197,7 +196,7 @@ impl Tale<'_> {
             .iter()
             .rev()
             .find(|belief| belief.token == token);
-        let late = patience(self.plan);
+        let late = late_threshold(self.plan);
         let now = match over.is_some_and(|over| bundle.at > over.until.plus(late)) {
             true => " belatedly",
             false => "",
@@ -210,7 +209,7 @@ impl Tale<'_> {
 
     fn runs_out(&self, belief: Belief) -> String {
         let holder = belief.token.client;
-        let stands_still = |trouble: &Trouble| {
+        let pause_label = |trouble: &Trouble| {
             let strike = self.strike(trouble.fault)?;
             let stops = matches!(
                 strike,
@@ -219,7 +218,7 @@ impl Tale<'_> {
             (stops && fault::struck(strike).0 == [holder])
                 .then(|| fault::label(&[strike], Who::Client(holder)))
         };
-        let asleep = lasting(self.troubles, belief.until).find_map(stands_still);
+        let asleep = lasting(self.troubles, belief.until).find_map(pause_label);
         let notices = match asleep {
             Some(asleep) => format!("is {asleep} and cannot notice"),
             None => "does not notice".to_owned(),
@@ -244,7 +243,7 @@ impl Tale<'_> {
         }
     }
 
-    /// Whom the faults of a bundle strike first.
+    /// The first target of a bundle's faults.
     pub(super) fn struck(&self, bundle: &Bundle) -> Who {
         let strikes = self.strikes(bundle);
         let Some((clients, masters)) = strikes.first().copied().map(fault::struck) else {
@@ -266,7 +265,7 @@ impl Tale<'_> {
         faults.filter_map(|fault| self.strike(*fault)).collect()
     }
 
-    /// All faults that struck, those together that are alike and struck at once.
+    /// All injected faults, grouped by time and kind.
     pub(super) fn strikes_at_once(&self) -> Vec<(Time, Vec<Strike>)> {
         let mut groups: Vec<(Time, Vec<Strike>)> = Vec::new();
         for trouble in self.troubles {
@@ -284,7 +283,7 @@ impl Tale<'_> {
         groups
     }
 
-    /// Whose keys a fault takes along.
+    /// Names the owners of the keys that a fault destroys.
     fn keys_gone(&self, bundle: &Bundle) -> String {
         let masters = self.events(bundle).filter_map(|event| match event.what {
             What::Key { master, .. } => Some(master),
@@ -295,7 +294,7 @@ impl Tale<'_> {
             masters.contains(&key.master)
                 && key.until == bundle.at
                 && key.from < bundle.at
-                && !self.comes_back(bundle, key)
+                && !self.survives_restart(bundle, key)
         });
         let whose: BTreeSet<_> = gone.map(|key| client(key.holder.client)).collect();
         match whose.is_empty() {
@@ -304,8 +303,8 @@ impl Tale<'_> {
         }
     }
 
-    /// Whether a master that these faults struck has this key again when it is back.
-    fn comes_back(&self, bundle: &Bundle, gone: &Kept) -> bool {
+    /// Whether persistence restores this key after the restart.
+    fn survives_restart(&self, bundle: &Bundle, gone: &Kept) -> bool {
         let restarts = self.strikes(bundle).into_iter();
         let mut restarts = restarts.filter(|strike| matches!(strike, Strike::Restart(..)));
         restarts.any(|strike| match self.plan.setting.persistence {
@@ -319,9 +318,8 @@ impl Tale<'_> {
         })
     }
 
-    /// The event at which a reader sees that a claim breaks.
-    ///
-    /// A key is left behind from when nobody needs it any more, and not from when it was set.
+    /// The event to mark as the violation. For an orphaned key, that is the end of its attempt or
+    /// hold if the key was set before then.
     pub(super) fn breaks_at(&self, claim: Claim, broken: Break) -> usize {
         let holder = match self.history.events[broken.at].what {
             What::Key { holder, .. } if claim == Claim::NothingLeft => holder,
@@ -340,9 +338,9 @@ impl Tale<'_> {
     }
 }
 
-fn rely(until: Time) -> String {
+fn validity(until: Time) -> String {
     match until {
-        // Who locks by hand looks at no clock.
+        // A client with a manual lock has no deadline.
         Time::NEVER => "without tracking its expiry".to_owned(),
         until => format!("valid until {}", moment(until)),
     }

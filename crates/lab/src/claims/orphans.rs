@@ -1,27 +1,26 @@
-//! Whether keys outlive those who set them.
+//! Checks for orphaned keys.
 //!
-//! A key whose attempt or hold is over has to be gone [soon](crate::plan::Setting::soon). Excused until their TTL are
-//! keys that nobody could delete: of a client that died, on a master that restarted, behind a
-//! connection that broke; and for as long as it lasts, what a cut or a pause holds up. A fault
-//! excuses only what it can have touched: it struck, or lasted, between the first request for the
-//! key and the time at which the key had to be gone.
+//! A key must be deleted [soon](crate::plan::Setting::soon) after its attempt or hold ends. It may
+//! remain until its TTL if the client crashed, the master restarted or the connection broke. A
+//! partition or pause only postpones the deadline. A fault counts only if it was active between the
+//! first request for the key and that deadline.
 //!
-//! A hold that was lost is over when its holder deletes the key, since the work has to end first (R22).
+//! A lost hold ends when its holder sends the first delete, because the work must stop first.
 
-use super::troubles::{Trouble, Troubles};
+use super::faults::{FaultLog, InjectedFault};
 use super::{Claim, Findings};
 use crate::history::{Event, History, Kind, TokenId, What};
 use crate::plan::{Plan, Strike};
 use crate::time::Time;
 
-/// Judges what was left behind; keeps its memory.
+/// The orphaned-key check, with reusable buffers.
 #[derive(Debug, Default)]
-pub(super) struct Left {
-    /// Attempts and holds that were over, and when.
+pub(super) struct Orphans {
+    /// Ended attempts and holds, with their end times.
     over: Vec<(TokenId, Time, End)>,
-    /// What every master stores, since which event, and until when.
+    /// Each master's key: owner, index of the creating event, and expiry.
     keys: Vec<Option<(TokenId, usize, Time)>>,
-    /// Keys that were gone, or expired, when their attempt had not ended yet.
+    /// Past keys: owner, master, index of the creating event, and time of removal or expiry.
     gone: Vec<(TokenId, u8, usize, Time)>,
 }
 
@@ -29,19 +28,19 @@ pub(super) struct Left {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum End {
     Refused,
-    LetGo,
-    /// The work may go on; it is over with the first delete.
+    Released,
+    /// The work may still be running until the first delete.
     Lost,
     /// It was lost, and then deleted.
     Deleted,
 }
 
-impl Left {
+impl Orphans {
     pub(super) fn judge(
         &mut self,
         plan: &Plan,
         history: &History,
-        troubles: &Troubles,
+        faults: &FaultLog,
         findings: &mut Findings,
     ) {
         self.over.clear();
@@ -52,7 +51,7 @@ impl Left {
             match event.what {
                 What::Refused(token, _) => self.over.push((token, event.at, End::Refused)),
                 What::Lost(token, _) => self.over.push((token, event.at, End::Lost)),
-                What::LetsGo(token) => self.over.push((token, event.at, End::LetGo)),
+                What::LetsGo(token) => self.over.push((token, event.at, End::Released)),
                 What::Sent(message) if message.kind == Kind::Release => {
                     let mut over = self.over.iter_mut().rev();
                     let lost = over.find(|(token, ..)| *token == message.token);
@@ -78,7 +77,7 @@ impl Left {
             let Some((_, over, end)) = over else {
                 if *gone == Time::NEVER {
                     findings.break_at(Claim::NothingLeft, *at, None);
-                } else if has_crashed(troubles, token.client) {
+                } else if has_crashed(faults, token.client) {
                     findings.test(Claim::NothingLeft);
                 }
                 continue;
@@ -86,20 +85,21 @@ impl Left {
             let soon = plan.setting.soon;
             let due = history.events[*at].at.max(*over).plus(soon);
             if due.min(*gone) > history.ended {
-                // What comes of it is not in this history.
+                // The history ends before the outcome is known.
                 continue;
             }
             let mut allowed = due;
             if *gone > due {
                 let asked = first_asked(&history.events[..*at], *token, *master);
                 let window = (asked.unwrap_or(history.events[*at].at), due);
-                allowed = excused_until(plan, troubles, (token.client, *master), window);
+                allowed = excused_until(plan, faults, (token.client, *master), window);
                 if *gone <= allowed {
                     continue;
                 }
             }
-            // Who lets go deletes what it knows of. What a failed attempt has set, it may not even have heard of.
-            if *end != End::LetGo {
+            // An ordinary release is no test: the hard case is a key that the client may not know
+            // about.
+            if *end != End::Released {
                 findings.test(Claim::NothingLeft);
             }
             if *gone > allowed {
@@ -121,9 +121,9 @@ impl Left {
     }
 }
 
-fn has_crashed(troubles: &Troubles, client: u8) -> bool {
-    let mut troubles = troubles.since(Time::ZERO);
-    troubles.any(|trouble| trouble.strike == Strike::Crash(client))
+fn has_crashed(faults: &FaultLog, client: u8) -> bool {
+    let mut faults = faults.since(Time::ZERO);
+    faults.any(|fault| fault.strike == Strike::Crash(client))
 }
 
 /// When a client first asked this master for a key.
@@ -138,53 +138,51 @@ fn first_asked(events: &[Event], token: TokenId, master: u8) -> Option<Time> {
     events.iter().find(asks).map(|event| event.at)
 }
 
-/// Until when a key of this client on this master may be left for want of a way to delete it.
-///
-/// It was asked for at the first of these times, and had to be gone at the second.
+/// Extends a key's deletion deadline, `due`, for faults that were active since `asked`.
 fn excused_until(
     plan: &Plan,
-    troubles: &Troubles,
+    faults: &FaultLog,
     (client, master): (u8, u8),
     (asked, mut due): (Time, Time),
 ) -> Time {
     let soon = plan.setting.soon;
-    for trouble in troubles.since(asked) {
-        if trouble.began > due {
+    for fault in faults.since(asked) {
+        if fault.began > due {
             break;
         }
-        match hinders(plan, trouble, client, master) {
-            Some(Hindrance::Lasting) => return Time::NEVER,
-            Some(Hindrance::Passing) => due = due.max(trouble.ended.plus(soon)),
+        match obstructs(plan, fault, client, master) {
+            Some(Obstruction::Permanent) => return Time::NEVER,
+            Some(Obstruction::Transient) => due = due.max(fault.ended.plus(soon)),
             None => {}
         }
     }
     due
 }
 
-/// What a fault has to do with a key that is left.
+/// How a fault obstructs a delete.
 #[derive(Clone, Copy, Debug)]
-enum Hindrance {
+enum Obstruction {
     /// The key is deleted when the fault is over.
-    Passing,
-    /// Nobody may be left who deletes it, or the delete may have come before the key.
-    Lasting,
+    Transient,
+    /// The delete may never be sent, or may overtake the SET.
+    Permanent,
 }
 
-fn hinders(plan: &Plan, trouble: &Trouble, client: u8, master: u8) -> Option<Hindrance> {
-    let is_lasting = match trouble.strike {
-        Strike::Strand(..) => plan.setting.late_sets && trouble.parts(client, master),
+fn obstructs(plan: &Plan, fault: &InjectedFault, client: u8, master: u8) -> Option<Obstruction> {
+    let is_permanent = match fault.strike {
+        Strike::Strand(..) => plan.setting.late_sets && fault.affects_link(client, master),
         Strike::Crash(of) => of == client,
-        Strike::Break(..) | Strike::Part { breaks: true, .. } => trouble.parts(client, master),
-        _ => trouble.empties(master),
+        Strike::Break(..) | Strike::Part { breaks: true, .. } => fault.affects_link(client, master),
+        _ => fault.loses_data(master),
     };
-    let is_passing = match trouble.strike {
+    let is_transient = match fault.strike {
         Strike::Block(of, _) => of == client,
-        Strike::Cut { .. } | Strike::Part { .. } => trouble.parts(client, master),
-        _ => trouble.stops(client),
+        Strike::Cut { .. } | Strike::Part { .. } => fault.affects_link(client, master),
+        _ => fault.stops(client),
     };
-    match (is_lasting, is_passing) {
-        (true, _) => Some(Hindrance::Lasting),
-        (false, true) => Some(Hindrance::Passing),
+    match (is_permanent, is_transient) {
+        (true, _) => Some(Obstruction::Permanent),
+        (false, true) => Some(Obstruction::Transient),
         (false, false) => None,
     }
 }

@@ -1,7 +1,8 @@
-//! What put claims to the test: somebody in the way, a holder that was late, a fault that struck.
+//! Determines which claims a history tested, through contention, a stale holder or a fault.
 //!
-//! Nothing is judged here. A client wants the lock from its first attempt until it has it or goes, whether any master
-//! heard of that or not: who is kept out before it can ask is kept out all the same.
+//! This module reports no violations. A client contends from its first attempt until it acquires
+//! the lock or exits, even if no request reaches a master: being excluded before it can send one
+//! also tests mutual exclusion.
 
 use super::{Claim, Findings};
 use crate::history::{Answer, Deed, History, Kind, TokenId, What};
@@ -9,8 +10,8 @@ use crate::plan::{Plan, Strike, When};
 use crate::time::Time;
 use quorumlock::quorum::AcquireOutcome;
 
-/// Whether every fault of the plan struck, but for those that chance may leave out.
-pub(super) fn has_everything_struck(plan: &Plan, history: &History) -> bool {
+/// Whether every planned fault was injected, ignoring probabilistic ones.
+pub(super) fn all_faults_injected(plan: &Plan, history: &History) -> bool {
     let mut faults = (0_u8..).zip(&plan.faults);
     faults.all(|(place, fault)| {
         let mut events = history.events.iter();
@@ -19,33 +20,33 @@ pub(super) fn has_everything_struck(plan: &Plan, history: &History) -> bool {
     })
 }
 
-/// Finds out what was tested; keeps its memory.
+/// The coverage check, with reusable buffers.
 #[derive(Debug, Default)]
-pub(super) struct Threats {
+pub(super) struct Coverage {
     holds: Vec<Hold>,
-    /// By client: whether it wants the lock and has not got it.
+    /// For each client, whether it is waiting for the lock.
     wants: Vec<bool>,
-    /// Who came to the resource for which job, each once.
-    came: Vec<(u8, TokenId)>,
+    /// The unique (job, attempt) pairs that accessed the resource.
+    accesses: Vec<(u8, TokenId)>,
 }
 
-/// One hold, in the order of their beginning.
+/// One hold. Holds are stored in acquisition order.
 #[derive(Clone, Copy, Debug)]
 struct Hold {
     token: TokenId,
     until: Time,
-    /// The holder still claims it, as far as its clock lets it.
+    /// The holder has not released or lost it. It may still have expired.
     is_claimed: bool,
-    /// It ended because its holder was done, or dead: nothing more is to come of it.
+    /// The holder released it or crashed, so no further write can follow.
     is_over: bool,
     is_fenced: bool,
 }
 
-impl Threats {
+impl Coverage {
     /// Marks every claim that something threatened in this history.
     pub(super) fn find(&mut self, plan: &Plan, history: &History, findings: &mut Findings) {
         self.holds.clear();
-        self.came.clear();
+        self.accesses.clear();
         self.wants.clear();
         self.wants.resize(plan.clients.len(), false);
         for event in &history.events {
@@ -91,7 +92,7 @@ impl Threats {
                 What::Struck(fault) => {
                     findings.test(Claim::Progress);
                     if let Strike::Crash(client) = plan.faults[usize::from(fault)].strike {
-                        self.bury(client);
+                        self.note_crash(client);
                     }
                 }
                 What::Sent(_)
@@ -110,7 +111,7 @@ impl Threats {
         self.holds.iter_mut().rev().find(|hold| hold.token == token)
     }
 
-    /// One has the lock, and another wants it at the same time: exclusion is put to the test.
+    /// Marks mutual exclusion as tested if one client holds the lock while another waits.
     fn contend(&self, findings: &mut Findings, now: Time) {
         let is_wanted = |holder: u8| {
             let mut clients = (0..).zip(&self.wants);
@@ -131,7 +132,7 @@ impl Threats {
         is_fenced: bool,
     ) {
         self.wants[usize::from(token.client)] = false;
-        // Most of the lock's time was gone before anybody had it.
+        // Acquiring consumed more than half the TTL.
         if until.since(now) < plan.setting.ttl / 2 {
             findings.test(Claim::Alive);
         }
@@ -162,7 +163,7 @@ impl Threats {
         }
     }
 
-    fn bury(&mut self, client: u8) {
+    fn note_crash(&mut self, client: u8) {
         self.wants[usize::from(client)] = false;
         let own = self.holds.iter_mut();
         for hold in own.filter(|hold| hold.token.client == client) {
@@ -170,18 +171,18 @@ impl Threats {
         }
     }
 
-    /// Somebody was at the resource: for a job of others, or after a newer holder had come?
+    /// Marks the claims tested by a stale holder's access or by a second attempt at the same job.
     fn note_request(&mut self, findings: &mut Findings, token: TokenId, job: u8, answer: Answer) {
         let place = self.holds.iter().position(|hold| hold.token == token);
         let is_late = place.is_some_and(|place| place + 1 < self.holds.len());
         if is_late || answer == Answer::Stale {
             findings.test(Claim::InOrder);
         }
-        if !self.came.contains(&(job, token)) {
-            if self.came.iter().any(|(other, _)| *other == job) {
+        if !self.accesses.contains(&(job, token)) {
+            if self.accesses.iter().any(|(other, _)| *other == job) {
                 findings.test(Claim::Once);
             }
-            self.came.push((job, token));
+            self.accesses.push((job, token));
         }
     }
 }

@@ -1,63 +1,65 @@
-//! Faults as claims see them: whom they trouble, and from when to when.
+//! Queries on injected faults: whom they affect and when.
 //!
-//! What comes after a fault, such as a connection that has to be made anew, is no part of it.
+//! A fault's duration excludes recovery, such as reconnecting.
 
 use crate::plan::Strike;
 use crate::time::Time;
 
-/// The faults of a history, in the order in which they struck.
+/// A history's faults, in injection order.
 #[derive(Debug, Default)]
-pub(super) struct Troubles(Vec<Trouble>);
+pub(super) struct FaultLog(Vec<InjectedFault>);
 
 /// A fault, and how long it lasted.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Trouble {
+pub(super) struct InjectedFault {
     pub(super) strike: Strike,
     pub(super) began: Time,
     pub(super) ended: Time,
 }
 
-impl Troubles {
+impl FaultLog {
     pub(super) fn clear(&mut self) {
         self.0.clear();
     }
 
     pub(super) fn add(&mut self, strike: Strike, began: Time) {
         let ended = match strike {
-            // Nobody comes back; a real process may even go on for a moment when it is killed.
+            // A crash is permanent. This also covers a real process that runs briefly after the
+            // kill.
             Strike::Crash(_) => Time::NEVER,
             _ => began.plus(strike.lasts()),
         };
-        self.0.push(Trouble {
+        self.0.push(InjectedFault {
             strike,
             began,
             ended,
         });
     }
 
-    /// Those that were not over by then, in the order in which they struck.
-    pub(super) fn since(&self, from: Time) -> impl Iterator<Item = &Trouble> {
-        self.0.iter().filter(move |trouble| trouble.ended >= from)
+    /// The faults that had not ended before `from`.
+    pub(super) fn since(&self, from: Time) -> impl Iterator<Item = &InjectedFault> {
+        self.0.iter().filter(move |fault| fault.ended >= from)
     }
 
-    /// Those that hindered somebody later than that.
-    pub(super) fn felt_since(&self, from: Time) -> impl Iterator<Item = &Trouble> {
+    /// The faults that obstructed a client at or after `from`.
+    pub(super) fn obstructing_since(&self, from: Time) -> impl Iterator<Item = &InjectedFault> {
         self.0
             .iter()
-            .filter(move |trouble| trouble.felt_until() >= from)
+            .filter(move |fault| fault.obstructs_until() >= from)
     }
 }
 
-impl Trouble {
-    /// Until when somebody was hindered: what is stuck in an old connection hinders nobody on the next.
-    pub(super) fn felt_until(&self) -> Time {
+impl InjectedFault {
+    /// When the fault stopped obstructing clients. Stranded requests do not affect a new
+    /// connection.
+    pub(super) fn obstructs_until(&self) -> Time {
         match self.strike {
             Strike::Strand(..) => self.began,
             _ => self.ended,
         }
     }
 
-    /// Whether this client's process stood still.
+    /// Whether the fault paused this client's process.
     pub(super) fn stops(&self, client: u8) -> bool {
         match self.strike {
             Strike::Pause(of, _) | Strike::Suspend(of, _) | Strike::Freeze(of, _) => of == client,
@@ -65,8 +67,8 @@ impl Trouble {
         }
     }
 
-    /// Whether something was wrong between this client and this master.
-    pub(super) fn parts(&self, client: u8, master: u8) -> bool {
+    /// Whether the fault affected the link between this client and master.
+    pub(super) fn affects_link(&self, client: u8, master: u8) -> bool {
         match self.strike {
             Strike::Cut {
                 client: of,
@@ -83,21 +85,22 @@ impl Trouble {
     }
 
     /// Whether this client could not use, or rely on, this master.
-    pub(super) fn bars(&self, client: u8, master: u8) -> bool {
+    pub(super) fn makes_unusable(&self, client: u8, master: u8) -> bool {
         match self.strike {
             // Keys expire early.
             Strike::SetClock(of, by_ms) => of == master && by_ms > 0,
-            _ => self.parts(client, master) || self.empties(master),
+            _ => self.affects_link(client, master) || self.loses_data(master),
         }
     }
 
-    /// Whether this client could not have its key stored on this master, unless it was there before.
-    pub(super) fn keeps_out(&self, client: u8, master: u8) -> bool {
-        matches!(self.strike, Strike::Full(of, _) if of == master) || self.bars(client, master)
+    /// Whether the fault prevented this client from creating a key on this master.
+    pub(super) fn prevents_set(&self, client: u8, master: u8) -> bool {
+        matches!(self.strike, Strike::Full(of, _) if of == master)
+            || self.makes_unusable(client, master)
     }
 
-    /// Whether this master may have forgotten something.
-    pub(super) fn empties(&self, master: u8) -> bool {
+    /// Whether this master may have lost data.
+    pub(super) fn loses_data(&self, master: u8) -> bool {
         match self.strike {
             Strike::Restart(of, _) | Strike::Failover(of, _) => of == master,
             _ => false,
