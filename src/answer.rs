@@ -4,13 +4,13 @@ use crate::master::Fault;
 use std::fmt;
 use std::sync::Arc;
 
-/// One master's own answer.
+/// One master's answer to a request.
 #[derive(Clone, Debug)]
 pub struct MasterAnswer {
     index: usize,
     address: Arc<str>,
     answer: Answer,
-    /// The resource that was in the way of an acquisition that it denied.
+    /// The conflicting resource, if the master denied an acquisition.
     pub(crate) in_the_way: Option<Arc<[u8]>>,
 }
 
@@ -24,13 +24,13 @@ impl MasterAnswer {
         }
     }
 
-    /// The answer of a server that is the only one.
+    /// The answer of a single-server backend.
     #[cfg(feature = "postgres")]
     pub(crate) fn lone(address: &Arc<str>, answer: Answer) -> Self {
         Self::new(0, address, answer)
     }
 
-    /// The master's place in the list, from zero.
+    /// The master's zero-based position in the list.
     pub fn index(&self) -> usize {
         self.index
     }
@@ -40,16 +40,20 @@ impl MasterAnswer {
         &self.address
     }
 
-    /// What it answered.
+    /// The master's answer.
     pub fn answer(&self) -> &Answer {
         &self.answer
     }
 
-    /// The resource that somebody else holds there, where it denied an acquisition.
-    ///
-    /// Of several that were asked for as one lock the first that it found.
-    pub fn in_the_way(&self) -> Option<&[u8]> {
+    /// Returns the resource that caused this master to deny an acquisition. For a set, it is the
+    /// first conflict that the master found.
+    pub fn conflicting_resource(&self) -> Option<&[u8]> {
         self.in_the_way.as_deref()
+    }
+
+    /// Alias of [`conflicting_resource`](Self::conflicting_resource).
+    pub fn in_the_way(&self) -> Option<&[u8]> {
+        self.conflicting_resource()
     }
 }
 
@@ -57,13 +61,13 @@ impl MasterAnswer {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum Answer {
-    /// It did what was asked.
+    /// The request succeeded.
     Granted,
-    /// It said that somebody else, or nobody, holds the lock.
+    /// The key belongs to another client or, for an extension or release, does not exist.
     Denied,
-    /// It gave no usable answer.
+    /// The request failed.
     Failed(Fault),
-    /// Its answer was not waited for: the others had decided.
+    /// The other masters decided the outcome before this one replied.
     Unanswered,
 }
 
@@ -73,7 +77,7 @@ impl fmt::Display for Answer {
             Self::Granted => f.write_str("granted"),
             Self::Denied => f.write_str("denied"),
             Self::Failed(fault) => write!(f, "failed: {fault}"),
-            Self::Unanswered => f.write_str("not waited for"),
+            Self::Unanswered => f.write_str("no reply yet"),
         }
     }
 }

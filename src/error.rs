@@ -1,10 +1,8 @@
-//! The one public error: which of the possible things it was, and each master's own answer.
+//! The public error type.
 
-mod kind;
+mod display;
 pub(crate) mod names;
-mod words;
 
-pub use self::kind::ErrorKind;
 use crate::answer::{Answer, MasterAnswer};
 use crate::master::Keys;
 use crate::quorum::{BadInput, Loss};
@@ -13,11 +11,37 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Why an operation on a lock did not do what was asked.
+/// The category of an [`Error`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum ErrorKind {
+    /// The resource is locked, or the vote was [split](Error::is_split).
+    Held,
+    /// No quorum: too many masters are down, failing or quarantined.
+    Unreachable,
+    /// A quorum replied so late that too little of the TTL was left.
+    TooSlow,
+    /// The wait for the lock timed out.
+    GaveUp,
+    /// The lock was lost, or ownership can no longer be confirmed.
+    Lost,
+    /// The resource name, TTL or token is invalid.
+    BadInput,
+    /// The master list or a setting is invalid.
+    BadConfiguration,
+    /// The key has another type or no expiry.
+    NotALock,
+    /// The handle was closed, or its watchdog has died.
+    Closed,
+    /// An operating system call failed, such as starting a thread.
+    System,
+}
+
+/// A failed lock operation.
 ///
-/// [`kind`](Self::kind) says which of the possible things it was, a predicate answers each
-/// question that a caller asks, and [`masters`](Self::masters) has every master's own answer.
-/// It displays as one readable paragraph and contains no password.
+/// Classify it with [`kind`](Self::kind) or the `is_*` predicates; [`masters`](Self::masters) has
+/// each master's answer. It displays as a summary line, one line per distinct denial or failure,
+/// and hints. It never contains a password.
 #[derive(Clone)]
 pub struct Error(Box<Inner>);
 
@@ -27,23 +51,23 @@ struct Inner {
     resources: Option<Keys>,
     masters: Vec<MasterAnswer>,
     cause: Cause,
-    /// How long the caller waited and how many attempts that were, for a wait that is over.
+    /// Duration and attempt count of a wait that timed out.
     waited: Option<(Duration, u32)>,
-    /// Waiters of this process that stood before the caller, who asked no master itself.
+    /// Local waiters queued ahead of the caller.
     ahead: usize,
-    /// The holder is the very handle that was asked.
+    /// The requesting handle already holds the lock.
     own: bool,
 }
 
 #[derive(Clone, Debug)]
 enum Cause {
-    /// The masters' answers say it all.
+    /// No cause beyond the masters' answers.
     Answers,
     /// No client has a quorum.
     Split,
     Input(BadInput),
     Loss(Loss),
-    /// An owner's lock is lost, and guards of it are still there.
+    /// An owner's lock was lost, and some of its guards are still alive.
     LossOfOwner(Loss),
     Text(Arc<str>),
 }
@@ -57,7 +81,7 @@ impl Error {
         Self::new(kind, Some(resources.clone()), masters, Cause::Answers)
     }
 
-    /// Others of this process wait for the resource; `refused` is what the first of them was told.
+    /// The caller is queued behind local waiters; `refused` is the first waiter's last error.
     pub(crate) fn held_behind(resources: &Keys, ahead: usize, refused: Option<Self>) -> Self {
         let masters = refused.map_or_else(Vec::new, |refused| refused.0.masters);
         let mut error = Self::of_masters(ErrorKind::Held, resources, masters);
@@ -90,26 +114,26 @@ impl Error {
         )
     }
 
-    /// An owner asks for what it has lost, while guards of the loss are still there (R19).
+    /// An owner requested a lost lock again before dropping all its guards.
     pub(crate) fn lost_by_owner(loss: Loss, resources: &Keys) -> Self {
         let cause = Cause::LossOfOwner(loss);
         Self::new(ErrorKind::Lost, Some(resources.clone()), Vec::new(), cause)
     }
 
-    /// About a server, before anything was asked of it.
+    /// A connection error that concerns no particular resource.
     #[cfg(feature = "postgres")]
     pub(crate) fn of_server(kind: ErrorKind, answer: MasterAnswer) -> Self {
         Self::new(kind, None, vec![answer], Cause::Answers)
     }
 
-    /// Says more of what was in the way.
+    /// Adds a description of the cause.
     #[cfg(feature = "postgres")]
-    pub(crate) fn because(mut self, told: &str) -> Self {
-        self.0.cause = Cause::Text(Arc::from(told));
+    pub(crate) fn because(mut self, text: &str) -> Self {
+        self.0.cause = Cause::Text(Arc::from(text));
         self
     }
 
-    /// The holder is the very handle that was asked.
+    /// Records that the requesting handle is the holder.
     pub(crate) fn by_this_handle(mut self) -> Self {
         self.0.own = true;
         self
@@ -152,51 +176,60 @@ impl Error {
         }))
     }
 
-    /// Which of the possible things it was.
+    /// The category of this error.
     pub fn kind(&self) -> ErrorKind {
         self.0.kind
     }
 
-    /// Every master's own answer to the last attempt, in the order of the list.
+    /// Each master's answer to the last attempt, in list order; empty if no request was sent.
     ///
-    /// Where the caller only stood behind others of its process, it is the first one's attempt.
-    /// Empty where no master was asked.
+    /// A caller queued behind other local waiters gets the answers to the first waiter's attempt.
     pub fn masters(&self) -> &[MasterAnswer] {
         &self.0.masters
     }
 
-    /// How many masters said that somebody else holds the lock.
+    /// The number of masters that denied the request.
     pub fn denied(&self) -> usize {
         self.count(|answer| matches!(answer, Answer::Denied))
     }
 
-    /// How many masters gave no usable answer.
+    /// The number of masters that failed.
     pub fn failed(&self) -> usize {
         self.count(|answer| matches!(answer, Answer::Failed(_)))
     }
 
-    /// The resource that was in the way, as most of the masters that denied told it.
+    /// Returns the conflicting resource that the most masters reported.
     ///
-    /// Of several that were asked for as one lock it is one that somebody else holds; each
-    /// master names the first that it found ([`MasterAnswer::in_the_way`]).
-    pub fn in_the_way(&self) -> Option<&[u8]> {
-        let mut told: BTreeMap<&[u8], usize> = BTreeMap::new();
-        for resource in self.0.masters.iter().filter_map(MasterAnswer::in_the_way) {
-            *told.entry(resource).or_default() += 1;
+    /// For a set, each master reports the first conflict that it found
+    /// ([`MasterAnswer::conflicting_resource`]).
+    pub fn conflicting_resource(&self) -> Option<&[u8]> {
+        let mut counts: BTreeMap<&[u8], usize> = BTreeMap::new();
+        for resource in self
+            .0
+            .masters
+            .iter()
+            .filter_map(MasterAnswer::conflicting_resource)
+        {
+            *counts.entry(resource).or_default() += 1;
         }
-        // Of equals the first in the order of their bytes, as every caller sees it.
-        let most = told.into_iter().rev().max_by_key(|(_, masters)| *masters);
+        // Ties go to the first name in byte order, so all callers agree.
+        let most = counts.into_iter().rev().max_by_key(|(_, masters)| *masters);
         most.map(|(resource, _)| resource)
     }
 
-    /// How many masters must grant: more than half of the configured ones.
+    /// Alias of [`conflicting_resource`](Self::conflicting_resource).
+    pub fn in_the_way(&self) -> Option<&[u8]> {
+        self.conflicting_resource()
+    }
+
+    /// The quorum size: a majority of the configured masters.
     pub fn quorum(&self) -> usize {
         crate::quorum::quorum_of(self.0.masters.len())
     }
 
-    /// Whether somebody else holds the resource, as far as the last attempt could see.
+    /// Whether the last attempt found the resource locked.
     ///
-    /// Also true for a wait that was given up ([`ErrorKind::GaveUp`]) because of a holder.
+    /// Also true for a wait that timed out ([`ErrorKind::GaveUp`]) because of a holder.
     pub fn is_held(&self) -> bool {
         match self.0.kind {
             ErrorKind::Held => true,
@@ -216,27 +249,27 @@ impl Error {
         matches!(self.0.cause, Cause::Split)
     }
 
-    /// Whether the holder is this very handle, or was when the wait ended (R19).
+    /// Whether the requesting handle itself held the lock.
     ///
-    /// Another task holds it, or the same one: a lock without an
-    /// [owner](crate::Redlock::owner) does not nest, and a task that waits for itself waits in vain.
+    /// The holder may be another task or the same one. Locks without an
+    /// [owner](crate::Redlock::owner) are not reentrant, so a task can deadlock on itself.
     pub fn held_by_this_handle(&self) -> bool {
         self.0.own
     }
 
-    /// How many waiters of this process stood before the caller, who therefore asked no master.
+    /// The number of local waiters that were queued ahead of the caller.
     ///
-    /// Zero for an error that does not come from the queue.
+    /// If it is not zero, the caller made no attempt of its own.
     pub fn waiters_ahead(&self) -> usize {
         self.0.ahead
     }
 
-    /// Whether no quorum of masters could be reached.
+    /// Whether too many masters were down, failing or quarantined to form a quorum.
     pub fn is_unreachable(&self) -> bool {
         match self.0.kind {
             ErrorKind::Unreachable => true,
             ErrorKind::GaveUp => {
-                // Who waited behind others of its process may know of no master at all.
+                // A caller that only queued locally may have no answers.
                 let asked = self.0.masters.len();
                 asked > 0 && self.failed() + self.quorum() > asked
             }
@@ -249,20 +282,24 @@ impl Error {
         self.0.kind == ErrorKind::TooSlow
     }
 
-    /// Whether the caller's own bound on waiting passed.
-    pub fn is_gave_up(&self) -> bool {
+    /// Whether the wait for the lock timed out.
+    pub fn is_wait_timeout(&self) -> bool {
         self.0.kind == ErrorKind::GaveUp
     }
 
-    /// Whether the lock is no longer ours.
+    /// Alias of [`is_wait_timeout`](Self::is_wait_timeout).
+    pub fn is_gave_up(&self) -> bool {
+        self.is_wait_timeout()
+    }
+
+    /// Whether the lock was lost.
     pub fn is_lost(&self) -> bool {
         self.0.kind == ErrorKind::Lost
     }
 
-    /// The same error, telling that the wait took so long in all.
+    /// Replaces the wait duration in the message, for example to include the time to connect.
     ///
-    /// For a caller whose wait began before it asked for the lock, with connecting perhaps. Only
-    /// the error of a wait that was given up ([`ErrorKind::GaveUp`]) tells how long it was.
+    /// Affects only [`ErrorKind::GaveUp`].
     #[must_use]
     pub fn after_waiting(mut self, in_all: Duration) -> Self {
         if let Some((waited, _)) = &mut self.0.waited {
@@ -271,17 +308,17 @@ impl Error {
         self
     }
 
-    /// Whether the call itself was wrong, whatever the masters say.
+    /// Whether an argument was invalid.
     pub fn is_bad_input(&self) -> bool {
         self.0.kind == ErrorKind::BadInput
     }
 
-    /// Whether the list of masters or a setting is wrong.
+    /// Whether the master list or a setting is invalid.
     pub fn is_bad_configuration(&self) -> bool {
         self.0.kind == ErrorKind::BadConfiguration
     }
 
-    /// Whether the key holds something that is no lock of anybody.
+    /// Whether the key has another type or no expiry.
     pub fn is_not_a_lock(&self) -> bool {
         self.0.kind == ErrorKind::NotALock
     }
@@ -291,7 +328,7 @@ impl Error {
         self.0.kind == ErrorKind::Closed
     }
 
-    /// Whether the operating system refused what a handle needs.
+    /// Whether an operating system call failed.
     pub fn is_system(&self) -> bool {
         self.0.kind == ErrorKind::System
     }
@@ -313,7 +350,7 @@ impl Error {
     }
 }
 
-/// The same paragraph as displayed: `main` and `unwrap` print this one. `{:#?}` has the fields.
+/// Matches `Display`, because `main` and `unwrap` print this form. `{:#?}` shows the fields.
 impl fmt::Debug for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if !f.alternate() {

@@ -4,7 +4,7 @@ use super::{ConfigError, unquote};
 use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo};
 
 pub(crate) const NO_TLS: &str =
-    "TLS is asked for, but quorumlock was built without its feature 'tls'";
+    "the URL requires TLS, but quorumlock was built without its feature 'tls'";
 
 const SEVERAL: &str = "this looks like several addresses in one; separate them with commas (a \
      program splits such a list with config::MasterList)";
@@ -109,7 +109,7 @@ pub(crate) fn parse(text: &str) -> Result<Parsed, ConfigError> {
         return Err(ConfigError::new(if text.contains(char::is_control) {
             "this has control characters, such as a terminal's colour codes; remove them"
         } else {
-            "this is no URL; write redis://HOST:PORT or HOST:PORT"
+            "not a URL; write redis://HOST:PORT or HOST:PORT"
         }));
     };
     let mut warnings = Vec::new();
@@ -123,7 +123,7 @@ pub(crate) fn parse(text: &str) -> Result<Parsed, ConfigError> {
         }
         Scheme::Postgres | Scheme::Unknown => {
             return Err(malformed(
-                "it begins with none of redis://, rediss://, valkey://, valkeys:// and unix://",
+                "the scheme must be redis://, rediss://, valkey://, valkeys:// or unix://",
             ));
         }
     };
@@ -162,8 +162,7 @@ pub(crate) fn parse(text: &str) -> Result<Parsed, ConfigError> {
 
 fn malformed(cause: &str) -> ConfigError {
     ConfigError::new(format!(
-        "this is no URL of a Redis or Valkey server: {cause}; write \
-         redis://[USER:PASSWORD@]HOST:PORT[/DB], rediss://… for TLS, or unix:///PATH"
+        "not a URL of a Redis or Valkey server: {cause}; write redis://[USER:PASSWORD@]HOST:PORT[/DB], rediss://… for TLS, or unix:///PATH"
     ))
 }
 
@@ -187,13 +186,13 @@ fn check_tcp(rest: &str, warnings: &mut Vec<String>) -> Result<(), ConfigError> 
         warnings.push("the port is empty, so 6379 is used".to_owned());
     }
     Err(malformed(if host.is_empty() {
-        "it names no host"
+        "the host is missing"
     } else if !is_host(host) {
         "its host is not a name, an IPv4 address or an IPv6 address in brackets"
     } else if port.is_some_and(|port| !port.is_empty() && !is_port(port)) {
         "its port is not a number from 1 to 65535"
     } else if !database.is_empty() && database.parse::<i64>().is_err() {
-        "its path is not the number of a database"
+        "its path is not a database number"
     } else {
         return Ok(());
     }))

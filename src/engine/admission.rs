@@ -147,7 +147,7 @@ impl AdmissionDriver {
             Verdict::Undecided { until: Some(end) } => (
                 FaultKind::NotAdmitted,
                 format!(
-                    "it may have forgotten locks until {:.1?} from now",
+                    "it may have lost locks that stay valid for another {:.1?}",
                     now.until(end)
                 ),
             ),
@@ -159,7 +159,7 @@ impl AdmissionDriver {
                 (
                     FaultKind::NotAdmitted,
                     format!(
-                        "it does not say whether it restarted{}",
+                        "its restart status is unavailable{}",
                         cause.unwrap_or_default()
                     ),
                 )
@@ -169,13 +169,13 @@ impl AdmissionDriver {
                 (
                     FaultKind::BadMarker,
                     format!(
-                        "it was admitted under a longest TTL of {other:?}, and here it is {own:?}"
+                        "it was admitted with a maximum TTL of {other:?}, but this client uses {own:?}"
                     ),
                 )
             }
             Verdict::Spoilt(Spoilt::Text) => (
                 FaultKind::BadMarker,
-                "its key quorumlock:member holds something else".to_owned(),
+                "the key quorumlock:member holds an invalid value".to_owned(),
             ),
         };
         Err(Fault::with_detail(kind, detail))

@@ -18,7 +18,7 @@ const EXPIRY_CHECK: Duration = Duration::from_millis(100);
 
 /// The cleanup that [`close`](crate::Redlock::close) could not finish in time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[must_use = "what is left may stay locked until its TTL ends"]
+#[must_use = "locks with pending cleanup may remain until their TTL expires"]
 pub struct Remaining {
     deletes: usize,
     raises: usize,

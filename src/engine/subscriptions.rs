@@ -51,7 +51,7 @@ pub enum WakeUps {
 impl fmt::Display for WakeUps {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Idle => f.write_str("idle: nobody waits"),
+            Self::Idle => f.write_str("idle: no waiters"),
             Self::Connecting => f.write_str("connecting"),
             Self::On => f.write_str("on"),
             Self::Off(fault) => write!(f, "off: {fault}"),

@@ -1,4 +1,4 @@
-//! How errors show what a lock is about: quoted, escaped, and cut where it is long.
+//! Formats resource names for errors and logs: quoted, escaped and truncated.
 
 use crate::master::Keys;
 use std::fmt;
@@ -6,10 +6,10 @@ use std::fmt;
 /// How many bytes of a resource's name an error shows.
 const SHOWN_NAME: usize = 80;
 
-/// A resource's name as errors show it: escaped, and cut where it is long.
+/// Displays one resource name.
 pub(super) struct Name<'a>(pub(super) &'a [u8]);
 
-/// What a lock is about, as errors show it.
+/// Displays a lock's resource, or a summary of its set.
 pub(crate) struct Names<'a>(pub(crate) Option<&'a Keys>);
 
 impl fmt::Display for Names<'_> {

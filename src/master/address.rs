@@ -185,11 +185,11 @@ mod tests {
         check("redis://host:6379/notadb", "database");
         check("redis://host/notadb", "database");
         check("redis://[::1]:99999", "port");
-        check("redis://:6379", "no host");
-        check("http://host", "begins with none of");
+        check("redis://:6379", "host is missing");
+        check("http://host", "scheme must be");
         check("redis://u:s3c/ret@host", "percent-encoded");
         check("redis://u:s3cret@ho st", "its host");
-        check("host", "no URL");
+        check("host", "not a URL");
     }
 
     #[cfg(not(feature = "tls"))]

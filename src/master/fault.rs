@@ -1,7 +1,7 @@
-//! What a master's failure means: one type, told apart by kind, kept with its cause.
+//! Classifies a single master's failures.
 //!
-//! Invariant: a fault never holds a password. It is built from server answers, operating system
-//! errors and our own words, never from a connection URL (R29).
+//! Invariant: a fault never contains a password. It is built from server replies, operating system
+//! errors and fixed text, never from a connection URL.
 
 use super::secret::{one_line, without_secret};
 use crate::config::explain_tls_error;
@@ -9,13 +9,11 @@ use crate::quorum::{Mending, Vote};
 use std::fmt;
 use std::sync::Arc;
 
-/// Why one master gave no usable answer.
-///
-/// The variants a server answers with are named after its error codes.
+/// The category of a [`Fault`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum FaultKind {
-    /// It was not connected yet when it was asked.
+    /// The first connection was not established yet.
     NotConnected,
     /// The connection was refused, or the host or path could not be reached or found.
     Unreachable,
@@ -23,27 +21,27 @@ pub enum FaultKind {
     ConnectionLost,
     /// No answer came within the per-master timeout.
     Timeout,
-    /// Earlier requests are unanswered for so long, or so many, that nothing more is sent.
+    /// Backpressure: in-flight requests are too old or too many to send another.
     Unresponsive,
     /// The server rejected the user, password (`NOAUTH`, `WRONGPASS`) or client certificate.
     Auth,
-    /// The user has no right to a command or key (`NOPERM`).
+    /// The user lacks permission for a command or key (`NOPERM`).
     NoPermission,
     /// The server is loading its data (`LOADING`).
     Loading,
-    /// The server takes no writes (`READONLY`).
+    /// The server is read-only (`READONLY`).
     ReadOnly,
     /// The server's memory is full (`OOM`).
     OutOfMemory,
     /// The server refuses writes since it cannot persist them (`MISCONF`).
     Misconfigured,
-    /// The server runs a script that does not end (`BUSY`).
+    /// A long-running script blocks the server (`BUSY`).
     Busy,
     /// The key holds another type (`WRONGTYPE`).
     WrongType,
-    /// A fencing counter is no number, or has run out: no lock with a number can be had there.
+    /// A fencing counter is not an integer or is exhausted, so fenced locks fail on this master.
     BadCounter,
-    /// The server is a replica, which is no master.
+    /// The server is a replica.
     Replica,
     /// The server is the same as another entry's.
     Duplicate,
@@ -51,21 +49,21 @@ pub enum FaultKind {
     TooOld,
     /// The address is a Sentinel, a cluster node or an unusable proxy, or has no such database.
     WrongPlace,
-    /// What came back is not the protocol, or not an answer to what was asked.
+    /// The reply is malformed or unexpected.
     Protocol,
-    /// It is kept out after a restart, until what it may have forgotten has expired (R25).
+    /// The server restarted and cannot vote until any locks that it lost have expired.
     Quarantined,
-    /// It may have forgotten locks, and is not admitted yet (R25).
+    /// The server may have lost locks, and has not been admitted to vote yet.
     NotAdmitted,
-    /// What it stores of its admission cannot be used: another longest TTL, or no marker (R25).
+    /// The restart marker is malformed or records a different maximum TTL.
     BadMarker,
-    /// An earlier undo of this client on this resource is not done yet: unanswered, or refused.
+    /// Cleanup pending: this client's earlier delete of the key is unanswered or was rejected.
     BehindOwnUndo,
     /// The server ended the session (PostgreSQL).
     Terminated,
-    /// A pooler hands out the server's sessions by the statement (PostgreSQL).
+    /// The server is behind a connection pooler (PostgreSQL).
     Pooled,
-    /// The certificate is another host's, or of an authority that is not trusted.
+    /// The certificate is for another host, or its issuer is not trusted.
     Untrusted,
     /// The server answered with another error.
     Server,
@@ -74,7 +72,7 @@ pub enum FaultKind {
 }
 
 impl FaultKind {
-    /// Whether waiting can mend it (R14).
+    /// Whether the fault is transient, so that retrying can help, or permanent.
     pub fn mending(self) -> Mending {
         match self {
             Self::Auth
@@ -108,42 +106,41 @@ impl FaultKind {
         }
     }
 
-    /// The kind in few words.
     fn words(self) -> &'static str {
         match self {
             Self::NotConnected => "not connected yet",
-            Self::Unreachable => "cannot be reached",
-            Self::ConnectionLost => "the connection broke",
-            Self::Timeout => "no answer in time",
-            Self::Unresponsive => "does not answer earlier requests",
+            Self::Unreachable => "connection failed",
+            Self::ConnectionLost => "connection lost",
+            Self::Timeout => "timed out",
+            Self::Unresponsive => "unresponsive: earlier requests are still pending",
             Self::Auth => "authentication failed",
-            Self::NoPermission => "the user has no right to this command or key",
-            Self::Loading => "is loading its data",
-            Self::ReadOnly => "takes no writes",
-            Self::OutOfMemory => "is out of memory",
-            Self::Misconfigured => "cannot persist and refuses writes",
-            Self::Busy => "is busy with a script",
-            Self::WrongType => "the key holds another type",
-            Self::BadCounter => "has a fencing counter that cannot count",
-            Self::Replica => "is a replica",
-            Self::Duplicate => "is the same server as another entry",
-            Self::TooOld => "is too old",
+            Self::NoPermission => "permission denied",
+            Self::Loading => "loading its dataset",
+            Self::ReadOnly => "read-only",
+            Self::OutOfMemory => "out of memory",
+            Self::Misconfigured => "writes disabled by a persistence error",
+            Self::Busy => "busy running a script",
+            Self::WrongType => "wrong key type",
+            Self::BadCounter => "invalid fencing counter",
+            Self::Replica => "server is a replica",
+            Self::Duplicate => "same server as another entry",
+            Self::TooOld => "server version too old",
             Self::WrongPlace => "cannot be used as a master",
-            Self::Protocol => "does not speak the protocol",
-            Self::Quarantined => "is kept out after a restart",
-            Self::NotAdmitted => "is not admitted yet",
-            Self::BadMarker => "has another configuration",
-            Self::BehindOwnUndo => "an earlier undo of this client is not done yet",
-            Self::Terminated => "the server ended the session",
-            Self::Pooled => "is behind a pooler",
-            Self::Untrusted => "has a certificate that is not trusted",
+            Self::Protocol => "protocol error",
+            Self::Quarantined => "quarantined after a restart",
+            Self::NotAdmitted => "not admitted yet",
+            Self::BadMarker => "incompatible restart marker",
+            Self::BehindOwnUndo => "an earlier delete of this key is still pending",
+            Self::Terminated => "session terminated by the server",
+            Self::Pooled => "behind a connection pooler",
+            Self::Untrusted => "certificate not trusted",
             Self::Credentials => "no credentials are available",
-            Self::Server => "answered with an error",
+            Self::Server => "server error",
         }
     }
 }
 
-/// Why one master gave no usable answer, with what it said.
+/// One master's failure, with the underlying error.
 #[derive(Clone)]
 pub struct Fault {
     kind: FaultKind,
@@ -168,14 +165,13 @@ impl Fault {
         }
     }
 
-    /// Reads an error of redis-rs: the server's answer, or what became of the connection.
     pub(crate) fn from_redis(error: redis::RedisError) -> Self {
         let kind = kind_of(&error);
         let detail = error.detail().map(|detail| match error.code() {
             Some(code) => format!("{code} {detail}"),
             None => detail.to_owned(),
         });
-        // One line, whatever a server says: errors are read as one paragraph.
+        // An error has one line per master.
         let detail = one_line(&detail.unwrap_or_else(|| error.to_string()));
         let detail = match kind {
             FaultKind::WrongPlace => format!("{}: {detail}", explain_wrong_place(&detail)),
@@ -188,19 +184,19 @@ impl Fault {
         }
     }
 
-    /// The same fault without this secret, which a server may have repeated, or cut (R29).
+    /// Redacts `secret`, which a server may have echoed in full or truncated.
     pub(crate) fn without(mut self, secret: &str) -> Self {
         let secret = one_line(secret);
         let masked = self
             .detail
             .as_deref()
-            .and_then(|told| without_secret(told, &secret));
-        if let Some(told) = masked {
-            self.detail = Some(told.into());
+            .and_then(|text| without_secret(text, &secret));
+        if let Some(text) = masked {
+            self.detail = Some(text.into());
         }
         let repeated = |source: &Arc<redis::RedisError>| {
-            let told = one_line(&format!("{source} {source:?}"));
-            without_secret(&told, &secret).is_some()
+            let text = one_line(&format!("{source} {source:?}"));
+            without_secret(&text, &secret).is_some()
         };
         if self.source.as_ref().is_some_and(repeated) {
             self.source = None;
@@ -208,14 +204,14 @@ impl Fault {
         self
     }
 
-    /// The same fault, with what the client knows of its cause before what the server said.
+    /// Prepends the client's diagnosis to the server's message.
     pub(crate) fn explained(mut self, why: &str) -> Self {
-        let told = self.detail.take();
-        self.detail = Some(told.map_or_else(|| why.into(), |told| format!("{why}; {told}").into()));
+        let text = self.detail.take();
+        self.detail = Some(text.map_or_else(|| why.into(), |text| format!("{why}; {text}").into()));
         self
     }
 
-    /// Which fault it is.
+    /// The category of this fault.
     pub fn kind(&self) -> FaultKind {
         self.kind
     }
@@ -231,7 +227,7 @@ impl Fault {
             .is_some_and(|error| error.code() == Some(code))
     }
 
-    /// Whether a server answered with an error that is about the command, not about its own state.
+    /// Whether this is an `ERR` caused by the command rather than by the server's state.
     pub(crate) fn is_plain_error(&self) -> bool {
         let code = self.source.as_ref().and_then(|error| error.code());
         // Servers before 7.0 repeat the error of a command inside a script as text.
@@ -247,7 +243,7 @@ impl Fault {
         code == Some("ERR") && !states.iter().any(|state| detail.contains(state))
     }
 
-    /// The same as the answer to a fenced acquisition, which minds no type but the counters'.
+    /// Reclassifies the fault of a fenced acquisition, where only a counter can cause a type error.
     pub(crate) fn of_counters(mut self) -> Self {
         let text = self.to_string();
         let cannot_count = ["not an integer", "would overflow", "has run out"];
@@ -260,9 +256,7 @@ impl Fault {
         self
     }
 
-    /// Whether a script may have written something before it failed with this.
-    ///
-    /// What a server says of its own state it says before the first write.
+    /// Whether a script may have written before failing. State errors precede the first write.
     pub(crate) fn may_follow_a_write(&self) -> bool {
         match self.kind {
             FaultKind::Loading
@@ -296,7 +290,7 @@ impl Fault {
         }
     }
 
-    /// Whether a server said this in answer to the command, so that the command did nothing.
+    /// Whether the server rejected the command, as opposed to its outcome being unknown.
     pub(crate) fn is_server_answer(&self) -> bool {
         self.source
             .as_ref()
@@ -305,7 +299,7 @@ impl Fault {
     }
 }
 
-/// Reads an error of redis-rs as the library does, for connections of your own.
+/// Classifies a redis-rs error from your own connection as the library would.
 impl From<redis::RedisError> for Fault {
     fn from(error: redis::RedisError) -> Self {
         Self::from_redis(error)
@@ -362,10 +356,10 @@ fn kind_of(error: &redis::RedisError) -> FaultKind {
     }
     match error.kind() {
         redis::ErrorKind::AuthenticationFailed => FaultKind::Auth,
-        // In the words of rustls, which redis-rs hands on as text.
+        // redis-rs exposes rustls errors only as text.
         _ if error.to_string().contains("invalid peer certificate") => FaultKind::Untrusted,
         _ if explain_tls_error(&error.to_string()).is_some() => FaultKind::Auth,
-        // redis-rs tells an end of the connection within an answer as an answer it cannot read.
+        // redis-rs reports EOF in the middle of a reply as a parse error.
         redis::ErrorKind::Parse if error.to_string().contains("end of input") => {
             FaultKind::ConnectionLost
         }
@@ -378,16 +372,16 @@ fn kind_of(error: &redis::RedisError) -> FaultKind {
     }
 }
 
-/// Reads a server's error code; some say more in the text that follows it.
+/// Classifies a server error by its code or, for `ERR`, its text.
 fn kind_of_code(code: &str, detail: Option<&str>) -> Option<FaultKind> {
     let detail = detail.unwrap_or_default();
     Some(match code {
         "NOAUTH" | "WRONGPASS" => FaultKind::Auth,
         "NOPERM" => FaultKind::NoPermission,
-        // A script that runs into a missing right answers with a plain ERR.
+        // An ACL failure inside a script is a plain ERR.
         "ERR" if detail.contains("user executing the script can't") => FaultKind::NoPermission,
         "ERR" if detail.contains("ACL failure in script") => FaultKind::NoPermission,
-        // redis-rs hands on a refused SELECT, for a URL that names a database, without its code.
+        // redis-rs drops the code of a rejected SELECT.
         "ERR" if detail.contains("has no permissions to") => FaultKind::NoPermission,
         "ERR" if detail.contains("NOPERM") => FaultKind::NoPermission,
         "ERR" if detail.contains("DB index is out of range") => FaultKind::WrongPlace,
@@ -401,7 +395,7 @@ fn kind_of_code(code: &str, detail: Option<&str>) -> Option<FaultKind> {
         "MISCONF" => FaultKind::Misconfigured,
         "BUSY" => FaultKind::Busy,
         "WRONGTYPE" => FaultKind::WrongType,
-        // Older servers hand on the error inside a script as text.
+        // Older servers wrap errors inside a script in ERR.
         "ERR" if detail.contains("WRONGTYPE") => FaultKind::WrongType,
         _ => return None,
     })

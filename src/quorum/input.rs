@@ -1,82 +1,82 @@
-//! What is refused before a byte is sent (R28), and the words that say why.
+//! Input validation, done before any request is sent.
 
 use std::fmt;
 use std::time::Duration;
 
-/// Keys with this beginning belong to quorumlock itself and are no resources.
+/// Prefix of quorumlock's internal keys; resources may not use it.
 pub const RESERVED_PREFIX: &[u8] = b"quorumlock:";
 
-/// The longest key, which is the prefix and the resource's name, in bytes (4 MiB).
+/// Maximum key length in bytes, including the prefix (4 MiB).
 pub const MAX_KEY_BYTES: usize = 4 << 20;
 
-/// The most resources in one lock. A master serves no other client while it locks a set.
+/// Maximum number of resources in one lock. A master blocks other clients while it locks a set.
 pub const MAX_SET_SIZE: usize = 20_000;
 
-/// The most bytes in all keys of one lock (16 MiB).
+/// Maximum total length of one lock's keys (16 MiB).
 pub const MAX_SET_BYTES: usize = 16 << 20;
 
 /// How many bytes of a key an error shows.
 const SHOWN_KEY: usize = 80;
 
-/// Input that can never be right, whatever the masters say.
+/// An invalid argument.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum BadInput {
     /// The resource's name is empty.
     EmptyResource,
-    /// A set of resources has none.
+    /// The set of resources is empty.
     EmptySet,
-    /// A set of resources names one of them twice.
+    /// The set contains a duplicate.
     SameResourceTwice {
         /// The key of that resource.
         key: Vec<u8>,
     },
-    /// The key begins with `quorumlock:`, which is kept for counters, markers and channels.
+    /// The key begins with `quorumlock:`, which is reserved for counters, markers and channels.
     ReservedResource,
     /// The key is longer than [`MAX_KEY_BYTES`].
     ResourceTooLong {
         /// The key has at least this many bytes; an oversized name is not read to its end.
         bytes: usize,
     },
-    /// The TTL is below one millisecond, the unit the servers count in.
+    /// The TTL is below the servers' resolution of one millisecond.
     TtlBelowMillisecond {
-        /// The TTL asked for.
+        /// The requested TTL.
         ttl: Duration,
     },
     /// The drift allowance leaves nothing of the TTL.
     TtlWithinDrift {
-        /// The TTL asked for.
+        /// The requested TTL.
         ttl: Duration,
-        /// The allowance for clock rates that this TTL needs.
+        /// The clock drift allowance for this TTL.
         drift: Duration,
     },
-    /// The TTL is longer than the longest that was agreed on, or than a server can store.
+    /// The TTL exceeds the configured maximum, or what a server can store.
     TtlTooLong {
-        /// The TTL asked for.
+        /// The requested TTL.
         ttl: Duration,
-        /// The longest TTL allowed here.
+        /// The maximum TTL.
         longest: Duration,
     },
-    /// The least validity asked for can never be had from this TTL.
+    /// The requested minimum validity is impossible with this TTL.
     ValidityOutOfReach {
-        /// The least validity asked for.
+        /// The requested minimum validity.
         least: Duration,
-        /// What the TTL leaves after drift, if the acquisition took no time at all.
+        /// The TTL minus the drift allowance.
         most: Duration,
     },
     /// A token is empty.
     EmptyToken,
-    /// Fencing numbers that are not one for each resource, or that no counter gives.
+    /// There is not exactly one fencing token per resource, or one is out of range.
     FencesMismatch,
-    /// The longest time to hold has passed: nothing is extended any more.
+    /// The maximum hold time has passed, so the lock cannot be extended.
     PastLongestHold,
-    /// A fencing number is asked for with a lock that others share, and would refuse them.
+    /// A shared lock cannot be fenced: its token would fence out the other holders.
     SharedFence,
-    /// A nested request asks for a fencing number that the owner's lock has not.
+    /// A nested request needs a fencing token, but the outer lock is not fenced.
     NestedFence,
     /// A nested request asks for a longer TTL than the owner's lock has.
     NestedTtl {
-        /// The TTL asked for.
+        /// The requested TTL.
         ttl: Duration,
         /// The TTL that the owner's lock was acquired with.
         outer: Duration,
@@ -99,13 +99,13 @@ impl fmt::Display for BadInput {
                 let shown = &key[..key.len().min(SHOWN_KEY)];
                 write!(
                     f,
-                    "the set of resources names one twice: its key is \"{}\"",
+                    "the set of resources contains the key \"{}\" twice",
                     shown.escape_ascii()
                 )
             }
             Self::ReservedResource => write!(
                 f,
-                "the resource's key begins with 'quorumlock:', which is kept for quorumlock's own keys"
+                "the resource's key begins with 'quorumlock:', which is reserved for internal keys"
             ),
             Self::ResourceTooLong { .. } => write!(
                 f,
@@ -119,11 +119,11 @@ impl fmt::Display for BadInput {
                 MAX_SET_BYTES >> 20
             ),
             Self::TtlBelowMillisecond { ttl } if ttl.is_zero() => {
-                write!(f, "a TTL of zero is no time to hold a lock")
+                write!(f, "the TTL must be greater than zero")
             }
             Self::TtlBelowMillisecond { ttl } => write!(
                 f,
-                "a TTL of {ttl:?} is below one millisecond, the unit in which servers count"
+                "a TTL of {ttl:?} is below the minimum of one millisecond"
             ),
             Self::TtlWithinDrift { ttl, drift } => write!(
                 f,
@@ -131,33 +131,33 @@ impl fmt::Display for BadInput {
             ),
             Self::TtlTooLong { ttl, longest } => write!(
                 f,
-                "a TTL of {ttl:?} is longer than the longest allowed here, {longest:?}, which \
-                     `Builder::longest_ttl` sets; long jobs need no long TTL, as the watchdog extends it"
+                "a TTL of {ttl:?} exceeds the maximum TTL of {longest:?} (hint: the watchdog extends \
+                 the lock, so a short TTL suits long jobs too; `Builder::max_ttl` sets the limit)"
             ),
             Self::ValidityOutOfReach { least, most } => write!(
                 f,
-                "a validity of at least {least:?} was asked for, but this TTL gives at most {most:?}"
+                "a validity of at least {least:?} was requested, but this TTL gives at most {most:?}"
             ),
             Self::EmptyToken => write!(f, "the token is empty"),
             Self::FencesMismatch => {
-                write!(f, "the fencing numbers are not one for each resource")
+                write!(f, "expected one valid fencing token per resource")
             }
             Self::PastLongestHold => write!(
                 f,
-                "the longest time to hold has passed: nothing is extended any more"
+                "the maximum hold time has passed, so the lock cannot be extended"
             ),
-            Self::SharedFence => write!(f, "a shared lock has no fencing number"),
+            Self::SharedFence => write!(f, "a shared lock cannot have a fencing token"),
             Self::NestedFence => write!(
                 f,
-                "a nested request asks for a fencing number, which the owner's lock has not"
+                "a nested request needs a fencing token, but the outer lock is not fenced"
             ),
             Self::NestedTtl { ttl, outer } => write!(
                 f,
-                "a nested request asks for a TTL of {ttl:?}; the owner's lock has only {outer:?}"
+                "a nested request needs a TTL of {ttl:?}, but the outer lock has only {outer:?}"
             ),
             Self::NestedInPart { key } => write!(
                 f,
-                "the owner holds some of the set already, but not all of it as one lock; one that it holds has the key \"{}\"",
+                "the owner already holds the key \"{}\", but not the whole set as one lock; lock the whole set first",
                 key[..key.len().min(SHOWN_KEY)].escape_ascii()
             ),
         }
@@ -166,7 +166,7 @@ impl fmt::Display for BadInput {
 
 impl std::error::Error for BadInput {}
 
-/// Checks the key of a resource: any bytes, not empty, not one of ours.
+/// Validates a resource's key, which may contain arbitrary bytes.
 ///
 /// # Errors
 /// - [`BadInput::EmptyResource`] for no bytes at all.
@@ -185,9 +185,7 @@ pub fn check_key(key: &[u8]) -> Result<(), BadInput> {
     Ok(())
 }
 
-/// Puts the keys of a set of resources into their order, and checks them (R20).
-///
-/// Sorted by their bytes, a set is the same however its caller names it.
+/// Validates and sorts a set's keys, so that the caller's order does not matter.
 ///
 /// # Errors
 /// - [`BadInput::EmptySet`] for no keys at all.

@@ -1,8 +1,8 @@
 //! Telemetry of one acquisition: its span, its attempts and its result.
 
-use super::event::{Event, Level, Over, Votes};
+use super::event::{Completion, Event, Level, Votes};
 #[cfg(feature = "tracing")]
-use super::trace::Open;
+use super::trace::OpenSpan;
 use super::{HoldTrace, Telemetry};
 use crate::ErrorKind;
 use crate::master::Keys;
@@ -18,11 +18,11 @@ pub(crate) struct AcquireTrace {
     names: Keys,
     began: Moment,
     attempts: u32,
-    over: Over,
+    completion: Completion,
     /// Set in a forked child, where a thread that no longer exists may hold the queue's mutex.
     muted: bool,
     #[cfg(feature = "tracing")]
-    span: Open,
+    span: OpenSpan,
 }
 
 impl AcquireTrace {
@@ -43,15 +43,15 @@ impl AcquireTrace {
         Self {
             #[cfg(feature = "tracing")]
             span: if muted || !telemetry.queue.has_room_for_spans() {
-                Open::none()
+                OpenSpan::none()
             } else {
-                Open::acquire(names, ttl, fenced, telemetry.queue.masters())
+                OpenSpan::acquire(names, ttl, fenced, telemetry.queue.masters())
             },
             telemetry: Arc::clone(telemetry),
             names: names.clone(),
             began: clock::now(),
             attempts: 0,
-            over: Over::Dropped,
+            completion: Completion::Dropped,
             muted,
         }
     }
@@ -76,7 +76,7 @@ impl AcquireTrace {
 
     /// The wait has lasted a TTL, and the holder is the same handle.
     pub(crate) fn behind_own(&self) {
-        self.record(Level::Warning, |now| Event::BehindOwn {
+        self.record(Level::Warning, |now| Event::SelfWait {
             names: self.names.clone(),
             waited: now.since(self.began),
             #[cfg(feature = "tracing")]
@@ -86,7 +86,7 @@ impl AcquireTrace {
 
     /// The acquisition produced a guard.
     pub(crate) fn acquired(mut self, hold: &HoldTrace, valid_until: Moment) {
-        self.over = Over::Acquired {
+        self.completion = Completion::Acquired {
             lock: hold.subject.lock,
             validity: clock::now().until(valid_until),
         };
@@ -94,7 +94,7 @@ impl AcquireTrace {
 
     /// The acquisition ended with an error.
     pub(crate) fn failed(mut self, kind: ErrorKind) {
-        self.over = Over::Refused(kind);
+        self.completion = Completion::Refused(kind);
     }
 
     fn record(&self, level: Level, event: impl FnOnce(Moment) -> Event) {
@@ -106,19 +106,19 @@ impl AcquireTrace {
 
 impl Drop for AcquireTrace {
     fn drop(&mut self) {
-        if !matches!(self.over, Over::Acquired { .. }) {
+        if !matches!(self.completion, Completion::Acquired { .. }) {
             self.telemetry.not_acquired.fetch_add(1, Ordering::Relaxed);
         }
         // Closing a span calls its subscriber, so the span travels to the event thread.
         #[cfg(feature = "tracing")]
-        let span = std::mem::replace(&mut self.span, Open::none());
+        let span = std::mem::replace(&mut self.span, OpenSpan::none());
         #[cfg(feature = "tracing")]
         let level = span.level();
         #[cfg(not(feature = "tracing"))]
         let level = Level::Debug;
-        self.record(level, |now| Event::Over {
+        self.record(level, |now| Event::Completion {
             names: self.names.clone(),
-            over: self.over,
+            completion: self.completion,
             attempts: self.attempts,
             waited: now.since(self.began),
             #[cfg(feature = "tracing")]

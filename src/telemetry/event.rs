@@ -1,4 +1,4 @@
-//! What is told, as plain values: no code of the application runs until they are emitted.
+//! Telemetry events as plain data. No application code runs until they are emitted.
 
 use crate::ErrorKind;
 use crate::answer::{Answer, MasterAnswer};
@@ -17,7 +17,7 @@ pub(super) enum Level {
     Span,
 }
 
-/// Who asked for an extension.
+/// The initiator of an extension.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum By {
     Watchdog,
@@ -57,17 +57,17 @@ impl Votes {
 
 /// How an acquisition ended.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Over {
-    /// With a guard, of this number and validity.
+pub(super) enum Completion {
+    /// Succeeded; `lock` is the id that correlates later events.
     Acquired { lock: u64, validity: Duration },
-    /// With an error.
+    /// Failed with an error.
     Refused(ErrorKind),
     /// Its future was dropped.
     Dropped,
 }
 
 #[cfg(any(feature = "tracing", feature = "metrics"))]
-impl Over {
+impl Completion {
     pub(super) fn label(self) -> Cow<'static, str> {
         match self {
             Self::Acquired { .. } => "acquired".into(),
@@ -77,7 +77,6 @@ impl Over {
     }
 }
 
-/// How an attempt ended, as a label.
 #[cfg(any(feature = "tracing", feature = "metrics"))]
 pub(super) fn attempt_label(outcome: AcquireOutcome) -> &'static str {
     match outcome {
@@ -89,7 +88,6 @@ pub(super) fn attempt_label(outcome: AcquireOutcome) -> &'static str {
     }
 }
 
-/// What a release answered, as a label.
 #[cfg(any(feature = "tracing", feature = "metrics"))]
 pub(super) fn answer_label(answer: Option<ReleaseOutcome>) -> &'static str {
     match answer {
@@ -100,7 +98,6 @@ pub(super) fn answer_label(answer: Option<ReleaseOutcome>) -> &'static str {
     }
 }
 
-/// Who asked for an extension, as a label.
 #[cfg(any(feature = "tracing", feature = "metrics"))]
 pub(super) fn by_label(by: By) -> &'static str {
     match by {
@@ -109,9 +106,9 @@ pub(super) fn by_label(by: By) -> &'static str {
     }
 }
 
-/// The name of a variant as a label, `NotOurs` as `not_ours`.
+/// Converts a variant's name to a label: `NotOurs` becomes `not_ours`.
 ///
-/// For the rare and the many, kinds of errors and faults: a new one has its label at once.
+/// Allocates, so it is used only for rare events. New variants get a label automatically.
 #[cfg(any(feature = "tracing", feature = "metrics"))]
 pub(super) fn name_of(variant: &dyn std::fmt::Debug) -> String {
     let shown = format!("{variant:?}");
@@ -125,7 +122,6 @@ pub(super) fn name_of(variant: &dyn std::fmt::Debug) -> String {
     name
 }
 
-/// One thing that happened.
 #[derive(Debug)]
 pub(super) enum Event {
     /// One attempt of an acquisition was decided.
@@ -134,30 +130,30 @@ pub(super) enum Event {
         number: u32,
         outcome: AcquireOutcome,
         votes: Votes,
-        /// What was left of the validity, of one that was granted.
+        /// Remaining validity, if granted.
         validity: Option<Duration>,
         /// Since the acquisition began.
         waited: Duration,
         #[cfg(feature = "tracing")]
-        within: super::trace::Within,
+        within: super::trace::ParentSpan,
     },
-    /// An acquisition is over.
-    Over {
+    /// An acquisition finished.
+    Completion {
         names: Keys,
-        over: Over,
+        completion: Completion,
         attempts: u32,
         waited: Duration,
         #[cfg(feature = "tracing")]
-        span: super::trace::Open,
+        span: super::trace::OpenSpan,
     },
-    /// An acquisition has waited for a TTL, and this very handle is the holder.
-    BehindOwn {
+    /// Possible self-deadlock: an acquisition has waited one TTL for a lock of the same handle.
+    SelfWait {
         names: Keys,
         waited: Duration,
         #[cfg(feature = "tracing")]
-        within: super::trace::Within,
+        within: super::trace::ParentSpan,
     },
-    /// A lock was handed over whose fencing numbers may have been given before.
+    /// The lock's fencing tokens may be duplicates.
     MayRepeat { of: Subject },
     Extended {
         of: Subject,
@@ -170,22 +166,22 @@ pub(super) enum Event {
         loss: Loss,
         /// Each master's last answer to a failed extension.
         answers: Vec<MasterAnswer>,
-        /// After the moment it was aimed at; none of a loss that was proved.
+        /// Delay of the expiry notification; `None` for other losses.
         late: Option<Duration>,
         held: Duration,
     },
-    /// The holder let go of a lock that was not lost.
-    LetGo {
+    /// The holder ended the hold without a loss.
+    HoldEnded {
         of: Subject,
         held: Duration,
         ttl: Duration,
     },
     Released {
         of: Subject,
-        /// None where nobody waits for it.
+        /// `None` for a background release.
         answer: Option<ReleaseOutcome>,
     },
-    /// One hold in a hundred took a greater share of its TTL than was set.
+    /// The p99 hold time exceeds the configured percentage of the TTL.
     HeldLong { p99_percent: u32, warn_percent: u32 },
 }
 
@@ -203,7 +199,10 @@ mod tests {
             foreign: 2,
         };
         assert_eq!(name_of(&loss), "not_ours");
-        assert_eq!(Over::Refused(ErrorKind::NotALock).label(), "not_a_lock");
+        assert_eq!(
+            Completion::Refused(ErrorKind::NotALock).label(),
+            "not_a_lock"
+        );
         assert_eq!(answer_label(None), "background");
     }
 }

@@ -100,7 +100,7 @@ impl HoldTrace {
             .telemetry
             .ttl_usage()
             .note(held, ttl, warn_percent, now);
-        self.record(Level::Debug, |of| Event::LetGo { of, held, ttl });
+        self.record(Level::Debug, |of| Event::HoldEnded { of, held, ttl });
         if let Some(p99_percent) = p99 {
             self.record(Level::Warning, |_| Event::HeldLong {
                 p99_percent,

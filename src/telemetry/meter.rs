@@ -1,16 +1,14 @@
-//! Figures for the `metrics` facade: the only file that knows that crate.
+//! Exports events through the `metrics` facade.
 //!
-//! It is called where events are emitted, and speaks to the global recorder; a recorder that is set
-//! for one thread only does not hear it.
+//! Runs on the event thread, so only the global recorder sees them, not a thread-local one.
 
-use super::event::{Event, Over, Votes, answer_label, attempt_label, by_label, name_of};
+use super::event::{Completion, Event, Votes, answer_label, attempt_label, by_label, name_of};
 use crate::quorum::{AcquireOutcome, ExtendOutcome};
 use metrics::{Unit, counter, describe_counter, describe_histogram, histogram, with_recorder};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What a figure is, as a recorder knows it.
 enum Kind {
     Counter,
     Histogram,
@@ -31,25 +29,25 @@ const RELEASES: &str = "quorumlock_releases_total";
 const FENCES_MAY_REPEAT: &str = "quorumlock_fences_may_repeat_total";
 const EVENTS_DROPPED: &str = "quorumlock_events_dropped_total";
 
-/// Every figure, with what it says; docs/observability.md has the same.
-const FIGURES: [(&str, Kind, Unit, &str); 14] = [
+/// Every metric and its description. Keep in sync with docs/observability.md.
+const METRICS: [(&str, Kind, Unit, &str); 14] = [
     (
         ACQUISITIONS,
         Kind::Counter,
         Unit::Count,
-        "Acquisitions that are over, by outcome.",
+        "Completed acquisitions, by outcome.",
     ),
     (
         ACQUIRE_SECONDS,
         Kind::Histogram,
         Unit::Seconds,
-        "Time from the call to its end, by outcome.",
+        "Acquisition latency including the wait, by outcome.",
     ),
     (
         ATTEMPTS,
         Kind::Counter,
         Unit::Count,
-        "Attempts that were decided, by outcome.",
+        "Completed attempts, by outcome.",
     ),
     (
         SPLIT_VOTES,
@@ -61,7 +59,7 @@ const FIGURES: [(&str, Kind, Unit, &str); 14] = [
         VOTES,
         Kind::Counter,
         Unit::Count,
-        "Votes that had come when their attempt was decided, by master and kind.",
+        "Votes received before their attempt was decided, by master and kind.",
     ),
     (
         FAULTS,
@@ -73,19 +71,19 @@ const FIGURES: [(&str, Kind, Unit, &str); 14] = [
         HELD_SECONDS,
         Kind::Histogram,
         Unit::Seconds,
-        "Time from the hand-over to the end of the hold: let go, or lost.",
+        "Time from acquisition to release or loss.",
     ),
     (
         HELD_TTL_RATIO,
         Kind::Histogram,
         Unit::Count,
-        "Time held as a share of the TTL, of locks that were let go; 1 is the whole TTL.",
+        "Hold time divided by TTL, for released locks.",
     ),
     (
         EXTENSIONS,
         Kind::Counter,
         Unit::Count,
-        "Extensions that ended, by outcome and by who asked.",
+        "Completed extensions, by outcome and initiator.",
     ),
     (
         LOSSES,
@@ -97,34 +95,29 @@ const FIGURES: [(&str, Kind, Unit, &str); 14] = [
         LOST_LATE_SECONDS,
         Kind::Histogram,
         Unit::Seconds,
-        "How long after the moment it is aimed at a loss by expiry was told.",
+        "Delay of expiry notifications past their scheduled time.",
     ),
-    (
-        RELEASES,
-        Kind::Counter,
-        Unit::Count,
-        "Releases, by what the masters answered.",
-    ),
+    (RELEASES, Kind::Counter, Unit::Count, "Releases, by result."),
     (
         FENCES_MAY_REPEAT,
         Kind::Counter,
         Unit::Count,
-        "Fenced locks whose numbers may have been given before: too many masters lost their counters.",
+        "Locks whose fencing tokens may repeat because too many masters lost their counters.",
     ),
     (
         EVENTS_DROPPED,
         Kind::Counter,
         Unit::Count,
-        "Events that found no room and are in no other figure.",
+        "Events dropped because the queue was full; no other metric counts them.",
     ),
 ];
 
-/// Hands events on as figures.
+/// Converts events to metrics.
 #[derive(Default)]
 pub(super) struct Meter {
-    /// The recorder that was told what the figures mean; another one is told again.
-    told: Option<usize>,
-    /// What is counted most often, until the end of a batch: by figure, label and its value.
+    /// Address of the recorder that has received the descriptions.
+    described: Option<usize>,
+    /// Hot counters, aggregated per batch by metric, label and value.
     counts: BTreeMap<(&'static str, &'static str, &'static str), u64>,
     /// Votes likewise, by master.
     votes: BTreeMap<(usize, &'static str), u64>,
@@ -140,17 +133,19 @@ impl Meter {
                     counter!(SPLIT_VOTES).increment(1);
                 }
             }
-            Event::Over {
-                over: Over::Acquired { .. },
+            Event::Completion {
+                completion: Completion::Acquired { .. },
                 waited,
                 ..
             } => {
                 self.count(ACQUISITIONS, "outcome", "acquired");
                 histogram!(ACQUIRE_SECONDS, "outcome" => "acquired").record(*waited);
             }
-            Event::Over { over, waited, .. } => {
-                counter!(ACQUISITIONS, "outcome" => over.label()).increment(1);
-                histogram!(ACQUIRE_SECONDS, "outcome" => over.label()).record(*waited);
+            Event::Completion {
+                completion, waited, ..
+            } => {
+                counter!(ACQUISITIONS, "outcome" => completion.label()).increment(1);
+                histogram!(ACQUIRE_SECONDS, "outcome" => completion.label()).record(*waited);
             }
             Event::Extended { outcome, by, .. } => {
                 let outcome = match outcome {
@@ -169,31 +164,32 @@ impl Meter {
                     histogram!(LOST_LATE_SECONDS).record(*late);
                 }
             }
-            Event::LetGo { held, ttl, .. } => {
+            Event::HoldEnded { held, ttl, .. } => {
                 histogram!(HELD_SECONDS).record(*held);
-                histogram!(HELD_TTL_RATIO).record(share(*held, *ttl));
+                histogram!(HELD_TTL_RATIO).record(ratio(*held, *ttl));
             }
             Event::Released { answer, .. } => {
                 self.count(RELEASES, "answer", answer_label(*answer));
             }
             Event::MayRepeat { .. } => counter!(FENCES_MAY_REPEAT).increment(1),
-            // The histogram of shares says more; who waits for itself needs the resource's name.
-            Event::HeldLong { .. } | Event::BehindOwn { .. } => {}
+            // The ratio histogram covers the first; the second is useless without the resource
+            // name.
+            Event::HeldLong { .. } | Event::SelfWait { .. } => {}
         }
     }
 
-    /// Hands on what was counted since the last time.
+    /// Records the aggregated counters.
     pub(super) fn flush(&mut self, addresses: &[Arc<str>]) {
-        while let Some(((figure, label, value), count)) = self.counts.pop_first() {
-            counter!(figure, label => value).increment(count);
+        while let Some(((metric, label, value), count)) = self.counts.pop_first() {
+            counter!(metric, label => value).increment(count);
         }
         while let Some(((index, vote), count)) = self.votes.pop_first() {
             counter!(VOTES, "master" => name(addresses, index), "vote" => vote).increment(count);
         }
     }
 
-    fn count(&mut self, figure: &'static str, label: &'static str, value: &'static str) {
-        *self.counts.entry((figure, label, value)).or_default() += 1;
+    fn count(&mut self, metric: &'static str, label: &'static str, value: &'static str) {
+        *self.counts.entry((metric, label, value)).or_default() += 1;
     }
 
     fn count_votes(&mut self, votes: &Votes, addresses: &[Arc<str>]) {
@@ -210,13 +206,13 @@ impl Meter {
         }
     }
 
-    /// Describes every figure to a recorder that has not been told yet.
+    /// Registers the descriptions, once per recorder.
     pub(super) fn describe(&mut self) {
         let recorder = with_recorder(|recorder| std::ptr::from_ref(recorder).cast::<()>().addr());
-        if self.told.replace(recorder) == Some(recorder) {
+        if self.described.replace(recorder) == Some(recorder) {
             return;
         }
-        for (name, kind, unit, text) in FIGURES {
+        for (name, kind, unit, text) in METRICS {
             match kind {
                 Kind::Counter => describe_counter!(name, unit, text),
                 Kind::Histogram => describe_histogram!(name, unit, text),
@@ -225,7 +221,7 @@ impl Meter {
     }
 }
 
-/// Counts events that found no room.
+/// Counts events dropped by the full queue.
 pub(super) fn dropped(events: u64) {
     counter!(EVENTS_DROPPED).increment(events);
 }
@@ -234,13 +230,12 @@ fn name(addresses: &[Arc<str>], index: usize) -> Arc<str> {
     addresses.get(index).map(Arc::clone).unwrap_or_default()
 }
 
-/// No quorum, though some granted and somebody else had the votes of others.
+/// Whether a failed attempt had both grants and denials.
 fn is_split(outcome: AcquireOutcome, votes: &Votes) -> bool {
     let granted = matches!(outcome, AcquireOutcome::Granted { .. });
     !granted && !votes.granted.is_empty() && !votes.denied.is_empty()
 }
 
-/// A share is what the facade's histograms take: a float, which nothing is decided by.
-fn share(held: Duration, ttl: Duration) -> f64 {
+fn ratio(held: Duration, ttl: Duration) -> f64 {
     held.as_secs_f64() / ttl.as_secs_f64()
 }

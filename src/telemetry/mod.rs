@@ -98,7 +98,7 @@ impl Telemetry {
     /// Builds and queues an event if its level is enabled.
     #[cfg(any(feature = "tracing", feature = "metrics"))]
     fn record(&self, level: Level, event: impl FnOnce() -> Event) {
-        if queue::is_wanted(level) {
+        if queue::is_enabled(level) {
             self.queue.push(event());
         }
     }

@@ -1,12 +1,12 @@
-//! The way of events out of the locks' own paths: a bounded queue, and the thread that empties it.
+//! A bounded event queue and the thread that drains it.
 //!
-//! What a subscriber or recorder does (blocks for ever, panics) it does on this thread, which no
-//! lock waits for. The thread is started by the first event, and ends with the handle.
+//! Subscribers and recorders run on this thread, so one that blocks or panics cannot affect a lock.
+//! The thread starts with the first event and ends with the handle.
 //!
 //! Invariants:
-//! 1. The lock of the queue is held for moving values only, never while anything is emitted.
-//! 2. What finds no room is dropped and counted; but for the ends of spans, which are no more than
-//!    there was room for when they were opened.
+//! 1. The mutex is never held while emitting.
+//! 2. A full queue drops and counts new events, except span ends. Those are bounded because no span
+//!    is opened once the queue is half full.
 
 use super::event::{Event, Level};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -16,53 +16,53 @@ use std::thread;
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// How many events wait at most: a tenth of a second of the busiest handle, and below a megabyte.
-const ROOM: usize = 4_096;
-/// From here on no span is opened, so that the ends of those that are find room.
+/// About 100 ms of events from the busiest handle, and under a megabyte.
+const CAPACITY: usize = 4_096;
+/// No span is opened above this length, which leaves capacity for ending the open ones.
 #[cfg(feature = "tracing")]
-const ROOM_FOR_SPANS: usize = ROOM / 2;
-/// How long the thread rests after it has emitted: events that come together wake it once.
-const REST: Duration = Duration::from_millis(5);
-/// A queue that was longer than this gives its memory back.
-const KEPT: usize = 256;
+const SPAN_LIMIT: usize = CAPACITY / 2;
+/// Pause after each batch, so that a burst of events causes one wake-up.
+const BATCH_INTERVAL: Duration = Duration::from_millis(5);
+/// Larger buffers are freed rather than reused.
+const MAX_REUSED_CAPACITY: usize = 256;
 
-/// Whether anybody may want such an event; asks atomics, and calls nobody.
-pub(super) fn is_wanted(level: Level) -> bool {
+/// Whether events of this level may have a consumer. Calls no application code.
+pub(super) fn is_enabled(level: Level) -> bool {
     if cfg!(feature = "metrics") || level == Level::Span {
-        // Whether a recorder is installed cannot be asked.
+        // `metrics` cannot report whether a recorder is installed.
         return true;
     }
     #[cfg(feature = "tracing")]
-    return super::trace::is_wanted(level);
+    return super::trace::is_enabled(level);
     #[cfg(not(feature = "tracing"))]
     false
 }
 
-/// The sending side; dropped, the thread ends once it has emitted what is there.
+/// The sending side. Dropping it makes the thread drain the queue and exit.
 pub(super) struct Queue(Arc<Shared>);
 
 struct Shared {
     state: Mutex<State>,
     /// Wakes the thread.
     wake: Condvar,
-    /// Told when everything has been emitted.
+    /// Notified when the queue has been drained.
     quiet: Notify,
     dropped: AtomicU64,
-    /// Of the masters, without secrets.
+    /// The masters' addresses, without credentials.
     addresses: Box<[Arc<str>]>,
 }
 
 #[derive(Default)]
 struct State {
     events: Vec<Event>,
-    /// The thread was started, or cannot be.
+    /// Spawning the thread has been attempted.
     begun: bool,
     /// The thread waits for a first event.
     asleep: bool,
     /// The thread is emitting.
     busy: bool,
-    /// Somebody waits until everything is emitted.
-    hurry: bool,
+    /// A caller is waiting for a flush, so the pause between batches is skipped.
+    flush_requested: bool,
     ended: bool,
 }
 
@@ -77,14 +77,14 @@ impl Queue {
         }))
     }
 
-    /// Puts an event in, if there is room.
+    /// Enqueues an event, or drops it if the queue is full.
     pub(super) fn push(&self, event: Event) {
         let mut state = self.0.lock();
         if !state.begun {
             state.begun = true;
             state.ended = !begin(&self.0);
         }
-        if state.ended || (state.events.len() >= ROOM && !closes_span(&event)) {
+        if state.ended || (state.events.len() >= CAPACITY && !closes_span(&event)) {
             self.0.dropped.fetch_add(1, Ordering::Relaxed);
             return;
         }
@@ -102,14 +102,14 @@ impl Queue {
     /// Whether a span may be opened.
     #[cfg(feature = "tracing")]
     pub(super) fn has_room_for_spans(&self) -> bool {
-        self.0.lock().events.len() < ROOM_FOR_SPANS
+        self.0.lock().events.len() < SPAN_LIMIT
     }
 
     pub(super) fn dropped(&self) -> u64 {
         self.0.dropped.load(Ordering::Relaxed)
     }
 
-    /// Waits until everything has been emitted, at most so long.
+    /// Waits up to `at_most` for the queue to drain.
     pub(super) async fn emitted(&self, at_most: Duration) {
         let wait = async {
             loop {
@@ -122,7 +122,7 @@ impl Queue {
                 quiet.await;
             }
         };
-        // Emitted or not, nobody has to know: events are not what is waited for.
+        // Flushing is best-effort.
         tokio::time::timeout(at_most, wait).await.unwrap_or(());
     }
 }
@@ -139,13 +139,13 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether nothing waits or is being emitted; if not, the thread is told to hurry.
+    /// Whether the queue is drained. If not, requests a flush.
     fn is_quiet(&self) -> bool {
         let mut state = self.lock();
         if state.ended || (state.events.is_empty() && !state.busy) {
             return true;
         }
-        state.hurry = true;
+        state.flush_requested = true;
         drop(state);
         self.wake.notify_one();
         false
@@ -156,7 +156,7 @@ impl Shared {
         let mut state = self.lock();
         state.busy = false;
         if state.events.is_empty() {
-            state.hurry = false;
+            state.flush_requested = false;
             self.quiet.notify_waiters();
         }
         while state.events.is_empty() {
@@ -176,16 +176,16 @@ impl Shared {
     }
 
     fn rest(&self) {
-        let rests = |state: &mut State| !state.ended && !state.hurry;
+        let rests = |state: &mut State| !state.ended && !state.flush_requested;
         drop(
             self.wake
-                .wait_timeout_while(self.lock(), REST, rests)
+                .wait_timeout_while(self.lock(), BATCH_INTERVAL, rests)
                 .unwrap_or_else(PoisonError::into_inner),
         );
     }
 }
 
-/// Starts the thread; says whether it could be.
+/// Spawns the thread and returns whether that succeeded.
 fn begin(shared: &Arc<Shared>) -> bool {
     let shared = Arc::clone(shared);
     let thread = thread::Builder::new().name("quorumlock-events".to_owned());
@@ -198,26 +198,26 @@ fn emit_all(shared: &Shared) {
     while let Some(mut events) = shared.next(std::mem::take(&mut batch)) {
         catch_unwind(AssertUnwindSafe(|| emitter.begin())).unwrap_or_default();
         for event in events.drain(..) {
-            // A subscriber that panics has its own event unheard, and no other.
+            // A panicking subscriber loses only this event.
             catch_unwind(AssertUnwindSafe(|| emitter.emit(event, &shared.addresses)))
                 .unwrap_or_default();
         }
         let dropped = shared.dropped.load(Ordering::Relaxed);
         let end = || emitter.end(&shared.addresses, dropped);
         catch_unwind(AssertUnwindSafe(end)).unwrap_or_default();
-        if events.capacity() <= KEPT {
+        if events.capacity() <= MAX_REUSED_CAPACITY {
             batch = events;
         }
         shared.rest();
     }
 }
 
-/// Hands events to whoever is there.
+/// Forwards events to `tracing` and `metrics`.
 #[derive(Default)]
 struct Emitter {
     #[cfg(feature = "metrics")]
     meter: super::meter::Meter,
-    /// How many dropped events were told of.
+    /// Dropped events reported so far.
     dropped: u64,
 }
 
@@ -241,7 +241,7 @@ impl Emitter {
 
     #[cfg_attr(
         not(feature = "metrics"),
-        expect(unused_variables, reason = "only figures name masters here")
+        expect(unused_variables, reason = "only metrics use the addresses here")
     )]
     fn end(&mut self, addresses: &[Arc<str>], dropped: u64) {
         #[cfg(feature = "metrics")]
@@ -258,10 +258,11 @@ impl Emitter {
     }
 }
 
-/// Whether a span would be closed by dropping this event: by whoever sends it.
+/// Whether dropping the event would close a span, and so call the subscriber on the sender's
+/// thread.
 fn closes_span(event: &Event) -> bool {
     #[cfg(feature = "tracing")]
-    return matches!(event, Event::Over { span, .. } if span.level() == Level::Span);
+    return matches!(event, Event::Completion { span, .. } if span.level() == Level::Span);
     #[cfg(not(feature = "tracing"))]
     {
         let _: &Event = event;

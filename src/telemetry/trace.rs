@@ -1,8 +1,8 @@
-//! Spans and events for `tracing`: the only file that knows that crate.
+//! Exports spans and events through `tracing`.
 //!
-//! Only [`Open::acquire`] runs in the caller's task; all else is called where events are emitted.
+//! Only [`OpenSpan::acquire`] runs in the caller's task; everything else runs on the event thread.
 
-use super::event::{Event, Level, Over, Votes, answer_label, attempt_label, by_label};
+use super::event::{Completion, Event, Level, Votes, answer_label, attempt_label, by_label};
 use crate::error::names::Names;
 use crate::master::Keys;
 use crate::quorum::{ExtendOutcome, quorum_of};
@@ -15,13 +15,12 @@ use tracing::level_filters::LevelFilter;
 use tracing::span::Id;
 use tracing::{Dispatch, Span, debug, dispatcher, info_span, warn};
 
-/// What all spans and events of locks have as their target.
 const TARGET: &str = "quorumlock";
-/// The parent of what stands in no span.
+/// The parent of events outside any span.
 const ROOT: Option<Id> = None;
 
-/// Whether a subscriber may want such an event; asks an atomic, and calls nobody.
-pub(super) fn is_wanted(level: Level) -> bool {
+/// Whether this level is enabled. Reads an atomic and calls no subscriber.
+pub(super) fn is_enabled(level: Level) -> bool {
     LevelFilter::current()
         >= match level {
             Level::Debug => LevelFilter::DEBUG,
@@ -32,18 +31,18 @@ pub(super) fn is_wanted(level: Level) -> bool {
 
 /// The span of an acquisition, while it is open; dropping it calls its subscriber.
 #[derive(Debug)]
-pub(super) struct Open(Option<Span>);
+pub(super) struct OpenSpan(Option<Span>);
 
-/// Which span an event stands in, without keeping it open.
+/// An event's parent span. Does not keep the span open.
 #[derive(Debug)]
-pub(super) struct Within(Option<(Id, Dispatch)>);
+pub(super) struct ParentSpan(Option<(Id, Dispatch)>);
 
-impl Open {
+impl OpenSpan {
     pub(super) fn none() -> Self {
         Self(None)
     }
 
-    /// Opens a span below the caller's own; nothing has been sent yet.
+    /// Opens a child of the caller's current span, before any request is sent.
     pub(super) fn acquire(names: &Keys, ttl: Duration, fenced: bool, masters: usize) -> Self {
         let open = || {
             info_span!(
@@ -59,17 +58,17 @@ impl Open {
                 lock = Empty,
             )
         };
-        // A subscriber that panics does not take the acquisition with it.
+        // A panicking subscriber must not abort the acquisition.
         let span = catch_unwind(AssertUnwindSafe(open)).ok();
         Self(span.filter(|span| !span.is_disabled()))
     }
 
-    pub(super) fn within(&self) -> Within {
+    pub(super) fn within(&self) -> ParentSpan {
         let span = self.0.as_ref();
-        Within(span.and_then(|span| span.with_subscriber(|(id, by)| (id.clone(), by.clone()))))
+        ParentSpan(span.and_then(|span| span.with_subscriber(|(id, by)| (id.clone(), by.clone()))))
     }
 
-    /// The end of an open span is told whoever listens.
+    /// An open span must be closed whatever the level filter.
     pub(super) fn level(&self) -> Level {
         if self.0.is_some() {
             Level::Span
@@ -78,17 +77,17 @@ impl Open {
         }
     }
 
-    fn record(&self, over: Over, attempts: u32) {
+    fn record(&self, completion: Completion, attempts: u32) {
         let Some(span) = &self.0 else { return };
         span.record("attempts", attempts);
-        span.record("outcome", &*over.label());
-        if let Over::Acquired { lock, .. } = over {
+        span.record("outcome", &*completion.label());
+        if let Completion::Acquired { lock, .. } = completion {
             span.record("lock", lock);
         }
     }
 }
 
-impl Within {
+impl ParentSpan {
     /// Emits under the subscriber that has the span, within the span.
     fn emit(&self, event: impl FnOnce(Option<Id>)) {
         match &self.0 {
@@ -100,20 +99,19 @@ impl Within {
     }
 }
 
-/// Emits an event.
 pub(super) fn emit(event: &Event, addresses: &[Arc<str>]) {
     match event {
         Event::Attempt { within, .. } => within.emit(|parent| attempt(event, parent, addresses)),
-        Event::Over {
-            over,
+        Event::Completion {
+            completion,
             attempts,
             span,
             ..
         } => {
-            span.record(*over, *attempts);
+            span.record(*completion, *attempts);
             span.within().emit(|parent| acquisition(event, parent));
         }
-        Event::BehindOwn {
+        Event::SelfWait {
             names,
             waited,
             within,
@@ -121,15 +119,14 @@ pub(super) fn emit(event: &Event, addresses: &[Arc<str>]) {
         Event::MayRepeat { .. }
         | Event::Extended { .. }
         | Event::Lost { .. }
-        | Event::LetGo { .. }
+        | Event::HoldEnded { .. }
         | Event::Released { .. }
         | Event::HeldLong { .. } => hold(event),
     }
 }
 
-/// Tells that events found no room.
 pub(super) fn dropped(events: u64) {
-    warn!(target: TARGET, parent: ROOT, events, "events were dropped: they come faster than they are emitted");
+    warn!(target: TARGET, parent: ROOT, events, "events were dropped: the event queue is full");
 }
 
 fn attempt(event: &Event, parent: Option<Id>, addresses: &[Arc<str>]) {
@@ -162,9 +159,9 @@ fn attempt(event: &Event, parent: Option<Id>, addresses: &[Arc<str>]) {
 }
 
 fn acquisition(event: &Event, parent: Option<Id>) {
-    let Event::Over {
+    let Event::Completion {
         names,
-        over,
+        completion,
         attempts,
         waited,
         ..
@@ -173,13 +170,13 @@ fn acquisition(event: &Event, parent: Option<Id>) {
         return;
     };
     let (resource, waited_ms) = (Names(Some(names)), millis(*waited));
-    match *over {
-        Over::Acquired { lock, validity } => {
+    match *completion {
+        Completion::Acquired { lock, validity } => {
             let validity_ms = millis(validity);
             debug!(target: TARGET, parent: parent, %resource, lock, attempts, validity_ms, waited_ms, "held");
         }
-        Over::Refused(_) | Over::Dropped => {
-            let outcome = over.label();
+        Completion::Refused(_) | Completion::Dropped => {
+            let outcome = completion.label();
             debug!(target: TARGET, parent: parent, %resource, %outcome, attempts, waited_ms, "not acquired");
         }
     }
@@ -191,16 +188,16 @@ fn behind_own(names: &Keys, waited: Duration, parent: Option<Id>) {
         parent: parent,
         resource = %Names(Some(names)),
         waited_ms = millis(waited),
-        "still waits for a lock that its own handle holds: a task may be waiting for itself",
+        "possible self-deadlock: still waiting for a lock that the same handle holds",
     );
 }
 
-/// Events of a held lock stand in no span: none of the application's lasts as long for sure.
+/// Events of a held lock have no parent, because the lock may outlive any application span.
 fn hold(event: &Event) {
     match event {
         Event::MayRepeat { of } => {
             let (resource, lock) = (Names(Some(&of.names)), of.lock);
-            warn!(target: TARGET, parent: ROOT, %resource, lock, "its fencing numbers may have been given before: too many masters lost their counters");
+            warn!(target: TARGET, parent: ROOT, %resource, lock, "fencing tokens may repeat: too many masters lost their counters");
         }
         Event::Extended {
             of,
@@ -215,7 +212,7 @@ fn hold(event: &Event) {
                     debug!(target: TARGET, parent: ROOT, %resource, lock, by, validity_ms, "extended");
                 }
                 ExtendOutcome::NotOurs { missing, foreign } => {
-                    debug!(target: TARGET, parent: ROOT, %resource, lock, by, missing, foreign, "not extended: not ours");
+                    debug!(target: TARGET, parent: ROOT, %resource, lock, by, missing, foreign, "not extended: ownership lost");
                 }
                 ExtendOutcome::Unsure => {
                     warn!(target: TARGET, parent: ROOT, %resource, lock, by, validity_ms, "not extended: no quorum answered");
@@ -237,10 +234,10 @@ fn hold(event: &Event) {
             let (late_ms, held_ms) = (late.map(millis), millis(*held));
             warn!(target: TARGET, parent: ROOT, %resource, lock, reason = %loss, answers, late_ms, held_ms, "lost");
         }
-        Event::LetGo { of, held, ttl } => {
+        Event::HoldEnded { of, held, ttl } => {
             let (resource, lock) = (Names(Some(&of.names)), of.lock);
             let (held_ms, ttl_ms) = (millis(*held), millis(*ttl));
-            debug!(target: TARGET, parent: ROOT, %resource, lock, held_ms, ttl_ms, "let go");
+            debug!(target: TARGET, parent: ROOT, %resource, lock, held_ms, ttl_ms, "hold ended");
         }
         Event::Released { of, answer } => {
             let (resource, lock) = (Names(Some(&of.names)), of.lock);
@@ -255,13 +252,13 @@ fn hold(event: &Event) {
             parent: ROOT,
             p99_percent,
             warn_percent,
-            "one lock in a hundred is held for a great share of its TTL: ask for longer TTLs, or make the work shorter",
+            "p99 hold time exceeds the configured percentage of the TTL: use a longer TTL or shorten the work",
         ),
-        Event::Attempt { .. } | Event::Over { .. } | Event::BehindOwn { .. } => {}
+        Event::Attempt { .. } | Event::Completion { .. } | Event::SelfWait { .. } => {}
     }
 }
 
-/// Why an attempt was not granted everywhere: each master that failed, as errors tell it.
+/// Displays the failed masters of an attempt on one line.
 struct Reason<'a>(&'a Votes, &'a [Arc<str>]);
 
 impl fmt::Display for Reason<'_> {

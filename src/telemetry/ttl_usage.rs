@@ -1,27 +1,25 @@
-//! Which shares of their TTL locks were held for, in a small fixed memory that forgets.
+//! A fixed-size, decaying histogram of hold time divided by TTL.
 //!
-//! Shares are counted in buckets that grow with them, eight to a doubling, so that a share is known
-//! to an eighth of itself. Once enough are counted all counts are halved: the latest some thousand
-//! holds outweigh what was before. It reads no clock.
+//! Buckets are log-linear, eight per power of two, for a relative error of at most 12.5%. Counts
+//! are halved periodically, so the last few thousand holds dominate.
 
 use crate::quorum::Moment;
 use std::time::Duration;
 
-/// Shares from 0 to 2^20 per mille (a thousand TTLs), eight buckets a doubling.
+/// Covers 0 to 2^20 per mille, about a thousand TTLs.
 const BUCKETS: usize = 152;
-/// Counts are halved at this many: a burst of long holds is forgotten after some thousand short ones.
+/// All counts are halved when the total reaches this.
 const HALVED_AT: u32 = 4_096;
-/// Fewer holds than these have no hundredth to speak of.
-const LEAST_TO_WARN: u32 = 100;
-/// The least time from one warning to the next: one line a minute is read, thousands are not.
+/// A p99 needs at least this many samples.
+const MIN_SAMPLES: u32 = 100;
+/// Rate limit of the warning.
 const WARN_EVERY: Duration = Duration::from_secs(60);
 
-/// How long locks were held, as shares of their TTL.
 #[derive(Debug)]
 pub(super) struct TtlUsageHistogram {
     counts: [u32; BUCKETS],
     total: u32,
-    /// When a warning was due last.
+    /// Time of the last warning.
     warned: Option<Moment>,
 }
 
@@ -34,8 +32,8 @@ impl TtlUsageHistogram {
         }
     }
 
-    /// Counts a hold; says the share that the longest hundredth exceeds, in percent, if a
-    /// warning of it is due: it is above `warn_percent`, which is not zero.
+    /// Records a hold. Returns the p99 percentage if it exceeds `warn_percent` and a warning is
+    /// due. Zero disables warnings.
     pub(super) fn note(
         &mut self,
         held: Duration,
@@ -43,16 +41,16 @@ impl TtlUsageHistogram {
         warn_percent: u32,
         now: Moment,
     ) -> Option<u32> {
-        let share = per_mille(held, ttl);
-        self.count(share);
-        // A hold below the bound moves nothing above it, so most holds cost no more than this.
-        if warn_percent == 0 || share <= u64::from(warn_percent).saturating_mul(10) {
+        let ratio = per_mille(held, ttl);
+        self.count(ratio);
+        // Fast path: a hold below the threshold cannot push the p99 above it.
+        if warn_percent == 0 || ratio <= u64::from(warn_percent).saturating_mul(10) {
             return None;
         }
         let rests = self
             .warned
             .is_some_and(|warned| now.since(warned) < WARN_EVERY);
-        if rests || self.total < LEAST_TO_WARN {
+        if rests || self.total < MIN_SAMPLES {
             return None;
         }
         let p99 = self.p99_percent().filter(|p99| *p99 > warn_percent)?;
@@ -60,8 +58,7 @@ impl TtlUsageHistogram {
         Some(p99)
     }
 
-    /// The share of the TTL that 99 of 100 holds do not exceed, in percent, at most an eighth too
-    /// great; none before the first hold.
+    /// The p99 as a percentage of the TTL, rounded up to its bucket's bound; `None` if empty.
     pub(super) fn p99_percent(&self) -> Option<u32> {
         let rank = self.total - self.total / 100;
         let mut seen = 0;
@@ -69,28 +66,28 @@ impl TtlUsageHistogram {
             seen += count;
             seen >= rank.max(1)
         })?;
-        let percent = most_of(bucket).div_ceil(10);
+        let percent = upper_bound(bucket).div_ceil(10);
         Some(u32::try_from(percent).unwrap_or(u32::MAX))
     }
 
-    fn count(&mut self, share: u64) {
+    fn count(&mut self, ratio: u64) {
         if self.total >= HALVED_AT {
             self.counts.iter_mut().for_each(|count| *count /= 2);
             self.total = self.counts.iter().sum();
         }
-        self.counts[bucket_of(share)] += 1;
+        self.counts[bucket_of(ratio)] += 1;
         self.total += 1;
     }
 }
 
 fn per_mille(held: Duration, ttl: Duration) -> u64 {
-    let share = held.as_nanos().saturating_mul(1_000) / ttl.as_nanos().max(1);
-    u64::try_from(share).unwrap_or(u64::MAX)
+    let ratio = held.as_nanos().saturating_mul(1_000) / ttl.as_nanos().max(1);
+    u64::try_from(ratio).unwrap_or(u64::MAX)
 }
 
-/// Below eight each share has its bucket; above, the three bits after the first choose it.
-fn bucket_of(share: u64) -> usize {
-    let Ok(small) = usize::try_from(share.min(1 << 21)) else {
+/// Values below eight have their own bucket; larger ones use the three bits after the leading one.
+fn bucket_of(ratio: u64) -> usize {
+    let Ok(small) = usize::try_from(ratio.min(1 << 21)) else {
         return BUCKETS - 1;
     };
     match small.checked_ilog2() {
@@ -103,8 +100,8 @@ fn bucket_of(share: u64) -> usize {
     }
 }
 
-/// The greatest share that a bucket holds.
-fn most_of(bucket: usize) -> u64 {
+/// A bucket's inclusive upper bound.
+fn upper_bound(bucket: usize) -> u64 {
     let (doubling, eighth) = (bucket / 8, bucket as u64 % 8);
     match doubling {
         0 => eighth,
@@ -123,25 +120,25 @@ mod tests {
     }
 
     fn noted(holds: impl IntoIterator<Item = u64>) -> TtlUsageHistogram {
-        let mut shares = TtlUsageHistogram::new();
+        let mut histogram = TtlUsageHistogram::new();
         for ms in holds {
-            shares.note(Duration::from_millis(ms), TTL, 0, at(0));
+            histogram.note(Duration::from_millis(ms), TTL, 0, at(0));
         }
-        shares
+        histogram
     }
 
     #[test]
     fn every_share_is_in_a_bucket_that_is_at_most_an_eighth_too_great() {
         let mut last = 0;
-        for share in (0..5_000).chain((5_000..1 << 20).step_by(997)) {
-            let bucket = bucket_of(share);
-            let step = if share < 5_000 { 1 } else { BUCKETS };
-            assert!(bucket >= last && bucket - last <= step, "{share}: {bucket}");
+        for ratio in (0..5_000).chain((5_000..1 << 20).step_by(997)) {
+            let bucket = bucket_of(ratio);
+            let step = if ratio < 5_000 { 1 } else { BUCKETS };
+            assert!(bucket >= last && bucket - last <= step, "{ratio}: {bucket}");
             last = bucket;
-            let most = most_of(bucket);
+            let most = upper_bound(bucket);
             assert!(
-                share <= most && most <= share + share / 8,
-                "{share}: {most}"
+                ratio <= most && most <= ratio + ratio / 8,
+                "{ratio}: {most}"
             );
         }
         assert_eq!(bucket_of(u64::MAX), BUCKETS - 1);
@@ -168,9 +165,9 @@ mod tests {
 
     #[test]
     fn a_warning_is_due_once_a_minute_and_above_the_bound_alone() {
-        let mut shares = noted(std::iter::repeat_n(10, 97));
+        let mut histogram = noted(std::iter::repeat_n(10, 97));
         let long = Duration::from_millis(800);
-        let mut warned = |span, percent, secs| shares.note(span, TTL, percent, at(secs));
+        let mut warned = |span, percent, secs| histogram.note(span, TTL, percent, at(secs));
         assert_eq!(warned(long, 50, 1), None, "98 holds are too few");
         assert_eq!(warned(long, 50, 1), None, "99 holds are too few");
         assert_eq!(warned(long, 0, 1), None, "zero never warns");

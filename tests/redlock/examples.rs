@@ -99,10 +99,10 @@ fn fenced() {
         number.parse().ok()
     };
     // An attempt that was too slow to win has counted as well.
-    let paused = number(first, " is paused: its validity ran out");
+    let paused = number(first, " is paused: its lease expired");
     let newer = number(second, " writes 90");
     assert!(paused.is_some() && paused < newer, "{said}");
-    let refused = "it wakes up and writes 100: a stale holder was refused: ";
+    let refused = "it wakes up and writes 100: stale fencing token: ";
     assert!(third.starts_with(refused), "{said}");
 }
 
@@ -148,7 +148,7 @@ fn prometheus() {
     scrape.read_to_string(&mut page).expect("it answers");
     assert!(serving.wait().expect("it ends").success());
     for line in [
-        "# HELP quorumlock_acquisitions_total Acquisitions that are over, by outcome.",
+        "# HELP quorumlock_acquisitions_total Completed acquisitions, by outcome.",
         "quorumlock_acquisitions_total{outcome=\"acquired\"} 3",
         "quorumlock_releases_total{answer=\"was_ours\"} 3",
         "quorumlock_held_ttl_ratio_count 3",

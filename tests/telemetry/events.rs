@@ -57,7 +57,7 @@ async fn a_lock_tells_its_life() {
     let events = watch.heard.on("life");
     let heard = messages(&events);
     assert_eq!(heard[..3], ["attempt", "held", "extended"]);
-    assert_eq!(heard[heard.len() - 2..], ["let go", "released"]);
+    assert_eq!(heard[heard.len() - 2..], ["hold ended", "released"]);
     let attempt = &events[0];
     assert_eq!(attempt.within.as_deref(), Some("acquire"));
     assert_eq!(field(attempt, "attempt"), "1");
@@ -157,13 +157,13 @@ async fn a_loss_is_a_warning_with_its_reason() {
         let events = watch.heard.on(resource);
         let lost = |event: &&Told| event.message == "lost";
         assert_eq!(events.iter().filter(lost).count(), 1, "{events:?}");
-        let let_go = events.iter().any(|event| event.message == "let go");
+        let let_go = events.iter().any(|event| event.message == "hold ended");
         assert!(!let_go, "a lost lock is not let go: {events:?}");
         events.into_iter().find(|event| lost(&event)).unwrap()
     };
     let (expiring, stolen) = (lost("expiring"), lost("stolen"));
     assert_eq!((expiring.level, stolen.level), (Level::WARN, Level::WARN));
-    assert_eq!(field(&expiring, "reason"), "its validity ran out");
+    assert_eq!(field(&expiring, "reason"), "its lease expired");
     assert!(number(&expiring, "late_ms") < 1_000, "{expiring:?}");
     assert!(number(&expiring, "held_ms") >= 100, "{expiring:?}");
     let reason = field(&stolen, "reason");
@@ -192,7 +192,7 @@ async fn a_wait_behind_its_own_handle_is_a_warning_after_a_ttl() {
     let [warning] = events.as_slice() else {
         panic!("one wait was longer than its TTL: {events:?}");
     };
-    assert!(warning.message.contains("its own handle"), "{warning:?}");
+    assert!(warning.message.contains("the same handle"), "{warning:?}");
     assert_eq!(warning.within.as_deref(), Some("acquire"));
     assert!(number(warning, "waited_ms") >= TTL, "{warning:?}");
 }

@@ -142,6 +142,6 @@ async fn fences_that_may_repeat_are_counted_and_warned_of() {
     plain.release().await.unwrap();
     all_told(&redlock).await;
     assert!(watch.figures.sum("quorumlock_fences_may_repeat_total") == 1.0);
-    let warned = |event: &Told| event.message.contains("may have been given before");
+    let warned = |event: &Told| event.message.contains("may repeat");
     assert!(watch.heard.on("a").iter().any(warned));
 }

@@ -1,7 +1,7 @@
-//! The one file of this crate that reads a clock.
+//! The CLI's clock.
 //!
-//! The clock counts the time that the host spends suspended, as the lock's validity does, and it is the same for every
-//! process of the host: an instant can be handed from `quorumlock` to the warden as a plain number of nanoseconds.
+//! It counts suspended time, as lock validity does. All processes of a host share it, so a deadline
+//! can be sent to the warden as plain nanoseconds.
 
 use std::time::Duration;
 
@@ -9,16 +9,15 @@ use rustix::time::{ClockId, clock_gettime};
 
 #[cfg(any(target_os = "linux", target_os = "android"))]
 const CLOCK: ClockId = ClockId::Boottime;
-// On macOS and the BSDs the monotonic clock is the nearest; on macOS it goes on while the host sleeps.
+// The closest equivalent on macOS and the BSDs. On macOS it counts sleep.
 #[cfg(not(any(target_os = "linux", target_os = "android")))]
 const CLOCK: ClockId = ClockId::Monotonic;
 
-/// An instant of this host, in nanoseconds since it started; by default that start.
+/// Nanoseconds since boot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Instant(u64);
 
 impl Instant {
-    /// Reads the clock.
     pub(crate) fn now() -> Self {
         let now = clock_gettime(CLOCK);
         let secs = u64::try_from(now.tv_sec).unwrap_or(0);
@@ -31,22 +30,21 @@ impl Instant {
         Instant(nanos)
     }
 
-    /// The number that [`Instant::from_nanos`] takes.
     pub(crate) fn as_nanos(self) -> u64 {
         self.0
     }
 
-    /// This much later; the end of time if that cannot be counted.
+    /// Saturating addition.
     pub(crate) fn after(self, duration: Duration) -> Self {
         Instant(self.0.saturating_add(nanos(duration)))
     }
 
-    /// This much earlier; the start of the host if that would be before it.
+    /// Saturating subtraction.
     pub(crate) fn before(self, duration: Duration) -> Self {
         Instant(self.0.saturating_sub(nanos(duration)))
     }
 
-    /// How long it is until then; zero once it has passed.
+    /// Time remaining until this instant; zero once it has passed.
     pub(crate) fn left(self) -> Duration {
         self.since(Instant::now())
     }
@@ -56,24 +54,23 @@ impl Instant {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
 
-    /// Whether it has come.
-    pub(crate) fn has_come(self) -> bool {
+    pub(crate) fn has_passed(self) -> bool {
         Instant::now() >= self
     }
 }
 
-/// The host's wall clock, as the time since 1970: to be compared with the clocks of masters, and for nothing else (R5).
+/// Time since the Unix epoch. Used only for comparison with the masters' clocks.
 pub(crate) fn wall() -> Duration {
     let now = clock_gettime(ClockId::Realtime);
     let secs = u64::try_from(now.tv_sec).unwrap_or(0);
     Duration::new(secs, u32::try_from(now.tv_nsec).unwrap_or(0))
 }
 
-/// The longest that a timer sleeps before it looks at the clock again. The runtime's timers stand still while the host
-/// is suspended, so a deadline is noticed at most this long after resuming.
+/// Maximum sleep between clock reads. Tokio's timers stop during suspend, so this bounds how late a
+/// deadline is noticed after resuming.
 const SLICE: Duration = Duration::from_millis(200);
 
-/// Waits until `instant` has come.
+/// Sleeps until `instant`.
 pub(crate) async fn until(instant: Instant) {
     loop {
         let left = instant.left();

@@ -9,7 +9,7 @@ pub(crate) fn parse(text: &str) -> Result<Duration, String> {
     parse_duration(text).map_err(|error| error.to_string())
 }
 
-/// The same, but a bare number counts seconds, as in `flock -w`.
+/// Like [`parse`], but a bare number means seconds, as in `flock -w`.
 pub(crate) fn parse_seconds(text: &str) -> Result<Duration, String> {
     match unquote(text) {
         number if number.parse::<f64>().is_ok() => parse(&format!("{number}s")),
@@ -27,7 +27,7 @@ pub(crate) fn show(duration: Duration) -> String {
     }
 }
 
-/// Writes a short duration with what matters of it: `0.31ms`, `4.2ms`, `31ms`; longer ones as [`show`] does.
+/// Like [`show`], with sub-millisecond precision: `0.31ms`, `4.2ms`, `31ms`.
 pub(crate) fn show_finely(duration: Duration) -> String {
     let us = duration.as_micros();
     match us {

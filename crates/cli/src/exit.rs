@@ -1,22 +1,20 @@
-//! Every exit status of the command, in one table. Nothing else in this crate names a number.
+//! All exit statuses of the command.
 //!
-//! Scripts depend on these, so they are a contract: they follow sysexits(3) where it has a word for the case, and the
-//! shell's own habit (126, 127, 128+n) where a shell would have started the command.
+//! They are a stable interface, following sysexits(3) where it applies and shell conventions (126,
+//! 127, 128+n) for COMMAND.
 
 use std::process::ExitCode;
 
-/// How the command ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exit {
-    /// It did what was asked.
     Done,
-    /// Anything that has no number of its own.
+    /// Any other error.
     Other,
-    /// Usage, or input that is refused before or after asking a master.
+    /// A usage error, or invalid input or configuration.
     BadInput,
-    /// No quorum could be reached, or it answered too slowly for this TTL (`EX_UNAVAILABLE`).
+    /// No quorum, or one too slow for this TTL (`EX_UNAVAILABLE`).
     Unavailable,
-    /// Somebody else holds the lock (`EX_TEMPFAIL`); `--conflict-exit` replaces it.
+    /// Another client holds the lock, or the vote is split (`EX_TEMPFAIL`).
     NotAcquired,
     /// The lock was lost while COMMAND ran, or before it was extended or released (`EX_PROTOCOL`).
     Lost,
@@ -26,12 +24,11 @@ pub(crate) enum Exit {
     NotFound,
     /// A signal ended the wait, or COMMAND.
     Signal(i32),
-    /// What COMMAND itself returned, or what `--conflict-exit` asked for.
+    /// COMMAND's status, or the value of `--conflict-exit`.
     Status(u8),
 }
 
 impl Exit {
-    /// The number that the shell sees.
     pub(crate) fn code(self) -> u8 {
         match self {
             Exit::Done => 0,
@@ -59,16 +56,17 @@ macro_rules! table {
     () => {
         "\
 Exit status:
-  0      done; for `run`, COMMAND returned 0; for `status`, a quorum answered
-  1      anything that has no number of its own; for `doctor`, a danger
-  2      usage or bad input
-  69     no quorum of masters reachable, or too slow for this TTL
-  75     not acquired: somebody else holds it (`run --conflict-exit N` replaces it)
+  0      success; for `run`, COMMAND returned 0; for `status`, a quorum answered
+  1      any other error; for `doctor`, a finding of level danger
+  2      usage error or bad input
+  69     no quorum (masters down, failing or quarantined), or too slow for this TTL
+  75     not acquired: held by another client (`run --conflict-exit N` replaces it),
+         or a single try ended in a split vote (never replaced)
   76     the lock was lost while COMMAND ran, or before extend or release
   126    COMMAND cannot be executed
   127    COMMAND was not found
-  128+n  signal n ended the wait, or COMMAND
-  For `run`, any other number is COMMAND's own."
+  128+n  signal n interrupted the wait or killed COMMAND
+For `run`, any other status is COMMAND's own."
     };
 }
 pub(crate) use table;

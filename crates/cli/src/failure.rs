@@ -1,4 +1,4 @@
-//! What went wrong, once: its kind for programs, its status for scripts, its paragraph for people.
+//! The CLI's error type: a JSON kind, an exit status and a message.
 
 use std::error::Error as _;
 
@@ -10,56 +10,52 @@ use crate::durations::show;
 use crate::exit::Exit;
 use crate::sanitize::redact;
 
-/// A verb that did not do what was asked.
+/// A failed subcommand.
 #[derive(Clone, Debug)]
 pub(crate) struct Failure {
     kind: &'static str,
     pub(crate) exit: Exit,
     pub(crate) message: String,
     masters: Vec<Value>,
-    /// Standard output is for `eval`, which must fail as we do.
+    /// Standard output goes to `eval`, which must fail too.
     pub(crate) evaluated: bool,
     /// The vote is split, so no other host is running the job either.
     split: bool,
 }
 
 impl Failure {
-    /// Input that is refused.
     pub(crate) fn bad_input(message: impl Into<String>) -> Self {
         Self::new("bad_input", Exit::BadInput, message)
     }
 
-    /// Masters that cannot be what is meant.
     pub(crate) fn bad_configuration(message: impl Into<String>) -> Self {
         Self::new("bad_configuration", Exit::BadInput, message)
     }
 
-    /// A command line that cannot be read.
     pub(crate) fn usage(message: &str) -> Self {
         Self::new("usage", Exit::BadInput, message)
     }
 
-    /// The lock is no longer ours.
     pub(crate) fn lost(message: impl Into<String>) -> Self {
         Self::new("lost", Exit::Lost, message)
     }
 
-    /// The system refused something that is not about the lock.
+    /// An operating system error.
     pub(crate) fn system(what: &str, error: &std::io::Error) -> Self {
         Self::new("system", Exit::Other, format!("{what}: {error}"))
     }
 
-    /// A signal ended a verb, which may have done a part of its work.
+    /// A signal interrupted a subcommand, possibly midway.
     pub(crate) fn signal(number: i32) -> Self {
-        let message = format!("ended by signal {number} before it was done");
+        let message = format!("interrupted by signal {number}; the operation may be incomplete");
         Self::new("signal", Exit::Signal(number), message)
     }
 
-    /// A signal ended the wait for a lock; `last` is what the last attempt was told.
+    /// A signal interrupted the wait for a lock; `last` is the last attempt's error.
     pub(crate) fn wait_ended(number: i32, last: Option<&Error>) -> Self {
-        let mut message = format!("ended by signal {number}; nothing is held");
+        let mut message = format!("interrupted by signal {number}; nothing is held");
         if let Some(last) = last {
-            message = format!("{message}. The last attempt: {last}");
+            message = format!("{message}. Last attempt: {last}");
         }
         Failure {
             masters: last.map(answers).unwrap_or_default(),
@@ -67,9 +63,9 @@ impl Failure {
         }
     }
 
-    /// What became of a request about a lock that was acquired before: a master that denies says that the lock is not
-    /// ours, not that somebody is in the way, so only 69 tells that too few answered.
-    pub(crate) fn of_a_step(error: Error) -> Self {
+    /// Converts an error about an existing lock. A denial is not contention here, so a missing
+    /// quorum always gives 69.
+    pub(crate) fn for_existing_lock(error: Error) -> Self {
         let unreachable = error.is_unreachable();
         let failure = Self::from(error);
         Failure {
@@ -82,7 +78,6 @@ impl Failure {
         }
     }
 
-    /// Anything else.
     pub(crate) fn new(kind: &'static str, exit: Exit, message: impl Into<String>) -> Self {
         Failure {
             kind,
@@ -94,7 +89,7 @@ impl Failure {
         }
     }
 
-    /// The same, told also to a shell that evaluates our standard output.
+    /// Also makes a shell's `eval` of standard output fail.
     pub(crate) fn evaluated(self) -> Self {
         Failure {
             evaluated: true,
@@ -102,13 +97,13 @@ impl Failure {
         }
     }
 
-    /// The same with more to say.
+    /// Appends to the message.
     pub(crate) fn adding(mut self, more: &str) -> Self {
         self.message.push_str(more);
         self
     }
 
-    /// The same with another status.
+    /// Applies `--conflict-exit`, except to a split vote.
     pub(crate) fn with_conflict_exit(self, status: Option<u8>) -> Self {
         match (self.exit, status) {
             (Exit::NotAcquired, Some(status)) if !self.split => Failure {
@@ -144,16 +139,15 @@ impl From<Error> for Failure {
     }
 }
 
-/// The library's own words, and where it names a setting of the builder, ours.
+/// The library's message, with builder methods replaced by CLI flags.
 fn message(error: &Error) -> String {
     let input = error
         .source()
         .and_then(|source| source.downcast_ref::<BadInput>());
     match input {
         Some(BadInput::TtlTooLong { ttl, longest }) if *longest < LONGEST_TTL => format!(
-            "bad input: a TTL of {} is longer than the longest in use here, {}. Long jobs need no long TTL: `run` extends \
-             the lock while COMMAND runs, and the TTL is only how long the lock outlives a crash. --max-ttl or \
-             QUORUMLOCK_MAX_TTL sets another limit, which has to be the same for all clients of these masters",
+            "bad input: a TTL of {} exceeds the maximum TTL of {} (hint: `run` extends the lock, so a short TTL \
+             suits long jobs too; --max-ttl or QUORUMLOCK_MAX_TTL sets the limit, which must match on all clients)",
             show(*ttl),
             show(*longest)
         ),
@@ -161,12 +155,11 @@ fn message(error: &Error) -> String {
     }
 }
 
-/// Each master's answer.
 fn answers(error: &Error) -> Vec<Value> {
     error.masters().iter().map(master).collect()
 }
 
-/// The kind's name in JSON, and the status: whether somebody was in the way decides between 75 and 69.
+/// Returns the JSON kind and exit status. Any denial turns 69 into 75.
 fn classify(error: &Error) -> (&'static str, Exit) {
     let contended = if error.denied() > 0 {
         Exit::NotAcquired

@@ -1,16 +1,16 @@
-//! How text is laid out for a terminal: its width, paragraphs that hang, columns, colours.
+//! Terminal layout: wrapping, columns and colours.
 //!
-//! Colours are written always; the printer takes them out where they are not wanted.
+//! Colours are always emitted; `render` strips them where needed.
 
 use clap::builder::styling::{AnsiColor, Effects, Style};
 use unicode_width::UnicodeWidthStr;
 
-/// What text that is not for a terminal is laid out for.
+/// Width when standard output is not a terminal.
 const USUAL: usize = 80;
 /// Longer lines are hard to read, however wide a terminal is.
 const WIDEST: usize = 100;
 
-/// How many columns there are to write in.
+/// The output width in columns.
 pub(crate) fn width() -> usize {
     let size = rustix::termios::tcgetwinsize(rustix::stdio::stdout());
     match size {
@@ -19,7 +19,7 @@ pub(crate) fn width() -> usize {
     }
 }
 
-/// The lines that a terminal has room for, and how many it has not; all of them if standard output is no terminal.
+/// Truncates text to the terminal's height, if there is one, and counts the omitted lines.
 pub(crate) fn on_screen(text: &str) -> String {
     match rustix::termios::tcgetwinsize(rustix::stdio::stdout()) {
         Ok(size) if size.ws_row > 0 && size.ws_col > 0 => {
@@ -32,7 +32,7 @@ pub(crate) fn on_screen(text: &str) -> String {
 fn cut(text: &str, rows: usize, columns: usize) -> String {
     let height = |line: &&str| line.width().max(1).div_ceil(columns);
     let lines: Vec<&str> = text.lines().collect();
-    // The cursor stands below the last line.
+    // The cursor needs a row below the text.
     if lines.iter().map(height).sum::<usize>() < rows {
         return text.to_owned();
     }
@@ -46,8 +46,7 @@ fn cut(text: &str, rows: usize, columns: usize) -> String {
     format!("{}\n… {rest} more lines", shown.join("\n"))
 }
 
-/// A paragraph that fits into `width` columns: `head` stands before its first line, and all lines begin below the end
-/// of the head.
+/// Wraps `text` to `width` with a hanging indent, after `head` on the first line.
 pub(crate) fn hang(head: &str, indent: usize, text: &str, width: usize) -> String {
     let mut lines = vec![String::new()];
     let room = width.saturating_sub(indent).max(20);
@@ -66,7 +65,7 @@ pub(crate) fn hang(head: &str, indent: usize, text: &str, width: usize) -> Strin
     head.to_owned() + &lines.join(&format!("\n{:indent$}", ""))
 }
 
-/// Rows as columns, two spaces apart: the first to the left, the others to the left or, with `numbers`, to the right.
+/// Aligns rows into columns. With `numbers`, all but the first are right-aligned.
 pub(crate) fn columns(rows: &[Vec<String>], numbers: bool) -> String {
     let count = rows.iter().map(Vec::len).max().unwrap_or(0);
     let width = |column: usize| {

@@ -1,4 +1,4 @@
-//! Locks of either kind, for the verbs that both have: by the URLs, on masters or in one PostgreSQL server.
+//! Selects the Redis or PostgreSQL backend from the URLs.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -15,16 +15,14 @@ use crate::session;
 use crate::settings::Settings;
 use crate::waiting::Waiting;
 
-/// Why settings are refused that would change nothing there.
 #[cfg(feature = "postgres")]
-const ONLY_MASTERS: &str = "is for masters; with postgres:// there is --connect-timeout, and the database has a setting for the \
-     longest TTL, quorumlock.longest_ttl, which is also what it waits for after a restart";
+const ONLY_MASTERS: &str = "applies only to Redis masters; with postgres://, use --connect-timeout or the database setting \
+    quorumlock.longest_ttl, which is both the maximum TTL and the quarantine after a restart";
 
-/// Why a list with others in it is refused.
 pub(crate) const ONLY_ONE: &str =
-    "a PostgreSQL server is the only one of its list: its locks have no majority";
+    "a PostgreSQL URL must be the only entry in the list: advisory locks use no quorum";
 
-/// Connects to what the settings name, within the bound of the wait that it is part of.
+/// Connects to the configured backend, within the wait's time limit.
 pub(crate) async fn connect(settings: &Settings, waiting: &Waiting) -> Result<Locks, Failure> {
     let urls = settings.masters()?;
     match urls.iter().find(|url| Locks::is_postgres(url)) {
@@ -37,7 +35,7 @@ pub(crate) async fn connect(settings: &Settings, waiting: &Waiting) -> Result<Lo
     }
 }
 
-/// What keeps the lock for as long as it is open, where a connection does.
+/// Duplicates the socket of the session that holds a PostgreSQL lock.
 pub(crate) fn socket_of(guard: &Guard) -> io::Result<Option<OwnedFd>> {
     match guard {
         #[cfg(feature = "postgres")]
@@ -46,7 +44,7 @@ pub(crate) fn socket_of(guard: &Guard) -> io::Result<Option<OwnedFd>> {
     }
 }
 
-/// What the TTL that was asked for has become: a PostgreSQL server has a longest one.
+/// The effective TTL, which a PostgreSQL server may have capped.
 pub(crate) fn ttl_of(guard: &Guard, asked: Duration) -> Duration {
     match guard {
         #[cfg(feature = "postgres")]
@@ -61,7 +59,7 @@ async fn postgres(
     settings: &Settings,
     bound: Option<Duration>,
 ) -> Result<Locks, Failure> {
-    // Only this first connection is bounded by the wait: each has its own time, which the URL can set.
+    // The wait bounds only this first connection; later ones use the connect timeout.
     let connecting = server(url, settings)?.connect();
     let locks = match bound {
         None => connecting.await,
@@ -77,7 +75,7 @@ async fn postgres(
     Ok(Locks::Postgres(locks?))
 }
 
-/// A PostgreSQL server, as the settings say.
+/// Configures a PostgreSQL client, rejecting Redis-only options.
 #[cfg(feature = "postgres")]
 pub(crate) fn server(
     url: &str,

@@ -1,4 +1,4 @@
-//! The command `quorumlock`: parses, dispatches, exits. Every verb is a few lines over the library.
+//! The `quorumlock` command: argument parsing, dispatch and exit status.
 
 #[cfg(not(unix))]
 compile_error!(
@@ -8,6 +8,8 @@ compile_error!(
 mod args;
 mod bench;
 mod clock;
+mod commands;
+mod direct;
 mod doctor;
 mod durations;
 mod exit;
@@ -16,26 +18,24 @@ mod help;
 mod layout;
 mod locks;
 mod names;
-mod plain;
 mod process;
+#[cfg(test)]
+mod proptests;
 mod render;
 mod run;
 mod sanitize;
 mod session;
 mod settings;
 mod signals;
-#[cfg(test)]
-mod strange;
 mod study;
 mod usage;
-mod verbs;
 mod waiting;
 mod warden;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use args::{Cli, Masters, Verb};
+use args::{Action, Cli, Masters};
 use exit::Exit;
 use failure::Failure;
 use quorumlock::Restarts;
@@ -56,15 +56,15 @@ fn main() -> ExitCode {
         Err(error) => usage::report(&error, &arguments),
     };
     if let Exit::Signal(number) = exit {
-        signals::die_of(number);
+        signals::reraise(number);
     }
     exit.into()
 }
 
 fn dispatch(cli: Cli) -> Exit {
     let json = cli.globals.json || settings::json_requested();
-    // Standard output of `run` is COMMAND's, also when it does not come to that.
-    let report = if let Verb::Run(args) = &cli.verb {
+    // For `run`, standard output is reserved for COMMAND even if it never starts.
+    let report = if let Action::Run(args) = &cli.verb {
         Some(run::report_to(args.report.as_deref(), json))
     } else {
         None
@@ -86,63 +86,66 @@ fn answer(cli: Cli) -> Result<Exit, Failure> {
     let runtime =
         runtime.map_err(|error| Failure::system("cannot start the event loop", &error))?;
     let answer = match cli.verb {
-        Verb::Run(args) => Ok(runtime.block_on(run::run(&settings, args))),
-        Verb::Acquire(args) => {
+        Action::Run(args) => Ok(runtime.block_on(run::run(&settings, args))),
+        Action::Acquire(args) => {
             let waiting = Waiting::begin(args.wait);
-            runtime.block_on(session::ask(&settings, Some(&waiting), async |redlock| {
-                verbs::acquire::acquire(redlock, &args, &waiting).await
+            runtime.block_on(session::run(&settings, Some(&waiting), async |redlock| {
+                commands::acquire::acquire(redlock, &args, &waiting).await
             }))
         }
-        // Who acquires nothing decides nothing about the masters: only who does has to know the longest TTL.
-        Verb::Extend(args) => runtime.block_on(session::look(&settings, async |redlock| {
-            verbs::extend::extend(redlock, &args).await
-        })),
-        Verb::Release(args) => runtime.block_on(session::look(&settings, async |redlock| {
-            verbs::release::release(redlock, &args).await
-        })),
-        Verb::RaiseFence(args) => runtime.block_on(session::look(&settings, async |redlock| {
-            verbs::raise_fence::raise_fence(redlock, &args).await
-        })),
+        // These acquire nothing, so they admit no master and need not know the maximum TTL.
+        Action::Extend(args) => runtime
+            .block_on(session::run_read_only(&settings, async |redlock| {
+                commands::extend::extend(redlock, &args).await
+            })),
+        Action::Release(args) => runtime
+            .block_on(session::run_read_only(&settings, async |redlock| {
+                commands::release::release(redlock, &args).await
+            })),
+        Action::RaiseFence(args) => runtime
+            .block_on(session::run_read_only(&settings, async |redlock| {
+                commands::raise_fence::raise_fence(redlock, &args).await
+            })),
         #[cfg(feature = "postgres")]
-        Verb::Status(args) if settings.postgres()?.is_some() => {
+        Action::Status(args) if settings.postgres()?.is_some() => {
             let url = settings.postgres()?.unwrap_or_default();
-            let holders = verbs::holders::holders(&url, &settings, &args);
+            let holders = commands::holders::holders(&url, &settings, &args);
             render::answer(&runtime.block_on(holders)?, settings.json())
         }
-        Verb::Status(args) => {
-            let end = runtime.block_on(session::look(&settings, async |redlock| {
-                verbs::status::status(redlock, &settings, &args).await
+        Action::Status(args) => {
+            let end = runtime.block_on(session::run_read_only(&settings, async |redlock| {
+                commands::status::status(redlock, &settings, &args).await
             }));
-            verbs::status::ended(end, &args)
+            commands::status::ended(end, &args)
         }
-        // It looks at masters that no handle would take: the same server twice, replicas.
-        Verb::Doctor(args) => runtime.block_on(session::alone(&settings, async || {
+        // Uses its own connections, because a handle would reject duplicates and replicas.
+        Action::Doctor(args) => runtime.block_on(session::run_unconnected(&settings, async || {
             doctor::doctor(&settings, &args).await
         })),
-        Verb::Bench(args) => runtime.block_on(session::ask_with(
+        Action::Bench(args) => runtime.block_on(session::run_with(
             &settings,
             Restarts::Off,
             None,
             async |redlock| bench::bench(redlock, &settings, &args).await,
         )),
-        // Nothing but what is asked for is written, and nobody need be admitted for it.
-        Verb::Masters {
+        // Disable automatic admission, so that only the requested markers are written.
+        Action::Masters {
             action: Masters::Admit { place },
-        } => runtime.block_on(session::ask_with(
+        } => runtime.block_on(session::run_with(
             &settings,
             Restarts::Off,
             None,
-            async |redlock| verbs::admit::admit(redlock, &place).await,
+            async |redlock| commands::admit::admit(redlock, &place).await,
         )),
-        Verb::Masters { action } => {
-            render::answer(&verbs::masters::masters(&action)?, settings.json())
+        Action::Masters { action } => {
+            render::answer(&commands::masters::masters(&action)?, settings.json())
         }
-        Verb::Study { what } => render::answer(&study::study(&what)?, settings.json()),
-        Verb::Completions { shell } => {
-            render::answer(&verbs::completions::completions(shell), settings.json())
+        Action::Study { what } => render::answer(&study::study(&what)?, settings.json()),
+        Action::Completions { shell } => {
+            render::answer(&commands::completions::completions(shell), settings.json())
         }
     };
-    // A master's name that is still being looked up is of no interest any more, and can take long.
+    // Do not wait for pending DNS lookups.
     runtime.shutdown_background();
     answer
 }

@@ -1,4 +1,4 @@
-//! Resource names are bytes; this file shows them in text and in JSON without losing any.
+//! Formats binary resource names for text and JSON.
 
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 
 use crate::sanitize::{is_terminal_control, mask_url};
 
-/// The name for people: unprintable bytes are escaped, and the password of a URL is masked.
+/// Escapes unprintable bytes and masks the password of a URL.
 pub(crate) fn show(name: &[u8]) -> String {
     match std::str::from_utf8(name) {
         Ok(text) if !text.contains(is_terminal_control) => mask_url(text),
@@ -15,7 +15,7 @@ pub(crate) fn show(name: &[u8]) -> String {
     }
 }
 
-/// The same for a file.
+/// Like [`show`], for a path.
 pub(crate) fn show_path(path: &Path) -> String {
     show(path.as_os_str().as_bytes())
 }

@@ -25,7 +25,7 @@ pub(crate) async fn keep_reaping() -> Infallible {
     std::future::pending().await
 }
 
-/// This very binary, also after its file was replaced or deleted.
+/// A command that runs this executable, even if its file was replaced or deleted.
 pub(crate) fn this_binary() -> Command {
     let path = if cfg!(target_os = "linux") && std::fs::exists("/proc/self/exe").unwrap_or(false) {
         Ok("/proc/self/exe".into())

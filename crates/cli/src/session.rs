@@ -1,4 +1,4 @@
-//! One verb's time with the masters: connect, work, close; a signal ends it at any point, and everything is rolled back.
+//! A subcommand's connection lifecycle: connect, work, close. A signal cancels and rolls back.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -13,22 +13,22 @@ use crate::settings::Settings;
 use crate::signals::Signals;
 use crate::waiting::Waiting;
 
-/// What is still on its way (rollbacks, releases) gets this long before the process ends.
-pub(crate) const CLOSE_AT_MOST: Duration = Duration::from_millis(100);
+/// Time for in-flight rollbacks and releases before the process exits.
+pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_millis(100);
 /// Long enough for healthy masters to follow the quorum; a hung one must not slow every command.
 const CONNECT_GRACE: Duration = Duration::from_millis(3);
 
-/// Connects, asks, prints, closes; or fails with the signal that ended it.
-pub(crate) async fn ask(
+/// Connects, runs `work`, prints its result and closes.
+pub(crate) async fn run(
     settings: &Settings,
     waiting: Option<&Waiting>,
     work: impl AsyncFnOnce(&Redlock) -> Result<Answer, Failure>,
 ) -> Result<Exit, Failure> {
-    ask_with(settings, settings.restarts(), waiting, work).await
+    run_with(settings, settings.restarts(), waiting, work).await
 }
 
-/// The same for a verb that acquires nothing: of the masters' admission it only reads.
-pub(crate) async fn look(
+/// Like [`run`], but never writes restart markers. For subcommands that acquire nothing.
+pub(crate) async fn run_read_only(
     settings: &Settings,
     work: impl AsyncFnOnce(&Redlock) -> Result<Answer, Failure>,
 ) -> Result<Exit, Failure> {
@@ -36,18 +36,19 @@ pub(crate) async fn look(
         Restarts::Off => Restarts::Off,
         _ => Restarts::ReadOnly,
     };
-    ask_with(settings, restarts, None, work).await
+    run_with(settings, restarts, None, work).await
 }
 
-/// The same with another way of looking at restarts.
-pub(crate) async fn ask_with(
+/// Like [`run`], with an explicit restart policy.
+pub(crate) async fn run_with(
     settings: &Settings,
     restarts: Restarts,
     waiting: Option<&Waiting>,
     work: impl AsyncFnOnce(&Redlock) -> Result<Answer, Failure>,
 ) -> Result<Exit, Failure> {
     let signals = Signals::ending();
-    let mut signals = signals.map_err(|error| Failure::system("cannot take signals", &error))?;
+    let mut signals =
+        signals.map_err(|error| Failure::system("cannot install signal handlers", &error))?;
     let redlock = tokio::select! {
         connected = connect(settings, restarts, waiting) => connected?,
         number = signals.next_ending() => return Err(interrupted(number, waiting)),
@@ -64,7 +65,7 @@ pub(crate) async fn ask_with(
     result
 }
 
-/// What a signal has ended: a wait, which leaves nothing, or a request, of which nobody knows how far it came.
+/// An interrupted wait is rolled back; any other request has an unknown outcome.
 fn interrupted(number: i32, waiting: Option<&Waiting>) -> Failure {
     match waiting {
         Some(waiting) => Failure::wait_ended(number, waiting.last().as_ref()),
@@ -72,20 +73,21 @@ fn interrupted(number: i32, waiting: Option<&Waiting>) -> Failure {
     }
 }
 
-/// The same for a verb that makes connections of its own.
-pub(crate) async fn alone(
+/// Like [`run`], for a subcommand that opens its own connections.
+pub(crate) async fn run_unconnected(
     settings: &Settings,
     work: impl AsyncFnOnce() -> Result<Answer, Failure>,
 ) -> Result<Exit, Failure> {
     let signals = Signals::ending();
-    let mut signals = signals.map_err(|error| Failure::system("cannot take signals", &error))?;
+    let mut signals =
+        signals.map_err(|error| Failure::system("cannot install signal handlers", &error))?;
     tokio::select! {
         answer = work() => render::answer(&answer?, settings.json()),
         number = signals.next_ending() => Err(Failure::signal(number)),
     }
 }
 
-/// Prints the answer; what it leaves behind, and nobody was told of, is released.
+/// Prints the result, and releases a new lock if its token could not be printed.
 async fn print(redlock: &Redlock, answer: &Answer, json: bool) -> Result<Exit, Failure> {
     let printed = render::answer(answer, json);
     let Some((resource, token)) = &answer.leaves else {
@@ -93,12 +95,12 @@ async fn print(redlock: &Redlock, answer: &Answer, json: bool) -> Result<Exit, F
     };
     let why = match printed {
         Ok(exit) if exit == answer.exit => return Ok(exit),
-        Ok(_) => "whoever was to read the answer has gone".to_owned(),
+        Ok(_) => "standard output was closed".to_owned(),
         Err(failure) => failure.message,
     };
     let then = match redlock.release(resource, token).await {
         Ok(_) => "the lock was released again".to_owned(),
-        Err(error) => format!("the lock may stay until its TTL ends: {error}"),
+        Err(error) => format!("the lock may remain until its TTL expires: {error}"),
     };
     Err(Failure::new(
         "system",
@@ -107,7 +109,7 @@ async fn print(redlock: &Redlock, answer: &Answer, json: bool) -> Result<Exit, F
     ))
 }
 
-/// Connects to the masters that the settings name, within the bound of the wait that it is part of.
+/// Connects to the configured masters, within the wait's time limit.
 pub(crate) async fn connect(
     settings: &Settings,
     restarts: Restarts,
@@ -116,7 +118,7 @@ pub(crate) async fn connect(
     connect_to(settings.addresses()?, settings, restarts, waiting).await
 }
 
-/// The same to these masters.
+/// Like [`connect`], with an explicit list.
 pub(crate) async fn connect_to(
     masters: Vec<MasterAddress>,
     settings: &Settings,
@@ -150,9 +152,9 @@ pub(crate) async fn connect_to(
     })
 }
 
-/// Lets what is on its way arrive. What is left then is left to its TTL; the docs say so (R9).
+/// Waits briefly for pending cleanup. Any remaining keys expire with their TTL.
 pub(crate) async fn close(redlock: &Redlock) {
-    let _remaining = redlock.close(CLOSE_AT_MOST).await;
+    let _remaining = redlock.close(DRAIN_TIMEOUT).await;
 }
 
 /// Reads the file again at each connect, for credentials only: a lock's masters never change.

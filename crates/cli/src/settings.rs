@@ -1,4 +1,4 @@
-//! The global settings: a flag, else its variable, else the library's default; checked before a byte is sent.
+//! Resolves and validates global settings: flag, then environment variable, then default.
 //!
 //! Variables are set for every command of a shell, so a bad one is reported only by the subcommands that need masters.
 
@@ -19,17 +19,16 @@ use crate::{durations, names, render};
 /// The connect timeout, unless it or a longer `--timeout` is given.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-const NO_MASTERS: &str = "no masters were given. Name them with --masters redis://HOST:PORT,redis://HOST:PORT,… or the variable \
-     QUORUMLOCK_MASTERS, or one a line in a file with --masters-file or QUORUMLOCK_MASTERS_FILE. To try things on this \
-     machine: eval \"$(quorumlock masters start)\"";
+const NO_MASTERS: &str = "no masters were given: use --masters redis://HOST:PORT,… (QUORUMLOCK_MASTERS) or --masters-file \
+    (QUORUMLOCK_MASTERS_FILE)\n  hint: for temporary local masters, run eval \"$(quorumlock masters start)\"";
 
-const ONLY_RUN: &str = "a lock in PostgreSQL ends with the session that took it, so that no command can leave one behind, \
-     extend it or release it for another: with postgres:// there are `run` and `status`";
+const ONLY_RUN: &str = "postgres:// supports only `run` and `status`: an advisory lock ends with its session, so another \
+    process cannot extend or release it";
 
 /// What every subcommand that talks to masters needs.
 pub(crate) struct Settings {
     globals: Globals,
-    /// Why the variables are refused.
+    /// A deferred error from an invalid environment variable.
     refused: Option<Failure>,
     /// Files are read once, because they may be pipes.
     masters: OnceCell<Result<MasterList, Failure>>,
@@ -195,22 +194,19 @@ impl Settings {
         }
     }
 
-    /// What is put before every resource.
     pub(crate) fn prefix(&self) -> Option<&[u8]> {
         self.globals.prefix.as_deref().map(OsStr::as_bytes)
     }
 
-    /// The longest TTL in use in this deployment.
     pub(crate) fn max_ttl(&self) -> Option<Duration> {
         self.globals.max_ttl
     }
 
-    /// What is done about masters that restarted.
     pub(crate) fn restarts(&self) -> Restarts {
         self.globals.restarts.unwrap_or_default()
     }
 
-    /// How long to wait for one master's answer.
+    /// The per-master reply timeout.
     pub(crate) fn timeout(&self) -> Option<Duration> {
         self.globals.timeout
     }
@@ -252,11 +248,11 @@ fn add_variables(globals: &mut Globals) -> Result<(), Failure> {
         fill(&mut globals.masters_file, "MASTERS_FILE", path)?;
         if globals.masters.is_some() && globals.masters_file.is_some() {
             return Err(Failure::bad_input(
-                "QUORUMLOCK_MASTERS and QUORUMLOCK_MASTERS_FILE are both set; unset one of them, or say which with a flag",
+                "QUORUMLOCK_MASTERS and QUORUMLOCK_MASTERS_FILE are both set; unset one, or pass --masters or --masters-file",
             ));
         }
     }
-    // The flag takes any other bytes as they are, for those who do want spaces or quotes.
+    // The flag is otherwise taken verbatim, to allow deliberate spaces or quotes.
     if let Some(prefix) = globals
         .prefix
         .as_deref()
@@ -317,14 +313,10 @@ pub(crate) fn json_requested() -> bool {
 /// A resource's bytes. An empty name is refused here, so that no master is needed to learn that.
 pub(crate) fn resource(name: &OsStr) -> Result<Vec<u8>, Failure> {
     if name.is_empty() {
-        return Err(Failure::bad_input(
-            "a resource needs a name; an empty one is refused",
-        ));
+        return Err(Failure::bad_input("the resource's name is empty"));
     }
     if ends_in_line_break(name) {
-        render::warn(
-            "the resource's name ends in a line break, so it is another lock than the name without it",
-        );
+        render::warn("the resource's name ends in a line break, which makes it a different lock");
     }
     Ok(name.as_bytes().to_vec())
 }

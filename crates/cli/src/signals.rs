@@ -1,6 +1,7 @@
-//! The signals that this process takes, as one stream; and how it ends by one that it took.
+//! Merges signals into one stream, and re-raises keyboard signals on exit.
 //!
-//! A signal that was ignored when the process started stays ignored (that is how nohup(1) works), where that can be found out.
+//! Signals that were ignored at startup stay ignored, as nohup(1) expects. Detecting that needs
+//! /proc.
 
 use std::ffi::OsString;
 use std::future::poll_fn;
@@ -14,10 +15,10 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use crate::exit::Exit;
 use crate::process::this_binary;
 
-/// The hidden first argument of a process that ends by a signal; no verb begins like this.
+/// Hidden first argument that makes the process re-raise a signal.
 const END: &str = "@end";
 
-/// Those that end a process unless it says otherwise, and can be sent to ask for something.
+/// Catchable signals that terminate a process by default.
 const ENDING: [Number; 7] = [
     Number::HUP,
     Number::INT,
@@ -27,7 +28,7 @@ const ENDING: [Number; 7] = [
     Number::ALARM,
     Number::TERM,
 ];
-/// Those that are about the terminal and job control; they end nothing.
+/// Terminal and job-control signals.
 const TERMINAL: [Number; 3] = [Number::TSTP, Number::CONT, Number::WINCH];
 
 /// A set of signals, waited for together.
@@ -42,14 +43,13 @@ impl Signals {
         Self::of(&[&ENDING[..], &TERMINAL[..]].concat())
     }
 
-    /// What ends a verb that starts no command.
+    /// The terminating signals only.
     pub(crate) fn ending() -> io::Result<Self> {
         Self::of(&ENDING)
     }
 
-    /// These.
     pub(crate) fn of(numbers: &[Number]) -> io::Result<Self> {
-        // A child's end is no signal that anybody meant to be ignored, and without it no child can be waited for.
+        // Handle SIGCHLD even if it was ignored; children cannot be awaited otherwise.
         let ignored = ignored_at_start() & !(1 << (Number::CHILD.as_raw() - 1));
         let mut streams = Vec::new();
         for raw in numbers
@@ -62,10 +62,10 @@ impl Signals {
         Ok(Signals { streams })
     }
 
-    /// The next one; several of one kind may come as one.
+    /// Waits for the next signal. Repeats may be coalesced.
     ///
     /// # Cancel safety
-    /// A dropped future loses nothing.
+    /// Cancel safe.
     pub(crate) async fn next(&mut self) -> i32 {
         poll_fn(|context| {
             for (raw, stream) in &mut self.streams {
@@ -78,10 +78,10 @@ impl Signals {
         .await
     }
 
-    /// The next one that ends a process; the others do what they do without us: a stop stops us.
+    /// Waits for a terminating signal, emulating the default action of the others.
     ///
     /// # Cancel safety
-    /// A dropped future loses nothing.
+    /// Cancel safe.
     pub(crate) async fn next_ending(&mut self) -> i32 {
         loop {
             let raw = self.next().await;
@@ -100,35 +100,39 @@ pub(crate) fn stop_this_process() {
     let _ = kill_process(getpid(), Number::STOP);
 }
 
-/// Whether the signal is one that a terminal sends to end what runs there: Ctrl-C or Ctrl-\.
-pub(crate) fn is_typed(raw: i32) -> bool {
+/// Whether this is SIGINT (Ctrl-C) or SIGQUIT (Ctrl-\).
+pub(crate) fn is_keyboard_signal(raw: i32) -> bool {
     [Number::INT, Number::QUIT]
         .map(Number::as_raw)
         .contains(&raw)
 }
 
-/// Ends this process by a signal that was typed, as if it had never been caught; returns if it is another one.
+/// Terminates this process with a keyboard signal; returns for any other signal.
 ///
-/// A shell ends its script at Ctrl-C only if the command that it waited for died of it. A signal that was caught gets its
-/// usual effect back when the process becomes another program, so this one becomes itself once more.
-pub(crate) fn die_of(raw: i32) {
-    if is_typed(raw) {
+/// A shell aborts its script on Ctrl-C only if the child died of SIGINT. Re-executing this binary
+/// restores the signal's default action.
+pub(crate) fn reraise(raw: i32) {
+    if is_keyboard_signal(raw) {
         let _refused = this_binary().arg(END).arg(raw.to_string()).exec();
     }
 }
 
-/// The other half of [`die_of`], if the arguments ask for it.
+/// The other half of [`reraise`], if the arguments ask for it.
 ///
-/// It returns where the signal does nothing, as to the first process of a container.
+/// Returns if the signal has no effect, as for PID 1 of a container.
 pub(crate) fn hidden_mode(arguments: &[OsString]) -> Option<Exit> {
     let [_, mode, number] = arguments else {
         return None;
     };
-    let raw = number.to_str()?.parse().ok().filter(|raw| is_typed(*raw))?;
+    let raw = number
+        .to_str()?
+        .parse()
+        .ok()
+        .filter(|raw| is_keyboard_signal(*raw))?;
     if mode != END {
         return None;
     }
-    // Ctrl-\ asks for an image of the memory, in which the passwords of masters would stand.
+    // SIGQUIT dumps core, which would expose passwords.
     let none = Rlimit {
         current: Some(0),
         maximum: Some(0),

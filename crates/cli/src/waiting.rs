@@ -1,7 +1,6 @@
-//! The wait of one request: how long it may take in all, and what is said of it meanwhile.
+//! The time limit and progress messages of a wait for a lock.
 //!
-//! The bound that the user gives counts from the start of the verb, the time to connect included. The lock itself is waited
-//! for by the library.
+//! `--wait` counts from the start of the subcommand, so it includes connecting.
 
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,15 +14,15 @@ use crate::clock::{self, Instant};
 use crate::durations::show;
 use crate::render;
 
-/// Who waits longer is told what for: soon enough for somebody who watches, …
-const FIRST_TOLD: Duration = Duration::from_secs(5);
-/// … and seldom enough for a log.
-const TOLD_AGAIN: Duration = Duration::from_secs(60);
-/// What is left at least for the lock once connecting has used up the bound: time for masters that are near to answer. It is
-/// still a wait that was given up, not a single try.
-const LEAST: Duration = Duration::from_millis(10);
+/// Delay of the first progress message; short enough for interactive use.
+const FIRST_PROGRESS: Duration = Duration::from_secs(5);
+/// Interval of later ones; long enough not to flood a log.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
+/// Minimum wait if connecting used up the limit. Nearby masters can still reply, and a failure is
+/// reported as a timeout rather than a single try.
+const MIN_WAIT: Duration = Duration::from_millis(10);
 
-/// How long a request may wait, since when it does, and what its last attempt was told.
+/// A wait in progress.
 #[derive(Debug)]
 pub(crate) struct Waiting {
     began: Instant,
@@ -47,17 +46,16 @@ impl Waiting {
         }
     }
 
-    /// The bound on the whole wait, if it is one.
+    /// The time limit; `None` for an unbounded wait or a single try.
     pub(crate) fn bound(&self) -> Option<Duration> {
         self.at_most.filter(|bound| !bound.is_zero())
     }
 
-    /// When it began.
     pub(crate) fn began(&self) -> Instant {
         self.began
     }
 
-    /// What the last attempt was told.
+    /// The last attempt's error.
     pub(crate) fn last(&self) -> Option<Error> {
         self.last
             .lock()
@@ -65,7 +63,7 @@ impl Waiting {
             .clone()
     }
 
-    /// Waits for the lock, and says now and then on standard error what for, unless that is not wanted.
+    /// Waits for the lock, printing progress on standard error unless `--quiet` is set.
     ///
     /// # Cancel safety
     /// A dropped future gives up the wait, and rolls back what was sent.
@@ -78,29 +76,29 @@ impl Waiting {
             match self.at_most {
                 Some(bound) if bound.is_zero() => lock.try_acquire().await,
                 Some(bound) => {
-                    let left = self.began.after(bound).left().max(LEAST);
+                    let left = self.began.after(bound).left().max(MIN_WAIT);
                     lock.wait(left).acquire().await
                 }
                 None => lock.acquire().await,
             }
         };
         tokio::select! {
-            // The library knows nothing of the time to connect.
+            // Include the time spent connecting.
             acquired = acquired => {
                 acquired.map_err(|error| error.after_waiting(Instant::now().since(self.began)))
             }
-            never = self.tell(), if !self.quiet => match never {},
+            never = self.print_progress(), if !self.quiet => match never {},
         }
     }
 
-    async fn tell(&self) -> Infallible {
-        let mut due = FIRST_TOLD;
+    async fn print_progress(&self) -> Infallible {
+        let mut due = FIRST_PROGRESS;
         loop {
             clock::until(self.began.after(due)).await;
             if let Some(error) = self.last() {
                 render::complain(&format!("waiting for {} now; {error}", show(due)));
             }
-            due = due.saturating_add(TOLD_AGAIN);
+            due = due.saturating_add(PROGRESS_INTERVAL);
         }
     }
 }

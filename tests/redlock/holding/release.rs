@@ -171,7 +171,7 @@ async fn case_14_a_release_does_not_wait_for_connections() {
         "it was kept from one that is there"
     );
     let error = guard.extend(TTL).await.unwrap_err();
-    assert!(error.to_string().contains("let go"), "{error}");
+    assert!(error.to_string().contains("already released"), "{error}");
     network.heal();
     network.assert_no_key("a", SOON * 2);
 }

@@ -56,7 +56,7 @@ async fn loss_reaches_all_guards_and_bars_the_owner_until_they_are_dropped() {
             let error = refused.unwrap_err();
             assert_eq!(error.kind(), ErrorKind::Lost, "{error}");
             assert_eq!(error.loss(), guard.loss());
-            assert!(error.to_string().contains("dropped"), "{error}");
+            assert!(error.to_string().contains("drop all"), "{error}");
         }
         // Others are not barred: it is lost, after all.
         assert_free(&fleet, "a").await;

@@ -25,17 +25,17 @@ async fn the_error_says_that_the_holder_is_this_handle() {
     let tried = wait(&redlock, Duration::ZERO).await;
     assert_eq!(tried.kind(), ErrorKind::Held);
     assert!(tried.held_by_this_handle());
-    assert!(tried.to_string().contains("this very handle"), "{tried}");
+    assert!(tried.to_string().contains("by this handle"), "{tried}");
     let waited = wait(&redlock, ms(100)).await;
     assert_eq!(waited.kind(), ErrorKind::GaveUp);
     assert!(waited.held_by_this_handle() && waited.is_held());
-    assert!(waited.to_string().contains("this very handle"), "{waited}");
+    assert!(waited.to_string().contains("by this handle"), "{waited}");
 
     // To anybody else it is somebody else's.
     for at_most in [Duration::ZERO, ms(100)] {
         let error = wait(&stranger, at_most).await;
         assert!(error.is_held() && !error.held_by_this_handle(), "{error}");
-        assert!(!error.to_string().contains("this very handle"), "{error}");
+        assert!(!error.to_string().contains("by this handle"), "{error}");
     }
     // Nor is it this handle's for other resources, or once it was let go.
     guard.release().await.unwrap();

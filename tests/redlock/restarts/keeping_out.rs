@@ -33,7 +33,7 @@ async fn case_02_a_master_that_restarted_empty_gives_no_second_vote() {
     let error = outcome.unwrap_err();
     assert!(error.is_held(), "{error}");
     assert_eq!(faults(&error)[0], Some(FaultKind::Quarantined), "{error}");
-    assert!(error.to_string().contains("kept out"), "{error}");
+    assert!(error.to_string().contains("quarantined"), "{error}");
     assert!(eventually(SOON, || fleet.holders("a") == [1, 2]));
 }
 

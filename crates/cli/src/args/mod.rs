@@ -1,4 +1,4 @@
-//! What can be said on the command line. Words and examples for the user are in `help.rs`.
+//! Command-line definitions. Long help texts and examples are in `help.rs`.
 
 #![expect(
     clippy::doc_markdown,
@@ -27,14 +27,13 @@ pub(crate) struct Cli {
     #[command(flatten)]
     pub(crate) globals: Globals,
     #[command(subcommand)]
-    pub(crate) verb: Verb,
+    pub(crate) verb: Action,
 }
 
-/// The verbs that ask no master, but for `masters admit`; the options that say how to reach them are read there and not
-/// shown.
+/// Subcommands that accept the connection options but hide them. `masters admit` shows them again.
 const WITHOUT_MASTERS: [&str; 3] = ["masters", "study", "completions"];
 
-/// The definitions of this file, as a user meets them.
+/// Builds the clap command, hiding options where they have no effect.
 pub(crate) fn definition() -> clap::Command {
     let command = Cli::command();
     let is_about_masters =
@@ -53,7 +52,7 @@ pub(crate) fn definition() -> clap::Command {
     })
 }
 
-/// Options of every verb; each has a variable, which the flag beats.
+/// Global options. Each overrides an environment variable.
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Masters and output")]
 pub(crate) struct Globals {
@@ -64,30 +63,34 @@ pub(crate) struct Globals {
     /// command line can be read by others on the host.
     #[arg(long, global = true, value_name = "URL,URL")]
     pub(crate) masters: Option<OsString>,
-    /// A file with one master's URL a line [variable: QUORUMLOCK_MASTERS_FILE]
+    /// File with one master URL per line [variable: QUORUMLOCK_MASTERS_FILE]
     ///
     /// The syntax is that of --masters, and # begins a comment. Users and passwords are read again at each reconnect, so they
     /// can change while a lock is held.
     #[arg(long, global = true, value_name = "FILE", conflicts_with = "masters")]
     pub(crate) masters_file: Option<PathBuf>,
-    /// Put before every resource to make its key [variable: QUORUMLOCK_PREFIX]
+    /// Key prefix for all resources [variable: QUORUMLOCK_PREFIX]
     #[arg(long, global = true, value_name = "TEXT")]
     pub(crate) prefix: Option<OsString>,
-    /// The longest TTL in use in this deployment, 60s unless said [variable: QUORUMLOCK_MAX_TTL]
+    /// Maximum TTL that any client of these masters uses (default: 60s) [variable:
+    /// QUORUMLOCK_MAX_TTL]
     #[arg(long, global = true, value_name = "D", allow_hyphen_values = true, value_parser = durations::parse)]
     pub(crate) max_ttl: Option<Duration>,
-    /// What is done about masters that restarted: default, strict, off or watchful [variable: QUORUMLOCK_RESTARTS]
+    /// Restart policy: default, strict, off or watchful [variable: QUORUMLOCK_RESTARTS]
     ///
-    /// default keeps such a master out for the longest TTL; a deployment that is met for the first time is used at once if
-    /// all masters are there. strict never takes a deployment for a new one: it waits for the longest TTL, or for
-    /// `masters admit`. watchful looks at each master once more with every lock, and notices a flush. off asks nothing,
-    /// for masters that forget nothing. Say the same everywhere.
+    /// default quarantines a restarted master for the maximum TTL, and uses a new deployment
+    /// immediately if all masters are reachable. strict makes a new deployment wait too, for the
+    /// maximum TTL or `masters admit`. watchful rechecks each master on every acquisition, which
+    /// also detects a flush. off disables the checks, and is safe only if every write is fsynced.
+    /// Use the same policy on all clients.
     #[arg(long, global = true, value_name = "HOW", value_parser = restarts)]
     pub(crate) restarts: Option<Restarts>,
-    /// How long to wait for one master's answer; TTL/10 within 50ms and 1s unless said [variable: QUORUMLOCK_TIMEOUT]
+    /// Per-master reply timeout (default: TTL/10, between 50ms and 1s) [variable:
+    /// QUORUMLOCK_TIMEOUT]
     #[arg(long, global = true, value_name = "D", allow_hyphen_values = true, value_parser = durations::parse)]
     pub(crate) timeout: Option<Duration>,
-    /// How long a connection may take, name lookup included; by default 1s, or --timeout if longer [variable: QUORUMLOCK_CONNECT_TIMEOUT]
+    /// Connect timeout, including DNS (default: 1s, or --timeout if longer) [variable:
+    /// QUORUMLOCK_CONNECT_TIMEOUT]
     #[arg(long, global = true, value_name = "D", allow_hyphen_values = true, value_parser = durations::parse)]
     pub(crate) connect_timeout: Option<Duration>,
     /// Trust this certificate authority for rediss:// (a PEM file) [variable: QUORUMLOCK_TLS_CA]
@@ -111,39 +114,39 @@ pub(crate) struct Globals {
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Verb {
+pub(crate) enum Action {
     /// Run COMMAND while holding a lock
     #[command(long_about = help::RUN, after_help = help::RUN_EXAMPLES, after_long_help = help::RUN_LONG)]
     Run(Run),
-    /// Acquire a lock and keep it until it is released or its TTL ends
+    /// Acquire a lock and keep it until it is released or expires
     #[command(long_about = help::ACQUIRE, after_help = help::ACQUIRE_EXAMPLES)]
     Acquire(Acquire),
-    /// Extend a lock acquired before
+    /// Extend a previously acquired lock
     #[command(long_about = help::EXTEND, after_help = help::EXTEND_EXAMPLES)]
     Extend(Extend),
-    /// Release a lock acquired before
+    /// Release a previously acquired lock
     #[command(long_about = help::RELEASE, after_help = help::RELEASE_EXAMPLES)]
     Release(Release),
     /// Show who holds locks, on each master
     #[command(long_about = help::STATUS, after_help = help::STATUS_EXAMPLES)]
     Status(Status),
-    /// Continue a resource's fencing numbers behind one that it has seen
+    /// Raise a resource's fencing counter above a token it has seen
     #[command(long_about = help::RAISE_FENCE, after_help = help::RAISE_FENCE_EXAMPLES)]
     RaiseFence(RaiseFence),
-    /// Check the masters: what endangers locks, why, and how to mend it
+    /// Check the masters for unsafe configuration and suggest fixes
     #[command(long_about = help::DOCTOR, after_help = help::DOCTOR_EXAMPLES)]
     Doctor(Doctor),
-    /// Measure how long locks take on these masters
+    /// Measure lock latency on these masters
     #[command(long_about = help::BENCH, after_help = help::BENCH_EXAMPLES)]
     Bench(Bench),
-    /// Throwaway masters on this machine, for trying things
+    /// Manage temporary local masters, or admit new ones
     #[command(long_about = help::MASTERS, after_help = help::MASTERS_EXAMPLES)]
     #[command(subcommand_required = true, disable_help_subcommand = true)]
     Masters {
         #[command(subcommand)]
         action: Masters,
     },
-    /// The laboratory: see, run and break what Redlock promises
+    /// Simulate, model-check and stress-test Redlock's guarantees
     #[command(long_about = help::STUDY, after_help = help::STUDY_EXAMPLES)]
     #[command(subcommand_required = true, disable_help_subcommand = true)]
     Study {
@@ -165,20 +168,20 @@ pub(crate) fn restarts(text: &str) -> Result<Restarts, String> {
         "strict" => Ok(Restarts::Strict),
         "off" => Ok(Restarts::Off),
         "watchful" => Ok(Restarts::Watchful),
-        _ => Err("this is none of default, strict, off and watchful".to_owned()),
+        _ => Err("expected default, strict, off or watchful".to_owned()),
     }
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct Resource {
-    /// What is locked: any bytes, but not empty, and not beginning with quorumlock: (those keys are ours)
+    /// Name of the resource to lock: any non-empty bytes; the prefix quorumlock: is reserved
     #[arg(
         value_name = "RESOURCE",
         required_unless_present = "named",
         allow_negative_numbers = true
     )]
     positional: Option<OsString>,
-    /// RESOURCE, also if it begins with -; in scripts, write --resource="$name"
+    /// RESOURCE, even if it begins with -; in scripts, write --resource="$name"
     #[arg(long = "resource", value_name = "NAME", conflicts_with = "positional")]
     named: Option<OsString>,
 }
@@ -192,19 +195,19 @@ impl Resource {
     }
 }
 
-/// How the lock is waited for.
+/// Options for waiting.
 #[derive(Args, Clone, Copy, Debug, Default)]
 pub(crate) struct Wait {
-    /// Wait at most this long for the lock; for ever unless said
+    /// Maximum time to wait for the lock (default: no limit)
     #[arg(long = "wait", value_name = "D", allow_hyphen_values = true, value_parser = durations::parse)]
     pub(crate) at_most: Option<Duration>,
-    /// The same in seconds, as for flock(1)
+    /// Like --wait, in seconds, as in flock(1)
     #[arg(short = 'w', value_name = "SECONDS", conflicts_with = "at_most", value_parser = durations::parse_seconds)]
     pub(crate) seconds: Option<Duration>,
-    /// Try once
+    /// Fail instead of waiting if the lock is unavailable
     #[arg(short = 'n', long = "no-wait", alias = "nonblock", conflicts_with_all = ["at_most", "seconds"])]
     pub(crate) once: bool,
-    /// Do not report on standard error who is in the way while waiting
+    /// Do not print progress on standard error while waiting
     #[arg(long)]
     pub(crate) quiet: bool,
 }
@@ -213,32 +216,38 @@ pub(crate) struct Wait {
 pub(crate) struct Run {
     #[command(flatten)]
     pub(crate) resource: Resource,
-    /// How long the lock outlives us if we die; it is extended as long as COMMAND runs. 30s unless said, or --max-ttl if that is shorter
+    /// How long the lock outlives a crash; extended while COMMAND runs (default: 30s, or --max-ttl
+    /// if shorter)
     #[arg(long, value_name = "D", allow_hyphen_values = true, value_parser = durations::parse)]
     pub(crate) ttl: Option<Duration>,
     #[command(flatten)]
     pub(crate) wait: Wait,
-    /// Stop waiting when standard input ends: when the program that keeps its other end has gone
+    /// Stop waiting when the other end of standard input is closed
     #[arg(long)]
     pub(crate) until_eof: bool,
-    /// Give COMMAND a fencing number in QUORUMLOCK_FENCE, greater than all before for this resource
+    /// Pass COMMAND a fencing token in QUORUMLOCK_FENCE, greater than all earlier ones for this
+    /// resource
     #[arg(long)]
     pub(crate) fenced: bool,
-    /// Extend the lock no more once it has been held this long
+    /// Stop extending the lock after holding it this long
     ///
-    /// COMMAND is ended when the validity that is left then runs out, and the status is 76.
+    /// COMMAND is terminated before the remaining validity expires, and the exit status is 76.
     #[arg(long, value_name = "D", allow_hyphen_values = true, value_parser = durations::parse)]
     pub(crate) max_hold: Option<Duration>,
-    /// From TERM to KILL when COMMAND must end; the smaller of 5s and TTL/4 unless said, at most TTL/2
+    /// Grace period between TERM and KILL, at most TTL/2 (default: the smaller of 5s and TTL/4)
     #[arg(long, value_name = "D", allow_hyphen_values = true, value_parser = durations::parse)]
     pub(crate) grace: Option<Duration>,
-    /// Return N instead of 75 when somebody else holds the lock; with 0, say nothing of it either
+    /// Exit with N instead of 75 if another client holds the lock; 0 also suppresses the message
+    ///
+    /// A single try (--no-wait) that ends in a split vote still exits with 75: other clients' keys
+    /// prevent a quorum, but none of those clients holds the lock, so the job may not be running
+    /// anywhere.
     #[arg(short = 'E', long, alias = "conflict-exit-code", value_name = "N")]
     pub(crate) conflict_exit: Option<u8>,
     /// Write a report in JSON to FILE; - is the last line of standard error
     #[arg(long, value_name = "FILE")]
     pub(crate) report: Option<PathBuf>,
-    /// What is run, with its arguments
+    /// The command and its arguments
     #[arg(last = true, required = true, num_args = 1.., value_name = "COMMAND")]
     pub(crate) command: Vec<OsString>,
 }
@@ -247,12 +256,12 @@ pub(crate) struct Run {
 pub(crate) struct Acquire {
     #[command(flatten)]
     pub(crate) resource: Resource,
-    /// How long the lock lasts
+    /// Time until the lock expires
     #[arg(long, value_name = "D", allow_hyphen_values = true, value_parser = durations::parse)]
     pub(crate) ttl: Duration,
     #[command(flatten)]
     pub(crate) wait: Wait,
-    /// Print a fencing number too, greater than all before for this resource
+    /// Also print a fencing token, greater than all earlier ones for this resource
     #[arg(long)]
     pub(crate) fenced: bool,
 }
@@ -261,10 +270,10 @@ pub(crate) struct Acquire {
 pub(crate) struct Extend {
     #[command(flatten)]
     pub(crate) resource: Resource,
-    /// The token that `acquire` printed
+    /// The owner token that `acquire` printed
     #[arg(long, value_name = "T")]
     pub(crate) token: String,
-    /// How long the lock lasts from now on; it never gets shorter
+    /// New TTL, counted from now; never shortens the lock
     #[arg(long, value_name = "D", allow_hyphen_values = true, value_parser = durations::parse)]
     pub(crate) ttl: Duration,
 }
@@ -274,29 +283,29 @@ pub(crate) struct Extend {
 pub(crate) struct Release {
     #[command(flatten)]
     pub(crate) resource: Resource,
-    /// The token that `acquire` printed: released only if the lock is still that
+    /// The owner token that `acquire` printed; the lock is released only if it matches
     #[arg(long, value_name = "T")]
     pub(crate) token: Option<String>,
-    /// Delete the lock, whoever holds it. Its holder may be working: only for when you know that it is not
+    /// Delete the lock regardless of its owner; unsafe unless the holder has stopped working
     #[arg(long)]
     pub(crate) force: bool,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct Status {
-    /// What may be locked; every lock that is held now unless said
+    /// Resources to show (default: all held locks)
     #[arg(value_name = "RESOURCE", allow_negative_numbers = true)]
     positional: Vec<OsString>,
-    /// RESOURCE, also if it begins with -; can be repeated
+    /// RESOURCE, even if it begins with -; can be repeated
     #[arg(long = "resource", value_name = "NAME")]
     named: Vec<OsString>,
-    /// Show every lock that is held now and whose resource fits, as 'cron:*'; 1000 at most
+    /// Show up to 1000 held locks that match a glob pattern, such as 'cron:*'
     ///
-    /// In it * stands for anything, ? for one character, [ab] for one of these. Names are read bit by bit (SCAN), which
-    /// harms no server; of very large databases only a part, and the answer says so.
+    /// The wildcards are *, ? and character classes. Keys are read incrementally with SCAN. A very
+    /// large database is scanned only in part, and the output says so.
     #[arg(long, value_name = "PATTERN")]
     pub(crate) matching: Option<OsString>,
-    /// Look again and again, each second unless said, and tell how long locks are held
+    /// Refresh at this interval (default: 1s) and show how long locks have been held
     #[arg(long, value_name = "INTERVAL", num_args = 0..=1, default_missing_value = "1s", value_parser = durations::parse)]
     pub(crate) watch: Option<Duration>,
 }
@@ -312,17 +321,17 @@ impl Status {
 
 #[derive(Args, Debug)]
 pub(crate) struct Doctor {
-    /// Try the user's rights on a key that begins like your resources; for users who may only touch some keys
+    /// Test permissions on a key that begins with NAME, for users whose ACL restricts keys
     #[arg(long, value_name = "NAME")]
     pub(crate) like: Option<OsString>,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct Bench {
-    /// How long to measure in all
+    /// Total measurement time
     #[arg(long, value_name = "D", default_value = "5s", allow_hyphen_values = true, value_parser = durations::parse)]
     pub(crate) duration: Duration,
-    /// How many locks are taken at the same time, each on a resource of its own
+    /// Number of concurrent tasks, each locking its own resource
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=100))]
     pub(crate) tasks: u16,
 }
@@ -331,44 +340,41 @@ pub(crate) struct Bench {
 pub(crate) struct RaiseFence {
     #[command(flatten)]
     pub(crate) resource: Resource,
-    /// The greatest number that the resource has seen; its refusals say which
+    /// The highest fencing token that the resource has seen, as reported in its stale-token error
     #[arg(long, value_name = "N")]
     pub(crate) seen: u64,
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Masters {
-    /// Start masters; those that already run are kept, those that died are started again
+    /// Start local masters; keeps running ones and restarts dead ones
     #[command(after_help = help::MASTERS_EXAMPLES)]
     Start {
-        /// How many; 5 unless said
+        /// Number of masters (default: 5)
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=99))]
         count: Option<u16>,
-        /// Where they keep what they write; a folder of yours in the run-time or temporary directory unless said
+        /// Data directory (default: a per-user directory in the runtime or temporary directory)
         #[arg(long, value_name = "DIR")]
         dir: Option<PathBuf>,
     },
     /// Stop the masters that `masters start` started
     #[command(after_help = help::MASTERS_EXAMPLES)]
     Stop {
-        /// The folder given to `masters start`
+        /// The directory given to `masters start`
         #[arg(long, value_name = "DIR")]
         dir: Option<PathBuf>,
     },
-    /// Let masters vote at once that are new, or are known to have forgotten nothing
-    ///
-    /// Only for a server at its birth, or one that is new in the list and never served. One that was restarted or restored
-    /// may have forgotten locks: it waits for the longest TTL by itself.
+    /// Let new masters vote immediately, skipping quarantine
     #[command(long_about = help::ADMIT, after_help = help::ADMIT_EXAMPLES)]
     Admit {
-        /// Which: their places in the list, from 1; all that can be reached unless said
+        /// Positions in the master list, counted from 1 (default: all reachable masters)
         #[arg(value_name = "N", value_parser = clap::value_parser!(u8).range(1..=64))]
         place: Vec<u8>,
     },
     /// Show the masters that `masters start` started
     #[command(after_help = help::MASTERS_EXAMPLES)]
     Status {
-        /// The folder given to `masters start`
+        /// The directory given to `masters start`
         #[arg(long, value_name = "DIR")]
         dir: Option<PathBuf>,
     },

@@ -1,4 +1,4 @@
-//! Parses a command line, and refuses what clap would accept with another meaning than was intended.
+//! Parses a command line, rejecting likely mistakes that clap would accept.
 
 use std::ffi::{OsStr, OsString};
 use std::net::SocketAddr;
@@ -7,7 +7,7 @@ use clap::FromArgMatches;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use quorumlock::MasterAddress;
 
-use super::{Cli, Verb, definition};
+use super::{Action, Cli, definition};
 use crate::{durations, sanitize};
 
 impl Cli {
@@ -20,7 +20,7 @@ impl Cli {
             )),
             Ok(cli) => Ok(cli),
             Err(error) if !error.use_stderr() && help_replaces_resource(arguments) => Err(refuse(
-                "a help option stands where the resource is expected; write --resource=NAME for a name that begins with -",
+                "found a help option where the resource is expected; write --resource=NAME for a name that begins with -",
             )),
             Err(error) if !error.use_stderr() => Err(error),
             // clap quotes arguments in many ways, so it is made to fail again on printable ones.
@@ -71,19 +71,19 @@ fn help_replaces_resource(arguments: &[OsString]) -> bool {
         named[position] = "name".into();
         position + 1 < named.len()
             && parse(&named).is_ok_and(|cli| {
-                !matches!(cli.verb, Verb::Status(_)) && !positional_resources(&cli).is_empty()
+                !matches!(cli.verb, Action::Status(_)) && !positional_resources(&cli).is_empty()
             })
     })
 }
 
 fn positional_resources(cli: &Cli) -> &[OsString] {
     let resource = match &cli.verb {
-        Verb::Run(args) => &args.resource,
-        Verb::Acquire(args) => &args.resource,
-        Verb::Extend(args) => &args.resource,
-        Verb::Release(args) => &args.resource,
-        Verb::RaiseFence(args) => &args.resource,
-        Verb::Status(args) => return &args.positional,
+        Action::Run(args) => &args.resource,
+        Action::Acquire(args) => &args.resource,
+        Action::Extend(args) => &args.resource,
+        Action::Release(args) => &args.resource,
+        Action::RaiseFence(args) => &args.resource,
+        Action::Status(args) => return &args.positional,
         _ => return &[],
     };
     resource.positional.as_slice()
@@ -104,7 +104,7 @@ fn has_stray_master(cli: &Cli, arguments: &[OsString]) -> bool {
     positional_resources(cli).iter().any(|resource| {
         let name = resource.to_string_lossy();
         let prints_password =
-            matches!(cli.verb, Verb::Status(_)) && sanitize::mask_url(&name) != name;
+            matches!(cli.verb, Action::Status(_)) && sanitize::mask_url(&name) != name;
         prints_password
             || Some(resource) == next && continues_list(&list, name.trim_end_matches(','))
     })
@@ -128,10 +128,10 @@ fn continues_list(list: &str, name: &str) -> bool {
 
 /// Adds a hint if the -- before COMMAND is missing.
 fn with_hint(mut error: clap::Error, arguments: &[OsString]) -> clap::Error {
-    // The usage that is printed is that of the verb.
+    // The error includes the subcommand's usage line.
     let wants_command = error.render().to_string().contains(" -- <COMMAND>");
     if wants_command && !arguments.iter().any(|given| given == "--") {
-        let hint = "COMMAND stands behind --, as in: quorumlock run nightly -- ./backup.sh --all";
+        let hint = "put -- before COMMAND, as in: quorumlock run nightly -- ./backup.sh --all";
         let hint = ContextValue::StyledStrs(vec![hint.into()]);
         error.insert(ContextKind::Suggested, hint);
     }

@@ -1,4 +1,4 @@
-//! What can be asked of the laboratory on the command line.
+//! Arguments of `quorumlock study`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -8,145 +8,149 @@ use quorumlock_lab::search::FAULTS;
 
 use crate::{durations, help};
 
-/// Seeds are counted up to here, so that no sum of two overflows.
+/// Upper limit of seeds and counts, so that their sum cannot overflow.
 const MOST: u64 = 1 << 62;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Study {
-    /// Name the scenarios
+    /// List the scenarios
     #[command(after_help = help::STUDY_EXAMPLES)]
     List,
-    /// Run one scenario, and tell what happened
+    /// Simulate one scenario and print its timeline
     #[command(after_help = help::STUDY_EXAMPLES)]
     Run(RunArgs),
     /// Run every scenario, and compare the verdicts with those expected
     #[command(after_help = help::STUDY_EXAMPLES)]
     All {
-        /// Draw delays and chance from this seed, not from each scenario's own
+        /// Random seed (default: the scenario's own)
         #[arg(long, value_name = "N")]
         seed: Option<u64>,
     },
-    /// Stage scenarios with real servers, and compare the verdicts with those expected
+    /// Run scenarios on real servers, and compare the verdicts with those expected
     ///
-    /// Masters are redis-server processes, clients are processes of this command. They are stopped, killed, started again
-    /// and cut off as the scenario has it, and nothing is left of them. `study list` marks what can be staged.
+    /// Masters are redis-server processes and clients are quorumlock processes. The scenario
+    /// pauses, kills, restarts and partitions them; all are cleaned up afterwards. `study list`
+    /// marks the supported scenarios.
     #[command(after_help = help::STUDY_EXAMPLES)]
     Real(RealArgs),
-    /// Run real servers and clients under random faults, for as long as you like
+    /// Soak-test real servers and clients under random faults
     ///
-    /// Five redis-server processes and four processes that want one lock live through it all, while clients and masters
-    /// are stopped, killed and started again, clocks are set and connections held up. Every 20 seconds the faults end,
-    /// everybody has to finish, no key may be left, and what happened is judged. The first break ends it.
+    /// Four clients contend for one lock on five redis-server processes, under pauses, crashes,
+    /// restarts, clock jumps and network delays. Every 20 seconds the faults stop, all clients must
+    /// finish, no key may remain, and the history is checked. The first violation ends the run.
     #[command(after_help = help::STUDY_EXAMPLES)]
     Soak(SoakArgs),
-    /// Search many random histories for one that breaks a guarantee
+    /// Search random histories for a violation of a guarantee
     ///
-    /// Where all assumptions hold and no rule is taken away nothing may break: the status is 1 if something does. In the
-    /// world `careless`, and with --without, something must break: there the status is 1 if nothing does.
+    /// With all assumptions and rules in force, a violation gives exit status 1. In the world
+    /// `careless`, or with --without, a violation is expected, and finding none gives exit status
+    /// 1.
     #[command(after_help = help::STUDY_EXAMPLES)]
     Search(SearchArgs),
-    /// Search every interleaving of two clients and three masters
+    /// Model-check every interleaving of two clients and three masters
     #[command(after_help = help::STUDY_EXAMPLES)]
     Exhaust {
-        /// A rule or an assumption to take away, or all; nothing is taken away unless said
+        /// Rule or assumption to disable, or all (default: none)
         name: Option<String>,
     },
-    /// Take one rule of the lock away at a time, and see what breaks
+    /// Disable one protocol rule at a time and show which guarantee fails
     #[command(after_help = help::STUDY_EXAMPLES)]
     Ablate(AblateArgs),
-    /// Measure how often something breaks, or how long it takes, along one parameter
+    /// Measure the violation rate or latency while varying one parameter
     #[command(after_help = help::STUDY_EXAMPLES)]
     Sweep(SweepArgs),
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct RunArgs {
-    /// Which: `study list` has the names
+    /// Scenario name, from `study list`
     pub(crate) name: String,
-    /// Draw delays and chance from this seed, not from the scenario's own
+    /// Random seed (default: the scenario's own)
     #[arg(long, value_name = "N")]
     pub(crate) seed: Option<u64>,
-    /// Write the run as a page for a browser, with the times drawn
+    /// Write the timeline as an HTML page
     #[arg(long, value_name = "FILE")]
     pub(crate) page: Option<PathBuf>,
-    /// Tell every setting and every message
+    /// Print every setting and message
     #[arg(long)]
     pub(crate) full: bool,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct RealArgs {
-    /// Which one, to be told what happened; all unless said
+    /// Scenario to run and print in detail (default: run all)
     pub(crate) name: Option<String>,
-    /// Write what happened as a page for a browser, with the times drawn
+    /// Write the timeline as an HTML page
     #[arg(long, value_name = "FILE", requires = "name")]
     pub(crate) page: Option<PathBuf>,
-    /// Tell every setting and every message
+    /// Print every setting and message
     #[arg(long, requires = "name")]
     pub(crate) full: bool,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct SoakArgs {
-    /// How long it goes on: 30s, 10m, 1h
+    /// Duration of the run, such as 30s, 10m or 1h
     #[arg(long = "for", value_name = "DURATION", default_value = "1m", value_parser = durations::parse)]
     pub(crate) span: Duration,
-    /// Which faults strike, and when; what they meet is another thing each time
+    /// Seed of the fault schedule; real timing still varies between runs
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) seed: u64,
-    /// Write the part in which something broke as a page for a browser
+    /// Write the period with the violation as an HTML page
     #[arg(long, value_name = "FILE")]
     pub(crate) page: Option<PathBuf>,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct SearchArgs {
-    /// What can go wrong: assumed, counters, births, careless or fenced
+    /// Fault model: assumed, counters, births, careless or fenced
     ///
-    /// assumed is all that quorumlock assumes, on five masters; nothing may break in it. counters has fencing counters that
-    /// differ, births new deployments. In careless a holder may pause before it writes, without fencing; in fenced with it.
+    /// assumed has five masters and only faults that quorumlock tolerates, so no guarantee may
+    /// fail. counters has diverged fencing counters, and births new deployments. In careless, a
+    /// holder may pause before an unfenced write; fenced is the same with fencing.
     #[arg(long, value_name = "WORLD", default_value = "assumed")]
     pub(crate) world: String,
-    /// How many histories
+    /// Number of histories
     #[arg(long, value_name = "N", default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..=MOST))]
     pub(crate) seeds: u64,
-    /// The first seed; with --seeds 1 it is that one history
+    /// First seed; add --seeds 1 to replay one history
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u64).range(..=MOST))]
     pub(crate) from: u64,
-    /// How much goes wrong in a history at most; masters that restart come on top
+    /// Maximum faults per history, not counting master restarts
     #[arg(long, value_name = "N", default_value_t = FAULTS, value_parser = clap::value_parser!(u8).range(..=50))]
     pub(crate) faults: u8,
-    /// Take this rule away; `study ablate` has the names
+    /// Rule to disable, from `study ablate`
     #[arg(long, value_name = "RULE")]
     pub(crate) without: Option<String>,
-    /// Count all breaks, instead of ending with the first and telling its shortest history
+    /// Count all violations instead of stopping at the first and shrinking it
     #[arg(long)]
     pub(crate) count: bool,
-    /// Write the shortest history found as a page for a browser
+    /// Write the shortest counterexample as an HTML page
     #[arg(long, value_name = "FILE", conflicts_with = "count")]
     pub(crate) page: Option<PathBuf>,
-    /// Tell every setting and every message of the shortest history found
+    /// Print every setting and message of the shortest counterexample
     #[arg(long)]
     pub(crate) full: bool,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct AblateArgs {
-    /// Which rule; all unless said
+    /// Rule to disable (default: each in turn)
     pub(crate) rule: Option<String>,
-    /// How many histories at most for each
+    /// Maximum histories per rule
     #[arg(long, value_name = "N", default_value_t = 200_000, value_parser = clap::value_parser!(u64).range(1..=MOST))]
     pub(crate) seeds: u64,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct SweepArgs {
-    /// Which; all unless said: pause, suspension, restart, crashes, forgetting, clock, masters, contenders
+    /// Sweep to run (default: all): pause, suspension, restart, crashes, forgetting, clock,
+    /// masters, contenders
     pub(crate) name: Option<String>,
-    /// How many histories for each point
+    /// Histories per data point
     #[arg(long, value_name = "N", default_value_t = 300, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) each: u32,
-    /// Write charts as a page for a browser
+    /// Write the charts as an HTML page
     #[arg(long, value_name = "FILE")]
     pub(crate) page: Option<PathBuf>,
 }

@@ -1,32 +1,32 @@
-//! The measuring itself: a lock's whole life, from one client to the next, and on masters in turns.
+//! Benchmark workloads: lock cycles, handovers and per-master cycles.
 //!
-//! There is a pause behind each cycle, so that a deployment in use hardly notices.
+//! A pause after each cycle keeps the load on a live deployment low.
 
 use std::cell::Cell;
 use std::time::Duration;
 
 use quorumlock::{Error, Guard, Redlock};
 
-use super::figures::{Figures, Times};
+use super::stats::{CycleStats, Latencies};
 use crate::clock::Instant;
 
-/// What is left behind by a bench that was killed is gone after this.
+/// Keys of a killed benchmark expire after this.
 pub(super) const TTL: Duration = Duration::from_secs(10);
-/// After each cycle: some hundred cycles a second and task at most.
+/// Limits each task to a few hundred cycles per second.
 const PAUSE: Duration = Duration::from_millis(2);
-/// How long a lock is held before it is handed over, at most, while the next client begins to wait.
+/// Maximum time for the next client to start waiting before a handover.
 const HELD: Duration = Duration::from_millis(50);
-/// How long it is waited for.
+/// Wait timeout of a handover.
 const WAIT: Duration = Duration::from_secs(2);
 
-/// What is locked, and for how long.
-pub(super) struct Turn {
+/// The resource and TTL to benchmark with.
+pub(super) struct Workload {
     pub(super) resource: String,
     pub(super) ttl: Duration,
 }
 
-impl Turn {
-    async fn once(&self, redlock: &Redlock, figures: &mut Figures) -> Result<(), Error> {
+impl Workload {
+    async fn once(&self, redlock: &Redlock, stats: &mut CycleStats) -> Result<(), Error> {
         let began = Instant::now();
         let lock = redlock
             .lock(&self.resource)
@@ -34,62 +34,68 @@ impl Turn {
             .without_watchdog();
         let guard = lock.try_acquire().await?;
         let acquired = Instant::now();
-        figures.acquire.record(acquired.since(began));
+        stats.acquire.record(acquired.since(began));
         let extended = guard.extend(self.ttl / 2).await;
         let then = Instant::now();
         if extended.is_ok() {
-            figures.extend.record(then.since(acquired));
+            stats.extend.record(then.since(acquired));
         }
         guard.release().await?;
-        figures.release.record(Instant::now().since(then));
+        stats.release.record(Instant::now().since(then));
         extended.map(drop)
     }
 }
 
-/// Takes a lock, extends it, releases it, again and again, and once at least.
-pub(super) async fn cycles(redlock: &Redlock, turn: &Turn, until: Instant) -> Figures {
-    let mut figures = Figures::new();
+/// Repeats acquire, extend and release until the deadline, at least once.
+pub(super) async fn cycles(redlock: &Redlock, workload: &Workload, until: Instant) -> CycleStats {
+    let mut stats = CycleStats::new();
     loop {
-        if let Err(error) = turn.once(redlock, &mut figures).await {
-            figures.fail(error);
+        if let Err(error) = workload.once(redlock, &mut stats).await {
+            stats.fail(error);
         }
-        if until.has_come() {
-            return figures;
+        if until.has_passed() {
+            return stats;
         }
         tokio::time::sleep(PAUSE).await;
     }
 }
 
-/// The same on one master after the other, so that none is disturbed; one that fails is left alone from then on.
-pub(super) async fn in_turns(
+/// Runs cycles on one master at a time, to avoid interference. A master is skipped after a failure.
+pub(super) async fn per_master(
     masters: &[Redlock],
-    turn: &Turn,
+    workload: &Workload,
     until: Instant,
-) -> Vec<Result<Figures, Error>> {
-    let mut all: Vec<Result<Figures, Error>> = masters.iter().map(|_| Ok(Figures::new())).collect();
+) -> Vec<Result<CycleStats, Error>> {
+    let mut all: Vec<Result<CycleStats, Error>> =
+        masters.iter().map(|_| Ok(CycleStats::new())).collect();
     loop {
-        for (master, told) in masters.iter().zip(&mut all) {
-            let Ok(figures) = told else { continue };
-            if let Err(error) = turn.once(master, figures).await {
-                *told = Err(error);
+        for (master, result) in masters.iter().zip(&mut all) {
+            let Ok(stats) = result else { continue };
+            if let Err(error) = workload.once(master, stats).await {
+                *result = Err(error);
             }
         }
-        if until.has_come() || all.iter().all(Result::is_err) {
+        if until.has_passed() || all.iter().all(Result::is_err) {
             return all;
         }
         tokio::time::sleep(PAUSE).await;
     }
 }
 
-/// From the call that releases in one client to the guard in another that waits; they take turns.
+/// Measures the time from one client's release call to the waiting client's acquisition.
 pub(super) async fn hand_overs(
     one: &Redlock,
     other: &Redlock,
-    turn: &Turn,
+    workload: &Workload,
     until: Instant,
-) -> Times {
-    let mut times = Times::new();
-    let lock = |redlock: &Redlock| redlock.lock(&turn.resource).ttl(turn.ttl).wait(WAIT);
+) -> Latencies {
+    let mut times = Latencies::new();
+    let lock = |redlock: &Redlock| {
+        redlock
+            .lock(&workload.resource)
+            .ttl(workload.ttl)
+            .wait(WAIT)
+    };
     let Ok(mut holder) = lock(one).acquire().await else {
         return times;
     };
@@ -100,14 +106,14 @@ pub(super) async fn hand_overs(
                 times.record(time);
                 holder = guard;
             }
-            // The figures of the quorum say that this deployment fails now and then.
+            // Intermittent failures already show in the quorum results.
             Err(_) => match lock(next).acquire().await {
                 Ok(guard) => holder = guard,
                 Err(_) => return times,
             },
         }
         std::mem::swap(&mut next, &mut last);
-        if until.has_come() {
+        if until.has_passed() {
             drop(holder.release().await);
             return times;
         }
@@ -117,18 +123,18 @@ pub(super) async fn hand_overs(
 async fn hand_over(holder: Guard, next: quorumlock::Lock) -> Result<(Guard, Duration), Error> {
     let (refused, mut refusals) = tokio::sync::mpsc::unbounded_channel();
     let released = Cell::new(Instant::default());
-    // Refused once, it begins to listen, and tries again as soon as it does; then it waits.
-    let told = move |_: &Error| {
-        // Nobody hears it once the lock was released.
+    // A waiter subscribes after its first refusal and retries; after the second it is idle.
+    let notify = move |_: &Error| {
+        // The receiver is irrelevant after the release.
         let _ = refused.send(());
     };
-    let next = next.on_refusal(told).acquire();
+    let next = next.on_refusal(notify).acquire();
     let release = async {
         let waits = async {
             refusals.recv().await;
             refusals.recv().await;
         };
-        // Where nobody can listen there is no second refusal so soon.
+        // Without pub/sub, the second refusal comes much later.
         drop(tokio::time::timeout(HELD, waits).await);
         released.set(Instant::now());
         holder.release().await

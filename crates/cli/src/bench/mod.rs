@@ -1,11 +1,11 @@
-//! `quorumlock bench`: how long locks take on this deployment, on a quorum and on each master alone.
+//! `quorumlock bench`: measures lock latency on the quorum and on each master.
 //!
-//! It locks resources of its own, which nobody else wants, through the library as any program does. They protect
-//! nothing, so that masters which are kept out after a restart are measured like the others.
+//! It locks random resource names through the public API. Those locks protect nothing, so
+//! quarantine is disabled and restarted masters are measured too.
 
-mod figures;
 mod measure;
 mod show;
+mod stats;
 
 use std::time::Duration;
 
@@ -13,40 +13,39 @@ use futures_util::future::join_all;
 use quorumlock::{Error, Redlock, Restarts};
 use uuid::Uuid;
 
-use self::figures::{Figures, Times};
-use self::measure::Turn;
+use self::measure::Workload;
+use self::stats::{CycleStats, Latencies};
 use crate::args::Bench;
 use crate::clock::Instant;
+use crate::direct;
 use crate::exit::Exit;
 use crate::failure::Failure;
-use crate::plain;
 use crate::render::Answer;
 use crate::session;
 use crate::settings::Settings;
 
-/// Enough for any percentile, and no load that somebody forgets.
-const LONGEST: Duration = Duration::from_secs(600);
-/// Less leaves no time for any of the parts.
-const SHORTEST: Duration = Duration::from_millis(100);
+/// Enough for any percentile, and bounds the load of a forgotten run.
+const MAX_DURATION: Duration = Duration::from_secs(600);
+/// A shorter run leaves no time for each phase.
+const MIN_DURATION: Duration = Duration::from_millis(100);
 
-/// All that was measured.
 struct Measured {
-    whole: Figures,
-    hand_over: Times,
-    /// By the place in the list; what a master answered instead where it could not be measured.
-    masters: Vec<(String, Result<Figures, Error>)>,
+    whole: CycleStats,
+    hand_over: Latencies,
+    /// Address and result of each master, in list order.
+    masters: Vec<(String, Result<CycleStats, Error>)>,
     tasks: u16,
 }
 
-/// Measures on a quorum, then from one client to the next, then on each master.
+/// Measures quorum cycles, handovers and per-master cycles, in that order.
 pub(crate) async fn bench(
     redlock: &Redlock,
     settings: &Settings,
     args: &Bench,
 ) -> Result<Answer, Failure> {
-    if args.duration < SHORTEST || args.duration > LONGEST {
+    if args.duration < MIN_DURATION || args.duration > MAX_DURATION {
         return Err(Failure::bad_input(
-            "--duration is at least 100ms and at most 10m",
+            "--duration must be between 100ms and 10m",
         ));
     }
     let name = format!("quorumlock-bench-{}", Uuid::new_v4().simple());
@@ -54,15 +53,15 @@ pub(crate) async fn bench(
     let part = |tenths: u32| Instant::now().after(args.duration / 10 * tenths);
     let until = part(5);
     let tasks = (0..args.tasks).map(|task| {
-        let turn = Turn {
+        let workload = Workload {
             ttl,
             resource: format!("{name}-{task}"),
         };
-        async move { measure::cycles(redlock, &turn, until).await }
+        async move { measure::cycles(redlock, &workload, until).await }
     });
-    let mut whole = Figures::new();
-    for figures in join_all(tasks).await {
-        whole.add(&figures);
+    let mut whole = CycleStats::new();
+    for stats in join_all(tasks).await {
+        whole.add(&stats);
     }
     if whole.acquire.count() == 0
         && let Some(error) = whole.last_error
@@ -70,11 +69,11 @@ pub(crate) async fn bench(
         return Err(Failure::from(error));
     }
     let other = session::connect_to(settings.addresses()?, settings, Restarts::Off, None).await?;
-    let turn = Turn {
+    let workload = Workload {
         ttl,
         resource: name,
     };
-    let hand_over = measure::hand_overs(redlock, &other, &turn, part(2)).await;
+    let hand_over = measure::hand_overs(redlock, &other, &workload, part(2)).await;
     session::close(&other).await;
     let alone = settings
         .addresses()?
@@ -84,9 +83,9 @@ pub(crate) async fn bench(
         .await
         .into_iter()
         .collect::<Result<_, _>>()?;
-    let each = measure::in_turns(&alone, &turn, part(3)).await;
+    let each = measure::per_master(&alone, &workload, part(3)).await;
     join_all(alone.iter().map(session::close)).await;
-    let addresses = plain::entries(settings)?
+    let addresses = direct::entries(settings)?
         .into_iter()
         .map(|entry| entry.address);
     let measured = Measured {

@@ -1,11 +1,11 @@
-//! What was measured, as tables, a histogram, and JSON.
+//! Formats benchmark results as text and JSON.
 
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use super::Measured;
-use super::figures::{Figures, Times};
+use super::stats::{CycleStats, Latencies};
 use crate::durations::show_finely;
 use crate::layout;
 use crate::sanitize::redact;
@@ -27,7 +27,7 @@ pub(super) fn text(measured: &Measured) -> String {
     ))];
     if let Some(error) = &whole.last_error {
         parts.push(format!(
-            "{} more failed; the last: {}",
+            "{} more failed; last error: {}",
             whole.failed,
             redact(&error.to_string())
         ));
@@ -36,30 +36,28 @@ pub(super) fn text(measured: &Measured) -> String {
         ("acquire", &whole.acquire),
         ("extend", &whole.extend),
         ("release", &whole.release),
-        ("hand over", hand_over),
+        ("handover", hand_over),
     ];
-    let row = |(name, times): (&str, &Times)| {
+    let row = |(name, times): (&str, &Latencies)| {
         [vec![name.to_owned()], cells(times, &[50, 90, 99])].concat()
     };
-    let head = ["", "p50", "p90", "p99", "most"]
-        .map(str::to_owned)
-        .to_vec();
+    let head = ["", "p50", "p90", "p99", "max"].map(str::to_owned).to_vec();
     let rows: Vec<Vec<String>> = [head].into_iter().chain(rows.map(row)).collect();
     parts.push(layout::columns(&rows, true));
-    parts.push(format!("acquire, by time\n{}", histogram(&whole.acquire)));
-    parts.push(format!("each master alone\n{}", alone(masters)));
+    parts.push(format!("acquire latency\n{}", histogram(&whole.acquire)));
+    parts.push(format!("per master\n{}", alone(masters)));
     parts.join("\n\n")
 }
 
-fn cells(times: &Times, percentiles: &[u32]) -> Vec<String> {
+fn cells(times: &Latencies, percentiles: &[u32]) -> Vec<String> {
     if times.count() == 0 {
         return vec!["-".to_owned(); percentiles.len() + 1];
     }
-    let percentiles = percentiles.iter().map(|of_100| times.percentile(*of_100));
-    percentiles.chain([times.most()]).map(show_finely).collect()
+    let percentiles = percentiles.iter().map(|percent| times.percentile(*percent));
+    percentiles.chain([times.max()]).map(show_finely).collect()
 }
 
-fn alone(masters: &[(String, Result<Figures, quorumlock::Error>)]) -> String {
+fn alone(masters: &[(String, Result<CycleStats, quorumlock::Error>)]) -> String {
     let heads = [
         "",
         "acquire p50",
@@ -71,14 +69,14 @@ fn alone(masters: &[(String, Result<Figures, quorumlock::Error>)]) -> String {
     ];
     let mut rows = vec![heads.map(str::to_owned).to_vec()];
     let mut failed = Vec::new();
-    for (place, (address, told)) in masters.iter().enumerate() {
+    for (place, (address, result)) in masters.iter().enumerate() {
         let name = format!("{}  {address}", place + 1);
-        match told {
-            Ok(figures) => {
-                let times = [&figures.acquire, &figures.extend, &figures.release];
-                let cells = times
-                    .into_iter()
-                    .flat_map(|times| [50, 99].map(|of_100| show_finely(times.percentile(of_100))));
+        match result {
+            Ok(stats) => {
+                let times = [&stats.acquire, &stats.extend, &stats.release];
+                let cells = times.into_iter().flat_map(|times| {
+                    [50, 99].map(|percent| show_finely(times.percentile(percent)))
+                });
                 rows.push([name].into_iter().chain(cells).collect());
             }
             Err(error) => failed.push(format!("\n{name}  {}", redact(&error.to_string()))),
@@ -87,8 +85,8 @@ fn alone(masters: &[(String, Result<Figures, quorumlock::Error>)]) -> String {
     layout::columns(&rows, true) + &failed.concat()
 }
 
-/// Bars for times that are about as far apart as 1, 1.5, 2, 3, 5, 7 and 10.
-fn histogram(times: &Times) -> String {
+/// Draws a histogram with bucket bounds at 1, 1.5, 2, 3, 5 and 7 per decade.
+fn histogram(times: &Latencies) -> String {
     /// The longest bar.
     const BAR: u64 = 50;
     let bounds: Vec<Duration> = (0..8)
@@ -104,15 +102,15 @@ fn histogram(times: &Times) -> String {
         .collect();
     let first = all.iter().position(|(_, count)| *count > 0).unwrap_or(0);
     let last = all.iter().rposition(|(_, count)| *count > 0).unwrap_or(0);
-    let most = all
+    let max = all
         .iter()
         .map(|(_, count)| *count)
         .max()
         .unwrap_or(1)
         .max(1);
     let row = |(to, count): &(Duration, u64)| {
-        // What is there is seen, however little it is.
-        let bar = (count * BAR).div_ceil(most);
+        // Round up so that every non-empty bucket is visible.
+        let bar = (count * BAR).div_ceil(max);
         let bar = "█".repeat(usize::try_from(bar).unwrap_or(0));
         vec![format!("< {}", show_finely(*to)), count.to_string(), bar]
     };
@@ -139,16 +137,16 @@ pub(super) fn to_json(measured: &Measured) -> Value {
         masters,
         tasks,
     } = measured;
-    let master = |(index, (address, told)): (
+    let master = |(index, (address, result)): (
         usize,
-        &(String, Result<Figures, quorumlock::Error>),
-    )| match told {
-        Ok(figures) => json!({
+        &(String, Result<CycleStats, quorumlock::Error>),
+    )| match result {
+        Ok(stats) => json!({
             "index": index,
             "address": address,
-            "acquire": of_times(&figures.acquire),
-            "extend": of_times(&figures.extend),
-            "release": of_times(&figures.release),
+            "acquire": of_times(&stats.acquire),
+            "extend": of_times(&stats.extend),
+            "release": of_times(&stats.release),
         }),
         Err(error) => {
             json!({"index": index, "address": address, "failed": redact(&error.to_string())})
@@ -165,14 +163,14 @@ pub(super) fn to_json(measured: &Measured) -> Value {
     })
 }
 
-fn of_times(times: &Times) -> Value {
+fn of_times(times: &Latencies) -> Value {
     let us = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
     json!({
         "count": times.count(),
         "p50_us": us(times.percentile(50)),
         "p90_us": us(times.percentile(90)),
         "p99_us": us(times.percentile(99)),
-        "most_us": us(times.most()),
+        "most_us": us(times.max()),
     })
 }
 
@@ -182,7 +180,7 @@ mod tests {
 
     #[test]
     fn bars_are_as_long_as_their_counts_are_great() {
-        let mut times = Times::new();
+        let mut times = Latencies::new();
         (0..100).for_each(|_| times.record(Duration::from_micros(250)));
         times.record(Duration::from_micros(600));
         let drawn = histogram(&times);

@@ -1,6 +1,6 @@
-//! Asks the masters, all at the same time, and gives what they told as plain data.
+//! Collects readings from all masters concurrently.
 //!
-//! It writes scratch keys only, which expire by themselves if it is ended before it removes them.
+//! Writes only scratch keys, which expire if the process is killed before deleting them.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -9,69 +9,76 @@ use futures_util::future::join_all;
 use quorumlock::redis::{ConnectionAddr, Value};
 use quorumlock::{FaultKind, quorum};
 
+use super::permissions;
 use super::readings::{
-    ClockReading, Deployment, Endless, Fsync, Info, Master, Place, Server, Stall,
+    ClockReading, Deployment, Fsync, Info, Location, Master, Server, Stall, UnexpiringKeys,
 };
-use super::rights;
 use super::scratch::Scratch;
 use crate::clock::{self, Instant};
-use crate::failure::Failure;
-use crate::plain::{
-    self, Entry, Plain, Refusal, Told, Which, bytes, literally, number, text, too_late,
+use crate::direct::{
+    self, Connection, Entry, KeyFilter, QueryError, QueryResult, bytes, escape_glob, number, text,
+    timeout_error,
 };
+use crate::failure::Failure;
 use crate::settings::Settings;
 
-/// How long one answer is waited for, unless a timeout is set.
-const PATIENCE: Duration = Duration::from_secs(1);
-/// How often each master is asked to write, …
-const TRIES: usize = 20;
-/// … with a pause between, as between locks of a service, which also gives clocks time to show their rate, …
+/// Minimum reply timeout.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
+/// Latency samples per master.
+const SAMPLES: usize = 20;
+/// Pause between samples. Mimics real traffic, and gives clock drift time to show.
 const PAUSE: Duration = Duration::from_millis(15);
-/// … and how long that may take in all where masters are far away.
-const AT_MOST: Duration = Duration::from_secs(2);
-/// Who does not answer for so long is missed by short locks.
+/// Time limit for sampling a distant master.
+const SAMPLING_LIMIT: Duration = Duration::from_secs(2);
+/// A stall of this length makes short-TTL locks time out.
 const STALL: Duration = quorum::SHORTEST_TIMEOUT;
-/// A master that begins to answer and then hangs is given up after this.
-const LOOKING: Duration = Duration::from_secs(20);
-/// How many keys are looked at for locks that never expire.
+/// Overall time limit for examining one master.
+const EXAMINE_TIMEOUT: Duration = Duration::from_secs(20);
+/// Number of keys scanned for locks without an expiry.
 const KEYS: usize = 10_000;
 
-/// Looks at every master that the settings name.
+/// Examines every configured master.
 pub(super) async fn collect(settings: &Settings, like: &[u8]) -> Result<Deployment, Failure> {
-    let entries = plain::entries(settings)?;
+    let entries = direct::entries(settings)?;
     let scratch = Scratch::new(settings.prefix().unwrap_or_default(), like);
-    // A master that answers later than any lock would wait for it is told by its answers, not by silence.
-    let patience = settings.timeout().unwrap_or(PATIENCE).max(PATIENCE);
+    // Wait longer than a lock would, so that a slow master is reported as slow rather than down.
+    let reply_timeout = settings
+        .timeout()
+        .unwrap_or(REPLY_TIMEOUT)
+        .max(REPLY_TIMEOUT);
     let prefix = settings.prefix().unwrap_or_default();
-    let examined = entries.iter().enumerate().map(async |(place, entry)| {
-        let examining = examine(entry, &scratch, place, prefix, patience);
-        let told = tokio::time::timeout(LOOKING.max(patience), examining).await;
-        told.unwrap_or_else(|_| Err(too_late()))
+    let examined = entries.iter().enumerate().map(async |(index, entry)| {
+        let examining = examine(entry, &scratch, index, prefix, reply_timeout);
+        let result = tokio::time::timeout(EXAMINE_TIMEOUT.max(reply_timeout), examining).await;
+        result.unwrap_or_else(|_| Err(timeout_error()))
     });
     let mut examined = join_all(examined).await;
     let all = entries.len();
-    // Each step is over everywhere before the next begins: what is measured is not disturbed, and what is written is
-    // there when the others look for it.
-    on_each(&mut examined, async |place, asked, server| {
-        measure(asked, server, &scratch, place).await;
+    // Finish each phase on all masters first, so that sampling is undisturbed and every scratch key
+    // exists before duplicates are probed.
+    on_each(&mut examined, async |index, conn, server| {
+        measure(conn, server, &scratch, index).await;
     })
     .await;
-    on_each(&mut examined, async |place, asked, server| {
-        server.shares_keys_with = scratch.seen_through(asked, place, all).await;
+    on_each(&mut examined, async |index, conn, server| {
+        server.shares_keys_with = scratch.seen_through(conn, index, all).await;
     })
     .await;
-    on_each(&mut examined, async |place, asked, _| {
-        scratch.remove(asked, place).await;
+    on_each(&mut examined, async |index, conn, _| {
+        scratch.remove(conn, index).await;
     })
     .await;
-    let places = join_all(entries.iter().map(place_of)).await;
-    let masters = entries.into_iter().zip(places).zip(examined);
-    let master = |((entry, place), told): ((Entry, Place), Told<(Plain, Server)>)| Master {
-        address: entry.address.clone(),
-        place,
-        database: entry.database(),
-        server: told.map(|(_, server)| server),
-    };
+    let locations = join_all(entries.iter().map(resolve)).await;
+    let masters = entries.into_iter().zip(locations).zip(examined);
+    let master =
+        |((entry, location), result): ((Entry, Location), QueryResult<(Connection, Server)>)| {
+            Master {
+                address: entry.address.clone(),
+                location,
+                database: entry.database(),
+                server: result.map(|(_, server)| server),
+            }
+        };
     Ok(Deployment {
         longest_ttl: settings.max_ttl().unwrap_or(LONGEST_TTL),
         timeout: settings.timeout(),
@@ -80,33 +87,36 @@ pub(super) async fn collect(settings: &Settings, like: &[u8]) -> Result<Deployme
     })
 }
 
-/// Does the same on every master that was reached, at the same time.
+/// Runs `work` concurrently on every reachable master.
 async fn on_each(
-    examined: &mut [Told<(Plain, Server)>],
-    work: impl AsyncFn(usize, &mut Plain, &mut Server),
+    examined: &mut [QueryResult<(Connection, Server)>],
+    work: impl AsyncFn(usize, &mut Connection, &mut Server),
 ) {
     let reached = examined.iter_mut().enumerate();
-    let reached = reached.filter_map(|(place, told)| Some((place, told.as_mut().ok()?)));
-    join_all(reached.map(|(place, (asked, server))| work(place, asked, server))).await;
+    let reached = reached.filter_map(|(index, result)| Some((index, result.as_mut().ok()?)));
+    join_all(reached.map(|(index, (conn, server))| work(index, conn, server))).await;
 }
 
 /// The library's own default.
 const LONGEST_TTL: Duration = Duration::from_secs(60);
 
-/// Where an entry leads; the name of a host is looked up.
-async fn place_of(entry: &Entry) -> Place {
+/// Resolves an entry's address.
+async fn resolve(entry: &Entry) -> Location {
     let (host, port, tls) = match entry.addr() {
         ConnectionAddr::Tcp(host, port) => (host, *port, false),
         ConnectionAddr::TcpTls { host, port, .. } => (host, *port, true),
         _ => {
-            return Place {
+            return Location {
                 socket: true,
-                ..Place::default()
+                ..Location::default()
             };
         }
     };
-    let found =
-        tokio::time::timeout(PATIENCE, tokio::net::lookup_host((host.as_str(), port))).await;
+    let found = tokio::time::timeout(
+        REPLY_TIMEOUT,
+        tokio::net::lookup_host((host.as_str(), port)),
+    )
+    .await;
     let found = found.ok().and_then(Result::ok);
     let mut hosts: Vec<IpAddr> = found
         .into_iter()
@@ -115,7 +125,7 @@ async fn place_of(entry: &Entry) -> Place {
         .collect();
     hosts.sort_unstable();
     hosts.dedup();
-    Place {
+    Location {
         hosts,
         port,
         tls,
@@ -126,56 +136,56 @@ async fn place_of(entry: &Entry) -> Place {
 async fn examine(
     entry: &Entry,
     scratch: &Scratch,
-    place: usize,
+    index: usize,
     prefix: &[u8],
-    patience: Duration,
-) -> Told<(Plain, Server)> {
-    let mut connection = entry.connect(patience).await?;
-    let asked = &mut connection;
-    let info = asked
-        .ask(&[b"INFO"])
+    reply_timeout: Duration,
+) -> QueryResult<(Connection, Server)> {
+    let mut connection = entry.connect(reply_timeout).await?;
+    let conn = &mut connection;
+    let info = conn
+        .query(&[b"INFO"])
         .await
         .map(|answer| Info::read(&text(&answer).unwrap_or_default()));
-    if let Err(refusal) = &info
-        && !is_about_the_command(refusal)
+    if let Err(error) = &info
+        && !is_about_the_command(error)
     {
-        return Err(refusal.clone());
+        return Err(error.clone());
     }
-    let clock = read_clock(asked).await.map(|reading| [reading; 2]);
+    let clock = read_clock(conn).await.map(|reading| [reading; 2]);
     let now = clock
         .as_ref()
-        .map_or_else(|_| clock::wall(), |[reading, _]| reading.said);
+        .map_or_else(|_| clock::wall(), |[reading, _]| reading.server_time);
     let server = Server {
-        fsync: fsync(asked).await,
-        marker: asked
-            .ask(&[b"GET", quorum::MARKER_KEY.as_bytes()])
+        fsync: fsync(conn).await,
+        marker: conn
+            .query(&[b"GET", quorum::MARKER_KEY.as_bytes()])
             .await
             .map(|answer| bytes(&answer).map(<[u8]>::to_vec)),
-        open: open(entry, patience).await,
+        open: open(entry, reply_timeout).await,
         clock,
-        answers: Vec::new(),
-        rights: rights::try_all(entry, asked, &scratch.key(place), patience).await,
-        stalls: stalls(asked, info.as_ref().ok(), now).await,
-        endless: endless(asked, prefix).await,
-        watched: watched(asked, info.as_ref().ok()).await,
+        latencies: Vec::new(),
+        permissions: permissions::try_all(entry, conn, &scratch.key(index), reply_timeout).await,
+        stalls: stalls(conn, info.as_ref().ok(), now).await,
+        unexpiring: unexpiring(conn, prefix).await,
+        watched: watched(conn, info.as_ref().ok()).await,
         shares_keys_with: Vec::new(),
         info,
     };
     Ok((connection, server))
 }
 
-/// Whether a server only refuses this question; others that fail at it would fail at all.
-fn is_about_the_command(refusal: &Refusal) -> bool {
-    matches!(refusal.kind, FaultKind::NoPermission | FaultKind::Server)
+/// Whether the error affects only this command, so that others are worth trying.
+fn is_about_the_command(error: &QueryError) -> bool {
+    matches!(error.kind, FaultKind::NoPermission | FaultKind::Server)
 }
 
-async fn fsync(asked: &mut Plain) -> Told<Fsync> {
-    // One pattern for both settings: before version 7 a server takes no second name.
-    let Value::Array(told) = asked.ask(&[b"CONFIG", b"GET", b"*appendfsync*"]).await? else {
+async fn fsync(conn: &mut Connection) -> QueryResult<Fsync> {
+    // One pattern covers both settings: before Redis 7, CONFIG GET takes a single argument.
+    let Value::Array(result) = conn.query(&[b"CONFIG", b"GET", b"*appendfsync*"]).await? else {
         return Err(unreadable());
     };
     let value = |name: &str| {
-        let mut pairs = told.chunks_exact(2);
+        let mut pairs = result.chunks_exact(2);
         let pair = pairs.find(|pair| text(&pair[0]).as_deref() == Some(name));
         pair.and_then(|pair| text(&pair[1])).ok_or_else(unreadable)
     };
@@ -185,65 +195,67 @@ async fn fsync(asked: &mut Plain) -> Told<Fsync> {
     })
 }
 
-/// Sentinels listen to each other on a channel of the masters that they watch.
-async fn watched(asked: &mut Plain, info: Option<&Info>) -> Told<bool> {
+/// Detects Sentinels by their subscription to the hello channel.
+async fn watched(conn: &mut Connection, info: Option<&Info>) -> QueryResult<bool> {
     if info.is_none_or(|info| info.number("connected_slaves") == 0) {
         return Ok(false);
     }
-    let question: [&[u8]; 3] = [b"PUBSUB", b"NUMSUB", b"__sentinel__:hello"];
-    match asked.ask(&question).await? {
+    let command: [&[u8]; 3] = [b"PUBSUB", b"NUMSUB", b"__sentinel__:hello"];
+    match conn.query(&command).await? {
         Value::Array(pair) => Ok(pair.get(1).and_then(number) > Some(0)),
         _ => Err(unreadable()),
     }
 }
 
-fn unreadable() -> Refusal {
-    Refusal {
+fn unreadable() -> QueryError {
+    QueryError {
         kind: FaultKind::Protocol,
-        text: "the answer cannot be read".to_owned(),
+        text: "invalid reply".to_owned(),
     }
 }
 
-/// Whether the server serves who gives no password.
-async fn open(entry: &Entry, patience: Duration) -> Told<bool> {
-    if !entry.logs_in() {
+/// Whether the server accepts unauthenticated clients.
+async fn open(entry: &Entry, reply_timeout: Duration) -> QueryResult<bool> {
+    if !entry.has_password() {
         return Ok(true);
     }
-    let answer = match entry.connect_as_nobody(patience).await {
-        Ok(mut connection) => connection.ask(&[b"PING"]).await.map(drop),
-        Err(refusal) => Err(refusal),
+    let answer = match entry.connect_anonymously(reply_timeout).await {
+        Ok(mut connection) => connection.query(&[b"PING"]).await.map(drop),
+        Err(error) => Err(error),
     };
     match answer {
         Ok(()) => Ok(true),
-        Err(refusal) if matches!(refusal.kind, FaultKind::Auth | FaultKind::NoPermission) => {
-            Ok(false)
-        }
-        Err(refusal) => Err(refusal),
+        Err(error) if matches!(error.kind, FaultKind::Auth | FaultKind::NoPermission) => Ok(false),
+        Err(error) => Err(error),
     }
 }
 
-async fn read_clock(asked: &mut Plain) -> Told<ClockReading> {
+async fn read_clock(conn: &mut Connection) -> QueryResult<ClockReading> {
     let sent = Instant::now();
-    let answer = asked.ask(&[b"TIME"]).await?;
+    let answer = conn.query(&[b"TIME"]).await?;
     let (answered, here) = (Instant::now(), clock::wall());
     let Value::Array(parts) = answer else {
         return Err(unreadable());
     };
-    let part = |place: usize| parts.get(place).and_then(number).ok_or_else(unreadable);
-    let said = Duration::from_secs(part(0)?).saturating_add(Duration::from_micros(part(1)?));
+    let part = |index: usize| parts.get(index).and_then(number).ok_or_else(unreadable);
+    let server_time = Duration::from_secs(part(0)?).saturating_add(Duration::from_micros(part(1)?));
     Ok(ClockReading {
         sent,
         answered,
         here,
-        said,
+        server_time,
     })
 }
 
-/// What kept the server from answering: slow commands by name alone, since their words are the users'; the disk and other
-/// events, where the server takes them down; and forks. `now` is the server's time.
-async fn stalls(asked: &mut Plain, info: Option<&Info>, now: Duration) -> Told<Vec<Stall>> {
+/// Collects stalls from the slow log, the latency monitor and the last fork. Command arguments are
+/// omitted because they are user data. `now` is the server's time.
+async fn stalls(
+    conn: &mut Connection,
+    info: Option<&Info>,
+    now: Duration,
+) -> QueryResult<Vec<Stall>> {
     let mut stalls = Vec::new();
-    for entry in entries(asked, &[b"SLOWLOG", b"GET", b"128"]).await? {
+    for entry in entries(conn, &[b"SLOWLOG", b"GET", b"128"]).await? {
         if let [_, at, took, Value::Array(words), ..] = &*entry
             && let Some(by) = words.first().and_then(text)
         {
@@ -254,7 +266,7 @@ async fn stalls(asked: &mut Plain, info: Option<&Info>, now: Duration) -> Told<V
             });
         }
     }
-    for entry in entries(asked, &[b"LATENCY", b"LATEST"]).await? {
+    for entry in entries(conn, &[b"LATENCY", b"LATEST"]).await? {
         if let [event, at, took, ..] = &*entry {
             stalls.push(Stall {
                 took: Duration::from_millis(number(took).unwrap_or(0)),
@@ -272,9 +284,9 @@ async fn stalls(asked: &mut Plain, info: Option<&Info>, now: Duration) -> Told<V
     Ok(stalls)
 }
 
-/// The answer to a question that has a list of lists.
-async fn entries(asked: &mut Plain, question: &[&[u8]]) -> Told<Vec<Vec<Value>>> {
-    let Value::Array(entries) = asked.ask(question).await? else {
+/// Runs a command that returns an array of arrays.
+async fn entries(conn: &mut Connection, command: &[&[u8]]) -> QueryResult<Vec<Vec<Value>>> {
+    let Value::Array(entries) = conn.query(command).await? else {
         return Err(unreadable());
     };
     let parts = entries.into_iter().filter_map(|entry| match entry {
@@ -289,39 +301,39 @@ fn since(now: Duration, at: &Value) -> Option<Duration> {
 }
 
 /// Keys that hold what looks like an owner's token, and never expire.
-async fn endless(asked: &mut Plain, prefix: &[u8]) -> Told<Endless> {
-    let pattern = [literally(prefix), b"*".to_vec()].concat();
-    let (mut keys, all) = asked.scan(Which::All, &pattern, KEYS).await?;
-    let looked_at = keys.len();
+async fn unexpiring(conn: &mut Connection, prefix: &[u8]) -> QueryResult<UnexpiringKeys> {
+    let pattern = [escape_glob(prefix), b"*".to_vec()].concat();
+    let (mut keys, all) = conn.scan(KeyFilter::All, &pattern, KEYS).await?;
+    let scanned = keys.len();
     keys.retain(|key| !key.starts_with(quorum::RESERVED_PREFIX));
-    let expiries = ask_of_each(asked, &keys, &[b"PTTL"], &[]).await?;
+    let expiries = query_each(conn, &keys, &[b"PTTL"], &[]).await?;
     let lasting = keys
         .into_iter()
         .zip(expiries)
         .filter(|(_, expiry)| *expiry == Ok(Value::Int(-1)));
     let keys: Vec<Vec<u8>> = lasting.map(|(key, _)| key).collect();
-    // No more of a value than tells whether it is a token: it may be large, and somebody's.
-    let begins = ask_of_each(asked, &keys, &[b"GETRANGE"], &[b"0", b"40"]).await?;
+    // Read only enough to recognise a token: the value may be large or private.
+    let begins = query_each(conn, &keys, &[b"GETRANGE"], &[b"0", b"40"]).await?;
     let mut found = Vec::new();
     for (key, begin) in keys.into_iter().zip(begins) {
         if bytes(&begin?).is_some_and(is_token) {
-            // Users know the resource.
+            // Report the resource name rather than the key.
             found.push(key.strip_prefix(prefix).unwrap_or(&key).to_vec());
         }
     }
-    Ok(Endless {
+    Ok(UnexpiringKeys {
         keys: found,
-        looked_at,
+        scanned,
         all,
     })
 }
 
-async fn ask_of_each(
-    asked: &mut Plain,
+async fn query_each(
+    conn: &mut Connection,
     keys: &[Vec<u8>],
     before: &[&[u8]],
     behind: &[&[u8]],
-) -> Told<Vec<Told<Value>>> {
+) -> QueryResult<Vec<QueryResult<Value>>> {
     if keys.is_empty() {
         return Ok(Vec::new());
     }
@@ -331,7 +343,7 @@ async fn ask_of_each(
         .iter()
         .map(|words| words.iter().map(Vec::as_slice).collect())
         .collect();
-    asked.ask_all(&commands).await
+    conn.pipeline(&commands).await
 }
 
 fn words(before: &[&[u8]], key: &[u8], behind: &[&[u8]]) -> Vec<Vec<u8>> {
@@ -350,22 +362,22 @@ fn is_token(value: &[u8]) -> bool {
     matches!((digits, rest), (32 | 40, 0)) || (digits, rest) == (32, 4) && value[8] == b'-'
 }
 
-/// How fast the master answers writes, and a second look at its clock.
-async fn measure(asked: &mut Plain, server: &mut Server, scratch: &Scratch, place: usize) {
+/// Samples write latency, then reads the server's clock again.
+async fn measure(conn: &mut Connection, server: &mut Server, scratch: &Scratch, index: usize) {
     let began = Instant::now();
-    for _ in 0..TRIES {
+    for _ in 0..SAMPLES {
         let sent = Instant::now();
-        if !scratch.write(asked, place).await {
+        if !scratch.write(conn, index).await {
             break;
         }
-        server.answers.push(Instant::now().since(sent));
-        if Instant::now().since(began) > AT_MOST {
+        server.latencies.push(Instant::now().since(sent));
+        if Instant::now().since(began) > SAMPLING_LIMIT {
             break;
         }
         tokio::time::sleep(PAUSE).await;
     }
     if let Ok([_, last]) = &mut server.clock
-        && let Ok(reading) = read_clock(asked).await
+        && let Ok(reading) = read_clock(conn).await
     {
         *last = reading;
     }

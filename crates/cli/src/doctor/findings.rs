@@ -1,20 +1,20 @@
-//! What is found: how grave it is, what it is, why it matters, how to mend it.
+//! Findings, their severity, and helpers for naming masters in them.
 
 use super::readings::{Deployment, Server};
-use crate::plain::Refusal;
+use crate::direct::QueryError;
 
-/// How grave it is.
+/// Severity, in ascending order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Level {
-    /// As it should be.
+    /// The check passed.
     Ok,
-    /// Worth knowing, and nothing to mend.
+    /// For information.
     Note,
-    /// The server does not say.
+    /// The check is unsupported or not permitted.
     Unknown,
-    /// One more fault, and locks are in danger.
+    /// Locks can fail after one more fault.
     Warning,
-    /// Locks can fail as it is: two holders, or none.
+    /// Mutual exclusion or availability can fail now.
     Danger,
 }
 
@@ -30,17 +30,17 @@ impl Level {
     }
 }
 
-/// One thing that was found.
+/// The result of a check.
 #[derive(Clone, Debug)]
 pub(super) struct Finding {
-    /// What was checked, by a word that stays the same.
+    /// The check's stable identifier.
     pub(super) check: &'static str,
     pub(super) level: Level,
-    /// Whom it is about, by their places in the list.
+    /// Indices of the affected masters.
     pub(super) masters: Vec<usize>,
     pub(super) what: String,
     pub(super) why: String,
-    pub(super) mend: String,
+    pub(super) fix: String,
 }
 
 impl Finding {
@@ -51,7 +51,7 @@ impl Finding {
             masters: masters.to_vec(),
             what,
             why: String::new(),
-            mend: String::new(),
+            fix: String::new(),
         }
     }
 
@@ -71,36 +71,36 @@ impl Finding {
         Self::new(check, Level::Note, &[], what)
     }
 
-    /// With why it matters, and how to mend it.
-    pub(super) fn since(mut self, why: &str, mend: &str) -> Self {
-        (self.why, self.mend) = (why.to_owned(), mend.to_owned());
+    /// Adds the consequence and the suggested fix.
+    pub(super) fn with_advice(mut self, why: &str, fix: &str) -> Self {
+        (self.why, self.fix) = (why.to_owned(), fix.to_owned());
         self
     }
 }
 
-/// Those that refused to tell something: one finding for all of them, and none if there are none.
-pub(super) fn untold(
+/// Returns one `Unknown` finding for all masters where a reading failed, if there are any.
+pub(super) fn unknown(
     check: &'static str,
     deployment: &Deployment,
     what: &str,
-    mend: &str,
-    refusal: for<'a> fn(&'a Server) -> Option<&'a Refusal>,
+    fix: &str,
+    error: for<'a> fn(&'a Server) -> Option<&'a QueryError>,
 ) -> Vec<Finding> {
     let refused = deployment
         .reached()
-        .filter_map(|(place, server)| Some((place, refusal(server)?)));
-    let refused: Vec<(usize, &Refusal)> = refused.collect();
+        .filter_map(|(index, server)| Some((index, error(server)?)));
+    let refused: Vec<(usize, &QueryError)> = refused.collect();
     let Some((_, first)) = refused.first() else {
         return Vec::new();
     };
-    let masters: Vec<usize> = refused.iter().map(|(place, _)| *place).collect();
+    let masters: Vec<usize> = refused.iter().map(|(index, _)| *index).collect();
     let text = format!(
-        "It cannot be told {what} {}: {}.",
+        "Cannot determine {what} {}: {}.",
         on(deployment, &masters),
         first.text
     );
     let finding = Finding::new(check, Level::Unknown, &masters, text);
-    vec![finding.since("It may be as it should be, or not.", mend)]
+    vec![finding.with_advice("A problem could go undetected.", fix)]
 }
 
 /// `on master 2 (10.0.0.2:6379)`, `on masters 1 (…) and 3 (…)`, `on all 5 masters`.
@@ -112,14 +112,14 @@ pub(super) fn on(deployment: &Deployment, masters: &[usize]) -> String {
     format!("on {}", named(deployment, masters))
 }
 
-/// `master 2 (10.0.0.2:6379)`, `masters 1 (…) and 3 (…)`: each by its place, counted from 1, and its address.
+/// `master 2 (10.0.0.2:6379)`, `masters 1 (…) and 3 (…)`; counted from 1.
 pub(super) fn named(deployment: &Deployment, masters: &[usize]) -> String {
-    let name = |place: &usize| {
+    let name = |index: &usize| {
         let address = deployment
             .masters
-            .get(*place)
+            .get(*index)
             .map(|master| &*master.address);
-        format!("{} ({})", place + 1, address.unwrap_or_default())
+        format!("{} ({})", index + 1, address.unwrap_or_default())
     };
     let names: Vec<String> = masters.iter().map(name).collect();
     let plural = if names.len() == 1 { "" } else { "s" };
@@ -135,13 +135,15 @@ pub(super) fn list(names: &[String]) -> String {
     }
 }
 
-/// Masters of which the same is said, together; in the order of the first of each.
-pub(super) fn alike(said: impl Iterator<Item = (usize, String)>) -> Vec<(Vec<usize>, String)> {
+/// Groups master indices by equal text, in order of first appearance.
+pub(super) fn group_equal(
+    server_time: impl Iterator<Item = (usize, String)>,
+) -> Vec<(Vec<usize>, String)> {
     let mut groups: Vec<(Vec<usize>, String)> = Vec::new();
-    for (place, text) in said {
+    for (index, text) in server_time {
         match groups.iter_mut().find(|(_, of)| *of == text) {
-            Some((places, _)) => places.push(place),
-            None => groups.push((vec![place], text)),
+            Some((indices, _)) => indices.push(index),
+            None => groups.push((vec![index], text)),
         }
     }
     groups

@@ -1,13 +1,13 @@
-//! `quorumlock doctor`: whether a deployment keeps what Redlock, and this library, rest on.
+//! `quorumlock doctor`: checks a deployment against Redlock's assumptions.
 //!
-//! First everything is read, then it is judged, then it is told: three steps that share plain data only.
+//! Three stages share only plain data: collect readings, run checks, format findings.
 
+mod advice;
 mod checks;
 mod collect;
 mod findings;
-mod numbers;
+mod permissions;
 mod readings;
-mod rights;
 mod scratch;
 mod show;
 
@@ -21,7 +21,6 @@ use crate::layout;
 use crate::render::Answer;
 use crate::settings::Settings;
 
-/// Looks, judges, and says what to mend.
 pub(crate) async fn doctor(settings: &Settings, args: &Doctor) -> Result<Answer, Failure> {
     let like = args
         .like
@@ -29,8 +28,8 @@ pub(crate) async fn doctor(settings: &Settings, args: &Doctor) -> Result<Answer,
         .map(OsStrExt::as_bytes)
         .unwrap_or_default();
     let deployment = collect::collect(settings, like).await?;
-    let findings = checks::judge(&deployment);
-    let advice = numbers::advise(&deployment);
+    let findings = checks::run_all(&deployment);
+    let advice = advice::advise(&deployment);
     let exit = if deployment.reached().count() < deployment.quorum() {
         Exit::Unavailable
     } else if findings

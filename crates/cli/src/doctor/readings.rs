@@ -1,4 +1,4 @@
-//! What was learnt of a deployment, as plain data: nothing here judges, and nothing asks.
+//! The data that `doctor` collects about a deployment.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -8,13 +8,13 @@ use quorumlock::quorum::quorum_of;
 use quorumlock::{FaultKind, Restarts};
 
 use crate::clock::Instant;
-use crate::plain::{Refusal, Told};
+use crate::direct::{QueryError, QueryResult};
 
-/// All that the judgement rests on.
+/// The input of all checks.
 #[derive(Clone, Debug)]
 pub(super) struct Deployment {
     pub(super) longest_ttl: Duration,
-    /// The per-master timeout that was asked for.
+    /// The configured per-master timeout.
     pub(super) timeout: Option<Duration>,
     pub(super) restarts: Restarts,
     pub(super) masters: Vec<Master>,
@@ -25,13 +25,13 @@ impl Deployment {
         quorum_of(self.masters.len())
     }
 
-    /// The masters that were reached, with their places in the list.
+    /// The reachable masters and their indices.
     pub(super) fn reached(&self) -> impl Iterator<Item = (usize, &Server)> {
         let masters = self.masters.iter().enumerate();
-        masters.filter_map(|(place, master)| Some((place, master.server.as_ref().ok()?)))
+        masters.filter_map(|(index, master)| Some((index, master.server.as_ref().ok()?)))
     }
 
-    /// The same, as if replicas, Sentinels and parts of clusters had not been reached.
+    /// Returns a copy in which replicas, Sentinels and cluster nodes count as unreachable.
     pub(super) fn masters_only(&self) -> Self {
         let mut same = self.clone();
         for master in &mut same.masters {
@@ -40,9 +40,9 @@ impl Deployment {
                 .as_ref()
                 .ok()
                 .and_then(|server| server.info.as_ref().ok());
-            if info.is_some_and(|info| info.is_replica() || info.odd_mode().is_some()) {
-                let text = "is no master".to_owned();
-                master.server = Err(Refusal {
+            if info.is_some_and(|info| info.is_replica() || info.unsupported_mode().is_some()) {
+                let text = "not a master".to_owned();
+                master.server = Err(QueryError {
                     kind: FaultKind::Replica,
                     text,
                 });
@@ -51,15 +51,15 @@ impl Deployment {
         same
     }
 
-    /// Those of them that told about themselves.
-    pub(super) fn informed(&self) -> impl Iterator<Item = (usize, &Server, &Info)> {
+    /// The reachable masters that answered `INFO`.
+    pub(super) fn with_info(&self) -> impl Iterator<Item = (usize, &Server, &Info)> {
         self.reached()
-            .filter_map(|(place, server)| Some((place, server, server.info.as_ref().ok()?)))
+            .filter_map(|(index, server)| Some((index, server, server.info.as_ref().ok()?)))
     }
 
-    /// Whether this many are all that were reached: what only some of them told is not said of all.
-    pub(super) fn is_all(&self, told: usize) -> bool {
-        told > 0 && told == self.reached().count()
+    /// Whether this count covers every reachable master. A check must not pass on partial data.
+    pub(super) fn is_all(&self, count: usize) -> bool {
+        count > 0 && count == self.reached().count()
     }
 }
 
@@ -67,28 +67,28 @@ impl Deployment {
 #[derive(Clone, Debug)]
 pub(super) struct Master {
     pub(super) address: String,
-    pub(super) place: Place,
+    pub(super) location: Location,
     pub(super) database: i64,
-    pub(super) server: Told<Server>,
+    pub(super) server: QueryResult<Server>,
 }
 
-/// Where an address leads.
+/// A resolved address.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Place {
-    /// The host's addresses; none of a Unix socket, or if the name is not known.
+pub(super) struct Location {
+    /// Empty for a Unix socket or an unresolved name.
     pub(super) hosts: Vec<IpAddr>,
     pub(super) port: u16,
     pub(super) socket: bool,
     pub(super) tls: bool,
 }
 
-impl Place {
-    /// Whether it is this very host, for whoever asks.
-    pub(super) fn is_here(&self) -> bool {
+impl Location {
+    /// Whether this is a loopback address or Unix socket.
+    pub(super) fn is_local(&self) -> bool {
         self.socket || !self.hosts.is_empty() && self.hosts.iter().all(IpAddr::is_loopback)
     }
 
-    /// Whether nobody outside a private network can be on the way.
+    /// Whether all addresses are local or in a private range.
     pub(super) fn is_private(&self) -> bool {
         let private = |host: &IpAddr| match host {
             IpAddr::V4(host) => host.is_loopback() || host.is_private() || host.is_link_local(),
@@ -100,34 +100,34 @@ impl Place {
     }
 }
 
-/// What a server that was reached told; each part it may have refused.
+/// Readings from one reachable server. Each can fail independently.
 #[derive(Clone, Debug)]
 pub(super) struct Server {
-    pub(super) info: Told<Info>,
-    pub(super) fsync: Told<Fsync>,
-    /// What the clients keep there of its admission.
-    pub(super) marker: Told<Option<Vec<u8>>>,
-    /// Whether it serves who gives no password.
-    pub(super) open: Told<bool>,
+    pub(super) info: QueryResult<Info>,
+    pub(super) fsync: QueryResult<Fsync>,
+    /// The restart marker.
+    pub(super) marker: QueryResult<Option<Vec<u8>>>,
+    /// Whether it accepts unauthenticated clients.
+    pub(super) open: QueryResult<bool>,
     /// Two readings of its clock, some time apart.
-    pub(super) clock: Told<[ClockReading; 2]>,
-    /// How long it took to answer writes, one after the other.
-    pub(super) answers: Vec<Duration>,
-    pub(super) rights: Vec<Right>,
-    pub(super) stalls: Told<Vec<Stall>>,
-    pub(super) endless: Told<Endless>,
-    /// Whether a Sentinel watches it; not asked of one without replicas, which nobody can put in its place.
-    pub(super) watched: Told<bool>,
-    /// Places of other entries through which the same keys are seen.
+    pub(super) clock: QueryResult<[ClockReading; 2]>,
+    /// Latencies of consecutive writes.
+    pub(super) latencies: Vec<Duration>,
+    pub(super) permissions: Vec<Permission>,
+    pub(super) stalls: QueryResult<Vec<Stall>>,
+    pub(super) unexpiring: QueryResult<UnexpiringKeys>,
+    /// Whether a Sentinel monitors it. False without replicas, since failover is then impossible.
+    pub(super) watched: QueryResult<bool>,
+    /// Indices of other entries whose scratch keys are visible here.
     pub(super) shares_keys_with: Vec<usize>,
 }
 
-/// When what was written is on the disk.
+/// The AOF fsync settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Fsync {
     /// `appendfsync`.
     pub(super) policy: String,
-    /// `no-appendfsync-on-rewrite`: whatever the policy, not while the append-only file is rewritten.
+    /// `no-appendfsync-on-rewrite`: fsync is suspended during AOF rewrites.
     pub(super) pauses: bool,
 }
 
@@ -151,7 +151,7 @@ impl Info {
         self.0.get(field).map(String::as_str)
     }
 
-    /// A whole number; 0 where the server does not tell it.
+    /// An integer field; 0 if it is missing.
     pub(super) fn number(&self, field: &str) -> u64 {
         self.get(field)
             .and_then(|value| value.parse().ok())
@@ -162,8 +162,8 @@ impl Info {
         self.get("role") == Some("slave")
     }
 
-    /// `cluster` or `sentinel`, where no lock can be kept.
-    pub(super) fn odd_mode(&self) -> Option<&str> {
+    /// The server mode, unless it is standalone.
+    pub(super) fn unsupported_mode(&self) -> Option<&str> {
         self.get("redis_mode")
             .or(self.get("server_mode"))
             .filter(|mode| *mode != "standalone")
@@ -178,14 +178,14 @@ impl Info {
     }
 }
 
-/// What a server's clock said, between two moments of this host.
+/// A `TIME` reply, with the local send and receive times.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ClockReading {
     pub(super) sent: Instant,
     pub(super) answered: Instant,
     /// This host's wall clock when the answer came.
     pub(super) here: Duration,
-    pub(super) said: Duration,
+    pub(super) server_time: Duration,
 }
 
 /// What a command is needed for.
@@ -193,37 +193,37 @@ pub(super) struct ClockReading {
 pub(super) enum Purpose {
     Locks,
     Fences,
-    /// To note that a lost fencing number was restored.
+    /// Recording that a lost fencing counter was restored.
     Notes,
     Restarts,
     WakeUps,
-    /// To release by one command instead of a script, where the server has one.
+    /// Native compare-and-delete, where the server supports it.
     Releases,
 }
 
 /// Whether a command is allowed.
 #[derive(Clone, Debug)]
-pub(super) struct Right {
+pub(super) struct Permission {
     pub(super) command: &'static str,
     pub(super) purpose: Purpose,
-    /// A refusal for want of rights, or another one that a write met.
-    pub(super) answer: Result<(), Refusal>,
+    /// The probe's result; an error need not be about permissions.
+    pub(super) answer: Result<(), QueryError>,
 }
 
-/// Something that kept a server from answering.
+/// A period in which the server was blocked.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Stall {
     pub(super) took: Duration,
     pub(super) by: String,
-    /// How long ago that was; unknown of what is the same each time.
+    /// `None` for a fork, which has no timestamp.
     pub(super) ago: Option<Duration>,
 }
 
 /// Resources whose keys hold a token, and never expire.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Endless {
+pub(super) struct UnexpiringKeys {
     pub(super) keys: Vec<Vec<u8>>,
-    pub(super) looked_at: usize,
-    /// Whether every key was looked at.
+    pub(super) scanned: usize,
+    /// Whether the scan was complete.
     pub(super) all: bool,
 }

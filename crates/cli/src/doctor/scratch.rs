@@ -1,20 +1,20 @@
-//! Keys to write to: one for each entry, random, short-lived, and removed again.
+//! Short-lived scratch keys with random names, one per master.
 
 use quorumlock::redis::Value;
 use uuid::Uuid;
 
-use crate::plain::Plain;
+use crate::direct::Connection;
 
-/// What is left behind by a doctor that was killed is gone after this, in milliseconds.
+/// TTL in milliseconds, in case the process is killed before cleanup.
 pub(super) const LIFETIME: &[u8] = b"10000";
 
-/// The names of one visit.
+/// The scratch keys of one run.
 pub(super) struct Scratch {
     name: Vec<u8>,
 }
 
 impl Scratch {
-    /// Names below the prefix that locks have, and behind what is given of their names.
+    /// Keys start with the lock prefix and `--like`, so the same ACL patterns apply as to locks.
     pub(super) fn new(prefix: &[u8], like: &[u8]) -> Self {
         let random = Uuid::new_v4().simple().to_string();
         Scratch {
@@ -22,35 +22,34 @@ impl Scratch {
         }
     }
 
-    /// The key of the entry at this place.
-    pub(super) fn key(&self, place: usize) -> Vec<u8> {
-        [&*self.name, place.to_string().as_bytes()].concat()
+    pub(super) fn key(&self, index: usize) -> Vec<u8> {
+        [&*self.name, index.to_string().as_bytes()].concat()
     }
 
-    /// Writes it; whether that was done.
-    pub(super) async fn write(&self, asked: &mut Plain, place: usize) -> bool {
-        let words: [&[u8]; 5] = [b"SET", &self.key(place), b"-", b"PX", LIFETIME];
-        asked.ask(&words).await.is_ok()
+    /// Writes this master's key and returns whether that succeeded.
+    pub(super) async fn write(&self, conn: &mut Connection, index: usize) -> bool {
+        let words: [&[u8]; 5] = [b"SET", &self.key(index), b"-", b"PX", LIFETIME];
+        conn.query(&words).await.is_ok()
     }
 
-    /// Those of the other entries whose keys are seen here.
+    /// Returns the other entries whose keys are visible on this connection.
     pub(super) async fn seen_through(
         &self,
-        asked: &mut Plain,
-        place: usize,
+        conn: &mut Connection,
+        index: usize,
         all: usize,
     ) -> Vec<usize> {
         let mut seen = Vec::new();
-        for other in (0..all).filter(|other| *other != place) {
-            if let Ok(Value::BulkString(_)) = asked.ask(&[b"GET", &self.key(other)]).await {
+        for other in (0..all).filter(|other| *other != index) {
+            if let Ok(Value::BulkString(_)) = conn.query(&[b"GET", &self.key(other)]).await {
                 seen.push(other);
             }
         }
         seen
     }
 
-    pub(super) async fn remove(&self, asked: &mut Plain, place: usize) {
-        // Without the right to delete it expires.
-        drop(asked.ask(&[b"DEL", &self.key(place)]).await);
+    pub(super) async fn remove(&self, conn: &mut Connection, index: usize) {
+        // If the delete is denied, the key expires.
+        drop(conn.query(&[b"DEL", &self.key(index)]).await);
     }
 }

@@ -1,10 +1,10 @@
-//! What was found, as text for people and as JSON for monitoring.
+//! Formats findings as text and JSON.
 
 use clap::builder::styling::AnsiColor;
 use serde_json::{Value, json};
 
+use super::advice::Advice;
 use super::findings::{Finding, Level};
-use super::numbers::Advice;
 use super::readings::Deployment;
 use crate::durations::{show, show_finely};
 use crate::layout;
@@ -48,14 +48,14 @@ fn summary(findings: &[Finding]) -> String {
         1 => Some(format!("1 {one}")),
         number => Some(format!("{number} {more}")),
     };
-    let grave = [
+    let severe = [
         (Level::Danger, "danger", "dangers"),
         (Level::Warning, "warning", "warnings"),
         (Level::Unknown, "unknown", "unknown"),
     ];
-    let parts: Vec<String> = grave.into_iter().filter_map(part).collect();
+    let parts: Vec<String> = severe.into_iter().filter_map(part).collect();
     if parts.is_empty() {
-        "nothing to mend".to_owned()
+        "no problems found".to_owned()
     } else {
         parts.join(", ")
     }
@@ -72,12 +72,12 @@ fn paragraph(finding: &Finding, width: usize) -> String {
     let gap = " ".repeat(INDENT.saturating_sub(word.len()));
     let head = layout::coloured(word, colour) + &gap;
     if finding.level == Level::Note {
-        // There is nothing to mend, so that it is one text.
-        let all = [&*finding.what, &finding.why, &finding.mend].join(" ");
+        // A note needs no fix, so it is one paragraph.
+        let all = [&*finding.what, &finding.why, &finding.fix].join(" ");
         return layout::hang(&head, INDENT, all.trim_end(), width);
     }
     let mut text = layout::hang(&head, INDENT, &finding.what, width);
-    for (head, more) in [("Why: ", &finding.why), ("Mend: ", &finding.mend)] {
+    for (head, more) in [("Why: ", &finding.why), ("Fix: ", &finding.fix)] {
         if !more.is_empty() {
             let blank = " ".repeat(INDENT);
             text.push('\n');
@@ -95,31 +95,31 @@ fn paragraph(finding: &Finding, width: usize) -> String {
 fn numbers(advice: &Advice, width: usize) -> String {
     let rows = [
         (
-            "time to acquire",
+            "acquire latency",
             format!(
-                "{} usually, {} at worst",
-                show_finely(advice.usual),
+                "p50 {}, max {}",
+                show_finely(advice.median),
                 show_finely(advice.worst)
             ),
         ),
         (
             "per-master timeout",
             format!(
-                "{}, with room for slower answers than any that came",
+                "{}, which leaves headroom above the slowest reply",
                 show(advice.timeout)
             ),
         ),
         (
-            "least sensible TTL",
+            "minimum TTL",
             format!(
-                "{}, so that an extension can fail and be tried again",
-                show(advice.least_ttl)
+                "{}, so that a failed extension can be retried",
+                show(advice.min_ttl)
             ),
         ),
     ];
     let head = format!(
-        "What follows for this network, from {} writes to each master:",
-        advice.tries
+        "Estimates for this network, from {} writes to each master:",
+        advice.samples
     );
     let row = |(name, text): &(&str, String)| {
         const BEHIND: usize = 22;
@@ -141,7 +141,7 @@ pub(super) fn to_json(
             "masters": finding.masters,
             "what": finding.what,
             "why": finding.why,
-            "mend": finding.mend,
+            "mend": finding.fix,
         })
     };
     let master = |(index, master): (usize, &super::readings::Master)| {
@@ -165,10 +165,10 @@ pub(super) fn to_json(
         .unwrap_or(Level::Ok);
     let advice = advice.map(|advice| {
         json!({
-            "acquire_us": advice.usual.as_micros(),
+            "acquire_us": advice.median.as_micros(),
             "acquire_worst_us": advice.worst.as_micros(),
             "timeout_ms": advice.timeout.as_millis(),
-            "least_ttl_ms": advice.least_ttl.as_millis(),
+            "least_ttl_ms": advice.min_ttl.as_millis(),
         })
     });
     json!({
@@ -191,9 +191,9 @@ mod tests {
             &[0],
             "It is so, and has been so for long.".to_owned(),
         )
-        .since("It matters.", "Mend it.");
+        .with_advice("It matters.", "Repair it.");
         let text = anstream::adapter::strip_str(&paragraph(&finding, 34)).to_string();
-        let expected = "danger   It is so, and has been so\n         for long.\n         Why: It matters.\n         Mend: Mend it.";
+        let expected = "danger   It is so, and has been so\n         for long.\n         Why: It matters.\n         Fix: Repair it.";
         assert_eq!(text, expected);
     }
 
@@ -205,6 +205,6 @@ mod tests {
             summary(&[danger(), danger(), warning, Finding::ok("c", "")]),
             "2 dangers, 1 warning"
         );
-        assert_eq!(summary(&[Finding::ok("c", "")]), "nothing to mend");
+        assert_eq!(summary(&[Finding::ok("c", "")]), "no problems found");
     }
 }

@@ -1,7 +1,7 @@
-//! The program that keeps the other end of standard input, while the lock is waited for.
+//! Implements `--until-eof`: detects that the peer of standard input has exited.
 //!
-//! When it has gone nobody wants the lock any more: a supervisor starts the next one, which waits as well. Nothing is read
-//! here; whatever comes is COMMAND's.
+//! Otherwise each restart of a supervised caller would leave another waiter behind. Nothing is
+//! read, because the input belongs to COMMAND.
 
 use std::future::pending;
 use std::io::stdin;
@@ -10,20 +10,19 @@ use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::Errno;
 use tokio::task::{JoinHandle, spawn_blocking};
 
-/// Whoever is at the other end, watched by a thread; nobody where that was not asked for.
+/// The thread that polls standard input, if enabled.
 #[derive(Debug)]
 pub(super) struct Caller(Option<JoinHandle<bool>>);
 
 impl Caller {
-    /// Looks for it, if `wanted`.
     pub(super) fn watch(wanted: bool) -> Self {
         Caller(wanted.then(|| spawn_blocking(hangs_up)))
     }
 
-    /// Waits until it has gone, also if it left something to read.
+    /// Waits for the hangup, even if unread input remains.
     ///
     /// # Cancel safety
-    /// A dropped future loses nothing.
+    /// Cancel safe.
     pub(super) async fn gone(&mut self) {
         if let Some(watch) = &mut self.0 {
             if watch.await.is_ok_and(|gone| gone) {
@@ -35,9 +34,9 @@ impl Caller {
     }
 }
 
-/// Waits until the other end is closed; a file has none, and keeps this waiting. False if that cannot be seen.
+/// Blocks until the peer closes, which for a file is never. Returns false if polling fails.
 fn hangs_up() -> bool {
-    // That a pipe is closed is always told; of a socket, as Node gives its children, it must be asked for.
+    // Pipes always report a hangup. Sockets, which Node.js gives its children, need RDHUP.
     #[cfg(target_os = "linux")]
     let wanted = PollFlags::RDHUP;
     #[cfg(not(target_os = "linux"))]
@@ -46,7 +45,7 @@ fn hangs_up() -> bool {
     loop {
         match poll(&mut [PollFd::new(&stdin, wanted)], None) {
             Err(Errno::INTR) => {}
-            told => return told.is_ok(),
+            result => return result.is_ok(),
         }
     }
 }

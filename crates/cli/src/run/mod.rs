@@ -18,12 +18,12 @@ use rustix::process::{Signal, kill_current_process_group};
 
 use crate::args::Run;
 use crate::clock::Instant;
+use crate::commands::acquire::MAY_REPEAT;
 use crate::durations::show;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::settings::{self, Settings};
 use crate::signals::Signals;
-use crate::verbs::acquire::MAY_REPEAT;
 use crate::waiting::Waiting;
 use crate::warden::{End, Program};
 use crate::{locks, process, render, session};
@@ -32,13 +32,13 @@ use program::Missing;
 use report::{Outcome, Report, Target};
 use supervise::{Ending, Times};
 
-pub(crate) use report::{report_of_unread, report_to, write};
+pub(crate) use report::{report_of_unparsed, report_to, write};
 
-/// COMMAND is ended when this much more than the grace is left of the validity: time to tell it.
+/// Time allowed for delivering TERM, in addition to the grace period.
 const MARGIN: Duration = Duration::from_millis(50);
-/// The TTL unless said, unless the longest of the deployment is shorter.
+/// Default TTL, capped by `--max-ttl`.
 const TTL: Duration = Duration::from_secs(30);
-/// The grace unless said, unless a quarter of the TTL is smaller.
+/// Default grace period, capped at TTL/4.
 const GRACE: Duration = Duration::from_secs(5);
 
 /// A `run` whose input has been checked.
@@ -51,25 +51,25 @@ struct Plan {
     args: Run,
 }
 
-/// Runs; prints what went wrong, writes the report, says how to exit.
+/// Runs the subcommand, prints any errors, writes the report and returns the exit status.
 pub(crate) async fn run(settings: &Settings, args: Run) -> Exit {
     let to = report_to(args.report.as_deref(), settings.json());
     if let Err(failure) = to.check() {
         return fail(report_to(None, settings.json()), &failure);
     }
     let result = match Plan::check(settings, args) {
-        Ok(plan) => carry_out(settings, plan).await,
+        Ok(plan) => execute(settings, plan).await,
         Err(failure) => Err(failure),
     };
     match result {
         Ok(report) => {
             report
-                .complaints
+                .messages
                 .iter()
-                .for_each(|complaint| render::complain(complaint));
+                .for_each(|message| render::complain(message));
             write(to, &report.to_json());
             if let (Exit::Signal(_), Some(signal)) = (report.exit, report.typed) {
-                // As if it had been typed at all of the job; what ends us comes last, and is in `main`.
+                // Pass Ctrl-C on to the calling job. `main` re-raises it for this process.
                 let _ = kill_current_process_group(signal);
             }
             report.exit
@@ -86,9 +86,9 @@ pub(crate) fn fail(to: Target, failure: &Failure) -> Exit {
 }
 
 impl Plan {
-    /// Refuses what can be refused before a master is asked.
+    /// Validates the arguments before connecting.
     fn check(settings: &Settings, mut args: Run) -> Result<Self, Failure> {
-        // Where another holder is as good, there is nothing to tell of it.
+        // `--conflict-exit 0` declares contention normal.
         args.wait.quiet |= args.conflict_exit == Some(0);
         let resource = settings::resource(args.resource.name())?;
         let ttl = args
@@ -107,10 +107,10 @@ impl Plan {
         })
     }
 
-    /// What is asked for.
+    /// Builds the lock request.
     fn lock(&self, locks: &Locks) -> Lock {
         let mut lock = locks.lock(&self.resource).ttl(self.ttl);
-        // Others say with the lock what has become of the TTL, and the grace follows from that.
+        // With PostgreSQL, the effective TTL and grace period are known only after acquiring.
         if matches!(locks, Locks::Redlock(_)) {
             lock = lock.min_validity(self.least_validity());
         }
@@ -123,7 +123,7 @@ impl Plan {
         }
     }
 
-    /// The same with the grace that the lock's own TTL leaves room for.
+    /// Recomputes the grace period if the server capped the TTL.
     fn fitted_to(mut self, guard: &Guard) -> Result<Self, Failure> {
         let ttl = locks::ttl_of(guard, self.ttl);
         if ttl < self.ttl {
@@ -134,19 +134,19 @@ impl Plan {
         Ok(self)
     }
 
-    /// The least validity with which COMMAND may be started.
+    /// The minimum validity needed to start COMMAND.
     fn least_validity(&self) -> Duration {
         self.grace.saturating_add(MARGIN)
     }
 }
 
-/// The grace, if the TTL leaves room for it: between the watchdog's extension at a third of the TTL and the moment when
-/// COMMAND must be told, at least one extension has to fit.
+/// Chooses and validates the grace period. The first extension, at TTL/3, must come before TERM is
+/// due.
 fn grace(ttl: Duration, given: Option<Duration>) -> Result<Duration, Failure> {
     let grace = given.unwrap_or(GRACE.min(ttl / 4));
     if grace > ttl / 2 {
         return Err(Failure::bad_input(format!(
-            "a grace of {} is more than half of the TTL of {}; COMMAND would have to be ended before the lock could be extended",
+            "a grace period of {} is more than half of the TTL of {}, so COMMAND would be terminated before the lock could be extended; lower --grace or raise --ttl",
             show(grace),
             show(ttl)
         )));
@@ -159,8 +159,8 @@ fn grace(ttl: Duration, given: Option<Duration>) -> Result<Duration, Failure> {
             None => "",
         };
         return Err(Failure::bad_input(format!(
-            "a TTL of {} is too short: the {} for ending COMMAND would leave no time to extend the lock; \
-             give a longer --ttl{or_less}",
+            "a TTL of {} is too short: reserving {} to terminate COMMAND leaves no time to extend the lock; \
+             use a longer --ttl{or_less}",
             show(ttl),
             show(grace.saturating_add(MARGIN))
         )));
@@ -186,18 +186,18 @@ fn refused(missing: Missing, name: Option<&OsString>) -> Failure {
     }
 }
 
-async fn carry_out(settings: &Settings, plan: Plan) -> Result<Report, Failure> {
-    let mut signals =
-        Signals::all().map_err(|error| Failure::system("cannot take signals", &error))?;
+async fn execute(settings: &Settings, plan: Plan) -> Result<Report, Failure> {
+    let mut signals = Signals::all()
+        .map_err(|error| Failure::system("cannot install signal handlers", &error))?;
     let waiting = Waiting::begin(plan.args.wait);
     let mut caller = Caller::watch(plan.args.until_eof);
     let locks = tokio::select! {
         connected = locks::connect(settings, &waiting) => connected?,
-        why = called_off(&mut signals, &mut caller, &waiting) => return Err(why),
+        why = cancelled(&mut signals, &mut caller, &waiting) => return Err(why),
     };
     let acquired = tokio::select! {
         acquired = waiting.acquire(plan.lock(&locks)) => acquired.map_err(Failure::from),
-        why = called_off(&mut signals, &mut caller, &waiting) => Err(why),
+        why = cancelled(&mut signals, &mut caller, &waiting) => Err(why),
     };
     let result = match acquired {
         Ok(guard) => match plan.fitted_to(&guard) {
@@ -206,19 +206,19 @@ async fn carry_out(settings: &Settings, plan: Plan) -> Result<Report, Failure> {
         },
         Err(failure) => Err(failure.with_conflict_exit(plan.args.conflict_exit)),
     };
-    let _remaining = locks.close(session::CLOSE_AT_MOST).await;
+    let _remaining = locks.close(session::DRAIN_TIMEOUT).await;
     result
 }
 
-/// Waits until nobody wants the lock any more.
-async fn called_off(signals: &mut Signals, caller: &mut Caller, waiting: &Waiting) -> Failure {
+/// Waits for a signal or hangup that cancels the acquisition.
+async fn cancelled(signals: &mut Signals, caller: &mut Caller, waiting: &Waiting) -> Failure {
     tokio::select! {
         number = signals.next_ending() => Failure::wait_ended(number, waiting.last().as_ref()),
         never = process::keep_reaping() => match never {},
         () = caller.gone() => Failure::new(
             "gave_up",
             Exit::NotAcquired,
-            "gave up waiting: standard input has ended; nothing is held",
+            "stopped waiting: standard input was closed; nothing is held",
         ),
     }
 }
@@ -237,7 +237,7 @@ async fn hold(
     let environment = [
         ("QUORUMLOCK_RESOURCE", Some(plan.args.resource.name())),
         ("QUORUMLOCK_TOKEN", Some(OsStr::new(token.as_str()))),
-        // Inside another `run` there may be that one's, which is the number of another resource.
+        // `None` unsets a token inherited from an enclosing `run` on another resource.
         ("QUORUMLOCK_FENCE", shown.as_deref().map(OsStr::new)),
     ];
     let times = Times {
@@ -248,8 +248,8 @@ async fn hold(
     let released = guard.release().await;
     let answered = Instant::now();
     let mut ending = ending.map_err(|error| Failure::system("cannot start COMMAND", &error))?;
-    // Once the validity has ended the keys expire by themselves: that they are gone says nothing of COMMAND's time.
-    let told_in_time = answered < ending.valid_until;
+    // Missing keys prove a loss only within the validity; afterwards they may simply have expired.
+    let released_in_time = answered < ending.valid_until;
     let not_ours = matches!(&released, Ok(Released::NoLongerOurs));
     let last_answers = guard.held().last_answers();
     if let Some(loss) = &mut ending.loss {
@@ -260,8 +260,8 @@ async fn hold(
             *loss += &format!("; {} {}", master.address(), master.answer());
         }
     }
-    if ending.loss.is_none() && ending.started && told_in_time && not_ours {
-        ending.loss = Some("when it was released, it was no longer ours".to_owned());
+    if ending.loss.is_none() && ending.started && released_in_time && not_ours {
+        ending.loss = Some("the loss was detected on release".to_owned());
     }
     let mut report = Report {
         resource: plan.resource.clone(),
@@ -278,21 +278,21 @@ async fn hold(
         last_answers,
         typed: ending.typed,
         exit: Exit::Other,
-        complaints: Vec::new(),
+        messages: Vec::new(),
     };
     if report.fence_may_repeat {
-        report.complaints.push(MAY_REPEAT.to_owned());
+        report.messages.push(MAY_REPEAT.to_owned());
     }
     if let (Err(error), None) = (&released, &ending.loss) {
-        report.complaints.push(format!(
-            "the release could not be confirmed, so the lock may stay until its TTL of {} ends: {error}",
+        report.messages.push(format!(
+            "the release could not be confirmed, so the lock may remain until its TTL of {} expires: {error}",
             show(plan.ttl)
         ));
     }
     conclude(report, ending, plan)
 }
 
-/// How it ended, for the report, the exit status and the user.
+/// Fills in the report's outcome, exit status and messages.
 fn conclude(mut report: Report, ending: Ending, plan: &Plan) -> Result<Report, Failure> {
     let name = crate::names::show(&plan.resource);
     if let Some(errno) = ending.refused {
@@ -307,7 +307,7 @@ fn conclude(mut report: Report, ending: Ending, plan: &Plan) -> Result<Report, F
             Outcome::NotStarted,
         );
         report
-            .complaints
+            .messages
             .push(format!("COMMAND could not be executed: {error}"));
         return Ok(report);
     }
@@ -318,7 +318,7 @@ fn conclude(mut report: Report, ending: Ending, plan: &Plan) -> Result<Report, F
             }
             (None, Some(loss), _) => {
                 report.exit = Exit::Lost;
-                report.complaints.push(format!(
+                report.messages.push(format!(
                     "the lock on \"{name}\" was lost before COMMAND was started: {loss}"
                 ));
                 Ok(report)
@@ -342,16 +342,16 @@ fn conclude(mut report: Report, ending: Ending, plan: &Plan) -> Result<Report, F
     };
     if ending.warden_died && ending.loss.is_none() {
         report
-            .complaints
-            .push("the warden was killed, and COMMAND with it".to_owned());
+            .messages
+            .push("the lock-warden process was killed, which also killed COMMAND".to_owned());
     }
     if let Some(loss) = ending.loss {
         let after = match end {
-            End::Status(status) => format!("it returned {status}"),
-            End::Signal(number) => format!("signal {number} ended it"),
+            End::Status(status) => format!("exited with status {status}"),
+            End::Signal(number) => format!("was killed by signal {number}"),
         };
-        report.complaints.push(format!(
-            "the lock on \"{name}\" was lost while COMMAND ran: {loss}. COMMAND has ended: {after}"
+        report.messages.push(format!(
+            "the lock on \"{name}\" was lost while COMMAND ran: {loss}. COMMAND {after}"
         ));
     }
     Ok(report)
@@ -394,12 +394,12 @@ mod tests {
     #[test]
     fn the_page_on_choosing_says_which_outage_a_command_survives() {
         use quorumlock::quorum::{Drift, LONGEST_TTL, Lease};
-        let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/choosing.md");
+        let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/configuration.md");
         let page = std::fs::read_to_string(page).unwrap();
         for ttl in [5, 10, 30, 60] {
             let ttl = Duration::from_secs(ttl);
             let lease = Lease::new(ttl, Drift::default(), LONGEST_TTL).unwrap();
-            // From when the extension is due to when COMMAND is told to end.
+            // From the scheduled extension until TERM.
             let before = ttl / 3 + grace(ttl, None).unwrap() + MARGIN;
             let survived = lease.most_validity().saturating_sub(before);
             let row = format!("| {} s |", ttl.as_secs());

@@ -1,4 +1,4 @@
-//! Finds COMMAND before the lock is acquired, as a shell would: nobody should wait for a lock to learn of a typing error.
+//! Looks up COMMAND as a shell would, before acquiring, so that a typo fails without waiting.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;

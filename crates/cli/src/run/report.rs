@@ -1,4 +1,4 @@
-//! What `run` reports of a finished run: one JSON object, in a file or as the last line of standard error.
+//! The JSON report of `run`, written to a file or as the last line of standard error.
 
 use std::ffi::OsStr;
 use std::io::{self, ErrorKind};
@@ -16,7 +16,7 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::{names, render, sanitize};
 
-/// A run whose lock was acquired. The fields are told in `run --help`.
+/// A run that acquired its lock. `run --help` documents the fields.
 #[derive(Debug)]
 pub(super) struct Report {
     pub(super) resource: Vec<u8>,
@@ -31,11 +31,11 @@ pub(super) struct Report {
     pub(super) outcome: Outcome,
     pub(super) lost: Option<String>,
     pub(super) last_answers: Vec<quorumlock::MasterAnswer>,
-    /// The signal that was typed at COMMAND alone, and that it died of.
+    /// The keyboard signal that killed COMMAND without reaching this process group.
     pub(super) typed: Option<Signal>,
     pub(super) exit: Exit,
     /// For standard error.
-    pub(super) complaints: Vec<String>,
+    pub(super) messages: Vec<String>,
 }
 
 /// How COMMAND ended.
@@ -47,7 +47,6 @@ pub(super) enum Outcome {
 }
 
 impl Report {
-    /// The object.
     pub(super) fn to_json(&self) -> Value {
         let (outcome, status, signal) = match self.outcome {
             Outcome::NotStarted => ("not_started", None, None),
@@ -125,7 +124,8 @@ fn check_writable(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Where the user wants it; `--json` alone means standard error, as standard output is COMMAND's.
+/// Chooses the destination. `--json` alone means standard error, since COMMAND owns standard
+/// output.
 pub(crate) fn report_to(report: Option<&Path>, json: bool) -> Target {
     match report {
         Some(path) if path.as_os_str() == "-" => Target::StandardError,
@@ -135,8 +135,8 @@ pub(crate) fn report_to(report: Option<&Path>, json: bool) -> Target {
     }
 }
 
-/// Where it goes for a command line that could not be read; `None` if it is about another verb.
-pub(crate) fn report_of_unread(arguments: &[impl AsRef<OsStr>], json: bool) -> Option<Target> {
+/// Finds the destination in a command line that failed to parse; `None` for other subcommands.
+pub(crate) fn report_of_unparsed(arguments: &[impl AsRef<OsStr>], json: bool) -> Option<Target> {
     // What follows `--` is COMMAND's.
     let ours = arguments.iter().map(AsRef::as_ref).skip(1);
     let ours: Vec<&OsStr> = ours.take_while(|word| *word != "--").collect();
@@ -168,21 +168,21 @@ fn verb<'a>(words: &[&'a OsStr]) -> Option<&'a OsStr> {
     })
 }
 
-/// Writes it. A report that cannot be written changes no exit status: COMMAND has done its work.
+/// Writes the report. A failure does not change the exit status, because COMMAND has already run.
 pub(crate) fn write(to: Target, json: &Value) {
     let json = sanitize::json(json);
     match to {
         Target::Nowhere => {}
-        // COMMAND may have left its last line open, as progress bars do: the report has one of its own.
+        // Start a new line, since COMMAND's output may not end with one.
         Target::StandardError => render::err(&format!("\n{json}")),
         Target::File(path) => {
             let line = format!("{json}\n");
             let to = path.clone();
-            let error = match render::if_read(move || std::fs::write(&to, &line)) {
+            let error = match render::with_write_timeout(move || std::fs::write(&to, &line)) {
                 Some(Ok(())) => return,
                 Some(Err(error)) => error.to_string(),
                 // A FIFO, most likely.
-                None => "nobody reads it".to_owned(),
+                None => "timed out waiting for a reader".to_owned(),
             };
             let path = names::show_path(&path);
             render::complain(&format!("cannot write the report to {path}: {error}"));
@@ -198,7 +198,7 @@ mod tests {
     fn the_report_of_a_command_line_that_cannot_be_read_is_found() {
         let check = |line: &str, expected: Option<Target>| {
             let words: Vec<&str> = line.split(' ').collect();
-            assert_eq!(report_of_unread(&words, false), expected, "{line}");
+            assert_eq!(report_of_unparsed(&words, false), expected, "{line}");
         };
         let file = || Some(Target::File(PathBuf::from("f")));
         check("q run k --nonsense --report f -- true", file());

@@ -1,12 +1,12 @@
-//! The time in which COMMAND runs: extensions go to the warden, signals to COMMAND, and loss ends both.
+//! Supervises COMMAND: sends deadlines to the warden, forwards signals, and terminates it on loss.
 //!
-//! Invariants
-//! 1. COMMAND is let go only while the lock is held and no signal has asked us to end.
-//! 2. The warden is told each later end of the validity, computed from a clock reading before the guard was asked.
-//! 3. Loss is final here: what comes after it does not change the order to end.
-//! 4. The status is about the time in which COMMAND ran. This process may learn much later how that ended (it was stopped,
-//!    or got no processor), so it is judged by the moment that the warden took down: see [`Supervisor::judge`].
-//! 5. A warden that does not end COMMAND by the end of the validity is killed, and its work is done here.
+//! Invariants:
+//! 1. COMMAND starts only while the lock is held and no terminating signal has arrived.
+//! 2. The warden gets every new deadline, computed from a clock reading taken before the guard's.
+//! 3. Termination after a loss is never revoked.
+//! 4. The exit status depends on when COMMAND ended, as recorded by the warden, because this
+//!    process may be suspended or starved and learn of it much later. See [`Supervisor::judge`].
+//! 5. If the warden fails to terminate COMMAND in time, this process kills it and takes over.
 
 use std::ffi::OsStr;
 use std::io;
@@ -21,38 +21,37 @@ use super::terminal::Terminal;
 use crate::clock::{self, Instant};
 use crate::durations::show;
 use crate::locks;
-use crate::signals::{Signals, is_typed, stop_this_process};
+use crate::signals::{Signals, is_keyboard_signal, stop_this_process};
 use crate::warden::{End, Handle, Program, Report};
 
-/// If the warden has not ended everything this long before the validity ends, its work is done here.
-const KILL_OURSELVES: Duration = Duration::from_millis(25);
+/// How long before the deadline this process takes over from the warden.
+const TAKEOVER_MARGIN: Duration = Duration::from_millis(25);
 
-/// How the time ended.
+/// The result of supervising COMMAND.
 #[derive(Debug, Default)]
 pub(super) struct Ending {
-    /// Whether COMMAND was let go, and was not ended before it could start.
+    /// Whether COMMAND was started.
     pub(super) started: bool,
     pub(super) end: Option<End>,
     /// The errno with which COMMAND could not be executed.
     pub(super) refused: Option<i32>,
     /// Why the lock was lost.
     pub(super) loss: Option<String>,
-    /// The end of the validity, as far as it was known when nothing of COMMAND was left.
+    /// The last known deadline when COMMAND's process tree had exited.
     pub(super) valid_until: Instant,
-    /// A signal that came before COMMAND was let go.
+    /// A signal that arrived before COMMAND started.
     pub(super) interrupted: Option<i32>,
     pub(super) warden_died: bool,
-    /// The signal that COMMAND died of, if it was typed at the terminal while COMMAND had that: our own process group, and
-    /// with it the script that waits for us, has not seen it.
+    /// The keyboard signal that killed COMMAND while it had the terminal. This process group,
+    /// including the calling script, has not received it.
     pub(super) typed: Option<Signal>,
 }
 
-/// What the user set.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Times {
     /// From TERM to KILL.
     pub(super) grace: Duration,
-    /// The longest time to hold; what ends later ends because of it.
+    /// The value of `--max-hold`.
     pub(super) longest: Option<Duration>,
 }
 
@@ -66,23 +65,23 @@ struct Supervisor {
     deadline: Instant,
     terminal: Terminal,
     group: Option<Pid>,
-    /// We were asked to stop, and do so once COMMAND has stopped.
+    /// SIGTSTP arrived; this process stops once COMMAND has.
     stopping: bool,
     /// COMMAND is stopped.
     stopped: bool,
-    /// The last signal that was passed on: who sent it meant us.
-    passed_on: Option<i32>,
+    /// The last forwarded signal, which therefore did not come from COMMAND's terminal.
+    forwarded: Option<i32>,
     warden_killed: bool,
     /// TERM was sent because of the lock.
-    told_to_end: bool,
+    term_sent: bool,
     /// COMMAND ended before that.
     ended_by_itself: bool,
-    /// The database session has ended, or a quorum of masters answered, while the validity lasted, that the lock is not ours.
+    /// The session ended, or the masters disproved ownership within the validity.
     loss_is_proved: bool,
     ending: Ending,
 }
 
-/// Runs COMMAND until nothing of it is left.
+/// Runs COMMAND until its whole process tree has exited.
 pub(super) async fn supervise<'a>(
     guard: &Guard,
     program: &Program,
@@ -110,9 +109,9 @@ pub(super) async fn supervise<'a>(
         group: None,
         stopping: false,
         stopped: false,
-        passed_on: None,
+        forwarded: None,
         warden_killed: false,
-        told_to_end: false,
+        term_sent: false,
         ended_by_itself: false,
         loss_is_proved: false,
         ending: Ending::default(),
@@ -129,30 +128,30 @@ fn deadline_of(held: &Held) -> Instant {
 }
 
 impl Supervisor {
-    /// One thing that happens; whether anything can still happen.
+    /// Handles one event. Returns false when supervision is over.
     async fn step(&mut self, signals: &mut Signals) -> bool {
-        let tell_by = self.deadline.before(self.grace).before(MARGIN);
+        let term_at = self.deadline.before(self.grace).before(MARGIN);
         let (holding, deadline, held) =
             (self.ending.loss.is_none(), self.deadline, self.held.clone());
         tokio::select! {
             biased;
-            report = self.warden.next() => return self.take_report(report).await,
-            number = signals.next() => self.take_signal(number),
+            report = self.warden.next() => return self.handle_report(report).await,
+            number = signals.next() => self.handle_signal(number),
             reason = held.lost(), if holding => {
                 self.loss_is_proved = matches!(reason, Loss::NotOurs { .. } | Loss::SessionEnded);
                 self.lose(match reason {
-                    Loss::HeldTooLong => self.unextended("it was held for the longest time allowed"),
+                    Loss::HeldTooLong => self.unextended("the maximum hold time was reached"),
                     reason => reason.to_string(),
                 });
             }
-            () = held.changed(), if holding => self.pass_on_deadline(),
-            () = clock::until(tell_by), if holding => {
-                self.pass_on_deadline();
-                if self.deadline.before(self.grace).before(MARGIN).has_come() {
+            () = held.changed(), if holding => self.send_deadline(),
+            () = clock::until(term_at), if holding => {
+                self.send_deadline();
+                if self.deadline.before(self.grace).before(MARGIN).has_passed() {
                     self.lose(self.unextended("it could not be extended in time"));
                 }
             }
-            () = clock::until(deadline.before(KILL_OURSELVES)), if !holding && !self.warden_killed => {
+            () = clock::until(deadline.before(TAKEOVER_MARGIN)), if !holding && !self.warden_killed => {
                 self.warden_killed = true;
                 self.warden.kill();
             }
@@ -160,23 +159,20 @@ impl Supervisor {
         true
     }
 
-    fn pass_on_deadline(&mut self) {
+    fn send_deadline(&mut self) {
         let deadline = deadline_of(&self.held);
-        // One that has come says only that the validity is over, not since when.
-        if deadline > self.deadline && !deadline.has_come() {
+        // After expiry, `deadline_of` returns the current time rather than the real deadline.
+        if deadline > self.deadline && !deadline.has_passed() {
             self.deadline = deadline;
             self.warden.extend(deadline);
         }
     }
 
-    /// Why it was not extended: past the longest time to hold nobody tried.
+    /// Explains an expiry: `--max-hold` if that has passed, or else `otherwise`.
     fn unextended(&self, otherwise: &str) -> String {
         match self.longest {
-            Some(longest) if self.began.after(longest).has_come() => {
-                format!(
-                    "the longest time to hold it, {}, was reached",
-                    show(longest)
-                )
+            Some(longest) if self.began.after(longest).has_passed() => {
+                format!("the maximum hold time of {} was reached", show(longest))
             }
             Some(_) | None => otherwise.to_owned(),
         }
@@ -187,21 +183,21 @@ impl Supervisor {
         self.warden.end();
     }
 
-    async fn take_report(&mut self, report: Report) -> bool {
+    async fn handle_report(&mut self, report: Report) -> bool {
         match report {
-            Report::Ready(group) => self.let_go(group),
+            Report::Ready(group) => self.start_command(group),
             Report::Stopped(signal) => self.command_stopped(signal),
             Report::Continued => self.stopped = false,
-            Report::TimeHasCome => {
-                self.told_to_end = true;
+            Report::DeadlineReached => {
+                self.term_sent = true;
                 let reason = self.unextended("it was not extended in time");
                 self.ending.loss.get_or_insert(reason);
             }
-            Report::Told => self.told_to_end = true,
+            Report::Requested => self.term_sent = true,
             Report::Ended(end) => {
                 self.ending.end = Some(end);
                 self.ending.typed = self.typed(end);
-                self.ended_by_itself = !self.told_to_end;
+                self.ended_by_itself = !self.term_sent;
                 self.terminal.take_back();
             }
             Report::NotExecuted(errno) => self.ending.refused = Some(errno),
@@ -212,7 +208,7 @@ impl Supervisor {
             }
             Report::Vanished => {
                 self.ending.warden_died = true;
-                self.ending.end = self.ending.end.or(self.warden.bury().await);
+                self.ending.end = self.ending.end.or(self.warden.take_over().await);
                 self.judge(Instant::now());
                 return false;
             }
@@ -220,28 +216,27 @@ impl Supervisor {
         true
     }
 
-    /// Whether the lock was lost while COMMAND ran, of which nothing is left since `over`.
+    /// Decides whether the lock was lost before COMMAND's process tree exited at `over`.
     ///
-    /// Until its validity ends a lock is held, unless a quorum has proved otherwise. So an expiry takes nothing from a
-    /// COMMAND that had ended before, and all that it had left as well. One that was told to end because of the lock may
-    /// have left its work undone, whatever it returned.
+    /// A later expiry does not count, unless the masters proved a loss. If COMMAND was sent TERM
+    /// because of the lock, the loss stands: its work may be incomplete whatever it returned.
     fn judge(&mut self, over: Instant) {
-        self.pass_on_deadline();
+        self.send_deadline();
         if !self.ending.started {
             return;
         }
         if over >= self.deadline {
-            let reason = || "its validity had ended before COMMAND had".to_owned();
+            let reason = || "its lease expired before COMMAND exited".to_owned();
             self.ending.loss.get_or_insert_with(reason);
         } else if self.ended_by_itself && !self.loss_is_proved {
             self.ending.loss = None;
         }
     }
 
-    fn let_go(&mut self, group: Pid) {
+    fn start_command(&mut self, group: Pid) {
         self.group = Some(group);
         if self.ending.loss.is_none() && !self.held.is_held() {
-            self.ending.loss = Some("its validity had ended".to_owned());
+            self.ending.loss = Some("its lease expired".to_owned());
         }
         if self.ending.interrupted.is_some() || self.ending.loss.is_some() {
             self.warden.end();
@@ -252,7 +247,7 @@ impl Supervisor {
         self.warden.go();
     }
 
-    fn take_signal(&mut self, number: i32) {
+    fn handle_signal(&mut self, number: i32) {
         let is = |signal: Signal| signal.as_raw() == number;
         if is(Signal::CONT) {
             self.resume();
@@ -264,33 +259,33 @@ impl Supervisor {
                 self.warden.forward(number);
             }
         } else if self.ending.started {
-            self.passed_on = Some(number);
+            self.forwarded = Some(number);
             self.warden.forward(number);
         } else if !is(Signal::WINCH) {
             self.ending.interrupted = Some(number);
         }
     }
 
-    /// The signal that ended COMMAND, if it can only have been typed.
+    /// The signal that killed COMMAND, if it must have come from the keyboard.
     fn typed(&self, end: End) -> Option<Signal> {
         let End::Signal(number) = end else {
             return None;
         };
-        let only_there = self.terminal.is_given() && self.passed_on != Some(number);
-        Signal::from_named_raw(number).filter(|_| only_there && is_typed(number))
+        let only_there = self.terminal.is_given() && self.forwarded != Some(number);
+        Signal::from_named_raw(number).filter(|_| only_there && is_keyboard_signal(number))
     }
 
     fn resume(&mut self) {
         self.stopping = false;
-        // Stopped for a while, we may have missed the end of the validity; the warden has not.
-        self.pass_on_deadline();
+        // The lock may have expired during the suspension; the warden has enforced that.
+        self.send_deadline();
         if let Some(group) = self.group.filter(|_| self.ending.started) {
             self.terminal.give_again(group);
             self.warden.forward(Signal::CONT.as_raw());
         }
     }
 
-    /// COMMAND was stopped: for want of the terminal, which it gets, or by the user, and then the whole job stops.
+    /// Gives COMMAND the terminal if it stopped on terminal I/O; otherwise suspends the whole job.
     fn command_stopped(&mut self, signal: i32) {
         let is = |wanted: Signal| wanted.as_raw() == signal;
         let for_the_terminal = is(Signal::TTIN) || is(Signal::TTOU);
@@ -310,7 +305,7 @@ impl Supervisor {
             // The rest of our job (`quorumlock run … | tee log`) stops too; we get the signal ourselves, and stop then.
             let _ = kill_current_process_group(Signal::TSTP);
         } else if is(Signal::TSTP) {
-            // Nobody could continue us: as for any orphaned job, Ctrl-Z does nothing.
+            // No shell could resume an orphaned job, so Ctrl-Z is ignored.
             self.warden.forward(Signal::CONT.as_raw());
         }
     }

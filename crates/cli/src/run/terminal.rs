@@ -1,8 +1,8 @@
-//! The terminal: COMMAND gets it while it runs, and we take it back.
+//! Moves COMMAND's process group to the terminal's foreground and back.
 //!
-//! COMMAND runs in a process group of its own, and a terminal answers only the group in its foreground. It is handed over
-//! at the start if we have it, standard input is a terminal, and standard output is no pipe (the other end may be a pager
-//! that needs the terminal too); otherwise as soon as COMMAND is stopped for wanting it.
+//! That happens at the start if this process is in the foreground, standard input is a terminal,
+//! and standard output is not a pipe (a pager may need the terminal). Otherwise it happens when
+//! COMMAND stops on SIGTTIN or SIGTTOU.
 
 use std::fs::File;
 use std::io::{IsTerminal, stdin, stdout};
@@ -12,11 +12,11 @@ use rustix::fs::{FileType, fstat};
 use rustix::process::{Pid, getpgid, getpgrp, getppid, getsid};
 use rustix::termios::{tcgetpgrp, tcsetpgrp};
 
-/// The controlling terminal, and who should have it.
+/// The controlling terminal, if any.
 #[derive(Debug)]
 pub(super) struct Terminal {
     file: Option<File>,
-    /// It is in COMMAND's hands.
+    /// COMMAND is in the foreground.
     given: bool,
     /// COMMAND had it before, and gets it again when the job comes back to the foreground.
     wanted: bool,
@@ -41,7 +41,7 @@ impl Terminal {
         }
     }
 
-    /// Gives the terminal to COMMAND's group if it is in our hands; whether it was.
+    /// Foregrounds COMMAND's group if this one is in the foreground. Returns whether it did.
     pub(super) fn give(&mut self, group: Pid) -> bool {
         let given = self.file.as_ref().is_some_and(|file| {
             tcgetpgrp(file).is_ok_and(|foreground| foreground == getpgrp())
@@ -76,7 +76,7 @@ impl Terminal {
         }
     }
 
-    /// Whether it is in COMMAND's hands, so that what is typed reaches nobody else.
+    /// Whether COMMAND is in the foreground, and so alone receives keyboard signals.
     pub(super) fn is_given(&self) -> bool {
         self.given
     }
@@ -104,7 +104,7 @@ fn group_is_orphaned() -> bool {
     true
 }
 
-/// The parent of a process, where /proc tells it.
+/// Reads a process's parent from /proc.
 fn parent_of(pid: Pid) -> Option<Pid> {
     let stat = std::fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero())).ok()?;
     let (_, after_name) = stat.rsplit_once(')')?;

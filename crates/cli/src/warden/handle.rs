@@ -1,4 +1,4 @@
-//! The side of `quorumlock run`: starts the warden, tells it of new deadlines, hears what becomes of COMMAND.
+//! The parent's side of the warden: spawns it, sends deadlines and receives reports.
 
 use std::ffi::OsStr;
 use std::io;
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, getpid};
 
-use super::family::{self, Family};
+use super::tree::{self, ProcessTree};
 use super::wire::{self, Message, Wire};
 use super::{End, NAME, Program, WARDEN};
 use crate::clock::Instant;
@@ -24,21 +24,21 @@ pub(crate) enum Report {
     Ready(Pid),
     /// COMMAND was stopped by this signal.
     Stopped(i32),
-    /// COMMAND goes on.
+    /// COMMAND was resumed.
     Continued,
-    /// The warden ends everything by itself: nobody had told it a later deadline in time.
-    TimeHasCome,
-    /// The warden ends everything, as [`Handle::end`] asked.
-    Told,
-    /// COMMAND ended; what it left is being ended.
+    /// The warden sent TERM because the deadline was not extended in time.
+    DeadlineReached,
+    /// The warden sent TERM in response to [`Handle::end`].
+    Requested,
+    /// COMMAND exited; its remaining descendants are being terminated.
     Ended(End),
     /// COMMAND could not be executed, for this errno.
     NotExecuted(i32),
-    /// What was to become COMMAND has ended before it did; how is reported next.
+    /// The launcher exited before exec. Its status follows.
     NotStarted,
-    /// Nothing of COMMAND is left, since then at the latest, and the warden has gone.
+    /// The process tree was gone by this time, and the warden has exited.
     Over(Instant),
-    /// The warden has gone before its time: see [`Handle::bury`].
+    /// The warden died unexpectedly: see [`Handle::take_over`].
     Vanished,
 }
 
@@ -48,21 +48,21 @@ pub(crate) struct Handle {
     warden: Child,
     wire: Wire,
     command: Option<Pid>,
-    /// Since when nothing of COMMAND is left, once the warden has said so.
+    /// When the process tree was gone, once reported.
     over: Option<Instant>,
     /// SIGCHLD.
     children: tokio::signal::unix::Signal,
     /// How COMMAND ended, if it outlived the warden and was reaped here.
     orphan_end: Option<End>,
-    /// When the warden was born: everything of COMMAND's is younger.
-    born: u64,
+    /// The warden's start time, which precedes that of all COMMAND's processes.
+    start_time: u64,
 }
 
 impl Handle {
     /// Starts a warden with a first deadline. COMMAND waits for [`Handle::go`].
     ///
-    /// Of the environment it gets these variables as they are here, and does not get those without a value. It keeps
-    /// `kept` open until nothing of COMMAND is left.
+    /// `environment` sets variables, or unsets those that are `None`. The warden holds `kept` open
+    /// until the process tree has exited.
     pub(crate) fn start<'a>(
         program: &Program,
         grace: Duration,
@@ -70,7 +70,7 @@ impl Handle {
         kept: Option<OwnedFd>,
         environment: impl IntoIterator<Item = (&'a str, Option<&'a OsStr>)>,
     ) -> io::Result<Self> {
-        family::adopt_orphans();
+        tree::adopt_orphans();
         let children = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::child())?;
         let (ours, theirs) = UnixStream::pair()?;
         let mut command = process::this_binary();
@@ -94,8 +94,8 @@ impl Handle {
         let files: Vec<_> = { [stdin.as_fd()].into_iter() }
             .chain(kept.as_ref().map(AsFd::as_fd))
             .collect();
-        wire::say_with_files(&ours, Message::Deadline(deadline), &files)?;
-        let born = family::birth(Pid::from_child(&warden));
+        wire::send_with_fds(&ours, Message::Deadline(deadline), &files)?;
+        let start_time = tree::start_time(Pid::from_child(&warden));
         Ok(Handle {
             warden,
             wire: Wire::new(ours)?,
@@ -103,34 +103,34 @@ impl Handle {
             over: None,
             children,
             orphan_end: None,
-            born,
+            start_time,
         })
     }
 
     /// Executes COMMAND.
     pub(crate) fn go(&mut self) {
-        self.wire.say(Message::Go);
+        self.wire.send(Message::Go);
     }
 
-    /// The lock's validity now ends then.
+    /// Sends a new deadline.
     pub(crate) fn extend(&mut self, deadline: Instant) {
-        self.wire.say(Message::Deadline(deadline));
+        self.wire.send(Message::Deadline(deadline));
     }
 
     /// Passes a signal to COMMAND's process group.
     pub(crate) fn forward(&mut self, signal: i32) {
-        self.wire.say(Message::Forward(signal));
+        self.wire.send(Message::Forward(signal));
     }
 
     /// Ends everything: TERM now, KILL after the grace or at the deadline.
     pub(crate) fn end(&mut self) {
-        self.wire.say(Message::End);
+        self.wire.send(Message::End);
     }
 
     /// The next report.
     ///
     /// # Cancel safety
-    /// A dropped future loses nothing.
+    /// Cancel safe.
     pub(crate) async fn next(&mut self) -> Report {
         loop {
             let message = tokio::select! {
@@ -147,8 +147,8 @@ impl Handle {
                 }
                 Some(Message::Stopped(signal)) => Some(Report::Stopped(signal)),
                 Some(Message::Continued) => Some(Report::Continued),
-                Some(Message::Ending(0)) => Some(Report::TimeHasCome),
-                Some(Message::Ending(1)) => Some(Report::Told),
+                Some(Message::Ending(0)) => Some(Report::DeadlineReached),
+                Some(Message::Ending(1)) => Some(Report::Requested),
                 Some(Message::Exited(status)) => Some(Report::Ended(End::Status(
                     u8::try_from(status).unwrap_or(u8::MAX),
                 ))),
@@ -159,7 +159,7 @@ impl Handle {
                     self.over = Some(since);
                     None
                 }
-                // That COMMAND has ended is known here already; the rest is never said by a warden.
+                // `Ending(2)` duplicates the exit report, and the warden sends nothing else.
                 Some(_) => None,
                 None => Some(self.gone()),
             };
@@ -169,13 +169,13 @@ impl Handle {
         }
     }
 
-    /// The socket has ended: has the warden done its work?
+    /// Reaps the warden after EOF and reports whether it finished normally.
     fn gone(&mut self) -> Report {
         drop(self.warden.wait());
         self.over.map_or(Report::Vanished, Report::Over)
     }
 
-    /// Kills a warden that does not do its work, so that it vanishes.
+    /// Kills an unresponsive warden, which leads to [`Report::Vanished`].
     pub(crate) fn kill(&mut self) {
         // Once it is reaped, its PID may be another process's.
         if matches!(self.warden.try_wait(), Ok(None)) {
@@ -195,26 +195,27 @@ impl Handle {
         }
     }
 
-    /// Does the work of a warden that vanished: kills everything, waits until nobody is left, says how COMMAND ended.
-    pub(crate) async fn bury(&mut self) -> Option<End> {
-        let mut family = Family {
+    /// Takes over from a dead warden: kills the process tree, waits for it and returns COMMAND's
+    /// status.
+    pub(crate) async fn take_over(&mut self) -> Option<End> {
+        let mut tree = ProcessTree {
             group: self.command,
             ancestor: getpid(),
-            born_since: self.born,
+            min_start_time: self.start_time,
         };
         let mut pause = Duration::from_millis(10);
-        family.signal(Signal::KILL);
+        tree.signal(Signal::KILL);
         loop {
             self.reap();
             if self.orphan_end.is_some() && cfg!(target_os = "linux") {
-                family.group = None;
+                tree.group = None;
             }
-            if !family.lives() {
+            if !tree.is_alive() {
                 return self.orphan_end;
             }
             tokio::time::sleep(pause).await;
             pause = pause.saturating_mul(2).min(Duration::from_secs(1));
-            family.kill_survivors();
+            tree.kill_survivors();
         }
     }
 }

@@ -1,30 +1,30 @@
-//! The warden: a hidden mode of this binary that stands between `quorumlock run` and COMMAND.
+//! The warden: a supervisor process between `quorumlock run` and COMMAND.
 //!
-//! `quorumlock run` may be killed or stopped at any moment, and COMMAND must not go on without the lock. So COMMAND is the
-//! child of a small process that knows when the lock ends and needs nobody to tell it:
+//! `quorumlock run` can be killed or suspended at any time, and COMMAND must not outlive the lock.
+//! So COMMAND's parent is a hidden mode of this binary that enforces the deadline independently:
 //!
 //! ```text
-//! quorumlock run ── Handle ──socket── warden (Keeper) ── stage ──exec──► COMMAND
+//! quorumlock run ── Handle ──socket── warden ───────────── launcher ──exec──► COMMAND
 //!   holds the lock                     own process group     own process group
 //! ```
 //!
-//! Invariants
-//! 1. COMMAND does not start before the warden has a deadline, nor once the latest start by the newest deadline has passed
-//!    (checked right before exec).
-//! 2. The warden ends everything that COMMAND started when the socket ends (`quorumlock` died), when it is told to, and by
-//!    itself at the deadline less the grace; that deadline is the newest one that had been sent by then.
-//! 3. KILL falls before the deadline, whatever the grace; once TERM has been sent nothing takes it back.
-//! 4. The warden exits when nothing of COMMAND is left, and not before.
-//! 5. If the warden dies, COMMAND is killed by the kernel (parent-death signal), and what COMMAND left is adopted and ended
-//!    by `quorumlock` (subreaper).
-//! 6. A lock that a connection holds is held until the warden has gone: it has a copy of the socket, so that the server does
-//!    not see the death of `quorumlock` before that.
-//! 7. Neither the socket nor anything else of ours is inherited by COMMAND; its standard streams are the user's own.
+//! Invariants:
+//! 1. COMMAND starts only after the warden has a deadline, and while at least the grace period
+//!    remains. That is checked immediately before exec.
+//! 2. The warden terminates the process tree on request, on EOF (the parent died), or one grace
+//!    period before the newest deadline sent to it.
+//! 3. KILL always precedes the deadline, and termination is never revoked.
+//! 4. The warden exits only when the whole process tree has.
+//! 5. If the warden dies, the parent-death signal kills COMMAND, and `quorumlock`, as subreaper,
+//!    kills the descendants.
+//! 6. The warden holds a copy of a PostgreSQL lock's socket, so the session outlives a killed
+//!    `quorumlock` until the warden exits.
+//! 7. COMMAND inherits the user's standard streams and none of quorumlock's own descriptors.
 
-mod family;
 mod handle;
-mod keeper;
-mod stage;
+mod launcher;
+mod monitor;
+mod tree;
 mod wire;
 
 use std::ffi::OsString;
@@ -36,32 +36,28 @@ use crate::exit::Exit;
 
 pub(crate) use handle::{Handle, Report};
 
-/// What the warden is called. `pkill quorumlock` must not find it: it would leave nobody to end what COMMAND started.
+/// The process name. `pkill quorumlock` must not match it, or COMMAND's descendants would survive.
 const NAME: &std::ffi::CStr = c"lock-warden";
-/// The hidden first arguments; no verb begins like this.
+/// Hidden first arguments, which cannot collide with a subcommand.
 const WARDEN: &str = "@warden";
-const STAGE: &str = "@stage";
+const LAUNCHER: &str = "@stage";
 
-/// KILL is sent this long before the deadline, so that the processes are gone when it comes, on a busy host too: the
-/// warden must get a processor, and then each of them, to die. It comes off the grace when the warden acts alone, and is
-/// less than the 50 ms by which `quorumlock` acts before it.
+/// KILL is sent this long before the deadline, to allow for scheduling delays on a busy host. It
+/// shortens the grace period when the warden acts alone, and is below the parent's 50 ms margin.
 const KILL_MARGIN: Duration = Duration::from_millis(40);
 
-/// What is to be executed: looked up once, before the lock was acquired.
+/// COMMAND, resolved before the lock is acquired.
 #[derive(Clone, Debug)]
 pub(crate) struct Program {
-    /// The file.
     pub(crate) path: OsString,
-    /// The name it was called by, then its arguments.
+    /// The arguments, including `argv[0]`.
     pub(crate) argv: Vec<OsString>,
 }
 
 /// How COMMAND ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum End {
-    /// It returned this.
     Status(u8),
-    /// This signal ended it.
     Signal(i32),
 }
 
@@ -70,8 +66,8 @@ pub(crate) fn hidden_mode(arguments: &[OsString]) -> Option<Exit> {
     let mode = arguments.get(1)?.to_str()?;
     let rest = arguments.get(2..).unwrap_or_default();
     match mode {
-        WARDEN => Some(keeper::main(rest)),
-        STAGE => Some(stage::main(rest)),
+        WARDEN => Some(monitor::main(rest)),
+        LAUNCHER => Some(launcher::main(rest)),
         _ => None,
     }
 }

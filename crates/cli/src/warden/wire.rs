@@ -1,6 +1,6 @@
-//! What `quorumlock` and its warden say to each other: fixed frames of nine bytes over a socket pair.
+//! The warden's protocol: nine-byte frames, a tag and a `u64`, over a socket pair.
 //!
-//! A frame is a tag and one number. Nothing here blocks: a peer that is stopped fills its queue, not our time.
+//! [`Wire`] buffers its writes, so a suspended peer cannot block the sender.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, IoSlice, IoSliceMut};
@@ -17,41 +17,41 @@ use tokio::net::UnixStream;
 
 use crate::clock::Instant;
 
-/// One thing said, in either direction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Message {
-    /// To the warden: the lock's validity ends then. The first one also carries the user's standard input, and
-    /// where a connection holds the lock, a copy of its socket, to be kept open for as long as the warden lives.
+    /// To the warden: the end of the lock's validity. The first one carries the user's standard
+    /// input and, for PostgreSQL, a copy of the session's socket to keep open.
     Deadline(Instant),
-    /// To the warden: the terminal is where it should be, execute COMMAND.
+    /// To the warden: the terminal is set up; execute COMMAND.
     Go,
-    /// To the stage: become COMMAND, unless this has come. The first one also carries the user's standard input.
+    /// To the launcher: execute COMMAND before this time. The first one carries standard input.
     Start(Instant),
     /// To the warden: pass this signal to COMMAND's process group.
     Forward(i32),
-    /// To the warden: end everything now.
+    /// To the warden: terminate the process tree.
     End,
-    /// From the warden: the stage waits for `Go`; its process id is that of COMMAND, and of its process group.
+    /// From the warden: the launcher awaits `Go`. Its PID becomes COMMAND's PID and group id.
     Ready(i32),
     /// From the warden: COMMAND was stopped by this signal.
     Stopped(i32),
-    /// From the warden: COMMAND goes on.
+    /// From the warden: COMMAND was resumed.
     Continued,
-    /// From the warden: TERM was sent, for this reason: the time had come (0), it was told to (1), COMMAND had ended (2).
+    /// From the warden: TERM was sent at the deadline (0), on request (1), or after COMMAND exited
+    /// (2).
     Ending(i32),
-    /// From the warden: COMMAND returned this.
+    /// From the warden: COMMAND's exit status.
     Exited(i32),
     /// From the warden: this signal ended COMMAND.
     Killed(i32),
-    /// From the stage, through the warden: COMMAND could not be executed, for this errno.
+    /// From the launcher, through the warden: exec failed with this errno.
     NotExecuted(i32),
-    /// From the stage: what `Start` named had come; it waits for a later one.
+    /// From the launcher: it missed the start deadline and needs a later one.
     TooLate,
-    /// From the stage, its last word unless the system refuses: from here on it is COMMAND.
+    /// From the launcher: it is about to exec.
     Starting,
-    /// From the warden: the stage has ended, and never was COMMAND. How it ended follows.
+    /// From the warden: the launcher exited before exec. Its status follows.
     NotStarted,
-    /// From the warden, its last word: since then, at the latest, nothing of COMMAND is left.
+    /// The warden's last message: the process tree was gone by this time.
     Over(Instant),
 }
 
@@ -110,17 +110,16 @@ impl Message {
     }
 }
 
-/// One end of the socket, inside a runtime.
+/// The async end of a socket.
 #[derive(Debug)]
 pub(super) struct Wire {
     stream: UnixStream,
     received: VecDeque<u8>,
-    /// What the peer has not taken yet; sent on by [`Wire::next`].
+    /// Write buffer, flushed by [`Wire::next`].
     unsent: VecDeque<u8>,
 }
 
 impl Wire {
-    /// Takes over a socket that was used in the blocking way so far.
     pub(super) fn new(stream: BlockingStream) -> io::Result<Self> {
         stream.set_nonblocking(true)?;
         Ok(Wire {
@@ -130,16 +129,16 @@ impl Wire {
         })
     }
 
-    /// Says something. A peer that is gone is noticed by [`Wire::next`].
-    pub(super) fn say(&mut self, message: Message) {
+    /// Sends without blocking. [`Wire::next`] detects a closed peer.
+    pub(super) fn send(&mut self, message: Message) {
         self.unsent.extend(message.encode());
         self.flush();
     }
 
-    /// The next thing said by the peer; `None` once it is gone.
+    /// Receives the next message; `None` once the peer is gone.
     ///
     /// # Cancel safety
-    /// A dropped future loses nothing.
+    /// Cancel safe.
     pub(super) async fn next(&mut self) -> Option<Message> {
         loop {
             if let Some(message) = self.take()? {
@@ -164,10 +163,10 @@ impl Wire {
         }
     }
 
-    /// What has arrived by now, as [`Wire::next`] would say it; `None` if there is nothing.
+    /// Non-blocking [`Wire::next`]; `None` if nothing has arrived.
     ///
-    /// The system is asked, not the runtime, which may not have looked at the socket for a while.
-    pub(super) fn heard(&mut self) -> Option<Option<Message>> {
+    /// Reads the socket directly, because the runtime's readiness state may be stale.
+    pub(super) fn try_next(&mut self) -> Option<Option<Message>> {
         loop {
             match self.take() {
                 Some(None) => {}
@@ -192,7 +191,7 @@ impl Wire {
         }
     }
 
-    /// A frame that has arrived in full: `Some(None)` if there is none yet, `None` if it makes no sense.
+    /// Decodes a buffered frame: `Some(None)` if it is incomplete, `None` if it is invalid.
     fn take(&mut self) -> Option<Option<Message>> {
         if self.received.len() < FRAME {
             return Some(None);
@@ -218,17 +217,17 @@ impl Wire {
     }
 }
 
-/// Says something together with an open file, in the blocking way.
-pub(super) fn say_with_file(
+/// Blocking send with one file descriptor.
+pub(super) fn send_with_fd(
     stream: &BlockingStream,
     message: Message,
     file: impl AsFd,
 ) -> io::Result<()> {
-    say_with_files(stream, message, &[file.as_fd()])
+    send_with_fds(stream, message, &[file.as_fd()])
 }
 
-/// The same with one or two of them.
-pub(super) fn say_with_files(
+/// Blocking send with one or two file descriptors.
+pub(super) fn send_with_fds(
     stream: &BlockingStream,
     message: Message,
     files: &[BorrowedFd<'_>],
@@ -251,13 +250,13 @@ pub(super) fn say_with_files(
     }
 }
 
-/// Waits for something said together with an open file, in the blocking way.
-pub(super) fn hear_with_file(stream: &BlockingStream) -> io::Result<(Message, OwnedFd)> {
-    hear_with_files(stream).map(|(message, file, _)| (message, file))
+/// Blocking receive with one file descriptor.
+pub(super) fn receive_with_fd(stream: &BlockingStream) -> io::Result<(Message, OwnedFd)> {
+    receive_with_fds(stream).map(|(message, file, _)| (message, file))
 }
 
-/// The same with one or two of them.
-pub(super) fn hear_with_files(
+/// Blocking receive with one or two file descriptors.
+pub(super) fn receive_with_fds(
     stream: &BlockingStream,
 ) -> io::Result<(Message, OwnedFd, Option<OwnedFd>)> {
     let mut frame = [0; FRAME];
@@ -275,7 +274,7 @@ pub(super) fn hear_with_files(
     });
     match (files, Message::decode(frame)) {
         (Some((file, second)), Some(message)) if received.bytes == FRAME => {
-            // Nothing is started in between: this process has one thread.
+            // No fork can race with this, because the process has one thread.
             for file in [&file].into_iter().chain(&second) {
                 fcntl_setfd(file, FdFlags::CLOEXEC)?;
             }
@@ -285,15 +284,15 @@ pub(super) fn hear_with_files(
     }
 }
 
-/// Waits for something said, in the blocking way.
-pub(super) fn hear(mut stream: &BlockingStream) -> io::Result<Message> {
+/// Blocking receive.
+pub(super) fn receive(mut stream: &BlockingStream) -> io::Result<Message> {
     let mut frame = [0; FRAME];
     io::Read::read_exact(&mut stream, &mut frame)?;
     Message::decode(frame).ok_or_else(|| ErrorKind::InvalidData.into())
 }
 
-/// Says something in the blocking way.
-pub(super) fn say(mut stream: &BlockingStream, message: Message) -> io::Result<()> {
+/// Blocking send.
+pub(super) fn send(mut stream: &BlockingStream, message: Message) -> io::Result<()> {
     io::Write::write_all(&mut stream, &message.encode())
 }
 
@@ -327,7 +326,7 @@ mod tests {
         assert_eq!(Message::decode([b'?'; FRAME]), None);
     }
 
-    /// Whatever comes is a message that would be sent so, or none.
+    /// Every frame is either rejected or round-trips.
     #[test]
     fn every_frame_is_read_for_what_it_says() {
         let largest = u64::try_from(i32::MAX).unwrap();

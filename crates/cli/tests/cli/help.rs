@@ -86,12 +86,12 @@ fn verbs_that_ask_no_master_show_no_option_about_masters() {
 fn help_says_what_is_out_of_reach() {
     let help = output(bare(), words("run --help"));
     for part in [
-        "What is out of reach",
+        "Limitations:",
         "sudo",
         "QUORUMLOCK_TOKEN",
         "QUORUMLOCK_FENCE",
         "Ctrl-Z",
-        "What it left running",
+        "Background processes",
     ] {
         assert!(help.expect(0).out.contains(part), "{part}");
     }
@@ -106,7 +106,7 @@ fn help_names_every_sweep() {
     let help: Vec<&str> = help.split_whitespace().collect();
     let sweeps = quorumlock_lab::sweep::all().iter();
     let names: Vec<&str> = sweeps.map(|sweep| sweep.name).collect();
-    let named = format!("all unless said: {} Options:", names.join(", "));
+    let named = format!("(default: all): {} Options:", names.join(", "));
     assert!(help.join(" ").contains(&named), "{named}: {help:?}");
 }
 

@@ -18,6 +18,7 @@ mod postgres_env;
 mod published;
 mod restarts;
 mod run;
+mod snapshots;
 mod steps;
 mod studying;
 mod support;

@@ -47,7 +47,7 @@ fn without_tls_a_tls_url_is_told_as_that() {
         said.expect(2).err.contains("without its feature 'tls'"),
         "{said:?}"
     );
-    assert!(!said.err.contains("no URL"), "{said:?}");
+    assert!(!said.err.contains("not a URL"), "{said:?}");
 }
 
 #[test]
@@ -69,7 +69,7 @@ fn a_missing_password_and_a_missing_right_are_told_as_what_they_are() {
     let url = format!("redis://u:pw@127.0.0.1:{port}/2");
     let said = output(on_urls(&[url]), words("acquire k --ttl 9s --wait 9s"));
     assert!(
-        said.expect(69).err.contains("no right to this command"),
+        said.expect(69).err.contains("permission denied"),
         "{said:?}"
     );
     assert!(said.err.contains("'select'"), "{said:?}");
@@ -122,7 +122,7 @@ fn whoever_forgets_the_dashes_before_command_is_told_of_them() {
     for line in ["run nightly ./backup.sh --all", "run nightly"] {
         let said = output(on(&fleet), words(line));
         assert!(
-            said.expect(2).err.contains("COMMAND stands behind --"),
+            said.expect(2).err.contains("put -- before COMMAND"),
             "{said:?}"
         );
     }
@@ -132,7 +132,7 @@ fn whoever_forgets_the_dashes_before_command_is_told_of_them() {
 fn a_forced_release_says_whether_there_was_a_lock() {
     let fleet = Fleet::start(3);
     let said = output(on(&fleet), words("release k --force"));
-    assert!(said.expect(0).err.contains("nobody held"), "{said:?}");
+    assert!(said.expect(0).err.contains("was not locked"), "{said:?}");
     let json = output(on(&fleet), words("release k --force --json"));
     assert_eq!(json.expect(0).json()["released"], false);
     steal(&fleet, "k", Duration::from_secs(60));
@@ -145,7 +145,10 @@ fn the_counts_of_a_refused_extension_agree() {
     let fleet = Fleet::start(1);
     let said = output(on(&fleet), words("extend k --token t --ttl 9s"));
     let all = &said.expect(76).err;
-    assert!(all.contains("1 had no key and 0 somebody else's"), "{all}");
-    assert!(all.contains("of 1 master 1 had no lock of ours"), "{all}");
+    assert!(
+        all.contains("missing on 1 and held by another client on 0"),
+        "{all}"
+    );
+    assert!(all.contains("): not held with this token"), "{all}");
     assert!(!all.contains("denied"), "{all}");
 }

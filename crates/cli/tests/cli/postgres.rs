@@ -172,7 +172,7 @@ fn verbs_that_leave_locks_behind_say_why_not() {
     ] {
         let said = output(on(&database), words(line));
         assert!(
-            said.expect(2).err.contains("with postgres:// there are"),
+            said.expect(2).err.contains("postgres:// supports only"),
             "{said:?}"
         );
     }

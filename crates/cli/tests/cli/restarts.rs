@@ -22,12 +22,12 @@ fn r25_commands_keep_a_master_out_that_restarted() {
     fleet[1].pause();
     let said = output(on(&fleet), run(&format!("k --no-wait {t}"), &["true"]));
     let told = &said.expect(69).err;
-    assert!(told.contains("kept out after a restart"), "{told}");
+    assert!(told.contains("quarantined after a restart"), "{told}");
     let said = output(on(&fleet), words("status k --max-ttl 3s"));
-    assert!(said.out.contains("kept out after a restart"), "{said:?}");
+    assert!(said.out.contains("quarantined for another"), "{said:?}");
     let verdict = said.out.lines().next().unwrap_or_default();
     assert!(
-        verdict.starts_with("k: free, but nobody can lock it for "),
+        verdict.starts_with("k: free, but cannot be locked for "),
         "{said:?}"
     );
     output(on(&fleet), run(&format!("k --wait 30s {t}"), &["true"])).expect(0);

@@ -334,7 +334,7 @@ fn the_longest_hold_ends_command_in_time() {
     witness.expect("ready");
     witness.ended(PATIENCE);
     let said = running.end();
-    let reason = "the longest time to hold it, 1.5s, was reached";
+    let reason = "the maximum hold time of 1.5s was reached";
     assert!(said.expect(76).err.contains(reason), "{said:?}");
     fleet.assert_no_key("k", SOON);
 }

@@ -198,7 +198,7 @@ fn status_gives_the_verdict_and_each_masters_part() {
         text.starts_with("held: held by a-thief on 2 of 3 masters"),
         "{text}"
     );
-    assert!(text.contains("no answer"), "{text}");
+    assert!(text.contains("failed: "), "{text}");
     fleet[1].kill();
     assert_eq!(verdict("held", 69), "unknown");
 }
@@ -264,7 +264,7 @@ fn case_41_bad_input_is_refused_before_a_byte_is_sent() {
     check("acquire k --ttl 1,500ms", "thousands");
     check("acquire k --ttl 99999999999999999999h", "too long");
     check("acquire k --ttl 5000000h", "bad input");
-    check("acquire k --ttl 0s", "a TTL of zero");
+    check("acquire k --ttl 0s", "greater than zero");
     check("acquire k --ttl -5s", "is negative");
     check("acquire k --ttl 1ms", "bad input");
     check("acquire k --ttl 61s", "--max-ttl");

@@ -131,7 +131,7 @@ fn a_report_that_nobody_reads_keeps_no_run_from_ending() {
     }
     assert!(ended, "it waits for a reader");
     let said = Said::from(child.wait_with_output().unwrap());
-    assert!(said.expect(0).err.contains("nobody reads it"), "{said:?}");
+    assert!(said.expect(0).err.contains("for a reader"), "{said:?}");
     fleet.assert_no_key("k", SOON);
 }
 

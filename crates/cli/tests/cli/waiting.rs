@@ -43,7 +43,7 @@ fn a_bounded_wait_is_bounded_in_all_also_when_a_majority_hangs() {
 /// How long a wait took that was given up, as the user is told.
 fn told_wait(message: &str) -> Duration {
     let (_, after) = message
-        .split_once("gave up waiting for \"k\" after ")
+        .split_once("timed out waiting for \"k\" after ")
         .unwrap();
     let (told, _) = after.split_once(' ').unwrap();
     let millis = told.strip_suffix("ms").map(|ms| ms.parse::<f64>().unwrap());
@@ -107,7 +107,7 @@ fn a_signal_that_ends_a_wait_is_told_with_what_was_in_the_way() {
         );
         assert_eq!(error["masters"][0]["answer"], "denied", "{error}");
         assert!(
-            said.err.contains("\"k\" is held by somebody else"),
+            said.err.contains("\"k\" is held by another client"),
             "{said:?}"
         );
     }
@@ -134,7 +134,7 @@ fn a_wait_ends_with_standard_input_if_that_is_asked_for() {
     drop(input);
     let said = Said::from(child.wait_with_output().unwrap());
     let told = &said.expect(75).err;
-    assert!(told.contains("standard input has ended"), "{told}");
+    assert!(told.contains("standard input was closed"), "{told}");
 }
 
 #[test]
@@ -163,16 +163,14 @@ fn a_long_wait_says_what_for() {
         line.starts_with("quorumlock: waiting for 5.0s now; "),
         "{line}"
     );
-    assert!(
-        line.contains("no quorum of masters could be reached"),
-        "{line}"
-    );
-    assert!(line.contains("127.0.0.1:2"), "each master's answer: {line}");
+    assert!(line.contains("no quorum for"), "{line}");
     assert_eq!(status.code(), Some(143));
     let mut rest = String::new();
     std::io::Read::read_to_string(&mut stderr, &mut rest).unwrap();
+    let (progress, _) = rest.split_once("quorumlock: ").unwrap();
+    assert!(progress.contains("127.0.0.1:2"), "{rest}");
     assert!(
-        rest.contains("ended by signal 15; nothing is held"),
+        rest.contains("interrupted by signal 15; nothing is held"),
         "{rest}"
     );
 }

@@ -136,7 +136,7 @@ fn a_lock_that_was_taken_away_is_found_lost_by_its_release() {
     let said = case.running.end();
     let report = said.expect(76).report();
     assert_eq!(report["status"], 5, "{report}");
-    assert!(said.err.contains("no longer ours"), "{said:?}");
+    assert!(said.err.contains("another client"), "{said:?}");
 }
 
 #[test]
@@ -152,7 +152,7 @@ fn the_warden_is_killed_and_command_with_it() {
     );
     let said = case.running.end();
     assert!(
-        said.expect(137).err.contains("warden was killed"),
+        said.expect(137).err.contains("warden process was killed"),
         "{said:?}"
     );
     case.fleet.assert_no_key("k", SOON);

@@ -1,52 +1,51 @@
-//! Who the servers are: there, each only once, masters, and new enough.
+//! Checks reachability, duplicate entries, server roles and versions.
 
 use quorumlock::FaultKind;
 
-use crate::doctor::findings::{Finding, alike, list, named, on, untold};
-use crate::doctor::readings::{Deployment, Info, Master, Place};
+use crate::doctor::findings::{Finding, group_equal, list, named, on, unknown};
+use crate::doctor::readings::{Deployment, Info, Location, Master};
 
 pub(super) fn reachable(deployment: &Deployment) -> Vec<Finding> {
     let (all, quorum) = (deployment.masters.len(), deployment.quorum());
     let up = deployment.reached().count();
     if up == all {
         let what = if all == 1 {
-            "The master answers.".to_owned()
+            "The master is reachable.".to_owned()
         } else {
-            format!("All {all} masters answer.")
+            format!("All {all} masters are reachable.")
         };
         return vec![Finding::ok("reachable", what)];
     }
     let why = match up.checked_sub(quorum) {
-        None => format!("A lock needs {quorum} of {all} masters: nobody gets one now."),
+        None => format!("A lock needs {quorum} of {all} masters, so no lock can be acquired."),
         Some(0) => {
-            format!("A lock needs {quorum} of {all} masters: if one more fails, nobody gets one.")
+            format!("A lock needs {quorum} of {all} masters: one more failure loses the quorum.")
         }
         Some(more) => format!("A lock needs {quorum} of {all} masters: {more} more may fail."),
     };
     let masters = deployment.masters.iter().enumerate();
-    let down = masters.filter_map(|(place, master)| Some((place, master.server.as_ref().err()?)));
-    let finding = |(place, refusal): (usize, &crate::plain::Refusal)| {
-        let who = named(deployment, &[place]);
-        let what = format!("No votes from {who}: {}.", refusal.text);
-        let mend = match refusal.kind {
-            FaultKind::Auth => {
-                "Put a user and password of that server into its URL: redis://USER:PASSWORD@HOST:PORT."
-            }
+    let down = masters.filter_map(|(index, master)| Some((index, master.server.as_ref().err()?)));
+    let finding = |(index, error): (usize, &crate::direct::QueryError)| {
+        let who = named(deployment, &[index]);
+        let what = format!("No votes from {who}: {}.", error.text);
+        let fix = match error.kind {
+            FaultKind::Auth => "Put valid credentials in the URL: redis://USER:PASSWORD@HOST:PORT.",
             FaultKind::NoPermission | FaultKind::WrongPlace => {
-                "See to the user's rights there, and to the database that the URL names."
+                "Check the user's ACL permissions and the database number in the URL."
             }
-            _ => "Start it, or see to the network between here and there.",
+            _ => "Start the server, or check the network path to it.",
         };
-        Finding::danger("reachable", &[place], what).since(&why, mend)
+        Finding::danger("reachable", &[index], what).with_advice(&why, fix)
     };
     down.map(finding).collect()
 }
 
-/// Without `INFO` most of the others cannot be judged: it is said once.
-pub(super) fn informed(deployment: &Deployment) -> Vec<Finding> {
-    let what = "who the server is, whether it drops keys, and what it keeps";
-    let mend = "Allow INFO (+info). Without it a replica, or a server that is listed twice, goes unnoticed, and restarts do.";
-    untold("info", deployment, what, mend, |server| {
+/// Reports a denied `INFO` once, rather than in every check that needs it.
+pub(super) fn with_info(deployment: &Deployment) -> Vec<Finding> {
+    let what = "the server's identity, eviction policy and persistence";
+    let fix =
+        "Allow INFO (+info). Without it, replicas, duplicate entries and restarts go undetected.";
+    unknown("info", deployment, what, fix, |server| {
         server.info.as_ref().err()
     })
 }
@@ -54,24 +53,24 @@ pub(super) fn informed(deployment: &Deployment) -> Vec<Finding> {
 pub(super) fn same_server(deployment: &Deployment) -> Vec<Finding> {
     let masters = &deployment.masters;
     let mut findings = Vec::new();
-    let mut told = vec![false; masters.len()];
+    let mut reported = vec![false; masters.len()];
     for one in 0..masters.len() {
-        let twins = (one + 1..masters.len()).filter(|other| !told[*other]);
+        let twins = (one + 1..masters.len()).filter(|other| !reported[*other]);
         let twins: Vec<usize> = twins
             .filter(|other| is_same(masters, one, *other))
             .collect();
-        if twins.is_empty() || told[one] {
+        if twins.is_empty() || reported[one] {
             continue;
         }
-        twins.iter().for_each(|twin| told[*twin] = true);
+        twins.iter().for_each(|twin| reported[*twin] = true);
         let group: Vec<usize> = [one].into_iter().chain(twins).collect();
         let what = format!(
-            "One server stands in the list as {}.",
+            "The same server is listed as {}.",
             named(deployment, &group)
         );
-        findings.push(Finding::danger("same_server", &group, what).since(
-            "It would vote twice, so that two holders could have a majority each. Clients that notice refuse to start.",
-            "Name each server once.",
+        findings.push(Finding::danger("same_server", &group, what).with_advice(
+            "It would vote twice, so two clients could each get a quorum. Clients that detect this refuse to start.",
+            "List each server once.",
         ));
     }
     if findings.is_empty() && deployment.reached().count() > 1 {
@@ -81,7 +80,7 @@ pub(super) fn same_server(deployment: &Deployment) -> Vec<Finding> {
 }
 
 fn is_same(masters: &[Master], one: usize, other: usize) -> bool {
-    if is_same_place(&masters[one].place, &masters[other].place)
+    if is_same_location(&masters[one].location, &masters[other].location)
         || masters[one].address == masters[other].address
     {
         return true;
@@ -93,28 +92,30 @@ fn is_same(masters: &[Master], one: usize, other: usize) -> bool {
     let ids = [&first.info, &second.info].map(|info| info.as_ref().ok().and_then(run_id));
     match ids {
         [Some(one), Some(other)] => one == other,
-        // Who does not say who it is shows it by what it stores.
+        // Without a `run_id`, detect duplicates through the scratch keys.
         _ => first.shares_keys_with.contains(&other) || second.shares_keys_with.contains(&one),
     }
 }
 
-fn is_same_place(one: &Place, other: &Place) -> bool {
+fn is_same_location(one: &Location, other: &Location) -> bool {
     let shared = one.hosts.iter().any(|host| other.hosts.contains(host));
     shared && one.port == other.port
 }
 
 pub(super) fn replica(deployment: &Deployment) -> Vec<Finding> {
-    let replicas = deployment.informed().filter(|(.., info)| info.is_replica());
+    let replicas = deployment
+        .with_info()
+        .filter(|(.., info)| info.is_replica());
     let upstream = |info: &Info| {
         let part = |field| info.get(field).unwrap_or("?").to_owned();
         (part("master_host"), part("master_port"))
     };
     let of: Vec<(usize, Option<usize>, String)> = replicas
-        .map(|(place, _, info)| {
+        .map(|(index, _, info)| {
             let (host, port) = upstream(info);
             (
-                place,
-                entry_of(deployment, place, info, &host, &port),
+                index,
+                entry_of(deployment, index, info, &host, &port),
                 format!("{host}:{port}"),
             )
         })
@@ -122,37 +123,37 @@ pub(super) fn replica(deployment: &Deployment) -> Vec<Finding> {
     let (listed, foreign): (Vec<_>, Vec<_>) =
         of.into_iter().partition(|(_, entry, _)| entry.is_some());
     let mut findings = Vec::new();
-    for (place, entry, _) in listed {
-        let master = entry.unwrap_or(place);
+    for (index, entry, _) in listed {
+        let master = entry.unwrap_or(index);
         let what = format!(
             "A replica of {} is listed as {}.",
             named(deployment, &[master]),
-            named(deployment, &[place])
+            named(deployment, &[index])
         );
-        findings.push(replica_finding(&[place, master], what));
+        findings.push(replica_finding(&[index, master], what));
     }
-    for (places, host) in alike(foreign.into_iter().map(|(place, _, host)| (place, host))) {
-        let who = named(deployment, &places);
-        let what = match places.len() {
-            1 => format!("No master but a replica of {host}: {who}."),
-            _ => format!("Replicas of one server, {host}: {who}."),
+    for (indices, host) in group_equal(foreign.into_iter().map(|(index, _, host)| (index, host))) {
+        let who = named(deployment, &indices);
+        let what = match indices.len() {
+            1 => format!("A replica of {host} is listed as {who}."),
+            _ => format!("Replicas of {host} are listed as {who}."),
         };
-        findings.push(replica_finding(&places, what));
+        findings.push(replica_finding(&indices, what));
     }
-    if findings.is_empty() && deployment.is_all(deployment.informed().count()) {
-        findings.push(Finding::ok("replica", "None is a replica."));
+    if findings.is_empty() && deployment.is_all(deployment.with_info().count()) {
+        findings.push(Finding::ok("replica", "No server is a replica."));
     }
     findings
 }
 
 fn replica_finding(masters: &[usize], what: String) -> Finding {
-    Finding::danger("replica", masters, what).since(
-        "A replica hears of locks late and decides nothing: it has no vote, and the quorum stays what it is.",
-        "Name a master that is independent of the others instead.",
+    Finding::danger("replica", masters, what).with_advice(
+        "Replication is asynchronous, so a replica cannot vote. It still counts towards the quorum size.",
+        "List an independent master instead.",
     )
 }
 
-/// The entry that is the upstream of a replica: by the history that both share, or by its address.
+/// Finds a replica's primary in the list, by replication id or address.
 fn entry_of(
     deployment: &Deployment,
     replica: usize,
@@ -163,107 +164,108 @@ fn entry_of(
     let history = info
         .get("master_replid")
         .filter(|id| id.bytes().any(|byte| byte != b'0'));
-    let same_history = deployment.informed().find(|(place, _, other)| {
-        *place != replica
+    let same_history = deployment.with_info().find(|(index, _, other)| {
+        *index != replica
             && !other.is_replica()
             && history.is_some()
             && other.get("master_replid") == history
     });
     let same_address = || {
         let masters = deployment.masters.iter().enumerate();
-        let mut others = masters.filter(|(place, _)| *place != replica);
+        let mut others = masters.filter(|(index, _)| *index != replica);
         let is_there = |master: &Master| {
-            let hosts = &master.place.hosts;
+            let hosts = &master.location.hosts;
             master.address == format!("{host}:{port}")
                 || host.parse().is_ok_and(|host| hosts.contains(&host))
-                    && port == master.place.port.to_string()
+                    && port == master.location.port.to_string()
         };
         others
             .find(|(_, master)| is_there(master))
-            .map(|(place, _)| place)
+            .map(|(index, _)| index)
     };
-    same_history.map(|(place, ..)| place).or_else(same_address)
+    same_history.map(|(index, ..)| index).or_else(same_address)
 }
 
 pub(super) fn mode(deployment: &Deployment) -> Vec<Finding> {
-    let odd = |(place, _, info): (usize, _, &Info)| Some((place, info.odd_mode()?.to_owned()));
-    let finding = |(places, mode): (Vec<usize>, String)| {
-        let who = named(deployment, &places);
+    let odd =
+        |(index, _, info): (usize, _, &Info)| Some((index, info.unsupported_mode()?.to_owned()));
+    let finding = |(indices, mode): (Vec<usize>, String)| {
+        let who = named(deployment, &indices);
         let (what, why) = if mode == "sentinel" {
             (
                 format!("A Sentinel, which stores no keys: {who}."),
-                "Sentinel watches servers and fails them over to replicas that may lack the latest locks.",
+                "Sentinel fails servers over to replicas that may lack the latest locks.",
             )
         } else {
             (
                 format!("Part of a cluster: {who}."),
-                "A cluster keeps each key in one place, moves it about, and fails over to replicas that may lack the latest locks.",
+                "A cluster stores each key on one shard, migrates it, and fails over to replicas that may lack the latest locks.",
             )
         };
-        Finding::danger("mode", &places, what).since(
+        Finding::danger("mode", &indices, what).with_advice(
             why,
-            "Name independent masters, without cluster mode and by their own addresses.",
+            "List independent standalone masters by their own addresses.",
         )
     };
-    alike(deployment.informed().filter_map(odd))
+    group_equal(deployment.with_info().filter_map(odd))
         .into_iter()
         .map(finding)
         .collect()
 }
 
-/// Who is watched by a Sentinel, and has replicas, may be replaced by one of them.
+/// Warns of masters that a Sentinel may fail over to a replica.
 pub(super) fn watched(deployment: &Deployment) -> Vec<Finding> {
-    let what = "whether a Sentinel may put a replica in the master's place";
-    let mend = "Allow PUBSUB NUMSUB (+pubsub|numsub).";
-    let mut findings = untold("sentinel", deployment, what, mend, |server| {
+    let what = "whether Sentinel failover is enabled";
+    let fix = "Allow PUBSUB NUMSUB (+pubsub|numsub).";
+    let mut findings = unknown("sentinel", deployment, what, fix, |server| {
         server.watched.as_ref().err()
     });
     let watched = deployment
         .reached()
         .filter(|(_, server)| server.watched == Ok(true));
-    let places: Vec<usize> = watched.map(|(place, _)| place).collect();
-    if !places.is_empty() {
+    let indices: Vec<usize> = watched.map(|(index, _)| index).collect();
+    if !indices.is_empty() {
         let what = format!(
-            "A Sentinel may put a replica in the place of {}.",
-            named(deployment, &places)
+            "A Sentinel may fail over {} to a replica.",
+            named(deployment, &indices)
         );
-        findings.push(Finding::warning("sentinel", &places, what).since(
-            "The replica may lack the newest locks, and somebody else can take them.",
-            "Take it off the Sentinel's list (SENTINEL REMOVE): the other masters are there when one fails.",
+        findings.push(Finding::warning("sentinel", &indices, what).with_advice(
+            "The replica may lack the latest locks, so another client could acquire them.",
+            "Stop monitoring it (SENTINEL REMOVE): the quorum already provides fault tolerance.",
         ));
     }
     findings
 }
 
-/// Redis that is older lacks what the library needs; every Valkey has it.
-const OLDEST: (u32, u32) = (6, 2);
+/// Minimum Redis version. Every Valkey version is supported.
+const MIN_VERSION: (u32, u32) = (6, 2);
 
 pub(super) fn version(deployment: &Deployment) -> Vec<Finding> {
     let versions = || {
         deployment
-            .informed()
-            .filter_map(|(place, _, info)| Some((place, info.version()?)))
+            .with_info()
+            .filter_map(|(index, _, info)| Some((index, info.version()?)))
     };
     let too_old = versions()
-        .filter(|(_, (product, version))| *product == "redis" && numbers(version) < OLDEST);
+        .filter(|(_, (product, version))| *product == "redis" && numbers(version) < MIN_VERSION);
     let mut findings: Vec<Finding> =
-        alike(too_old.map(|(place, (_, version))| (place, version.to_owned())))
+        group_equal(too_old.map(|(index, (_, version))| (index, version.to_owned())))
             .into_iter()
-            .map(|(places, version)| {
-                let what = format!("Redis {version} {}.", on(deployment, &places));
-                Finding::danger("version", &places, what).since(
-                    "It lacks commands that locks are made of, and gets no vote.",
-                    "Redis 6.2 or newer, or any Valkey.",
+            .map(|(indices, version)| {
+                let what = format!("Redis {version} {}.", on(deployment, &indices));
+                Finding::danger("version", &indices, what).with_advice(
+                    "This version lacks required commands and cannot vote.",
+                    "Upgrade to Redis 6.2 or later, or any Valkey.",
                 )
             })
             .collect();
-    let informed = deployment.informed().count();
-    let count = |(places, version): (Vec<usize>, String)| match places.len() {
-        count if count == informed => version,
+    let with_info = deployment.with_info().count();
+    let count = |(indices, version): (Vec<usize>, String)| match indices.len() {
+        count if count == with_info => version,
         count => format!("{version} on {count}"),
     };
-    let all = alike(
-        versions().map(|(place, (product, version))| (place, format!("{product} {version}"))),
+    let all = group_equal(
+        versions().map(|(index, (product, version))| (index, format!("{product} {version}"))),
     );
     if findings.is_empty() && deployment.is_all(versions().count()) {
         let native = versions().filter(|(_, (product, version))| {
@@ -271,7 +273,7 @@ pub(super) fn version(deployment: &Deployment) -> Vec<Finding> {
         });
         let by = match native.count() {
             0 => "locks are released by a script".to_owned(),
-            count => format!("{count} can release locks by a command of their own"),
+            count => format!("{count} can release locks with a native command"),
         };
         let all: Vec<String> = all.into_iter().map(count).collect();
         findings.push(Finding::ok("version", format!("{}; {by}.", list(&all))));

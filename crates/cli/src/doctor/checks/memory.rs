@@ -1,136 +1,132 @@
-//! What the masters keep: whether they drop keys, have room for more, survive a crash, and hold locks that never end.
+//! Checks eviction, memory headroom, persistence and locks without an expiry.
 
 use std::collections::BTreeMap;
 
 use quorumlock::Restarts;
 
-use crate::doctor::findings::{Finding, alike, on, untold};
-use crate::doctor::readings::{Deployment, Endless, Fsync, Info, Server};
+use crate::doctor::findings::{Finding, group_equal, on, unknown};
+use crate::doctor::readings::{Deployment, Fsync, Info, Server, UnexpiringKeys};
 use crate::names;
 
 pub(super) fn eviction(deployment: &Deployment) -> Vec<Finding> {
     let evicts = |limited: bool| {
-        let of = deployment.informed().filter_map(move |(place, _, info)| {
+        let of = deployment.with_info().filter_map(move |(index, _, info)| {
             let policy = info.get("maxmemory_policy")?;
             let wanted = policy != "noeviction" && (info.number("maxmemory") > 0) == limited;
-            wanted.then(|| (place, policy.to_owned()))
+            wanted.then(|| (index, policy.to_owned()))
         });
-        alike(of)
+        group_equal(of)
     };
-    let mend =
+    let fix =
         "CONFIG SET maxmemory-policy noeviction, and the same in the server's configuration file.";
     let mut findings = Vec::new();
-    for (places, policy) in evicts(true) {
+    for (indices, policy) in evicts(true) {
         let what = format!(
-            "Keys are dropped when memory is full (maxmemory-policy {policy}) {}.",
-            on(deployment, &places)
+            "Keys are evicted when memory is full (maxmemory-policy {policy}) {}.",
+            on(deployment, &indices)
         );
-        let why = "A lock that is dropped can be taken while its holder still works; a fencing counter that is dropped begins again.";
-        findings.push(Finding::danger("eviction", &places, what).since(why, mend));
+        let why = "An evicted lock can be acquired while its holder is still working, and an evicted fencing counter is reset.";
+        findings.push(Finding::danger("eviction", &indices, what).with_advice(why, fix));
     }
-    for (places, policy) in evicts(false) {
+    for (indices, policy) in evicts(false) {
         let what = format!(
-            "The policy {policy} would drop locks as soon as somebody sets a memory limit {}.",
-            on(deployment, &places)
+            "The policy {policy} will evict locks once maxmemory is set {}.",
+            on(deployment, &indices)
         );
-        findings.push(Finding::warning("eviction", &places, what).since(
-            "A lock that is dropped can be taken while its holder still works.",
-            mend,
+        findings.push(Finding::warning("eviction", &indices, what).with_advice(
+            "An evicted lock can be acquired while its holder is still working.",
+            fix,
         ));
     }
-    let evicted = deployment.informed().filter(|(_, _, info)| {
+    let evicted = deployment.with_info().filter(|(_, _, info)| {
         info.number("evicted_keys") > 0 && info.get("maxmemory_policy") == Some("noeviction")
     });
-    let evicted: Vec<usize> = evicted.map(|(place, ..)| place).collect();
+    let evicted: Vec<usize> = evicted.map(|(index, ..)| index).collect();
     if !evicted.is_empty() {
         let what = format!(
-            "Keys were dropped for want of memory since the server started {}.",
+            "Keys have been evicted since startup {}.",
             on(deployment, &evicted)
         );
-        findings.push(Finding::warning("eviction", &evicted, what).since(
+        findings.push(Finding::warning("eviction", &evicted, what).with_advice(
             "Locks may have been among them. The policy has been changed since then, perhaps only until the next restart.",
-            "See that the configuration file says noeviction, too.",
+            "Set noeviction in the configuration file too.",
         ));
     }
-    if findings.is_empty() && deployment.is_all(deployment.informed().count()) {
-        findings.push(Finding::ok(
-            "eviction",
-            "No key is dropped before it expires.",
-        ));
+    if findings.is_empty() && deployment.is_all(deployment.with_info().count()) {
+        findings.push(Finding::ok("eviction", "Eviction is disabled."));
     }
     findings
 }
 
-/// The share of the memory limit, in percent, from which on there is little room.
+/// Warning threshold, as a percentage of `maxmemory`.
 const NEARLY_FULL: u64 = 80;
 
-/// The same of its host's memory, for a server without a limit: a rewrite of its file may take as much again.
+/// Threshold as a percentage of host memory, without `maxmemory`. An AOF rewrite can double usage.
 const NEARLY_FULL_HOST: u64 = 50;
 
 pub(super) fn head_room(deployment: &Deployment) -> Vec<Finding> {
-    let finding = |(place, _, info): (usize, &Server, &Info)| {
+    let finding = |(index, _, info): (usize, &Server, &Info)| {
         let used = info.number("used_memory").saturating_mul(100);
         let of = |field| used.checked_div(info.number(field));
-        let who = on(deployment, &[place]);
+        let who = on(deployment, &[index]);
         if let Some(used) = of("maxmemory") {
-            let what = format!("{used} % of the memory limit are used {who}.");
-            let finding = Finding::warning("head_room", &[place], what).since(
-                "A full server refuses new locks, and its vote is missing.",
-                "A higher maxmemory, or no other data beside the locks.",
+            let what = format!("Memory usage is {used}% of maxmemory {who}.");
+            let finding = Finding::warning("head_room", &[index], what).with_advice(
+                "A full server rejects new locks, so it cannot vote.",
+                "Raise maxmemory, or move other data off the server.",
             );
             return (used >= NEARLY_FULL).then_some(finding);
         }
         let used = of("total_system_memory").filter(|used| *used >= NEARLY_FULL_HOST)?;
-        let what = format!("{used} % of the host's memory are used, without a limit, {who}.");
-        Some(Finding::warning("head_room", &[place], what).since(
-            "When the host has no more, it ends the server, which forgets what is not on its disk.",
+        let what =
+            format!("Memory usage is {used}% of the host's memory, and maxmemory is unset, {who}.");
+        Some(Finding::warning("head_room", &[index], what).with_advice(
+            "If the host runs out of memory, it kills the server, which loses unpersisted data.",
             "Set maxmemory to less than half of the host's memory, and maxmemory-policy noeviction.",
         ))
     };
-    deployment.informed().filter_map(finding).collect()
+    deployment.with_info().filter_map(finding).collect()
 }
 
 pub(super) fn persistence(deployment: &Deployment) -> Vec<Finding> {
     let no_file = |info: &Info| info.number("aof_enabled") == 0;
-    let bare = deployment.informed().filter(|(_, _, info)| no_file(info));
-    let bare: Vec<usize> = bare.map(|(place, ..)| place).collect();
-    let filed = || deployment.informed().filter(|(_, _, info)| !no_file(info));
+    let bare = deployment.with_info().filter(|(_, _, info)| no_file(info));
+    let bare: Vec<usize> = bare.map(|(index, ..)| index).collect();
+    let filed = || deployment.with_info().filter(|(_, _, info)| !no_file(info));
     let mut findings = Vec::new();
     if !bare.is_empty() {
         let what = format!("No append-only file {}.", on(deployment, &bare));
-        let lost = "Whenever the process ends, it forgets all locks and fencing counters since its last snapshot";
-        findings.push(forgetful(deployment, &bare, what, lost));
+        let lost = "A restart loses all locks and fencing counters written since the last snapshot";
+        findings.push(data_loss(deployment, &bare, what, lost));
     }
     let lazy =
-        filed().filter_map(|(place, server, _)| Some((place, late(server.fsync.as_ref().ok()?)?)));
-    for (places, setting) in alike(lazy) {
+        filed().filter_map(|(index, server, _)| Some((index, late(server.fsync.as_ref().ok()?)?)));
+    for (indices, setting) in group_equal(lazy) {
         let what = format!(
-            "The append-only file reaches the disk late ({setting}) {}.",
-            on(deployment, &places)
+            "Writes are acknowledged before fsync ({setting}) {}.",
+            on(deployment, &indices)
         );
         let lost = match &*setting {
             "appendfsync everysec" => {
-                "A power failure takes the locks and fencing counters of the last second or two"
+                "A power failure loses the last 1-2s of locks and fencing counters"
             }
             PAUSES => {
-                "While that file is rewritten, a power failure takes the locks and fencing counters of the last half minute or so"
+                "During an AOF rewrite, a power failure loses about 30s of locks and fencing counters"
             }
-            _ => {
-                "A power failure takes the locks and fencing counters of the last half minute or so"
-            }
+            _ => "A power failure loses about 30s of locks and fencing counters",
         };
-        findings.push(forgetful(deployment, &places, what, lost));
+        findings.push(data_loss(deployment, &indices, what, lost));
     }
-    let what = "how soon the append-only file reaches the disk (appendfsync)";
-    let mend = "Look into its configuration, or allow CONFIG GET (+config|get).";
-    findings.extend(untold("persistence", deployment, what, mend, |server| {
+    let what = "the fsync policy (appendfsync)";
+    let fix = "Check the configuration file, or allow CONFIG GET (+config|get).";
+    findings.extend(unknown("persistence", deployment, what, fix, |server| {
         let filed = server
             .info
             .as_ref()
             .is_ok_and(|info| info.number("aof_enabled") > 0);
         server.fsync.as_ref().err().filter(|_| filed)
     }));
-    if findings.is_empty() && deployment.is_all(deployment.informed().count()) {
+    if findings.is_empty() && deployment.is_all(deployment.with_info().count()) {
         findings.push(Finding::ok(
             "persistence",
             "Every lock is on disk before it is granted.",
@@ -141,7 +137,7 @@ pub(super) fn persistence(deployment: &Deployment) -> Vec<Finding> {
 
 const PAUSES: &str = "no-appendfsync-on-rewrite yes";
 
-/// The settings by which a lock may be granted before it is on the disk.
+/// Names the settings that let a write be acknowledged before fsync, if any.
 fn late(fsync: &Fsync) -> Option<String> {
     match (&*fsync.policy, fsync.pauses) {
         ("always", pauses) => pauses.then(|| PAUSES.to_owned()),
@@ -150,77 +146,78 @@ fn late(fsync: &Fsync) -> Option<String> {
     }
 }
 
-/// What forgets is kept out by the clients after a restart, unless they were told not to look.
-fn forgetful(deployment: &Deployment, masters: &[usize], what: String, lost: &str) -> Finding {
-    let mend = "CONFIG SET appendonly yes, appendfsync always and no-appendfsync-on-rewrite no, and the same in the configuration file.";
+/// Possible data loss is a warning if clients quarantine restarted masters, and a danger otherwise.
+fn data_loss(deployment: &Deployment, masters: &[usize], what: String, lost: &str) -> Finding {
+    let fix = "CONFIG SET appendonly yes, appendfsync always and no-appendfsync-on-rewrite no, and the same in the configuration file.";
     if deployment.restarts == Restarts::Off {
         let why = format!(
-            "{lost}, and with --restarts off it votes again at once: two can hold one lock."
+            "{lost}. With --restarts off the master votes again immediately, so two clients can hold the same lock."
         );
-        let mend = format!("{mend} Or let restarts be noticed.");
-        return Finding::danger("persistence", masters, what).since(&why, &mend);
+        let fix = format!("{fix} Or remove --restarts off.");
+        return Finding::danger("persistence", masters, what).with_advice(&why, &fix);
     }
     let why = format!(
-        "{lost}. Clients keep it out after that, one master at a time; a majority that forgets at once looks new, and its locks can be taken again."
+        "{lost}. Clients quarantine a restarted master, but a majority that loses its data at once can look like a new deployment, whose locks can be acquired again."
     );
-    Finding::warning("persistence", masters, what).since(&why, mend)
+    Finding::warning("persistence", masters, what).with_advice(&why, fix)
 }
 
-pub(super) fn endless(deployment: &Deployment) -> Vec<Finding> {
-    let told = || {
+pub(super) fn unexpiring(deployment: &Deployment) -> Vec<Finding> {
+    let reported = || {
         deployment
             .reached()
-            .filter_map(|(place, server)| Some((place, server.endless.as_ref().ok()?)))
+            .filter_map(|(index, server)| Some((index, server.unexpiring.as_ref().ok()?)))
     };
     let mut holders: BTreeMap<&[u8], Vec<usize>> = BTreeMap::new();
-    for (place, endless) in told() {
-        for key in &endless.keys {
-            holders.entry(key).or_default().push(place);
+    for (index, unexpiring) in reported() {
+        for key in &unexpiring.keys {
+            holders.entry(key).or_default().push(index);
         }
     }
     let fatal = deployment.masters.len() - deployment.quorum();
     let what = "whether there are locks that never expire";
-    let mend = "Allow SCAN and GETRANGE (+scan +getrange).";
-    let mut findings = untold("endless", deployment, what, mend, |server| {
-        server.endless.as_ref().err()
+    let fix = "Allow SCAN and GETRANGE (+scan +getrange).";
+    let mut findings = unknown("endless", deployment, what, fix, |server| {
+        server.unexpiring.as_ref().err()
     });
-    // One finding for all: a slip in some program leaves many.
-    let worst = holders.iter().max_by_key(|(_, places)| places.len());
-    if let Some((key, places)) = worst {
+    // A buggy client leaves many such keys, so report them in one finding.
+    let worst = holders.iter().max_by_key(|(_, indices)| indices.len());
+    if let Some((key, indices)) = worst {
         let more = match holders.len() - 1 {
             0 => String::new(),
             more => format!(", and {more} more like it"),
         };
         let what = format!(
-            "What looks like a lock never expires: \"{}\" {}{more}.",
+            "A key that looks like a lock never expires: \"{}\" {}{more}.",
             names::show(key),
-            on(deployment, places)
+            on(deployment, indices)
         );
-        let mend = "Look at it first: it may be data of yours. If it is a lock whose holder is gone, delete it there (DEL). Whoever wrote it must set an expiry in the same command (SET … NX PX).";
-        // On one master alone it may as well be data that looks like a token.
-        findings.push(if places.len() > fatal.max(1) {
-            Finding::danger("endless", places, what).since("Nobody can ever take it again.", mend)
+        let fix = "Inspect it first: it may be application data. If it is an abandoned lock, delete it (DEL). The client that wrote it must set the expiry atomically (SET … NX PX).";
+        // On a single master it could be application data that resembles a token.
+        findings.push(if indices.len() > fatal.max(1) {
+            Finding::danger("endless", indices, what)
+                .with_advice("This lock can never be acquired again.", fix)
         } else {
-            Finding::warning("endless", places, what).since(
-                "If it is a lock, these votes are missing whenever somebody wants it.",
-                mend,
+            Finding::warning("endless", indices, what).with_advice(
+                "If it is a lock, these masters deny every attempt to acquire it.",
+                fix,
             )
         });
     }
-    if findings.is_empty() && told().next().is_some() {
+    if findings.is_empty() && reported().next().is_some() {
         findings.push(Finding::ok(
             "endless",
-            looked(told().map(|(_, endless)| endless)),
+            scan_summary(reported().map(|(_, unexpiring)| unexpiring)),
         ));
     }
     findings
 }
 
-fn looked<'a>(all: impl Iterator<Item = &'a Endless>) -> String {
+fn scan_summary<'a>(all: impl Iterator<Item = &'a UnexpiringKeys>) -> String {
     let (mut keys, mut whole) = (0, true);
-    for endless in all {
-        keys = keys.max(endless.looked_at);
-        whole &= endless.all;
+    for unexpiring in all {
+        keys = keys.max(unexpiring.scanned);
+        whole &= unexpiring.all;
     }
     if whole {
         "No lock without an expiry.".to_owned()

@@ -1,31 +1,31 @@
-//! The judgement: from readings to findings, one file a family of checks. Nothing here asks a server.
+//! Pure functions from readings to findings, grouped by topic.
 
+mod development;
 mod identity;
 mod memory;
 mod network;
+mod permissions;
 mod restarts;
-mod rights;
 #[cfg(test)]
 mod tests;
 mod time;
-mod trial;
 
 use super::findings::Finding;
 use super::readings::Deployment;
 
 type Check = fn(&Deployment) -> Vec<Finding>;
 
-/// Who the masters are.
+/// Checks that apply to every entry.
 const OF_ALL: [Check; 6] = [
     identity::reachable,
-    identity::informed,
+    identity::with_info,
     identity::same_server,
     identity::replica,
     identity::mode,
     identity::version,
 ];
 
-/// How they are: of servers that are no masters at all nothing more is said.
+/// Checks that skip replicas, Sentinels and cluster nodes.
 const OF_MASTERS: [Check; 17] = [
     identity::watched,
     network::count,
@@ -33,12 +33,12 @@ const OF_MASTERS: [Check; 17] = [
     network::database,
     network::access,
     network::tls,
-    rights::writes,
-    rights::rights,
+    permissions::writes,
+    permissions::permissions,
     memory::eviction,
     memory::head_room,
     memory::persistence,
-    memory::endless,
+    memory::unexpiring,
     restarts::members,
     restarts::counters,
     time::clocks,
@@ -46,13 +46,13 @@ const OF_MASTERS: [Check; 17] = [
     time::limits,
 ];
 
-/// All findings, what is as it should be included; the gravest first.
-pub(super) fn judge(deployment: &Deployment) -> Vec<Finding> {
+/// Runs all checks. Returns the findings, including passes, most severe first.
+pub(super) fn run_all(deployment: &Deployment) -> Vec<Finding> {
     let masters = deployment.masters_only();
     let who = OF_ALL.iter().flat_map(|check| check(deployment));
     let how = OF_MASTERS.iter().flat_map(|check| check(&masters));
     let findings = who.chain(how).collect();
-    let mut findings = trial::fold(deployment, findings);
+    let mut findings = development::fold(deployment, findings);
     findings.sort_by_key(|finding| std::cmp::Reverse(finding.level));
     findings
 }

@@ -1,6 +1,6 @@
-//! How the masters stand to each other and to the world: how many, on which hosts, who gets in.
+//! Checks topology and access: master count, shared hosts, databases, passwords and TLS.
 
-use crate::doctor::findings::{Finding, alike, on, untold};
+use crate::doctor::findings::{Finding, group_equal, on, unknown};
 use crate::doctor::readings::{Deployment, Master};
 
 pub(super) fn count(deployment: &Deployment) -> Vec<Finding> {
@@ -8,19 +8,19 @@ pub(super) fn count(deployment: &Deployment) -> Vec<Finding> {
     let may_fail = all - quorum;
     let masters: Vec<usize> = (0..all).collect();
     vec![if all == 1 {
-        Finding::warning("count", &masters, "There is only one master.".to_owned()).since(
-            "While it is down nobody gets a lock, and after a restart nobody can tell what it forgot.",
-            "Three masters survive the loss of one, five of two.",
+        Finding::warning("count", &masters, "There is only one master.".to_owned()).with_advice(
+            "No lock can be acquired while it is down, and data loss in a restart cannot be detected.",
+            "Use three masters to tolerate one failure, or five to tolerate two.",
         )
     } else if all % 2 == 0 {
-        let what = format!("{all} masters are an even number.");
+        let what = format!("The number of masters is even ({all}).");
         let why = format!(
-            "They survive the loss of {may_fail}, no more than {} would, and every lock needs one more vote.",
+            "{may_fail} may fail, the same as with {}, but every lock needs one more vote.",
             all - 1
         );
-        Finding::warning("count", &masters, what).since(
+        Finding::warning("count", &masters, what).with_advice(
             &why,
-            "One more, or one less; change the list by one at a time.",
+            "Add or remove a master. Change the list by only one at a time.",
         )
     } else {
         Finding::ok(
@@ -34,47 +34,52 @@ pub(super) fn hosts(deployment: &Deployment) -> Vec<Finding> {
     let masters: Vec<(usize, &Master)> = deployment.masters.iter().enumerate().collect();
     let (here, there): (Vec<_>, Vec<_>) = masters
         .iter()
-        .partition(|(_, master)| master.place.is_here());
+        .partition(|(_, master)| master.location.is_local());
     if there.is_empty() {
         return Vec::new();
     }
     let mut findings = Vec::new();
     if !here.is_empty() {
-        let places: Vec<usize> = here.iter().map(|(place, _)| *place).collect();
+        let indices: Vec<usize> = here.iter().map(|(index, _)| *index).collect();
         let what = format!(
-            "An address that means this host alone {}.",
-            on(deployment, &places)
+            "A loopback address or Unix socket is used {}.",
+            on(deployment, &indices)
         );
-        findings.push(Finding::warning("host", &places, what).since(
-            "On another host the same list leads to other servers, and the locks of both exclude nobody.",
-            "Use addresses that lead to the same server from everywhere.",
+        findings.push(Finding::warning("host", &indices, what).with_advice(
+            "On another host the same list refers to different servers, which breaks mutual exclusion.",
+            "Use addresses that resolve to the same server on every client.",
         ));
     }
-    let host = |(place, master): (usize, &Master)| {
-        let mut hosts: Vec<String> = master.place.hosts.iter().map(ToString::to_string).collect();
+    let host = |(index, master): (usize, &Master)| {
+        let mut hosts: Vec<String> = master
+            .location
+            .hosts
+            .iter()
+            .map(ToString::to_string)
+            .collect();
         hosts.sort();
-        (!hosts.is_empty()).then(|| (place, hosts.join(" ")))
+        (!hosts.is_empty()).then(|| (index, hosts.join(" ")))
     };
-    for (places, host) in alike(there.into_iter().filter_map(host)) {
-        if places.len() < 2 {
+    for (indices, host) in group_equal(there.into_iter().filter_map(host)) {
+        if indices.len() < 2 {
             continue;
         }
-        let what = format!("The same host, {host}, {}.", on(deployment, &places));
-        let fatal = places.len() > deployment.masters.len() - deployment.quorum();
+        let what = format!("Shared host {host} {}.", on(deployment, &indices));
+        let fatal = indices.len() > deployment.masters.len() - deployment.quorum();
         let why = if fatal {
-            "When that host fails, so does every lock; when it loses power, a majority may forget who holds what."
+            "If that host fails, the quorum is lost. If it loses power, a majority may lose its locks."
         } else {
-            "They fail together, and so they count as one when you reckon how many may fail."
+            "These masters fail together, which reduces fault tolerance."
         };
-        findings.push(Finding::warning("host", &places, what).since(
+        findings.push(Finding::warning("host", &indices, what).with_advice(
             why,
-            "A host of its own for each master, with its own disk and power.",
+            "Run each master on its own host, with independent disk and power.",
         ));
     }
     if findings.is_empty() {
         findings.push(Finding::ok(
             "host",
-            "No two share a host, as far as addresses tell.",
+            "All masters have distinct host addresses.",
         ));
     }
     findings
@@ -85,18 +90,18 @@ pub(super) fn database(deployment: &Deployment) -> Vec<Finding> {
         .masters
         .iter()
         .map(|master| master.database.to_string());
-    let groups = alike(numbers.enumerate());
+    let groups = group_equal(numbers.enumerate());
     if groups.len() < 2 {
         return Vec::new();
     }
     let part =
-        |(places, number): &(Vec<usize>, String)| format!("{number} {}", on(deployment, places));
+        |(indices, number): &(Vec<usize>, String)| format!("{number} {}", on(deployment, indices));
     let parts: Vec<String> = groups.iter().map(part).collect();
-    let places: Vec<usize> = (0..deployment.masters.len()).collect();
+    let indices: Vec<usize> = (0..deployment.masters.len()).collect();
     let what = format!("The URLs name different databases: {}.", parts.join(", "));
-    vec![Finding::warning("database", &places, what).since(
-        "Two clients exclude each other only if they use the same database of each server; a slip in one list is not noticed.",
-        "The same database everywhere, best none in the URL.",
+    vec![Finding::warning("database", &indices, what).with_advice(
+        "Clients exclude each other only if they use the same database on each server, and a mismatch goes undetected.",
+        "Use the same database everywhere, preferably the default.",
     )]
 }
 
@@ -104,26 +109,23 @@ pub(super) fn access(deployment: &Deployment) -> Vec<Finding> {
     let open = deployment
         .reached()
         .filter(|(_, server)| server.open == Ok(true));
-    let open: Vec<usize> = open.map(|(place, _)| place).collect();
-    let (what, mend) = ("whether a password is needed", "See that it wants one.");
-    let mut findings = untold("access", deployment, what, mend, |server| {
+    let open: Vec<usize> = open.map(|(index, _)| index).collect();
+    let (what, fix) = (
+        "whether a password is required",
+        "Make sure that the server requires one.",
+    );
+    let mut findings = unknown("access", deployment, what, fix, |server| {
         server.open.as_ref().err()
     });
     if !open.is_empty() {
-        let what = format!(
-            "Whoever can connect is served, without a password, {}.",
-            on(deployment, &open)
-        );
-        findings.push(Finding::warning("access", &open, what).since(
-            "Anybody in that network can delete locks, or all data.",
-            "Give clients a user with the rights that locks need (README, Servers), and switch the default user off: ACL SETUSER default off.",
+        let what = format!("No password is required {}.", on(deployment, &open));
+        findings.push(Finding::warning("access", &open, what).with_advice(
+            "Anyone who can connect can delete locks or flush all data.",
+            "Create an ACL user with the permissions that locks need, and disable the default user: ACL SETUSER default off.",
         ));
     }
     if findings.is_empty() && deployment.reached().next().is_some() {
-        findings.push(Finding::ok(
-            "access",
-            "Nobody is served without a password.",
-        ));
+        findings.push(Finding::ok("access", "Authentication is required."));
     }
     findings
 }
@@ -131,28 +133,28 @@ pub(super) fn access(deployment: &Deployment) -> Vec<Finding> {
 pub(super) fn tls(deployment: &Deployment) -> Vec<Finding> {
     let masters = || deployment.masters.iter().enumerate();
     let bare = masters().filter(|(_, master)| {
-        // Of a name that leads nowhere nothing is known.
-        !master.place.tls && !master.place.hosts.is_empty() && !master.place.is_private()
+        // An unresolved name cannot be classified.
+        !master.location.tls && !master.location.hosts.is_empty() && !master.location.is_private()
     });
-    let bare: Vec<usize> = bare.map(|(place, _)| place).collect();
+    let bare: Vec<usize> = bare.map(|(index, _)| index).collect();
     if !bare.is_empty() {
         let what = format!(
-            "No TLS on the way through a public network {}.",
+            "A public address is used without TLS {}.",
             on(deployment, &bare)
         );
-        return vec![Finding::warning("tls", &bare, what).since(
-            "Whoever is on the way reads the password, and can answer in the master's place.",
-            "rediss:// URLs, or a private network.",
+        return vec![Finding::warning("tls", &bare, what).with_advice(
+            "An on-path attacker can read the password and impersonate the master.",
+            "Use rediss:// URLs or a private network.",
         )];
     }
-    if masters().all(|(_, master)| master.place.is_here()) {
+    if masters().all(|(_, master)| master.location.is_local()) {
         return Vec::new();
     }
-    let all = masters().all(|(_, master)| master.place.tls);
+    let all = masters().all(|(_, master)| master.location.tls);
     let what = if all {
         "TLS on every connection."
     } else {
-        "What goes without TLS stays in a private network."
+        "Plaintext connections use private addresses only."
     };
     vec![Finding::ok("tls", what)]
 }

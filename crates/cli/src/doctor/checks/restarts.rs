@@ -1,76 +1,79 @@
-//! Which masters' votes count after restarts, and whether fencing counters are whole (R25).
+//! Checks restart quarantine and possible loss of fencing counters.
 //!
-//! It reads what the clients keep on the masters, and decides nothing: the next client that acquires does.
+//! Only reads the restart markers; the next acquiring client makes the actual decision.
 
 use std::time::Duration;
 
 use quorumlock::Restarts;
 use quorumlock::quorum::{Drift, Marker, MarkerState};
 
-use crate::doctor::findings::{Finding, named, on, untold};
+use crate::doctor::findings::{Finding, named, on, unknown};
 use crate::doctor::readings::{Deployment, Info, Server};
 use crate::durations::show;
 
-/// How one master stands.
+/// A master's admission state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Standing {
-    /// Its votes count; whether it never forgot anything.
-    Counts { whole: bool },
-    /// Kept out for so long.
-    Out(Duration),
-    /// Met by no client yet.
+enum Admission {
+    /// May vote. `whole` means that it has never lost data.
+    Voting { whole: bool },
+    /// Quarantined for this much longer.
+    Quarantined(Duration),
+    /// Not yet admitted by any client.
     New,
-    /// Admitted under this longest TTL, which is another one.
+    /// Admitted with this different maximum TTL.
     OtherTtl(Duration),
-    /// What stands in the marker's place is none.
-    NoMarker,
+    /// The marker is malformed.
+    InvalidMarker,
 }
 
-fn standing(deployment: &Deployment, server: &Server) -> Option<Standing> {
+fn admission(deployment: &Deployment, server: &Server) -> Option<Admission> {
     let text = server.marker.as_ref().ok()?;
     let info = server.info.as_ref().ok()?;
-    let now = server.clock.as_ref().ok()?[1].said;
+    let now = server.clock.as_ref().ok()?[1].server_time;
     let Some(text) = text else {
-        return Some(Standing::New);
+        return Some(Admission::New);
     };
     let Ok(marker) = Marker::parse(text) else {
-        return Some(Standing::NoMarker);
+        return Some(Admission::InvalidMarker);
     };
     let longest = deployment.longest_ttl;
     if marker.longest_ttl != longest {
-        return Some(Standing::OtherTtl(marker.longest_ttl));
+        return Some(Admission::OtherTtl(marker.longest_ttl));
     }
     let all = longest.saturating_add(Drift::default().of(longest));
     if marker.state != MarkerState::Member {
-        return Some(Standing::New);
+        return Some(Admission::New);
     }
     if info.get("run_id") != Some(marker.run_id.as_str()) {
-        return Some(Standing::Out(all));
+        return Some(Admission::Quarantined(all));
     }
     let since = Duration::from_millis(marker.since.as_millis());
     let left = since.saturating_add(all).saturating_sub(now);
     Some(if left.is_zero() {
-        Standing::Counts {
+        Admission::Voting {
             whole: since.is_zero(),
         }
     } else {
-        Standing::Out(left)
+        Admission::Quarantined(left)
     })
 }
 
-fn standings(deployment: &Deployment) -> Vec<(usize, Standing)> {
-    let of = |(place, server)| Some((place, standing(deployment, server)?));
-    let mut found: Vec<(usize, Standing)> = deployment.reached().filter_map(of).collect();
-    // Where others were admitted before, one without a marker came back empty, or is new in the list.
-    let is_old = found
-        .iter()
-        .any(|(_, standing)| matches!(standing, Standing::Counts { .. } | Standing::Out(_)));
+fn admissions(deployment: &Deployment) -> Vec<(usize, Admission)> {
+    let of = |(index, server)| Some((index, admission(deployment, server)?));
+    let mut found: Vec<(usize, Admission)> = deployment.reached().filter_map(of).collect();
+    // In an established deployment, a master without a marker restarted empty or was just added.
+    let is_old = found.iter().any(|(_, admission)| {
+        matches!(
+            admission,
+            Admission::Voting { .. } | Admission::Quarantined(_)
+        )
+    });
     let longest = deployment.longest_ttl;
-    for (_, standing) in found
+    for (_, admission) in found
         .iter_mut()
-        .filter(|(_, standing)| is_old && *standing == Standing::New)
+        .filter(|(_, admission)| is_old && *admission == Admission::New)
     {
-        *standing = Standing::Out(longest.saturating_add(Drift::default().of(longest)));
+        *admission = Admission::Quarantined(longest.saturating_add(Drift::default().of(longest)));
     }
     found
 }
@@ -79,180 +82,185 @@ pub(super) fn members(deployment: &Deployment) -> Vec<Finding> {
     if deployment.restarts == Restarts::Off {
         return vec![unwatched(deployment)];
     }
-    let standings = standings(deployment);
-    let what = "whether the master restarted and may have forgotten locks";
-    let mend = "+info +time +get +set +eval ~quorumlock:member; without them clients do not notice restarts.";
-    let mut findings = untold("restarts", deployment, what, mend, |server| {
+    let admissions = admissions(deployment);
+    let what = "whether the master restarted";
+    let fix = "Allow +info +time +get +set +eval ~quorumlock:member, which clients need to detect restarts.";
+    let mut findings = unknown("restarts", deployment, what, fix, |server| {
         server.marker.as_ref().err().or(server.clock.as_ref().err())
     });
-    for (place, standing) in &standings {
-        let who = on(deployment, &[*place]);
-        match standing {
-            Standing::OtherTtl(other) => {
+    for (index, admission) in &admissions {
+        let who = on(deployment, &[*index]);
+        match admission {
+            Admission::OtherTtl(other) => {
                 let what = format!(
-                    "The longest TTL is {} {who}, and {} here.",
+                    "The maximum TTL is {} {who}, but {} on this client.",
                     show(*other),
                     show(deployment.longest_ttl)
                 );
-                findings.push(Finding::danger("restarts", &[*place], what).since(
-                    "Its votes do not count for clients with another longest TTL, since they could not tell when what it forgot has expired.",
-                    "Give all clients the same (--max-ttl, QUORUMLOCK_MAX_TTL). To change it: stop them, wait for the old one, `quorumlock masters admit`.",
+                findings.push(Finding::danger("restarts", &[*index], what).with_advice(
+                    "Clients with a different maximum TTL ignore its votes, because they cannot determine a safe quarantine period.",
+                    "Use the same --max-ttl (QUORUMLOCK_MAX_TTL) on all clients. To change it, stop them, wait out the old value, and run `quorumlock masters admit`.",
                 ));
             }
-            Standing::NoMarker => {
-                let what = format!("Something else is stored under quorumlock:member {who}.");
-                findings.push(Finding::danger("restarts", &[*place], what).since(
-                    "Clients keep there whether the master's votes count; these do not.",
-                    "Find out who writes there, delete the key, and let the longest TTL pass.",
+            Admission::InvalidMarker => {
+                let what = format!("The key quorumlock:member holds an invalid value {who}.");
+                findings.push(Finding::danger("restarts", &[*index], what).with_advice(
+                    "This key is the restart marker. Without a valid one, the master cannot vote.",
+                    "Find the program that writes it, delete the key, and wait for the maximum TTL.",
                 ));
             }
-            Standing::Counts { .. } | Standing::Out(_) | Standing::New => {}
+            Admission::Voting { .. } | Admission::Quarantined(_) | Admission::New => {}
         }
     }
-    findings.extend(kept_out(deployment, &standings));
-    findings.extend(unsettled(deployment, &standings));
-    if findings.is_empty() && deployment.is_all(standings.len()) {
-        let new = standings
+    findings.extend(quarantined(deployment, &admissions));
+    findings.extend(not_admitted(deployment, &admissions));
+    if findings.is_empty() && deployment.is_all(admissions.len()) {
+        let new = admissions
             .iter()
-            .all(|(_, standing)| *standing == Standing::New);
+            .all(|(_, admission)| *admission == Admission::New);
         findings.push(Finding::ok(
             "restarts",
             if new {
-                "A new deployment: nobody has locked here yet. (If all masters came back empty, fencing numbers begin again.)"
+                "New deployment: no lock has been acquired yet. (If all masters restarted empty, fencing counters were reset.)"
             } else {
-                "No master restarted lately."
+                "No master restarted recently."
             },
         ));
     }
     findings
 }
 
-/// A deployment in which nobody was ever admitted, and which clients cannot take for a new one: too few masters are
-/// there, or they were told never to. Each then counts once its process has been running for the longest TTL.
-fn unsettled(deployment: &Deployment, standings: &[(usize, Standing)]) -> Option<Finding> {
+/// Reports a deployment with no admitted master that clients cannot treat as new, because masters
+/// are missing or the policy is strict. Each master then votes once its uptime reaches the maximum
+/// TTL.
+fn not_admitted(deployment: &Deployment, admissions: &[(usize, Admission)]) -> Option<Finding> {
     let (all, quorum) = (deployment.masters.len(), deployment.quorum());
     let strict = deployment.restarts == Restarts::Strict;
-    let is_new = standings.iter().all(|(_, it)| *it == Standing::New);
-    // Fewer may have missed a majority that was admitted.
-    let is_believed = !strict && standings.len() > 2 * (all - quorum);
+    let is_new = admissions.iter().all(|(_, it)| *it == Admission::New);
+    // Fewer replies could have missed an admitted majority.
+    let is_believed = !strict && admissions.len() > 2 * (all - quorum);
     if !is_new || is_believed {
         return None;
     }
     let longest = deployment.longest_ttl;
     let needed = longest.saturating_add(Drift::default().of(longest));
-    // Who does not tell its age is not watched, and votes.
+    // A master that does not report its uptime is unwatched and may vote.
     let young = |server: &Server| {
         let age = server.info.as_ref().ok().and_then(age);
         age.map_or(Duration::ZERO, |age| needed.saturating_sub(age))
     };
     let mut left: Vec<(Duration, usize)> = deployment
         .reached()
-        .map(|(place, server)| (young(server), place))
+        .map(|(index, server)| (young(server), index))
         .collect();
     left.sort_unstable();
     let (until, _) = *left.get(quorum - 1)?;
     if until.is_zero() {
         return None;
     }
-    let mut places: Vec<usize> = left
+    let mut indices: Vec<usize> = left
         .iter()
-        .filter_map(|(left, place)| (!left.is_zero()).then_some(*place))
+        .filter_map(|(left, index)| (!left.is_zero()).then_some(*index))
         .collect();
-    places.sort_unstable();
+    indices.sort_unstable();
     let what = format!(
-        "Not admitted yet: {}. Nobody gets a lock for {} more.",
-        named(deployment, &places),
+        "Not admitted yet: {}. No lock can be acquired for another {}.",
+        named(deployment, &indices),
         show(until)
     );
-    let (why, mend) = if strict {
+    let (why, fix) = if strict {
         (
-            "With --restarts strict no deployment is taken for a new one: its masters may have forgotten locks.",
+            "With --restarts strict, masters without a restart marker are assumed to have lost locks.",
             "Wait.",
         )
     } else {
         (
-            "A new deployment is used at once only if all its masters are there. These may as well have forgotten locks.",
+            "A new deployment is usable immediately only if all its masters are reachable. Otherwise it cannot be distinguished from one that lost data.",
             "Start the missing masters, or wait.",
         )
     };
-    let mend = format!("{mend} For servers that never served: `quorumlock masters admit`.");
-    Some(Finding::danger("restarts", &places, what).since(why, &mend))
+    let fix = format!("{fix} If the servers have never been used, run `quorumlock masters admit`.");
+    Some(Finding::danger("restarts", &indices, what).with_advice(why, &fix))
 }
 
-/// For how long the server's process has been running.
+/// The server's uptime.
 fn age(info: &Info) -> Option<Duration> {
     let seconds = info.get("uptime_in_seconds")?.parse().ok()?;
     Some(Duration::from_secs(seconds))
 }
 
-/// Where nobody keeps out who restarted, it is said how long ago that was.
+/// With restart detection off, reports masters that started recently.
 fn unwatched(deployment: &Deployment) -> Finding {
     let young = deployment
-        .informed()
-        .filter_map(|(place, _, info)| (age(info)? < deployment.longest_ttl).then_some(place));
+        .with_info()
+        .filter_map(|(index, _, info)| (age(info)? < deployment.longest_ttl).then_some(index));
     let young: Vec<usize> = young.collect();
     if young.is_empty() {
-        let what = "Restarts are not looked at (--restarts off).".to_owned();
+        let what = "Restart detection is disabled (--restarts off).".to_owned();
         return Finding::note("restarts", what);
     }
     let what = format!(
-        "Started less than {} ago, and votes already (--restarts off): {}.",
+        "Started less than {} ago and not quarantined (--restarts off): {}.",
         show(deployment.longest_ttl),
         named(deployment, &young)
     );
-    Finding::warning("restarts", &young, what).since(
-        "If it forgot locks that are still held, somebody else can take them.",
-        "See that every lock is on its disk before it is granted, or let restarts be noticed.",
+    Finding::warning("restarts", &young, what).with_advice(
+        "If it lost locks that are still held, another client can acquire them.",
+        "Fsync every write (appendonly yes, appendfsync always), or remove --restarts off.",
     )
 }
 
-/// Those that may have forgotten locks: a warning, as long as the others are a quorum.
-fn kept_out(deployment: &Deployment, standings: &[(usize, Standing)]) -> Option<Finding> {
-    let out = standings
+/// Reports quarantined masters: a warning while the rest form a quorum, otherwise a danger.
+fn quarantined(deployment: &Deployment, admissions: &[(usize, Admission)]) -> Option<Finding> {
+    let out = admissions
         .iter()
-        .filter_map(|(place, standing)| match standing {
-            Standing::Out(left) => Some((*place, *left)),
+        .filter_map(|(index, admission)| match admission {
+            Admission::Quarantined(left) => Some((*index, *left)),
             _ => None,
         });
-    let (places, left): (Vec<usize>, Vec<Duration>) = out.unzip();
+    let (indices, left): (Vec<usize>, Vec<Duration>) = out.unzip();
     let longest = left.into_iter().max()?;
-    let who = named(deployment, &places);
+    let who = named(deployment, &indices);
     let what = format!(
-        "Restarted lately, or new in the list: {who}. No vote for {} more.",
+        "Recently restarted or added: {who}. Quarantined for another {}.",
         show(longest)
     );
-    let mend = "Wait: the time runs from when somebody asks for a lock there (`quorumlock run check -- true` does). Then let the longest TTL pass before the next one restarts. For a server that never served: `quorumlock masters admit`.";
-    let voting = deployment.reached().count() - places.len();
+    let fix = "Wait. The quarantine starts when a client first requests a lock there (such as `quorumlock run check -- true`). Let it end before restarting another master. If the server has never been used, run `quorumlock masters admit`.";
+    let voting = deployment.reached().count() - indices.len();
     Some(if voting < deployment.quorum() {
-        Finding::danger("restarts", &places, what).since(
-            "Too few are left for a quorum: nobody gets a lock until then.",
-            mend,
+        Finding::danger("restarts", &indices, what).with_advice(
+            "Too few masters remain for a quorum, so no lock can be acquired until then.",
+            fix,
         )
     } else {
-        Finding::warning("restarts", &places, what)
-            .since("It may have forgotten locks that are still held.", mend)
+        Finding::warning("restarts", &indices, what)
+            .with_advice("It may have lost locks that are still held.", fix)
     })
 }
 
 pub(super) fn counters(deployment: &Deployment) -> Vec<Finding> {
-    let standings = standings(deployment);
-    let was_used = |(_, standing): &(usize, Standing)| {
-        matches!(standing, Standing::Counts { .. } | Standing::Out(_))
+    let admissions = admissions(deployment);
+    let was_used = |(_, admission): &(usize, Admission)| {
+        matches!(
+            admission,
+            Admission::Voting { .. } | Admission::Quarantined(_)
+        )
     };
-    let whole = standings
+    let whole = admissions
         .iter()
-        .filter(|(_, standing)| *standing == Standing::Counts { whole: true })
+        .filter(|(_, admission)| *admission == Admission::Voting { whole: true })
         .count();
-    let unseen = deployment.masters.len() - standings.len();
+    let unseen = deployment.masters.len() - admissions.len();
     if deployment.restarts == Restarts::Off
-        || !standings.iter().any(was_used)
+        || !admissions.iter().any(was_used)
         || whole + unseen >= deployment.quorum()
     {
         return Vec::new();
     }
-    let what = "Fencing numbers may repeat: most masters restarted, or were admitted by hand, since they were new.".to_owned();
-    vec![Finding::note("fences", what).since(
-        "Masters cannot prove that they came back with every counter. Of a resource that was not locked between their restarts, a number may come twice; guards say so.",
-        "Nothing, if only unfenced locks are used, or if every write was on the disk at each restart (appendonly yes, appendfsync always, a user `default` with its rights), which nobody can see afterwards. If a resource refuses new holders: `quorumlock raise-fence RESOURCE --seen N`, with the number that it has seen.",
+    let what = "Fencing tokens may repeat: most masters have been restarted or manually admitted."
+        .to_owned();
+    vec![Finding::note("fences", what).with_advice(
+        "A restarted master cannot prove that it kept every counter. A resource that was not locked between the restarts may get a duplicate token; guards report this as fence_may_repeat.",
+        "No action is needed if locks are unfenced, or if every write was on disk at each restart (appendonly yes, appendfsync always, and a `default` user with its permissions), which cannot be verified afterwards. If a resource rejects new holders, run `quorumlock raise-fence RESOURCE --seen N` with the highest token it has seen.",
     )]
 }

@@ -1,35 +1,36 @@
-//! Readings as a network of its own would give them, each with one thing that is wrong.
+//! Runs the checks on synthetic readings of a multi-host deployment, one defect at a time.
 //!
-//! What can be had on one machine is tested there, on real servers, in `tests/doctor`.
+//! The CLI's integration tests cover what real servers on one host can reproduce.
 
 use std::time::Duration;
 
 use quorumlock::{FaultKind, Restarts};
 
-use super::judge;
+use super::run_all;
 use crate::clock::Instant;
+use crate::direct::QueryError;
 use crate::doctor::findings::{Finding, Level};
 use crate::doctor::readings::{
-    ClockReading, Deployment, Endless, Fsync, Info, Master, Place, Purpose, Right, Server, Stall,
+    ClockReading, Deployment, Fsync, Info, Location, Master, Permission, Purpose, Server, Stall,
+    UnexpiringKeys,
 };
-use crate::plain::Refusal;
 
 const NOW: Duration = Duration::from_secs(1_800_000_000);
 
-fn info(place: usize) -> String {
+fn info(index: usize) -> String {
     format!(
-        "redis_version:8.4.0\nredis_mode:standalone\nrun_id:run{place}\nrole:master\nmaster_replid:a{place}\n\
+        "redis_version:8.4.0\nredis_mode:standalone\nrun_id:run{index}\nrole:master\nmaster_replid:a{index}\n\
          maxmemory:1000\nused_memory:10\nmaxmemory_policy:noeviction\naof_enabled:1"
     )
 }
 
-fn reading(at_ms: u64, said: Duration) -> ClockReading {
+fn reading(at_ms: u64, server_time: Duration) -> ClockReading {
     let sent = Instant::from_nanos(at_ms * 1_000_000);
     ClockReading {
         sent,
         answered: sent,
         here: NOW + Duration::from_millis(at_ms),
-        said,
+        server_time,
     }
 }
 
@@ -42,30 +43,30 @@ fn fsync(policy: &str, pauses: bool) -> Fsync {
     Fsync { policy, pauses }
 }
 
-fn master(place: usize) -> Master {
+fn master(index: usize) -> Master {
     let server = Server {
-        info: Ok(Info::read(&info(place))),
+        info: Ok(Info::read(&info(index))),
         fsync: Ok(fsync("always", false)),
-        marker: Ok(Some(format!("member run{place} 0 60000").into_bytes())),
+        marker: Ok(Some(format!("member run{index} 0 60000").into_bytes())),
         open: Ok(false),
         clock: Ok(clock(Duration::ZERO)),
-        answers: vec![Duration::from_micros(300); 20],
-        rights: Vec::new(),
+        latencies: vec![Duration::from_micros(300); 20],
+        permissions: Vec::new(),
         stalls: Ok(Vec::new()),
-        endless: Ok(Endless {
+        unexpiring: Ok(UnexpiringKeys {
             all: true,
-            ..Endless::default()
+            ..UnexpiringKeys::default()
         }),
         watched: Ok(false),
         shares_keys_with: Vec::new(),
     };
-    let host = format!("10.0.0.{}", place + 1);
+    let host = format!("10.0.0.{}", index + 1);
     Master {
         address: format!("{host}:6379"),
-        place: Place {
+        location: Location {
             hosts: vec![host.parse().unwrap()],
             port: 6379,
-            ..Place::default()
+            ..Location::default()
         },
         database: 0,
         server: Ok(server),
@@ -81,29 +82,29 @@ fn healthy(count: usize) -> Deployment {
     }
 }
 
-fn server(deployment: &mut Deployment, place: usize) -> &mut Server {
-    deployment.masters[place].server.as_mut().unwrap()
+fn server(deployment: &mut Deployment, index: usize) -> &mut Server {
+    deployment.masters[index].server.as_mut().unwrap()
 }
 
-fn say(deployment: &mut Deployment, place: usize, line: &str) {
-    let text = format!("{}\n{line}", info(place));
-    server(deployment, place).info = Ok(Info::read(&text));
+fn say(deployment: &mut Deployment, index: usize, line: &str) {
+    let text = format!("{}\n{line}", info(index));
+    server(deployment, index).info = Ok(Info::read(&text));
 }
 
-fn grave(findings: &[Finding]) -> Vec<&Finding> {
+fn severe(findings: &[Finding]) -> Vec<&Finding> {
     findings
         .iter()
         .filter(|finding| finding.level > Level::Note)
         .collect()
 }
 
-/// With this one thing wrong, this one finding comes, about these masters.
+/// Asserts that the defect produces exactly the expected finding.
 #[track_caller]
 fn check(spoil: impl Fn(&mut Deployment), expected: (&str, Level, &[usize])) {
     let mut deployment = healthy(5);
     spoil(&mut deployment);
-    let findings = judge(&deployment);
-    let [found] = grave(&findings)[..] else {
+    let findings = run_all(&deployment);
+    let [found] = severe(&findings)[..] else {
         panic!("{expected:?}: {findings:#?}");
     };
     assert_eq!(
@@ -111,13 +112,13 @@ fn check(spoil: impl Fn(&mut Deployment), expected: (&str, Level, &[usize])) {
         expected,
         "{found:?}"
     );
-    assert!(!found.why.is_empty() && !found.mend.is_empty(), "{found:?}");
+    assert!(!found.why.is_empty() && !found.fix.is_empty(), "{found:?}");
 }
 
 #[test]
 fn nothing_is_said_against_a_good_deployment() {
-    let findings = judge(&healthy(5));
-    assert_eq!(grave(&findings).len(), 0, "{findings:#?}");
+    let findings = run_all(&healthy(5));
+    assert_eq!(severe(&findings).len(), 0, "{findings:#?}");
     assert!(findings.len() > 12, "{findings:#?}");
 }
 
@@ -125,11 +126,11 @@ fn nothing_is_said_against_a_good_deployment() {
 fn hosts_that_are_shared_are_named() {
     let with = |count: usize| {
         move |deployment: &mut Deployment| {
-            for (place, master) in deployment.masters.iter_mut().take(count).enumerate() {
-                master.place = Place {
+            for (index, master) in deployment.masters.iter_mut().take(count).enumerate() {
+                master.location = Location {
                     hosts: vec!["10.0.0.9".parse().unwrap()],
-                    port: 7000 + u16::try_from(place).unwrap(),
-                    ..Place::default()
+                    port: 7000 + u16::try_from(index).unwrap(),
+                    ..Location::default()
                 };
             }
         }
@@ -137,7 +138,7 @@ fn hosts_that_are_shared_are_named() {
     check(with(2), ("host", Level::Warning, &[0, 1]));
     check(with(3), ("host", Level::Warning, &[0, 1, 2]));
     let here = |deployment: &mut Deployment| {
-        deployment.masters[3].place.hosts = vec!["127.0.0.1".parse().unwrap()];
+        deployment.masters[3].location.hosts = vec!["127.0.0.1".parse().unwrap()];
     };
     check(here, ("host", Level::Warning, &[3]));
 }
@@ -145,12 +146,12 @@ fn hosts_that_are_shared_are_named() {
 #[test]
 fn a_public_network_wants_tls() {
     let public = |deployment: &mut Deployment| {
-        deployment.masters[1].place.hosts = vec!["203.0.113.7".parse().unwrap()];
+        deployment.masters[1].location.hosts = vec!["203.0.113.7".parse().unwrap()];
     };
     check(public, ("tls", Level::Warning, &[1]));
     let safe = |deployment: &mut Deployment| {
         public(deployment);
-        deployment.masters[1].place.tls = true;
+        deployment.masters[1].location.tls = true;
         server(deployment, 0).open = Ok(true);
     };
     check(safe, ("access", Level::Warning, &[0]));
@@ -168,7 +169,7 @@ fn servers_that_are_none_of_ours_are_named() {
     );
     let replica = "role:slave\nmaster_host:10.0.0.77\nmaster_port:6379\nmaster_replid:b";
     check(|d| say(d, 2, replica), ("replica", Level::Danger, &[2]));
-    let both = |d: &mut Deployment| [1, 3].into_iter().for_each(|place| say(d, place, replica));
+    let both = |d: &mut Deployment| [1, 3].into_iter().for_each(|index| say(d, index, replica));
     check(both, ("replica", Level::Danger, &[1, 3]));
     let of_an_entry = "role:slave\nmaster_host:10.0.0.1\nmaster_port:6379\nmaster_replid:0";
     check(
@@ -180,16 +181,16 @@ fn servers_that_are_none_of_ours_are_named() {
 #[test]
 fn a_server_that_does_not_say_who_it_is_shows_it_by_its_keys() {
     let mut deployment = healthy(3);
-    let forbidden = Refusal {
+    let forbidden = QueryError {
         kind: FaultKind::NoPermission,
         text: "NOPERM".to_owned(),
     };
-    for place in [0, 2] {
-        server(&mut deployment, place).info = Err(forbidden.clone());
+    for index in [0, 2] {
+        server(&mut deployment, index).info = Err(forbidden.clone());
     }
     server(&mut deployment, 2).shares_keys_with = vec![0];
-    let findings = judge(&deployment);
-    let found: Vec<_> = grave(&findings)
+    let findings = run_all(&deployment);
+    let found: Vec<_> = severe(&findings)
         .iter()
         .map(|found| (found.check, found.masters.clone()))
         .collect();
@@ -202,9 +203,9 @@ fn what_some_masters_do_not_tell_is_not_said_of_all() {
     let silent = server(&mut deployment, 1);
     let text = "NOPERM".to_owned();
     let kind = FaultKind::NoPermission;
-    silent.info = Err(Refusal { kind, text });
+    silent.info = Err(QueryError { kind, text });
     silent.clock = Err(silent.info.clone().unwrap_err());
-    let findings = judge(&deployment);
+    let findings = run_all(&deployment);
     let fine = findings.iter().filter(|found| found.level == Level::Ok);
     for found in fine {
         let of_all = "replica version eviction persistence restarts clocks";
@@ -229,24 +230,24 @@ fn clocks_are_judged_by_the_others_and_by_their_rate() {
 
 #[test]
 fn one_clock_is_compared_with_this_hosts() {
-    let findings = judge(&healthy(1));
+    let findings = run_all(&healthy(1));
     assert!(!findings.iter().any(|it| it.what.contains("masters'")));
 }
 
 #[test]
 fn restarts_are_dangerous_once_a_quorum_is_kept_out() {
-    let out = |places: &'static [usize]| {
+    let out = |indices: &'static [usize]| {
         move |d: &mut Deployment| {
-            for place in places {
-                server(d, *place).marker = Ok(Some(b"member another 0 60000".to_vec()));
+            for index in indices {
+                server(d, *index).marker = Ok(Some(b"member another 0 60000".to_vec()));
             }
         }
     };
     check(out(&[2]), ("restarts", Level::Warning, &[2]));
     let mut deployment = healthy(5);
     out(&[0, 1, 2])(&mut deployment);
-    let findings = judge(&deployment);
-    let found: Vec<_> = grave(&findings)
+    let findings = run_all(&deployment);
+    let found: Vec<_> = severe(&findings)
         .iter()
         .map(|found| (found.check, found.level))
         .collect();
@@ -260,15 +261,15 @@ fn restarts_are_dangerous_once_a_quorum_is_kept_out() {
 fn what_looks_like_a_lock_on_one_master_alone_is_no_danger() {
     let level = |count: usize| {
         let mut deployment = healthy(count);
-        for place in 0..count {
+        for index in 0..count {
             let keys = vec![b"build:sha".to_vec()];
-            let endless = Endless {
+            let unexpiring = UnexpiringKeys {
                 keys,
-                ..Endless::default()
+                ..UnexpiringKeys::default()
             };
-            server(&mut deployment, place).endless = Ok(endless);
+            server(&mut deployment, index).unexpiring = Ok(unexpiring);
         }
-        let mut findings = judge(&deployment).into_iter();
+        let mut findings = run_all(&deployment).into_iter();
         findings
             .find(|found| found.check == "endless")
             .map(|found| found.level)
@@ -277,18 +278,18 @@ fn what_looks_like_a_lock_on_one_master_alone_is_no_danger() {
     assert_eq!(level(3), Some(Level::Danger));
 }
 
-/// What stands on the disk today says nothing of what came back from it at an earlier restart.
+/// Today's persistence settings do not prove that an earlier restart lost nothing.
 #[test]
 fn fencing_numbers_may_repeat_once_most_masters_restarted() {
     let after_restarts = |d: &mut Deployment| {
-        for place in 0..5 {
+        for index in 0..5 {
             let since = NOW.as_millis() - 100_000_000;
-            let marker = format!("member run{place} {since} 60000");
-            server(d, place).marker = Ok(Some(marker.into_bytes()));
+            let marker = format!("member run{index} {since} 60000");
+            server(d, index).marker = Ok(Some(marker.into_bytes()));
         }
     };
     let level = |deployment: &Deployment| {
-        let findings = judge(deployment).into_iter();
+        let findings = run_all(deployment).into_iter();
         let mut of_fences = findings.filter(|found| found.check == "fences");
         of_fences.next().map(|found| found.level)
     };
@@ -326,11 +327,11 @@ fn a_master_that_may_be_replaced_is_named() {
 fn a_missing_right_is_as_grave_as_what_it_is_for() {
     let lacks = |purpose: Purpose| {
         move |d: &mut Deployment| {
-            let answer = Err(Refusal {
+            let answer = Err(QueryError {
                 kind: FaultKind::NoPermission,
                 text: "NOPERM".to_owned(),
             });
-            server(d, 1).rights = vec![Right {
+            server(d, 1).permissions = vec![Permission {
                 command: "SET",
                 purpose,
                 answer,
@@ -341,8 +342,8 @@ fn a_missing_right_is_as_grave_as_what_it_is_for() {
     check(lacks(Purpose::Notes), ("rights", Level::Warning, &[1]));
     let mut deployment = healthy(5);
     lacks(Purpose::Releases)(&mut deployment);
-    let findings = judge(&deployment);
-    assert_eq!(grave(&findings).len(), 0);
+    let findings = run_all(&deployment);
+    assert_eq!(severe(&findings).len(), 0);
     let levels = findings.iter().filter(|found| found.check == "rights");
     let levels: Vec<_> = levels.map(|found| found.level).collect();
     assert_eq!(levels, [Level::Note, Level::Ok]);
@@ -352,14 +353,14 @@ fn a_missing_right_is_as_grave_as_what_it_is_for() {
 fn memory_without_a_limit_is_compared_with_the_hosts() {
     let unlimited = |used: u64| {
         move |d: &mut Deployment| {
-            let told = format!("maxmemory:0\ntotal_system_memory:1000\nused_memory:{used}");
-            say(d, 4, &told);
+            let reported = format!("maxmemory:0\ntotal_system_memory:1000\nused_memory:{used}");
+            say(d, 4, &reported);
         }
     };
     check(unlimited(600), ("head_room", Level::Warning, &[4]));
     let mut deployment = healthy(5);
     unlimited(400)(&mut deployment);
-    assert_eq!(grave(&judge(&deployment)).len(), 0);
+    assert_eq!(severe(&run_all(&deployment)).len(), 0);
 }
 
 #[test]
@@ -377,12 +378,12 @@ fn what_held_a_server_up_is_told_for_a_day() {
     check(stall(23), ("stalls", Level::Warning, &[0]));
     let mut deployment = healthy(5);
     stall(24)(&mut deployment);
-    assert_eq!(grave(&judge(&deployment)).len(), 0);
+    assert_eq!(severe(&run_all(&deployment)).len(), 0);
 }
 
 #[test]
 fn settings_are_compared_with_what_the_network_allows() {
-    let slow = |d: &mut Deployment| server(d, 4).answers[7] = Duration::from_millis(80);
+    let slow = |d: &mut Deployment| server(d, 4).latencies[7] = Duration::from_millis(80);
     let hasty = |d: &mut Deployment| {
         slow(d);
         d.timeout = Some(Duration::from_millis(20));
@@ -391,8 +392,8 @@ fn settings_are_compared_with_what_the_network_allows() {
     let short = |d: &mut Deployment| {
         slow(d);
         d.longest_ttl = Duration::from_secs(1);
-        for place in 0..5 {
-            server(d, place).marker = Ok(None);
+        for index in 0..5 {
+            server(d, index).marker = Ok(None);
         }
     };
     check(short, ("limits", Level::Warning, &[0, 1, 2, 3, 4]));

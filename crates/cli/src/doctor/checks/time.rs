@@ -1,28 +1,28 @@
-//! Clocks that disagree or run wrongly, what keeps servers from answering, and settings too short for this network.
+//! Checks clock skew and drift, server stalls, and timeouts against measured latency.
 
 use std::time::Duration;
 
-use crate::doctor::findings::{Finding, named, on, untold};
-use crate::doctor::numbers;
+use crate::doctor::advice;
+use crate::doctor::findings::{Finding, named, on, unknown};
 use crate::doctor::readings::{ClockReading, Deployment};
 use crate::durations::{show, show_finely, show_roughly};
 
-/// Clocks that are kept by a time service agree far better than this.
-const APART: Duration = Duration::from_millis(500);
-/// How exact a clock is read at best: servers read theirs once for several commands.
-const COARSE: Duration = Duration::from_millis(5);
+/// Tolerated skew; far more than NTP leaves.
+const MAX_SKEW: Duration = Duration::from_millis(500);
+/// Resolution of `TIME`: servers cache the clock across commands.
+const CLOCK_RESOLUTION: Duration = Duration::from_millis(5);
 
 /// How far a master's clock is from this host's: ahead (positive) or behind, in microseconds.
 fn offset(reading: &ClockReading) -> i128 {
     let half = reading.answered.since(reading.sent) / 2;
-    micros(reading.said) - micros(reading.here.saturating_sub(half))
+    micros(reading.server_time) - micros(reading.here.saturating_sub(half))
 }
 
 fn micros(span: Duration) -> i128 {
     i128::try_from(span.as_micros()).unwrap_or(i128::MAX)
 }
 
-/// How far, whatever the direction.
+/// Converts the absolute value to a duration.
 fn span(micros: i128) -> Duration {
     Duration::from_micros(u64::try_from(micros.unsigned_abs()).unwrap_or(u64::MAX))
 }
@@ -31,7 +31,7 @@ pub(super) fn clocks(deployment: &Deployment) -> Vec<Finding> {
     let read = || {
         deployment
             .reached()
-            .filter_map(|(place, server)| Some((place, server.clock.as_ref().ok()?)))
+            .filter_map(|(index, server)| Some((index, server.clock.as_ref().ok()?)))
     };
     let mut offsets: Vec<i128> = read().map(|(_, readings)| offset(&readings[1])).collect();
     offsets.sort_unstable();
@@ -39,15 +39,15 @@ pub(super) fn clocks(deployment: &Deployment) -> Vec<Finding> {
         return Vec::new();
     };
     let mut findings: Vec<Finding> = read()
-        .filter_map(|(place, readings)| rate(deployment, place, readings))
+        .filter_map(|(index, readings)| rate(deployment, index, readings))
         .collect();
     // One clock alone can only be compared with ours.
-    let usual = if offsets.len() > 1 { middle } else { 0 };
-    for (place, readings) in read() {
-        let apart = offset(&readings[1]) - usual;
+    let median = if offsets.len() > 1 { middle } else { 0 };
+    for (index, readings) in read() {
+        let apart = offset(&readings[1]) - median;
         let by = span(apart);
         let unsure = readings[1].answered.since(readings[1].sent);
-        if by <= APART.saturating_add(unsure) {
+        if by <= MAX_SKEW.saturating_add(unsure) {
             continue;
         }
         let way = if apart > 0 { "ahead of" } else { "behind" };
@@ -59,15 +59,15 @@ pub(super) fn clocks(deployment: &Deployment) -> Vec<Finding> {
         let what = format!(
             "The clock is {} {way} {others} {}.",
             show(by),
-            on(deployment, &[place])
+            on(deployment, &[index])
         );
-        let mend = "Run a time service there (chrony, systemd-timesyncd) that slews and does not step; while locks are held, set no clock by hand.";
+        let fix = "Run a time service (chrony, systemd-timesyncd) that slews instead of stepping. Do not set the clock manually while locks are held.";
         findings.push(if by >= deployment.longest_ttl {
-            let why = "When it is set right, every lock there ends at once, or hangs for as long.";
-            Finding::danger("clocks", &[place], what).since(why, mend)
+            let why = "If the clock is stepped to the correct time, every lock there expires immediately, or that much too late.";
+            Finding::danger("clocks", &[index], what).with_advice(why, fix)
         } else {
-            let why = "Servers count expiries by it: when it is set right, locks there end early, or late.";
-            Finding::warning("clocks", &[place], what).since(why, mend)
+            let why = "Key expiry uses this clock: if it is stepped to the correct time, locks there expire early or late.";
+            Finding::warning("clocks", &[index], what).with_advice(why, fix)
         });
     }
     if findings.is_empty() && deployment.is_all(offsets.len()) {
@@ -75,7 +75,7 @@ pub(super) fn clocks(deployment: &Deployment) -> Vec<Finding> {
             .last()
             .zip(offsets.first())
             .map_or(0, |(last, first)| last - first);
-        // This host's own clock decides nothing (R5), but it may be what somebody is looking for.
+        // The local wall clock does not affect locks, but its offset can help with debugging.
         let own = show_finely(span(middle));
         let text = if offsets.len() == 1 {
             format!("The master's clock and this host's agree within {own}.")
@@ -88,75 +88,81 @@ pub(super) fn clocks(deployment: &Deployment) -> Vec<Finding> {
     findings
 }
 
-/// A clock that certainly runs at another rate than ours, by more than the drift allowance.
+/// Reports a clock whose rate provably differs from the local one by more than the drift allowance.
 fn rate(
     deployment: &Deployment,
-    place: usize,
+    index: usize,
     [first, last]: &[ClockReading; 2],
 ) -> Option<Finding> {
-    let least = last.sent.since(first.answered).saturating_sub(COARSE);
-    let most = last.answered.since(first.sent).saturating_add(COARSE);
-    let said = last.said.saturating_sub(first.said);
+    let least = last
+        .sent
+        .since(first.answered)
+        .saturating_sub(CLOCK_RESOLUTION);
+    let most = last
+        .answered
+        .since(first.sent)
+        .saturating_add(CLOCK_RESOLUTION);
+    let server_time = last.server_time.saturating_sub(first.server_time);
     let allowance = |span: Duration| span / 100;
-    let slow = said.saturating_add(allowance(said)) < least;
-    let fast = said > most.saturating_add(allowance(most));
+    let slow = server_time.saturating_add(allowance(server_time)) < least;
+    let fast = server_time > most.saturating_add(allowance(most));
     if !slow && !fast {
         return None;
     }
     let how = if slow { "slow" } else { "fast" };
     let what = format!(
         "The clock runs too {how} {}: it counted {} in {}.",
-        on(deployment, &[place]),
-        show(said),
+        on(deployment, &[index]),
+        show(server_time),
         show(last.answered.since(first.sent))
     );
-    Some(Finding::danger("clocks", &[place], what).since(
-        "Locks end before their holders know, or late; the drift allowance covers 1 %.",
-        "Was it being set just now? Ask again. Otherwise look at the host's clock source, or at its virtual machine.",
+    Some(Finding::danger("clocks", &[index], what).with_advice(
+        "Locks expire earlier or later than their holders expect; the drift allowance covers only 1%.",
+        "Run doctor again in case the clock was being adjusted. Otherwise check the host's clock source or hypervisor.",
     ))
 }
 
-/// What happened longer ago says little of today.
-const LATELY: Duration = Duration::from_secs(24 * 60 * 60);
+/// Older stalls are ignored.
+const STALL_WINDOW: Duration = Duration::from_secs(24 * 60 * 60);
 
 pub(super) fn stalls(deployment: &Deployment) -> Vec<Finding> {
-    let what = "what kept the server from answering";
-    let mend =
-        "Look into its SLOWLOG and LATENCY LATEST, or allow that (+slowlog|get +latency|latest).";
-    let mut findings = untold("stalls", deployment, what, mend, |server| {
+    let what = "whether the server has stalled";
+    let fix =
+        "Check SLOWLOG and LATENCY LATEST manually, or allow them (+slowlog|get +latency|latest).";
+    let mut findings = unknown("stalls", deployment, what, fix, |server| {
         server.stalls.as_ref().err()
     });
-    for (place, server) in deployment.reached() {
-        let told = server.stalls.iter().flatten();
-        let lately = told.filter(|stall| stall.ago.is_none_or(|ago| ago < LATELY));
+    for (index, server) in deployment.reached() {
+        let reported = server.stalls.iter().flatten();
+        let lately = reported.filter(|stall| stall.ago.is_none_or(|ago| ago < STALL_WINDOW));
         let Some(worst) = lately.max() else {
             continue;
         };
         let ago = worst.ago.map(|ago| format!(", {} ago", show_roughly(ago)));
-        let who = named(deployment, &[place]);
+        let who = named(deployment, &[index]);
         let what = format!(
-            "Nothing was answered for {} by {who}, because of {}{}.",
+            "A stall of {} on {who} was caused by {}{}.",
             show(worst.took),
             worst.by,
             ago.unwrap_or_default()
         );
-        findings.push(Finding::warning("stalls", &[place], what).since(
-            "A vote that comes later than the per-master timeout is missing; extensions fail in the same way.",
-            "Keep slow commands and large data away from the masters. SLOWLOG RESET and LATENCY RESET forget what is mended, and CONFIG RESETSTAT a fork; of the others nothing is told after a day.",
+        findings.push(Finding::warning("stalls", &[index], what).with_advice(
+            "Votes and extensions fail if they take longer than the per-master timeout.",
+            "Keep slow commands and large data off the masters. Then clear this finding with SLOWLOG RESET and LATENCY RESET, or wait a day; for a fork, use CONFIG RESETSTAT.",
         ));
     }
     if findings.is_empty() && deployment.reached().next().is_some() {
         findings.push(Finding::ok(
             "stalls",
-            "No server was kept from answering for long within a day.",
+            "No long stalls in the last 24 hours.",
         ));
     }
     findings
 }
 
-/// Settings that this network is too slow for.
+/// Reports a timeout or maximum TTL that is too short for the measured latency.
 pub(super) fn limits(deployment: &Deployment) -> Vec<Finding> {
-    let Some(advice) = numbers::advise(deployment) else {
+    let Some(advice) = advice::advise(deployment) else {
         return Vec::new();
     };
     let all: Vec<usize> = (0..deployment.masters.len()).collect();
@@ -166,28 +172,28 @@ pub(super) fn limits(deployment: &Deployment) -> Vec<Finding> {
         .filter(|timeout| *timeout < advice.slowest)
     {
         let what = format!(
-            "The per-master timeout of {} is shorter than an answer took just now, {}.",
+            "The per-master timeout of {} is below the slowest measured reply, {}.",
             show(timeout),
             show_finely(advice.slowest)
         );
-        let mend = format!(
-            "--timeout {}, or none: then it follows from the TTL.",
+        let fix = format!(
+            "Use --timeout {}, or omit it to derive the timeout from the TTL.",
             show(advice.timeout)
         );
         findings.push(
             Finding::warning("limits", &all, what)
-                .since("Votes that were given are not waited for.", &mend),
+                .with_advice("Slow replies count as failed votes.", &fix),
         );
     }
-    if deployment.longest_ttl < advice.least_ttl {
+    if deployment.longest_ttl < advice.min_ttl {
         let what = format!(
-            "The longest TTL, {}, is short for this network, where {} is the least that makes sense.",
+            "The maximum TTL of {} is below the recommended minimum for this network, {}.",
             show(deployment.longest_ttl),
-            show(advice.least_ttl)
+            show(advice.min_ttl)
         );
-        findings.push(Finding::warning("limits", &all, what).since(
-            "An extension that fails once cannot be tried again in time.",
-            "A greater --max-ttl, the same for all clients.",
+        findings.push(Finding::warning("limits", &all, what).with_advice(
+            "A failed extension cannot be retried in time.",
+            "Raise --max-ttl on all clients.",
         ));
     }
     findings

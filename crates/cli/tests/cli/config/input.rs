@@ -82,8 +82,8 @@ fn ordinary_options_mean_what_they_say() {
         ("-n", 75, "is held"),
         ("-nE 9", 9, "is held"),
         ("-w 0", 75, "is held"),
-        ("-w 1.5", 75, "gave up"),
-        ("--ttl 5min", 2, "Long jobs need no long TTL"),
+        ("-w 1.5", 75, "timed out waiting"),
+        ("--ttl 5min", 2, "exceeds the maximum TTL"),
     ] {
         assert_says(
             &run(&format!("quorumlock run held {options} -- true")),

@@ -113,7 +113,7 @@ fn masters_that_are_badly_set_are_named() {
     visit.found("danger", "endless", &[2, 3, 4, 5, 6], "stuck");
     visit.found("danger", "clocks", &[3], "ahead of the others");
     visit.found("warning", "stalls", &[4], "EVAL, ");
-    visit.found("danger", "writes", &[5], "cannot persist");
+    visit.found("danger", "writes", &[5], "persistence error");
     visit.found("warning", "eviction", &[6], "volatile-ttl");
     visit.found("danger", "persistence", &[7], "everysec");
     visit.found(
@@ -172,7 +172,7 @@ fn entries_that_are_no_independent_masters_are_named() {
     let visit = visit(&urls, "");
     visit.said.expect(1);
     visit.found("warning", "sentinel", &[0, 1], "A Sentinel");
-    visit.found("danger", "same_server", &[0, 1], "One server");
+    visit.found("danger", "same_server", &[0, 1], "The same server");
     visit.found("danger", "replica", &[2, 0], "replica of master 1");
     visit.found(
         "danger",
@@ -183,8 +183,8 @@ fn entries_that_are_no_independent_masters_are_named() {
     visit.found("danger", "mode", &[5], "cluster");
     visit.found("danger", "mode", &[6], "Sentinel");
     visit.found("danger", "reachable", &[7], "authentication failed");
-    visit.found("danger", "reachable", &[8], "cannot be reached");
-    visit.found("danger", "reachable", &[9], "no answer in time");
+    visit.found("danger", "reachable", &[8], "connection failed");
+    visit.found("danger", "reachable", &[9], "timed out");
     for secret in ["s3cret", "wr0ng"] {
         assert!(
             !visit.said.out.contains(secret) && !visit.said.err.contains(secret),
@@ -221,7 +221,7 @@ fn lists_and_settings_that_do_not_fit_are_named() {
     visit.found("danger", "restarts", &[3], "quorumlock:member");
     visit.found("warning", "limits", &[0, 1, 2, 3], "10ms");
     // Another database of the first master has no marker, as if it had come back empty.
-    visit.found("danger", "restarts", &[0, 2], "Restarted lately");
+    visit.found("danger", "restarts", &[0, 2], "Recently restarted");
 }
 
 /// A user each with other rights: what it may not ask is unknown, what locks need and it lacks is named.
@@ -263,7 +263,7 @@ fn users_with_few_rights_get_an_answer_too() {
     good.found("warning", "count", &[0, 1], "even");
     let visit = visit(&urls, "--like cron:");
     visit.said.expect(1);
-    visit.found("unknown", "info", &[1, 3], "who the server is");
+    visit.found("unknown", "info", &[1, 3], "the server's identity");
     visit.found("danger", "rights", &[2], "PEXPIRE");
     visit.found("warning", "rights", &[3], "quorumlock:member");
     visit.found("warning", "rights", &[3], "SUBSCRIBE");
@@ -277,12 +277,12 @@ fn a_new_deployment_that_is_not_complete_is_named() {
     fleet[2].pause();
     let seen = visit(&fleet.urls(), "--max-ttl 10m");
     seen.said.expect(1);
-    seen.found("danger", "restarts", &[0, 1], "Nobody gets a lock for ");
+    seen.found("danger", "restarts", &[0, 1], "No lock can be acquired");
     output(on(&fleet), run("k --no-wait --max-ttl 10m", &["true"])).expect(69);
     fleet[2].resume();
     visit(&fleet.urls(), "--max-ttl 10m --timeout 20s").nothing("danger");
     let strict = visit(&fleet.urls(), "--max-ttl 10m --restarts strict");
-    strict.found("danger", "restarts", &[0, 1, 2], "Nobody gets a lock for ");
+    strict.found("danger", "restarts", &[0, 1, 2], "No lock can be acquired");
 }
 
 #[test]
@@ -298,7 +298,7 @@ fn without_a_quorum_the_status_says_so() {
     visit.found("danger", "reachable", &[1], "127.0.0.1:1");
     let text = output(on_urls(&urls), words("doctor"));
     assert!(
-        text.expect(69).out.contains("nobody gets one now"),
+        text.expect(69).out.contains("so no lock can be acquired"),
         "{text:?}"
     );
     assert!(

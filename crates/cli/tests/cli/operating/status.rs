@@ -69,7 +69,7 @@ fn a_lock_is_found_among_other_data_or_not_denied() {
     // What expires might be a lock.
     let said = said_beside("for i = 1, 5000 do redis.call('EXPIRE', 'a' .. i, 600) end");
     assert!(
-        said.contains("1 of 1") || said.contains("not every key"),
+        said.contains("1 of 1") || said.contains("scan was incomplete"),
         "{said}"
     );
     let said = output(on(&fleet), words("status --matching z*"));
@@ -113,7 +113,7 @@ fn masters_that_are_kept_out_stand_below_the_table() {
     let table = output(on(&fleet), words("status --matching *"));
     let line = table.expect(0).out.lines().last().unwrap_or_default();
     assert!(line.starts_with("master 3 (127.0.0.1:"), "{table:?}");
-    assert!(line.contains("kept out after a restart"), "{table:?}");
+    assert!(line.contains("quarantined for another"), "{table:?}");
 }
 
 #[test]

@@ -1,48 +1,45 @@
-//! What was seen, for people: one lock with every master's part, or many as a table.
+//! Formats lock status as text: per-master detail, or a table of many locks.
 
 use std::time::Duration;
 
-use quorumlock::{KeyState, MasterStatus, Membership, Status as Seen, Verdict};
+use quorumlock::{KeyState, MasterStatus, Membership, Status as LockStatus, Verdict};
 
-use super::Sight;
-use super::since::Since;
+use super::Snapshot;
+use super::since::HoldTime;
 use crate::durations::show;
 use crate::sanitize::redact;
 use crate::{layout, names};
 
-/// What a key may be instead.
 pub(super) const NOT_A_LOCK: &str = "not a lock: another type of value, or one that never expires";
 
-/// All that is known of one resource. No lock of a client of ours lives longer than `longest` without being extended.
-pub(super) fn whole(sight: &Sight, longest: Duration) -> String {
-    let mut text = describe(&sight.resource, &sight.seen);
-    if let Some(fence) = sight.seen.fence() {
-        text.push_str(&format!("\n  last fencing number: {fence}"));
+/// Formats one resource in detail. `longest` is the maximum TTL.
+pub(super) fn details(snapshot: &Snapshot, longest: Duration) -> String {
+    let mut text = describe(&snapshot.resource, &snapshot.seen);
+    if let Some(fence) = snapshot.seen.fence() {
+        text.push_str(&format!("\n  last fencing token: {fence}"));
     }
-    if let Some(since) = sight.since {
+    if let Some(since) = snapshot.since {
         text.push_str(&format!("\n  held for {}", held_for(since)));
-    } else if let Some(touched) = touched(&sight.seen, longest) {
+    } else if let Some(touched) = touched(&snapshot.seen, longest) {
         let ago = show(touched);
-        text.push_str(&format!(
-            "\n  acquired or extended less than {ago} ago; masters keep no more than that"
-        ));
+        text.push_str(&format!("\n  acquired or extended less than {ago} ago"));
     }
     text
 }
 
-fn held_for(since: Since) -> String {
+fn held_for(since: HoldTime) -> String {
     let more = if since.saw_begin { "" } else { " or longer" };
     format!("{}{more}", show(since.held_for))
 }
 
-/// The same in a column.
-fn at_least(since: Since) -> String {
+/// The hold time as a table cell.
+fn at_least(since: HoldTime) -> String {
     let more = if since.saw_begin { "" } else { "> " };
     format!("{more}{}", show(since.held_for))
 }
 
 /// How long ago a held lock was acquired or extended, at most.
-fn touched(seen: &Seen, longest: Duration) -> Option<Duration> {
+fn touched(seen: &LockStatus, longest: Duration) -> Option<Duration> {
     let Verdict::Held { token: holder, .. } = seen.verdict() else {
         return None;
     };
@@ -56,19 +53,21 @@ fn touched(seen: &Seen, longest: Duration) -> Option<Duration> {
     longest.checked_sub(left.max()?)
 }
 
-/// Locks in lines, and which masters' votes do not count.
-pub(super) fn table(sights: &[Sight], complete: bool) -> String {
-    if sights.is_empty() {
+/// Formats one row per lock, followed by the masters that cannot vote.
+pub(super) fn table(snapshots: &[Snapshot], complete: bool) -> String {
+    if snapshots.is_empty() {
         let text = if complete {
-            "nothing that fits is locked"
+            "no matching locks"
         } else {
-            "no lock was found, but not every key was looked at: name the resource, or a narrower pattern"
+            "no lock was found, but the scan was incomplete: name the resource, or use a narrower pattern"
         };
         return text.to_owned();
     }
     let heads = ["resource", "held on", "left", "for", "fence", "token"];
-    let watched = sights.iter().any(|sight| sight.since.is_some());
-    let fenced = sights.iter().any(|sight| sight.seen.fence().is_some());
+    let watched = snapshots.iter().any(|snapshot| snapshot.since.is_some());
+    let fenced = snapshots
+        .iter()
+        .any(|snapshot| snapshot.seen.fence().is_some());
     let keep = |row: [String; 6]| -> Vec<String> {
         let wanted = [true, true, true, watched, fenced, true];
         row.into_iter()
@@ -76,16 +75,18 @@ pub(super) fn table(sights: &[Sight], complete: bool) -> String {
             .filter_map(|(cell, wanted)| wanted.then_some(cell))
             .collect()
     };
-    let rows = sights.iter().map(|sight| keep(row(sight)));
+    let rows = snapshots.iter().map(|snapshot| keep(row(snapshot)));
     let rows: Vec<Vec<String>> = [keep(heads.map(str::to_owned))]
         .into_iter()
         .chain(rows)
         .collect();
     let mut text = layout::columns(&rows, false);
     if !complete {
-        text.push_str("\nThere may be more: not every key was looked at.");
+        text.push_str("\nThere may be more: the scan was incomplete.");
     }
-    let masters = sights.first().map_or(&[][..], |sight| sight.seen.masters());
+    let masters = snapshots
+        .first()
+        .map_or(&[][..], |snapshot| snapshot.seen.masters());
     for master in masters {
         let votes = votes(master.membership());
         if !votes.is_empty() {
@@ -101,12 +102,12 @@ pub(super) fn table(sights: &[Sight], complete: bool) -> String {
     text
 }
 
-fn row(sight: &Sight) -> [String; 6] {
-    /// Longer names are cut, so that a line stays one; `--json` has them whole.
+fn row(snapshot: &Snapshot) -> [String; 6] {
+    /// Longer names are truncated to avoid wrapping; `--json` has them in full.
     const NAME: usize = 36;
     const TOKEN: usize = 8;
-    let count = sight.seen.masters().len();
-    let left = sight
+    let count = snapshot.seen.masters().len();
+    let left = snapshot
         .seen
         .masters()
         .iter()
@@ -114,7 +115,7 @@ fn row(sight: &Sight) -> [String; 6] {
             KeyState::Held { ttl_left, .. } => Some(*ttl_left),
             _ => None,
         });
-    let (held, token) = match sight.seen.verdict() {
+    let (held, token) = match snapshot.seen.verdict() {
         Verdict::Held { token, masters } => (
             format!("{masters} of {count}"),
             cut(&names::show(&token), TOKEN),
@@ -125,11 +126,11 @@ fn row(sight: &Sight) -> [String; 6] {
         _ => ("unknown".to_owned(), String::new()),
     };
     [
-        cut(&names::show(&sight.resource), NAME),
+        cut(&names::show(&snapshot.resource), NAME),
         held,
         left.max().map(show).unwrap_or_default(),
-        sight.since.map(at_least).unwrap_or_default(),
-        sight
+        snapshot.since.map(at_least).unwrap_or_default(),
+        snapshot
             .seen
             .fence()
             .map(|fence| fence.to_string())
@@ -145,10 +146,10 @@ fn cut(text: &str, most: usize) -> String {
     text.chars().take(most - 1).chain(['…']).collect()
 }
 
-fn describe(resource: &[u8], seen: &Seen) -> String {
+fn describe(resource: &[u8], seen: &LockStatus) -> String {
     let count = seen.masters().len();
     let verdict = match seen.verdict() {
-        Verdict::Free => match barred(seen) {
+        Verdict::Free => match quarantine_note(seen) {
             Some(why) => format!("free, but {why}"),
             None => "free".to_owned(),
         },
@@ -158,7 +159,7 @@ fn describe(resource: &[u8], seen: &Seen) -> String {
             if count == 1 { "master" } else { "masters" }
         ),
         Verdict::NotALock => NOT_A_LOCK.to_owned(),
-        Verdict::Split => "split: taken, but nobody has a quorum".to_owned(),
+        Verdict::Split => "split: keys exist, but no client has a quorum".to_owned(),
         _ => "unknown: no quorum of masters answered".to_owned(),
     };
     let width = seen
@@ -174,7 +175,7 @@ fn describe(resource: &[u8], seen: &Seen) -> String {
                 format!("held by {}, {} left", names::show(token), show(*ttl_left))
             }
             KeyState::NotALock => NOT_A_LOCK.to_owned(),
-            KeyState::Failed(fault) => format!("no answer: {}", redact(&fault.to_string())),
+            KeyState::Failed(fault) => format!("failed: {}", redact(&fault.to_string())),
             _ => "unknown".to_owned(),
         };
         let votes = votes(master.membership());
@@ -188,45 +189,45 @@ fn describe(resource: &[u8], seen: &Seen) -> String {
     format!("{}: {verdict}{masters}", names::show(resource))
 }
 
-/// Why nobody can lock what is free, if so: too many masters may have forgotten locks.
-fn barred(seen: &Seen) -> Option<String> {
-    let (mut kept_out, mut voting) = (Vec::new(), 0);
+/// Explains why a free resource cannot be locked, if quarantine prevents a quorum.
+fn quarantine_note(seen: &LockStatus) -> Option<String> {
+    let (mut quarantined, mut voting) = (Vec::new(), 0);
     for master in seen.masters() {
         match master.membership() {
-            Membership::Quarantined { left } => kept_out.push(Some(left)),
-            Membership::Undecided { left } => kept_out.push(left),
+            Membership::Quarantined { left } => quarantined.push(Some(left)),
+            Membership::Undecided { left } => quarantined.push(left),
             Membership::Member | Membership::Unwatched => voting += 1,
             _ => {}
         }
     }
     let missing = seen.quorum().checked_sub(voting + 1)?;
-    // None of them voted before: they are new, and the first lock admits them.
-    if voting == 0 && kept_out.iter().all(Option::is_none) {
+    // A new deployment: the first acquisition admits its masters.
+    if voting == 0 && quarantined.iter().all(Option::is_none) {
         return None;
     }
-    let count = kept_out.len();
-    kept_out.sort_by_key(|left| left.unwrap_or(Duration::MAX));
-    let how_long = match kept_out.get(missing)? {
+    let count = quarantined.len();
+    quarantined.sort_by_key(|left| left.unwrap_or(Duration::MAX));
+    let how_long = match quarantined.get(missing)? {
         Some(left) => format!("for {}", show(*left)),
         None => "yet".to_owned(),
     };
     let all = seen.masters().len();
     Some(format!(
-        "nobody can lock it {how_long}: {count} of {all} masters are kept out"
+        "cannot be locked {how_long}: {count} of {all} masters are quarantined"
     ))
 }
 
-/// What is said of a master whose votes do not count.
+/// The suffix for a master that cannot vote; otherwise empty.
 fn votes(membership: Membership) -> String {
     match membership {
         Membership::Quarantined { left } => {
-            format!("; kept out after a restart, for {} more", show(left))
+            format!("; quarantined for another {} after a restart", show(left))
         }
         Membership::Undecided { left: Some(left) } => {
-            format!("; not admitted yet, for {} more", show(left))
+            format!("; not admitted for another {}", show(left))
         }
         Membership::Undecided { left: None } => "; not admitted yet".to_owned(),
-        Membership::BadMarker => "; admitted under another configuration".to_owned(),
+        Membership::BadMarker => "; incompatible restart marker".to_owned(),
         _ => String::new(),
     }
 }

@@ -1,4 +1,4 @@
-//! `quorumlock extend`: pushes the expiry of a lock that was acquired before.
+//! `quorumlock extend`: extends a lock by its owner token.
 
 use quorumlock::{Parts, Redlock};
 use serde_json::{Map, Value, json};
@@ -13,9 +13,9 @@ use crate::{names, settings};
 pub(crate) async fn extend(redlock: &Redlock, args: &Extend) -> Result<Answer, Failure> {
     let resource = settings::resource(args.resource.name())?;
     let parts = Parts::new(&resource, &args.token).ttl(args.ttl);
-    // Taking the lock up is a first extension; giving the guard up again leaves the lock as it is.
+    // `adopt` extends the lock, and `into_parts` detaches the guard without releasing.
     let adopted = redlock.adopt(parts).await;
-    let parts = adopted.map_err(Failure::of_a_step)?.into_parts();
+    let parts = adopted.map_err(Failure::for_existing_lock)?.into_parts();
     let validity = parts.validity().as_millis();
     let mut json = Map::new();
     names::put(&mut json, "resource", &resource);

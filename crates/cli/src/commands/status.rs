@@ -1,4 +1,4 @@
-//! `quorumlock status`: what each master says of locks, and what that makes together; once, or again and again.
+//! `quorumlock status`: shows locks per master and overall, once or repeatedly.
 
 mod json;
 mod matching;
@@ -8,10 +8,10 @@ mod text;
 use std::ffi::OsStr;
 use std::time::Duration;
 
-use quorumlock::{Redlock, Status as Seen, Verdict};
+use quorumlock::{Redlock, Status as LockStatus, Verdict};
 use serde_json::json;
 
-use self::since::{Memory, Since};
+use self::since::{HoldTime, HoldTracker};
 use crate::args::Status;
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -21,35 +21,35 @@ use crate::settings::{self, Settings};
 
 /// The library's own default, which bounds how long ago a lock was extended.
 const LONGEST_TTL: Duration = Duration::from_secs(60);
-/// Who looks more often than this loads the masters, and sees no more.
-const LEAST_INTERVAL: Duration = Duration::from_millis(100);
+/// Limits the polling load on the masters.
+const MIN_INTERVAL: Duration = Duration::from_millis(100);
 
-/// One resource, as it was just seen.
-struct Sight {
+/// One resource's current status.
+struct Snapshot {
     resource: Vec<u8>,
-    seen: Seen,
-    /// Known to who watches.
-    since: Option<Since>,
+    seen: LockStatus,
+    /// Available only with `--watch`.
+    since: Option<HoldTime>,
 }
 
-/// Asks about each resource; the status is 0 if a quorum answered for each.
+/// Exits with 0 if a quorum answered for every resource.
 pub(crate) async fn status(
     redlock: &Redlock,
     settings: &Settings,
     args: &Status,
 ) -> Result<Answer, Failure> {
     let Some(interval) = args.watch else {
-        return look(redlock, settings, args, None).await;
+        return query(redlock, settings, args, None).await;
     };
-    if interval < LEAST_INTERVAL {
+    if interval < MIN_INTERVAL {
         return Err(Failure::bad_input(
-            "--watch looks at most ten times a second: 100ms or more",
+            "the --watch interval must be at least 100ms",
         ));
     }
     watch(redlock, settings, args, interval).await
 }
 
-/// A watch has no other end than a signal, so that this is no failure to speak of.
+/// Suppresses the error message when a signal ends `--watch`, since that is its normal exit.
 pub(crate) fn ended(end: Result<Exit, Failure>, args: &Status) -> Result<Exit, Failure> {
     match end {
         Err(failure) if args.watch.is_some() && matches!(failure.exit, Exit::Signal(_)) => {
@@ -65,11 +65,11 @@ async fn watch(
     args: &Status,
     interval: Duration,
 ) -> Result<Answer, Failure> {
-    let mut memory = Memory::default();
+    let mut tracker = HoldTracker::default();
     loop {
-        let mut answer = match look(redlock, settings, args, Some(&mut memory)).await {
+        let mut answer = match query(redlock, settings, args, Some(&mut tracker)).await {
             Ok(answer) => answer,
-            // Masters come back; who watches wants to see that.
+            // Keep watching through an outage.
             Err(failure) if failure.exit == Exit::Unavailable => Answer {
                 text: failure.message.clone(),
                 json: Some(failure.to_json()),
@@ -83,44 +83,44 @@ async fn watch(
         }
         let printed = render::answer(&answer, settings.json())?;
         if printed != answer.exit {
-            // Whoever was to read it has gone.
+            // Standard output was closed.
             return Ok(Answer::only(printed));
         }
         tokio::time::sleep(interval).await;
     }
 }
 
-async fn look(
+async fn query(
     redlock: &Redlock,
     settings: &Settings,
     args: &Status,
-    memory: Option<&mut Memory>,
+    tracker: Option<&mut HoldTracker>,
 ) -> Result<Answer, Failure> {
     let named = args.resources().map(settings::resource);
     let named = named.collect::<Result<Vec<_>, _>>()?;
-    let mut sights = Vec::new();
+    let mut snapshots = Vec::new();
     for resource in named {
         let seen = redlock.status(&resource).await?;
-        sights.push(Sight {
+        snapshots.push(Snapshot {
             resource,
             seen,
             since: None,
         });
     }
-    let everything = sights.is_empty().then_some(OsStr::new("*"));
+    let everything = snapshots.is_empty().then_some(OsStr::new("*"));
     let found = match args.matching.as_deref().or(everything) {
-        Some(pattern) => Some(matching::look(redlock, settings, pattern).await?),
+        Some(pattern) => Some(matching::query(redlock, settings, pattern).await?),
         None => None,
     };
     let complete = found.as_ref().map(|found| found.complete);
-    sights.extend(found.into_iter().flat_map(|found| found.sights));
-    if let Some(memory) = memory {
-        memory.take_in(&mut sights);
+    snapshots.extend(found.into_iter().flat_map(|found| found.snapshots));
+    if let Some(tracker) = tracker {
+        tracker.update(&mut snapshots);
     }
-    let unknown = sights
+    let unknown = snapshots
         .iter()
-        .any(|sight| matches!(sight.seen.verdict(), Verdict::Unknown));
-    let values: Vec<_> = sights.iter().map(json::sight).collect();
+        .any(|snapshot| matches!(snapshot.seen.verdict(), Verdict::Unknown));
+    let values: Vec<_> = snapshots.iter().map(json::snapshot).collect();
     let mut json = json!({"resources": values});
     if let Some(complete) = complete {
         json["complete"] = json!(complete);
@@ -128,11 +128,11 @@ async fn look(
     let longest = settings.max_ttl().unwrap_or(LONGEST_TTL);
     Ok(Answer {
         text: match complete {
-            Some(complete) => text::table(&sights, complete),
+            Some(complete) => text::table(&snapshots, complete),
             None => {
-                let texts: Vec<String> = sights
+                let texts: Vec<String> = snapshots
                     .iter()
-                    .map(|sight| text::whole(sight, longest))
+                    .map(|snapshot| text::details(snapshot, longest))
                     .collect();
                 texts.join("\n\n")
             }

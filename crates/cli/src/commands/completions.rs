@@ -1,4 +1,4 @@
-//! `quorumlock completions`: what a shell needs to complete our command line.
+//! `quorumlock completions`: generates shell completion scripts.
 
 use clap_complete::Shell;
 

@@ -1,23 +1,23 @@
-//! Times, kept as histograms: exact to a thousandth, whatever their number.
+//! Latency histograms with 0.1% precision.
 
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
 use quorumlock::Error;
 
-/// The longest that is told apart from longer ones.
-const LONGEST_US: u64 = 600_000_000;
-/// How many digits of a time are kept.
+/// Larger samples are clamped to this.
+const MAX_US: u64 = 600_000_000;
+/// Significant digits per sample.
 const DIGITS: u8 = 3;
 
-/// How long something took, many times.
+/// A latency distribution.
 #[derive(Clone, Debug)]
-pub(super) struct Times(Option<Histogram<u64>>);
+pub(super) struct Latencies(Option<Histogram<u64>>);
 
-impl Times {
+impl Latencies {
     pub(super) fn new() -> Self {
-        // It is refused for bounds that make no sense, which these do.
-        Times(Histogram::new_with_bounds(1, LONGEST_US, DIGITS).ok())
+        // Fails only for invalid bounds, and these are valid constants.
+        Latencies(Histogram::new_with_bounds(1, MAX_US, DIGITS).ok())
     }
 
     pub(super) fn record(&mut self, time: Duration) {
@@ -26,7 +26,7 @@ impl Times {
         }
     }
 
-    pub(super) fn add(&mut self, other: &Times) {
+    pub(super) fn add(&mut self, other: &Latencies) {
         if let (Some(histogram), Some(other)) = (&mut self.0, &other.0) {
             // Both have the same bounds.
             let _ = histogram.add(other);
@@ -37,20 +37,19 @@ impl Times {
         self.0.as_ref().map_or(0, Histogram::len)
     }
 
-    /// The time that so many of a hundred did not exceed.
-    pub(super) fn percentile(&self, of_100: u32) -> Duration {
+    pub(super) fn percentile(&self, percent: u32) -> Duration {
         let value = self
             .0
             .as_ref()
-            .map_or(0, |histogram| histogram.value_at_percentile(of_100.into()));
+            .map_or(0, |histogram| histogram.value_at_percentile(percent.into()));
         Duration::from_micros(value)
     }
 
-    pub(super) fn most(&self) -> Duration {
+    pub(super) fn max(&self) -> Duration {
         Duration::from_micros(self.0.as_ref().map_or(0, Histogram::max))
     }
 
-    /// How often it took from `from` to just below `to`.
+    /// Counts the samples in `from..to`.
     pub(super) fn between(&self, from: Duration, to: Duration) -> u64 {
         let us = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
         let Some(histogram) = &self.0 else { return 0 };
@@ -60,22 +59,22 @@ impl Times {
     }
 }
 
-/// What becomes of locks that nobody else wants.
+/// Results of uncontended lock cycles.
 #[derive(Clone, Debug)]
-pub(super) struct Figures {
-    pub(super) acquire: Times,
-    pub(super) extend: Times,
-    pub(super) release: Times,
+pub(super) struct CycleStats {
+    pub(super) acquire: Latencies,
+    pub(super) extend: Latencies,
+    pub(super) release: Latencies,
     pub(super) failed: u64,
     pub(super) last_error: Option<Error>,
 }
 
-impl Figures {
+impl CycleStats {
     pub(super) fn new() -> Self {
-        Figures {
-            acquire: Times::new(),
-            extend: Times::new(),
-            release: Times::new(),
+        CycleStats {
+            acquire: Latencies::new(),
+            extend: Latencies::new(),
+            release: Latencies::new(),
             failed: 0,
             last_error: None,
         }
@@ -86,7 +85,7 @@ impl Figures {
         self.last_error = Some(error);
     }
 
-    pub(super) fn add(&mut self, other: &Figures) {
+    pub(super) fn add(&mut self, other: &CycleStats) {
         self.acquire.add(&other.acquire);
         self.extend.add(&other.extend);
         self.release.add(&other.release);
@@ -102,7 +101,7 @@ mod tests {
     #[test]
     fn times_are_counted_where_they_belong() {
         let ms = Duration::from_millis;
-        let mut times = Times::new();
+        let mut times = Latencies::new();
         (1..=100).for_each(|time| times.record(ms(time)));
         assert_eq!(
             (
@@ -113,7 +112,7 @@ mod tests {
             (100, 10, 11)
         );
         let near = |time: Duration, expected| time.abs_diff(expected) <= expected / 500;
-        assert!(near(times.percentile(50), ms(50)) && near(times.most(), ms(100)));
+        assert!(near(times.percentile(50), ms(50)) && near(times.max(), ms(100)));
         times.record(Duration::MAX);
         assert_eq!(times.count(), 101);
     }

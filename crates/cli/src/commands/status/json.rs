@@ -1,18 +1,18 @@
-//! What was seen, as JSON.
+//! Formats lock status as JSON.
 
 use quorumlock::{KeyState, MasterStatus, Membership, Verdict};
 use serde_json::{Map, Value, json};
 
-use super::Sight;
+use super::Snapshot;
 use super::text::NOT_A_LOCK;
 use crate::names;
 use crate::sanitize::redact;
 
-/// One resource; a field for its fence, and for since when it is held, only where that is known.
-pub(super) fn sight(sight: &Sight) -> Value {
-    let seen = &sight.seen;
+/// Omits the fencing token and hold time if they are unknown.
+pub(super) fn snapshot(snapshot: &Snapshot) -> Value {
+    let seen = &snapshot.seen;
     let mut json = Map::new();
-    names::put(&mut json, "resource", &sight.resource);
+    names::put(&mut json, "resource", &snapshot.resource);
     let (verdict, holder) = match seen.verdict() {
         Verdict::Free => ("free", None),
         Verdict::Held { token, masters } => ("held", Some((token, masters))),
@@ -39,7 +39,7 @@ pub(super) fn sight(sight: &Sight) -> Value {
     if let Some(fence) = seen.fence() {
         json.insert("fence".to_owned(), json!(fence.number()));
     }
-    if let Some(since) = sight.since {
+    if let Some(since) = snapshot.since {
         json.insert("held_for_ms".to_owned(), json!(since.held_for.as_millis()));
         json.insert("saw_begin".to_owned(), json!(since.saw_begin));
     }

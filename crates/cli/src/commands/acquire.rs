@@ -1,4 +1,4 @@
-//! `quorumlock acquire`: takes a lock and leaves it behind.
+//! `quorumlock acquire`: acquires a lock that outlives the process.
 
 use quorumlock::Redlock;
 use quorumlock::any::Guard;
@@ -11,11 +11,9 @@ use crate::render::Answer;
 use crate::waiting::Waiting;
 use crate::{names, settings};
 
-/// Said where a fencing number is no proof.
 pub(crate) const MAY_REPEAT: &str =
-    "the fencing number may have been given before: too many masters had lost their counters";
+    "the fencing token may repeat: too many masters lost their counters";
 
-/// Acquires; the lock stays when this process ends.
 pub(crate) async fn acquire(
     redlock: &Redlock,
     args: &Acquire,
@@ -27,7 +25,7 @@ pub(crate) async fn acquire(
         lock = lock.fenced();
     }
     let Guard::Redlock(guard) = waiting.acquire(lock.into()).await? else {
-        return Err(Failure::bad_input("this lock cannot be left behind"));
+        return Err(Failure::bad_input("this lock cannot outlive the process"));
     };
     let (grants, fence) = (guard.grants(), guard.fence());
     let may_repeat = guard.fence_may_repeat();

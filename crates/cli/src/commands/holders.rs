@@ -11,7 +11,6 @@ use crate::render::Answer;
 use crate::settings::Settings;
 use crate::{names, settings};
 
-/// Asks about each resource.
 pub(crate) async fn holders(
     url: &str,
     settings: &Settings,
@@ -19,12 +18,12 @@ pub(crate) async fn holders(
 ) -> Result<Answer, Failure> {
     if args.matching.is_some() || args.watch.is_some() {
         return Err(Failure::bad_input(
-            "--matching and --watch are for masters: a PostgreSQL server is asked about the resources that are named",
+            "--matching and --watch are not supported with PostgreSQL; name the resources instead",
         ));
     }
     if args.resources().next().is_none() {
         return Err(Failure::bad_input(
-            "a PostgreSQL server knows locks only by number: say which resources to look at",
+            "PostgreSQL stores only hashes of lock names, so they cannot be listed; name the resources to show",
         ));
     }
     if settings.masters()?.len() > 1 {

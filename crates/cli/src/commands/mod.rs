@@ -1,4 +1,4 @@
-//! One file a verb. Each takes its arguments and answers, or fails; none prints, and none ends the process.
+//! The smaller subcommands, one per module. Each returns its result for the caller to print.
 
 pub(crate) mod acquire;
 pub(crate) mod admit;

@@ -1,25 +1,25 @@
-//! Since when locks are held, as far as a watch can tell: masters keep when a lock ends, not when it began.
+//! Tracks hold times across `--watch` polls, since masters store only the expiry.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorumlock::Verdict;
 
-use super::Sight;
+use super::Snapshot;
 use crate::clock::Instant;
 
-/// How long somebody has held a lock.
+/// A lock's observed hold time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Since {
+pub(super) struct HoldTime {
     pub(super) held_for: Duration,
-    /// Whether the watch saw it begin; otherwise it was held already when the watch began, and is held for longer.
+    /// False if the lock predates the watch, which makes `held_for` a lower bound.
     pub(super) saw_begin: bool,
 }
 
-/// What a watch remembers from one look to the next.
+/// The holders seen in the previous poll.
 #[derive(Debug, Default)]
-pub(super) struct Memory {
-    /// Nobody is remembered from before the first look.
+pub(super) struct HoldTracker {
+    /// False until the first poll.
     looked: bool,
     holders: BTreeMap<Vec<u8>, Holder>,
 }
@@ -31,14 +31,14 @@ struct Holder {
     saw_begin: bool,
 }
 
-impl Memory {
-    /// Remembers who holds what, and tells since when.
-    pub(super) fn take_in(&mut self, sights: &mut [Sight]) {
+impl HoldTracker {
+    /// Records the current holders and fills in their hold times.
+    pub(super) fn update(&mut self, snapshots: &mut [Snapshot]) {
         let now = Instant::now();
         let mut holders = BTreeMap::new();
-        for sight in sights {
-            let verdict = sight.seen.verdict();
-            let known = self.holders.remove(&sight.resource);
+        for snapshot in snapshots {
+            let verdict = snapshot.seen.verdict();
+            let known = self.holders.remove(&snapshot.resource);
             let holder = match (verdict, known) {
                 (Verdict::Held { token, .. }, Some(known)) if known.token == token => known,
                 (Verdict::Held { token, .. }, _) => Holder {
@@ -46,18 +46,18 @@ impl Memory {
                     first: now,
                     saw_begin: self.looked,
                 },
-                // Nobody can say whether it changed hands meanwhile; it is still held if the token is the same.
+                // Inconclusive: keep the entry, and compare tokens in a later poll.
                 (Verdict::Unknown | Verdict::Split, Some(known)) => {
-                    holders.insert(sight.resource.clone(), known);
+                    holders.insert(snapshot.resource.clone(), known);
                     continue;
                 }
                 _ => continue,
             };
-            sight.since = Some(Since {
+            snapshot.since = Some(HoldTime {
                 held_for: now.since(holder.first),
                 saw_begin: holder.saw_begin,
             });
-            holders.insert(sight.resource.clone(), holder);
+            holders.insert(snapshot.resource.clone(), holder);
         }
         self.holders = holders;
         self.looked = true;

@@ -1,4 +1,4 @@
-//! Whatever a user types is read without a panic, for what it says, and no password is repeated.
+//! Property tests: arbitrary input never panics, round-trips, and never leaks a password.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
@@ -11,7 +11,7 @@ use crate::args::Cli;
 use crate::sanitize::{self, redact};
 use crate::{durations, names};
 
-/// The same draw in every run, unless the environment asks for another, or for more of it.
+/// Uses a fixed seed unless the environment sets one.
 fn config() -> Config {
     let asked = Config::default();
     Config {
@@ -24,7 +24,7 @@ fn config() -> Config {
     }
 }
 
-/// Words of a command line: ours, in any order, and others.
+/// Generates a known argument, a URL with a password, or random bytes.
 fn word() -> impl Strategy<Value = OsString> {
     let known = [
         "run",
@@ -96,16 +96,16 @@ proptest! {
 
     #[test]
     fn no_message_repeats_a_password(before in "\\PC{0,9}", user in "[a-z/?#:]{0,4}", behind in "\\PC{0,9}") {
-        let told = redact(&format!("{before}redis://{user}:s3cret@host{behind}"));
-        prop_assert!(!told.contains("s3cret"), "{}", told);
+        let result = redact(&format!("{before}redis://{user}:s3cret@host{behind}"));
+        prop_assert!(!result.contains("s3cret"), "{}", result);
     }
 
     #[test]
     fn any_command_line_is_read_or_refused(words in prop::collection::vec(word(), 0..7)) {
         let line: Vec<OsString> = std::iter::once("quorumlock".into()).chain(words).collect();
         if let Err(error) = Cli::read(&line) {
-            let told = error.render().to_string();
-            prop_assert!(!told.contains("s3cret"), "{}", told);
+            let result = error.render().to_string();
+            prop_assert!(!result.contains("s3cret"), "{}", result);
         }
     }
 }

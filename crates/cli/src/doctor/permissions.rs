@@ -1,20 +1,20 @@
-//! Tries every command that locks use, on a scratch key and its neighbours; nothing is changed that anybody knows of.
+//! Probes ACL permissions by running each command that locks use. Only scratch keys are modified.
 
 use std::time::Duration;
 
 use quorumlock::quorum::MARKER_KEY;
 
-use super::readings::{Purpose, Right};
+use super::readings::{Permission, Purpose};
 use super::scratch::LIFETIME;
-use crate::plain::{Entry, Plain, Told};
+use crate::direct::{Connection, Entry, QueryResult};
 
-/// Asks each, and notes what came of it. The key may be left behind, to be removed by who owns it.
+/// Returns the result of each probe. The caller must delete `key`.
 pub(super) async fn try_all(
     entry: &Entry,
-    asked: &mut Plain,
+    conn: &mut Connection,
     key: &[u8],
-    patience: Duration,
-) -> Vec<Right> {
+    reply_timeout: Duration,
+) -> Vec<Permission> {
     let mut tried = Vec::new();
     let counter = [b"quorumlock:fence:", key].concat();
     let note = [b"quorumlock:fence:quorumlock:", key].concat();
@@ -35,7 +35,7 @@ pub(super) async fn try_all(
             &[b"EVAL", b"return redis.call('GET',KEYS[1])", b"1", key],
         ),
         ("DEL", Purpose::Locks, &[b"DEL", key]),
-        // Where there is such a command. The key is gone, or it goes now.
+        // Only newer servers have these two.
         ("DELIFEQ", Purpose::Releases, &[b"DELIFEQ", key, b"-"]),
         ("DELEX", Purpose::Releases, &[b"DELEX", key, b"IFEQ", b"-"]),
         (
@@ -43,9 +43,9 @@ pub(super) async fn try_all(
             Purpose::Fences,
             &[b"SET", &counter, b"1", b"PX", LIFETIME],
         ),
-        // Only raised where it has an expiry: what cannot be set is not counted.
+        // Skipped if the SET failed, because INCR would create a key without an expiry.
         ("INCR", Purpose::Fences, &[b"INCR", &counter]),
-        // Rights are looked at before the words, and these two exclude each other: nothing can be written.
+        // NX with XX is a syntax error, but ACLs are checked first, so this probes without writing.
         ("SET", Purpose::Notes, &[b"SET", &note, b"-", b"NX", b"XX"]),
         ("GET", Purpose::Restarts, &[b"GET", marker]),
         (
@@ -61,19 +61,19 @@ pub(super) async fn try_all(
         if command == "INCR" && !counted {
             continue;
         }
-        let answer = asked.ask(words).await.map(drop);
+        let answer = conn.query(words).await.map(drop);
         counted = answer.is_ok();
-        tried.push(Right {
+        tried.push(Permission {
             command,
             purpose,
             answer,
         });
     }
-    // Without the right to delete it, it expires.
-    let removed: Told<_> = asked.ask(&[b"DEL", &counter]).await;
+    // If the delete is denied, the key expires.
+    let removed: QueryResult<_> = conn.query(&[b"DEL", &counter]).await;
     drop(removed);
-    let answer = entry.subscribe(&channel, patience).await;
-    tried.push(Right {
+    let answer = entry.subscribe(&channel, reply_timeout).await;
+    tried.push(Permission {
         command: "SUBSCRIBE",
         purpose: Purpose::WakeUps,
         answer,

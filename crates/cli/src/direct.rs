@@ -1,8 +1,7 @@
-//! Plain connections to single masters, for what the library does not ask: all that `doctor` looks at, and names by a
-//! pattern.
+//! Direct connections to single masters, for `doctor` and `status --matching`.
 //!
-//! Addresses, socket settings and the meaning of errors are the library's own. Invariant: no password leaves this file
-//! but to its server (R29).
+//! Address parsing, socket settings and error classification come from the library. Invariant: a
+//! password goes only to its server, never into an error.
 
 use std::time::Duration;
 
@@ -27,20 +26,19 @@ pub(crate) struct Entry {
     connect_timeout: Duration,
 }
 
-/// Why a server gave no usable answer.
+/// A failed command or connection, with the password redacted.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Refusal {
+pub(crate) struct QueryError {
     pub(crate) kind: FaultKind,
     pub(crate) text: String,
 }
 
-/// What a server told, or why it did not.
-pub(crate) type Told<T> = Result<T, Refusal>;
+pub(crate) type QueryResult<T> = Result<T, QueryError>;
 
-/// The entries that the settings name.
+/// The configured masters.
 pub(crate) fn entries(settings: &Settings) -> Result<Vec<Entry>, Failure> {
     let addresses = settings.addresses()?;
-    // A watch may outlive a password.
+    // The password may be rotated during `status --watch`.
     let current = settings
         .credentials_file()
         .and_then(|file| MasterList::from_file(file).ok());
@@ -69,18 +67,16 @@ pub(crate) fn entries(settings: &Settings) -> Result<Vec<Entry>, Failure> {
 }
 
 impl Entry {
-    /// Where it is.
     pub(crate) fn addr(&self) -> &ConnectionAddr {
         self.info.addr()
     }
 
-    /// The number of the database.
     pub(crate) fn database(&self) -> i64 {
         self.info.redis_settings().db()
     }
 
     /// Whether a password is given.
-    pub(crate) fn logs_in(&self) -> bool {
+    pub(crate) fn has_password(&self) -> bool {
         self.password().is_some()
     }
 
@@ -88,43 +84,54 @@ impl Entry {
         self.info.redis_settings().password()
     }
 
-    /// Connects and logs in; each later answer is waited for at most `patience`.
-    pub(crate) async fn connect(&self, patience: Duration) -> Told<Plain> {
+    /// Connects and authenticates. `reply_timeout` applies to each later command.
+    pub(crate) async fn connect(&self, reply_timeout: Duration) -> QueryResult<Connection> {
         let redis = self.info.redis_settings().clone();
-        self.connect_with(redis, patience).await
+        self.connect_with(redis, reply_timeout).await
     }
 
     /// Connects without logging in.
-    pub(crate) async fn connect_as_nobody(&self, patience: Duration) -> Told<Plain> {
-        self.connect_with(RedisConnectionInfo::default(), patience)
+    pub(crate) async fn connect_anonymously(
+        &self,
+        reply_timeout: Duration,
+    ) -> QueryResult<Connection> {
+        self.connect_with(RedisConnectionInfo::default(), reply_timeout)
             .await
     }
 
-    async fn connect_with(&self, redis: RedisConnectionInfo, patience: Duration) -> Told<Plain> {
+    async fn connect_with(
+        &self,
+        redis: RedisConnectionInfo,
+        reply_timeout: Duration,
+    ) -> QueryResult<Connection> {
         let secret = self.password().unwrap_or_default().to_owned();
         let config = AsyncConnectionConfig::new()
             .set_connection_timeout(None)
-            .set_response_timeout(Some(patience));
+            .set_response_timeout(Some(reply_timeout));
         let client = self
             .client(redis)
-            .map_err(|error| refusal(error, &secret))?;
+            .map_err(|error| query_error(error, &secret))?;
         let connecting = client.get_multiplexed_async_connection_with_config(&config);
         match tokio::time::timeout(self.connect_timeout, connecting).await {
-            Ok(Ok(connection)) => Ok(Plain { connection, secret }),
-            Ok(Err(error)) => Err(refusal(error, &secret)),
-            Err(_) => Err(too_late()),
+            Ok(Ok(connection)) => Ok(Connection { connection, secret }),
+            Ok(Err(error)) => Err(query_error(error, &secret)),
+            Err(_) => Err(timeout_error()),
         }
     }
 
-    /// In the older protocol, which is spoken everywhere, and in which nothing is pushed.
+    /// Uses RESP2, which every server supports and which has no push messages.
     fn client(&self, redis: RedisConnectionInfo) -> RedisResult<Client> {
         let redis = redis.set_protocol(ProtocolVersion::RESP2);
         let info = self.info.clone();
         Client::open(info.set_redis_settings(redis.set_skip_set_lib_name()))
     }
 
-    /// Subscribes to a channel, on a connection that is closed again.
-    pub(crate) async fn subscribe(&self, channel: &[u8], patience: Duration) -> Told<()> {
+    /// Subscribes and unsubscribes on a temporary connection.
+    pub(crate) async fn subscribe(
+        &self,
+        channel: &[u8],
+        reply_timeout: Duration,
+    ) -> QueryResult<()> {
         let secret = self.password().unwrap_or_default();
         let work = async {
             let client = self.client(self.info.redis_settings().clone())?;
@@ -132,62 +139,67 @@ impl Entry {
             listening.subscribe(channel).await?;
             listening.unsubscribe(channel).await
         };
-        match tokio::time::timeout(self.connect_timeout.saturating_add(patience), work).await {
-            Ok(done) => done.map_err(|error| refusal(error, secret)),
-            Err(_) => Err(too_late()),
+        match tokio::time::timeout(self.connect_timeout.saturating_add(reply_timeout), work).await {
+            Ok(done) => done.map_err(|error| query_error(error, secret)),
+            Err(_) => Err(timeout_error()),
         }
     }
 }
 
 /// A connection to one master.
-pub(crate) struct Plain {
+pub(crate) struct Connection {
     connection: MultiplexedConnection,
     secret: String,
 }
 
-impl Plain {
-    /// Asks one command, by its words.
-    pub(crate) async fn ask(&mut self, words: &[&[u8]]) -> Told<Value> {
-        let answer = self.connection.send_packed_command(&command(words)).await;
+impl Connection {
+    /// Runs one command.
+    pub(crate) async fn query(&mut self, args: &[&[u8]]) -> QueryResult<Value> {
+        let answer = self.connection.send_packed_command(&command(args)).await;
         let answer = answer.and_then(Value::extract_error);
-        answer.map_err(|error| refusal(error, &self.secret))
+        answer.map_err(|error| query_error(error, &self.secret))
     }
 
-    /// Asks many commands at once; each has its own answer.
-    pub(crate) async fn ask_all(&mut self, commands: &[Vec<&[u8]>]) -> Told<Vec<Told<Value>>> {
+    /// Pipelines commands and returns each one's result.
+    pub(crate) async fn pipeline(
+        &mut self,
+        commands: &[Vec<&[u8]>],
+    ) -> QueryResult<Vec<QueryResult<Value>>> {
         let mut pipeline = Pipeline::with_capacity(commands.len());
-        for words in commands {
-            pipeline.add_command(command(words));
+        for args in commands {
+            pipeline.add_command(command(args));
         }
         let sent = self
             .connection
             .send_packed_commands(&pipeline, 0, commands.len());
-        let answers = sent.await.map_err(|error| refusal(error, &self.secret))?;
+        let answers = sent
+            .await
+            .map_err(|error| query_error(error, &self.secret))?;
         let of_one = |answer: Value| {
             let answer = answer.extract_error();
-            answer.map_err(|error| refusal(error, &self.secret))
+            answer.map_err(|error| query_error(error, &self.secret))
         };
         Ok(answers.into_iter().map(of_one).collect())
     }
 
-    /// The names of strings that fit a pattern, in no order; not all if there are more than `at_most`, or if too many
-    /// keys were looked at. Whether they are all is told, too.
+    /// Scans for string keys that match `pattern`, stopping after about `at_most` matches or a
+    /// fixed number of calls. Returns the keys, unordered, and whether the scan was complete.
     pub(crate) async fn scan(
         &mut self,
-        which: Which,
+        filter: KeyFilter,
         pattern: &[u8],
         at_most: usize,
-    ) -> Told<(Vec<Vec<u8>>, bool)> {
-        /// Keys that are looked at by one command: some hundred microseconds of the server's time.
-        const A_TIME: &[u8] = b"1000";
-        /// Commands for one search, so that a database of millions is not walked through.
-        const TIMES: usize = 100;
+    ) -> QueryResult<(Vec<Vec<u8>>, bool)> {
+        /// A few hundred microseconds of server time per call.
+        const SCAN_COUNT: &[u8] = b"1000";
+        /// Bounds the work on a database with millions of keys.
+        const MAX_SCAN_CALLS: usize = 100;
         let (mut found, mut cursor) = (Vec::new(), b"0".to_vec());
-        for _ in 0..TIMES {
-            let words: [&[u8]; 8] = [
-                b"SCAN", &cursor, b"MATCH", pattern, b"COUNT", A_TIME, b"TYPE", b"string",
+        for _ in 0..MAX_SCAN_CALLS {
+            let args: [&[u8]; 8] = [
+                b"SCAN", &cursor, b"MATCH", pattern, b"COUNT", SCAN_COUNT, b"TYPE", b"string",
             ];
-            let Value::Array(parts) = self.ask(&words).await? else {
+            let Value::Array(parts) = self.query(&args).await? else {
                 break;
             };
             let [next, Value::Array(keys)] = parts.as_slice() else {
@@ -195,7 +207,7 @@ impl Plain {
             };
             let mut keys: Vec<Vec<u8>> =
                 keys.iter().filter_map(bytes).map(<[u8]>::to_vec).collect();
-            if which == Which::Expiring && !keys.is_empty() {
+            if filter == KeyFilter::Expiring && !keys.is_empty() {
                 keys = self.expiring(keys).await?;
             }
             found.append(&mut keys);
@@ -210,11 +222,11 @@ impl Plain {
         Ok((found, false))
     }
 
-    /// Those of these keys that will expire; all where the server does not tell.
-    async fn expiring(&mut self, keys: Vec<Vec<u8>>) -> Told<Vec<Vec<u8>>> {
-        let questions: Vec<Vec<&[u8]>> = keys.iter().map(|key| vec![&b"PTTL"[..], key]).collect();
-        let left = self.ask_all(&questions).await?;
-        let stays = |left: &Told<Value>| matches!(left, Ok(Value::Int(left)) if *left < 0);
+    /// Keeps the keys that have an expiry, or whose `PTTL` fails.
+    async fn expiring(&mut self, keys: Vec<Vec<u8>>) -> QueryResult<Vec<Vec<u8>>> {
+        let commands: Vec<Vec<&[u8]>> = keys.iter().map(|key| vec![&b"PTTL"[..], key]).collect();
+        let left = self.pipeline(&commands).await?;
+        let stays = |left: &QueryResult<Value>| matches!(left, Ok(Value::Int(left)) if *left < 0);
         let keys = keys.into_iter().zip(&left);
         Ok(keys
             .filter_map(|(key, left)| (!stays(left)).then_some(key))
@@ -222,16 +234,15 @@ impl Plain {
     }
 }
 
-/// Which strings are looked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Which {
+pub(crate) enum KeyFilter {
     All,
-    /// Those that will expire, as every lock does.
+    /// Keys with an expiry, which every lock has.
     Expiring,
 }
 
-/// A name as a pattern that fits nothing else.
-pub(crate) fn literally(name: &[u8]) -> Vec<u8> {
+/// Escapes glob characters.
+pub(crate) fn escape_glob(name: &[u8]) -> Vec<u8> {
     let escaped = |byte: &u8| match byte {
         b'*' | b'?' | b'[' | b']' | b'\\' => vec![b'\\', *byte],
         _ => vec![*byte],
@@ -253,7 +264,7 @@ pub(crate) fn text(value: &Value) -> Option<String> {
     bytes(value).map(|bytes| String::from_utf8_lossy(bytes).into_owned())
 }
 
-/// A whole number, also where it comes as text.
+/// Reads an integer reply or a numeric string.
 pub(crate) fn number(value: &Value) -> Option<u64> {
     match value {
         Value::Int(number) => u64::try_from(*number).ok(),
@@ -261,32 +272,31 @@ pub(crate) fn number(value: &Value) -> Option<u64> {
     }
 }
 
-fn command(words: &[&[u8]]) -> Cmd {
+fn command(args: &[&[u8]]) -> Cmd {
     let mut command = Cmd::new();
-    for word in words {
-        command.arg(*word);
+    for arg in args {
+        command.arg(*arg);
     }
     command
 }
 
-fn refusal(error: RedisError, secret: &str) -> Refusal {
+fn query_error(error: RedisError, secret: &str) -> QueryError {
     let fault = Fault::from(error);
     let mut text = fault.to_string();
-    // A server may answer a command that it does not know with its words.
+    // An "unknown command" error may echo the arguments.
     if !secret.is_empty() {
         text = text.replace(secret, "***");
     }
-    Refusal {
+    QueryError {
         kind: fault.kind(),
         text,
     }
 }
 
-/// Nothing came in time.
-pub(crate) fn too_late() -> Refusal {
-    Refusal {
+pub(crate) fn timeout_error() -> QueryError {
+    QueryError {
         kind: FaultKind::Timeout,
-        text: "no answer in time".to_owned(),
+        text: "timed out".to_owned(),
     }
 }
 
@@ -296,7 +306,7 @@ mod tests {
 
     #[test]
     fn a_literal_pattern_has_its_signs_escaped() {
-        assert_eq!(literally(b"app:"), b"app:");
-        assert_eq!(literally(b"a*[b]?\\"), br"a\*\[b\]\?\\");
+        assert_eq!(escape_glob(b"app:"), b"app:");
+        assert_eq!(escape_glob(b"a*[b]?\\"), br"a\*\[b\]\?\\");
     }
 }

@@ -1,20 +1,20 @@
-//! Masters for trying things, all on this host: what would be a fault elsewhere is one note.
+//! Condenses the expected warnings about an all-local development setup into one note.
 
 use crate::doctor::findings::{Finding, Level, list};
 use crate::doctor::readings::Deployment;
 
-/// Checks whose warnings say no more than that it is a trial, each with what it then adds to the note.
+/// The checks to condense, each with its text in the note.
 const PARTS: [(&str, &str); 2] = [
     ("access", "without passwords"),
-    ("persistence", "with little or nothing on disk"),
+    ("persistence", "without full persistence"),
 ];
 
-/// Puts the note in the place of those warnings.
+/// Replaces those warnings with the note if all masters are local.
 pub(super) fn fold(deployment: &Deployment, findings: Vec<Finding>) -> Vec<Finding> {
     if !deployment
         .masters
         .iter()
-        .all(|master| master.place.is_here())
+        .all(|master| master.location.is_local())
     {
         return findings;
     }
@@ -24,11 +24,11 @@ pub(super) fn fold(deployment: &Deployment, findings: Vec<Finding>) -> Vec<Findi
             .filter(|_| finding.level == Level::Warning)
             .map(|(_, words)| *words)
     };
-    let mut words = vec!["on this one host".to_owned()];
+    let mut words = vec!["all on this host".to_owned()];
     if deployment
         .masters
         .iter()
-        .any(|master| !master.place.tls && !master.place.socket)
+        .any(|master| !master.location.tls && !master.location.socket)
     {
         words.push("without TLS".to_owned());
     }
@@ -37,10 +37,10 @@ pub(super) fn fold(deployment: &Deployment, findings: Vec<Finding>) -> Vec<Findi
             words.push(word.to_owned());
         }
     }
-    let what = format!("A trial deployment: {}.", list(&words));
-    let note = Finding::note("trial", what).since(
-        "Good for trying things. One failure ends all of it.",
-        "For more than that: a host of its own for each master, a password, and an append-only file.",
+    let what = format!("Development setup: {}.", list(&words));
+    let note = Finding::note("trial", what).with_advice(
+        "It tolerates no host failure.",
+        "In production, give each master its own host, a password and an append-only file.",
     );
     findings
         .into_iter()

@@ -1,6 +1,6 @@
-//! `quorumlock release`: deletes a lock by its token, or whoever holds it.
+//! `quorumlock release`: deletes a lock by its owner token, or by force.
 
-use quorumlock::{Answer as Said, Redlock, Released};
+use quorumlock::{Answer as Reply, Redlock, Released};
 use serde_json::{Map, Value, json};
 
 use crate::args::Release;
@@ -9,7 +9,6 @@ use crate::failure::{Failure, master};
 use crate::render::Answer;
 use crate::{names, settings};
 
-/// Releases.
 pub(crate) async fn release(redlock: &Redlock, args: &Release) -> Result<Answer, Failure> {
     let resource = settings::resource(args.resource.name())?;
     let mut json = Map::new();
@@ -17,18 +16,18 @@ pub(crate) async fn release(redlock: &Redlock, args: &Release) -> Result<Answer,
     let mut deleted = true;
     if let Some(token) = &args.token {
         let released = redlock.release(&resource, token).await;
-        if released.map_err(Failure::of_a_step)? == Released::NoLongerOurs {
+        if released.map_err(Failure::for_existing_lock)? == Released::NoLongerOurs {
             let name = names::show(&resource);
             return Err(Failure::lost(format!(
-                "the lock on \"{name}\" no longer belonged to this token; nothing was released"
+                "the lock on \"{name}\" is not held with this token; nothing was released"
             )));
         }
     } else {
         let answers = redlock.force_release(&resource).await;
-        let answers = answers.map_err(Failure::of_a_step)?;
+        let answers = answers.map_err(Failure::for_existing_lock)?;
         deleted = answers
             .iter()
-            .any(|answer| matches!(answer.answer(), Said::Granted));
+            .any(|answer| matches!(answer.answer(), Reply::Granted));
         json.insert("masters".to_owned(), answers.iter().map(master).collect());
     }
     json.insert("released".to_owned(), json!(deleted));
@@ -37,7 +36,7 @@ pub(crate) async fn release(redlock: &Redlock, args: &Release) -> Result<Answer,
         note: if deleted {
             String::new()
         } else {
-            format!("nobody held a lock on \"{}\"", names::show(&resource))
+            format!("\"{}\" was not locked", names::show(&resource))
         },
         json: Some(Value::Object(json)),
         ..Answer::only(Exit::Done)

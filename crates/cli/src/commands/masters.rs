@@ -11,10 +11,9 @@ use crate::failure::Failure;
 use crate::render::Answer;
 use crate::{names, settings};
 
-/// How many are started unless said: as many as survive the loss of two.
+/// Default number of masters; tolerates two failures.
 const COUNT: usize = 5;
 
-/// Starts, stops or shows them.
 pub(crate) fn masters(action: &Masters) -> Result<Answer, Failure> {
     match action {
         Masters::Start { count, dir } => start(*count, dir.as_deref()).map_err(Failure::evaluated),
@@ -24,7 +23,7 @@ pub(crate) fn masters(action: &Masters) -> Result<Answer, Failure> {
     }
 }
 
-/// What is to be evaluated goes alone to standard output.
+/// Standard output carries only the shell code for `eval`.
 fn start(count: Option<u16>, dir: Option<&Path>) -> Result<Answer, Failure> {
     let wanted = count.map(usize::from);
     let started = local::start(wanted.unwrap_or(COUNT), dir).map_err(refused)?;
@@ -44,12 +43,12 @@ fn head(started: &Started, wanted: Option<usize>) -> String {
     }
     let mut head = match started.revived.len() {
         0 => format!(
-            "{} run already in {dir}; nothing was started",
+            "{} already running in {dir}; nothing was started",
             masters_of(count)
         ),
         revived => format!(
-            "of {} in {dir} {revived} had died and {} started again, empty; \
-             clients keep {} out for 60s, or until `quorumlock masters admit`",
+            "{revived} of {} in {dir} had died and {} restarted empty; \
+             clients quarantine {} for 60s, or until `quorumlock masters admit`",
             masters_of(count),
             if revived == 1 { "was" } else { "were" },
             if revived == 1 { "it" } else { "them" }
@@ -57,7 +56,7 @@ fn head(started: &Started, wanted: Option<usize>) -> String {
     };
     if let Some(wanted) = wanted.filter(|wanted| *wanted != count) {
         let more = format!(
-            "; --count {wanted} changes nothing while they run: `quorumlock masters stop` first, or another --dir"
+            "; --count {wanted} is ignored while they run: use `quorumlock masters stop` first, or another --dir"
         );
         head.push_str(&more);
     }
@@ -74,7 +73,7 @@ fn stop(dir: Option<&Path>) -> Result<Answer, Failure> {
         0 => "no masters were running".to_owned(),
         count => format!("{} stopped", masters_of(count)),
     };
-    // Whoever asks in a script evaluates nothing: what was said is for people.
+    // Keep standard output empty, in case it is passed to `eval`.
     Ok(Answer {
         text: String::new(),
         note: text,
@@ -109,13 +108,13 @@ fn chosen(dir: Option<&Path>) -> PathBuf {
     dir.map_or_else(local::default_dir, Path::to_owned)
 }
 
-/// Every recorded master, one that died included: a list that shrank would have another quorum.
+/// Includes dead masters, because a shorter list would change the quorum.
 fn export(masters: &[LocalMaster]) -> String {
     let urls: Vec<&str> = masters.iter().map(|master| master.url.as_str()).collect();
     format!("export QUORUMLOCK_MASTERS={}", urls.join(","))
 }
 
-/// Both variables at once are refused by whoever needs masters.
+/// Setting both master variables is an error.
 fn unset_file() -> &'static str {
     match settings::variable("QUORUMLOCK_MASTERS_FILE") {
         Some(_) => "\nunset QUORUMLOCK_MASTERS_FILE",

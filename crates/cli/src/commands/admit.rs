@@ -1,6 +1,6 @@
-//! `quorumlock masters admit`: says of masters that they forgot no lock.
+//! `quorumlock masters admit`: lets masters skip quarantine.
 
-use quorumlock::{Answer as Told, MasterAnswer, Redlock};
+use quorumlock::{Answer as Reply, MasterAnswer, Redlock};
 use serde_json::json;
 
 use crate::exit::Exit;
@@ -8,13 +8,13 @@ use crate::failure::{Failure, master};
 use crate::render::Answer;
 use crate::sanitize::redact;
 
-/// Admits these, counted from 1, or all that can be reached.
+/// Admits the given masters, counted from 1, or all reachable ones if none is given.
 pub(crate) async fn admit(redlock: &Redlock, places: &[u8]) -> Result<Answer, Failure> {
     let places: Vec<usize> = places.iter().map(|place| usize::from(*place) - 1).collect();
     let answers = redlock.admit_masters(&places).await?;
     let asked = answers
         .iter()
-        .filter(|of| !matches!(of.answer(), Told::Unanswered));
+        .filter(|of| !matches!(of.answer(), Reply::Unanswered));
     let lines: Vec<String> = asked.map(line).collect();
     Ok(Answer {
         leaves: None,
@@ -26,10 +26,10 @@ pub(crate) async fn admit(redlock: &Redlock, places: &[u8]) -> Result<Answer, Fa
 }
 
 fn line(master: &MasterAnswer) -> String {
-    let told = match master.answer() {
-        Told::Granted => "admitted".to_owned(),
-        Told::Failed(fault) => format!("not admitted: {}", redact(&fault.to_string())),
-        _ => "not asked".to_owned(),
+    let outcome = match master.answer() {
+        Reply::Granted => "admitted".to_owned(),
+        Reply::Failed(fault) => format!("not admitted: {}", redact(&fault.to_string())),
+        _ => "skipped".to_owned(),
     };
-    format!("  {}  {}  {told}", master.index() + 1, master.address())
+    format!("  {}  {}  {outcome}", master.index() + 1, master.address())
 }

@@ -1,7 +1,7 @@
-//! Processes: who descends from whom, and how all of them are ended.
+//! Finds and signals COMMAND's process tree.
 //!
-//! On Linux every descendant is found, also one that left the process group or the session, because orphans come back to
-//! the subreaper. Elsewhere only the process group is in reach.
+//! On Linux, orphans are reparented to the subreaper, so even descendants that left the process
+//! group or session are found. Elsewhere, only the process group is.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -14,7 +14,7 @@ pub(super) fn socket_on_stdin() -> io::Result<UnixStream> {
     Ok(UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?))
 }
 
-/// Asks the kernel for this signal when the parent dies, where there is such a thing.
+/// Sets the parent-death signal (Linux only).
 pub(super) fn die_with_parent(signal: Signal) {
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::process::set_parent_process_death_signal(Some(signal)) {
@@ -24,7 +24,7 @@ pub(super) fn die_with_parent(signal: Signal) {
     let _ = signal;
 }
 
-/// Makes orphaned descendants children of this process, where there is such a thing.
+/// Makes this process a subreaper (Linux only).
 pub(super) fn adopt_orphans() {
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::process::set_child_subreaper(Some(rustix::process::getpid())) {
@@ -33,32 +33,32 @@ pub(super) fn adopt_orphans() {
 }
 
 /// Gives the process a name that `ps` and `pgrep` show, instead of that of the link in /proc.
-pub(super) fn be_called(name: &std::ffi::CStr) {
+pub(super) fn set_process_name(name: &std::ffi::CStr) {
     #[cfg(target_os = "linux")]
     let _ = rustix::thread::set_name(name);
     #[cfg(not(target_os = "linux"))]
     let _ = name;
 }
 
-/// Whose processes are meant: everything that COMMAND started.
+/// COMMAND and all its descendants.
 #[cfg_attr(
     not(target_os = "linux"),
     expect(dead_code, reason = "only the group is in reach there")
 )]
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Family {
-    /// COMMAND's process group; `None` once its number may have been given to somebody else.
+pub(super) struct ProcessTree {
+    /// COMMAND's process group; `None` once its id may have been reused.
     pub(super) group: Option<Pid>,
-    /// The process to which orphans come back.
+    /// The subreaper.
     pub(super) ancestor: Pid,
-    /// Leaves out descendants that are older, in clock ticks since the host started; zero leaves out none.
-    pub(super) born_since: u64,
+    /// Excludes processes started before this time, in clock ticks since boot.
+    pub(super) min_start_time: u64,
 }
 
-impl Family {
+impl ProcessTree {
     /// Sends a signal to the process group, and to every descendant that left it.
     ///
-    /// An error means that nobody is left there, or that it belongs to another user: out of reach, as `--help` says.
+    /// Errors are ignored: the process has exited, or belongs to another user (a documented limit).
     pub(super) fn signal(&self, signal: Signal) {
         if let Some(group) = self.group {
             let _ = kill_process_group(group, signal);
@@ -67,27 +67,28 @@ impl Family {
         linux::signal_outsiders(self, signal);
     }
 
-    /// Kills whoever outlived a first KILL: born while it was sent, and perhaps forking faster than we look.
+    /// Kills processes that were forked while the first KILL was being sent.
     ///
-    /// Everybody is stopped before anybody is killed: who is stopped has no more children, nor leaves room for others'.
+    /// All are stopped first: a stopped process can neither fork nor free a process slot for
+    /// another.
     pub(super) fn kill_survivors(&self) {
         #[cfg(target_os = "linux")]
         linux::stop_all(self);
         self.signal(Signal::KILL);
     }
 
-    /// Whether anybody is left, zombies aside.
-    pub(super) fn lives(&self) -> bool {
+    /// Whether any process remains, excluding zombies.
+    pub(super) fn is_alive(&self) -> bool {
         #[cfg(target_os = "linux")]
-        return linux::anybody(self);
+        return linux::any_alive(self);
         #[cfg(not(target_os = "linux"))]
         self.group
             .is_some_and(|group| rustix::process::test_kill_process_group(group).is_ok())
     }
 }
 
-/// When the process was started, in clock ticks since the host started; zero if that cannot be found out.
-pub(super) fn birth(pid: Pid) -> u64 {
+/// A process's start time in clock ticks since boot; zero if unknown.
+pub(super) fn start_time(pid: Pid) -> u64 {
     #[cfg(target_os = "linux")]
     return linux::Process::read(pid.as_raw_nonzero().get()).map_or(0, |process| process.start);
     #[cfg(not(target_os = "linux"))]
@@ -105,13 +106,12 @@ mod linux {
 
     use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open, pidfd_send_signal};
 
-    use super::Family;
+    use super::ProcessTree;
 
-    /// How often we look for members that were born since the last look. There is no end of them if they belong to
-    /// another user, and cannot be stopped.
-    const LOOKS: usize = 200;
+    /// Bounds the rescans, since another user's processes cannot be stopped and may fork forever.
+    const MAX_SCANS: usize = 200;
 
-    /// What /proc says of a process.
+    /// Fields of `/proc/PID/stat`.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub(super) struct Process {
         dead: bool,
@@ -138,28 +138,28 @@ mod linux {
         }
     }
 
-    pub(super) fn anybody(family: &Family) -> bool {
-        !members(family).is_empty()
+    pub(super) fn any_alive(tree: &ProcessTree) -> bool {
+        !members(tree).is_empty()
     }
 
-    pub(super) fn signal_outsiders(family: &Family, signal: Signal) {
-        let group = family.group.map_or(0, |group| group.as_raw_nonzero().get());
-        for (raw, seen) in members(family) {
+    pub(super) fn signal_outsiders(tree: &ProcessTree, signal: Signal) {
+        let group = tree.group.map_or(0, |group| group.as_raw_nonzero().get());
+        for (raw, seen) in members(tree) {
             if seen.group != group {
                 signal_one(raw, &seen, signal);
             }
         }
     }
 
-    /// Stops every member, until a look finds none that is new.
+    /// Stops every descendant, rescanning until no new one appears.
     ///
-    /// One that is dead counts as new too: before it died it may have had a child, which that look was too early for. Who
-    /// is known is not read again, so that a look takes less time than a process needs to start the next.
-    pub(super) fn stop_all(family: &Family) {
+    /// A new zombie also forces a rescan, because it may have forked before dying. Known processes
+    /// are not read again, which keeps a scan faster than a fork.
+    pub(super) fn stop_all(tree: &ProcessTree) {
         let mut all = BTreeMap::new();
-        for _ in 0..LOOKS {
-            let mut new = meet(&mut all);
-            new.retain(|(_, process)| is_of(family, process, &all));
+        for _ in 0..MAX_SCANS {
+            let mut new = scan_new(&mut all);
+            new.retain(|(_, process)| contains(tree, process, &all));
             if new.is_empty() {
                 return;
             }
@@ -173,7 +173,7 @@ mod linux {
         let Some(pid) = Pid::from_raw(raw) else {
             return;
         };
-        // The descriptor names one process for good; that it is still the one that was seen is checked after opening.
+        // Guard against PID reuse: open the pidfd first, then verify the start time.
         let handle = pidfd_open(pid, PidfdFlags::empty());
         if Process::read(raw).is_none_or(|now| now.start != seen.start) {
             return;
@@ -185,42 +185,43 @@ mod linux {
         };
     }
 
-    fn members(family: &Family) -> Vec<(i32, Process)> {
+    fn members(tree: &ProcessTree) -> Vec<(i32, Process)> {
         let mut all = BTreeMap::new();
-        let mut members = meet(&mut all);
-        members.retain(|(_, process)| !process.dead && is_of(family, process, &all));
+        let mut members = scan_new(&mut all);
+        members.retain(|(_, process)| !process.dead && contains(tree, process, &all));
         members
     }
 
-    /// Whether it is one of the family's, dead or alive.
-    fn is_of(family: &Family, process: &Process, all: &BTreeMap<i32, Process>) -> bool {
-        let ancestor = family.ancestor.as_raw_nonzero().get();
-        process.start >= family.born_since && descends(process, ancestor, family.born_since, all)
+    /// Whether the process, possibly a zombie, belongs to the tree.
+    fn contains(tree: &ProcessTree, process: &Process, all: &BTreeMap<i32, Process>) -> bool {
+        let ancestor = tree.ancestor.as_raw_nonzero().get();
+        process.start >= tree.min_start_time
+            && descends(process, ancestor, tree.min_start_time, all)
     }
 
-    /// Whether it descends from this process, by way of none that is older than that.
+    /// Whether `process` descends from `ancestor` through processes no older than `min_start_time`.
     fn descends(
         process: &Process,
         ancestor: i32,
-        born_since: u64,
+        min_start_time: u64,
         all: &BTreeMap<i32, Process>,
     ) -> bool {
         let mut parent = process.parent;
-        // A bound, since /proc is read while it changes and might seem to hold a circle.
+        // Bounded, because a non-atomic read of /proc can appear to contain a cycle.
         for _ in 0..all.len() {
             if parent == ancestor {
                 return true;
             }
             match all.get(&parent) {
-                Some(next) if next.start >= born_since => parent = next.parent,
+                Some(next) if next.start >= min_start_time => parent = next.parent,
                 Some(_) | None => return false,
             }
         }
         false
     }
 
-    /// Reads whoever is not among `all` yet, adds them there, and says who they are.
-    fn meet(all: &mut BTreeMap<i32, Process>) -> Vec<(i32, Process)> {
+    /// Adds processes that are not yet in `all`, and returns them.
+    fn scan_new(all: &mut BTreeMap<i32, Process>) -> Vec<(i32, Process)> {
         let Ok(entries) = std::fs::read_dir("/proc") else {
             return Vec::new();
         };
@@ -258,7 +259,7 @@ mod linux {
             let parent = i32::try_from(std::os::unix::process::parent_id()).unwrap();
             let me = i32::try_from(std::process::id()).unwrap();
             let mut all = BTreeMap::new();
-            meet(&mut all);
+            scan_new(&mut all);
             assert!(descends(&all[&me], parent, 0, &all));
             assert!(!descends(&all[&parent], me, 0, &all));
         }

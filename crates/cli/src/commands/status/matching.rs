@@ -1,0 +1,103 @@
+//! Finds locks by glob pattern, with a bounded SCAN on every master.
+
+use std::collections::BTreeSet;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use quorumlock::quorum::{RESERVED_PREFIX, quorum_of};
+use quorumlock::{Redlock, Verdict};
+
+use super::Snapshot;
+use crate::direct::{self, Entry, KeyFilter, QueryResult, escape_glob};
+use crate::exit::Exit;
+use crate::failure::Failure;
+use crate::settings::Settings;
+
+/// How many locks are shown at most.
+const MAX_LOCKS: usize = 1_000;
+/// Resources per status request; small enough for a busy connection.
+const BATCH_SIZE: usize = 32;
+const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
+
+pub(super) struct Found {
+    pub(super) snapshots: Vec<Snapshot>,
+    /// False if the scan or the list was truncated.
+    pub(super) complete: bool,
+}
+
+/// Returns the currently locked resources that match `pattern`.
+pub(super) async fn query(
+    redlock: &Redlock,
+    settings: &Settings,
+    pattern: &OsStr,
+) -> Result<Found, Failure> {
+    let prefix = settings.prefix().unwrap_or_default();
+    let (names, complete) = names(settings, prefix, pattern.as_bytes()).await?;
+    let mut snapshots = Vec::new();
+    for some in names.chunks(BATCH_SIZE) {
+        let seen = redlock.status_all(some).await?;
+        let seen = some.iter().cloned().zip(seen);
+        // Skip keys that were released since the scan, or are not locks.
+        let taken =
+            seen.filter(|(_, seen)| !matches!(seen.verdict(), Verdict::Free | Verdict::NotALock));
+        snapshots.extend(taken.map(|(resource, seen)| Snapshot {
+            resource,
+            seen,
+            since: None,
+        }));
+    }
+    Ok(Found {
+        snapshots,
+        complete,
+    })
+}
+
+async fn names(
+    settings: &Settings,
+    prefix: &[u8],
+    pattern: &[u8],
+) -> Result<(Vec<Vec<u8>>, bool), Failure> {
+    let entries = direct::entries(settings)?;
+    let pattern = [&escape_glob(prefix), pattern].concat();
+    let result = join_all(entries.iter().map(|entry| scan(entry, &pattern))).await;
+    let answered = result.iter().filter(|result| result.is_ok()).count();
+    // This many masters intersect every quorum, so no held lock is missed.
+    let needed = entries.len() - quorum_of(entries.len()) + 1;
+    if answered < needed {
+        let refusals = entries.iter().zip(&result);
+        let refusal = refusals.filter_map(|(entry, result)| {
+            Some(format!(
+                "{}: {}",
+                entry.address,
+                result.as_ref().err()?.text
+            ))
+        });
+        let why: Vec<String> = refusal.collect();
+        let message = format!(
+            "cannot list locks: SCAN succeeded on {answered} of {} masters, but needs {needed}\n  {}",
+            entries.len(),
+            why.join("\n  ")
+        );
+        return Err(Failure::new("unreachable", Exit::Unavailable, message));
+    }
+    let (mut names, mut complete) = (BTreeSet::new(), true);
+    for (keys, all) in result.into_iter().flatten() {
+        complete &= all;
+        let ours = keys
+            .into_iter()
+            .filter(|key| !key.starts_with(RESERVED_PREFIX));
+        names.extend(ours.filter_map(|key| key.strip_prefix(prefix).map(<[u8]>::to_vec)));
+    }
+    names.remove(&[][..]);
+    complete &= names.len() <= MAX_LOCKS;
+    Ok((names.into_iter().take(MAX_LOCKS).collect(), complete))
+}
+
+async fn scan(entry: &Entry, pattern: &[u8]) -> QueryResult<(Vec<Vec<u8>>, bool)> {
+    let mut connection = entry.connect(REPLY_TIMEOUT).await?;
+    connection
+        .scan(KeyFilter::Expiring, pattern, MAX_LOCKS)
+        .await
+}

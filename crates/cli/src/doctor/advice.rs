@@ -1,0 +1,65 @@
+//! Derives expected latency and recommended settings from the measured write latency.
+
+use std::time::Duration;
+
+use quorumlock::quorum::SHORTEST_TIMEOUT;
+
+use super::readings::Deployment;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Advice {
+    /// Samples per master.
+    pub(super) samples: usize,
+    /// Median time to reach a quorum.
+    pub(super) median: Duration,
+    /// Maximum time to reach a quorum.
+    pub(super) worst: Duration,
+    /// The slowest answer of any master.
+    pub(super) slowest: Duration,
+    /// Recommended per-master timeout.
+    pub(super) timeout: Duration,
+    /// The shortest TTL in which an extension can fail and be tried again.
+    pub(super) min_ttl: Duration,
+}
+
+/// The recommended timeout as a multiple of the slowest reply.
+const HEADROOM_FACTOR: u32 = 5;
+/// The default timeout is TTL/10, which leaves time to retry an extension that starts at TTL/3.
+const TIMEOUTS_IN_A_TTL: u32 = 10;
+
+/// Returns `None` if fewer than a quorum accepted writes.
+pub(super) fn advise(deployment: &Deployment) -> Option<Advice> {
+    let latencies = deployment.reached().map(|(_, server)| &server.latencies);
+    let latencies: Vec<&Vec<Duration>> = latencies
+        .filter(|latencies| !latencies.is_empty())
+        .collect();
+    let samples = latencies.iter().map(|latencies| latencies.len()).min()?;
+    let quorum = deployment.quorum();
+    if latencies.len() < quorum {
+        return None;
+    }
+    // An acquisition finishes with the reply that completes the quorum.
+    let of_one = |try_| {
+        let mut times: Vec<Duration> = latencies.iter().map(|latencies| latencies[try_]).collect();
+        times.sort_unstable();
+        times[quorum - 1]
+    };
+    let mut times: Vec<Duration> = (0..samples).map(of_one).collect();
+    times.sort_unstable();
+    let slowest = latencies.iter().copied().flatten().copied().max()?;
+    let timeout = in_tens(slowest.saturating_mul(HEADROOM_FACTOR)).max(SHORTEST_TIMEOUT);
+    Some(Advice {
+        samples,
+        median: times[times.len() / 2],
+        worst: *times.last()?,
+        slowest,
+        timeout,
+        min_ttl: timeout.saturating_mul(TIMEOUTS_IN_A_TTL),
+    })
+}
+
+/// Rounds up to a multiple of 10 ms.
+fn in_tens(span: Duration) -> Duration {
+    let tens = u64::try_from(span.as_micros().div_ceil(10_000)).unwrap_or(u64::MAX);
+    Duration::from_millis(tens.saturating_mul(10))
+}

@@ -1,0 +1,116 @@
+//! Checks ACL permissions, and that the servers accept writes.
+
+use quorumlock::FaultKind;
+
+use crate::doctor::findings::{Finding, Level, group_equal, list, on};
+use crate::doctor::readings::{Deployment, Permission, Purpose, Server};
+
+fn is_forbidden(right: &Permission) -> bool {
+    right
+        .answer
+        .as_ref()
+        .is_err_and(|error| error.kind == FaultKind::NoPermission)
+}
+
+pub(super) fn writes(deployment: &Deployment) -> Vec<Finding> {
+    let refused = deployment.reached().filter_map(|(index, server)| {
+        let set = server.permissions.iter().find(|right| {
+            right.command == "SET" && right.purpose == Purpose::Locks && !is_forbidden(right)
+        })?;
+        Some((index, set.answer.as_ref().err()?.text.clone()))
+    });
+    let finding = |(indices, why): (Vec<usize>, String)| {
+        let what = format!("Writes fail {}: {why}.", on(deployment, &indices));
+        Finding::danger("writes", &indices, what).with_advice(
+            "The master cannot vote for any lock.",
+            "Resolve the server's error; its log and INFO have details.",
+        )
+    };
+    group_equal(refused).into_iter().map(finding).collect()
+}
+
+pub(super) fn permissions(deployment: &Deployment) -> Vec<Finding> {
+    let lacking = |purpose: Purpose| {
+        let of = move |(index, server): (usize, &Server)| {
+            let lacking = server
+                .permissions
+                .iter()
+                .filter(|right| right.purpose == purpose && is_forbidden(right));
+            let commands: Vec<String> = lacking.map(|right| right.command.to_owned()).collect();
+            (!commands.is_empty()).then(|| (index, list(&commands)))
+        };
+        group_equal(deployment.reached().filter_map(of))
+    };
+    let mut findings = Vec::new();
+    for purpose in [
+        Purpose::Locks,
+        Purpose::Fences,
+        Purpose::Notes,
+        Purpose::Restarts,
+        Purpose::WakeUps,
+        Purpose::Releases,
+    ] {
+        for (indices, commands) in lacking(purpose) {
+            findings.push(finding(deployment, purpose, &indices, &commands));
+        }
+    }
+    let enough = findings.iter().all(|finding| finding.level == Level::Note);
+    if enough && deployment.reached().next().is_some() {
+        findings.push(Finding::ok(
+            "rights",
+            "The user has all required permissions.",
+        ));
+    }
+    findings
+}
+
+fn finding(
+    deployment: &Deployment,
+    purpose: Purpose,
+    indices: &[usize],
+    commands: &str,
+) -> Finding {
+    let who = on(deployment, indices);
+    let (keys, why, fix) = match purpose {
+        Purpose::Locks => (
+            "lock keys",
+            "Locks cannot be acquired, extended or released there.",
+            "+set +get +del +pttl +pexpire +eval on the keys of your locks; --like NAME tries another name.",
+        ),
+        Purpose::Fences => (
+            "quorumlock:fence:*",
+            "The master cannot vote for fenced locks. Unfenced locks are unaffected.",
+            "+set +incr +pexpire +del ~quorumlock:fence:*",
+        ),
+        Purpose::Notes => (
+            "quorumlock:fence:quorumlock:*",
+            "After a restart, every client has to restore lost fencing counters again, and tokens are flagged as possible repeats sooner.",
+            "+set +get ~quorumlock:fence:quorumlock:*",
+        ),
+        Purpose::Restarts => (
+            "quorumlock:member",
+            "Restarts go undetected, so the master may grant a lock twice.",
+            "+info +time +get +set +eval ~quorumlock:member",
+        ),
+        Purpose::Releases => (
+            "lock keys",
+            "Releases fall back to a Lua script, which is slightly slower.",
+            "+delifeq on Valkey 9, +delex on Redis 8.4; older servers lack these commands.",
+        ),
+        Purpose::WakeUps => (
+            "quorumlock:free:*",
+            "Waiters get no release notifications from it and fall back to polling.",
+            "+subscribe +unsubscribe +publish &quorumlock:free:*",
+        ),
+    };
+    let what = format!("The user lacks permission for {commands} with {keys} {who}.");
+    let fix = format!("ACL SETUSER … {fix}");
+    let finding = match purpose {
+        Purpose::Locks => Finding::danger("rights", indices, what),
+        Purpose::Releases => Finding::note("rights", what),
+        Purpose::Fences | Purpose::Notes | Purpose::Restarts | Purpose::WakeUps => {
+            Finding::warning("rights", indices, what)
+        }
+    };
+    finding.with_advice(why, &fix)
+}

@@ -1,0 +1,396 @@
+//! The warden process: starts COMMAND, enforces its deadline and waits for its process tree.
+
+use std::ffi::OsString;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::time::Duration;
+
+use rustix::io::Errno;
+use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, getpid, getppid, wait};
+
+use super::tree::{self, ProcessTree};
+use super::wire::{self, Message, Wire};
+use super::{KILL_MARGIN, NAME, Program, launcher, signal};
+use crate::clock::{self, Instant};
+use crate::exit::Exit;
+use crate::signals::Signals;
+
+/// Initial and maximum backoff for repeating KILL, which can miss a process that is being forked.
+const KILL_BACKOFF: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(1));
+
+/// The reason code of [`Message::Ending`].
+#[derive(Clone, Copy, Debug)]
+enum Reason {
+    DeadlineReached = 0,
+    Requested = 1,
+    CommandEnded = 2,
+}
+
+#[derive(Debug)]
+struct Warden {
+    wire: Wire,
+    /// False once `quorumlock` is gone.
+    connected: bool,
+    owner: i32,
+    grace: Duration,
+    deadline: Instant,
+    /// The launcher's socket, and the user's standard input until it is passed on.
+    launcher: Launcher,
+    /// The launcher's last reported state.
+    launch_state: LaunchState,
+    command: Pid,
+    command_ended: bool,
+    /// When TERM was sent.
+    ending_since: Option<Instant>,
+    /// TERM was caused by the deadline or the parent's death.
+    timed_out: bool,
+    /// After the first KILL: the time of the next one, and the current backoff.
+    killing: Option<(Instant, Duration)>,
+}
+
+#[derive(Debug)]
+enum Launcher {
+    Waiting(UnixStream, OwnedFd),
+    Started(Wire),
+    Done,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum LaunchState {
+    Nothing,
+    /// The launcher missed its start deadline and is waiting for a later one.
+    Late,
+    Command,
+    /// The system refused to execute COMMAND, for this errno.
+    Refused(i32),
+}
+
+/// Entry point of the warden process.
+pub(super) fn main(arguments: &[OsString]) -> Exit {
+    let [owner, grace, path, argv @ ..] = arguments else {
+        return Exit::Other;
+    };
+    let number = |text: &OsString| text.to_str()?.parse::<u64>().ok();
+    let (Some(owner), Some(grace)) = (
+        number(owner).and_then(|owner| i32::try_from(owner).ok()),
+        number(grace),
+    ) else {
+        return Exit::Other;
+    };
+    let program = Program {
+        path: path.clone(),
+        argv: argv.to_vec(),
+    };
+    tree::set_process_name(NAME);
+    tree::adopt_orphans();
+    let started = tree::socket_on_stdin().and_then(|socket| {
+        // `kept` stays open until the process tree has exited, which keeps a PostgreSQL lock held.
+        let (first, stdin, kept) = wire::receive_with_fds(&socket)?;
+        let timed_out = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?
+            .block_on(supervise(
+                owner,
+                Duration::from_nanos(grace),
+                &program,
+                socket,
+                first,
+                stdin,
+            ))?;
+        if let Some(kept) = kept.filter(|_| timed_out) {
+            // A suspended parent's copy of the socket would hold the lock indefinitely. The
+            // connection may already be closed.
+            let _ = rustix::net::shutdown(&kept, rustix::net::Shutdown::Both);
+        }
+        Ok(())
+    });
+    match started {
+        Ok(()) => Exit::Done,
+        Err(_) => Exit::Other,
+    }
+}
+
+/// Supervises COMMAND until its process tree exits. Returns whether it timed out.
+async fn supervise(
+    owner: i32,
+    grace: Duration,
+    program: &Program,
+    socket: UnixStream,
+    first: Message,
+    stdin: OwnedFd,
+) -> std::io::Result<bool> {
+    let mut signals = Signals::of(&[
+        Signal::CHILD,
+        Signal::TERM,
+        Signal::INT,
+        Signal::HUP,
+        Signal::QUIT,
+        // Signals sent by `pkill -f` or to a whole service reach the warden too.
+        Signal::USR1,
+        Signal::USR2,
+        Signal::ALARM,
+        // A stopped warden would keep the lock when COMMAND has long ended.
+        Signal::TSTP,
+    ])?;
+    // Detects the parent's death even if another process keeps the socket open.
+    tree::die_with_parent(Signal::TERM);
+    let mut wire = Wire::new(socket)?;
+    let Message::Deadline(deadline) = first else {
+        return Err(std::io::Error::other("no deadline"));
+    };
+    let (ours, theirs) = UnixStream::pair()?;
+    let command = Pid::from_child(
+        &launcher::command(getpid(), program)
+            .stdin(OwnedFd::from(theirs))
+            .spawn()?,
+    );
+    wire.send(Message::Ready(command.as_raw_nonzero().get()));
+    let mut monitor = Warden {
+        wire,
+        connected: true,
+        owner,
+        grace,
+        deadline,
+        launcher: Launcher::Waiting(ours, stdin),
+        launch_state: LaunchState::Nothing,
+        command,
+        command_ended: false,
+        ending_since: None,
+        timed_out: false,
+        killing: None,
+    };
+    monitor.supervise(&mut signals).await;
+    // Include the time, because the parent may read this much later.
+    monitor.wire.send(Message::Over(Instant::now()));
+    monitor.wire.drain().await;
+    Ok(monitor.timed_out)
+}
+
+impl Launcher {
+    /// The started launcher's next message; `None` after its exec or exit.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    async fn next(&mut self) -> Option<Message> {
+        match self {
+            Launcher::Started(wire) => wire.next().await,
+            Launcher::Waiting(..) | Launcher::Done => std::future::pending().await,
+        }
+    }
+}
+
+impl Warden {
+    /// Runs until the process tree has exited.
+    async fn supervise(&mut self, signals: &mut Signals) {
+        while self.reap().await {
+            let next = self.next_timeout();
+            tokio::select! {
+                biased;
+                message = self.wire.next(), if self.connected => self.handle_message(message),
+                message = self.launcher.next() => self.handle_launcher(message),
+                number = signals.next() => self.handle_signal(number),
+                () = clock::until(next) => self.handle_timeout(),
+            }
+        }
+    }
+
+    fn handle_message(&mut self, message: Option<Message>) {
+        match message {
+            Some(Message::Deadline(deadline)) => {
+                self.deadline = self.deadline.max(deadline);
+                self.retry_start();
+            }
+            Some(Message::Go) => self.go(),
+            Some(Message::Forward(number)) => self.forward(number),
+            Some(Message::End) => self.end(Reason::Requested),
+            // The parent sends nothing else.
+            Some(_) => {}
+            None => {
+                self.connected = false;
+                self.end(Reason::DeadlineReached);
+            }
+        }
+    }
+
+    /// Lets the launcher execute COMMAND.
+    fn go(&mut self) {
+        let Launcher::Waiting(socket, stdin) =
+            std::mem::replace(&mut self.launcher, Launcher::Done)
+        else {
+            return;
+        };
+        // A dead launcher is detected when it is reaped.
+        let start = Message::Start(self.latest_start());
+        if wire::send_with_fd(&socket, start, stdin).is_ok()
+            && let Ok(wire) = Wire::new(socket)
+        {
+            self.launcher = Launcher::Started(wire);
+        }
+    }
+
+    /// COMMAND must not start later than this.
+    fn latest_start(&self) -> Instant {
+        self.deadline.before(self.grace)
+    }
+
+    /// Lets a delayed launcher proceed if the lock has been extended since.
+    fn retry_start(&mut self) {
+        let latest = self.latest_start();
+        if let (LaunchState::Late, Launcher::Started(wire)) =
+            (self.launch_state, &mut self.launcher)
+            && !latest.has_passed()
+        {
+            wire.send(Message::Start(latest));
+            self.launch_state = LaunchState::Nothing;
+        }
+    }
+
+    fn handle_launcher(&mut self, message: Option<Message>) {
+        match message {
+            Some(Message::Starting) => self.launch_state = LaunchState::Command,
+            Some(Message::TooLate) => {
+                self.launch_state = LaunchState::Late;
+                self.retry_start();
+            }
+            Some(Message::NotExecuted(errno)) => self.launch_state = LaunchState::Refused(errno),
+            // The launcher sends nothing else.
+            Some(_) => {}
+            None => self.launcher = Launcher::Done,
+        }
+    }
+
+    fn handle_signal(&mut self, number: i32) {
+        if [Signal::CHILD, Signal::TSTP]
+            .map(Signal::as_raw)
+            .contains(&number)
+        {
+            return;
+        }
+        let owner_lives =
+            getppid().is_some_and(|parent| parent.as_raw_nonzero().get() == self.owner);
+        if owner_lives {
+            // Not the parent-death signal, so it was meant for COMMAND.
+            self.forward(number);
+        } else {
+            self.end(Reason::DeadlineReached);
+        }
+    }
+
+    fn forward(&self, number: i32) {
+        if let (Some(signal), Some(group)) = (signal(number), self.tree().group) {
+            let _ = rustix::process::kill_process_group(group, signal);
+        }
+    }
+
+    /// Sends TERM, once. Stopped processes are continued: they could not see it otherwise.
+    fn end(&mut self, why: Reason) {
+        if self.ending_since.is_some() {
+            return;
+        }
+        self.ending_since = Some(Instant::now());
+        self.timed_out = matches!(why, Reason::DeadlineReached);
+        self.wire.send(Message::Ending(why as i32));
+        self.tree().signal(Signal::TERM);
+        self.tree().signal(Signal::CONT);
+    }
+
+    /// When the next TERM or KILL is due.
+    fn next_timeout(&self) -> Instant {
+        match (self.ending_since, self.killing) {
+            (None, _) => self.deadline.before(self.grace.max(KILL_MARGIN)),
+            (Some(since), None) => since
+                .after(self.grace)
+                .min(self.deadline.before(KILL_MARGIN)),
+            // An absolute time, so that other events cannot postpone it.
+            (Some(_), Some((again, _))) => again,
+        }
+    }
+
+    /// Handles the timer. Reads pending messages first: after a stall, a newer deadline may be
+    /// waiting.
+    fn handle_timeout(&mut self) {
+        while let Some(message) = self.wire.try_next().filter(|_| self.connected) {
+            self.handle_message(message);
+        }
+        if !self.next_timeout().has_passed() {
+            return;
+        }
+        if self.ending_since.is_none() {
+            self.end(Reason::DeadlineReached);
+            return;
+        }
+        let pause = match self.killing {
+            None => {
+                self.tree().signal(Signal::KILL);
+                KILL_BACKOFF.0
+            }
+            Some((_, pause)) => {
+                self.tree().kill_survivors();
+                pause.saturating_mul(2).min(KILL_BACKOFF.1)
+            }
+        };
+        self.killing = Some((Instant::now().after(pause), pause));
+    }
+
+    /// Reaps children. Returns whether any process remains.
+    async fn reap(&mut self) -> bool {
+        loop {
+            match wait(WaitOptions::NOHANG | WaitOptions::UNTRACED | WaitOptions::CONTINUED) {
+                Ok(Some((pid, status))) if pid == self.command => {
+                    self.command_changed(status).await
+                }
+                Ok(Some(_)) | Err(Errno::INTR) => {}
+                Ok(None) => break,
+                Err(_) => return self.has_orphans(),
+            }
+        }
+        if self.command_ended {
+            self.end(Reason::CommandEnded);
+        }
+        true
+    }
+
+    /// A subreaper without children has no descendants. Elsewhere, the group may contain orphans.
+    fn has_orphans(&mut self) -> bool {
+        let left = !cfg!(target_os = "linux") && self.tree().is_alive();
+        if left {
+            self.end(Reason::CommandEnded);
+        }
+        left
+    }
+
+    async fn command_changed(&mut self, status: WaitStatus) {
+        if let Some(number) = status.stopping_signal() {
+            self.wire.send(Message::Stopped(number));
+        } else if status.continued() {
+            self.wire.send(Message::Continued);
+        } else {
+            self.command_ended = true;
+            // Drain the launcher's remaining messages.
+            while matches!(self.launcher, Launcher::Started(_)) {
+                let message = self.launcher.next().await;
+                self.handle_launcher(message);
+            }
+            let end = status.terminating_signal().map(Message::Killed);
+            let end = end.unwrap_or(Message::Exited(status.exit_status().unwrap_or_default()));
+            match self.launch_state {
+                LaunchState::Refused(errno) => self.wire.send(Message::NotExecuted(errno)),
+                LaunchState::Command => self.wire.send(end),
+                LaunchState::Nothing | LaunchState::Late => {
+                    self.wire.send(Message::NotStarted);
+                    self.wire.send(end);
+                }
+            }
+        }
+    }
+
+    fn tree(&self) -> ProcessTree {
+        // Once COMMAND is reaped, its group id can be reused as soon as the group is empty.
+        let group = (!self.command_ended || cfg!(not(target_os = "linux"))).then_some(self.command);
+        ProcessTree {
+            group,
+            ancestor: getpid(),
+            min_start_time: 0,
+        }
+    }
+}

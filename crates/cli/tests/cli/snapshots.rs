@@ -1,0 +1,225 @@
+//! The complete text and exit status of the most common errors.
+//!
+//! In a snapshot, `@N` is the address of master N, and `…` matches a measured time or the part of
+//! a line that depends on the server's version or the operating system.
+
+use crate::support::{Said, bare, on, on_urls, output, words};
+use quorumlock_masters::{Fleet, Server};
+
+const ACQUIRE: &str = "acquire k --ttl 60s --no-wait --timeout 10s";
+
+#[track_caller]
+fn assert_snapshot(said: &Said, status: i32, snapshot: &str) {
+    let actual = &said.expect(status).err;
+    let expected = format!("quorumlock: {snapshot}\n");
+    let matches = |(line, pattern): (&str, &str)| match pattern.split_once('…') {
+        Some((start, end)) => line
+            .strip_prefix(start)
+            .is_some_and(|rest| rest.ends_with(end)),
+        None => line == pattern,
+    };
+    assert!(
+        actual.lines().count() == expected.lines().count()
+            && actual.lines().zip(expected.lines()).all(matches),
+        "expected:\n{expected}actual:\n{actual}"
+    );
+}
+
+#[track_caller]
+fn check(fleet: &Fleet, line: &str, status: i32, snapshot: &str) {
+    let mut snapshot = snapshot.to_owned();
+    for (number, master) in (1..).zip(fleet.iter()) {
+        snapshot = snapshot.replace(&format!("@{number}"), &master.address().to_string());
+    }
+    assert_snapshot(&output(on(fleet), words(line)), status, &snapshot);
+}
+
+/// Starts and admits one master per entry, then sends it that entry's command.
+fn fleet_after(commands: &[&str]) -> Fleet {
+    let fleet = Fleet::start(commands.len());
+    output(on(&fleet), words("masters admit --timeout 10s")).expect(0);
+    for (master, command) in fleet.iter().zip(commands) {
+        master
+            .command(&command.split(' ').collect::<Vec<_>>())
+            .unwrap();
+    }
+    fleet
+}
+
+const HOLD: &str = "SET k other PX 600000";
+
+#[test]
+fn held_groups_equal_answers() {
+    check(
+        &fleet_after(&[HOLD, "PING", HOLD]),
+        ACQUIRE,
+        75,
+        r#""k" is held by another client
+  master 1 (@1), master 3 (@3): denied"#,
+    );
+}
+
+#[test]
+fn split_vote_ignores_conflict_exit() {
+    check(
+        &fleet_after(&[HOLD, "SET k third PX 600000", "PING"]),
+        "run k --no-wait --conflict-exit 0 --timeout 10s -- true",
+        75,
+        r#"the vote on "k" is split: no client holds it on a quorum (hint: wait for the lock; abandoned keys expire with their TTL)
+  master 1 (@1), master 2 (@2): denied"#,
+    );
+}
+
+#[test]
+fn wait_timeout() {
+    check(
+        &fleet_after(&[HOLD]),
+        "acquire k --ttl 60s --wait 2s --quiet",
+        75,
+        r#"timed out waiting for "k" after … attempts
+  master 1 (@1): denied"#,
+    );
+}
+
+#[test]
+fn server_down() {
+    let fleet = Fleet::start(1);
+    fleet[0].kill();
+    check(
+        &fleet,
+        ACQUIRE,
+        69,
+        r#"no quorum for "k" (needs 1 of 1 masters)
+  master 1 (@1): connection failed (Connection refused …)
+  hint: check the address, and that the server is running"#,
+    );
+}
+
+#[test]
+fn quarantine() {
+    let fleet = fleet_after(&["PING"; 3]);
+    fleet[0].restart();
+    fleet[1]
+        .command(&["CONFIG", "SET", "maxmemory", "1"])
+        .unwrap();
+    check(
+        &fleet,
+        ACQUIRE,
+        69,
+        r#"no quorum for "k" (needs 2 of 3 masters)
+  master 1 (@1): quarantined after a restart (for another …s)
+  master 2 (@2): out of memory (OOM …)
+  hint: wait for the lock; quarantine ends after the maximum TTL
+  hint: free memory on the server, or raise its limit"#,
+    );
+}
+
+#[test]
+fn wrong_password() {
+    let server = Server::builder().password("s3cret").start().unwrap();
+    let said = output(
+        on_urls(&[server.url().replace("s3cret", "mistyped")]),
+        words(ACQUIRE),
+    );
+    let snapshot = r#"no quorum for "k" (needs 1 of 1 masters)
+  master 1 (@1): authentication failed (WRONGPASS …)
+  hint: check the user, password or client certificate"#;
+    assert_snapshot(
+        &said,
+        69,
+        &snapshot.replace("@1", &server.address().to_string()),
+    );
+}
+
+#[test]
+fn missing_permission() {
+    check(
+        &fleet_after(&["ACL SETUSER default resetkeys ~quorumlock:*"]),
+        ACQUIRE,
+        69,
+        r#"no quorum for "k" (needs 1 of 1 masters)
+  master 1 (@1): permission denied (NOPERM …)
+  hint: grant the user the permissions that locks need"#,
+    );
+}
+
+#[test]
+fn key_without_expiry() {
+    check(
+        &fleet_after(&["SET k data"]),
+        "acquire k --ttl 60s --wait 30s --quiet",
+        1,
+        r#"the key of "k" is not a lock: it has another type or never expires (hint: inspect the key, or use a prefix)
+  master 1 (@1): denied"#,
+    );
+}
+
+#[test]
+fn extend_after_loss() {
+    check(
+        &fleet_after(&[HOLD]),
+        "extend k --token t --ttl 60s --timeout 10s",
+        76,
+        r#"the lock on "k" was lost: key missing on 0 and held by another client on 1 of the masters
+  master 1 (@1): not held with this token"#,
+    );
+}
+
+#[test]
+fn release_with_wrong_token() {
+    check(
+        &fleet_after(&[HOLD]),
+        "release k --token t --timeout 10s",
+        76,
+        r#"the lock on "k" is not held with this token; nothing was released"#,
+    );
+}
+
+#[test]
+fn loss_while_running() {
+    check(
+        &Fleet::start(1),
+        "run k --ttl 4s --max-hold 100ms --quiet -- sleep 60",
+        76,
+        r#"the lock on "k" was lost while COMMAND ran: the maximum hold time of 100ms was reached. COMMAND was killed by signal 15"#,
+    );
+}
+
+#[test]
+fn ttl_above_maximum() {
+    check(
+        &Fleet::start(1),
+        "acquire k --ttl 5m",
+        2,
+        "bad input: a TTL of 5m00s exceeds the maximum TTL of 1m00s (hint: `run` extends the lock, so a short TTL \
+         suits long jobs too; --max-ttl or QUORUMLOCK_MAX_TTL sets the limit, which must match on all clients)",
+    );
+}
+
+#[test]
+fn no_masters() {
+    assert_snapshot(
+        &output(bare(), words(ACQUIRE)),
+        2,
+        r#"no masters were given: use --masters redis://HOST:PORT,… (QUORUMLOCK_MASTERS) or --masters-file (QUORUMLOCK_MASTERS_FILE)
+  hint: for temporary local masters, run eval "$(quorumlock masters start)""#,
+    );
+}
+
+#[test]
+fn malformed_url() {
+    assert_snapshot(
+        &output(bare(), words("status k --masters $UNSET")),
+        2,
+        "bad configuration: master 1: not a URL; write redis://HOST:PORT or HOST:PORT",
+    );
+}
+
+#[test]
+fn command_not_found() {
+    assert_snapshot(
+        &output(bare(), words("run k -- ./missing")),
+        127,
+        r#""./missing" was not found; nothing was locked"#,
+    );
+}

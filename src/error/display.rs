@@ -1,0 +1,158 @@
+//! Formats an error: a summary, the masters' answers, and hints.
+
+use super::names::{Name, Names};
+use super::{Cause, Error, ErrorKind};
+use crate::answer::{Answer, MasterAnswer};
+use crate::master::FaultKind;
+use std::fmt;
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.write_summary(f)?;
+        match &self.0.cause {
+            Cause::Answers => {}
+Cause::Split => f.write_str(": no client holds it on a quorum (hint: wait for the lock; abandoned keys expire with their TTL)")?,
+            Cause::Input(input) => write!(f, ": {input}")?,
+            Cause::Loss(loss) => write!(f, ": {loss}")?,
+            Cause::LossOfOwner(loss) => write!(
+                f,
+                ": {loss}; drop all of the owner's guards for it before acquiring it again"
+            )?,
+            Cause::Text(text) => write!(f, ": {text}")?,
+        }
+        if self.0.own && self.0.kind == ErrorKind::GaveUp {
+            f.write_str("; it is held by this handle")?;
+        }
+        match self.0.ahead {
+            0 => {}
+            1 => f.write_str("; 1 waiter of this process is ahead")?,
+            ahead => write!(f, "; {ahead} waiters of this process are ahead")?,
+        }
+        self.write_answers(f)?;
+        self.write_hints(f)
+    }
+}
+
+impl Error {
+    fn is_set(&self) -> bool {
+        self.0.resources.as_ref().is_some_and(|all| all.len() > 1)
+    }
+
+    /// Writes one line per distinct denial or failure, naming the masters that gave it.
+    fn write_answers(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut groups: Vec<(String, Vec<String>)> = Vec::new();
+        for master in self.masters() {
+            let Some(answer) = self.describe(master) else {
+                continue;
+            };
+            let name = format!("master {} ({})", master.index() + 1, master.address());
+            match groups.iter_mut().find(|(other, _)| *other == answer) {
+                Some((_, names)) => names.push(name),
+                None => groups.push((answer, vec![name])),
+            }
+        }
+        groups
+            .iter()
+            .try_for_each(|(answer, names)| write!(f, "\n  {}: {answer}", names.join(", ")))
+    }
+
+    /// Returns `None` for a master that did not contribute to the error.
+    fn describe(&self, master: &MasterAnswer) -> Option<String> {
+        Some(match (master.answer(), master.conflicting_resource()) {
+            (Answer::Granted | Answer::Unanswered, _) => return None,
+            (Answer::Failed(fault), _) => fault.to_string(),
+            (Answer::Denied, _) if self.is_lost() => "not held with this token".to_owned(),
+            (Answer::Denied, Some(resource)) if self.is_set() => {
+                format!("denied {}", Name(resource))
+            }
+            (Answer::Denied, _) => "denied".to_owned(),
+        })
+    }
+
+    fn write_hints(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut hints = Vec::new();
+        for master in self.masters() {
+            if let Answer::Failed(fault) = master.answer()
+                && let Some(hint) = hint(fault.kind())
+                && !hints.contains(&hint)
+            {
+                hints.push(hint);
+            }
+        }
+        hints
+            .iter()
+            .try_for_each(|hint| write!(f, "\n  hint: {hint}"))
+    }
+
+    /// Names the resource; for a set, the conflicting member if a master reported one.
+    fn culprit(&self) -> String {
+        let names = Names(self.0.resources.as_ref());
+        match self.conflicting_resource() {
+            Some(resource) if self.is_set() => format!("{} (in {names})", Name(resource)),
+            _ => names.to_string(),
+        }
+    }
+
+    fn write_summary(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let name = Names(self.0.resources.as_ref());
+        let (all, quorum) = (self.0.masters.len(), self.quorum());
+        match self.0.kind {
+            ErrorKind::Held if self.is_split() => {
+                write!(f, "the vote on {} is split", self.culprit())
+            }
+            ErrorKind::Held if self.0.own => {
+                write!(f, "{} is already held by this handle", self.culprit())
+            }
+            ErrorKind::Held => write!(f, "{} is held by another client", self.culprit()),
+            ErrorKind::Unreachable => {
+                write!(f, "no quorum for {name} (needs {quorum} of {all} masters)")
+            }
+            ErrorKind::TooSlow => {
+                write!(
+                    f,
+                    "the masters replied too slowly for {name}: too little of the TTL was left (hint: use a longer TTL)"
+                )
+            }
+            ErrorKind::GaveUp => {
+                let (waited, attempts) = self.0.waited.unwrap_or_default();
+                let plural = if attempts == 1 { "" } else { "s" };
+                write!(
+                    f,
+                    "timed out waiting for {name} after {waited:.1?} and {attempts} attempt{plural}"
+                )?;
+                match (self.is_set(), self.conflicting_resource()) {
+                    (true, Some(resource)) => write!(f, ", blocked by {}", Name(resource)),
+                    _ => Ok(()),
+                }
+            }
+            ErrorKind::Lost => write!(f, "the lock on {name} was lost"),
+            ErrorKind::NotALock => {
+                write!(
+                    f,
+                    "the key of {} is not a lock: it has another type or never expires (hint: inspect the key, or use a prefix)",
+                    self.culprit()
+                )
+            }
+            ErrorKind::BadInput => f.write_str("bad input"),
+            ErrorKind::BadConfiguration => f.write_str("bad configuration"),
+            ErrorKind::System => f.write_str("operating system error"),
+            ErrorKind::Closed => f.write_str("cannot acquire locks"),
+        }
+    }
+}
+
+/// The remedy for a common fault. `docs/errors.md` covers every kind.
+fn hint(kind: FaultKind) -> Option<&'static str> {
+    Some(match kind {
+        FaultKind::Unreachable => "check the address, and that the server is running",
+        FaultKind::Timeout => "check the server's load and the network, or raise the timeout",
+        FaultKind::Auth => "check the user, password or client certificate",
+        FaultKind::NoPermission => "grant the user the permissions that locks need",
+        FaultKind::OutOfMemory => "free memory on the server, or raise its limit",
+        FaultKind::Misconfigured => "check the server's disk and log",
+        FaultKind::ReadOnly | FaultKind::Replica => "use a writable primary",
+        FaultKind::Quarantined => "wait for the lock; quarantine ends after the maximum TTL",
+        FaultKind::BadMarker => "all clients must use the same maximum TTL",
+        _ => return None,
+    })
+}
