@@ -167,7 +167,7 @@ async fn a_loss_is_a_warning_with_its_reason() {
     assert!(number(&expiring, "late_ms") < 1_000, "{expiring:?}");
     assert!(number(&expiring, "held_ms") >= 100, "{expiring:?}");
     let reason = field(&stolen, "reason");
-    assert!(reason.contains("0 had no key"), "{reason}");
+    assert!(reason.contains("key missing on 0"), "{reason}");
     assert!(!stolen.fields.contains_key("late_ms"), "{stolen:?}");
     assert_eq!(redlock.stats().lost, 2);
 }

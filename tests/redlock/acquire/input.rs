@@ -176,7 +176,8 @@ async fn case_31_any_bytes_are_a_name() {
         let paragraph = error.to_string();
         assert!(paragraph.len() < 1_000, "{} bytes", paragraph.len());
         let printable = |c: char| !c.is_control();
-        assert!(paragraph.chars().all(printable), "{paragraph:?}");
+        let joined = paragraph.replacen("\n  master ", "", 1);
+        assert!(joined.chars().all(printable), "{paragraph:?}");
         guard.extend(secs(30)).await.unwrap();
         assert_eq!(guard.release().await.unwrap(), Released::WasOurs, "{shown}");
         fleet.assert_no_key(name, SOON);

@@ -151,7 +151,7 @@ async fn check_in_the_way(taken: usize, down: usize, expected: ErrorKind) -> Str
     assert_eq!(waited.is_unreachable(), down >= 2, "{waited}");
     assert!(fault(&waited, 2).is_some(), "{waited}");
     let answers = error.to_string();
-    let (_, answers) = answers.split_once(';').unwrap();
+    let (_, answers) = answers.split_once('\n').unwrap();
     answers.replace(|c: char| c.is_ascii_digit(), "")
 }
 

@@ -129,11 +129,11 @@ async fn a_denial_names_the_resource() {
             assert_eq!(answer.in_the_way(), Some(b"b".as_slice()), "{error}");
         }
         let text = error.to_string();
-        assert!(text.starts_with("\"b\", of the set of "), "{text}");
+        assert!(text.starts_with("\"b\" (in the set of "), "{text}");
         let error = asked.acquire().await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::GaveUp, "{error}");
         let text = error.to_string();
-        assert!(text.contains("with \"b\" in the way"), "{text}");
+        assert!(text.contains("blocked by \"b\""), "{text}");
     }
     // Where masters name different ones, the one that most of them name stands for all.
     let other = ["SET", "p:a", "x", "PX", "60000"];

@@ -47,7 +47,7 @@ fn head(started: &Started, wanted: Option<usize>) -> String {
             masters_of(count)
         ),
         revived => format!(
-            "{revived} of {} in {dir} had died and {} restarted empty; \
+            "{} in {dir}: {revived} had died and {} restarted empty; \
              clients quarantine {} for 60s, or until `quorumlock masters admit`",
             masters_of(count),
             if revived == 1 { "was" } else { "were" },

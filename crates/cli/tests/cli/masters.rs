@@ -59,8 +59,8 @@ fn masters_are_started_once_used_and_stopped() {
         said.out,
         "a second start says what runs"
     );
-    assert!(again.err.contains("3 masters run already"), "{again:?}");
-    assert!(again.err.contains("--count 5 changes nothing"), "{again:?}");
+    assert!(again.err.contains("3 masters already running"), "{again:?}");
+    assert!(again.err.contains("--count 5 is ignored"), "{again:?}");
     assert!(!local.ask("start").expect(0).err.contains("--count"));
 
     output(on_urls(&[urls]), run("k", &["true"])).expect(0);

@@ -136,7 +136,7 @@ fn a_lock_that_was_taken_away_is_found_lost_by_its_release() {
     let said = case.running.end();
     let report = said.expect(76).report();
     assert_eq!(report["status"], 5, "{report}");
-    assert!(said.err.contains("another client"), "{said:?}");
+    assert!(said.err.contains("detected on release"), "{said:?}");
 }
 
 #[test]

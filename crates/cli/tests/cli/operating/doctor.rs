@@ -109,7 +109,7 @@ fn masters_that_are_badly_set_are_named() {
     visit.said.expect(1);
     visit.found("danger", "eviction", &[0], "allkeys-lru");
     visit.found("danger", "writes", &[1], "out of memory");
-    visit.found("warning", "head_room", &[1], "limit");
+    visit.found("warning", "head_room", &[1], "maxmemory");
     visit.found("danger", "endless", &[2, 3, 4, 5, 6], "stuck");
     visit.found("danger", "clocks", &[3], "ahead of the others");
     visit.found("warning", "stalls", &[4], "EVAL, ");
@@ -178,7 +178,7 @@ fn entries_that_are_no_independent_masters_are_named() {
         "danger",
         "replica",
         &[3, 4],
-        &format!("one server, 127.0.0.1:{}", upstream.port()),
+        &format!("Replicas of 127.0.0.1:{}", upstream.port()),
     );
     visit.found("danger", "mode", &[5], "cluster");
     visit.found("danger", "mode", &[6], "Sentinel");
@@ -217,7 +217,7 @@ fn lists_and_settings_that_do_not_fit_are_named() {
     visit.said.expect(1);
     visit.found("warning", "count", &[0, 1, 2, 3], "even");
     visit.found("warning", "database", &[0, 1, 2, 3], "different databases");
-    visit.found("danger", "restarts", &[1], "longest TTL is 30.0s");
+    visit.found("danger", "restarts", &[1], "maximum TTL is 30.0s");
     visit.found("danger", "restarts", &[3], "quorumlock:member");
     visit.found("warning", "limits", &[0, 1, 2, 3], "10ms");
     // Another database of the first master has no marker, as if it had come back empty.

@@ -81,7 +81,7 @@ fn a_lock_is_shown_with_its_fence_and_what_is_known_of_its_age() {
     let fleet = Fleet::start(3);
     output(on(&fleet), words("acquire k --ttl 20s --fenced")).expect(0);
     let text = output(on(&fleet), words("status k")).expect(0).out.clone();
-    assert!(text.contains("last fencing number: 1"), "{text}");
+    assert!(text.contains("last fencing token: 1"), "{text}");
     // The longest TTL is 60 s, and about 20 s are left.
     assert!(text.contains("extended less than 40."), "{text}");
     let json = output(on(&fleet), words("status k --json")).json();
