@@ -1,19 +1,16 @@
-//! Waiting for one lock: hand-over, tasks of a process, many processes, the load of those who wait.
+//! Contention on one lock: hand-over latency, throughput, fairness and the load from waiters.
 //!
-//! Processes are this very program, started again as workers; all of them share the clock of the
-//! machine. The hold is a blocking sleep of one millisecond; what it really took is measured and
-//! taken out of the rates, so that they tell how long a lock lies idle between two holders. Both
-//! ways of asking a crowd of waiters are measured: one master first, and all together.
-//! `--check` turns bounds into exit 1, `--quick` measures for a shorter time, and the name of a part
-//! (`hand-over`, `tasks`, `processes`, `load`) measures that alone.
+//! Workers are copies of this program and share the host's clock. A hold is a blocking sleep of 1
+//! ms. Its measured duration is subtracted, so the rates reflect only the idle time between
+//! holders. Both fan-out strategies are measured: probing one master first, and all at once.
+//!
+//! `--check` exits with 1 if a target is missed, `--quick` shortens the run, and `hand-over`,
+//! `tasks`, `processes` or `load` selects one part.
 
-#![expect(clippy::unwrap_used, reason = "a benchmark that cannot go on panics")]
-#![expect(clippy::print_stdout, reason = "what it measured is its output")]
+#![expect(clippy::unwrap_used, reason = "a benchmark panics on failure")]
+#![expect(clippy::print_stdout, reason = "prints its results")]
 #![expect(clippy::cast_precision_loss, reason = "counts far below 2^52")]
-#![expect(
-    clippy::disallowed_methods,
-    reason = "the hold is a blocking sleep, as of work that blocks its thread"
-)]
+#![expect(clippy::disallowed_methods, reason = "the hold models blocking work")]
 
 #[path = "support/masters.rs"]
 mod masters;
@@ -32,17 +29,17 @@ use quorumlock_masters::{Fleet, Server, Stopwatch};
 use report::Report;
 use std::process::ExitCode;
 use std::time::Duration;
-use workers::{Crew, Order, Tally, Way, serve};
+use workers::{Strategy, Tally, WorkerArgs, WorkerPool, serve};
 
 const MASTERS: usize = 5;
 /// How long the work under the lock takes.
 const HOLD: Duration = Duration::from_millis(1);
 /// How long a lock was held before it is handed over.
 const HELD: Duration = Duration::from_millis(500);
-/// How many of them each way makes before the next has its turn.
+/// Consecutive hand-overs per strategy before the next takes its turn.
 const IN_A_ROW: usize = 10;
 const TASKS: usize = 16;
-const CROWDS: [usize; 5] = [1, 2, 4, 16, 64];
+const PROCESS_COUNTS: [usize; 5] = [1, 2, 4, 16, 64];
 const WAITING: usize = 50;
 
 /// How long each part is measured.
@@ -54,7 +51,7 @@ struct Times {
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
-    if let Some(order) = Order::read(&args) {
+    if let Some(order) = WorkerArgs::read(&args) {
         serve(&order);
         return ExitCode::SUCCESS;
     }
@@ -90,35 +87,39 @@ fn main() -> ExitCode {
     report.finish()
 }
 
-/// From the call that releases to the next holder's guard, in two processes that take turns.
+/// The latency from the release call to the next holder's guard, between two processes.
 ///
-/// All ways have their turn again and again: how long a core takes to wake up changes with the hour.
+/// The strategies are interleaved, because CPU wake-up latency varies over time.
 fn hand_over(times: &Times, report: &mut Report) {
     println!("hand-over between two processes, held {HELD:?}");
-    let start = |way| {
+    let start = |strategy| {
         let fleet = Fleet::start(MASTERS);
-        let crew = Crew::start(2, &fleet.urls(), way, "turns", HELD);
-        (way, fleet, crew, Vec::new())
+        let pool = WorkerPool::start(2, &fleet.urls(), strategy, "turns", HELD);
+        (strategy, fleet, pool, Vec::new())
     };
-    let mut all = [Way::OneFirst, Way::Together, Way::Raw].map(start);
+    let mut all = [Strategy::OneFirst, Strategy::Together, Strategy::Raw].map(start);
     for _ in 0..times.hand_overs / IN_A_ROW {
-        for (_, _, crew, waits) in &mut all {
-            waits.extend(crew.hand_overs(IN_A_ROW));
+        for (_, _, pool, waits) in &mut all {
+            waits.extend(pool.hand_overs(IN_A_ROW));
         }
     }
-    let [ours, _, raw] = all.map(|(way, _fleet, crew, mut waits)| {
-        crew.end();
+    let [ours, _, raw] = all.map(|(strategy, _fleet, pool, mut waits)| {
+        pool.end();
         let (p50, p99) = (percentile(&mut waits, 50), percentile(&mut waits, 99));
-        println!("  {way}: p50 {p50:.0} us, p99 {p99:.0} us");
+        println!("  {strategy}: p50 {p50:.0} us, p99 {p99:.0} us");
         (p50, p99)
     });
-    // Where the first is broken, the second tells whether the machine or the library is slow.
+    // If the absolute target is missed, the ratio shows whether the host or the library is slow.
     report.at_most("hand-over p50, us", ours.0, 1_000.0);
-    report.at_most("hand-over p50, to the raw limit", ours.0 / raw.0, 1.25);
+    report.at_most(
+        "hand-over p50, ratio to the redis-rs baseline",
+        ours.0 / raw.0,
+        1.25,
+    );
     report.at_most("hand-over p99, us", ours.1, 5_000.0);
 }
 
-/// One lock, one cycle after another: how often, and how long it was held.
+/// Cycles on one lock for `span`.
 async fn cycles(redlock: Redlock, span: Duration) -> Tally {
     let mut tally = Tally::default();
     let watch = Stopwatch::start();
@@ -138,14 +139,14 @@ fn work(guard: &Guard, tally: &mut Tally) {
     tally.cycles += 1;
 }
 
-/// Cycles a second while nobody held.
+/// Cycles per second of time in which the lock was not held.
 fn rate(tallies: &[Tally], span: Duration) -> f64 {
     let held: Duration = tallies.iter().map(|tally| tally.held).sum();
     let cycles: u64 = tallies.iter().map(|tally| tally.cycles).sum();
     cycles as f64 / span.saturating_sub(held).as_secs_f64()
 }
 
-/// Tasks of one process: together nearly as fast as one alone, and each as often as the others.
+/// Throughput and fairness among the tasks of one process.
 fn tasks(times: &Times, report: &mut Report) {
     println!("{TASKS} tasks of one process on one lock");
     let fleet = Fleet::start(MASTERS);
@@ -173,22 +174,26 @@ fn tasks(times: &Times, report: &mut Report) {
     let served = together.iter().map(|tally| tally.cycles);
     let (least, most) = (served.clone().min().unwrap(), served.max().unwrap());
     println!("  one alone {one:.0} cycles/s, {TASKS} together {all:.0}");
-    report.at_least("rate of all, to that of one alone", all / one, 0.7);
-    report.at_least("least served, to the most", least as f64 / most as f64, 0.9);
+    report.at_least("throughput, ratio to one task", all / one, 0.7);
+    report.at_least(
+        "fairness, min/max cycles per task",
+        least as f64 / most as f64,
+        0.9,
+    );
 }
 
-/// Processes on one lock, by both ways.
+/// Throughput and fairness among processes, for both fan-out strategies.
 fn processes(times: &Times, report: &mut Report) {
     println!("processes on one lock");
     let mut alone = 0.0;
-    for way in [Way::OneFirst, Way::Together] {
-        for crowd in CROWDS {
+    for strategy in [Strategy::OneFirst, Strategy::Together] {
+        for crowd in PROCESS_COUNTS {
             let fleet = Fleet::start(MASTERS);
-            let mut crew = Crew::start(crowd, &fleet.urls(), way, "crowd", HOLD);
-            let tallies = crew.crowd(times.rates);
-            crew.end();
+            let mut pool = WorkerPool::start(crowd, &fleet.urls(), strategy, "crowd", HOLD);
+            let tallies = pool.crowd(times.rates);
+            pool.end();
             let rate = rate(&tallies, times.rates);
-            if crowd == 1 && way == Way::OneFirst {
+            if crowd == 1 && strategy == Strategy::OneFirst {
                 alone = rate;
             }
             let sum = |part: fn(&Tally) -> u64| tallies.iter().map(part).sum::<u64>();
@@ -197,7 +202,7 @@ fn processes(times: &Times, report: &mut Report) {
             let mut served: Vec<f64> = tallies.iter().map(|tally| tally.cycles as f64).collect();
             served.sort_by(f64::total_cmp);
             println!(
-                "  {way}, {crowd:2}: {rate:6.0} cycles/s ({:.2} of one alone), longest wait {longest:.1?}, \
+                "  {strategy}, {crowd:2}: {rate:6.0} cycles/s ({:.2} of one alone), longest wait {longest:.1?}, \
                  {:.1} attempts a cycle, split {:.2} %, served {:.0} to {:.0}, median {:.0}",
                 rate / alone,
                 made / sum(|tally| tally.cycles).max(1) as f64,
@@ -206,15 +211,23 @@ fn processes(times: &Times, report: &mut Report) {
                 served[served.len() - 1],
                 median(&served),
             );
-            if crowd == 16 && way == Way::OneFirst {
-                report.at_least("16 processes, to one alone", rate / alone, 0.25);
-                report.at_most("longest wait of 16, s", longest.as_secs_f64(), 2.0);
+            if crowd == 16 && strategy == Strategy::OneFirst {
+                report.at_least(
+                    "throughput of 16 processes, ratio to one",
+                    rate / alone,
+                    0.25,
+                );
+                report.at_most(
+                    "maximum wait among 16 processes, s",
+                    longest.as_secs_f64(),
+                    2.0,
+                );
             }
         }
     }
 }
 
-/// How many commands a server has carried out, those of scripts included.
+/// The number of commands that a server has executed, including those in scripts.
 fn all_calls(server: &Server) -> u64 {
     let info = server.command(&["INFO", "commandstats"]).unwrap().text();
     let calls = info.lines().filter_map(|line| {
@@ -224,7 +237,7 @@ fn all_calls(server: &Server) -> u64 {
     calls.sum()
 }
 
-/// What processes that wait cost a master while somebody holds for long.
+/// The load that waiting processes put on a master during a long hold.
 fn load(times: &Times, report: &mut Report) {
     println!(
         "{WAITING} processes wait while one holds for {:?}",
@@ -239,17 +252,20 @@ fn load(times: &Times, report: &mut Report) {
         let holder = Redlock::connect(fleet.urls()).await.unwrap();
         let guard = holder.lock("one").acquire().await.unwrap();
         let before: Vec<_> = fleet.iter().map(all_calls).collect();
-        let crew = Crew::start(WAITING, &fleet.urls(), Way::OneFirst, "wait", HOLD);
+        let pool = WorkerPool::start(WAITING, &fleet.urls(), Strategy::OneFirst, "wait", HOLD);
         let waiting: Vec<_> = fleet.iter().map(all_calls).collect();
         tokio::time::sleep(times.load).await;
         let after: Vec<_> = fleet.iter().map(all_calls).collect();
         guard.release().await.unwrap();
-        crew.end();
+        pool.end();
         let most = |from: &[u64]| {
             let spans = after.iter().zip(from).map(|(after, before)| after - before);
             spans.max().unwrap() as f64 / times.load.as_secs_f64()
         };
-        println!("  with their connecting: {:.1} commands/s", most(&before));
+        println!(
+            "  including connection setup: {:.1} commands/s",
+            most(&before)
+        );
         report.at_most("commands/s on the busiest master", most(&waiting), 50.0);
     });
 }

@@ -1,7 +1,7 @@
-//! The raw limit of a hand-over: the same commands by redis-rs with no lock logic behind them.
+//! The hand-over baseline: the same commands through redis-rs, with no lock logic.
 //!
-//! Who waits subscribes, sleeps until a quorum of masters has told of the release, and sends its SETs to all
-//! at once, all on one thread. It checks no time, undoes nothing and survives nothing.
+//! A waiter subscribes, sleeps until a quorum has published the release, and sends all its SETs at
+//! once, on one thread. It has no validity check, rollback or error handling.
 
 use crate::masters::{Masters, client};
 use redis::aio::MultiplexedConnection;
@@ -15,20 +15,20 @@ const DELETE: &str = "if redis.call('GET',KEYS[1])==ARGV[1] then \
     redis.pcall('PUBLISH','raw:free:'..KEYS[1],ARGV[1]) \
     return n end return 0";
 
-/// One client: its connections, and the messages that came.
+/// A baseline client.
 pub(crate) struct Raw {
     masters: Masters,
-    /// Kept open: what they hear arrives in `told`.
-    _ears: Vec<MultiplexedConnection>,
-    told: Arc<Semaphore>,
+    /// Kept open, so that each published release adds a permit to the semaphore.
+    _subscribers: Vec<MultiplexedConnection>,
+    notifications: Arc<Semaphore>,
 }
 
 impl Raw {
     pub(crate) async fn connect(urls: &[String]) -> Self {
-        let told = Arc::new(Semaphore::new(0));
-        let mut ears = Vec::new();
+        let notifications = Arc::new(Semaphore::new(0));
+        let mut subscribers = Vec::new();
         for url in urls {
-            let heard = Arc::clone(&told);
+            let heard = Arc::clone(&notifications);
             let config = AsyncConnectionConfig::new()
                 .set_response_timeout(None)
                 .set_push_sender(move |push: redis::PushInfo| {
@@ -39,30 +39,30 @@ impl Raw {
                 });
             let client = client(url);
             let open = client.get_multiplexed_async_connection_with_config(&config);
-            let mut ear = open.await.unwrap();
-            ear.subscribe("raw:free:one").await.unwrap();
-            ears.push(ear);
+            let mut subscriber = open.await.unwrap();
+            subscriber.subscribe("raw:free:one").await.unwrap();
+            subscribers.push(subscriber);
         }
         Self {
             masters: Masters::connect(urls).await,
-            _ears: ears,
-            told,
+            _subscribers: subscribers,
+            notifications,
         }
     }
 
     pub(crate) async fn acquire(&self, token: &str) {
         loop {
-            // What is told from now on is news.
-            self.told.forget_permits(usize::MAX >> 4);
+            // Discard earlier notifications.
+            self.notifications.forget_permits(usize::MAX >> 4);
             let mut cmd = redis::cmd("SET");
             cmd.arg("one").arg(token).arg("NX").arg("PX").arg(30_000);
             if self.masters.ask(cmd).await {
                 return;
             }
             let quorum = u32::try_from(self.masters.quorum).unwrap();
-            // Votes that were split are tried again.
-            let told = self.told.acquire_many(quorum);
-            drop(tokio::time::timeout(Duration::from_secs(1), told).await);
+            // The timeout retries after a split vote.
+            let notifications = self.notifications.acquire_many(quorum);
+            drop(tokio::time::timeout(Duration::from_secs(1), notifications).await);
         }
     }
 

@@ -1,4 +1,4 @@
-//! Worker processes: this program started again, told what to do by its arguments and its input.
+//! Worker processes: copies of this program, controlled through arguments and stdin.
 
 use crate::raw::Raw;
 use quorumlock::Redlock;
@@ -8,19 +8,19 @@ use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
-/// How waiters that are woken together ask.
+/// The fan-out strategy of waiters that wake together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Way {
+pub(crate) enum Strategy {
     OneFirst,
     Together,
-    /// The same commands without a lock's logic.
+    /// The redis-rs baseline.
     Raw,
 }
 
-impl Way {
+impl Strategy {
     const ALL: [Self; 3] = [Self::OneFirst, Self::Together, Self::Raw];
 
-    /// Its name among the arguments of a worker.
+    /// The name used in a worker's arguments.
     fn word(self) -> &'static str {
         match self {
             Self::OneFirst => "one-first",
@@ -30,17 +30,17 @@ impl Way {
     }
 }
 
-impl fmt::Display for Way {
+impl fmt::Display for Strategy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::OneFirst => "one first",
-            Self::Together => "together ",
-            Self::Raw => "raw limit",
+            Self::OneFirst => "probe first",
+            Self::Together => "all at once",
+            Self::Raw => "baseline   ",
         })
     }
 }
 
-/// What one worker has counted.
+/// One worker's counters.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Tally {
     pub(crate) cycles: u64,
@@ -50,27 +50,29 @@ pub(crate) struct Tally {
     pub(crate) split: u64,
 }
 
-/// What a worker is started with.
-pub(crate) struct Order {
+/// A worker's arguments.
+pub(crate) struct WorkerArgs {
     job: String,
-    way: Way,
+    strategy: Strategy,
     hold: Duration,
     urls: Vec<String>,
 }
 
-impl Order {
-    /// The order in these arguments, if this process is a worker.
+impl WorkerArgs {
+    /// Parses the arguments, or returns `None` if this process is not a worker.
     pub(crate) fn read(args: &[String]) -> Option<Self> {
         let rest = args
             .split_first()
             .filter(|(word, _)| *word == "--worker")?
             .1;
-        let [job, way, hold, urls] = rest else {
+        let [job, strategy, hold, urls] = rest else {
             return None;
         };
         Some(Self {
             job: job.clone(),
-            way: Way::ALL.into_iter().find(|known| known.word() == way)?,
+            strategy: Strategy::ALL
+                .into_iter()
+                .find(|known| known.word() == strategy)?,
             hold: Duration::from_micros(hold.parse().unwrap()),
             urls: urls.split(',').map(str::to_owned).collect(),
         })
@@ -83,18 +85,18 @@ fn shared_clock() -> u64 {
     u64::try_from(time.tv_sec).unwrap() * 1_000_000_000 + u64::try_from(time.tv_nsec).unwrap()
 }
 
-/// Works as a worker until its input ends.
-pub(crate) fn serve(order: &Order) {
+/// Runs the worker until stdin closes.
+pub(crate) fn serve(order: &WorkerArgs) {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .unwrap();
     runtime.block_on(async {
-        if order.way == Way::Raw {
+        if order.strategy == Strategy::Raw {
             return raw_turns(&Raw::connect(&order.urls).await, order.hold).await;
         }
         let mut builder = Redlock::builder().masters(&order.urls);
-        if order.way == Way::Together {
+        if order.strategy == Strategy::Together {
             builder = builder.without_one_first();
         }
         let redlock = builder.connect().await.unwrap();
@@ -106,14 +108,14 @@ pub(crate) fn serve(order: &Order) {
     });
 }
 
-fn say(line: &str) {
+fn print_line(line: &str) {
     let mut out = std::io::stdout().lock();
     writeln!(out, "{line}").unwrap();
     out.flush().unwrap();
 }
 
 /// The next line of input; none at its end.
-async fn hear() -> Option<String> {
+async fn receive() -> Option<String> {
     let line = tokio::task::spawn_blocking(|| {
         let mut line = String::new();
         std::io::stdin().read_line(&mut line).unwrap();
@@ -123,38 +125,38 @@ async fn hear() -> Option<String> {
     (!line.is_empty()).then(|| line.trim().to_owned())
 }
 
-/// Acquires when told, says when it had the lock, holds it, says when it let go.
+/// For each input line, acquires, holds and releases, printing both timestamps.
 async fn turns(redlock: &Redlock, hold: Duration) {
-    say("ready");
-    while hear().await.is_some() {
+    print_line("ready");
+    while receive().await.is_some() {
         let guard = redlock.lock("one").acquire().await.unwrap();
         let got = shared_clock();
-        say(&format!("got {got}"));
+        print_line(&format!("got {got}"));
         tokio::time::sleep(hold).await;
         let let_go = shared_clock();
         guard.release().await.unwrap();
-        say(&format!("released {let_go}"));
+        print_line(&format!("released {let_go}"));
     }
 }
 
-/// The same by the raw limit.
+/// Like [`turns`], with the baseline client.
 async fn raw_turns(raw: &Raw, hold: Duration) {
-    say("ready");
+    print_line("ready");
     let token = std::process::id().to_string();
-    while hear().await.is_some() {
+    while receive().await.is_some() {
         raw.acquire(&token).await;
-        say(&format!("got {}", shared_clock()));
+        print_line(&format!("got {}", shared_clock()));
         tokio::time::sleep(hold).await;
         let let_go = shared_clock();
         raw.release(&token).await;
-        say(&format!("released {let_go}"));
+        print_line(&format!("released {let_go}"));
     }
 }
 
-/// One cycle after another for as long as it is told, then its tally.
+/// For each input line, cycles for that many milliseconds and prints the counters.
 async fn crowd(redlock: &Redlock, hold: Duration) {
-    say("ready");
-    while let Some(line) = hear().await {
+    print_line("ready");
+    while let Some(line) = receive().await {
         let span = Duration::from_millis(line.parse().unwrap());
         let mut tally = Tally::default();
         let watch = Stopwatch::start();
@@ -175,7 +177,7 @@ async fn crowd(redlock: &Redlock, hold: Duration) {
             guard.release().await.unwrap();
         }
         let attempts = redlock.attempts();
-        say(&format!(
+        print_line(&format!(
             "{} {} {} {} {}",
             tally.cycles,
             tally.held.as_nanos(),
@@ -189,15 +191,14 @@ async fn crowd(redlock: &Redlock, hold: Duration) {
 /// Waits for a lock that another process holds, until it has it or its input ends.
 async fn wait(redlock: &Redlock) {
     let waiting = redlock.lock("one").acquire();
-    say("ready");
+    print_line("ready");
     tokio::select! {
         guard = waiting => guard.unwrap().release().await.map(|_| ()).unwrap(),
-        _ = hear() => {}
+        _ = receive() => {}
     }
 }
 
-/// Several workers.
-pub(crate) struct Crew(Vec<Worker>);
+pub(crate) struct WorkerPool(Vec<Worker>);
 
 struct Worker {
     child: Child,
@@ -205,18 +206,18 @@ struct Worker {
     output: BufReader<ChildStdout>,
 }
 
-impl Crew {
-    /// Starts so many, and waits until all are ready.
+impl WorkerPool {
+    /// Starts `count` workers and waits until all are ready.
     pub(crate) fn start(
         count: usize,
         urls: &[String],
-        way: Way,
+        strategy: Strategy,
         job: &str,
         hold: Duration,
     ) -> Self {
         let start = |_| {
             let mut child = Command::new(std::env::current_exe().unwrap())
-                .args(["--worker", job, way.word()])
+                .args(["--worker", job, strategy.word()])
                 .arg(hold.as_micros().to_string())
                 .arg(urls.join(","))
                 .stdin(Stdio::piped())
@@ -231,36 +232,36 @@ impl Crew {
         };
         let mut workers: Vec<Worker> = (0..count).map(start).collect();
         for worker in &mut workers {
-            assert_eq!(worker.hear(), "ready");
+            assert_eq!(worker.receive(), "ready");
         }
         Self(workers)
     }
 
-    /// Lets two take turns; says how long each hand-over took.
+    /// Alternates the lock between two workers, and returns each hand-over's latency.
     pub(crate) fn hand_overs(&mut self, count: usize) -> Vec<Duration> {
         let mut waits = Vec::new();
-        self.0[0].tell("go");
+        self.0[0].send("go");
         let stamp = |line: &str| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap();
-        stamp(&self.0[0].hear());
+        stamp(&self.0[0].receive());
         for turn in 1..=count {
             // The next one waits while this one holds.
-            self.0[turn % 2].tell("go");
-            let released = stamp(&self.0[(turn + 1) % 2].hear());
-            let got = stamp(&self.0[turn % 2].hear());
+            self.0[turn % 2].send("go");
+            let released = stamp(&self.0[(turn + 1) % 2].receive());
+            let got = stamp(&self.0[turn % 2].receive());
             waits.push(Duration::from_nanos(got.saturating_sub(released)));
         }
-        self.0[count % 2].hear();
+        self.0[count % 2].receive();
         waits
     }
 
-    /// Lets all work on one lock for so long.
+    /// Makes all workers contend for one lock during `span`.
     pub(crate) fn crowd(&mut self, span: Duration) -> Vec<Tally> {
         let millis = span.as_millis().to_string();
         for worker in &mut self.0 {
-            worker.tell(&millis);
+            worker.send(&millis);
         }
         let read = |worker: &mut Worker| {
-            let line = worker.hear();
+            let line = worker.receive();
             let numbers: Vec<u64> = line.split(' ').map(|part| part.parse().unwrap()).collect();
             Tally {
                 cycles: numbers[0],
@@ -273,7 +274,7 @@ impl Crew {
         self.0.iter_mut().map(read).collect()
     }
 
-    /// Ends them all.
+    /// Closes each worker's stdin and waits for it to exit.
     pub(crate) fn end(self) {
         for worker in self.0 {
             let Worker {
@@ -286,12 +287,12 @@ impl Crew {
 }
 
 impl Worker {
-    fn tell(&mut self, line: &str) {
+    fn send(&mut self, line: &str) {
         writeln!(self.input, "{line}").unwrap();
         self.input.flush().unwrap();
     }
 
-    fn hear(&mut self) -> String {
+    fn receive(&mut self) -> String {
         let mut line = String::new();
         self.output.read_line(&mut line).unwrap();
         line.trim().to_owned()

@@ -1,4 +1,4 @@
-//! Real servers and clients under random faults: how far it has come, and what came of it.
+//! `study soak`: runs real servers and clients under random faults.
 
 use std::time::Duration;
 
@@ -17,18 +17,19 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::render::Answer;
 
-/// Soaks for as long as was asked for, and says what came of it.
 pub(super) fn soak(args: &SoakArgs) -> Result<Answer, Failure> {
     if args.span.is_zero() {
-        return Err(Failure::bad_input("a soak takes some time: --for 1m"));
+        return Err(Failure::bad_input(
+            "--for must be greater than zero, for example --for 1m",
+        ));
     }
     let progress = Progress::begin("seconds", args.span.as_secs());
     let report = soak::run(args.seed, args.span, |report| {
         progress.set(report.length.as_secs());
     });
     drop(progress);
-    let report = report.map_err(|stuck| {
-        let message = format!("the soak could not be staged: {stuck}");
+    let report = report.map_err(|error| {
+        let message = format!("the soak test failed to run: {error}");
         Failure::new("system", Exit::Other, message)
     })?;
     let span = match args.span.subsec_millis() {
@@ -36,11 +37,11 @@ pub(super) fn soak(args: &SoakArgs) -> Result<Answer, Failure> {
         _ => format!("{}ms", args.span.as_millis()),
     };
     let replay = format!("quorumlock study soak --for {span} --seed {}", args.seed);
-    let mut text = told(args.seed, &report);
+    let mut text = format_report(args.seed, &report);
     if let Some(broke) = &report.broke {
-        text += &what_broke(broke);
+        text += &format_failure(broke);
     }
-    line(&mut text, &format!("\nAgain: {replay}"));
+    line(&mut text, &format!("\nReplay: {replay}"));
     let mut json = figures(&report);
     json["seed"] = json!(args.seed);
     json["replay"] = json!(replay);
@@ -55,18 +56,18 @@ pub(super) fn soak(args: &SoakArgs) -> Result<Answer, Failure> {
     })
 }
 
-fn told(seed: u64, report: &Report) -> String {
+fn format_report(seed: u64, report: &Report) -> String {
     let seconds = Duration::from_secs(report.length.as_secs());
     let parts = if report.parts == 1 { "part" } else { "parts" };
     let mut text = format!(
-        "Seed {seed}: {MASTERS} masters and {CLIENTS} clients for {}, in {} {parts}; a TTL of {}\n\n",
+        "Seed {seed}: {MASTERS} masters and {CLIENTS} clients for {}, in {} {parts}; TTL {}\n\n",
         span(seconds),
         report.parts,
         span(TTL)
     );
     let mut count = |count: u64, what: &str| line(&mut text, &format!("{count:>9}  {what}"));
-    count(report.holds, "times somebody held the lock");
-    count(report.hand_overs, "times it passed to another client");
+    count(report.holds, "acquisitions");
+    count(report.hand_overs, "handovers to another client");
     count(report.requests, "requests to masters");
     for (kind, times) in &report.faults {
         count(*times, &format!("times {kind}"));
@@ -74,7 +75,7 @@ fn told(seed: u64, report: &Report) -> String {
     line(
         &mut text,
         &format!(
-            "\nWho wanted the lock had it within {} in half of all cases, {} in 99 of 100, {} at most",
+            "\nWait for the lock: p50 {}, p99 {}, max {}",
             span(report.wait(50)),
             span(report.wait(99)),
             span(report.wait(100))
@@ -91,7 +92,7 @@ fn told(seed: u64, report: &Report) -> String {
         line(
             &mut text,
             &format!(
-                "The client that lived through it all used {} after the first part, {} at the end",
+                "The long-lived client used {} after the first part; {} at the end",
                 used(first),
                 used(last)
             ),
@@ -111,7 +112,7 @@ fn told(seed: u64, report: &Report) -> String {
     line(
         &mut text,
         if report.is_good() {
-            "\nNothing broke."
+            "\nNo violations."
         } else {
             "\nNOT as expected."
         },
@@ -119,9 +120,9 @@ fn told(seed: u64, report: &Report) -> String {
     text
 }
 
-/// What broke, and what happened around it.
-fn what_broke(broke: &Broke) -> String {
-    /// So many events before the one that counts, and behind it.
+/// Formats a failure with the surrounding events and all faults.
+fn format_failure(broke: &Broke) -> String {
+    /// Events of context on each side.
     const AROUND: usize = 60;
     let mut text = format!("\n{}\n", broke.why);
     let events = &broke.part.history.events;
@@ -149,7 +150,7 @@ fn what_broke(broke: &Broke) -> String {
         };
         let strike = broke.part.plan.faults[usize::from(place)].strike;
         let ends = if matches!(event.what, What::Mended(_)) {
-            "over: "
+            "ended: "
         } else {
             ""
         };
@@ -163,7 +164,7 @@ fn what_broke(broke: &Broke) -> String {
 
 fn page_of(broke: &Broke, replay: &str) -> String {
     page(&PageOf {
-        title: "What broke in a soak",
+        title: "Soak test failure",
         story: "Real servers and clients, under random faults.",
         notes: &[],
         plan: &broke.part.plan,
@@ -180,7 +181,7 @@ fn figures(report: &Report) -> Value {
         json!({ "claim": claim.name(), "tested": counts.tested, "broken": counts.broken })
     };
     let used = |of: &Usage| json!({ "resident_kib": of.resident_kib, "descriptors": of.descriptors, "threads": of.threads });
-    let millis = |of_hundred: usize| report.wait(of_hundred).as_millis();
+    let millis = |percentile: usize| report.wait(percentile).as_millis();
     json!({
         "as_expected": report.is_good(),
         "seconds": report.length.as_secs(),

@@ -1,79 +1,77 @@
-//! Breadth first through every state that can be reached: the first way to a break is a shortest one.
+//! Breadth-first search of all reachable states, so counterexamples are as short as possible.
 //!
-//! It knows no locks: a [`World`] says what can happen, and judges it. Of each state it keeps a key of
-//! a few words, and from which state it was reached: some 50 bytes in all, and twice that for a moment
-//! when the list grows. The states themselves live only until their steps have been taken.
+//! The engine knows nothing about locks; a [`World`] supplies transitions and properties. For each
+//! state it keeps only a compact key and the parent's index: about 50 bytes, briefly twice that
+//! while the table grows. Full states are dropped once they have been expanded.
 
-use super::report::{Counts, Happened, Promise};
+use super::report::{Counts, Coverage, Promise};
 use indexmap::IndexMap;
 use indexmap::map::Entry;
 use std::hash::Hash;
 
-/// What is searched: a first state, the steps from each, and what to think of them.
+/// A model: its initial state, transitions and properties.
 pub(super) trait World {
-    /// Everything on which the future depends.
+    /// Everything that can affect later transitions.
     type State: Clone;
-    /// A state as plain numbers, the same for all that differ only in names.
+    /// A compact encoding that is equal for symmetric states.
     type Key: Copy + Eq + Hash;
-    /// Something that can happen.
+    /// A transition of the model.
     type Step: Copy;
     /// Names a property that can be violated.
     type Property: Copy + Eq;
 
     fn first(&self) -> Self::State;
-    /// Adds everything that can happen next to the list.
+    /// Appends the enabled transitions to `found`.
     fn steps(&self, state: &Self::State, found: &mut Vec<Self::Step>);
     fn after(
         &mut self,
         state: &Self::State,
         step: Self::Step,
-    ) -> After<Self::State, Self::Property>;
+    ) -> Successor<Self::State, Self::Property>;
     /// Called once for each new state, to check costly invariants or deduplicate its parts.
     fn visit(&mut self, _state: &mut Self::State) -> Option<Self::Property> {
         None
     }
     fn key(&mut self, state: &Self::State) -> Self::Key;
-    /// The step as a sentence, in the names of this state.
-    fn told(&mut self, state: &Self::State, step: Self::Step) -> String;
+    fn describe(&mut self, state: &Self::State, step: Self::Step) -> String;
 }
 
-/// What a step leads to.
+/// The result of a transition.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct After<S, P = Promise> {
+pub(super) struct Successor<S, P = Promise> {
     pub(super) state: S,
-    /// What it brought about, for the count of what was tried.
-    pub(super) happened: Happened,
+    /// The coverage events that it triggered.
+    pub(super) happened: Coverage,
     pub(super) broken: Option<P>,
 }
 
-impl<S: Clone, P> After<S, P> {
-    /// Nothing has happened yet.
+impl<S: Clone, P> Successor<S, P> {
     pub(super) fn from(state: &S) -> Self {
         Self {
             state: state.clone(),
-            happened: Happened::default(),
+            happened: Coverage::default(),
             broken: None,
         }
     }
 }
 
-/// What a search found.
+/// The result of a search.
 #[derive(Debug)]
 pub(super) struct Found<P = Promise> {
     pub(super) states: u64,
-    /// The most steps that a state is away from the first one.
+    /// The largest distance, in steps, from the initial state.
     pub(super) depth: u32,
     pub(super) counts: Counts,
-    /// For each promise that was broken a shortest way there.
+    /// A shortest counterexample for each violated property.
     pub(super) broken: Vec<(P, Vec<String>)>,
-    /// Nothing is left to look at.
+    /// Whether every reachable state was explored.
     pub(super) is_complete: bool,
 }
 
-/// How many states are found between two reports of the progress.
-const REPORTED: u32 = 1 << 16;
+/// The number of new states between progress reports.
+const PROGRESS_INTERVAL: u32 = 1 << 16;
 
-/// Searches everything, or until all of these promises are broken, if there are any.
+/// Explores every state. If `until` is not empty, stops once all its properties are violated.
 pub(super) fn search<W: World>(
     world: &mut W,
     until: &[W::Property],
@@ -96,8 +94,8 @@ pub(super) fn search<W: World>(
     let mut level = vec![(0, first)];
     while !level.is_empty() {
         let mut next = Vec::new();
-        for (place, state) in &level {
-            search.look_at(*place, state, &mut next, progress);
+        for (index, state) in &level {
+            search.expand(*index, state, &mut next, progress);
             if !until.is_empty() && until.iter().all(|promise| search.has_broken(*promise)) {
                 return search.found;
             }
@@ -111,17 +109,17 @@ pub(super) fn search<W: World>(
 
 struct Search<'a, W: World> {
     world: &'a mut W,
-    /// The states in the order in which they were found, each with the place of the one before it.
+    /// States in discovery order, each with its parent's index.
     known: IndexMap<W::Key, u32, foldhash::fast::FixedState>,
     found: Found<W::Property>,
     steps: Vec<W::Step>,
 }
 
 impl<W: World> Search<'_, W> {
-    /// Takes every step from this state, and keeps the states that nobody had found.
-    fn look_at(
+    /// Takes every transition from `state` and adds the new states to `next`.
+    fn expand(
         &mut self,
-        place: u32,
+        index: u32,
         state: &W::State,
         next: &mut Vec<(u32, W::State)>,
         progress: &mut dyn FnMut(u64),
@@ -133,23 +131,23 @@ impl<W: World> Search<'_, W> {
             let mut after = self.world.after(state, *step);
             self.found.counts.note(after.happened);
             if let Some(promise) = after.broken.filter(|promise| !self.has_broken(*promise)) {
-                let (mut way, last) = self.way_to(place);
-                walk(self.world, last, &mut way, |_, after| {
+                let (mut path, last) = self.path_to(index);
+                walk(self.world, last, &mut path, |_, after| {
                     after.broken == Some(promise)
                 });
-                self.found.broken.push((promise, way));
+                self.found.broken.push((promise, path));
             }
             let fresh = number(self.known.len());
             if let Entry::Vacant(vacant) = self.known.entry(self.world.key(&after.state)) {
-                vacant.insert(place);
+                vacant.insert(index);
                 if let Some(promise) = self.world.visit(&mut after.state)
                     && !self.has_broken(promise)
                 {
-                    let (way, _) = self.way_to(fresh);
-                    self.found.broken.push((promise, way));
+                    let (path, _) = self.path_to(fresh);
+                    self.found.broken.push((promise, path));
                 }
                 next.push((fresh, after.state));
-                if fresh.is_multiple_of(REPORTED) {
+                if fresh.is_multiple_of(PROGRESS_INTERVAL) {
                     progress(fresh.into());
                 }
             }
@@ -162,47 +160,48 @@ impl<W: World> Search<'_, W> {
         self.found.broken.iter().any(|(other, _)| *other == promise)
     }
 
-    /// Describes a shortest path to this state, and returns the state.
+    /// Describes a shortest path to state `end`, and returns that state.
     ///
-    /// Keys do not say who is called what: the way is walked once more, with names that stay.
-    fn way_to(&mut self, end: u32) -> (Vec<String>, W::State) {
+    /// Keys erase the identities of masters and clients, so the path is replayed to name them
+    /// consistently.
+    fn path_to(&mut self, end: u32) -> (Vec<String>, W::State) {
         let mut keys = Vec::new();
-        let mut place = end;
-        while let Some((key, before)) = self.known.get_index(place as usize)
-            && place != 0
+        let mut index = end;
+        while let Some((key, before)) = self.known.get_index(index as usize)
+            && index != 0
         {
             keys.push(*key);
-            place = *before;
+            index = *before;
         }
-        let mut way = Vec::with_capacity(keys.len() + 1);
+        let mut path = Vec::with_capacity(keys.len() + 1);
         let mut state = self.world.first();
         for key in keys.into_iter().rev() {
-            let leads_there = |world: &mut W, after: &After<_, _>| world.key(&after.state) == key;
-            state = walk(self.world, state, &mut way, leads_there);
+            let is_target = |world: &mut W, after: &Successor<_, _>| world.key(&after.state) == key;
+            state = walk(self.world, state, &mut path, is_target);
         }
-        (way, state)
+        (path, state)
     }
 }
 
-/// Takes the first step that leads where it should, and tells it.
+/// Takes the first transition that satisfies the predicate, and appends its description.
 fn walk<W: World>(
     world: &mut W,
     state: W::State,
-    way: &mut Vec<String>,
-    leads_there: impl Fn(&mut W, &After<W::State, W::Property>) -> bool,
+    path: &mut Vec<String>,
+    is_target: impl Fn(&mut W, &Successor<W::State, W::Property>) -> bool,
 ) -> W::State {
     let mut steps = Vec::new();
     world.steps(&state, &mut steps);
     for step in steps {
         let after = world.after(&state, step);
-        if leads_there(world, &after) {
-            way.push(world.told(&state, step));
+        if is_target(world, &after) {
+            path.push(world.describe(&state, step));
             return after.state;
         }
     }
-    unreachable!("a state that was reached by no step")
+    unreachable!("every recorded state is reachable from its parent")
 }
 
-fn number(place: usize) -> u32 {
-    u32::try_from(place).unwrap_or_else(|_| unreachable!("no memory has room for 2^32 states"))
+fn number(index: usize) -> u32 {
+    u32::try_from(index).unwrap_or_else(|_| unreachable!("2^32 states do not fit in memory"))
 }

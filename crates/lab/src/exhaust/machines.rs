@@ -1,48 +1,44 @@
-//! The shipped machines behind small numbers: each state of them is made once and then looked up.
+//! Interns the states of the library's machines and memoizes their transitions.
 //!
-//! A search meets a machine's few thousand states millions of times. Every state that is reached is
-//! kept, with what came of each input that was tried on it: the machine itself runs once per pair of
-//! both, and what the search sees is what the machine said. Two states are one if everything in them
-//! is equal, as their `Debug` text tells it.
+//! A search visits a machine's few thousand states millions of times, so the real machine runs only
+//! once per pair of state and input. States are compared by their `Debug` output.
 
-use super::names::{WAYS, Way};
+use super::symmetry::{PERMUTATIONS, Permutation};
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::marker::PhantomData;
 
-/// A client's machines, carried by what a driver does between them and the network.
-///
-/// `R` are the rules under which it is searched.
+/// A client's state machines and their driver, under the rules `R`.
 pub(super) trait Machine<R>: Clone + Debug {
     type Input: Input;
-    /// What is sent, and what there is to tell, because of one input.
+    /// The requests and events that one input causes.
     type Output: Copy;
-    /// What it says of itself.
-    type Facts: Copy;
+    /// The observable state.
+    type Status: Copy;
 
-    fn tell(&mut self, input: Self::Input) -> Self::Output;
-    fn facts(&self) -> Self::Facts;
+    fn feed(&mut self, input: Self::Input) -> Self::Output;
+    fn facts(&self) -> Self::Status;
 }
 
-/// What a client is told.
+/// An event for a client.
 pub(super) trait Input: Copy {
-    /// How many there are.
+    /// The number of distinct inputs.
     const COUNT: usize;
-    /// Its number among them.
+    /// A unique index below `COUNT`.
     fn code(self) -> usize;
-    /// The same input where the masters have other names.
-    fn renamed(self, way: Way) -> Self;
+    /// The input with the masters permuted.
+    fn permuted(self, permutation: Permutation) -> Self;
 }
 
-/// The number of a state of a machine.
-pub(super) type Place = u16;
+/// The index of an interned state.
+pub(super) type StateId = u16;
 
 /// All states of a machine that were reached.
 pub(super) struct Machines<M: Machine<R>, R> {
-    all: Vec<Entry<M, M::Facts, M::Input>>,
-    known: BTreeMap<String, Place>,
-    /// By state and input.
-    steps: Vec<Option<(Place, M::Output)>>,
+    all: Vec<Entry<M, M::Status, M::Input>>,
+    known: BTreeMap<String, StateId>,
+    /// Memoized transitions, indexed by state and input.
+    steps: Vec<Option<(StateId, M::Output)>>,
     rules: PhantomData<fn() -> R>,
 }
 
@@ -50,13 +46,13 @@ struct Entry<M, F, I> {
     machine: M,
     facts: F,
     /// The state and the input from which it was first reached; none for the first one.
-    origin: Option<(Place, I)>,
-    /// The same state where the masters have other names, once it was asked for.
-    renamed: [Option<Place>; WAYS.len()],
+    origin: Option<(StateId, I)>,
+    /// This state under each permutation of the masters, computed lazily.
+    permuted: [Option<StateId>; PERMUTATIONS.len()],
 }
 
 impl<M: Machine<R>, R> Machines<M, R> {
-    /// The first state has the number zero, and is the same whatever masters are called.
+    /// Interns `first` as state zero. It must be symmetric in the masters.
     pub(super) fn new(first: M) -> Self {
         let mut machines = Self {
             all: Vec::new(),
@@ -64,47 +60,47 @@ impl<M: Machine<R>, R> Machines<M, R> {
             steps: Vec::new(),
             rules: PhantomData,
         };
-        machines.place_of(first, None);
+        machines.intern(first, None);
         machines
     }
 
-    /// The state after this input, and what came of it.
-    pub(super) fn tell(&mut self, place: Place, input: M::Input) -> (Place, M::Output) {
+    /// Returns the next state and the output for `input`.
+    pub(super) fn feed(&mut self, place: StateId, input: M::Input) -> (StateId, M::Output) {
         let step = usize::from(place) * M::Input::COUNT + input.code();
         if let Some(known) = self.steps[step] {
             return known;
         }
         let mut machine = self.all[usize::from(place)].machine.clone();
-        let output = machine.tell(input);
-        let after = self.place_of(machine, Some((place, input)));
+        let output = machine.feed(input);
+        let after = self.intern(machine, Some((place, input)));
         self.steps[step] = Some((after, output));
         (after, output)
     }
 
-    /// The same state where the masters have other names.
-    pub(super) fn renamed(&mut self, place: Place, way: Way) -> Place {
+    /// The state with the masters permuted.
+    pub(super) fn permuted(&mut self, place: StateId, permutation: Permutation) -> StateId {
         let entry = &self.all[usize::from(place)];
-        if let Some(known) = entry.renamed[way] {
+        if let Some(known) = entry.permuted[permutation] {
             return known;
         }
-        let renamed = match entry.origin {
+        let permuted = match entry.origin {
             None => place,
             Some((before, input)) => {
-                let before = self.renamed(before, way);
-                self.tell(before, input.renamed(way)).0
+                let before = self.permuted(before, permutation);
+                self.feed(before, input.permuted(permutation)).0
             }
         };
-        self.all[usize::from(place)].renamed[way] = Some(renamed);
-        renamed
+        self.all[usize::from(place)].permuted[permutation] = Some(permuted);
+        permuted
     }
 
-    pub(super) fn facts(&self, place: Place) -> &M::Facts {
+    pub(super) fn facts(&self, place: StateId) -> &M::Status {
         &self.all[usize::from(place)].facts
     }
 
-    fn place_of(&mut self, machine: M, origin: Option<(Place, M::Input)>) -> Place {
-        let Ok(next) = Place::try_from(self.all.len()) else {
-            unreachable!("a machine of few attempts has few states");
+    fn intern(&mut self, machine: M, origin: Option<(StateId, M::Input)>) -> StateId {
+        let Ok(next) = StateId::try_from(self.all.len()) else {
+            unreachable!("too many machine states for a u16 index");
         };
         let place = *self.known.entry(format!("{machine:?}")).or_insert(next);
         if place == next {
@@ -112,7 +108,7 @@ impl<M: Machine<R>, R> Machines<M, R> {
                 facts: machine.facts(),
                 machine,
                 origin,
-                renamed: [None; WAYS.len()],
+                permuted: [None; PERMUTATIONS.len()],
             });
             let steps = self.all.len() * M::Input::COUNT;
             self.steps.resize(steps, None);

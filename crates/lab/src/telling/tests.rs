@@ -1,4 +1,4 @@
-//! Stories are short and complete, and say what a person would.
+//! Traces are concise, complete and accurate.
 
 use super::*;
 use crate::claims::{Claim, Judge};
@@ -8,10 +8,10 @@ use crate::search::{World, draw};
 use crate::time::Time;
 use std::time::Duration;
 
-/// So long that the other worker comes meanwhile.
+/// Long enough for the two workers to contend.
 const LONG: Duration = Duration::from_millis(300);
 
-/// Two workers with the same payment: one needs so long for it, and these faults strike.
+/// Runs two workers with the same payment. The first takes `work` to process it.
 fn story(work: Duration, faults: Vec<Fault>) -> (Plan, History, Telling) {
     let worker = |starts, work| ClientPlan {
         starts: Duration::from_millis(starts),
@@ -20,7 +20,7 @@ fn story(work: Duration, faults: Vec<Fault>) -> (Plan, History, Telling) {
         watchdog: true,
         ..ClientPlan::default()
     };
-    told(Plan {
+    simulate(Plan {
         seed: 1,
         setting: Setting::default(),
         clients: vec![worker(0, work), worker(5, Duration::from_millis(100))],
@@ -28,7 +28,7 @@ fn story(work: Duration, faults: Vec<Fault>) -> (Plan, History, Telling) {
     })
 }
 
-fn told(plan: Plan) -> (Plan, History, Telling) {
+fn simulate(plan: Plan) -> (Plan, History, Telling) {
     let history = crate::run::<All>(&plan);
     let findings = Judge::default().judge(&plan, &history);
     let telling = tell(&plan, &history, &findings);
@@ -53,11 +53,11 @@ fn the_paused_holder_is_told_in_two_dozen_sentences() {
     let lines = lines(&telling);
     for line in [
         "a asks all five masters for the lock: all grant it",
-        "a has the lock, and may rely on it until 988 ms",
-        "b asks all five masters for the lock: a has it",
+        "a acquires the lock, valid until 988 ms",
+        "b asks all five masters for the lock: held by a",
         "a is paused for 3 s",
-        "The time is up for which a may rely on the lock. It cannot notice: it is paused",
-        "The key of a expires on all five masters",
+        "a's validity ends, but it is paused and cannot notice",
+        "a's key expires on all five masters",
         "a charges the account for the payment again: b did so at 1,108 ms",
     ] {
         assert!(lines.iter().any(|other| other == line), "{line}\n{telling}");
@@ -79,7 +79,7 @@ fn the_paused_holder_is_told_in_two_dozen_sentences() {
             .collect::<Vec<_>>(),
         [
             "At 3,102 ms a charges the account for a payment that b made at 1,108 ms",
-            "It began at 102 ms: a is paused for 3 s",
+            "Preceding fault at 102 ms: a is paused for 3 s",
         ]
     );
 }
@@ -101,7 +101,7 @@ fn faults_that_are_alike_and_strike_at_once_are_one_sentence() {
     assert_eq!(found, 1, "{telling}");
 }
 
-/// A new connection stands long before the old one lets go.
+/// The client reconnects long before the stranded requests are delivered.
 #[test]
 fn who_has_connected_again_is_not_told_to_be_cut_off() {
     let strand = Fault {
@@ -111,11 +111,11 @@ fn who_has_connected_again_is_not_told_to_be_cut_off() {
     let (_, _, telling) = story(LONG, vec![strand]);
     let lines = lines(&telling);
     assert!(
-        !lines.iter().any(|line| line.contains("can talk")),
+        !lines.iter().any(|line| line.contains("can reach")),
         "{telling}"
     );
-    let told = "The old connection between a and M1 lets go of what it held";
-    assert!(lines.iter().any(|line| line == told), "{telling}");
+    let trace = "The old connection between a and M1 delivers any delayed requests";
+    assert!(lines.iter().any(|line| line == trace), "{telling}");
 }
 
 #[test]
@@ -133,12 +133,12 @@ fn what_strikes_all_masters_is_told_of_many() {
     });
     let (_, _, telling) = story(LONG, clocks.chain(crashes).collect());
     for begin in [
-        "Somebody sets the clocks of all five masters forward by 5 s",
-        "All five masters crash, and are gone for 5 ms",
+        "The clocks of all five masters are stepped forward by 5 s",
+        "All five masters crash and are down for 5 ms",
         "All five masters are back",
     ] {
-        let told = lines(&telling).iter().any(|line| line.starts_with(begin));
-        assert!(told, "{begin}\n{telling}");
+        let trace = lines(&telling).iter().any(|line| line.starts_with(begin));
+        assert!(trace, "{begin}\n{telling}");
     }
 }
 
@@ -155,9 +155,7 @@ fn two_holders_at_once_are_named_where_it_happens() {
         .find(|step| step.breaks.contains(&Claim::OneHolder));
     let step = step.expect("two hold the lock at once");
     assert!(
-        step.text
-            .to_string()
-            .ends_with("But a has it too, and relies on it"),
+        step.text.to_string().ends_with("It is also held by a"),
         "{telling}"
     );
     assert_eq!(
@@ -170,7 +168,8 @@ fn two_holders_at_once_are_named_where_it_happens() {
 fn every_event_and_every_message_belongs_to_one_step_whatever_happens() {
     for seed in 0..300 {
         let world = [World::Assumed, World::Careless, World::Fenced][seed % 3];
-        let (_, history, telling) = told(draw(world, u64::try_from(seed).expect("it is small")));
+        let (_, history, telling) =
+            simulate(draw(world, u64::try_from(seed).expect("it is small")));
         let events = telling.steps.iter().flat_map(|step| &step.events);
         let mut events: Vec<usize> = events.copied().collect();
         events.sort_unstable();
@@ -196,7 +195,7 @@ fn every_event_and_every_message_belongs_to_one_step_whatever_happens() {
     }
 }
 
-/// A scenario as its reader gets it, on one line.
+/// A scenario's settings and trace, as printed.
 fn scenario(name: &str) -> String {
     let scenario = crate::scenario::find(name).expect(name);
     let outcome = scenario.run(None);
@@ -207,18 +206,18 @@ fn scenario(name: &str) -> String {
 #[test]
 fn what_is_said_of_a_run_is_true_of_it() {
     let check = |name: &str, says: &[&str], never: &[&str]| {
-        let told = scenario(name);
+        let trace = scenario(name);
         says.iter()
-            .for_each(|words| assert!(told.contains(words), "{name}: {words}\n{told}"));
+            .for_each(|words| assert!(trace.contains(words), "{name}: {words}\n{trace}"));
         never
             .iter()
-            .for_each(|words| assert!(!told.contains(words), "{name}: {words}\n{told}"));
+            .for_each(|words| assert!(!trace.contains(words), "{name}: {words}\n{trace}"));
     };
     check(
         "payment-no-lock",
         &[
-            "nobody locks, messages take 0.1–1 ms\nThe same job was done twice.\n",
-            "Two clients are at work, and nobody locks. No fault was injected.\n",
+            "no lock, one-way latency 0.1–1 ms\nThe same job was done twice.\n",
+            "Two clients work without a lock. No fault was injected.\n",
         ],
         &["the lock"],
     );
@@ -226,28 +225,28 @@ fn what_is_said_of_a_run_is_true_of_it() {
         "payment-no-ttl",
         &[
             "1 master, no TTL, ",
-            "keeps it, until it is deleted.",
+            "grants it with no TTL.",
             "21 ms !! a crashes",
         ],
-        &["for 1 s", "0 ms !!"],
+        &["TTL of 1 s", "0 ms !!"],
     );
     check(
         "list-swapped",
-        &["a needs two votes of M1, M2 and M3; b needs two votes of M1, M2 and M4."],
+        &["a needs two votes from M1, M2 and M3; b needs two votes from M1, M2 and M4."],
         &["Five masters"],
     );
     check(
         "late-set",
         &[
-            "13 ms    a tells M1 once more to delete its old key, and leaves no key behind",
-            "reaches all three masters only now, and leaves a key on M2 and M3",
+            "13 ms    a retries deleting its old key on M1, leaving no key",
+            "reaches all three masters late, leaving a key on M2 and M3",
         ],
         &[],
     );
     check(
         "antirez-4-fsync",
-        &["everything persists", "remembers everything"],
-        &["is gone there"],
+        &["appendfsync always", "has lost no data"],
+        &["losing the key"],
     );
 }
 
@@ -273,14 +272,14 @@ fn a_late_request_leaves_a_key_only_where_it_arrived() {
     let mut history = History::default();
     (row.expect("a row").run)(&plan, &mut history);
     let findings = Judge::default().judge(&plan, &history);
-    let told = tell(&plan, &history, &findings);
-    let late = lines(&told)
+    let trace = tell(&plan, &history, &findings);
+    let late = lines(&trace)
         .into_iter()
-        .find(|line| line.contains("only now"));
+        .find(|line| line.contains(" late, "));
     let late = late.expect("a request is late");
     assert!(
-        late.ends_with("reaches M3 only now, and leaves a key on M3"),
-        "{told}"
+        late.ends_with("reaches M3 late, leaving a key on M3"),
+        "{trace}"
     );
 }
 
@@ -296,14 +295,14 @@ fn every_drawn_setting_is_told_in_words() {
     for seed in 0..300 {
         for world in World::ALL {
             let plan = draw(world, seed);
-            let told = details(&plan)
+            let trace = details(&plan)
                 .iter()
                 .map(ToString::to_string)
                 .collect::<Vec<_>>();
-            let told = format!("{}\n{}", setting(&plan), told.join("\n"));
+            let trace = format!("{}\n{}", setting(&plan), trace.join("\n"));
             assert!(
-                !told.contains(['{', '(']) && told.lines().all(|line| line.len() < 300),
-                "{told}"
+                !trace.contains(['{', '(']) && trace.lines().all(|line| line.len() < 300),
+                "{trace}"
             );
         }
     }

@@ -1,6 +1,6 @@
-//! How a PostgreSQL server is to be started, and the starting itself.
+//! Configures and starts a PostgreSQL server.
 //!
-//! It waits until *this* process has written that it takes connections, which is what `pg_ctl` waits for.
+//! Like `pg_ctl`, it waits until `postmaster.pid` reports that this very process is ready.
 
 use std::fs::{self, OpenOptions, Permissions};
 use std::io;
@@ -10,16 +10,16 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use super::cluster::{self, Programs, User};
-use super::{Postgres, family, read};
+use super::{Postgres, process_tree, read};
 use crate::clock::poll;
 use crate::ports::free_port;
 use crate::process::Process;
 use crate::start::{StartError, tail};
 
-/// Generous, since a loaded machine starts many servers at once; a failed start is found much sooner.
-const START: Duration = Duration::from_secs(30);
+/// The start-up timeout, generous for loaded hosts. An early exit is detected at once.
+const START_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Nothing is forced to disk, and nothing runs in the background that a test did not ask for.
+/// Disables syncing to disk and background work.
 const SETTINGS: [(&str, &str); 13] = [
     ("listen_addresses", "127.0.0.1"),
     ("unix_socket_directories", ""),
@@ -31,14 +31,14 @@ const SETTINGS: [(&str, &str); 13] = [
     ("jit", "off"),
     ("shared_buffers", "16MB"),
     ("max_connections", "200"),
-    // In its folder, and gone with it, whatever ends the server.
+    // Keep shared memory in the data directory, so that it is removed even after a kill.
     ("dynamic_shared_memory_type", "mmap"),
     ("log_line_prefix", "%m [%p] "),
-    // Its data are older than its locks: without this it gave none for a minute.
+    // The cached data directory looks like a restart, which would block locks for a minute.
     ("quorumlock.longest_ttl", "0"),
 ];
 
-/// How to start a [`Postgres`].
+/// A builder for [`Postgres`].
 #[derive(Debug, Clone, Default)]
 pub struct PostgresBuilder {
     settings: Vec<(String, String)>,
@@ -46,7 +46,7 @@ pub struct PostgresBuilder {
 }
 
 impl PostgresBuilder {
-    /// A setting of `postgresql.conf`, such as `("log_statement", "all")`; a later one beats an earlier one.
+    /// Adds a `postgresql.conf` setting such as `("log_statement", "all")`. The last value wins.
     #[must_use]
     pub fn setting(mut self, name: &str, value: &str) -> Self {
         self.settings.push((name.to_owned(), value.to_owned()));
@@ -60,13 +60,13 @@ impl PostgresBuilder {
         self
     }
 
-    /// Starts it, and returns once it takes connections.
+    /// Starts the server and waits until it accepts connections.
     ///
     /// # Errors
-    /// * PostgreSQL is not installed here;
-    /// * the given port is taken;
+    /// * PostgreSQL is not installed;
+    /// * the given port is in use;
     /// * the server refused its settings or was not ready within 30 s;
-    /// * its folder, data or process could not be made.
+    /// * its directory, data or process could not be created.
     pub fn start(self) -> Result<Postgres, StartError> {
         let programs = Programs::find()?;
         let user = User::find()?;
@@ -76,7 +76,7 @@ impl PostgresBuilder {
         let mut taken = StartError::PortTaken(self.port.unwrap_or_default());
         for _ in 0..20 {
             let port = self.port.or_else(free_port);
-            let recipe = Recipe {
+            let config = LaunchConfig {
                 programs: programs.clone(),
                 user,
                 port: port.ok_or(StartError::PortTaken(0))?,
@@ -84,8 +84,8 @@ impl PostgresBuilder {
                 folder: folder.path().to_owned(),
                 log: folder.path().join("log"),
             };
-            match recipe.launch() {
-                Ok(process) => return Ok(Postgres::new(recipe, process, folder)),
+            match config.launch() {
+                Ok(process) => return Ok(Postgres::new(config, process, folder)),
                 Err(error @ StartError::PortTaken(_)) if self.port.is_none() => taken = error,
                 Err(error) => return Err(error),
             }
@@ -96,7 +96,7 @@ impl PostgresBuilder {
 
 /// Everything that is needed to start the same server again.
 #[derive(Debug)]
-pub(crate) struct Recipe {
+pub(crate) struct LaunchConfig {
     pub(super) programs: Programs,
     user: User,
     pub(super) port: u16,
@@ -105,9 +105,9 @@ pub(crate) struct Recipe {
     pub(super) log: PathBuf,
 }
 
-impl Recipe {
-    /// Writes files into the data folder that only the server may read.
-    pub(super) fn keep_secret(&self, files: &[(&str, &str)]) -> io::Result<()> {
+impl LaunchConfig {
+    /// Writes files into the data directory that only the server may read.
+    pub(super) fn write_private_files(&self, files: &[(&str, &str)]) -> io::Result<()> {
         for (name, text) in files {
             let path = self.folder.join("data").join(name);
             fs::write(&path, text)?;
@@ -140,8 +140,9 @@ impl Recipe {
         for (name, value) in SETTINGS.into_iter().chain(own) {
             command.arg("-c").arg(format!("{name}={value}"));
         }
-        let mut process = Process::spawn_watched(&mut command, Some(&self.folder), family::WATCH)?;
-        let came_up = poll(START, || {
+        let mut process =
+            Process::spawn_watched(&mut command, Some(&self.folder), process_tree::WATCH)?;
+        let came_up = poll(START_TIMEOUT, || {
             if !process.is_running() {
                 return Some(false);
             }
@@ -150,18 +151,18 @@ impl Recipe {
         if came_up == Some(true) {
             return Ok(process);
         }
-        family::kill(&mut process);
-        let said = read(&self.log);
-        let said = said.get(before..).unwrap_or_default();
-        if said.contains("Address already in use") {
+        process_tree::kill(&mut process);
+        let printed = read(&self.log);
+        let printed = printed.get(before..).unwrap_or_default();
+        if printed.contains("Address already in use") {
             Err(StartError::PortTaken(self.port))
         } else {
-            Err(StartError::NotReady(tail(said)))
+            Err(StartError::NotReady(tail(printed)))
         }
     }
 }
 
-/// The server's own record: its number in the first line, its state in the eighth.
+/// Checks `postmaster.pid`, which has the PID on line 1 and the status on line 8.
 fn is_ready(folder: &Path, pid: u32) -> bool {
     let record = fs::read_to_string(folder.join("data/postmaster.pid")).unwrap_or_default();
     let mut lines = record.lines().map(str::trim);

@@ -1,6 +1,6 @@
-//! One direction of one connection: a reader that never waits for the writer, and a writer that obeys the rules.
+//! One direction of a connection: a reader and a writer with an unbounded queue between them.
 //!
-//! The reader asks the rule when bytes arrive (a delay counts from then), the writer when they are due (holding).
+//! A delay is applied when bytes arrive, and a hold when they are due to be written.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -11,7 +11,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use super::accept::Open;
-use super::rules::{Close, Rule, Rules, Shared, Way};
+use super::rules::{Close, Direction, Rule, Rules, Shared};
 use crate::clock::timer_now;
 use crate::lock;
 use crate::resp::CommandParser;
@@ -21,14 +21,14 @@ enum Part {
     End,
 }
 
-/// Moves bytes until the source has ended and all is delivered.
+/// Forwards bytes until EOF and until the queue is drained.
 ///
-/// An error says that the whole connection is to be closed, and how.
+/// An error means that the whole connection must be closed in the given way.
 pub(super) async fn pipe(
     id: u64,
     from: &TcpStream,
     to: &TcpStream,
-    way: Way,
+    direction: Direction,
     shared: &Shared,
     rules: watch::Receiver<Rules>,
     open: Option<Open>,
@@ -36,18 +36,18 @@ pub(super) async fn pipe(
     let (queue, queued) = mpsc::unbounded_channel();
     let lost = AtomicBool::new(false);
     let reader = async {
-        read(id, from, way, shared, &rules, queue, &lost).await;
+        read(id, from, direction, shared, &rules, queue, &lost).await;
         drop(open);
         Ok(())
     };
-    let writer = write(id, to, way, shared, rules.clone(), queued, &lost);
+    let writer = write(id, to, direction, shared, rules.clone(), queued, &lost);
     tokio::try_join!(reader, writer).map(|_| ())
 }
 
 async fn read(
     id: u64,
     from: &TcpStream,
-    way: Way,
+    direction: Direction,
     shared: &Shared,
     rules: &watch::Receiver<Rules>,
     queue: mpsc::UnboundedSender<(Instant, Part)>,
@@ -58,7 +58,7 @@ async fn read(
     // A request that takes several reads lags only once.
     let mut drained = true;
     loop {
-        if drained && way == Way::Requests && !rules.borrow().lag.is_zero() {
+        if drained && direction == Direction::Requests && !rules.borrow().lag.is_zero() {
             drop(from.peek(&mut [0]).await);
             let lag = rules.borrow().lag;
             tokio::time::sleep(lag).await;
@@ -74,15 +74,15 @@ async fn read(
         };
         drained = count < buffer.len();
         let bytes = buffer.get(..count).unwrap_or_default();
-        if way == Way::Requests {
+        if direction == Direction::Requests {
             for args in parser.push(bytes) {
                 lock(&shared.log).note(id, args);
             }
         } else {
             let at = lock(&shared.log).elapsed();
-            lock(&shared.answers).note_came(id, bytes, at);
+            lock(&shared.answers).record_received(id, bytes, at);
         }
-        let rule = rules.borrow().of(way);
+        let rule = rules.borrow().of(direction);
         let arrived = timer_now();
         let due = if let Rule::Delay(time) = rule {
             arrived + time
@@ -109,7 +109,7 @@ async fn read(
 async fn write(
     id: u64,
     to: &TcpStream,
-    way: Way,
+    direction: Direction,
     shared: &Shared,
     mut rules: watch::Receiver<Rules>,
     mut queue: mpsc::UnboundedReceiver<(Instant, Part)>,
@@ -119,31 +119,31 @@ async fn write(
     while let Some((due, part)) = queue.recv().await {
         tokio::time::sleep_until(due).await;
         let Ok(rule) = rules
-            .wait_for(|rules| !rules.keep(id, way))
+            .wait_for(|rules| !rules.keep(id, direction))
             .await
-            .map(|rules| rules.of(way))
+            .map(|rules| rules.of(direction))
         else {
             return Err(Close::Finish);
         };
         if rule == Rule::Drop {
             lost.store(true, Ordering::Relaxed);
         }
-        // A receiver that is gone does not stop the other direction, so the rest is drained.
+        // Keep draining, because a closed receiver must not stop the other direction.
         if broken || lost.load(Ordering::Relaxed) {
             continue;
         }
         broken = match part {
             Part::End => shut(to),
             Part::Bytes(bytes) => {
-                let (sent, cut) = if way == Way::Answers {
+                let (sent, cut) = if direction == Direction::Answers {
                     within_budget(shared, &bytes)
                 } else {
                     (bytes.as_slice(), false)
                 };
                 let failed = write_all(to, sent).await;
-                if way == Way::Answers && !failed {
+                if direction == Direction::Answers && !failed {
                     let at = lock(&shared.log).elapsed();
-                    lock(&shared.answers).note_passed_on(id, sent.len(), at);
+                    lock(&shared.answers).record_forwarded(id, sent.len(), at);
                 }
                 if cut {
                     return Err(Close::Finish);
@@ -155,7 +155,7 @@ async fn write(
     Ok(())
 }
 
-/// How much of an answer may still pass, and whether the connection is closed behind it.
+/// Returns the bytes that fit the reply budget, and whether to close the connection after them.
 fn within_budget<'a>(shared: &Shared, bytes: &'a [u8]) -> (&'a [u8], bool) {
     let mut budget = lock(&shared.answer_budget);
     match *budget {
@@ -171,7 +171,7 @@ fn within_budget<'a>(shared: &Shared, bytes: &'a [u8]) -> (&'a [u8], bool) {
     }
 }
 
-/// Writes all; true if the other side is gone.
+/// Writes all bytes. Returns `true` if the peer is gone.
 async fn write_all(to: &TcpStream, mut bytes: &[u8]) -> bool {
     while !bytes.is_empty() {
         match to
@@ -187,7 +187,7 @@ async fn write_all(to: &TcpStream, mut bytes: &[u8]) -> bool {
     false
 }
 
-/// Passes the end of the stream on; true if the other side is gone.
+/// Forwards EOF. Returns `true` if the peer is gone.
 fn shut(to: &TcpStream) -> bool {
     rustix::net::shutdown(to, Shutdown::Write).is_err()
 }

@@ -69,7 +69,7 @@ fn a_lock_is_found_among_other_data_or_not_denied() {
     // What expires might be a lock.
     let said = said_beside("for i = 1, 5000 do redis.call('EXPIRE', 'a' .. i, 600) end");
     assert!(
-        said.contains("1 of 1") || said.contains("not every key"),
+        said.contains("1 of 1") || said.contains("scan was incomplete"),
         "{said}"
     );
     let said = output(on(&fleet), words("status --matching z*"));
@@ -81,7 +81,7 @@ fn a_lock_is_shown_with_its_fence_and_what_is_known_of_its_age() {
     let fleet = Fleet::start(3);
     output(on(&fleet), words("acquire k --ttl 20s --fenced")).expect(0);
     let text = output(on(&fleet), words("status k")).expect(0).out.clone();
-    assert!(text.contains("last fencing number: 1"), "{text}");
+    assert!(text.contains("last fencing token: 1"), "{text}");
     // The longest TTL is 60 s, and about 20 s are left.
     assert!(text.contains("extended less than 40."), "{text}");
     let json = output(on(&fleet), words("status k --json")).json();
@@ -113,7 +113,7 @@ fn masters_that_are_kept_out_stand_below_the_table() {
     let table = output(on(&fleet), words("status --matching *"));
     let line = table.expect(0).out.lines().last().unwrap_or_default();
     assert!(line.starts_with("master 3 (127.0.0.1:"), "{table:?}");
-    assert!(line.contains("kept out after a restart"), "{table:?}");
+    assert!(line.contains("quarantined for another"), "{table:?}");
 }
 
 #[test]

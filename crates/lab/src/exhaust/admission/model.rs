@@ -1,48 +1,47 @@
 //! The transitions of the admission model, and their bounds.
 
-use super::super::engine::{self, After, World};
+use super::super::engine::{self, Successor, World};
 use super::pack::key;
 use super::world::{Action, CLIENTS, Client, HERE, MASTERS, Restart, Server, State};
 use quorumlock::quorum::{Admission, Known, Members, RestartPolicy, Rules, Verdict, View, Write};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// What can happen in the worlds of one search.
+/// The bounds of one search.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Bounds {
     pub(super) policy: RestartPolicy,
-    /// What has happened before the search begins.
+    /// Actions that lead to the initial state.
     pub(super) start: &'static [Action],
-    /// Restarts, crashes and ticks; [`ENDLESS`] for any number.
+    /// Restarts, crashes and ticks; [`UNLIMITED`] for any number.
     pub(super) left: [u8; 3],
     pub(super) restarts: &'static [Restart],
-    /// Whether a write can be overtaken by everything else once it was sent.
+    /// Whether other actions can happen between sending a write and applying it.
     pub(super) late_writes: bool,
     /// Whether a connect and the first reading are two steps.
     pub(super) split_connect: bool,
     /// Whether clients lock the resource.
     pub(super) locks: bool,
-    /// Masters that can be reached, the first so many.
+    /// Only masters with a lower index are reachable.
     pub(super) reachable: usize,
-    /// Which losses of memory are assumed not to happen.
     pub(super) premise: Premise,
 }
 
-/// For what is not counted.
-pub(super) const ENDLESS: u8 = u8::MAX;
+/// An unlimited budget.
+pub(super) const UNLIMITED: u8 = u8::MAX;
 
-/// What is assumed of masters that forget.
+/// The assumed limit on data loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Premise {
-    /// Nothing.
+    /// No limit.
     Anything,
-    /// No second one within T of another (S).
+    /// No two masters lose data within T (property S).
     OneWithinT,
-    /// The same, and a master that is no member beside one that is counts as one that forgot (S').
+    /// Like `OneWithinT`, but once a member exists, non-members count as having lost data (S').
     OneWithinTOrNoMember,
 }
 
-/// What happened at least once: a claim that holds for want of trying shows nothing.
+/// Coverage flags, which show that a property did not hold vacuously.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Sometimes {
     pub(super) contended: bool,
@@ -51,11 +50,11 @@ pub(super) struct Sometimes {
     pub(super) claim_raced: bool,
 }
 
-/// How a search ended.
+/// The result of a search.
 #[derive(Debug)]
 pub(super) struct Found {
     pub(super) states: u64,
-    /// The shortest way to a world in which the claim does not hold.
+    /// A shortest counterexample, if there is one.
     pub(super) broken: Option<Vec<String>>,
     pub(super) sometimes: Sometimes,
 }
@@ -99,14 +98,14 @@ impl<R: Rules> World for Model<R> {
         actions(state, &self.bounds, found);
     }
 
-    fn after(&mut self, state: &State<R>, step: Action) -> After<State<R>, ()> {
-        let mut after = After::from(state);
+    fn after(&mut self, state: &State<R>, step: Action) -> Successor<State<R>, ()> {
+        let mut after = Successor::from(state);
         perform(&mut after.state, step, &self.bounds, &mut self.sometimes);
         // A step that contradicts the premise leads nowhere.
         if is_assumed(&after.state, self.bounds.premise) {
             after
         } else {
-            After::from(state)
+            Successor::from(state)
         }
     }
 
@@ -120,12 +119,12 @@ impl<R: Rules> World for Model<R> {
         key(state, self.bounds.reachable)
     }
 
-    fn told(&mut self, _: &State<R>, step: Action) -> String {
+    fn describe(&mut self, _: &State<R>, step: Action) -> String {
         format!("{step:?}")
     }
 }
 
-/// Lets equal machines be one: the edge of a search is what fills the memory.
+/// Interns equal state machines, because the search frontier dominates memory use.
 fn share<R: Rules>(
     world: &mut State<R>,
     machines: &mut BTreeMap<[View; MASTERS], Rc<Admission<R>>>,
@@ -138,7 +137,7 @@ fn share<R: Rules>(
 }
 
 fn started<R: Rules>(bounds: &Bounds) -> State<R> {
-    let mut world = State::new(bounds.policy, [ENDLESS; 3]);
+    let mut world = State::new(bounds.policy, [UNLIMITED; 3]);
     for action in bounds.start {
         perform(&mut world, *action, bounds, &mut Sometimes::default());
     }
@@ -146,7 +145,6 @@ fn started<R: Rules>(bounds: &Bounds) -> State<R> {
     world
 }
 
-/// Everything that can happen next.
 fn actions<R: Rules>(world: &State<R>, bounds: &Bounds, found: &mut Vec<Action>) {
     for c in 0..CLIENTS {
         let client = &world.clients[c];
@@ -156,7 +154,7 @@ fn actions<R: Rules>(world: &State<R>, bounds: &Bounds, found: &mut Vec<Action>)
             }
             if let Some(write) = client.sent[m] {
                 found.push(Action::Apply(c, m, write));
-            } else if let Some(order) = world.question(c, m) {
+            } else if let Some(order) = world.next_request(c, m) {
                 found.push(match order.write {
                     Write::Look => Action::Look(c, m),
                     write => Action::Send(c, m, write),
@@ -201,7 +199,7 @@ fn perform<R: Rules>(
         Action::Send(c, m, write) => {
             world.send(c, m);
             let sent = world.clients[c].sent[m];
-            assert_eq!(sent, Some(write), "another write than was announced");
+            assert_eq!(sent, Some(write), "the client sent an unexpected write");
             if !bounds.late_writes {
                 sometimes.claim_raced |= world.apply(c, m);
             }
@@ -223,7 +221,7 @@ fn perform<R: Rules>(
             world.give_up(bounds.policy);
         }
         Action::Tick => {
-            let before = kept_out(world);
+            let before = quarantined(world);
             world.tick();
             sometimes.came_back |= (0..CLIENTS).any(|c| {
                 let votes = world.clients[c].machine.votes(HERE);
@@ -232,8 +230,8 @@ fn perform<R: Rules>(
         }
     }
     for (left, full) in world.left.iter_mut().zip(bounds.left) {
-        if full == ENDLESS {
-            *left = ENDLESS;
+        if full == UNLIMITED {
+            *left = UNLIMITED;
         }
     }
 }
@@ -243,7 +241,7 @@ fn is_away<R: Rules>(client: &Client<R>, m: usize) -> bool {
 }
 
 /// The masters whose quarantine each client waits for.
-fn kept_out<R: Rules>(world: &State<R>) -> [Members; CLIENTS] {
+fn quarantined<R: Rules>(world: &State<R>) -> [Members; CLIENTS] {
     let waits = |c: usize, m: &usize| {
         let verdict = world.clients[c].machine.verdict(*m, HERE);
         matches!(verdict, Verdict::QuarantinedUntil(_))
@@ -251,13 +249,13 @@ fn kept_out<R: Rules>(world: &State<R>) -> [Members; CLIENTS] {
     [0, 1].map(|c| (0..MASTERS).filter(|m| waits(c, m)).collect())
 }
 
-/// Whether this world is among those that the claim is about.
+/// Whether the state satisfies the premise.
 fn is_assumed<R: Rules>(world: &State<R>, premise: Premise) -> bool {
     let forgot = world.servers.iter().filter(|s| s.forgot.is_some());
     premise == Premise::Anything || forgot.count() <= 1
 }
 
-/// Whether this master may forget now.
+/// Whether the premise allows master `m` to lose its data now.
 fn may_forget<R: Rules>(world: &State<R>, m: usize, premise: Premise) -> bool {
     let admitted = world.servers.iter().any(Server::is_member);
     let mut others = (0..MASTERS).filter(|other| *other != m);

@@ -1,71 +1,72 @@
-//! Fencing numbers: attempts that overlap in every way, in a world in which no clock can be trusted.
+//! The fencing model: arbitrarily overlapping attempts, with no assumption about clocks.
 //!
-//! Any SET, raise or raise in the background may be carried out at any time or never, and its answer
-//! heard at any time or never; any key may end at any time. What a master does is
-//! [`Stored`], what an attempt does is the shipped machine. Two clients: at most two attempts are under way or
-//! hold a number at a time, and whoever was refused tries again, as long as there are attempts left.
+//! Every SET, raise, background raise and reply can arrive at any time or never, and any key can
+//! expire at any time. Masters follow [`Stored`]; attempts run the library's state machine. There
+//! are two clients, so at most two attempts are in progress or hold a token at once. A refused
+//! client retries while attempts remain.
 
 mod attempt;
-mod judge;
+mod properties;
 mod state;
 #[cfg(test)]
 mod tests;
-mod told;
+mod trace;
 
-use self::attempt::{Attempt, Facts, Input};
-use self::state::{Line, Master, Raise, Set, State};
-use super::engine::{After, World};
+use self::attempt::{Attempt, Input, Status};
+use self::state::{InFlight, Master, Raise, Set, State};
+use super::engine::{Successor, World};
 use super::machines::Machines;
-use super::names::{MASTERS, PLACES, WAYS, has, reordered};
 use super::report::{Promise, Sometimes};
-use super::wish::FenceBounds;
+use super::spec::FenceBounds;
+use super::symmetry::{MASTER_IDS, MASTERS, PERMUTATIONS, has, reordered};
 use crate::rules::Rules;
 use quorumlock::quorum::{Fence, Raised, Stored};
 
-/// The world of one search of `N` attempts, under the rules `R`.
+/// The model of `N` attempts under the rules `R`.
 pub(super) struct Fences<R: Rules, const N: usize> {
     machines: Machines<Attempt<R::Fencing>, R>,
     bounds: FenceBounds,
-    /// Every order of the attempts: they are interchangeable.
+    /// All permutations of the attempts, for symmetry reduction.
     orders: Vec<[usize; N]>,
 }
 
-/// One step of the world; the first number is an attempt, the last a master.
+/// A transition. Where there are two fields, they index an attempt and a master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// An attempt begins: its SET leaves for all masters.
+    /// An attempt sends its SET to all masters.
     Begins(u8),
-    /// A master carries out a SET.
+    /// A master executes a SET.
     Sets(u8, u8),
-    /// A SET comes late, or once more; nobody reads the answer.
+    /// A late or duplicate SET arrives; its reply is not read.
     SetsLate(u8, u8),
-    /// The attempt hears that it was granted.
-    Hears(u8, u8),
-    /// A master carries out a raise of the second round.
+    /// The attempt receives a grant.
+    ReceivesGrant(u8, u8),
+    /// A master executes a second-round raise.
     Raises(u8, u8),
-    HearsRaise(u8, u8),
-    /// A master carries out a raise in the background.
+    ReceivesRaise(u8, u8),
+    /// A master executes a background raise.
     Spreads(u8, u8),
-    HearsSpread(u8, u8),
-    /// A key ends: it expires, or is deleted.
+    ReceivesSpread(u8, u8),
+    /// A master's key expires or is deleted.
     Ends(u8),
     /// A master loses all its data.
-    Forgets(u8),
+    LosesData(u8),
 }
 
 impl<R: Rules, const N: usize> Fences<R, N> {
     pub(super) fn new(bounds: FenceBounds) -> Self {
-        // The ways to name three, as far as they leave alone who is not there.
-        let is_fixed = |way: &&[u8; 3]| (N..3).all(|place| usize::from(way[place]) == place);
-        let order = |way: &[u8; 3]| std::array::from_fn(|place| way[place].into());
+        // The permutations of three elements that fix every index from N on.
+        let is_fixed =
+            |permutation: &&[u8; 3]| (N..3).all(|place| usize::from(permutation[place]) == place);
+        let order = |permutation: &[u8; 3]| std::array::from_fn(|place| permutation[place].into());
         Self {
             machines: Machines::new(Attempt::new()),
             bounds,
-            orders: WAYS.iter().filter(is_fixed).map(order).collect(),
+            orders: PERMUTATIONS.iter().filter(is_fixed).map(order).collect(),
         }
     }
 
-    fn facts(&self, state: &State<N>, attempt: u8) -> &Facts {
+    fn facts(&self, state: &State<N>, attempt: u8) -> &Status {
         self.machines.facts(state.attempts[usize::from(attempt)])
     }
 
@@ -73,8 +74,8 @@ impl<R: Rules, const N: usize> Fences<R, N> {
         (0..u8::MAX).take(N)
     }
 
-    /// How many attempts are as is asked.
-    fn count(&self, state: &State<N>, is: fn(&Facts) -> bool) -> usize {
+    /// Counts the attempts that satisfy the predicate.
+    fn count(&self, state: &State<N>, is: fn(&Status) -> bool) -> usize {
         Self::attempts()
             .filter(|attempt| is(self.facts(state, *attempt)))
             .count()
@@ -86,7 +87,7 @@ impl<R: Rules, const N: usize> Fences<R, N> {
         match line.set {
             Set::None | Set::Done | Set::Denied => {}
             Set::Sent => found.push(Step::Sets(attempt, master)),
-            Set::Granted => found.push(Step::Hears(attempt, master)),
+            Set::Granted => found.push(Step::ReceivesGrant(attempt, master)),
         }
         let was_carried_out = matches!(line.set, Set::Granted | Set::Done | Set::Denied);
         if was_carried_out && state.late > 0 && at.holder.is_none() {
@@ -96,19 +97,19 @@ impl<R: Rules, const N: usize> Fences<R, N> {
             Raise::None => {}
             Raise::Sent => found.push(Step::Raises(attempt, master)),
             Raise::Raised | Raise::NotOurs | Raise::Passed => {
-                found.push(Step::HearsRaise(attempt, master))
+                found.push(Step::ReceivesRaise(attempt, master))
             }
         }
         match line.spread {
             Raise::None => {}
             Raise::Sent => found.push(Step::Spreads(attempt, master)),
             Raise::Raised | Raise::NotOurs | Raise::Passed => {
-                found.push(Step::HearsSpread(attempt, master))
+                found.push(Step::ReceivesSpread(attempt, master))
             }
         }
     }
 
-    /// Whether the attempt has a valid number with the durability that the bounds require.
+    /// Whether the attempt has a valid token with the durability that the bounds require.
     fn is_durable(&self, state: &State<N>, attempt: u8) -> bool {
         let facts = self.facts(state, attempt);
         facts.is_valid && facts.durability >= self.bounds.durability.map_or(0, usize::from)
@@ -121,13 +122,13 @@ impl<R: Rules, const N: usize> Fences<R, N> {
             || state.masters.iter().filter(denied).count() > MASTERS / 2
     }
 
-    /// Tells an attempt something, and sends what it wants sent.
-    fn tell(&mut self, after: &mut After<State<N>>, attempt: u8, input: Input) {
+    /// Feeds an input to an attempt and sends the resulting requests.
+    fn feed(&mut self, after: &mut Successor<State<N>>, attempt: u8, input: Input) {
         let was_valid = self.facts(&after.state, attempt).is_valid;
         let place = &mut after.state.attempts[usize::from(attempt)];
         let output;
-        (*place, output) = self.machines.tell(*place, input);
-        for master in PLACES {
+        (*place, output) = self.machines.feed(*place, input);
+        for master in MASTER_IDS {
             let line = after.state.line(attempt, master);
             if has(output.raises, master) {
                 line.raise = Raise::Sent;
@@ -136,7 +137,7 @@ impl<R: Rules, const N: usize> Fences<R, N> {
                 line.spread = Raise::Sent;
             }
         }
-        self.settle(&mut after.state, attempt);
+        self.normalize(&mut after.state, attempt);
         let facts = *self.facts(&after.state, attempt);
         if facts.is_valid && !was_valid {
             let is_second = matches!(input, Input::Raised(_));
@@ -145,10 +146,10 @@ impl<R: Rules, const N: usize> Fences<R, N> {
         }
     }
 
-    /// Forgets what no number can rely on any more, and what nobody hears.
-    fn settle(&self, state: &mut State<N>, attempt: u8) {
+    /// Drops placements that no token can rely on and replies that will not be read.
+    fn normalize(&self, state: &mut State<N>, attempt: u8) {
         let facts = *self.facts(state, attempt);
-        for master in PLACES {
+        for master in MASTER_IDS {
             let line = state.line(attempt, master);
             if facts.is_over {
                 (line.granted, line.latest, line.relies) = (None, 0, 0);
@@ -166,11 +167,11 @@ impl<R: Rules, const N: usize> Fences<R, N> {
                     line.relies = 0;
                 }
             }
-            state.master(master).count_anew();
+            state.master(master).renumber_placements();
         }
     }
 
-    /// The fenced SET as the master carries it out: the counter after it, unless it is denied.
+    /// Executes a fenced SET. Returns the new counter, or `None` if it is denied.
     fn place(state: &mut State<N>, attempt: u8, master: u8) -> Option<Fence> {
         let at = state.master(master);
         let mut stored = at.stored();
@@ -180,23 +181,23 @@ impl<R: Rules, const N: usize> Fences<R, N> {
         counters.first().copied()
     }
 
-    fn set(&mut self, after: &mut After<State<N>>, attempt: u8, master: u8) {
+    fn set(&mut self, after: &mut Successor<State<N>>, attempt: u8, master: u8) {
         let granted = Self::place(&mut after.state, attempt, master);
         let line = after.state.line(attempt, master);
         if granted.is_some() {
             (line.set, line.granted, line.relies) = (Set::Granted, granted, line.latest);
-            self.settle(&mut after.state, attempt);
+            self.normalize(&mut after.state, attempt);
         } else if self.bounds.delayed_refusals {
             line.set = Set::Denied;
             after.happened.note(Sometimes::Denied);
         } else {
             line.set = Set::Done;
             after.happened.note(Sometimes::Denied);
-            self.tell(after, attempt, Input::Denied(master));
+            self.feed(after, attempt, Input::Denied(master));
         }
     }
 
-    fn raise(&mut self, after: &mut After<State<N>>, attempt: u8, master: u8) {
+    fn raise(&mut self, after: &mut Successor<State<N>>, attempt: u8, master: u8) {
         let number = self.number(&after.state, attempt);
         let at = after.state.master(master);
         let mut stored = at.stored();
@@ -210,7 +211,7 @@ impl<R: Rules, const N: usize> Fences<R, N> {
         match answer {
             Raised::Raised => {
                 (line.raise, line.relies) = (Raise::Raised, line.latest);
-                self.settle(&mut after.state, attempt);
+                self.normalize(&mut after.state, attempt);
             }
             Raised::NotOurs | Raised::Passed if self.bounds.delayed_refusals => {
                 line.raise = if answer == Raised::Passed {
@@ -218,14 +219,13 @@ impl<R: Rules, const N: usize> Fences<R, N> {
                 } else {
                     Raise::NotOurs
                 };
-                self.settle(&mut after.state, attempt);
+                self.normalize(&mut after.state, attempt);
             }
-            Raised::NotOurs => self.tell(after, attempt, Input::NotOurs(master)),
-            Raised::Passed => self.tell(after, attempt, Input::Passed(master)),
+            Raised::NotOurs => self.feed(after, attempt, Input::NotOurs(master)),
+            Raised::Passed => self.feed(after, attempt, Input::Passed(master)),
         }
     }
 
-    /// The number of an attempt, as a raise names it.
     fn number(&self, state: &State<N>, attempt: u8) -> Vec<(usize, Fence)> {
         let number = Fence::new(self.facts(state, attempt).number.into());
         number.map(|number| (0, number)).into_iter().collect()
@@ -242,7 +242,7 @@ impl<R: Rules, const N: usize> World for Fences<R, N> {
         let master = |counter: u8| Master {
             holder: None,
             counter: Fence::new(counter.into()),
-            lines: [Line::default(); N],
+            lines: [InFlight::default(); N],
         };
         State {
             masters: self.bounds.counters.map(master),
@@ -260,61 +260,61 @@ impl<R: Rules, const N: usize> World for Fences<R, N> {
             .count();
         let decided = over + self.count(state, |facts| facts.is_valid);
         if decided == N || N - over < 2 {
-            // No promise is left that could be broken: each is about two numbers.
+            // Every property compares two tokens, so none can be violated from here.
             return;
         }
         let busy = self.count(state, |facts| facts.has_begun && !facts.is_over);
         for attempt in Self::attempts() {
             if self.facts(state, attempt).has_begun {
-                PLACES
+                MASTER_IDS
                     .into_iter()
                     .for_each(|m| self.steps_between(state, attempt, m, found));
             } else if busy < 2 {
                 found.push(Step::Begins(attempt));
             }
         }
-        for master in PLACES {
+        for master in MASTER_IDS {
             if state.masters[usize::from(master)].holder.is_some() {
                 found.push(Step::Ends(master));
             }
             if state.losses > 0 {
-                found.push(Step::Forgets(master));
+                found.push(Step::LosesData(master));
             }
         }
     }
 
-    fn after(&mut self, state: &State<N>, step: Step) -> After<State<N>> {
-        let mut after = After::from(state);
+    fn after(&mut self, state: &State<N>, step: Step) -> Successor<State<N>> {
+        let mut after = Successor::from(state);
         match step {
             Step::Begins(attempt) => {
                 let valid = Self::attempts().filter(|other| self.is_durable(state, *other));
                 after.state.earlier[usize::from(attempt)] = valid.fold(0, |all, a| all | 1 << a);
-                for master in PLACES {
+                for master in MASTER_IDS {
                     after.state.line(attempt, master).set = Set::Sent;
                 }
-                self.tell(&mut after, attempt, Input::Begins);
+                self.feed(&mut after, attempt, Input::Begins);
             }
             Step::Sets(attempt, master) => self.set(&mut after, attempt, master),
             Step::SetsLate(attempt, master) => {
                 after.happened.note(Sometimes::Late);
                 after.state.late -= 1;
                 Self::place(&mut after.state, attempt, master);
-                self.settle(&mut after.state, attempt);
+                self.normalize(&mut after.state, attempt);
             }
-            Step::Hears(attempt, master) => {
+            Step::ReceivesGrant(attempt, master) => {
                 let line = after.state.line(attempt, master);
                 let counter = line.granted.take().map_or(0, attempt::small);
                 line.set = Set::Done;
-                self.tell(&mut after, attempt, Input::Granted(master, counter));
+                self.feed(&mut after, attempt, Input::Granted(master, counter));
             }
             Step::Raises(attempt, master) => self.raise(&mut after, attempt, master),
-            Step::HearsRaise(attempt, master) => {
+            Step::ReceivesRaise(attempt, master) => {
                 let reply = match std::mem::take(&mut after.state.line(attempt, master).raise) {
                     Raise::NotOurs => Input::NotOurs,
                     Raise::Passed => Input::Passed,
                     _ => Input::Raised,
                 };
-                self.tell(&mut after, attempt, reply(master));
+                self.feed(&mut after, attempt, reply(master));
             }
             Step::Spreads(attempt, master) => {
                 let number = self.number(state, attempt);
@@ -329,16 +329,16 @@ impl<R: Rules, const N: usize> World for Fences<R, N> {
                     Raised::NotOurs | Raised::Passed => Raise::Passed,
                 };
             }
-            Step::HearsSpread(attempt, master) => {
+            Step::ReceivesSpread(attempt, master) => {
                 let reply = std::mem::take(&mut after.state.line(attempt, master).spread);
-                self.tell(
+                self.feed(
                     &mut after,
                     attempt,
                     Input::Spread(master, reply == Raise::Raised),
                 );
             }
             Step::Ends(master) => after.state.master(master).holder = None,
-            Step::Forgets(master) => {
+            Step::LosesData(master) => {
                 after.state.losses -= 1;
                 for (attempt, exposed) in Self::attempts().zip(&mut after.state.exposed) {
                     *exposed |=
@@ -351,13 +351,13 @@ impl<R: Rules, const N: usize> World for Fences<R, N> {
         after
     }
 
-    /// The least packing over all ways to name masters and attempts.
+    /// The smallest packing over all permutations of masters and attempts.
     fn key(&mut self, state: &State<N>) -> [u64; 4] {
         let mut least = [u64::MAX; 4];
         for order in &self.orders {
             let packed = state.masters.map(|master| master.packed(order));
-            for way in 0..WAYS.len() {
-                let masters: [u64; MASTERS] = reordered(&packed, way);
+            for permutation in 0..PERMUTATIONS.len() {
+                let masters: [u64; MASTERS] = reordered(&packed, permutation);
                 if !masters.is_sorted() || masters[..] > least[..MASTERS] {
                     continue;
                 }
@@ -368,7 +368,9 @@ impl<R: Rules, const N: usize> World for Fences<R, N> {
                         .iter()
                         .rev()
                         .fold(0, |all, other| all << 1 | u64::from(earlier >> other & 1));
-                    let place = self.machines.renamed(state.attempts[*attempt], way);
+                    let place = self
+                        .machines
+                        .permuted(state.attempts[*attempt], permutation);
                     rest = rest << 19 | u64::from(place) << 3 | earlier;
                     rest = rest << 1 | u64::from(state.exposed[*attempt]);
                 }
@@ -379,7 +381,7 @@ impl<R: Rules, const N: usize> World for Fences<R, N> {
         least
     }
 
-    fn told(&mut self, state: &State<N>, step: Step) -> String {
-        self.tell_step(state, step)
+    fn describe(&mut self, state: &State<N>, step: Step) -> String {
+        self.describe_step(state, step)
     }
 }

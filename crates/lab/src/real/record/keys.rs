@@ -1,38 +1,37 @@
-//! Whose key each master stores, from what the masters answered.
+//! Infers the owner of each master's key from the captured replies.
 //!
-//! Answers of two connections may be seen in another order than the master gave them. So a key is only taken for
-//! another's where that one had it, for certain, before the request was sent.
+//! Replies on different connections can be observed out of execution order. A key is therefore
+//! attributed to another client only if that client certainly had it before the request was sent.
 
 use crate::history::{Deed, Kind, Message, TokenId};
-use crate::real::clock::Stamp;
-use crate::real::tape::Seen;
+use crate::real::capture::Captured;
+use crate::real::clock::Timestamp;
 
-/// The keys of all masters, as far as is known.
 pub(super) struct Keys(Vec<Option<Key>>);
 
 #[derive(Clone, Copy)]
 struct Key {
     holder: TokenId,
-    /// It was there at the latest then.
-    since: Stamp,
-    /// Never, if none.
-    until: Option<Stamp>,
+    /// The latest time at which the key can have been set.
+    since: Timestamp,
+    /// The expiry, if any.
+    until: Option<Timestamp>,
 }
 
-/// A key that changed: whose it is now, and until when.
-type Change = (Option<TokenId>, Option<Stamp>);
+/// A key's new owner and expiry.
+type Change = (Option<TokenId>, Option<Timestamp>);
 
 impl Keys {
     pub(super) fn new(masters: usize) -> Self {
         Self(vec![None; masters])
     }
 
-    /// Somebody looked: this is there now. Says whether that is news.
+    /// Records a direct lookup. Returns `false` if the key was and still is absent.
     pub(super) fn replace(
         &mut self,
-        at: Stamp,
+        at: Timestamp,
         master: u8,
-        key: Option<(TokenId, Option<Stamp>)>,
+        key: Option<(TokenId, Option<Timestamp>)>,
     ) -> bool {
         let place = &mut self.0[usize::from(master)];
         let is_news = place.is_some() || key.is_some();
@@ -44,19 +43,19 @@ impl Keys {
         is_news
     }
 
-    /// A master did this: says what it was in the light of whose key was there, and what changed.
-    pub(super) fn carry_out(
+    /// Applies an executed request. Returns its effect given the key's owner, and any key change.
+    pub(super) fn apply(
         &mut self,
-        at: Stamp,
+        at: Timestamp,
         message: Message,
         deed: Deed,
-        seen: &Seen,
+        seen: &Captured,
     ) -> (Deed, Option<Change>) {
         let place = &mut self.0[usize::from(message.master)];
         let own = message.token;
         let lives = |key: &Key| key.until.is_none_or(|until| at < until);
         let foreign = place.filter(|key| key.holder != own && lives(key));
-        // Who got the key only after the request had left may have come after it, too.
+        // A key that was set after the request was sent may also postdate its execution.
         let surely = foreign.filter(|key| key.since < seen.sent);
         let until = seen.asked.ttl.map(|ttl| at.plus(ttl));
         match (message.kind, deed) {
@@ -70,7 +69,7 @@ impl Keys {
             }
             (Kind::Extend | Kind::Expire, Deed::Yes) => match place {
                 Some(key) if key.holder == own => {
-                    // An extension never brings the end nearer.
+                    // An extension never shortens the expiry.
                     let later = key.until.max(until);
                     key.until = if key.until.is_none() { until } else { later };
                     (deed, Some((Some(own), key.until)))
@@ -78,7 +77,7 @@ impl Keys {
                 _ => (deed, None),
             },
             (Kind::Release | Kind::Undo, Deed::Yes) => match (surely, seen.asked.token.is_none()) {
-                // Only a blind delete takes the key of somebody else.
+                // Only an unconditional delete removes another client's key.
                 (Some(key), true) => {
                     *place = None;
                     (Deed::ToAnother(key.holder), Some((None, Some(at))))
@@ -100,7 +99,7 @@ impl Keys {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::real::tape::Asked;
+    use crate::real::capture::LockRequest;
     use std::time::Duration;
 
     const A: TokenId = TokenId {
@@ -112,12 +111,12 @@ mod tests {
         attempt: 1,
     };
 
-    fn at(millis: u64) -> Stamp {
-        Stamp::default().plus(Duration::from_millis(millis))
+    fn at(millis: u64) -> Timestamp {
+        Timestamp::default().plus(Duration::from_millis(millis))
     }
 
-    /// What a master is taken to have done that was asked then, and answered later.
-    fn carry_out(
+    /// Applies a request with the given send and reply times.
+    fn apply(
         keys: &mut Keys,
         (token, kind, blind): (TokenId, Kind, bool),
         deed: Deed,
@@ -128,12 +127,12 @@ mod tests {
             master: 0,
             kind,
         };
-        let asked = Asked {
+        let asked = LockRequest {
             kind,
             token: (!blind).then(|| token.to_string()),
             ttl: Some(Duration::from_millis(1_000)),
         };
-        let seen = Seen {
+        let seen = Captured {
             client: token.client,
             master: 0,
             asked,
@@ -141,7 +140,7 @@ mod tests {
             done: Some((at(done), deed)),
             heard: None,
         };
-        let (deed, change) = keys.carry_out(at(done), message, deed, &seen);
+        let (deed, change) = keys.apply(at(done), message, deed, &seen);
         (deed, change.map(|(holder, _)| holder))
     }
 
@@ -150,28 +149,29 @@ mod tests {
         let mut keys = Keys::new(1);
         let (set, delete) = ((B, Kind::Set, false), (A, Kind::Release, true));
         assert_eq!(
-            carry_out(&mut keys, set, Deed::Yes, (1, 2)),
+            apply(&mut keys, set, Deed::Yes, (1, 2)),
             (Deed::Yes, Some(Some(B)))
         );
         assert_eq!(
-            carry_out(&mut keys, delete, Deed::Yes, (5, 6)),
+            apply(&mut keys, delete, Deed::Yes, (5, 6)),
             (Deed::ToAnother(B), Some(None))
         );
     }
 
-    /// The master deleted the key of a, and then set that of b; the answers are seen the other way round.
+    /// The master deletes the key of `a` and then sets that of `b`, but the replies are observed in
+    /// reverse.
     #[test]
     fn answers_that_are_seen_in_another_order_take_no_key_away() {
         let mut keys = Keys::new(1);
-        carry_out(&mut keys, (A, Kind::Set, false), Deed::Yes, (1, 2));
-        carry_out(&mut keys, (B, Kind::Set, false), Deed::Yes, (5, 7));
+        apply(&mut keys, (A, Kind::Set, false), Deed::Yes, (1, 2));
+        apply(&mut keys, (B, Kind::Set, false), Deed::Yes, (5, 7));
         let delete = (A, Kind::Release, false);
         assert_eq!(
-            carry_out(&mut keys, delete, Deed::Yes, (4, 8)),
+            apply(&mut keys, delete, Deed::Yes, (4, 8)),
             (Deed::Yes, None)
         );
         let delete = (B, Kind::Release, false);
-        let deleted = carry_out(&mut keys, delete, Deed::Yes, (9, 10));
+        let deleted = apply(&mut keys, delete, Deed::Yes, (9, 10));
         assert_eq!(deleted, (Deed::Yes, Some(None)));
     }
 
@@ -179,13 +179,13 @@ mod tests {
     fn a_key_that_was_left_alone_is_anothers_or_missing() {
         let mut keys = Keys::new(1);
         let delete = (A, Kind::Release, false);
-        let left = carry_out(&mut keys, delete, Deed::Missing, (1, 2));
+        let left = apply(&mut keys, delete, Deed::Missing, (1, 2));
         assert_eq!(left, (Deed::Missing, None));
-        carry_out(&mut keys, (B, Kind::Set, false), Deed::Yes, (3, 4));
-        let left = carry_out(&mut keys, delete, Deed::Missing, (5, 6));
+        apply(&mut keys, (B, Kind::Set, false), Deed::Yes, (3, 4));
+        let left = apply(&mut keys, delete, Deed::Missing, (5, 6));
         assert_eq!(left, (Deed::Foreign, None));
-        // Its time is up by then.
-        let late = carry_out(&mut keys, delete, Deed::Missing, (2_000, 2_001));
+        // The key has expired by then.
+        let late = apply(&mut keys, delete, Deed::Missing, (2_000, 2_001));
         assert_eq!(late, (Deed::Missing, None));
     }
 }

@@ -1,0 +1,61 @@
+//! `quorumlock acquire`: acquires a lock that outlives the process.
+
+use quorumlock::Redlock;
+use quorumlock::any::Guard;
+use serde_json::{Map, Value, json};
+
+use crate::args::Acquire;
+use crate::exit::Exit;
+use crate::failure::Failure;
+use crate::render::Answer;
+use crate::waiting::Waiting;
+use crate::{names, settings};
+
+pub(crate) const MAY_REPEAT: &str =
+    "the fencing token may repeat: too many masters lost their counters";
+
+pub(crate) async fn acquire(
+    redlock: &Redlock,
+    args: &Acquire,
+    waiting: &Waiting,
+) -> Result<Answer, Failure> {
+    let resource = settings::resource(args.resource.name())?;
+    let mut lock = redlock.lock(&resource).ttl(args.ttl).without_watchdog();
+    if args.fenced {
+        lock = lock.fenced();
+    }
+    let Guard::Redlock(guard) = waiting.acquire(lock.into()).await? else {
+        return Err(Failure::bad_input("this lock cannot outlive the process"));
+    };
+    let (grants, fence) = (guard.grants(), guard.fence());
+    let may_repeat = guard.fence_may_repeat();
+    let parts = guard.into_parts();
+    let validity = parts.validity();
+    let mut json = Map::new();
+    names::put(&mut json, "resource", &resource);
+    json.insert("token".to_owned(), json!(parts.token()));
+    json.insert("validity_ms".to_owned(), json!(validity.as_millis()));
+    json.insert("grants".to_owned(), json!(grants));
+    let mut text = format!(
+        "token={}\nvalidity_ms={}",
+        parts.token(),
+        validity.as_millis()
+    );
+    if let Some(fence) = fence {
+        json.insert("fence".to_owned(), json!(fence.number()));
+        json.insert("fence_may_repeat".to_owned(), json!(may_repeat));
+        text.push_str(&format!("\nfence={fence}"));
+    }
+    let note = if may_repeat {
+        MAY_REPEAT.to_owned()
+    } else {
+        String::new()
+    };
+    Ok(Answer {
+        text,
+        note,
+        json: Some(Value::Object(json)),
+        leaves: Some((resource, parts.token().to_owned())),
+        ..Answer::only(Exit::Done)
+    })
+}

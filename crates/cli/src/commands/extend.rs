@@ -1,0 +1,30 @@
+//! `quorumlock extend`: extends a lock by its owner token.
+
+use quorumlock::{Parts, Redlock};
+use serde_json::{Map, Value, json};
+
+use crate::args::Extend;
+use crate::exit::Exit;
+use crate::failure::Failure;
+use crate::render::Answer;
+use crate::{names, settings};
+
+/// Extends, if the token still owns the lock.
+pub(crate) async fn extend(redlock: &Redlock, args: &Extend) -> Result<Answer, Failure> {
+    let resource = settings::resource(args.resource.name())?;
+    let parts = Parts::new(&resource, &args.token).ttl(args.ttl);
+    // `adopt` extends the lock, and `into_parts` detaches the guard without releasing.
+    let adopted = redlock.adopt(parts).await;
+    let parts = adopted.map_err(Failure::for_existing_lock)?.into_parts();
+    let validity = parts.validity().as_millis();
+    let mut json = Map::new();
+    names::put(&mut json, "resource", &resource);
+    json.insert("token".to_owned(), json!(args.token));
+    json.insert("validity_ms".to_owned(), json!(validity));
+    Ok(Answer {
+        text: format!("validity_ms={validity}"),
+        note: String::new(),
+        json: Some(Value::Object(json)),
+        ..Answer::only(Exit::Done)
+    })
+}

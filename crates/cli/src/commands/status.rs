@@ -1,0 +1,147 @@
+//! `quorumlock status`: shows locks per master and overall, once or repeatedly.
+
+mod json;
+mod matching;
+mod since;
+mod text;
+
+use std::ffi::OsStr;
+use std::time::Duration;
+
+use quorumlock::{Redlock, Status as LockStatus, Verdict};
+use serde_json::json;
+
+use self::since::{HoldTime, HoldTracker};
+use crate::args::Status;
+use crate::exit::Exit;
+use crate::failure::Failure;
+use crate::layout;
+use crate::render::{self, Answer};
+use crate::settings::{self, Settings};
+
+/// The library's own default, which bounds how long ago a lock was extended.
+const LONGEST_TTL: Duration = Duration::from_secs(60);
+/// Limits the polling load on the masters.
+const MIN_INTERVAL: Duration = Duration::from_millis(100);
+
+/// One resource's current status.
+struct Snapshot {
+    resource: Vec<u8>,
+    seen: LockStatus,
+    /// Available only with `--watch`.
+    since: Option<HoldTime>,
+}
+
+/// Exits with 0 if a quorum answered for every resource.
+pub(crate) async fn status(
+    redlock: &Redlock,
+    settings: &Settings,
+    args: &Status,
+) -> Result<Answer, Failure> {
+    let Some(interval) = args.watch else {
+        return query(redlock, settings, args, None).await;
+    };
+    if interval < MIN_INTERVAL {
+        return Err(Failure::bad_input(
+            "the --watch interval must be at least 100ms",
+        ));
+    }
+    watch(redlock, settings, args, interval).await
+}
+
+/// Suppresses the error message when a signal ends `--watch`, since that is its normal exit.
+pub(crate) fn ended(end: Result<Exit, Failure>, args: &Status) -> Result<Exit, Failure> {
+    match end {
+        Err(failure) if args.watch.is_some() && matches!(failure.exit, Exit::Signal(_)) => {
+            Ok(failure.exit)
+        }
+        other => other,
+    }
+}
+
+async fn watch(
+    redlock: &Redlock,
+    settings: &Settings,
+    args: &Status,
+    interval: Duration,
+) -> Result<Answer, Failure> {
+    let mut tracker = HoldTracker::default();
+    loop {
+        let mut answer = match query(redlock, settings, args, Some(&mut tracker)).await {
+            Ok(answer) => answer,
+            // Keep watching through an outage.
+            Err(failure) if failure.exit == Exit::Unavailable => Answer {
+                text: failure.message.clone(),
+                json: Some(failure.to_json()),
+                ..Answer::only(failure.exit)
+            },
+            Err(failure) => return Err(failure),
+        };
+        if !settings.json() {
+            render::clear();
+            answer.text = layout::on_screen(&answer.text);
+        }
+        let printed = render::answer(&answer, settings.json())?;
+        if printed != answer.exit {
+            // Standard output was closed.
+            return Ok(Answer::only(printed));
+        }
+        tokio::time::sleep(interval).await;
+    }
+}
+
+async fn query(
+    redlock: &Redlock,
+    settings: &Settings,
+    args: &Status,
+    tracker: Option<&mut HoldTracker>,
+) -> Result<Answer, Failure> {
+    let named = args.resources().map(settings::resource);
+    let named = named.collect::<Result<Vec<_>, _>>()?;
+    let mut snapshots = Vec::new();
+    for resource in named {
+        let seen = redlock.status(&resource).await?;
+        snapshots.push(Snapshot {
+            resource,
+            seen,
+            since: None,
+        });
+    }
+    let everything = snapshots.is_empty().then_some(OsStr::new("*"));
+    let found = match args.matching.as_deref().or(everything) {
+        Some(pattern) => Some(matching::query(redlock, settings, pattern).await?),
+        None => None,
+    };
+    let complete = found.as_ref().map(|found| found.complete);
+    snapshots.extend(found.into_iter().flat_map(|found| found.snapshots));
+    if let Some(tracker) = tracker {
+        tracker.update(&mut snapshots);
+    }
+    let unknown = snapshots
+        .iter()
+        .any(|snapshot| matches!(snapshot.seen.verdict(), Verdict::Unknown));
+    let values: Vec<_> = snapshots.iter().map(json::snapshot).collect();
+    let mut json = json!({"resources": values});
+    if let Some(complete) = complete {
+        json["complete"] = json!(complete);
+    }
+    let longest = settings.max_ttl().unwrap_or(LONGEST_TTL);
+    Ok(Answer {
+        text: match complete {
+            Some(complete) => text::table(&snapshots, complete),
+            None => {
+                let texts: Vec<String> = snapshots
+                    .iter()
+                    .map(|snapshot| text::details(snapshot, longest))
+                    .collect();
+                texts.join("\n\n")
+            }
+        },
+        json: Some(json),
+        ..Answer::only(if unknown {
+            Exit::Unavailable
+        } else {
+            Exit::Done
+        })
+    })
+}

@@ -1,0 +1,312 @@
+//! Direct connections to single masters, for `doctor` and `status --matching`.
+//!
+//! Address parsing, socket settings and error classification come from the library. Invariant: a
+//! password goes only to its server, never into an error.
+
+use std::time::Duration;
+
+use quorumlock::config::MasterList;
+use quorumlock::redis::aio::MultiplexedConnection;
+use quorumlock::redis::{
+    AsyncConnectionConfig, Client, Cmd, ConnectionAddr, ConnectionInfo, Pipeline, ProtocolVersion,
+    RedisConnectionInfo, RedisError, RedisResult, Value,
+};
+use quorumlock::{Fault, FaultKind};
+
+use crate::failure::Failure;
+use crate::names;
+use crate::settings::Settings;
+
+/// One entry of the list of masters.
+#[derive(Clone)]
+pub(crate) struct Entry {
+    /// The address as it is shown, without user or password.
+    pub(crate) address: String,
+    info: ConnectionInfo,
+    connect_timeout: Duration,
+}
+
+/// A failed command or connection, with the password redacted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct QueryError {
+    pub(crate) kind: FaultKind,
+    pub(crate) text: String,
+}
+
+pub(crate) type QueryResult<T> = Result<T, QueryError>;
+
+/// The configured masters.
+pub(crate) fn entries(settings: &Settings) -> Result<Vec<Entry>, Failure> {
+    let addresses = settings.addresses()?;
+    // The password may be rotated during `status --watch`.
+    let current = settings
+        .credentials_file()
+        .and_then(|file| MasterList::from_file(file).ok());
+    let entry = |(number, address): (usize, &quorumlock::MasterAddress)| {
+        let info = address.connection_info().map_err(|error| {
+            let named = format!(": master {number}: ");
+            let message = error.to_string().replacen(": ", &named, 1);
+            let lines = settings.lines_of_masters(&message);
+            Failure::bad_configuration(message + &lines)
+        })?;
+        let address = match info.addr() {
+            ConnectionAddr::Unix(path) => format!("unix:{}", names::show_path(path)),
+            addr => addr.to_string(),
+        };
+        let info = match current.as_ref().and_then(|list| list.credentials(&address)) {
+            Some(credentials) => credentials.apply(info),
+            None => info,
+        };
+        Ok(Entry {
+            address,
+            info,
+            connect_timeout: settings.connect_timeout(),
+        })
+    };
+    (1..).zip(&addresses).map(entry).collect()
+}
+
+impl Entry {
+    pub(crate) fn addr(&self) -> &ConnectionAddr {
+        self.info.addr()
+    }
+
+    pub(crate) fn database(&self) -> i64 {
+        self.info.redis_settings().db()
+    }
+
+    /// Whether a password is given.
+    pub(crate) fn has_password(&self) -> bool {
+        self.password().is_some()
+    }
+
+    fn password(&self) -> Option<&str> {
+        self.info.redis_settings().password()
+    }
+
+    /// Connects and authenticates. `reply_timeout` applies to each later command.
+    pub(crate) async fn connect(&self, reply_timeout: Duration) -> QueryResult<Connection> {
+        let redis = self.info.redis_settings().clone();
+        self.connect_with(redis, reply_timeout).await
+    }
+
+    /// Connects without logging in.
+    pub(crate) async fn connect_anonymously(
+        &self,
+        reply_timeout: Duration,
+    ) -> QueryResult<Connection> {
+        self.connect_with(RedisConnectionInfo::default(), reply_timeout)
+            .await
+    }
+
+    async fn connect_with(
+        &self,
+        redis: RedisConnectionInfo,
+        reply_timeout: Duration,
+    ) -> QueryResult<Connection> {
+        let secret = self.password().unwrap_or_default().to_owned();
+        let config = AsyncConnectionConfig::new()
+            .set_connection_timeout(None)
+            .set_response_timeout(Some(reply_timeout));
+        let client = self
+            .client(redis)
+            .map_err(|error| query_error(error, &secret))?;
+        let connecting = client.get_multiplexed_async_connection_with_config(&config);
+        match tokio::time::timeout(self.connect_timeout, connecting).await {
+            Ok(Ok(connection)) => Ok(Connection { connection, secret }),
+            Ok(Err(error)) => Err(query_error(error, &secret)),
+            Err(_) => Err(timeout_error()),
+        }
+    }
+
+    /// Uses RESP2, which every server supports and which has no push messages.
+    fn client(&self, redis: RedisConnectionInfo) -> RedisResult<Client> {
+        let redis = redis.set_protocol(ProtocolVersion::RESP2);
+        let info = self.info.clone();
+        Client::open(info.set_redis_settings(redis.set_skip_set_lib_name()))
+    }
+
+    /// Subscribes and unsubscribes on a temporary connection.
+    pub(crate) async fn subscribe(
+        &self,
+        channel: &[u8],
+        reply_timeout: Duration,
+    ) -> QueryResult<()> {
+        let secret = self.password().unwrap_or_default();
+        let work = async {
+            let client = self.client(self.info.redis_settings().clone())?;
+            let mut listening = client.get_async_pubsub().await?;
+            listening.subscribe(channel).await?;
+            listening.unsubscribe(channel).await
+        };
+        match tokio::time::timeout(self.connect_timeout.saturating_add(reply_timeout), work).await {
+            Ok(done) => done.map_err(|error| query_error(error, secret)),
+            Err(_) => Err(timeout_error()),
+        }
+    }
+}
+
+/// A connection to one master.
+pub(crate) struct Connection {
+    connection: MultiplexedConnection,
+    secret: String,
+}
+
+impl Connection {
+    /// Runs one command.
+    pub(crate) async fn query(&mut self, args: &[&[u8]]) -> QueryResult<Value> {
+        let answer = self.connection.send_packed_command(&command(args)).await;
+        let answer = answer.and_then(Value::extract_error);
+        answer.map_err(|error| query_error(error, &self.secret))
+    }
+
+    /// Pipelines commands and returns each one's result.
+    pub(crate) async fn pipeline(
+        &mut self,
+        commands: &[Vec<&[u8]>],
+    ) -> QueryResult<Vec<QueryResult<Value>>> {
+        let mut pipeline = Pipeline::with_capacity(commands.len());
+        for args in commands {
+            pipeline.add_command(command(args));
+        }
+        let sent = self
+            .connection
+            .send_packed_commands(&pipeline, 0, commands.len());
+        let answers = sent
+            .await
+            .map_err(|error| query_error(error, &self.secret))?;
+        let of_one = |answer: Value| {
+            let answer = answer.extract_error();
+            answer.map_err(|error| query_error(error, &self.secret))
+        };
+        Ok(answers.into_iter().map(of_one).collect())
+    }
+
+    /// Scans for string keys that match `pattern`, stopping after about `at_most` matches or a
+    /// fixed number of calls. Returns the keys, unordered, and whether the scan was complete.
+    pub(crate) async fn scan(
+        &mut self,
+        filter: KeyFilter,
+        pattern: &[u8],
+        at_most: usize,
+    ) -> QueryResult<(Vec<Vec<u8>>, bool)> {
+        /// A few hundred microseconds of server time per call.
+        const SCAN_COUNT: &[u8] = b"1000";
+        /// Bounds the work on a database with millions of keys.
+        const MAX_SCAN_CALLS: usize = 100;
+        let (mut found, mut cursor) = (Vec::new(), b"0".to_vec());
+        for _ in 0..MAX_SCAN_CALLS {
+            let args: [&[u8]; 8] = [
+                b"SCAN", &cursor, b"MATCH", pattern, b"COUNT", SCAN_COUNT, b"TYPE", b"string",
+            ];
+            let Value::Array(parts) = self.query(&args).await? else {
+                break;
+            };
+            let [next, Value::Array(keys)] = parts.as_slice() else {
+                break;
+            };
+            let mut keys: Vec<Vec<u8>> =
+                keys.iter().filter_map(bytes).map(<[u8]>::to_vec).collect();
+            if filter == KeyFilter::Expiring && !keys.is_empty() {
+                keys = self.expiring(keys).await?;
+            }
+            found.append(&mut keys);
+            cursor = bytes(next).unwrap_or(b"0").to_vec();
+            if cursor == b"0" {
+                return Ok((found, true));
+            }
+            if found.len() >= at_most {
+                break;
+            }
+        }
+        Ok((found, false))
+    }
+
+    /// Keeps the keys that have an expiry, or whose `PTTL` fails.
+    async fn expiring(&mut self, keys: Vec<Vec<u8>>) -> QueryResult<Vec<Vec<u8>>> {
+        let commands: Vec<Vec<&[u8]>> = keys.iter().map(|key| vec![&b"PTTL"[..], key]).collect();
+        let left = self.pipeline(&commands).await?;
+        let stays = |left: &QueryResult<Value>| matches!(left, Ok(Value::Int(left)) if *left < 0);
+        let keys = keys.into_iter().zip(&left);
+        Ok(keys
+            .filter_map(|(key, left)| (!stays(left)).then_some(key))
+            .collect())
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum KeyFilter {
+    All,
+    /// Keys with an expiry, which every lock has.
+    Expiring,
+}
+
+/// Escapes glob characters.
+pub(crate) fn escape_glob(name: &[u8]) -> Vec<u8> {
+    let escaped = |byte: &u8| match byte {
+        b'*' | b'?' | b'[' | b']' | b'\\' => vec![b'\\', *byte],
+        _ => vec![*byte],
+    };
+    name.iter().flat_map(escaped).collect()
+}
+
+/// The bytes of a string.
+pub(crate) fn bytes(value: &Value) -> Option<&[u8]> {
+    match value {
+        Value::BulkString(bytes) => Some(bytes),
+        Value::SimpleString(text) => Some(text.as_bytes()),
+        _ => None,
+    }
+}
+
+/// A string as text.
+pub(crate) fn text(value: &Value) -> Option<String> {
+    bytes(value).map(|bytes| String::from_utf8_lossy(bytes).into_owned())
+}
+
+/// Reads an integer reply or a numeric string.
+pub(crate) fn number(value: &Value) -> Option<u64> {
+    match value {
+        Value::Int(number) => u64::try_from(*number).ok(),
+        other => text(other)?.parse().ok(),
+    }
+}
+
+fn command(args: &[&[u8]]) -> Cmd {
+    let mut command = Cmd::new();
+    for arg in args {
+        command.arg(*arg);
+    }
+    command
+}
+
+fn query_error(error: RedisError, secret: &str) -> QueryError {
+    let fault = Fault::from(error);
+    let mut text = fault.to_string();
+    // An "unknown command" error may echo the arguments.
+    if !secret.is_empty() {
+        text = text.replace(secret, "***");
+    }
+    QueryError {
+        kind: fault.kind(),
+        text,
+    }
+}
+
+pub(crate) fn timeout_error() -> QueryError {
+    QueryError {
+        kind: FaultKind::Timeout,
+        text: "timed out".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_literal_pattern_has_its_signs_escaped() {
+        assert_eq!(escape_glob(b"app:"), b"app:");
+        assert_eq!(escape_glob(b"a*[b]?\\"), br"a\*\[b\]\?\\");
+    }
+}

@@ -1,0 +1,82 @@
+//! Probes ACL permissions by running each command that locks use. Only scratch keys are modified.
+
+use std::time::Duration;
+
+use quorumlock::quorum::MARKER_KEY;
+
+use super::readings::{Permission, Purpose};
+use super::scratch::LIFETIME;
+use crate::direct::{Connection, Entry, QueryResult};
+
+/// Returns the result of each probe. The caller must delete `key`.
+pub(super) async fn try_all(
+    entry: &Entry,
+    conn: &mut Connection,
+    key: &[u8],
+    reply_timeout: Duration,
+) -> Vec<Permission> {
+    let mut tried = Vec::new();
+    let counter = [b"quorumlock:fence:", key].concat();
+    let note = [b"quorumlock:fence:quorumlock:", key].concat();
+    let channel = [b"quorumlock:free:", key].concat();
+    let marker = MARKER_KEY.as_bytes();
+    let commands: [(&'static str, Purpose, &[&[u8]]); 15] = [
+        (
+            "SET",
+            Purpose::Locks,
+            &[b"SET", key, b"-", b"NX", b"PX", LIFETIME],
+        ),
+        ("GET", Purpose::Locks, &[b"GET", key]),
+        ("PTTL", Purpose::Locks, &[b"PTTL", key]),
+        ("PEXPIRE", Purpose::Locks, &[b"PEXPIRE", key, LIFETIME]),
+        (
+            "EVAL",
+            Purpose::Locks,
+            &[b"EVAL", b"return redis.call('GET',KEYS[1])", b"1", key],
+        ),
+        ("DEL", Purpose::Locks, &[b"DEL", key]),
+        // Only newer servers have these two.
+        ("DELIFEQ", Purpose::Releases, &[b"DELIFEQ", key, b"-"]),
+        ("DELEX", Purpose::Releases, &[b"DELEX", key, b"IFEQ", b"-"]),
+        (
+            "SET",
+            Purpose::Fences,
+            &[b"SET", &counter, b"1", b"PX", LIFETIME],
+        ),
+        // Skipped if the SET failed, because INCR would create a key without an expiry.
+        ("INCR", Purpose::Fences, &[b"INCR", &counter]),
+        // NX with XX is a syntax error, but ACLs are checked first, so this probes without writing.
+        ("SET", Purpose::Notes, &[b"SET", &note, b"-", b"NX", b"XX"]),
+        ("GET", Purpose::Restarts, &[b"GET", marker]),
+        (
+            "SET",
+            Purpose::Restarts,
+            &[b"SET", marker, b"-", b"NX", b"XX"],
+        ),
+        ("TIME", Purpose::Restarts, &[b"TIME"]),
+        ("PUBLISH", Purpose::WakeUps, &[b"PUBLISH", &channel, b""]),
+    ];
+    let mut counted = true;
+    for (command, purpose, words) in commands {
+        if command == "INCR" && !counted {
+            continue;
+        }
+        let answer = conn.query(words).await.map(drop);
+        counted = answer.is_ok();
+        tried.push(Permission {
+            command,
+            purpose,
+            answer,
+        });
+    }
+    // If the delete is denied, the key expires.
+    let removed: QueryResult<_> = conn.query(&[b"DEL", &counter]).await;
+    drop(removed);
+    let answer = entry.subscribe(&channel, reply_timeout).await;
+    tried.push(Permission {
+        command: "SUBSCRIBE",
+        purpose: Purpose::WakeUps,
+        answer,
+    });
+    tried
+}

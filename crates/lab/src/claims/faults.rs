@@ -1,0 +1,109 @@
+//! Queries on injected faults: whom they affect and when.
+//!
+//! A fault's duration excludes recovery, such as reconnecting.
+
+use crate::plan::Strike;
+use crate::time::Time;
+
+/// A history's faults, in injection order.
+#[derive(Debug, Default)]
+pub(super) struct FaultLog(Vec<InjectedFault>);
+
+/// A fault, and how long it lasted.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct InjectedFault {
+    pub(super) strike: Strike,
+    pub(super) began: Time,
+    pub(super) ended: Time,
+}
+
+impl FaultLog {
+    pub(super) fn clear(&mut self) {
+        self.0.clear();
+    }
+
+    pub(super) fn add(&mut self, strike: Strike, began: Time) {
+        let ended = match strike {
+            // A crash is permanent. This also covers a real process that runs briefly after the
+            // kill.
+            Strike::Crash(_) => Time::NEVER,
+            _ => began.plus(strike.lasts()),
+        };
+        self.0.push(InjectedFault {
+            strike,
+            began,
+            ended,
+        });
+    }
+
+    /// The faults that had not ended before `from`.
+    pub(super) fn since(&self, from: Time) -> impl Iterator<Item = &InjectedFault> {
+        self.0.iter().filter(move |fault| fault.ended >= from)
+    }
+
+    /// The faults that obstructed a client at or after `from`.
+    pub(super) fn obstructing_since(&self, from: Time) -> impl Iterator<Item = &InjectedFault> {
+        self.0
+            .iter()
+            .filter(move |fault| fault.obstructs_until() >= from)
+    }
+}
+
+impl InjectedFault {
+    /// When the fault stopped obstructing clients. Stranded requests do not affect a new
+    /// connection.
+    pub(super) fn obstructs_until(&self) -> Time {
+        match self.strike {
+            Strike::Strand(..) => self.began,
+            _ => self.ended,
+        }
+    }
+
+    /// Whether the fault paused this client's process.
+    pub(super) fn stops(&self, client: u8) -> bool {
+        match self.strike {
+            Strike::Pause(of, _) | Strike::Suspend(of, _) | Strike::Freeze(of, _) => of == client,
+            _ => false,
+        }
+    }
+
+    /// Whether the fault affected the link between this client and master.
+    pub(super) fn affects_link(&self, client: u8, master: u8) -> bool {
+        match self.strike {
+            Strike::Cut {
+                client: of,
+                master: at,
+                ..
+            }
+            | Strike::Break(of, at)
+            | Strike::Strand(of, at, _) => (of, at) == (client, master),
+            Strike::Part {
+                clients, masters, ..
+            } => clients >> client & 1 != masters >> master & 1,
+            _ => false,
+        }
+    }
+
+    /// Whether this client could not use, or rely on, this master.
+    pub(super) fn makes_unusable(&self, client: u8, master: u8) -> bool {
+        match self.strike {
+            // Keys expire early.
+            Strike::SetClock(of, by_ms) => of == master && by_ms > 0,
+            _ => self.affects_link(client, master) || self.loses_data(master),
+        }
+    }
+
+    /// Whether the fault prevented this client from creating a key on this master.
+    pub(super) fn prevents_set(&self, client: u8, master: u8) -> bool {
+        matches!(self.strike, Strike::Full(of, _) if of == master)
+            || self.makes_unusable(client, master)
+    }
+
+    /// Whether this master may have lost data.
+    pub(super) fn loses_data(&self, master: u8) -> bool {
+        match self.strike {
+            Strike::Restart(of, _) | Strike::Failover(of, _) => of == master,
+            _ => false,
+        }
+    }
+}

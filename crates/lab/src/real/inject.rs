@@ -1,0 +1,314 @@
+//! Fault injection on the testbed: signals, restarts, clock steps and relay rules.
+
+use super::Stuck;
+use super::clock::Timestamp;
+use super::protocol::Reply;
+use super::testbed::{Found, Testbed};
+use crate::plan::{Fault, Recipe, Strike, Way};
+use quorumlock_masters::{Close, Relay, Rule, Shift};
+use std::time::Duration;
+
+/// Whether the fault can be injected on real servers.
+pub(super) fn can_inject(strike: Strike) -> bool {
+    match strike {
+        Strike::Pause(..)
+        | Strike::Block(..)
+        | Strike::Crash(_)
+        | Strike::Restart(..)
+        | Strike::SetClock(..)
+        | Strike::Cut { .. }
+        | Strike::Part { .. }
+        | Strike::Strand(..)
+        | Strike::DelayWrites(..) => true,
+        Strike::Suspend(..)
+        | Strike::Freeze(..)
+        | Strike::Failover(..)
+        | Strike::Full(..)
+        | Strike::Break(..) => false,
+    }
+}
+
+impl Testbed {
+    /// Injects the plan's faults with these indices, all at once.
+    pub(super) fn inject(&mut self, faults: &[u8]) -> Result<(), Stuck> {
+        self.inject_at(Timestamp::now(), faults)
+    }
+
+    pub(super) fn inject_at(&mut self, at: Timestamp, faults: &[u8]) -> Result<(), Stuck> {
+        self.strikes
+            .extend(faults.iter().map(|fault| (at, *fault, true)));
+        let mut down = Vec::new();
+        for strike in self.named(faults) {
+            match strike {
+                Strike::Pause(client, _) if self.has_crashed(client) => {}
+                Strike::Pause(client, _) => self.clients[usize::from(client)].pause()?,
+                Strike::Block(client, _) => self.block(client),
+                Strike::Crash(client) => {
+                    self.killed.insert(client);
+                    self.clients[usize::from(client)].kill();
+                }
+                Strike::Restart(master, _) => {
+                    self.take_down(master);
+                    down.push(master);
+                }
+                Strike::SetClock(master, by_ms) => {
+                    let shift = &mut self.shifts[usize::from(master)];
+                    *shift += by_ms;
+                    let by = Duration::from_millis(shift.unsigned_abs());
+                    self.masters[usize::from(master)].shift_clock(match *shift < 0 {
+                        true => Shift::Behind(by),
+                        false => Shift::Ahead(by),
+                    });
+                    self.note_key(at, master);
+                }
+                Strike::Cut { way, .. } => self.for_each_relay(strike, |_, relay| hold(relay, way)),
+                Strike::Part { .. } => match isolated_master(strike) {
+                    Some(master) => self.masters[usize::from(master)].pause(),
+                    None => self.for_each_relay(strike, |_, relay| relay.both(Rule::Hold)),
+                },
+                Strike::Strand(..) => self.for_each_relay(strike, |_, relay| relay.strand()),
+                // The script delays the write with a breakpoint.
+                Strike::DelayWrites(..) => {}
+                // Rejected when the testbed is created.
+                Strike::Suspend(..)
+                | Strike::Freeze(..)
+                | Strike::Failover(..)
+                | Strike::Full(..)
+                | Strike::Break(..) => {}
+            }
+        }
+        let gone = down.into_iter().map(|master| Found {
+            at,
+            master,
+            key: None,
+        });
+        self.found.extend(gone);
+        Ok(())
+    }
+
+    /// Ends these faults, all at once.
+    pub(super) fn clear_faults(&mut self, faults: &[u8]) -> Result<(), Stuck> {
+        let strikes = self.named(faults);
+        let restarted: Vec<u8> = strikes
+            .iter()
+            .filter_map(|strike| match strike {
+                Strike::Restart(master, _) => Some(*master),
+                _ => None,
+            })
+            .collect();
+        self.start_again(&restarted)?;
+        let at = Timestamp::now();
+        self.strikes
+            .extend(faults.iter().map(|fault| (at, *fault, false)));
+        for strike in strikes {
+            match strike {
+                Strike::Pause(client, _) if self.has_crashed(client) => {}
+                Strike::Pause(client, _) => {
+                    let stops = |other| matches!(other, Strike::Pause(of, _) if of == client);
+                    if !self.open().any(stops) {
+                        self.clients[usize::from(client)].resume()?;
+                    }
+                }
+                Strike::Restart(master, _) => self.note_key(at, master),
+                Strike::Cut { .. } | Strike::Part { .. } | Strike::Strand(..) => {
+                    match isolated_master(strike) {
+                        Some(master) => {
+                            if !self
+                                .open()
+                                .any(|other| isolated_master(other) == Some(master))
+                            {
+                                self.masters[usize::from(master)].resume();
+                            }
+                        }
+                        None => self.for_each_relay(strike, |way, relay| self.heal(way, relay)),
+                    }
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Kills these masters, and starts them again when all of them are down.
+    pub(super) fn restart(&mut self, faults: &[u8]) -> Result<(), Stuck> {
+        self.inject(faults)?;
+        self.clear_faults(faults)
+    }
+
+    /// Kills a master and closes all client connections to it before returning.
+    ///
+    /// Otherwise a client could still consider it up after another master has already restarted.
+    fn take_down(&self, master: u8) {
+        self.masters[usize::from(master)].kill();
+        let relays = self.relays.iter();
+        let relays = relays.filter(|((_, of), _)| *of == master);
+        relays.for_each(|(_, relay)| relay.cut(Close::Reset));
+    }
+
+    /// Restarts masters in parallel, so that they return at nearly the same time.
+    fn start_again(&self, masters: &[u8]) -> Result<(), Stuck> {
+        std::thread::scope(|scope| {
+            let start = |master: &u8| {
+                let server = &self.masters[usize::from(*master)];
+                scope.spawn(|| server.try_restart())
+            };
+            let starting: Vec<_> = masters.iter().map(start).collect();
+            for one in starting {
+                match one.join() {
+                    Ok(started) => started.map_err(|error| Stuck::new(error.to_string()))?,
+                    Err(panic) => std::panic::resume_unwind(panic),
+                }
+            }
+            Ok(())
+        })
+    }
+
+    fn named(&self, faults: &[u8]) -> Vec<Strike> {
+        let strike = |fault: &u8| self.plan.faults[usize::from(*fault)].strike;
+        faults.iter().map(strike).collect()
+    }
+
+    /// Blocks the application's threads.
+    ///
+    /// A client at a breakpoint is already blocked. Only a naive client, which runs its watchdog on
+    /// that thread, needs a message.
+    fn block(&self, client: u8) {
+        if self.plan.clients[usize::from(client)].recipe != Recipe::Quorumlock {
+            self.coordinator.answer(client, Reply::Stuck);
+        }
+    }
+
+    fn note_key(&mut self, at: Timestamp, master: u8) {
+        let key = self.look_up(master);
+        self.found.push(Found { at, master, key });
+    }
+
+    /// The faults that are still active.
+    fn open(&self) -> impl Iterator<Item = Strike> {
+        open(&self.plan.faults, &self.strikes)
+    }
+
+    /// Restores a relay to the master's usual latency, except where another fault is still active.
+    pub(super) fn heal(&self, between: (u8, u8), relay: &Relay) {
+        let usual = match self.latency[usize::from(between.1)] {
+            Duration::ZERO => Rule::Pass,
+            latency => Rule::Delay(latency),
+        };
+        let is_held = |way| self.open().any(|strike| holds(strike, between, way));
+        let rule = |way| if is_held(way) { Rule::Hold } else { usual };
+        relay.requests(rule(Way::Requests));
+        relay.answers(rule(Way::Answers));
+        let strands = |strike| matches!(strike, Strike::Strand(..)) && concerns(strike, between);
+        if !self.open().any(strands) {
+            relay.deliver_stranded();
+        }
+    }
+
+    /// Calls `act` for every relay that a network fault affects.
+    fn for_each_relay(&self, strike: Strike, act: impl Fn((u8, u8), &Relay)) {
+        for (between, relay) in &self.relays {
+            if concerns(strike, *between) {
+                act(*between, relay);
+            }
+        }
+    }
+}
+
+/// The faults that are still active.
+fn open(faults: &[Fault], strikes: &[(Timestamp, u8, bool)]) -> impl Iterator<Item = Strike> {
+    let lasts = |fault: u8| {
+        let mut strikes = strikes.iter().rev();
+        let last = strikes.find(|(_, of, _)| *of == fault);
+        last.is_some_and(|(_, _, strikes)| *strikes)
+    };
+    let faults = (0_u8..).zip(faults);
+    faults.filter_map(move |(place, fault)| lasts(place).then_some(fault.strike))
+}
+
+/// Whether a network fault affects this pair of client and master.
+fn concerns(strike: Strike, (client, master): (u8, u8)) -> bool {
+    match strike {
+        Strike::Cut {
+            client: of,
+            master: at,
+            ..
+        }
+        | Strike::Strand(of, at, _) => (of, at) == (client, master),
+        Strike::Part {
+            clients, masters, ..
+        } => clients >> client & 1 != masters >> master & 1,
+        _ => false,
+    }
+}
+
+/// Whether a fault blocks this direction between the pair.
+fn holds(strike: Strike, between: (u8, u8), way: Way) -> bool {
+    let is_held = match strike {
+        Strike::Cut { way: held, .. } => held == Way::Both || held == way,
+        Strike::Part { .. } => isolated_master(strike).is_none(),
+        _ => false,
+    };
+    is_held && concerns(strike, between)
+}
+
+/// The master that a partition isolates, if it is just one. Pausing its process is equivalent.
+fn isolated_master(strike: Strike) -> Option<u8> {
+    match strike {
+        Strike::Part {
+            clients: 0,
+            masters,
+            ..
+        } if masters.is_power_of_two() => u8::try_from(masters.trailing_zeros()).ok(),
+        _ => None,
+    }
+}
+
+fn hold(relay: &Relay, way: Way) {
+    match way {
+        Way::Requests => relay.requests(Rule::Hold),
+        Way::Answers => relay.answers(Rule::Hold),
+        Way::Both => relay.both(Rule::Hold),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::When;
+    use crate::time::Time;
+
+    #[test]
+    fn a_way_stays_held_up_until_the_last_fault_on_it_is_over() {
+        let span = Duration::from_secs(1);
+        let cut = |master, way| Strike::Cut {
+            client: 0,
+            master,
+            way,
+            span,
+        };
+        let part = Strike::Part {
+            clients: 1,
+            masters: 0,
+            breaks: false,
+            span,
+        };
+        let strikes = [cut(0, Way::Requests), part, cut(1, Way::Both)];
+        let faults = strikes.map(|strike| Fault {
+            when: When::At(Time::ZERO),
+            strike,
+        });
+        let is_held = |over: &[u8], way| {
+            let mut past: Vec<_> = (0..3)
+                .map(|fault| (Timestamp::default(), fault, true))
+                .collect();
+            past.extend(
+                over.iter()
+                    .map(|fault| (Timestamp::default(), *fault, false)),
+            );
+            open(&faults, &past).any(|strike| holds(strike, (0, 0), way))
+        };
+        assert!(is_held(&[0], Way::Requests) && is_held(&[0], Way::Answers));
+        assert!(is_held(&[1], Way::Requests) && !is_held(&[1], Way::Answers));
+        assert!(!is_held(&[1, 0], Way::Requests), "the third is elsewhere");
+    }
+}

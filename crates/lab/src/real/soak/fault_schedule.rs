@@ -1,0 +1,191 @@
+//! Generates a soak test's faults from a seed, within quorumlock's assumptions.
+//!
+//! Client and network faults are unrestricted. No two masters lose data within the maximum TTL
+//! (A2), and clocks step forward only while no lock is held (A3).
+
+use super::{CLIENTS, MASTERS, TTL};
+use crate::draws::Draws;
+use crate::plan::{Fault, Strike, Way, When};
+use crate::time::Time;
+use std::time::Duration;
+
+/// The maximum offset of a master's clock at the start of a part.
+const AHEAD: Duration = Duration::from_millis(3_000);
+/// The maximum backward clock step.
+const BACK: Duration = Duration::from_millis(1_500);
+/// The maximum duration of a client or network fault.
+const LONGEST: Duration = Duration::from_millis(4_000);
+
+/// Generates the faults of successive parts.
+pub(super) struct FaultSchedule {
+    draws: Draws,
+    /// How far the masters' clocks are ahead of the host's, in milliseconds.
+    clocks: [i64; MASTERS as usize],
+    /// How long into the next part no master may restart, because one did in the previous part.
+    spared: Duration,
+}
+
+impl FaultSchedule {
+    pub(super) fn new(seed: u64) -> Self {
+        Self {
+            draws: Draws::new(seed),
+            clocks: [0; MASTERS as usize],
+            spared: Duration::ZERO,
+        }
+    }
+
+    /// Draws new clock offsets, to be applied before any client acquires.
+    pub(super) fn set_clocks(&mut self) -> Vec<Fault> {
+        let set = |master: u8| {
+            let clock = &mut self.clocks[usize::from(master)];
+            let was = std::mem::replace(clock, millis(self.draws.span(Duration::ZERO, AHEAD)));
+            at(Duration::ZERO, Strike::SetClock(master, *clock - was))
+        };
+        (0..MASTERS).map(set).collect()
+    }
+
+    /// Draws one master's extra latency for the next part.
+    pub(super) fn latency(&mut self) -> Duration {
+        let most = self.draws.one_of(&[0, 0, 2, 20]);
+        self.draws.span(Duration::ZERO, Duration::from_millis(most))
+    }
+
+    /// Draws the faults for a part of the given length.
+    pub(super) fn draw(&mut self, length: Duration) -> Vec<Fault> {
+        let mut faults = self.set_clocks();
+        loop {
+            let now = self.spared + self.draws.span(Duration::ZERO, TTL);
+            if now >= length {
+                break;
+            }
+            let (strike, after) = self.of_master(length.saturating_sub(now));
+            faults.push(at(now, strike));
+            self.spared = now + strike.lasts() + after;
+        }
+        self.spared = self.spared.saturating_sub(length);
+        let draws = &mut self.draws;
+        let mut now = draws.span(Duration::ZERO, LONGEST / 4);
+        while now < length {
+            faults.push(at(now, of_others(draws, length.saturating_sub(now))));
+            now += draws.span(Duration::from_millis(50), LONGEST / 2);
+        }
+        if draws.happens(500) {
+            // Client 0 is never killed, so that leaks accumulate in it.
+            let client = 1 + below(draws, CLIENTS - 1);
+            let when = draws.span(Duration::ZERO, length);
+            faults.push(at(when, Strike::Crash(client)));
+        }
+        faults
+    }
+
+    /// Draws a master fault and the time that must pass before the next one.
+    fn of_master(&mut self, left: Duration) -> (Strike, Duration) {
+        let draws = &mut self.draws;
+        let master = below(draws, MASTERS);
+        match draws.below(4) {
+            0 => {
+                let back = millis(draws.span(Duration::from_millis(1), BACK));
+                self.clocks[usize::from(master)] -= back;
+                (Strike::SetClock(master, -back), Duration::ZERO)
+            }
+            1 => {
+                let span = draws.span(Duration::from_millis(1), LONGEST).min(left);
+                (part(0, 1 << master, span), Duration::ZERO)
+            }
+            _ => {
+                let down = draws.span(Duration::ZERO, Duration::from_secs(1));
+                (Strike::Restart(master, down.min(left)), TTL * 5 / 4)
+            }
+        }
+    }
+}
+
+fn at(when: Duration, strike: Strike) -> Fault {
+    Fault {
+        when: When::At(Time::ZERO.plus(when)),
+        strike,
+    }
+}
+
+/// Draws a client or network fault.
+fn of_others(draws: &mut Draws, left: Duration) -> Strike {
+    let (client, master) = (below(draws, CLIENTS), below(draws, MASTERS));
+    let span = draws.span(Duration::from_millis(1), LONGEST).min(left);
+    match draws.below(10) {
+        0..3 => Strike::Pause(client, span),
+        3..7 => Strike::Cut {
+            client,
+            master,
+            way: draws.one_of(&[Way::Requests, Way::Answers, Way::Both]),
+            span,
+        },
+        7 => Strike::Strand(client, master, span),
+        _ => {
+            // Include at least one client, because isolating a lone master means pausing it.
+            let clients = 1 + below(draws, (1 << CLIENTS) - 1);
+            part(clients, below(draws, 1 << MASTERS), span / 2)
+        }
+    }
+}
+
+fn part(clients: u8, masters: u8, span: Duration) -> Strike {
+    Strike::Part {
+        clients,
+        masters,
+        breaks: false,
+        span,
+    }
+}
+
+fn below(draws: &mut Draws, bound: u8) -> u8 {
+    u8::try_from(draws.below(bound.into())).unwrap_or(0)
+}
+
+fn millis(span: Duration) -> i64 {
+    i64::try_from(span.as_millis()).unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::real::inject::can_inject;
+
+    const LENGTH: Duration = Duration::from_secs(20);
+
+    #[test]
+    fn masters_forget_one_at_a_time_and_clocks_only_go_back_while_locks_are_held() {
+        let mut restarts = 0;
+        for seed in 0..250 {
+            let mut schedule = FaultSchedule::new(seed);
+            let (mut free, mut clocks) = (Time::ZERO, [0; MASTERS as usize]);
+            // Parts never overlap.
+            for part in 0..2 {
+                let faults = schedule.draw(LENGTH);
+                for fault in &faults {
+                    let When::At(when) = fault.when else {
+                        panic!("{fault:?}");
+                    };
+                    assert!(can_inject(fault.strike), "{fault:?}");
+                    let ends = when.plus(fault.strike.lasts());
+                    assert!(ends <= Time::ZERO.plus(LENGTH), "{fault:?}");
+                    match fault.strike {
+                        Strike::Restart(_, down) => {
+                            let when = when.plus(LENGTH * part);
+                            assert!(when >= free, "seed {seed}: {faults:?}");
+                            free = when.plus(down + TTL);
+                            restarts += 1;
+                        }
+                        Strike::SetClock(master, by) => {
+                            assert!(by < 0 || when == Time::ZERO, "seed {seed}: {faults:?}");
+                            clocks[usize::from(master)] += by;
+                        }
+                        Strike::Crash(client) => assert_ne!(client, 0),
+                        _ => {}
+                    }
+                }
+                assert_eq!(clocks, schedule.clocks, "steps add up");
+            }
+        }
+        assert!(restarts > 500, "only {restarts}");
+    }
+}

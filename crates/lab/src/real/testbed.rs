@@ -1,0 +1,293 @@
+//! The testbed: real servers, client processes, and a relay for each pair of client and master.
+//!
+//! Scripts advance on observed events: they run a client to a breakpoint, wait for a request or a
+//! denial, inject a fault and continue. All processes end with the testbed, even if this process is
+//! killed.
+
+use super::capture::{Captured, exchanges};
+use super::client::RESOURCE;
+use super::clock::Timestamp;
+use super::coordinator::Coordinator;
+use super::inject::can_inject;
+use super::protocol::{Reply, Step};
+use super::{HIDDEN, Stuck};
+use crate::plan::{Persistence, Plan, Strike, When};
+use crate::time::Time;
+use quorumlock::Redlock;
+use quorumlock::quorum::RestartPolicy;
+use quorumlock_masters::{Fleet, Process, Relay, Server, ServerBuilder, Stopwatch};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::process::{Command, Stdio};
+use std::sync::Arc;
+use std::time::Duration;
+use tempfile::TempDir;
+
+/// The timeout for every wait in a script.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+/// The interval for polling the relays' logs.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The processes and state of one running scenario.
+///
+/// Clients are declared before servers, so that they are dropped first.
+pub(super) struct Testbed {
+    pub(super) plan: Plan,
+    pub(super) clients: Vec<Process>,
+    pub(super) coordinator: Arc<Coordinator>,
+    /// By client and master.
+    pub(super) relays: BTreeMap<(u8, u8), Relay>,
+    pub(super) masters: Fleet,
+    /// When the history begins.
+    pub(super) began: Timestamp,
+    /// For each start (`true`) or end of a fault: the time and the fault's index.
+    pub(super) strikes: Vec<(Timestamp, u8, bool)>,
+    /// Clients that a fault killed and that have not been replaced.
+    pub(super) killed: BTreeSet<u8>,
+    /// How far each master's wall clock is ahead of the host's, in milliseconds.
+    pub(super) shifts: Vec<i64>,
+    /// The results of direct key lookups on the masters.
+    pub(super) found: Vec<Found>,
+    /// The extra latency of each master.
+    pub(super) latency: Vec<Duration>,
+    /// The scenario name passed to clients.
+    name: String,
+    /// The clients' logs.
+    folder: TempDir,
+}
+
+/// A key lookup: the owner token and remaining TTL, or `None` if the key is absent.
+#[derive(Clone, Debug)]
+pub(super) struct Found {
+    pub(super) at: Timestamp,
+    pub(super) master: u8,
+    pub(super) key: Option<(String, Option<Duration>)>,
+}
+
+impl Testbed {
+    /// Starts servers, relays and clients. The history begins once all clients are ready.
+    pub(super) fn set(name: &str, plan: Plan) -> Result<Self, Stuck> {
+        let mut strikes = plan.faults.iter().map(|fault| fault.strike);
+        if let Some(strike) = strikes.find(|strike| !can_inject(*strike)) {
+            return Err(Stuck::new(format!(
+                "cannot inject {strike:?} on real servers"
+            )));
+        }
+        let masters = Fleet::with(plan.setting.masters, |master| server(&plan, master))
+            .map_err(|error| Stuck::new(error.to_string()))?;
+        admit(&plan, &masters)?;
+        let mut relays = BTreeMap::new();
+        for (client, own) in (0_u8..).zip(&plan.clients) {
+            for place in 0..own.list.len() {
+                let master = own.list.master(place);
+                let relay = Relay::try_to(masters[usize::from(master)].address())?;
+                relay.keep_answers();
+                relays.insert((client, master), relay);
+            }
+        }
+        let mut testbed = Self {
+            coordinator: Coordinator::new(plan.setting.resource),
+            clients: Vec::new(),
+            relays,
+            masters,
+            began: Timestamp::default(),
+            strikes: Vec::new(),
+            killed: BTreeSet::new(),
+            shifts: vec![0; plan.setting.masters],
+            found: Vec::new(),
+            latency: vec![Duration::ZERO; plan.setting.masters],
+            name: name.to_owned(),
+            folder: tempfile::Builder::new().prefix("quorumlock-").tempdir()?,
+            plan,
+        };
+        for client in testbed.client_ids() {
+            let process = testbed.start_client(client)?;
+            testbed.clients.push(process);
+        }
+        for client in testbed.client_ids() {
+            testbed.wait_for("a client to be ready", |testbed| {
+                testbed.coordinator.is_at(client, Step::Wants)
+            })?;
+        }
+        testbed.began = Timestamp::now();
+        let at_once = |when: When| when == When::At(Time::ZERO);
+        let faults = testbed.faults(at_once);
+        testbed.inject_at(testbed.began, &faults)?;
+        Ok(testbed)
+    }
+
+    /// Starts a client process, which connects and waits at its first breakpoint.
+    pub(super) fn start_client(&self, client: u8) -> Result<Process, Stuck> {
+        let (here, there) = UnixStream::pair()?;
+        let log = File::create(self.log_of(client))?;
+        let mut command = Command::new(std::env::current_exe()?);
+        command
+            .args([HIDDEN, &self.name, &client.to_string()])
+            .stdin(Stdio::from(OwnedFd::from(there)))
+            .stdout(Stdio::null())
+            .stderr(log);
+        let process = Process::spawn(&mut command, Some(self.folder.path()))?;
+        let list = self.plan.clients[usize::from(client)].list;
+        let places = (0..list.len()).map(|place| list.master(place));
+        let addresses: Vec<String> = places
+            .map(|master| self.relays[&(client, master)].address().to_string())
+            .collect();
+        self.coordinator.admit(client, here, &addresses)?;
+        Ok(process)
+    }
+
+    fn log_of(&self, client: u8) -> std::path::PathBuf {
+        self.folder.path().join(format!("client-{client}"))
+    }
+
+    pub(super) fn client_ids(&self) -> std::ops::Range<u8> {
+        0..u8::try_from(self.plan.clients.len()).unwrap_or(u8::MAX)
+    }
+
+    /// The indices of the faults whose trigger matches.
+    pub(super) fn faults(&self, when: impl Fn(When) -> bool) -> Vec<u8> {
+        let faults = (0_u8..).zip(&self.plan.faults);
+        let due = faults.filter(|(_, fault)| when(fault.when));
+        due.map(|(place, _)| place).collect()
+    }
+
+    /// Waits for a condition. Fails on timeout or if a client exits unexpectedly.
+    pub(super) fn wait_for(&self, what: &str, is_so: impl Fn(&Self) -> bool) -> Result<(), Stuck> {
+        let watch = Stopwatch::start();
+        while !is_so(self) {
+            let failed = self.client_ids().find(|client| self.has_failed(*client));
+            if failed.is_some() || watch.elapsed() > WAIT_TIMEOUT {
+                return Err(self.stuck(what));
+            }
+            self.coordinator.wait(POLL_INTERVAL);
+        }
+        Ok(())
+    }
+
+    /// Whether a client exited early without being killed.
+    fn has_failed(&self, client: u8) -> bool {
+        !self.has_crashed(client) && self.coordinator.has_failed(client)
+    }
+
+    /// Whether a fault killed the client.
+    pub(super) fn has_crashed(&self, client: u8) -> bool {
+        self.killed.contains(&client)
+    }
+
+    /// An error that names the awaited event, with each client's position and log.
+    pub(super) fn stuck(&self, what: &str) -> Stuck {
+        let clients = self.client_ids().map(|client| {
+            let log = fs::read_to_string(self.log_of(client)).unwrap_or_default();
+            let place = self.coordinator.place(client);
+            format!("{} {place}. {}", crate::history::name(client), log.trim())
+        });
+        let clients: Vec<String> = clients.collect();
+        Stuck::new(format!(
+            "gave up waiting for {what}: {}",
+            clients.join("; ")
+        ))
+    }
+
+    /// Resumes a client and waits until it reaches `step`.
+    pub(super) fn run_to(&self, client: u8, step: Step) -> Result<(), Stuck> {
+        self.coordinator.resume(client, Some(step));
+        self.wait_for(&format!("{step:?}"), |testbed| {
+            testbed.coordinator.is_at(client, step)
+        })
+    }
+
+    /// Resumes a client without waiting.
+    pub(super) fn run(&self, client: u8) {
+        self.coordinator.resume(client, None);
+    }
+
+    /// Resumes a client and waits until all its jobs are done.
+    pub(super) fn finish_one(&self, client: u8) -> Result<(), Stuck> {
+        self.run(client);
+        self.wait_for("a client to finish", |testbed| {
+            testbed.coordinator.has_finished(client)
+        })
+    }
+
+    /// Resumes all live clients and waits until all jobs are done.
+    pub(super) fn finish(&self) -> Result<(), Stuck> {
+        let living = || {
+            self.client_ids()
+                .filter(|client| !self.has_crashed(*client))
+        };
+        living().for_each(|client| self.run(client));
+        living().try_for_each(|client| self.finish_one(client))
+    }
+
+    /// Makes a working holder extend its lock, and waits until it is working again.
+    pub(super) fn extend(&self, client: u8) -> Result<(), Stuck> {
+        self.coordinator.answer(client, Reply::Extend);
+        self.wait_for("an extension", |testbed| {
+            testbed.coordinator.is_at(client, Step::Works)
+        })
+    }
+
+    /// The relays between a client and its masters.
+    pub(super) fn relays_of(&self, client: u8) -> impl Iterator<Item = &Relay> {
+        let own = self.relays.iter();
+        let own = own.filter(move |((of, _), _)| *of == client);
+        own.map(|(_, relay)| relay)
+    }
+
+    /// The client's captured requests.
+    pub(super) fn requests_of(&self, client: u8) -> Vec<Captured> {
+        let own = self.relays.iter().filter(|((of, _), _)| *of == client);
+        own.flat_map(|((client, master), relay)| exchanges(*client, *master, relay))
+            .collect()
+    }
+
+    /// The owner token and remaining TTL of the key on a master.
+    pub(super) fn look_up(&self, master: u8) -> Option<(String, Option<Duration>)> {
+        let server = &self.masters[usize::from(master)];
+        let holder = server.get(RESOURCE)?;
+        let left = server.pttl(RESOURCE);
+        Some((String::from_utf8_lossy(&holder).into_owned(), left))
+    }
+}
+
+/// The server settings for one master of the plan.
+fn server(plan: &Plan, master: usize) -> ServerBuilder {
+    let is_set =
+        |strike: Strike| matches!(strike, Strike::SetClock(of, _) if usize::from(of) == master);
+    let mut server = Server::builder();
+    if plan.faults.iter().any(|fault| is_set(fault.strike)) {
+        server = server.shifted_clock();
+    }
+    if plan.setting.persistence == Persistence::Always {
+        server = server.persistent().args(["--appendfsync", "always"]);
+    }
+    server
+}
+
+/// Admits all masters manually, to model an established deployment.
+fn admit(plan: &Plan, masters: &Fleet) -> Result<(), Stuck> {
+    if plan.setting.restarts == RestartPolicy::Off {
+        return Ok(());
+    }
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    let all: Vec<usize> = (0..masters.len()).collect();
+    let admitted = runtime.block_on(async {
+        let redlock = Redlock::builder()
+            .masters(masters.urls())
+            .restarts(quorumlock::Restarts::Off)
+            .longest_ttl(plan.setting.longest_ttl)
+            .connect_timeout(WAIT_TIMEOUT)
+            .attempt_timeout(WAIT_TIMEOUT)
+            .connect()
+            .await?;
+        redlock.admit_masters(&all).await
+    });
+    match admitted {
+        Ok(_) => Ok(()),
+        Err(error) => Err(Stuck::new(format!("cannot admit the masters: {error}"))),
+    }
+}

@@ -1,0 +1,347 @@
+//! Produces the sentence for each bundle of events.
+
+use super::bundle::{Bundle, Topic, late_threshold};
+use super::exchange::Exchange;
+use super::fault;
+use super::sentence::{Sentence, Who, capitalize, client, list, master, masters_among, moment};
+use super::spans::{Belief, Kept, Trouble, lasting};
+use crate::claims::{Break, Claim};
+use crate::history::{Deed, Event, History, Kind, TokenId, What};
+use crate::plan::{Persistence, Plan, Recipe, Strike};
+use crate::time::Time;
+use quorumlock::quorum::Loss;
+use std::collections::BTreeSet;
+
+/// A history and the data derived from it.
+pub(super) struct Narrator<'a> {
+    pub(super) plan: &'a Plan,
+    pub(super) history: &'a History,
+    pub(super) exchanges: &'a [Exchange],
+    pub(super) beliefs: &'a [Belief],
+    pub(super) keys: &'a [Kept],
+    pub(super) troubles: &'a [Trouble],
+}
+
+impl Narrator<'_> {
+    pub(super) fn sentence(&self, bundle: &Bundle) -> Sentence {
+        Sentence::read(&match bundle.topic {
+            Topic::Attempt(token) => self.attempt(bundle, token),
+            Topic::Decision(token) => self.decision(bundle, token),
+            Topic::Holds(token) => self.holds(bundle, token),
+            Topic::Extension(token) => self.extension(bundle, token),
+            Topic::Loss(token) => self.loss(bundle, token),
+            Topic::Release(token) => self.release(bundle, token),
+            Topic::Late(client) => self.late(bundle, client),
+            Topic::Look(token) | Topic::Check(token) | Topic::Charge(token) => {
+                self.work(bundle, token)
+            }
+            Topic::Admission(of) => self.admission(bundle, of),
+            Topic::Restoring(of) => {
+                let a = client(of);
+                format!("{a} restores lost fencing counters")
+            }
+            Topic::Strike => {
+                let strike = fault::strike(&self.strikes(bundle), self.plan.setting.masters);
+                format!("{}{}", capitalize(&strike), self.keys_gone(bundle))
+            }
+            Topic::Recovery => capitalize(&fault::recovery(self.plan, &self.strikes(bundle))),
+            Topic::Finish(of) => {
+                let gives_up = |event: &Event| event.what == What::GivesUp(of);
+                let does = match self.events(bundle).any(gives_up) {
+                    true => "gives up",
+                    false => "finishes",
+                };
+                format!("{} {does}", client(of))
+            }
+            Topic::RunsOut(belief) => self.runs_out(self.beliefs[belief]),
+            Topic::Expiry(token) => self.expiry(bundle, token),
+        })
+    }
+
+    pub(super) fn events<'b>(&'b self, bundle: &'b Bundle) -> impl Iterator<Item = &'b Event> {
+        let indices = bundle.events.iter();
+        indices.map(|index| &self.history.events[*index])
+    }
+
+    pub(super) fn exchanges<'b>(
+        &'b self,
+        bundle: &'b Bundle,
+        kind: Kind,
+    ) -> impl Iterator<Item = &'b Exchange> {
+        let all = bundle.exchanges.iter().map(|index| &self.exchanges[*index]);
+        all.filter(move |exchange| exchange.message.kind == kind)
+    }
+
+    /// `all five masters`, or their names.
+    pub(super) fn masters(&self, masters: Vec<u8>) -> String {
+        masters_among(masters, self.plan.setting.masters)
+    }
+
+    fn admission(&self, bundle: &Bundle, of: u8) -> String {
+        let asked = self.exchanges(bundle, Kind::Admit);
+        let masters = self.masters(asked.map(|exchange| exchange.message.master).collect());
+        let a = client(of);
+        format!("{a} checks whether {masters} may vote")
+    }
+
+    fn holds(&self, bundle: &Bundle, token: TokenId) -> String {
+        let held = self.events(bundle).find_map(|event| match event.what {
+            What::Holds { until, fence, .. } => Some((until, fence)),
+            _ => None,
+        });
+        let (until, fence) = held.unwrap_or((bundle.until, 0));
+        let numbered = match fence {
+            0 => String::new(),
+            fence => format!(" with fencing token {fence}"),
+        };
+        if until <= bundle.at {
+            let (a, until) = (client(token.client), moment(until));
+            return format!("{a} acquires the lock{numbered}, although it expired at {until}");
+        }
+        let (a, validity, rivals) = (
+            client(token.client),
+            validity(until),
+            self.rivals(token, bundle.at),
+        );
+        format!("{a} acquires the lock{numbered}, {validity}{rivals}")
+    }
+
+    /// Names any other clients that rely on the lock at `at`.
+    fn rivals(&self, token: TokenId, at: Time) -> String {
+        let rivals = self.beliefs.iter().filter(|belief| {
+            belief.token.client != token.client && belief.from <= at && at < belief.until
+        });
+        let rivals = list(rivals.map(|belief| client(belief.token.client)));
+        match rivals.is_empty() {
+            true => rivals,
+            false => format!(". It is also held by {rivals}"),
+        }
+    }
+
+    pub(super) fn extension(&self, bundle: &Bundle, token: TokenId) -> String {
+        let a = client(token.client);
+        let until = self.events(bundle).filter_map(|event| match event.what {
+            What::Extended(_, until) => Some(until),
+            _ => None,
+        });
+        let asked = self.exchanges(bundle, Kind::Extend).next().is_some();
+        let text = match (until.last(), asked) {
+            (Some(until), true) => format!("{a} extends the lock, {}", validity(until)),
+            // Without a request, either its clock changed or it resumed a lost lock.
+            (Some(until), false) => {
+                format!(
+                    "By its own clock, {a} holds the lock until {}",
+                    moment(until)
+                )
+            }
+            (None, _) if self.has_extended(bundle) => format!("{a} extends the key"),
+            (None, _) => format!("{a} fails to extend the lock: no quorum"),
+        };
+        let healed = self.exchanges(bundle, Kind::Heal);
+        let healed = healed.filter(|exchange| exchange.until.is_some());
+        let healed: Vec<u8> = healed.map(|exchange| exchange.message.master).collect();
+        let gets = if healed.len() == 1 { "gets" } else { "get" };
+        let healed = list(healed.into_iter().map(master));
+        let mut beliefs = self.beliefs.iter();
+        // An overlap with an uninterrupted hold has already been reported.
+        let is_new = beliefs.any(|belief| belief.token == token && belief.from == bundle.until);
+        let rivals = match is_new {
+            true => self.rivals(token, bundle.until),
+            false => String::new(),
+        };
+        match healed.is_empty() {
+            true => format!("{text}{rivals}"),
+            false => format!("{text}; {healed} had lost the key and {gets} it back{rivals}"),
+        }
+    }
+
+    /// Whether the extension succeeded from the holder's perspective.
+    pub(super) fn has_extended(&self, bundle: &Bundle) -> bool {
+        let mut events = self.events(bundle);
+        let is_recorded = events.any(|event| matches!(event.what, What::Extended(..)));
+        // A client with a manual lock counts no votes and records no `Extended` event.
+        let Topic::Extension(token) = bundle.topic else {
+            return is_recorded;
+        };
+        let plan = self.plan.clients.get(usize::from(token.client));
+        let by_hand = plan.is_some_and(|client| client.recipe != Recipe::Quorumlock);
+        let mut asked = self.exchanges(bundle, Kind::Extend);
+        is_recorded || by_hand && asked.any(|exchange| exchange.until.is_some())
+    }
+
+    /// Whether an extension succeeded without recreating a key or touching another client's.
+    pub(super) fn is_smooth_extension(&self, bundle: &Bundle) -> bool {
+        let harms = |exchange: &Exchange| matches!(exchange.done, Some((_, Deed::ToAnother(_))));
+        self.has_extended(bundle)
+            && self.exchanges(bundle, Kind::Extend).next().is_some()
+            && !self.exchanges(bundle, Kind::Extend).any(harms)
+            && self.exchanges(bundle, Kind::Heal).next().is_none()
+    }
+
+    fn loss(&self, bundle: &Bundle, token: TokenId) -> String {
+        let loss = self.events(bundle).find_map(|event| match event.what {
+            What::Lost(_, loss) => Some(loss),
+            _ => None,
+        });
+        let why = match loss {
+            Some(Loss::Expired) | None => "it expired",
+            Some(Loss::HeldTooLong) => "the maximum hold time was reached",
+            Some(Loss::NotOurs { .. }) => "too many masters no longer have its key",
+            Some(Loss::WatchdogDied) => "the watchdog stopped",
+            Some(Loss::Forked) => "the process forked",
+            Some(_) => "ownership cannot be confirmed",
+        };
+        let over = self
+            .beliefs
+            .iter()
+            .rev()
+            .find(|belief| belief.token == token);
+        let late = late_threshold(self.plan);
+        let now = match over.is_some_and(|over| bundle.at > over.until.plus(late)) {
+            true => " belatedly",
+            false => "",
+        };
+        format!(
+            "{}{now} detects that it has lost the lock: {why}",
+            client(token.client)
+        )
+    }
+
+    fn runs_out(&self, belief: Belief) -> String {
+        let holder = belief.token.client;
+        let pause_label = |trouble: &Trouble| {
+            let strike = self.strike(trouble.fault)?;
+            let stops = matches!(
+                strike,
+                Strike::Pause(..) | Strike::Suspend(..) | Strike::Freeze(..) | Strike::Block(..)
+            );
+            (stops && fault::struck(strike).0 == [holder])
+                .then(|| fault::label(&[strike], Who::Client(holder)))
+        };
+        let asleep = lasting(self.troubles, belief.until).find_map(pause_label);
+        let notices = match asleep {
+            Some(asleep) => format!("is {asleep} and cannot notice"),
+            None => "does not notice".to_owned(),
+        };
+        let a = client(holder);
+        format!("{a}'s validity ends, but it {notices}")
+    }
+
+    fn expiry(&self, bundle: &Bundle, token: TokenId) -> String {
+        let gone = self.keys.iter().filter(|key| {
+            let together = bundle.at..=bundle.until;
+            key.holder == token && key.expired && together.contains(&key.until)
+        });
+        let masters = self.masters(gone.map(|key| key.master).collect());
+        let a = client(token.client);
+        let relies = self.beliefs.iter().any(|belief| {
+            belief.token == token && belief.from <= bundle.at && bundle.at < belief.until
+        });
+        match relies {
+            true => format!("{a}'s key expires on {masters} while {a} still relies on it"),
+            false => format!("{a}'s key expires on {masters}"),
+        }
+    }
+
+    /// The first target of a bundle's faults.
+    pub(super) fn struck(&self, bundle: &Bundle) -> Who {
+        let strikes = self.strikes(bundle);
+        let Some((clients, masters)) = strikes.first().copied().map(fault::struck) else {
+            return Who::Account;
+        };
+        let client = clients.first().copied().map(Who::Client);
+        client
+            .or(masters.first().copied().map(Who::Master))
+            .unwrap_or(Who::Account)
+    }
+
+    pub(super) fn strike(&self, fault: u8) -> Option<Strike> {
+        let fault = self.plan.faults.get(usize::from(fault))?;
+        Some(fault.strike)
+    }
+
+    fn strikes(&self, bundle: &Bundle) -> Vec<Strike> {
+        let faults = bundle.faults.iter();
+        faults.filter_map(|fault| self.strike(*fault)).collect()
+    }
+
+    /// All injected faults, grouped by time and kind.
+    pub(super) fn strikes_at_once(&self) -> Vec<(Time, Vec<Strike>)> {
+        let mut groups: Vec<(Time, Vec<Strike>)> = Vec::new();
+        for trouble in self.troubles {
+            let Some(strike) = self.strike(trouble.fault) else {
+                continue;
+            };
+            let same = groups
+                .iter_mut()
+                .find(|(at, others)| *at == trouble.from && fault::is_alike(others[0], strike));
+            match same {
+                Some((_, others)) => others.push(strike),
+                None => groups.push((trouble.from, vec![strike])),
+            }
+        }
+        groups
+    }
+
+    /// Names the owners of the keys that a fault destroys.
+    fn keys_gone(&self, bundle: &Bundle) -> String {
+        let masters = self.events(bundle).filter_map(|event| match event.what {
+            What::Key { master, .. } => Some(master),
+            _ => None,
+        });
+        let masters: Vec<u8> = masters.collect();
+        let gone = self.keys.iter().filter(|key| {
+            masters.contains(&key.master)
+                && key.until == bundle.at
+                && key.from < bundle.at
+                && !self.survives_restart(bundle, key)
+        });
+        let whose: BTreeSet<_> = gone.map(|key| client(key.holder.client)).collect();
+        match whose.is_empty() {
+            true => String::new(),
+            false => format!(", losing the key of {}", list(whose)),
+        }
+    }
+
+    /// Whether persistence restores this key after the restart.
+    fn survives_restart(&self, bundle: &Bundle, gone: &Kept) -> bool {
+        let restarts = self.strikes(bundle).into_iter();
+        let mut restarts = restarts.filter(|strike| matches!(strike, Strike::Restart(..)));
+        restarts.any(|strike| match self.plan.setting.persistence {
+            Persistence::None => false,
+            Persistence::EverySecond => {
+                let back = bundle.at.plus(strike.lasts());
+                let is_same = |key: &Kept| (key.master, key.holder) == (gone.master, gone.holder);
+                self.keys.iter().any(|key| is_same(key) && key.from == back)
+            }
+            Persistence::Always => true,
+        })
+    }
+
+    /// The event to mark as the violation. For an orphaned key, that is the end of its attempt or
+    /// hold if the key was set before then.
+    pub(super) fn breaks_at(&self, claim: Claim, broken: Break) -> usize {
+        let holder = match self.history.events[broken.at].what {
+            What::Key { holder, .. } if claim == Claim::NothingLeft => holder,
+            _ => None,
+        };
+        let is_over = |event: &Event| match event.what {
+            What::Refused(token, _) | What::LetsGo(token) | What::Lost(token, _) => {
+                Some(token) == holder
+            }
+            What::Struck(fault) => holder
+                .is_some_and(|holder| self.strike(fault) == Some(Strike::Crash(holder.client))),
+            _ => false,
+        };
+        let over = self.history.events.iter().position(is_over);
+        over.map_or(broken.at, |over| over.max(broken.at))
+    }
+}
+
+fn validity(until: Time) -> String {
+    match until {
+        // A client with a manual lock has no deadline.
+        Time::NEVER => "without tracking its expiry".to_owned(),
+        until => format!("valid until {}", moment(until)),
+    }
+}

@@ -1,0 +1,275 @@
+//! Describes acquire attempts, releases and delayed requests.
+
+use super::bundle::{Bundle, late_threshold};
+use super::exchange::Exchange;
+use super::narrator::Narrator;
+use super::sentence::{client, master, moment};
+use crate::history::{Deed, Kind, Message, TokenId, What};
+use crate::time::Time;
+use quorumlock::quorum::{AcquireOutcome, quorum_of};
+
+/// A master's response to an attempt, in display order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Vote {
+    Granted,
+    /// Granted, but the reply did not arrive in time.
+    GrantedLate,
+    Denied(Option<u8>),
+    Full,
+    Silent,
+}
+
+/// The result of a delete on one master.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Deletion {
+    Deleted,
+    DeletedAnothers(u8),
+    Missing,
+    Kept(Option<u8>),
+    Silent,
+}
+
+/// Masters grouped by result.
+type ByResult<T> = Vec<(T, Vec<u8>)>;
+
+impl Narrator<'_> {
+    pub(super) fn attempt(&self, bundle: &Bundle, token: TokenId) -> String {
+        let votes = self.votes(bundle);
+        let a = client(token.client);
+        let asked = votes.iter().flat_map(|(_, masters)| masters);
+        let asked: Vec<u8> = asked.copied().collect();
+        if asked.is_empty() {
+            return format!("{a} cannot request the lock: too few masters can vote");
+        }
+        let (is_one, whom) = (asked.len() == 1, self.masters(asked));
+        let text = match (is_one && self.plan.setting.masters > 1, &votes[..]) {
+            // A probe of one master does not show how the others would vote.
+            (true, [(Vote::Denied(Some(holder)), _)]) => {
+                format!("{a} probes {whom} first: held by {}", client(*holder))
+            }
+            _ => format!("{a} asks {whom} for the lock: {}", result(self, &votes)),
+        };
+        let granted = |(vote, _): &&(Vote, _)| matches!(vote, Vote::Granted | Vote::GrantedLate);
+        let granted = votes
+            .iter()
+            .filter(granted)
+            .map(|(_, masters)| masters.len());
+        let granted: usize = granted.sum();
+        let why = match self.outcome(bundle) {
+            Some(AcquireOutcome::Refused) if granted > 0 => "No quorum",
+            Some(AcquireOutcome::TooSlow) => "Too little validity remains",
+            Some(AcquireOutcome::TimedOut) => "The attempt times out",
+            Some(AcquireOutcome::CutShort) => "The wait deadline passes",
+            Some(AcquireOutcome::Refused | AcquireOutcome::Granted { .. }) | None => return text,
+        };
+        let rolls_back = self.exchanges(bundle, Kind::Undo).next().is_some();
+        match granted > 0 && rolls_back {
+            true => format!("{text}. {why}: {a} rolls back"),
+            false => format!("{text}. {why}"),
+        }
+    }
+
+    /// Describes an attempt that was decided long after it began.
+    pub(super) fn decision(&self, bundle: &Bundle, token: TokenId) -> String {
+        let a = client(token.client);
+        match self.outcome(bundle) {
+            Some(AcquireOutcome::TooSlow) => {
+                format!("{a} finds that acquiring took too long and rolls back")
+            }
+            Some(AcquireOutcome::Granted { .. }) | None => format!("{a} is granted the lock"),
+            Some(_) => format!("{a} finds that its attempt failed"),
+        }
+    }
+
+    /// Whether an attempt ended without a lock.
+    pub(super) fn has_failed(&self, bundle: &Bundle) -> bool {
+        self.outcome(bundle).is_some()
+    }
+
+    fn outcome(&self, bundle: &Bundle) -> Option<AcquireOutcome> {
+        self.events(bundle).find_map(|event| match event.what {
+            What::Refused(_, outcome) => Some(outcome),
+            _ => None,
+        })
+    }
+
+    fn votes(&self, bundle: &Bundle) -> ByResult<Vote> {
+        let late = bundle.until.plus(late_threshold(self.plan));
+        let vote = |exchange: &Exchange| {
+            let heard = exchange.heard.is_some_and(|heard| heard <= late);
+            match exchange.done {
+                Some((at, _)) if at > bundle.until => Vote::Silent,
+                Some((_, Deed::Yes)) if heard => Vote::Granted,
+                Some((_, Deed::Yes)) => Vote::GrantedLate,
+                Some((_, Deed::Full)) if heard => Vote::Full,
+                Some(_) if heard => Vote::Denied(exchange.holder.map(|holder| holder.client)),
+                Some(_) | None => Vote::Silent,
+            }
+        };
+        let sets = self.exchanges(bundle, Kind::Set);
+        group_by_result(sets.map(|exchange| (vote(exchange), exchange.message.master)))
+    }
+
+    /// The holder that blocked a refused attempt, if a quorum or every master asked had its key.
+    pub(super) fn refused_because_of(&self, bundle: &Bundle) -> Option<u8> {
+        if self.outcome(bundle) != Some(AcquireOutcome::Refused) {
+            return None;
+        }
+        let votes = self.votes(bundle);
+        let quorum = quorum_of(self.plan.setting.masters);
+        votes.iter().find_map(|(vote, masters)| match vote {
+            Vote::Denied(holder) if votes.len() == 1 || masters.len() >= quorum => *holder,
+            _ => None,
+        })
+    }
+
+    /// Whether a client relies on the lock at this time.
+    pub(super) fn holds_at(&self, client: u8, at: Time) -> bool {
+        let mut own = self
+            .beliefs
+            .iter()
+            .filter(|belief| belief.token.client == client);
+        own.any(|belief| belief.from <= at && at < belief.until)
+    }
+
+    pub(super) fn release(&self, bundle: &Bundle, token: TokenId) -> String {
+        let a = client(token.client);
+        let (mut releases, mut finished) = (false, "");
+        for event in self.events(bundle) {
+            match event.what {
+                What::LetsGo(_) => releases = true,
+                What::Finished(_) => finished = " and finishes",
+                What::GivesUp(_) => finished = " and gives up on the payment",
+                _ => {}
+            }
+        }
+        let deletion = |exchange: &Exchange| match exchange.done {
+            Some((at, _)) if at > bundle.until => Deletion::Silent,
+            Some((_, Deed::Yes)) => Deletion::Deleted,
+            Some((_, Deed::ToAnother(other))) => Deletion::DeletedAnothers(other.client),
+            Some((_, Deed::Missing)) => Deletion::Missing,
+            Some(_) => Deletion::Kept(exchange.holder.map(|holder| holder.client)),
+            None => Deletion::Silent,
+        };
+        let deletes = self.exchanges(bundle, Kind::Release);
+        let deletes =
+            group_by_result(deletes.map(|delete| (deletion(delete), delete.message.master)));
+        let text = match releases {
+            true => format!("{a} releases the lock{finished}"),
+            false => format!("{a} deletes its remaining keys{finished}"),
+        };
+        let done = deletes
+            .iter()
+            .map(|(deletion, masters)| self.deletion(*deletion, masters));
+        let done: Vec<String> = done.collect();
+        match done.is_empty() {
+            true => text,
+            false => format!("{text}: {}", done.join("; ")),
+        }
+    }
+
+    fn deletion(&self, deletion: Deletion, masters: &[u8]) -> String {
+        let s = if masters.len() == 1 { "s" } else { "" };
+        let (has, does) = if s == "s" {
+            ("has", "does")
+        } else {
+            ("have", "do")
+        };
+        let who = self.masters(masters.to_vec());
+        let is_all = masters.len() > 1 && masters.len() == self.plan.setting.masters;
+        match deletion {
+            Deletion::Deleted => format!("{who} delete{s} the key"),
+            Deletion::DeletedAnothers(other) => {
+                format!("{who} delete{s} {}'s key", client(other))
+            }
+            Deletion::Missing if is_all => "no master has the key".to_owned(),
+            Deletion::Missing => format!("{who} no longer {has} it"),
+            Deletion::Kept(Some(other)) => format!("{who} keep{s} {}'s key", client(other)),
+            Deletion::Kept(None) => format!("{who} keep{s} another client's key"),
+            Deletion::Silent if is_all => "no master replies".to_owned(),
+            Deletion::Silent => format!("{who} {does} not reply"),
+        }
+    }
+
+    pub(super) fn late(&self, bundle: &Bundle, who: u8) -> String {
+        let exchanges = || bundle.exchanges.iter().map(|index| &self.exchanges[*index]);
+        let masters = self.masters(
+            exchanges()
+                .map(|exchange| exchange.message.master)
+                .collect(),
+        );
+        let sent = exchanges().filter_map(|exchange| exchange.sent).min();
+        let a = client(who);
+        let text = match sent {
+            Some(sent) if sent < bundle.at => {
+                let sent = moment(sent);
+                format!("A request that {a} sent at {sent} reaches {masters} late")
+            }
+            _ => format!("{a} retries deleting its old key on {masters}"),
+        };
+        let harm =
+            exchanges().filter(|exchange| matches!(exchange.done, Some((_, Deed::ToAnother(_)))));
+        let harm = harm.map(|exchange| {
+            let (m, deed) = (master(exchange.message.master), exchange.deed());
+            format!(". {m} {deed}")
+        });
+        let harm: String = harm.collect();
+        let leaves_key = |exchange: &&Exchange| {
+            let Message { token, master, .. } = exchange.message;
+            let mut keys = self.keys.iter();
+            exchange.until.is_some()
+                && keys.any(|key| {
+                    (key.holder, key.master) == (token, master)
+                        && key.from <= bundle.until
+                        && bundle.until < key.until
+                })
+        };
+        let left = exchanges().filter(leaves_key);
+        let left: Vec<u8> = left.map(|exchange| exchange.message.master).collect();
+        match left.is_empty() {
+            true => format!("{text}, leaving no key{harm}"),
+            false => format!("{text}, leaving a key on {}{harm}", self.masters(left)),
+        }
+    }
+}
+
+/// Formats the votes that follow "a asks all masters for the lock: ".
+fn result(narrator: &Narrator<'_>, votes: &ByResult<Vote>) -> String {
+    let is_all = votes.len() == 1;
+    let said = votes.iter().map(|(vote, masters)| {
+        let one = masters.len() == 1;
+        let s = if one { "s" } else { "" };
+        let (has, does) = if one { ("has", "does") } else { ("have", "do") };
+        let who = match (is_all, one) {
+            (true, true) => "it".to_owned(),
+            (true, false) => "all".to_owned(),
+            _ => narrator.masters(masters.clone()),
+        };
+        match vote {
+            Vote::Granted => format!("{who} grant{s} it"),
+            Vote::GrantedLate => {
+                format!("{who} grant{s} it, but the reply does not arrive in time")
+            }
+            Vote::Denied(Some(holder)) if is_all => format!("held by {}", client(*holder)),
+            Vote::Denied(Some(holder)) => format!("{who} {has} granted it to {}", client(*holder)),
+            Vote::Denied(None) => format!("{who} refuse{s}"),
+            Vote::Full => format!("{who} {has} run out of memory"),
+            Vote::Silent if is_all => "no reply".to_owned(),
+            Vote::Silent => format!("{who} {does} not reply"),
+        }
+    });
+    said.collect::<Vec<_>>().join("; ")
+}
+
+/// Groups masters by result, in display order.
+fn group_by_result<T: Ord + Copy>(deeds: impl Iterator<Item = (T, u8)>) -> ByResult<T> {
+    let mut groups: ByResult<T> = Vec::new();
+    for (deed, master) in deeds {
+        match groups.iter_mut().find(|(other, _)| *other == deed) {
+            Some((_, masters)) => masters.push(master),
+            None => groups.push((deed, vec![master])),
+        }
+    }
+    groups.sort_by_key(|(deed, _)| *deed);
+    groups
+}

@@ -1,0 +1,337 @@
+//! One attempt: sends SETs, counts votes, and rolls back on failure.
+
+use super::super::environment::Environment;
+use super::super::message::{Command, Reply};
+use super::{Client, HAND_OVER, Holding, Restoring, Stage};
+use crate::history::{Kind, TokenId, What};
+use crate::rules::Rules;
+use quorumlock::quorum::{
+    AcquireOutcome, AcquireRound, Approach, Attempt, Fence, FenceRules, FencedRound, Lease,
+    Members, Mending, Moment, Standing, Tally, Transmit, Vote, asked_first, quorum_of,
+};
+use std::time::Duration;
+
+const FAILED: Vote = Vote::Failed(Mending::Passing);
+/// All clients of a history want the same resource.
+pub(super) const RESOURCE: &[u8] = b"payment:4821";
+
+pub(super) struct Acquiring<R: Rules> {
+    pub(super) token: TokenId,
+    pub(super) attempt: Attempt<R::Fencing>,
+    began: Moment,
+    counting: Members,
+    /// The number of masters reached, from which the ablated quorum is computed.
+    reached: usize,
+    /// After a quorum: the end of the validity, and when the application receives the lock.
+    won: Option<(Moment, Moment)>,
+    pub(super) approach: Approach,
+    /// The owners and expiries of conflicting keys, as reported by the masters.
+    pub(super) conflicts: Vec<(TokenId, Moment)>,
+}
+
+impl<R: Rules> Client<R> {
+    /// Starts an attempt, restoring lost fencing counters first if needed.
+    pub(super) fn begin_try(&mut self, env: &mut Environment, now: Moment) -> Stage<R> {
+        if self.plan.fenced && R::RESTORES_COUNTERS {
+            let forgot = self.masters.unrestored(&self.plan.list, now);
+            if !forgot.is_empty() {
+                return Stage::Restoring(Restoring::begin(self, env, forgot, now));
+            }
+        }
+        self.send_try(env, Members::NONE, now)
+    }
+
+    /// Creates the attempt. Grants from `barred` masters do not count towards its fencing token.
+    pub(super) fn send_try(
+        &mut self,
+        env: &mut Environment,
+        barred: Members,
+        now: Moment,
+    ) -> Stage<R> {
+        let approach = match &mut self.waiting {
+            Some(waiting) => waiting.begin_try(now),
+            None => Approach::Together,
+        };
+        self.attempts += 1;
+        let token = TokenId {
+            client: self.me,
+            attempt: self.attempts,
+        };
+        env.record(What::Tries(token));
+        let (terms, lease) = (&self.terms, &self.lease);
+        let mut attempt = if self.plan.fenced {
+            let may_count = (0..terms.masters).filter(|slot| !barred.contains(*slot));
+            let may_count = may_count.collect();
+            Attempt::fenced(FencedRound::begin(
+                terms,
+                lease,
+                Duration::ZERO,
+                None,
+                1,
+                may_count,
+                now,
+            ))
+        } else {
+            Attempt::plain(AcquireRound::begin(terms, lease, Duration::ZERO, None, now))
+        };
+        let counting = self.masters.votes(now);
+        let reached = (0..terms.masters).filter(|slot| env.link(self.me, *slot).is_up);
+        // A client that miscounts its quorum sends even if the true one is out of reach.
+        for slot in
+            (0..terms.masters).filter(|slot| R::CONFIGURED_QUORUM && !counting.contains(*slot))
+        {
+            attempt.handle_error(slot, FAILED, now);
+        }
+        if approach == Approach::OneFirst
+            && let Some(slot) = asked_first(RESOURCE, counting, terms.masters)
+        {
+            attempt.probe_first(slot, now.plus(self.pace.patience(self.timeout)));
+        }
+        let acquiring = Acquiring {
+            token,
+            attempt,
+            began: now,
+            counting,
+            reached: reached.count(),
+
+            won: None,
+            approach,
+            conflicts: Vec::new(),
+        };
+        Stage::Acquiring(Box::new(acquiring))
+    }
+
+    /// Sends what the attempt asks for. SETs go only to the `admitted` masters.
+    pub(super) fn transmit(
+        &self,
+        env: &mut Environment,
+        attempt: &mut Attempt<R::Fencing>,
+        token: TokenId,
+        admitted: Members,
+        now: Moment,
+    ) {
+        let mut send = |slot, kind, ask| self.ask(env, slot, self.call(token, kind), ask);
+        while let Some(transmit) = attempt.poll_transmit(now) {
+            match transmit {
+                Transmit::Set(places) => {
+                    for slot in places.iter() {
+                        let set = Command::Set {
+                            ttl: Some(self.lease.ttl()),
+                            counts: self.plan.fenced,
+                        };
+                        if !(admitted.contains(slot) && send(slot, Kind::Set, set)) {
+                            attempt.handle_error(slot, FAILED, now);
+                        }
+                    }
+                }
+                Transmit::Raise(slot, values) => {
+                    if !send(slot, Kind::Raise, Command::Raise(values[0].1)) {
+                        attempt.handle_raised(slot, None, now);
+                    }
+                }
+                Transmit::Spread(slot, values) => {
+                    for (_, value) in values {
+                        send(slot, Kind::Spread, Command::Spread(value));
+                    }
+                }
+            }
+        }
+    }
+
+    pub(super) fn step_acquiring(
+        &mut self,
+        env: &mut Environment,
+        mut acquiring: Box<Acquiring<R>>,
+        now: Moment,
+    ) -> (Stage<R>, Option<Moment>) {
+        self.transmit(
+            env,
+            &mut acquiring.attempt,
+            acquiring.token,
+            acquiring.counting,
+            now,
+        );
+        acquiring.attempt.handle_time(now);
+        let mut outcome = acquiring.outcome(&self.lease, now);
+        if let Some(AcquireOutcome::Granted { valid_until }) = outcome {
+            let Some((until, hand_over)) = acquiring.won else {
+                env.record(What::Wins(acquiring.token));
+                self.note_pace(&acquiring, now);
+                let hand_over = now.plus(HAND_OVER);
+                acquiring.won = Some((valid_until, hand_over));
+                return (Stage::Acquiring(acquiring), Some(hand_over));
+            };
+            if now < hand_over {
+                return (Stage::Acquiring(acquiring), Some(hand_over));
+            }
+            let is_over = R::CHECKS_HAND_OVER && now >= until;
+            outcome = Some(if is_over {
+                AcquireOutcome::TooSlow
+            } else {
+                AcquireOutcome::Granted { valid_until: until }
+            });
+        }
+        match outcome {
+            Some(AcquireOutcome::Granted { valid_until }) => {
+                self.waiting = None;
+                (
+                    Holding::begin(self, env, *acquiring, valid_until, now),
+                    None,
+                )
+            }
+            Some(outcome) => {
+                env.record(What::Refused(acquiring.token, outcome));
+                if outcome == AcquireOutcome::Refused {
+                    self.note_pace(&acquiring, now);
+                }
+                self.roll_back(env, &acquiring, now);
+                (self.after_refusal(env, &acquiring, now), None)
+            }
+            None => {
+                let due = acquiring.due();
+                (Stage::Acquiring(acquiring), Some(due))
+            }
+        }
+    }
+
+    fn roll_back(&mut self, env: &mut Environment, acquiring: &Acquiring<R>, now: Moment) {
+        if !R::ROLLS_BACK {
+            return;
+        }
+        let granted = acquiring.tally().granted();
+        for slot in acquiring.attempt.to_roll_back().iter() {
+            if R::ROLLS_BACK_UNANSWERED || granted.contains(slot) {
+                self.undo(env, slot, acquiring.token, Kind::Undo, now);
+            }
+        }
+    }
+
+    /// Queues a delete, and returns whether it was sent at once.
+    pub(super) fn undo(
+        &mut self,
+        env: &mut Environment,
+        slot: usize,
+        token: TokenId,
+        kind: Kind,
+        now: Moment,
+    ) -> bool {
+        let ttl = self.lease.ttl().max(self.extension.ttl());
+        self.masters.cleanup[slot].push(token.attempt, kind, ttl, now);
+        self.send_deletes(env, slot, true, now)
+    }
+
+    /// Sends the deletes that are due on one master, and returns whether any was sent.
+    pub(super) fn send_deletes(
+        &mut self,
+        env: &mut Environment,
+        slot: usize,
+        first_try: bool,
+        now: Moment,
+    ) -> bool {
+        let mut sent = false;
+        while env.link(self.me, slot).is_up
+            && let Some((attempt, &kind)) = self.masters.cleanup[slot].poll_transmit(now)
+        {
+            let ask = if first_try && kind == Kind::Undo && !R::UNDO_IS_WHOLE {
+                Command::DeleteByHash
+            } else {
+                Command::Delete {
+                    compares: R::RELEASE_COMPARES,
+                }
+            };
+            let call = self.call(
+                TokenId {
+                    client: self.me,
+                    attempt,
+                },
+                if first_try { kind } else { Kind::Undo },
+            );
+            sent |= self.ask(env, slot, call, ask);
+        }
+        sent
+    }
+
+    /// Updates the round-trip estimate from a decided attempt.
+    fn note_pace(&mut self, acquiring: &Acquiring<R>, now: Moment) {
+        if acquiring.approach == Approach::Together {
+            self.pace.handle_round(now.since(acquiring.began));
+        }
+    }
+}
+
+impl<R: Rules> Acquiring<R> {
+    pub(super) fn handle_answer(&mut self, slot: usize, kind: Kind, reply: Reply, now: Moment) {
+        if let Reply::Denied(Some((holder, left))) = reply {
+            self.conflicts.push((holder, now.plus(left)));
+        }
+        feed(&mut self.attempt, slot, kind, &reply, now);
+    }
+
+    pub(super) fn handle_broken(&mut self, slot: usize, now: Moment) {
+        self.attempt.handle_vote(slot, FAILED, now);
+        self.attempt.handle_raised(slot, None, now);
+    }
+
+    pub(super) fn tally(&self) -> &Tally {
+        self.attempt.tally()
+    }
+
+    pub(super) fn fence(&self) -> Option<Fence> {
+        self.attempt.fencing()?.fences()?.first().copied()
+    }
+
+    fn due(&self) -> Moment {
+        if R::TIMES_OUT {
+            self.attempt.deadline()
+        } else {
+            self.attempt.probe_deadline().unwrap_or(Moment::MAX)
+        }
+    }
+
+    /// The attempt's outcome, adjusted for disabled rules.
+    fn outcome(&self, lease: &Lease, now: Moment) -> Option<AcquireOutcome> {
+        let outcome = self.attempt.outcome();
+        if self.attempt.fencing().is_some() {
+            return outcome;
+        }
+        let has_quorum = self.tally().standing() == Standing::Won;
+        if !R::TIMES_OUT && self.tally().standing() == Standing::Open {
+            return None;
+        }
+        let granted = self.tally().granted().len();
+        let mut valid_until = match outcome {
+            Some(AcquireOutcome::Granted { valid_until }) => valid_until,
+            _ if !R::CONFIGURED_QUORUM && granted >= quorum_of(self.reached) => {
+                lease.valid_until(self.began)
+            }
+            _ if !R::COUNTS_ELAPSED && has_quorum => lease.valid_until(now),
+            _ => return outcome,
+        };
+        if !R::COUNTS_ELAPSED {
+            valid_until = lease.valid_until(now);
+        }
+        if !R::ALLOWS_DRIFT {
+            valid_until = valid_until.plus(lease.drift());
+        }
+        Some(AcquireOutcome::Granted { valid_until })
+    }
+}
+
+/// Passes a master's reply to the attempt that asked for it.
+pub(super) fn feed<F: FenceRules>(
+    attempt: &mut Attempt<F>,
+    slot: usize,
+    kind: Kind,
+    reply: &Reply,
+    now: Moment,
+) {
+    match (kind, reply) {
+        (Kind::Spread, Reply::Raised(raised)) => attempt.handle_spread(slot, *raised),
+        (Kind::Spread, _) => {}
+        (Kind::Raise, Reply::Raised(raised)) => attempt.handle_raised(slot, Some(*raised), now),
+        (Kind::Raise, _) => attempt.handle_raised(slot, None, now),
+        (_, Reply::Granted(counter)) => attempt.handle_grant(slot, counter.as_slice(), now),
+        (_, Reply::Denied(_)) => attempt.handle_vote(slot, Vote::Denied, now),
+        (_, _) => attempt.handle_error(slot, FAILED, now),
+    }
+}

@@ -1,0 +1,234 @@
+//! A client's connections, admission state and pending deletes.
+
+use super::super::environment::Environment;
+use super::super::master::{Master, admission_terms};
+use super::super::message::{Call, Command, Reply, Scheduled};
+use crate::history::{Kind, TokenId};
+use crate::plan::{ClientPlan, List, MOST_MASTERS, Recipe, Setting};
+use crate::rules::Rules;
+use quorumlock::quorum::{
+    self, Admission, CleanupQueue, Drift, Known, Moment, Reading, RestartPolicy, ServerTime,
+};
+use std::time::Duration;
+
+/// The minimum and maximum reconnect delay.
+const RECONNECT: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(50));
+
+/// What a client knows of its masters.
+pub(super) struct Members<R: Rules> {
+    admission: Admission<R::Admission>,
+    /// The masters to which a connection has been attempted.
+    tried: quorum::Members,
+    /// The admission machine has new input and must be polled.
+    is_due: bool,
+    next_due: Moment,
+    /// The deadline of each in-flight admission request.
+    asked_until: [Option<Moment>; MOST_MASTERS],
+    /// The admission time for which each master's fencing counter was restored.
+    restored: [Option<ServerTime>; MOST_MASTERS],
+    /// Each master's unacknowledged deletes, by attempt number.
+    pub(super) cleanup: [CleanupQueue<u16, Kind>; MOST_MASTERS],
+}
+
+impl<R: Rules> Members<R> {
+    /// Starts either fully connected, with all markers read, or disconnected.
+    pub(super) fn new(
+        setting: &Setting,
+        own: &ClientPlan,
+        masters: &[Master],
+        now: Moment,
+    ) -> Self {
+        let list = &own.list;
+        let mut terms = admission_terms(setting, list.len(), Drift::default());
+        // Naive clients ignore markers.
+        if !R::QUARANTINE || own.recipe != Recipe::Quorumlock {
+            terms.policy = RestartPolicy::Off;
+        }
+        let mut admission = Admission::new(terms);
+        let connected = if own.connects.is_zero() {
+            list.len()
+        } else {
+            0
+        };
+        (0..connected).for_each(|slot| admission.handle_connected(slot));
+        for slot in 0..connected {
+            if admission.poll(slot, now).is_some() {
+                let master = &masters[usize::from(list.master(slot))];
+                let reading = master.reading(crate::time::Time::ZERO);
+                admission.handle_answer(slot, &Reading { at: now, ..reading });
+            }
+        }
+        Self {
+            admission,
+            tried: (0..connected).collect(),
+            is_due: setting.is_new,
+            next_due: Moment::MAX,
+            asked_until: [None; MOST_MASTERS],
+            restored: [None; MOST_MASTERS],
+            cleanup: Default::default(),
+        }
+    }
+
+    /// The masters whose grants count for an attempt that begins now.
+    pub(super) fn votes(&self, now: Moment) -> quorum::Members {
+        self.admission.votes(now)
+    }
+
+    /// When a quorum will be out of quarantine, if only time is missing.
+    pub(super) fn votes_from(&self, now: Moment) -> Option<Moment> {
+        let barred = self.votes(now).is_empty();
+        barred.then(|| self.admission.votes_from(now)).flatten()
+    }
+
+    /// Whether a quorum is admitted, or no connection attempt or admission request is pending.
+    pub(super) fn is_ready(&self, masters: usize, now: Moment) -> bool {
+        let is_idle = !self.is_due && self.asked_until.iter().all(Option::is_none);
+        self.tried.len() == masters && is_idle || !self.votes(now).is_empty()
+    }
+
+    /// The masters whose counters still need restoring, with their admission times.
+    pub(super) fn unrestored(&self, list: &List, now: Moment) -> Vec<(usize, ServerTime)> {
+        let since = |slot: usize| Some(self.admission.admitted(slot, now)?.since);
+        (0..list.len())
+            .filter_map(|slot| Some((slot, since(slot)?)))
+            .filter(|(slot, since)| {
+                *since != ServerTime::ZERO && self.restored[*slot] != Some(*since)
+            })
+            .collect()
+    }
+
+    pub(super) fn note_restored(&mut self, slot: usize, since: ServerTime) {
+        self.restored[slot] = Some(since);
+    }
+
+    pub(super) fn handle_marker(&mut self, slot: usize, reply: Reply, now: Moment) {
+        let Some(until) = &mut self.asked_until[slot] else {
+            return;
+        };
+        if let Reply::Marker(reading) = reply {
+            let reading = Reading {
+                at: now,
+                ..*reading
+            };
+            self.asked_until[slot] = None;
+            self.admission.handle_answer(slot, &reading);
+        } else {
+            // Treat an error like a timeout, and retry on a new connection.
+            *until = now;
+        }
+        self.is_due = true;
+    }
+
+    pub(super) fn handle_broken(&mut self, slot: usize) {
+        self.asked_until[slot] = None;
+        self.admission.handle_disconnected(slot);
+        self.is_due = true;
+    }
+
+    /// A new connection is up, and every unacknowledged delete is due on it.
+    pub(super) fn handle_connected(&mut self, slot: usize, now: Moment) {
+        self.admission.handle_connected(slot);
+        self.tried.insert(slot);
+        self.is_due = true;
+        if R::REPEATS_UNDOS {
+            self.cleanup[slot].handle_disconnected(now);
+        } else {
+            self.cleanup[slot] = CleanupQueue::default();
+        }
+    }
+
+    /// A connection was tried, and may have failed.
+    pub(super) fn note_tried(&mut self, slot: usize) {
+        self.is_due |= !self.tried.contains(slot);
+        self.tried.insert(slot);
+    }
+
+    /// Whether admission may proceed for this master.
+    ///
+    /// As in the library, a missing marker is evaluated only after every connection has been
+    /// attempted. Otherwise a new deployment would look like an old one with masters down.
+    fn may_judge(&self, slot: usize, masters: usize) -> bool {
+        let known = self.admission.view(slot).known;
+        let is_open = matches!(known, Known::Missing | Known::Seen(_) | Known::Fresh);
+        !is_open || self.tried.len() == masters
+    }
+
+    /// Removes a delete from the master's cleanup queue.
+    pub(super) fn settle(&mut self, slot: usize, token: TokenId) {
+        self.cleanup[slot].handle_acknowledged(token.attempt);
+    }
+
+    /// Sends admission requests, and times out unanswered ones.
+    pub(super) fn poll(
+        &mut self,
+        env: &mut Environment,
+        me: u8,
+        list: &List,
+        patience: Duration,
+        now: Moment,
+    ) {
+        if !self.is_due && now < self.next_due {
+            return;
+        }
+        self.is_due = false;
+        for slot in 0..list.len() {
+            if self.asked_until[slot].is_some_and(|until| now >= until) {
+                self.asked_until[slot] = None;
+                self.admission.handle_disconnected(slot);
+                give_up(env, me, slot);
+            }
+        }
+        for slot in 0..list.len() {
+            while self.may_judge(slot, list.len())
+                && let Some(order) = self.admission.poll(slot, now)
+            {
+                let call = call(
+                    TokenId {
+                        client: me,
+                        attempt: 0,
+                    },
+                    Kind::Admit,
+                );
+                if env.ask(
+                    me,
+                    slot,
+                    list.master(slot),
+                    call,
+                    Command::Admit(Box::new(order)),
+                ) {
+                    self.asked_until[slot] = Some(now.plus(patience));
+                }
+            }
+        }
+        let asked = self.asked_until.iter().flatten().copied();
+        let due = self.admission.next_due(now).into_iter().chain(asked).min();
+        self.next_due = due.unwrap_or(Moment::MAX);
+    }
+
+    /// The next timer deadline.
+    pub(super) fn next_due(&self, now: Moment) -> Moment {
+        if self.is_due { now } else { self.next_due }
+    }
+}
+
+/// Closes the connection and schedules a reconnect.
+pub(super) fn give_up(env: &mut Environment, me: u8, slot: usize) {
+    let link = env.link(me, slot);
+    link.is_up = false;
+    reconnect(env, me, slot);
+}
+
+/// Schedules a connection attempt after a random delay.
+pub(crate) fn reconnect(env: &mut Environment, me: u8, slot: usize) {
+    let at = env.now.plus(env.draws.span(RECONNECT.0, RECONNECT.1));
+    let slot = u8::try_from(slot).unwrap_or(u8::MAX);
+    env.at(at, Scheduled::Connect(me, slot));
+}
+
+fn call(token: TokenId, kind: Kind) -> Call {
+    Call {
+        token,
+        kind,
+        round: 0,
+    }
+}

@@ -1,0 +1,240 @@
+//! The environment that all participants share: true time, event queue, network and history.
+//!
+//! As in TCP, each direction of a connection preserves order, and blocked messages arrive once the
+//! fault ends.
+
+use super::message::{Call, Command, ConnectionId, Reply, Scheduled};
+use crate::draws::Draws;
+use crate::history::{Deed, Event, Message, TokenId, What};
+use crate::plan::{MOST_MASTERS, Plan, Setting};
+use crate::time::{Time, nanos};
+use std::time::Duration;
+
+/// One connection between a client and a master.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Connection {
+    /// Whether the client considers the connection open.
+    pub(crate) is_up: bool,
+    pub(crate) epoch: u16,
+    /// The generation of the master process at the other end.
+    pub(crate) process: u16,
+    /// The earliest arrival time in each direction, which enforces order and network faults.
+    requests_from: Time,
+    answers_from: Time,
+    /// In-flight requests of this epoch are held until this time.
+    stranded: (u16, Time),
+}
+
+/// True time, the event queue, the network and the history.
+pub(crate) struct Environment {
+    pub(crate) now: Time,
+    pub(crate) draws: Draws,
+    pub(crate) events: Vec<Event>,
+    /// The event queue, latest first. Most new events are due soon and so are inserted near the
+    /// end.
+    due: Vec<(Time, Scheduled)>,
+    least_delay: Duration,
+    most_delay: Duration,
+    /// The number of possible delays, in steps of a microsecond.
+    delays: u64,
+    links: Vec<Connection>,
+    /// How much longer each client's next write to the resource takes.
+    pub(crate) slow_writes: Vec<Duration>,
+}
+
+impl Environment {
+    pub(crate) fn new(plan: &Plan, events: Vec<Event>) -> Self {
+        let link = Connection {
+            is_up: true,
+            epoch: 0,
+            process: 0,
+            requests_from: Time::ZERO,
+            answers_from: Time::ZERO,
+            stranded: (0, Time::ZERO),
+        };
+        let Setting {
+            least_delay,
+            most_delay,
+            ..
+        } = plan.setting;
+        let mut links = vec![link; plan.clients.len() * MOST_MASTERS];
+        for (client, links) in plan.clients.iter().zip(links.chunks_mut(MOST_MASTERS)) {
+            links
+                .iter_mut()
+                .for_each(|link| link.is_up = client.connects.is_zero());
+        }
+        Self {
+            now: Time::ZERO,
+            draws: Draws::new(plan.seed),
+            events,
+            due: Vec::with_capacity(64),
+            least_delay,
+            most_delay,
+            delays: nanos(most_delay.saturating_sub(least_delay)) / 1_000 + 1,
+            links,
+            slow_writes: vec![Duration::ZERO; plan.clients.len()],
+        }
+    }
+
+    pub(crate) fn record(&mut self, what: What) {
+        self.events.push(Event { at: self.now, what });
+    }
+
+    pub(crate) fn at(&mut self, at: Time, due: Scheduled) {
+        let at = at.max(self.now);
+        // Events with equal times are popped in insertion order.
+        let later = self.due.iter().rposition(|(other, _)| *other > at);
+        self.due.insert(later.map_or(0, |slot| slot + 1), (at, due));
+    }
+
+    /// Pops the next event and advances true time to it.
+    pub(crate) fn next(&mut self) -> Option<Scheduled> {
+        let (at, due) = self.due.pop()?;
+        self.now = at;
+        Some(due)
+    }
+
+    pub(crate) fn link(&mut self, client: u8, slot: usize) -> &mut Connection {
+        &mut self.links[usize::from(client) * MOST_MASTERS + slot]
+    }
+
+    /// Sends a request; `false` if the client knows that there is no connection.
+    pub(crate) fn ask(
+        &mut self,
+        client: u8,
+        slot: usize,
+        master: u8,
+        call: Call,
+        ask: Command,
+    ) -> bool {
+        if !self.link(client, slot).is_up {
+            return false;
+        }
+        self.record(What::Sent(message(master, &call)));
+        let arrives = self.now.plus(self.delay());
+        let link = self.link(client, slot);
+        link.requests_from = link.requests_from.max(arrives);
+        let line = line(client, slot, link.epoch);
+        let (at, process) = (link.requests_from, link.process);
+        self.at(at, Scheduled::Request(line, process, call, ask));
+        true
+    }
+
+    /// Records a request's execution and schedules its reply, with `slow_by` extra latency.
+    pub(crate) fn answer(
+        &mut self,
+        line: ConnectionId,
+        call: Call,
+        reply: Reply,
+        done: (u8, Deed),
+        slow_by: Duration,
+    ) {
+        self.record(What::Done(message(done.0, &call), done.1));
+        let at = self.answers_at(line, slow_by);
+        self.at(at, Scheduled::Answer(line, call, reply));
+    }
+
+    pub(crate) fn publish(&mut self, line: ConnectionId, released: TokenId) {
+        let at = self.answers_at(line, Duration::ZERO);
+        self.at(at, Scheduled::ReleaseNotice(line, released));
+    }
+
+    fn answers_at(&mut self, line: ConnectionId, slow_by: Duration) -> Time {
+        let arrives = self.now.plus(self.delay() + slow_by);
+        let link = self.link(line.client, line.slot.into());
+        link.answers_from = link.answers_from.max(arrives);
+        link.answers_from
+    }
+
+    /// Blocks requests, replies or both until `until`.
+    pub(crate) fn cut(&mut self, client: u8, slot: usize, ways: (bool, bool), until: Time) {
+        let link = self.link(client, slot);
+        if ways.0 {
+            link.requests_from = link.requests_from.max(until);
+        }
+        if ways.1 {
+            link.answers_from = link.answers_from.max(until);
+        }
+    }
+
+    /// Breaks a connection. The client notices after a delay; in-flight messages may still arrive.
+    pub(crate) fn sever(&mut self, client: u8, slot: usize) {
+        let at = self.now.plus(self.delay());
+        let at = at.max(self.link(client, slot).answers_from);
+        self.break_off(client, slot, at);
+    }
+
+    /// Breaks a connection, holding in-flight requests until `until` and losing their replies.
+    pub(crate) fn strand(&mut self, client: u8, slot: usize, until: Time) {
+        let at = self.now.plus(self.delay());
+        let link = self.link(client, slot);
+        link.stranded = (link.epoch, until);
+        self.break_off(client, slot, at);
+    }
+
+    /// Schedules the client's detection of a disconnect.
+    fn break_off(&mut self, client: u8, slot: usize, at: Time) {
+        let link = self.link(client, slot);
+        if link.is_up {
+            let line = line(client, slot, link.epoch);
+            self.at(at, Scheduled::Broken(line));
+        }
+    }
+
+    /// Whether this is still the client's open connection.
+    pub(crate) fn is_current(&mut self, line: ConnectionId) -> bool {
+        let link = self.link(line.client, line.slot.into());
+        link.is_up && link.epoch == line.epoch
+    }
+
+    /// The time until which this connection's requests are held, if they are.
+    pub(crate) fn stuck_until(&mut self, line: ConnectionId) -> Option<Time> {
+        let (epoch, until) = self.link(line.client, line.slot.into()).stranded;
+        (epoch == line.epoch && self.now < until).then_some(until)
+    }
+
+    /// Opens a connection to the given generation of a master.
+    pub(crate) fn connect(&mut self, client: u8, slot: usize, process: u16) {
+        let link = self.link(client, slot);
+        link.is_up = true;
+        link.epoch += 1;
+        link.process = process;
+    }
+
+    /// Whether neither direction is blocked for longer than the normal latency.
+    pub(crate) fn is_reachable(&mut self, client: u8, slot: usize, slow_by: Duration) -> bool {
+        let soon = self.now.plus(self.most_delay + slow_by);
+        let link = self.link(client, slot);
+        link.requests_from <= soon && link.answers_from <= soon
+    }
+
+    pub(crate) fn delay(&mut self) -> Duration {
+        self.least_delay + Duration::from_micros(self.draws.below(self.delays))
+    }
+
+    /// When something that a client now sends to the resource arrives.
+    pub(crate) fn resource_arrives(&mut self, client: u8, is_write: bool) -> Time {
+        let arrives = self.now.plus(self.delay());
+        if !is_write {
+            return arrives;
+        }
+        let more = std::mem::take(&mut self.slow_writes[usize::from(client)]);
+        arrives.plus(more)
+    }
+}
+
+fn line(client: u8, slot: usize, epoch: u16) -> ConnectionId {
+    ConnectionId {
+        client,
+        slot: u8::try_from(slot).unwrap_or(u8::MAX),
+        epoch,
+    }
+}
+
+pub(crate) fn message(master: u8, call: &Call) -> Message {
+    Message {
+        token: call.token,
+        master,
+        kind: call.kind,
+    }
+}

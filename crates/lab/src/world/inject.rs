@@ -1,0 +1,216 @@
+//! Fault triggers and fault injection in the simulator.
+
+use super::World;
+use super::message::Scheduled;
+use crate::history::{Deed, Event, Kind, What};
+use crate::plan::{Recipe, Strike, Way, When};
+use crate::rules::Rules;
+use crate::time::Time;
+use std::time::Duration;
+
+impl<R: Rules> World<'_, R> {
+    /// Schedules timed faults and registers event-triggered ones.
+    pub(super) fn expect_faults(&mut self) {
+        for (slot, fault) in self.plan.faults.iter().enumerate() {
+            let slot = u8::try_from(slot).unwrap_or(u8::MAX);
+            match fault.when {
+                When::At(time) => self.env.at(time, Scheduled::Strike(slot)),
+                When::Chance(per_mille) => {
+                    if self.env.draws.happens(per_mille) {
+                        self.env.at(Time::ZERO, Scheduled::Strike(slot));
+                    }
+                }
+                _ => self.expected.push(slot),
+            }
+        }
+    }
+
+    /// Schedules the faults that new events have triggered.
+    pub(super) fn notice_events(&mut self) {
+        if self.expected.is_empty() {
+            return;
+        }
+        while let Some(event) = self.env.events.get(self.events_checked).copied() {
+            self.events_checked += 1;
+            while let Some((waits, span)) = self.awaited(&event) {
+                let at = self.env.now.plus(span);
+                let fault = self.expected.remove(waits);
+                self.env.at(at, Scheduled::Strike(fault));
+            }
+        }
+    }
+
+    /// The first pending fault that `event` triggers, with its delay.
+    fn awaited(&self, event: &Event) -> Option<(usize, Duration)> {
+        let mut expected = self.expected.iter().enumerate();
+        expected.find_map(|(waits, fault)| {
+            let when = self.plan.faults[usize::from(*fault)].when;
+            Some((waits, self.after(when, event)?))
+        })
+    }
+
+    /// The fault's delay if `event` matches its trigger.
+    fn after(&self, when: When, event: &Event) -> Option<Duration> {
+        match (when, event.what) {
+            (When::Holds(client, after), What::Holds { token, .. }) if token.client == client => {
+                Some(after)
+            }
+            (When::Tries(client, after), What::Tries(token)) if token.client == client => {
+                Some(after)
+            }
+            (When::Checks(client), What::Checks(token))
+            | (When::Wins(client), What::Wins(token))
+            | (When::Loses(client), What::Lost(token, _))
+                if token.client == client =>
+            {
+                Some(Duration::ZERO)
+            }
+            (When::Granted(client, count), What::Done(last, Deed::Yes))
+                if last.token.client == client && last.kind == Kind::Set =>
+            {
+                let events = &self.env.events[..self.events_checked];
+                let grants = events.iter().filter(|event| match event.what {
+                    What::Done(message, Deed::Yes) => {
+                        message.token == last.token && message.kind == Kind::Set
+                    }
+                    _ => false,
+                });
+                (grants.count() >= count.into()).then_some(Duration::ZERO)
+            }
+            (When::Sends(client, kind), What::Sent(message))
+                if message.token.client == client && message.kind == kind =>
+            {
+                Some(Duration::ZERO)
+            }
+            _ => None,
+        }
+    }
+
+    pub(super) fn strike(&mut self, fault: u8) {
+        self.env.record(What::Struck(fault));
+        let now = self.env.now;
+        let strike = self.plan.faults[usize::from(fault)].strike;
+        let until = now.plus(strike.lasts());
+        match strike {
+            Strike::Pause(client, _) => self.pause(client, until, false),
+            Strike::Suspend(client, _) => self.pause(client, until, !R::COUNTS_SUSPENSION),
+            Strike::Freeze(client, _) => self.pause(client, until, true),
+            Strike::Block(client, _) if !self.has_watchdog_apart(client) => {
+                self.pause(client, until, false);
+            }
+            Strike::Block(client, _) => {
+                let client = &mut self.clients[usize::from(client)];
+                client.blocked_until = client.blocked_until.max(until);
+            }
+            Strike::Crash(client) => self.clients[usize::from(client)].is_alive = false,
+            Strike::Restart(master, _) => {
+                self.masters[usize::from(master)].crash(now);
+                self.sever_all(master);
+                self.note_key(master, None);
+            }
+            Strike::Failover(master, lag) => {
+                self.masters[usize::from(master)].fail_over(lag, now);
+                self.sever_all(master);
+                self.note_key(master, self.masters[usize::from(master)].memory.key);
+            }
+            Strike::SetClock(master, by_ms) => {
+                let clock = &mut self.masters[usize::from(master)];
+                clock.clock.step(now, by_ms);
+                clock.expire(now);
+                self.note_key(master, self.masters[usize::from(master)].memory.key);
+            }
+            Strike::Full(master, _) => self.masters[usize::from(master)].full_until = until,
+            Strike::Cut {
+                client,
+                master,
+                way,
+                ..
+            } => {
+                let ways = (way != Way::Answers, way != Way::Requests);
+                for slot in self.places(client, master) {
+                    self.env.cut(client, slot, ways, until);
+                }
+            }
+            Strike::Part {
+                clients,
+                masters,
+                breaks,
+                span,
+            } => self.part(clients, masters, breaks, span),
+            Strike::Break(client, master) => {
+                for slot in self.places(client, master) {
+                    self.env.sever(client, slot);
+                }
+            }
+            Strike::Strand(client, master, _) => {
+                for slot in self.places(client, master) {
+                    self.env.strand(client, slot, until);
+                }
+            }
+            Strike::DelayWrites(client, by) => self.env.slow_writes[usize::from(client)] = by,
+        }
+        if until > now {
+            self.env.at(until, Scheduled::FaultEnd(fault));
+        }
+    }
+
+    /// Ends a fault. Only a restart needs action; other faults expire by themselves.
+    pub(super) fn end_fault(&mut self, fault: u8) {
+        self.env.record(What::Mended(fault));
+        if let Strike::Restart(master, _) = self.plan.faults[usize::from(fault)].strike {
+            let now = self.env.now;
+            let restarted = &mut self.masters[usize::from(master)];
+            restarted.start(now);
+            restarted.expire(now);
+            let key = restarted.memory.key;
+            if key.is_some() {
+                self.note_key(master, key);
+            }
+        }
+    }
+
+    /// Whether the client's watchdog runs independently of the application's threads.
+    fn has_watchdog_apart(&self, client: u8) -> bool {
+        let recipe = self.plan.clients[usize::from(client)].recipe;
+        R::WATCHDOG_APART && recipe == Recipe::Quorumlock
+    }
+
+    /// The indices of a master in the client's list.
+    fn places(&self, client: u8, master: u8) -> impl Iterator<Item = usize> + use<R> {
+        let list = self.plan.clients[usize::from(client)].list;
+        list.places(master)
+    }
+
+    fn pause(&mut self, client: u8, until: Time, clock_stands: bool) {
+        let now = self.env.now;
+        let client = &mut self.clients[usize::from(client)];
+        client.paused_until = client.paused_until.max(until);
+        if clock_stands {
+            client.clock.stand_still(now, until);
+            client.clock_changed(&mut self.env);
+        }
+    }
+
+    fn part(&mut self, clients: u8, masters: u8, breaks: bool, span: Duration) {
+        let until = self.env.now.plus(span);
+        for (client, plan) in (0_u8..).zip(&self.plan.clients) {
+            for slot in 0..plan.list.len() {
+                let here = masters >> plan.list.master(slot) & 1;
+                if clients >> client & 1 != here {
+                    if breaks {
+                        self.env.sever(client, slot);
+                    }
+                    self.env.cut(client, slot, (true, true), until);
+                }
+            }
+        }
+    }
+
+    fn sever_all(&mut self, master: u8) {
+        for (client, plan) in (0_u8..).zip(&self.plan.clients) {
+            plan.list
+                .places(master)
+                .for_each(|slot| self.env.sever(client, slot));
+        }
+    }
+}

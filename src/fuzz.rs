@@ -1,0 +1,172 @@
+//! Properties of the parsers: no server reply or user input causes a panic, a false grant or a
+//! leaked password.
+//!
+//! Compiled only for property tests and for the fuzzer in `fuzz/`.
+
+use crate::guarded;
+use crate::master::{
+    Fault, Key, Keys, MasterAddress, info_field, parse, parse::Acquired, parse_push, read_marker,
+};
+use redis::{PushInfo, Value};
+
+/// A password that may occur in the input, but never in the output.
+const SECRET: &str = "s3cret";
+
+/// Feeds `bytes` to every reply parser.
+///
+/// # Panics
+/// If a parser misinterprets the reply.
+pub(crate) fn answer(bytes: &[u8]) {
+    let Ok(value) = redis::parse_redis_value(bytes) else {
+        return;
+    };
+    if let Value::Push { kind, data } = value {
+        let _push = parse_push(PushInfo { kind, data });
+        return;
+    }
+    let answer = value.extract_error().map_err(Fault::from_redis);
+    let (a, b) = (Key::from(b"a".as_slice()), Key::from(b"b".as_slice()));
+    votes(&answer, &Keys::One(Key::clone(&a)), &Value::Okay);
+    votes(&answer, &Keys::of(vec![a, b]), &Value::Int(0));
+    let number = |least| matches!(answer, Ok(Value::Int(number)) if (least..=1).contains(&number));
+    assert_eq!(parse::raised(&answer).is_ok(), number(-1));
+    // These two treat WRONGTYPE as "not our lock".
+    assert!(parse::extend(&answer).is_ok() == number(-1) || answer.is_err());
+    assert!(parse::delete(&answer).is_ok() == number(0) || answer.is_err());
+    if let Err(fault) = &answer {
+        let output = fault.clone().without(SECRET);
+        let output = format!(
+            "{output} {output:?} {:?}",
+            std::error::Error::source(&output)
+        );
+        assert!(!output.contains(SECRET), "{output}");
+        assert!(!fault.to_string().contains(['\n', '\r']), "{fault}");
+    }
+    if let Ok(value) = &answer {
+        let _read = guarded::read(value.clone());
+    }
+    let _marker = read_marker(answer);
+}
+
+/// Only one exact reply is a grant. A fenced grant needs a counter for each key.
+fn votes(answer: &Result<Value, Fault>, keys: &Keys, grant: &Value) {
+    let granted = matches!(parse::acquired(answer, keys), Ok(Acquired::Granted));
+    assert_eq!(granted, answer.as_ref().ok() == Some(grant));
+    match parse::counted(answer, keys) {
+        Ok(Acquired::Counted(fences)) => assert_eq!(fences.len(), keys.as_slice().len()),
+        Ok(Acquired::Denied { place }) => assert!(place < keys.as_slice().len()),
+        Ok(Acquired::Granted) => unreachable!("a fenced grant has numbers"),
+        Err(_) => {}
+    }
+}
+
+/// Parses `text` as a master's address and as `INFO` output.
+///
+/// # Panics
+/// If a password leaks.
+pub(crate) fn text(text: &str) {
+    let address = MasterAddress::from(text);
+    let output = match address.clone().resolve() {
+        Ok((endpoint, shown)) => format!("{endpoint:?} {shown}"),
+        Err(reason) => reason,
+    };
+    // In a host name or socket path, the same text is not a password and may be shown.
+    let (scheme, behind) = text.split_once("://").unwrap_or(("", text));
+    let path = scheme.to_ascii_lowercase().ends_with("unix");
+    let logs_in = if path {
+        behind.split('/').next().unwrap_or_default()
+    } else {
+        behind
+    };
+    let parts: Vec<_> = logs_in.split(SECRET).skip(1).collect();
+    let is_password = !parts.is_empty() && parts.iter().all(|behind| behind.starts_with('@'));
+    let output = format!("{address:?} {output}");
+    assert!(!is_password || !output.contains(SECRET), "{output}");
+    for field in ["run_id", "role", "redis_version"] {
+        let value = info_field(text, field);
+        assert!(value.is_none_or(|value| text.contains(&value)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{answer, text};
+    use proptest::prelude::*;
+    use proptest::test_runner::{Config, RngSeed};
+
+    /// A fixed seed and case count, unless the environment overrides them.
+    fn config() -> Config {
+        let asked = Config::default();
+        Config {
+            cases: asked.cases.saturating_mul(8),
+            rng_seed: match asked.rng_seed {
+                RngSeed::Random => RngSeed::Fixed(0x5eed_0002),
+                fixed @ RngSeed::Fixed(_) => fixed,
+            },
+            failure_persistence: None,
+            ..asked
+        }
+    }
+
+    /// Random sequences of valid and malformed RESP fragments.
+    fn wire() -> impl Strategy<Value = Vec<u8>> {
+        let line = |text: &'static [u8]| Just(text.to_vec());
+        let part = prop_oneof![
+            4 => (0_u8..7, prop::sample::select(vec![b'*', b'%', b'>', b'~', b'|']))
+                .prop_map(|(count, mark)| format!("{}{count}\r\n", char::from(mark)).into_bytes()),
+            3 => prop_oneof![-3_i64..4, any::<i64>()].prop_map(|number| format!(":{number}\r\n").into_bytes()),
+            3 => prop::collection::vec(any::<u8>(), 0..12).prop_map(|text| bulk(&text)),
+            2 => "(member|fresh|seen|own) [0-9a-f]{1,41} [0-9]{1,21} -?[0-9]{1,6}".prop_map(|text| bulk(text.as_bytes())),
+            2 => "[0-9a-f]{40}|[0-9]{1,21}".prop_map(|text| bulk(text.as_bytes())),
+            2 => "-[A-Z]{0,10} ?[ -~]{0,20}(s3cret)?[\\PC]{0,9}\r\n".prop_map(String::into_bytes),
+            1 => prop::sample::select(vec!["message", "subscribe", "quorumlock:free:a"])
+                .prop_map(|text| bulk(text.as_bytes())),
+            1 => prop_oneof![line(b"+OK\r\n"), line(b"_\r\n"), line(b"$-1\r\n"), line(b"#t\r\n"), line(b",nan\r\n")],
+            1 => prop::collection::vec(any::<u8>(), 0..6),
+        ];
+        prop::collection::vec(part, 1..9).prop_map(|parts| parts.concat())
+    }
+
+    fn bulk(text: &[u8]) -> Vec<u8> {
+        let head = format!("${}\r\n", text.len()).into_bytes();
+        [&head, text, b"\r\n"].concat()
+    }
+
+    fn url() -> impl Strategy<Value = String> {
+        let schemes = vec![
+            "redis",
+            "REDIS",
+            "rediss",
+            "unix",
+            "valkey",
+            "redis+unix",
+            "http",
+            "",
+        ];
+        let scheme = prop::sample::select(schemes);
+        let odd = "[a-z0-9:/?#%@\\[\\] .é-]{0,8}";
+        (scheme, odd, odd, any::<bool>()).prop_map(|(scheme, before, behind, secret)| {
+            let secret = if secret { ":s3cret@" } else { "" };
+            format!("{scheme}://{before}{secret}{behind}")
+        })
+    }
+
+    proptest! {
+        #![proptest_config(config())]
+
+        #[test]
+        fn any_answer_is_read_for_what_it_says(bytes in wire()) {
+            answer(&bytes);
+        }
+
+        #[test]
+        fn any_url_is_read_or_refused_and_no_password_is_told(url in url()) {
+            text(&url);
+        }
+
+        #[test]
+        fn any_text_is_read(words in "(run_id|role|redis_version)?:?\\PC{0,30}(\r\n)?\\PC{0,30}") {
+            text(&words);
+        }
+    }
+}
