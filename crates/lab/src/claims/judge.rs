@@ -44,6 +44,8 @@ struct Hold {
     given: Duration,
     /// The holder has not released or lost it. It may still have expired.
     is_claimed: bool,
+    /// The holder has finished. An extension that completes during the release claims nothing.
+    is_released: bool,
     fence: u64,
     /// The time of the acquisition or latest extension.
     since: Time,
@@ -92,7 +94,7 @@ impl Judge {
                         findings.break_at(Claim::Kept, at, None);
                     }
                 }
-                What::LetsGo(token) => self.end_hold(token),
+                What::LetsGo(token) => self.release_hold(token),
                 What::Done(_, Deed::ToAnother(_)) => {
                     findings.break_at(Claim::OwnKeysOnly, at, None);
                 }
@@ -265,11 +267,19 @@ impl Judge {
             until,
             given: until.since(now),
             is_claimed: true,
+            is_released: false,
             fence,
             since: now,
             stored_by,
             saw_restart: false,
         });
+    }
+
+    fn release_hold(&mut self, token: TokenId) {
+        self.end_hold(token);
+        if let Some(hold) = self.holds.iter_mut().rfind(|hold| hold.token == token) {
+            hold.is_released = true;
+        }
     }
 
     fn extend_hold(
@@ -280,7 +290,7 @@ impl Judge {
         (token, until): (TokenId, Time),
     ) {
         let hold = self.holds.iter().rposition(|hold| hold.token == token);
-        if let Some(place) = hold {
+        if let Some(place) = hold.filter(|place| !self.holds[*place].is_released) {
             let span = (self.holds[place].began, until);
             let stored_by = self.stored_by(plan, token, span, now);
             let hold = &mut self.holds[place];

@@ -279,3 +279,31 @@ fn numbers_grow_from_one_history_to_the_next() {
     };
     assert_eq!([6, 7, 8].map(breaks), [false, true, true]);
 }
+
+#[test]
+fn an_extension_during_the_release_does_not_revive_the_hold() {
+    let until = Time::from_millis(900);
+    let holds = |token| What::Holds {
+        token,
+        until,
+        fence: 0,
+    };
+    for (end, overlaps) in [
+        (What::LetsGo(A), false),
+        (What::Lost(A, Loss::Expired), true),
+    ] {
+        let history = [
+            (0, holds(A)),
+            (10, end),
+            (11, What::Extended(A, until)),
+            (20, holds(TokenId { client: 1, ..A })),
+        ];
+        assert_eq!(
+            matches!(
+                judge(Claim::OneHolder, &[], &history),
+                Verdict::Broken { .. }
+            ),
+            overlaps
+        );
+    }
+}

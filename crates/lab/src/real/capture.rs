@@ -51,7 +51,39 @@ pub(super) fn exchanges(client: u8, master: u8, relay: &Relay) -> Vec<Captured> 
             heard: heard.map(|heard| began.plus(heard)),
         })
     };
-    relay.exchanges().into_iter().filter_map(read).collect()
+    relay
+        .exchanges()
+        .into_iter()
+        .flat_map(unbatch)
+        .filter_map(read)
+        .collect()
+}
+
+/// Splits a script that deletes or extends several locks into one exchange per lock.
+fn unbatch(exchange: Exchange) -> Vec<Exchange> {
+    let request = &exchange.request;
+    let count = request
+        .args
+        .get(2)
+        .and_then(|count| str::from_utf8(count).ok()?.parse().ok());
+    let Some(count) = count.filter(|_| request.mentions("ipairs(KEYS)")) else {
+        return vec![exchange];
+    };
+    let per_key = if request.mentions("PEXPIRE") { 2 } else { 1 };
+    let single = |index: usize| {
+        let mut single = exchange.clone();
+        single
+            .request
+            .args
+            .drain(3 + count..3 + count + index * per_key);
+        if let Some(answer) = &mut single.answer
+            && let Reply::Array(replies) = &answer.reply
+        {
+            answer.reply = replies[index].clone();
+        }
+        single
+    };
+    (0..count).map(single).collect()
 }
 
 impl Captured {
@@ -159,6 +191,19 @@ mod tests {
         check(&fenced, Kind::Set, Some("t"), Some(900));
         assert_eq!(read(&request(&["HELLO", "3"])), None);
         assert_eq!(read(&request(&["SUBSCRIBE", "quorumlock:free:k"])), None);
+    }
+
+    #[test]
+    fn a_batch_counts_for_each_token() {
+        let script = "for i,key in ipairs(KEYS) do redis.call('PEXPIRE',key,ARGV[2*i]) end";
+        let request = request(&["EVAL", script, "2", "k", "k", "one", "900", "two", "900"]);
+        let tokens = unbatch(Exchange {
+            request,
+            answer: None,
+        })
+        .into_iter()
+        .map(|single| read(&single.request).unwrap().token.unwrap());
+        assert!(tokens.eq(["one", "two"]));
     }
 
     #[test]
