@@ -154,7 +154,10 @@ impl Builder {
     /// Sets how long [`connect`](Self::connect) waits for the other masters once it has a quorum.
     ///
     /// The default is 100 ms, and at most a tenth of the connect timeout applies. A hung master costs
-    /// this time once, so short-lived processes should lower it. A server that is listed twice fails
+    /// this time once. With less, a process may exit before its lock or fencing counter has reached
+    /// a distant master.
+    ///
+    /// A server that is listed twice fails
     /// `connect` only if it is identified in time; it never votes twice in any case.
     pub fn connect_grace(mut self, grace: Duration) -> Self {
         self.connect_grace = grace;

@@ -22,12 +22,25 @@ const ONLY_MASTERS: &str = "applies only to Redis masters; with postgres://, use
 pub(crate) const ONLY_ONE: &str =
     "a PostgreSQL URL must be the only entry in the list: advisory locks use no quorum";
 
+/// A plain `run` hardly waits for masters beyond the quorum, since its watchdog adds them later.
+/// Commands that leave a lock or a counter behind keep the default, to reach distant masters too.
+const CONNECT_GRACE: Duration = Duration::from_millis(3);
+
 /// Connects to the configured backend, within the wait's time limit.
-pub(crate) async fn connect(settings: &Settings, waiting: &Waiting) -> Result<Locks, Failure> {
+pub(crate) async fn connect(
+    settings: &Settings,
+    waiting: &Waiting,
+    fenced: bool,
+) -> Result<Locks, Failure> {
     let urls = settings.masters()?;
     match urls.iter().find(|url| Locks::is_postgres(url)) {
         None => {
-            let redlock = session::connect(settings, settings.restarts(), Some(waiting));
+            let mut builder = quorumlock::Redlock::builder().masters(settings.addresses()?);
+            if !fenced {
+                builder = builder.connect_grace(CONNECT_GRACE);
+            }
+            let redlock =
+                session::connect_to(builder, settings, settings.restarts(), Some(waiting));
             redlock.await.map(Locks::Redlock)
         }
         Some(_) if urls.len() > 1 => Err(Failure::bad_input(ONLY_ONE)),

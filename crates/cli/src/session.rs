@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use quorumlock::config::MasterList;
-use quorumlock::{Builder, MasterAddress, Redlock, Restarts};
+use quorumlock::{Builder, Redlock, Restarts};
 
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -15,8 +15,6 @@ use crate::waiting::Waiting;
 
 /// Time for in-flight rollbacks and releases before the process exits.
 pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_millis(100);
-/// Long enough for healthy masters to follow the quorum; a hung one must not slow every command.
-const CONNECT_GRACE: Duration = Duration::from_millis(3);
 
 /// Connects, runs `work`, prints its result and closes.
 pub(crate) async fn run(
@@ -115,20 +113,23 @@ pub(crate) async fn connect(
     restarts: Restarts,
     waiting: Option<&Waiting>,
 ) -> Result<Redlock, Failure> {
-    connect_to(settings.addresses()?, settings, restarts, waiting).await
+    connect_to(
+        Redlock::builder().masters(settings.addresses()?),
+        settings,
+        restarts,
+        waiting,
+    )
+    .await
 }
 
-/// Like [`connect`], with an explicit list.
+/// Like [`connect`], with a builder that already has its masters.
 pub(crate) async fn connect_to(
-    masters: Vec<MasterAddress>,
+    builder: Builder,
     settings: &Settings,
     restarts: Restarts,
     waiting: Option<&Waiting>,
 ) -> Result<Redlock, Failure> {
-    let mut builder = Redlock::builder()
-        .connect_grace(CONNECT_GRACE)
-        .masters(masters)
-        .restarts(restarts);
+    let mut builder = builder.restarts(restarts);
     if let Some(prefix) = settings.prefix() {
         builder = builder.prefix(prefix);
     }

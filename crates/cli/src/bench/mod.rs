@@ -68,17 +68,21 @@ pub(crate) async fn bench(
     {
         return Err(Failure::from(error));
     }
-    let other = session::connect_to(settings.addresses()?, settings, Restarts::Off, None).await?;
+    let other = session::connect(settings, Restarts::Off, None).await?;
     let workload = Workload {
         ttl,
         resource: name,
     };
     let hand_over = measure::hand_overs(redlock, &other, &workload, part(2)).await;
     session::close(&other).await;
-    let alone = settings
-        .addresses()?
-        .into_iter()
-        .map(|master| session::connect_to(vec![master], settings, Restarts::Off, None));
+    let alone = settings.addresses()?.into_iter().map(|master| {
+        session::connect_to(
+            Redlock::builder().master(master),
+            settings,
+            Restarts::Off,
+            None,
+        )
+    });
     let alone: Vec<Redlock> = join_all(alone)
         .await
         .into_iter()

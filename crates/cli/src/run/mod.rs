@@ -192,7 +192,7 @@ async fn execute(settings: &Settings, plan: Plan) -> Result<Report, Failure> {
     let waiting = Waiting::begin(plan.args.wait);
     let mut caller = Caller::watch(plan.args.until_eof);
     let locks = tokio::select! {
-        connected = locks::connect(settings, &waiting) => connected?,
+        connected = locks::connect(settings, &waiting, plan.args.fenced) => connected?,
         why = cancelled(&mut signals, &mut caller, &waiting) => return Err(why),
     };
     let acquired = tokio::select! {
