@@ -17,6 +17,7 @@ use crate::quorum::{
 };
 use crate::sys::{clock, lock};
 use crate::telemetry::Votes;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -167,7 +168,7 @@ impl Refusal {
 
 impl Engine {
     async fn attempt(
-        &self,
+        self: &Rc<Self>,
         request: &AcquireRequest,
         claim: &Arc<Claim>,
         mut caller: oneshot::Sender<AttemptResult>,
@@ -196,7 +197,7 @@ impl Engine {
     }
 
     /// Waits until the attempt can be sent. Returns the state of the counters if it is fenced.
-    async fn prepare(&self, request: &AcquireRequest) -> Option<Counters> {
+    async fn prepare(self: &Rc<Self>, request: &AcquireRequest) -> Option<Counters> {
         let deadline = request.deadline.unwrap_or(Moment::MAX);
         // Twice: a burst that waited for connections needs backpressure, and sockets may be
         // replaced while it waits for capacity.

@@ -19,6 +19,7 @@ use crate::quorum::{Members, Moment};
 use crate::sys::clock;
 use redis::Value;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -44,7 +45,27 @@ impl Engine {
     ///
     /// # Cancel safety
     /// A dropped future may have raised counters, which is harmless.
-    pub(super) async fn restore_counters(&self, keys: &Keys, timeout: Duration) -> Counters {
+    pub(super) async fn restore_counters(
+        self: &Rc<Self>,
+        keys: &Keys,
+        timeout: Duration,
+    ) -> Counters {
+        let counters = self.restore_with(keys, timeout, GRACE).await;
+        // Otherwise a master that is always slower than the others would never be restored.
+        let left_out = self.voters(clock::now()).without(counters.intact);
+        if left_out
+            .iter()
+            .any(|master| self.connections[master].is_responsive())
+        {
+            let keys = keys.clone();
+            self.spawn(async move |engine| {
+                engine.restore_with(&keys, timeout, timeout).await;
+            });
+        }
+        counters
+    }
+
+    async fn restore_with(&self, keys: &Keys, timeout: Duration, grace: Duration) -> Counters {
         let now = clock::now();
         let voters = self.voters(now);
         let admissions = (0..self.terms.masters)
@@ -56,6 +77,7 @@ impl Engine {
             admissions,
             deadline: now.plus(timeout),
             timeout,
+            grace,
         };
         let mut counters = Counters {
             intact: voters,
@@ -100,6 +122,7 @@ struct Run<'a> {
     admissions: Vec<Option<Arc<str>>>,
     deadline: Moment,
     timeout: Duration,
+    grace: Duration,
 }
 
 impl Run<'_> {
@@ -173,13 +196,13 @@ impl Run<'_> {
                 engine.recheck_admission(master);
                 continue;
             }
-            found.hear(master, &values, self.admissions[master].as_ref());
+            found.record(master, &values, self.admissions[master].as_ref());
             if let Some(plan) = found.plan() {
                 // If tokens may repeat, the highest surviving counter is worth a longer wait.
                 let wait = if plan.may_repeat {
                     self.timeout / 2
                 } else {
-                    GRACE
+                    self.grace
                 };
                 deadline = deadline.min(clock::now().plus(wait));
             }
@@ -200,7 +223,7 @@ impl Run<'_> {
         let (mut raised, mut deadline) = (Members::NONE, self.deadline);
         loop {
             if found.answered.without(lost).len() + raised.len() >= self.engine.terms.quorum() {
-                deadline = deadline.min(clock::now().plus(GRACE));
+                deadline = deadline.min(clock::now().plus(self.grace));
             }
             match replies.next(deadline).await {
                 Some(reply) if parse::raised(&reply.result).is_ok() => raised.insert(reply.master),

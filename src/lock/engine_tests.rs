@@ -160,3 +160,35 @@ async fn one_bad_key_does_not_fail_its_neighbours() {
         }
     }
 }
+
+#[tokio::test]
+async fn the_lock_that_expires_first_is_extended_first() {
+    let network = Network::start(1);
+    let redlock = Redlock::connect(network.relay_urls()).await.unwrap();
+    let acquire = async |ttl: u64| {
+        redlock
+            .lock(ttl.to_string())
+            .ttl(secs(ttl))
+            .acquire()
+            .await
+            .unwrap()
+    };
+    let guards = join_all([60, 40, 50].map(acquire)).await;
+    let locks: Vec<_> = guards
+        .iter()
+        .map(|guard| std::sync::Arc::clone(guard.state()))
+        .collect();
+    network.clear_logs();
+    redlock.core().submit(move |engine| {
+        locks.iter().for_each(|lock| engine.request_repair(lock));
+        quorumlock_masters::pause(Duration::from_millis(20));
+    });
+    let extensions = || network.relays[0].log_of("EVAL");
+    assert!(eventually(secs(10), || extensions().len() == 3));
+    assert!(
+        extensions()
+            .iter()
+            .map(|request| &request.args[3])
+            .eq([b"40", b"50", b"60"])
+    );
+}

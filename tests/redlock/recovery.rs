@@ -220,3 +220,19 @@ fn dropping_the_last_handle_sends_deletes_on_the_open_connections() {
         network.assert_no_key("a", secs(10));
     });
 }
+
+#[tokio::test]
+async fn a_distant_master_gets_its_fencing_counter_restored() {
+    let network = Network::start(3);
+    let builder = Redlock::builder()
+        .masters(network.relay_urls())
+        .attempt_timeout(secs(10));
+    let redlock = builder.connect().await.unwrap();
+    network[2].command(&["FLUSHALL"]).unwrap();
+    redlock.admit_masters(&[2]).await.unwrap();
+    redlock.status("a").await.unwrap();
+    network.relays[2].both(Rule::Delay(ms(50)));
+    let _guard = redlock.lock("a").fenced().acquire().await.unwrap();
+    assert!(eventually(secs(10), || network[2]
+        .exists("quorumlock:fence:quorumlock:a")));
+}

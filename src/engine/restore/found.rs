@@ -42,7 +42,12 @@ impl Found {
     /// Records one master's replies: its counters, then its notes if it may have lost data.
     ///
     /// A note is valid only if it names the master's current admission.
-    pub(super) fn hear(&mut self, master: usize, answers: &[Value], admission: Option<&Arc<str>>) {
+    pub(super) fn record(
+        &mut self,
+        master: usize,
+        answers: &[Value],
+        admission: Option<&Arc<str>>,
+    ) {
         let Some((counters, notes)) = answers.split_at_checked(self.restorations.len()) else {
             return;
         };
@@ -134,9 +139,9 @@ mod tests {
             let intact = [2].into_iter().collect();
             let mut found = Found::new(3, 1, intact);
             for (master, note) in notes.iter().enumerate() {
-                found.hear(master, &[text("5"), note.clone()], Some(&admission));
+                found.record(master, &[text("5"), note.clone()], Some(&admission));
             }
-            found.hear(2, &[text("8")], None);
+            found.record(2, &[text("8")], None);
             let plan = found.plan().unwrap();
             let number = plan.numbers[0].map(Fence::number);
             let told = number.map(|number| (number, plan.may_repeat));
