@@ -94,7 +94,9 @@ mod testing;
 #[cfg(feature = "client")]
 pub use answer::{Answer, MasterAnswer};
 #[cfg(feature = "client")]
-pub use engine::{Attempts, KeyState, Membership, Remaining, Remaining as PendingCleanup, WakeUps};
+pub use engine::{
+    Attempts, KeyState, Membership, PendingCleanup, PendingCleanup as Remaining, WakeUps,
+};
 #[cfg(feature = "client")]
 pub use error::{Error, ErrorKind};
 #[cfg(feature = "client")]

@@ -12,8 +12,8 @@ use crate::error::{Error, ErrorKind};
 use crate::master::parse::{self, Acquired};
 use crate::master::{Fault, FaultKind, Key, Keys, NotifyMode, exclusive, raise, spread};
 use crate::quorum::{
-    AcquireOutcome, AcquireRound, Approach, Attempt, FencedRound, Lease, Members, Moment,
-    SHORTEST_TIMEOUT, Tally, Transmit, Vote, asked_first,
+    AcquireOutcome, AcquireRound, Attempt, Fanout, FencedRound, Lease, MIN_TIMEOUT, Members,
+    Moment, Tally, Transmit, Vote, asked_first,
 };
 use crate::sys::{clock, lock};
 use crate::telemetry::Votes;
@@ -64,7 +64,7 @@ pub(crate) struct AcquireRequest {
     pub(crate) max_hold: Option<Duration>,
     /// The end of the caller's wait.
     pub(crate) deadline: Option<Moment>,
-    pub(crate) approach: Approach,
+    pub(crate) approach: Fanout,
 }
 
 /// An attempt that did not yield a lock. Its rollback is queued.
@@ -308,7 +308,7 @@ impl<'a> Run<'a> {
             counters,
             began: now,
             incomplete: !engine.is_settled(),
-            round_time: engine.pace.borrow().patience(timeout),
+            round_time: engine.rtt.borrow().patience(timeout),
             replies: Replies::new(timeout),
             faults: Vec::new(),
             conflicts: Vec::new(),
@@ -323,7 +323,7 @@ impl<'a> Run<'a> {
                 run.exclude(master, fault, now);
             }
         }
-        if request.approach == Approach::OneFirst
+        if request.approach == Fanout::ProbeFirst
             && let Some(master) = engine.probe_target(keys.first(), now)
         {
             run.attempt.probe_first(master, now.plus(run.round_time));
@@ -506,9 +506,9 @@ impl<'a> Run<'a> {
     fn record(&self, outcome: AcquireOutcome) {
         let granted = matches!(outcome, AcquireOutcome::Granted { .. });
         let answered = granted || outcome == AcquireOutcome::Refused && !self.conflicts.is_empty();
-        if answered && self.request.approach == Approach::Together {
+        if answered && self.request.approach == Fanout::All {
             self.engine
-                .pace
+                .rtt
                 .borrow_mut()
                 .handle_round(clock::now().since(self.began));
         }
@@ -549,7 +549,7 @@ impl<'a> Run<'a> {
         let timed_out = match outcome {
             AcquireOutcome::TimedOut | AcquireOutcome::TooSlow => true,
             // The caller's own deadline blames no master for a short silence.
-            AcquireOutcome::CutShort => now.since(self.began) >= SHORTEST_TIMEOUT,
+            AcquireOutcome::CutShort => now.since(self.began) >= MIN_TIMEOUT,
             AcquireOutcome::Granted { .. } | AcquireOutcome::Refused => false,
         };
         let mut answers = answers(&tally, &self.faults, timed_out);
@@ -596,7 +596,7 @@ impl<'a> Run<'a> {
                 .iter()
                 .any(|to| to.disconnected_since(self.began)),
             round_time: engine
-                .pace
+                .rtt
                 .borrow()
                 .patience(engine.terms.timeout_for(self.request.lease.ttl())),
             probe: engine.probe_target(self.claim.keys.first(), now),

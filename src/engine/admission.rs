@@ -10,7 +10,7 @@ use super::{Core, Engine, until};
 use crate::answer::Answer;
 use crate::master::{Fault, FaultKind, MarkerAnswer, marker, read_marker};
 use crate::quorum::{
-    Admission, AdmissionTerms, Known, Members, Moment, Order, RestartPolicy, ServerTime, Spoilt,
+    Admission, AdmissionConfig, Known, Members, Moment, Order, RestartPolicy, ServerTime, Spoilt,
     Verdict, Write,
 };
 use crate::sys::{clock, lock};
@@ -349,7 +349,7 @@ impl Engine {
     ///
     /// That says nothing about fencing counters, which are trusted only in a new deployment.
     pub(crate) async fn admit(&self, masters: Members, timeout: Duration) -> Vec<Answer> {
-        let terms = AdmissionTerms {
+        let terms = AdmissionConfig {
             policy: RestartPolicy::Usual,
             ..self.core.settings.admission
         };

@@ -5,7 +5,9 @@
 use super::Claim;
 use super::replies::Responder;
 use crate::master::parse::Acquired;
-use crate::master::{Abilities, Fault, FaultKind, NotifyMode, Script, is_marker, look_at_marker};
+use crate::master::{
+    DeleteCommand, Fault, FaultKind, NotifyMode, Script, is_marker, look_at_marker,
+};
 use redis::{Cmd, Pipeline, Value};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -111,7 +113,7 @@ impl Request {
         (!self.alone && self.claim()?.primitive.is_batchable()).then_some(script)
     }
 
-    fn encode(&self, server: Abilities, out: &mut Pipeline) {
+    fn encode(&self, server: DeleteCommand, out: &mut Pipeline) {
         match &self.command {
             Command::Acquire {
                 claim,
@@ -185,7 +187,7 @@ enum Segment {
 }
 
 impl Batch {
-    pub(super) fn encode(requests: Vec<Request>, server: Abilities) -> (Self, Pipeline) {
+    pub(super) fn encode(requests: Vec<Request>, server: DeleteCommand) -> (Self, Pipeline) {
         let mut pipeline = Pipeline::with_capacity(requests.len());
         let mut layout = Vec::with_capacity(requests.len());
         let runs = requests.chunk_by(|a, b| a.shared_script() == b.shared_script());

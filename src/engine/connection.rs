@@ -12,7 +12,7 @@ use super::batch::{Batch, Command, Delete, Replay, Request};
 use super::replies::Responder;
 use super::{Claim, HIGH_WATER_MARK};
 use crate::master::parse::{self, Acquired};
-use crate::master::{Abilities, Endpoint, Fault, FaultKind, NotifyMode};
+use crate::master::{DeleteCommand, Endpoint, Fault, FaultKind, NotifyMode};
 use crate::quorum::{CleanupQueue, Deletion, Moment};
 use redis::{Pipeline, Value};
 use std::cell::{Cell, RefCell};
@@ -218,7 +218,7 @@ impl Connection {
     }
 
     /// Takes the next pipeline to write, and records it as in flight.
-    pub(super) fn poll_batch(&self, server: Abilities, now: Moment) -> Option<Pipeline> {
+    pub(super) fn poll_batch(&self, server: DeleteCommand, now: Moment) -> Option<Pipeline> {
         let mut state = self.state.borrow_mut();
         state.cleanup.handle_time(now);
         let mut requests =
@@ -483,7 +483,7 @@ mod tests {
 
     fn written(connection: &Connection) -> usize {
         connection
-            .poll_batch(Abilities::DelIfEq, NOW)
+            .poll_batch(DeleteCommand::DelIfEq, NOW)
             .map_or(0, |pipeline| pipeline.len())
     }
 

@@ -7,7 +7,7 @@ use crate::answer::{Answer, MasterAnswer};
 use crate::error::Error;
 use crate::master::{Key, Keys};
 use crate::quorum::{
-    AdmissionTerms, BadInput, Fence, Lease, Members, RestartPolicy, Retry, Terms, Verdict,
+    AdmissionConfig, BadInput, Fence, Lease, Members, QuorumConfig, RestartPolicy, Retry, Verdict,
     check_key, sort_keys,
 };
 use crate::sys::random::Tokens;
@@ -29,8 +29,8 @@ const DEFAULT_TTL: Duration = Duration::from_secs(30);
 
 /// A handle's validated settings.
 pub(crate) struct Settings {
-    pub(crate) terms: Terms,
-    pub(crate) admission: AdmissionTerms,
+    pub(crate) terms: QuorumConfig,
+    pub(crate) admission: AdmissionConfig,
     /// Whether each grant is followed by a read of the restart marker.
     pub(crate) watchful: bool,
     pub(crate) connect_timeout: Duration,

@@ -56,7 +56,7 @@ impl Engine {
     ) -> Vec<Result<Value, Fault>> {
         let deadline = clock::now().plus(timeout);
         // `timeout` may be the last moments of a caller's wait, which say nothing about a socket.
-        let mut replies = Replies::new(timeout.max(crate::quorum::LONGEST_TIMEOUT));
+        let mut replies = Replies::new(timeout.max(crate::quorum::MAX_TIMEOUT));
         for master in masters.iter() {
             self.connections[master].send(command(master), replay, replies.responder());
         }

@@ -40,13 +40,13 @@ pub use inspect::KeyState;
 pub(crate) use lock_state::LockState;
 pub(crate) use mailbox::WaiterEvent;
 pub(crate) use queue::{Ahead, QueueEntry};
-pub use release::Remaining;
+pub use release::PendingCleanup;
 pub(crate) use subscriptions::Subscription;
 pub use subscriptions::WakeUps;
 pub(crate) use thread::EngineHandle;
 
 use crate::master::Endpoint;
-use crate::quorum::{Members, Moment, Pace, Terms};
+use crate::quorum::{Members, Moment, QuorumConfig, RttEstimator};
 use crate::sys::clock;
 use connection::Connection;
 use futures_util::FutureExt;
@@ -64,14 +64,14 @@ const HIGH_WATER_MARK: usize = 1_024;
 /// The state of the engine thread.
 pub(crate) struct Engine {
     core: Arc<Core>,
-    terms: Terms,
+    terms: QuorumConfig,
     connections: Vec<Connection>,
     admission: admission::AdmissionDriver,
     watchdog: watchdog::Watchdog,
     subscriptions: subscriptions::Subscriptions,
     restored: RefCell<restore::RestoredCounters>,
     /// The moving average of an attempt's duration.
-    pace: RefCell<Pace>,
+    rtt: RefCell<RttEstimator>,
     /// Background raises of fencing counters that are not finished, counted per master.
     pending_raises: Cell<usize>,
     /// Notified when a batch is answered, or a connection or an admission changes state.
@@ -93,7 +93,7 @@ impl Engine {
             watchdog: watchdog::Watchdog::default(),
             subscriptions: subscriptions::Subscriptions::new(core.settings.terms.masters),
             restored: RefCell::default(),
-            pace: RefCell::default(),
+            rtt: RefCell::default(),
             pending_raises: Cell::new(0),
             progress: Notify::new(),
             capacity_turn: Mutex::new(()),

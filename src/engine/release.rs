@@ -19,12 +19,12 @@ const EXPIRY_CHECK: Duration = Duration::from_millis(100);
 /// The cleanup that [`close`](crate::Redlock::close) could not finish in time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[must_use = "locks with pending cleanup may remain until their TTL expires"]
-pub struct Remaining {
+pub struct PendingCleanup {
     deletes: usize,
     raises: usize,
 }
 
-impl Remaining {
+impl PendingCleanup {
     /// The unconfirmed releases of a PostgreSQL handle.
     #[cfg(feature = "postgres")]
     pub(crate) fn of_releases(deletes: usize) -> Self {
@@ -143,13 +143,13 @@ impl Engine {
     }
 
     /// Waits until no cleanup is pending, at most for `limit`, and returns what is left.
-    pub(crate) async fn drain(&self, limit: Duration) -> Remaining {
+    pub(crate) async fn drain(&self, limit: Duration) -> PendingCleanup {
         let deadline = clock::now().plus(limit);
         // Tasks that earlier jobs spawned get to queue their deletes.
         tokio::task::yield_now().await;
         loop {
             let now = clock::now();
-            let remaining = Remaining {
+            let remaining = PendingCleanup {
                 deletes: self
                     .connections
                     .iter()

@@ -5,7 +5,7 @@
 use super::mailbox::{Mailbox, WaiterEvent};
 use super::{Core, Engine};
 use crate::master::{Fault, FaultKind, Key, Keys, Push, Subscriber};
-use crate::quorum::{Members, Mending, Moment, Retry};
+use crate::quorum::{ErrorClass, Members, Moment, Retry};
 use crate::sys::{clock, lock, random};
 use futures_util::future::try_join_all;
 use std::cell::RefCell;
@@ -304,6 +304,6 @@ fn is_permanent(fault: &Fault) -> bool {
     match fault.kind() {
         FaultKind::Protocol => true,
         FaultKind::Server => !fault.to_string().contains("max number of clients"),
-        kind => kind.mending() == Mending::Lasting,
+        kind => kind.mending() == ErrorClass::Permanent,
     }
 }

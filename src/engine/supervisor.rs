@@ -8,7 +8,7 @@ use super::batch::Replay;
 use super::connection::{Connection, Status};
 use super::{Engine, until};
 use crate::master::{Connected, Fault, FaultKind, NotifyMode, connect, look_at_marker};
-use crate::quorum::{LONGEST_TIMEOUT, Mending, Moment, Pace, Retry};
+use crate::quorum::{ErrorClass, MAX_TIMEOUT, Moment, Retry, RttEstimator};
 use crate::sys::{clock, random};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
@@ -182,7 +182,8 @@ impl Engine {
         }
         // This fails everything but deletes, which may never get another socket.
         self.set_status(connection, Status::Down(same_as(twin)));
-        while let Some(deletes) = connection.poll_batch(socket.connected.abilities, clock::now())
+        while let Some(deletes) =
+            connection.poll_batch(socket.connected.delete_command, clock::now())
             && let Some(Ok(values)) = until(self.connect_deadline(), socket.write(deletes)).await
         {
             connection.handle_replies(values, false, clock::now());
@@ -199,12 +200,12 @@ impl Engine {
     ) -> (Fault, Option<Socket>) {
         // A batch's future is dropped only when the socket is retired.
         let mut in_flight = FuturesOrdered::new();
-        let mut pace = Pace::default();
+        let mut rtt = RttEstimator::default();
         let mut closed = pin!(socket.closed.notified());
-        let mut silence = pin!(self.watch_silence(connection, pace));
+        let mut silence = pin!(self.watch_silence(connection, rtt));
         loop {
             while let Some(pipeline) =
-                connection.poll_batch(socket.connected.abilities, clock::now())
+                connection.poll_batch(socket.connected.delete_command, clock::now())
             {
                 in_flight.push_back(socket.write(pipeline));
             }
@@ -231,26 +232,26 @@ impl Engine {
             if connection.is_responsive()
                 && let Some((sent_at, _)) = connection.oldest_batch()
             {
-                pace.handle_round(now.since(sent_at));
+                rtt.handle_round(now.since(sent_at));
             }
             if let Some(fault) = connection.handle_replies(values, now >= *retire_from, now) {
                 *retire_from = now.plus(STABLE_AFTER);
                 return (fault, None);
             }
             self.set_status(connection, Status::Up);
-            silence.set(self.watch_silence(connection, pace));
+            silence.set(self.watch_silence(connection, rtt));
         }
     }
 
     /// Runs while the oldest batch is unanswered. Returns a new socket on which the master answers.
-    async fn watch_silence(&self, connection: &Connection, pace: Pace) -> Socket {
+    async fn watch_silence(&self, connection: &Connection, rtt: RttEstimator) -> Socket {
         let Some((_, timeout)) = connection.oldest_batch() else {
             return pending().await;
         };
-        let timeout = timeout.unwrap_or(LONGEST_TIMEOUT);
+        let timeout = timeout.unwrap_or(MAX_TIMEOUT);
         let patience = SUSPECT_AFTER
             .min(timeout / 2)
-            .max(pace.patience(Duration::MAX));
+            .max(rtt.patience(Duration::MAX));
         sleep(patience).await;
         // A second sleep, so that one pause of this process cannot use up both.
         let stall = async {
@@ -287,8 +288,8 @@ async fn requests_queued(connection: &Connection) {
 
 fn backoff(failures: u32, fault: &Fault) -> Duration {
     let cap = match fault.kind().mending() {
-        Mending::Passing => MAX_BACKOFF,
-        Mending::Lasting => MAX_PERMANENT_BACKOFF,
+        ErrorClass::Transient => MAX_BACKOFF,
+        ErrorClass::Permanent => MAX_PERMANENT_BACKOFF,
     };
     Retry::new(MIN_BACKOFF, cap).pause(failures, random::draw())
 }

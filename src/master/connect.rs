@@ -3,7 +3,7 @@
 //! It detects replicas, Sentinels, cluster nodes and old versions, and reads the `run_id` that
 //! exposes duplicates (R2). Checks that need a forbidden command (`INFO`, `HELLO`) are skipped.
 
-use super::{Abilities, Endpoint, Fault, FaultKind, ask};
+use super::{DeleteCommand, Endpoint, Fault, FaultKind, ask};
 use crate::quorum::MARKER_KEY;
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, ConnectionAddr, PushInfo, PushKind, Value};
@@ -44,7 +44,7 @@ impl Identity {
 /// An open connection and the results of its handshake.
 pub(crate) struct Connected {
     pub(crate) connection: MultiplexedConnection,
-    pub(crate) abilities: Abilities,
+    pub(crate) delete_command: DeleteCommand,
     pub(crate) identity: Identity,
 }
 
@@ -62,10 +62,10 @@ pub(crate) async fn connect(
         async move {
             let mut connection = open(&endpoint, timeout, on_end).await?;
             let identity = identify(&endpoint, &mut connection).await?;
-            let abilities = probe(&mut connection, &identity).await;
+            let delete_command = probe(&mut connection, &identity).await;
             Ok(Connected {
                 connection,
-                abilities,
+                delete_command,
                 identity,
             })
         }
@@ -216,7 +216,7 @@ async fn info_section(
 ///
 /// The ACL must allow that key for restart detection anyway. Another key could cause a NOPERM,
 /// which the server would log at every connect.
-async fn probe(connection: &mut MultiplexedConnection, identity: &Identity) -> Abilities {
+async fn probe(connection: &mut MultiplexedConnection, identity: &Identity) -> DeleteCommand {
     let marker = MARKER_KEY.as_bytes();
     let version = identity.version.as_deref().unwrap_or_default();
     // Skip commands that the reported version lacks, to keep the server's error statistics clean.
@@ -232,7 +232,7 @@ async fn probe(connection: &mut MultiplexedConnection, identity: &Identity) -> A
             Ok(Value::Int(0))
         )
     {
-        return Abilities::DelIfEq;
+        return DeleteCommand::DelIfEq;
     }
     if (hides || version.starts_with("redis") && number >= (8, 4))
         && matches!(
@@ -240,9 +240,9 @@ async fn probe(connection: &mut MultiplexedConnection, identity: &Identity) -> A
             Ok(Value::Int(0))
         )
     {
-        return Abilities::DelEx;
+        return DeleteCommand::DelEx;
     }
-    Abilities::Script
+    DeleteCommand::Script
 }
 
 async fn send(connection: &mut MultiplexedConnection, words: &[&[u8]]) -> Result<Value, Fault> {

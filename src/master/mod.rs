@@ -27,7 +27,7 @@ pub(crate) use keys::{Key, Keys};
 pub(crate) use marker::{MarkerAnswer, is_marker, look_at_marker, marker, read_marker};
 #[cfg(feature = "testing")]
 pub(crate) use memory::Memory;
-pub(crate) use primitive::{Abilities, NotifyMode, Primitive, exclusive};
+pub(crate) use primitive::{DeleteCommand, NotifyMode, Primitive, exclusive};
 pub(crate) use scripts::Script;
 pub(crate) use subscriber::{Push, Release, Subscriber, channel};
 #[cfg(any(test, fuzzing))]

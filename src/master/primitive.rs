@@ -16,7 +16,7 @@ use redis::{Cmd, Pipeline, Value};
 
 /// The command by which a server compares and deletes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Abilities {
+pub(crate) enum DeleteCommand {
     /// `DELIFEQ key value`, since Valkey 9.
     DelIfEq,
     /// `DELEX key IFEQ value`, since Redis 8.4.
@@ -58,7 +58,7 @@ pub(crate) trait Primitive: Sync {
         keys: &Keys,
         token: &Token,
         notify: NotifyMode,
-        server: Abilities,
+        server: DeleteCommand,
         out: &mut Pipeline,
     );
 
@@ -102,23 +102,23 @@ impl Primitive for Single {
         keys: &Keys,
         token: &Token,
         notify: NotifyMode,
-        server: Abilities,
+        server: DeleteCommand,
         out: &mut Pipeline,
     ) {
         let (key, token) = (keys.first(), token.as_str());
         let eval = |script: Script| script.eval(keys.iter());
         match (server, notify) {
-            (Abilities::DelIfEq, _) => out.cmd("DELIFEQ").arg(key),
-            (Abilities::DelEx, _) => out.cmd("DELEX").arg(key).arg("IFEQ"),
-            (Abilities::Script, NotifyMode::Silent) => out.add_command(eval(Script::Delete)),
-            (Abilities::Script, NotifyMode::Publish) => out.add_command(eval(Script::Release)),
-            (Abilities::Script, NotifyMode::PublishCounted) => {
+            (DeleteCommand::DelIfEq, _) => out.cmd("DELIFEQ").arg(key),
+            (DeleteCommand::DelEx, _) => out.cmd("DELEX").arg(key).arg("IFEQ"),
+            (DeleteCommand::Script, NotifyMode::Silent) => out.add_command(eval(Script::Delete)),
+            (DeleteCommand::Script, NotifyMode::Publish) => out.add_command(eval(Script::Release)),
+            (DeleteCommand::Script, NotifyMode::PublishCounted) => {
                 out.add_command(eval(Script::ReleaseCounted))
             }
         }
         .arg(token);
         match (server, notify) {
-            (Abilities::Script, _) | (_, NotifyMode::Silent) => return,
+            (DeleteCommand::Script, _) | (_, NotifyMode::Silent) => return,
             (_, NotifyMode::Publish) => out.cmd("PUBLISH").arg(channel(key)),
             (_, NotifyMode::PublishCounted) => out.add_command(eval(Script::PublishCounted)),
         }
@@ -151,7 +151,7 @@ impl Primitive for Multi {
         keys: &Keys,
         token: &Token,
         notify: NotifyMode,
-        _: Abilities,
+        _: DeleteCommand,
         out: &mut Pipeline,
     ) {
         out.add_command(Script::DeleteAll.eval(keys.iter()))
@@ -192,7 +192,7 @@ impl<P: Primitive> Primitive for Fenced<P> {
         keys: &Keys,
         token: &Token,
         notify: NotifyMode,
-        server: Abilities,
+        server: DeleteCommand,
         out: &mut Pipeline,
     ) {
         self.0.release(keys, token, notify, server, out);

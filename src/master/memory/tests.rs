@@ -4,8 +4,8 @@
 //! in-memory clock is frozen here; `store.rs` tests expiry.
 
 use super::super::{
-    Abilities, Endpoint, Key, Keys, NotifyMode, Push, Script, Subscriber, ask, exclusive, raise,
-    restore, spread,
+    DeleteCommand, Endpoint, Key, Keys, NotifyMode, Push, Script, Subscriber, ask, exclusive,
+    raise, restore, spread,
 };
 use super::{Answer, Memory, wire};
 use crate::quorum::{Fence, Moment, Token};
@@ -44,7 +44,7 @@ fn keys(names: &[&str]) -> Keys {
     Keys::of(names.iter().map(key).collect())
 }
 
-fn delete(server: Abilities, keys: &Keys, token: &Token, notify: NotifyMode) -> Vec<Cmd> {
+fn delete(server: DeleteCommand, keys: &Keys, token: &Token, notify: NotifyMode) -> Vec<Cmd> {
     let mut pipeline = redis::pipe();
     exclusive(keys, false).release(keys, token, notify, server, &mut pipeline);
     pipeline.cmd_iter().cloned().collect()
@@ -87,10 +87,10 @@ fn drawn(draw: &mut Draw) -> (Cmd, Cmd) {
         ),
         0..=2 => same(exclusive(&set, false).acquire(&set, &token, ttl)),
         3 => same(exclusive(&set, false).repair(&set, &token, ttl)),
-        4 => same(delete(Abilities::Script, &set, &token, send_release).remove(0)),
+        4 => same(delete(DeleteCommand::Script, &set, &token, send_release).remove(0)),
         5 => (
-            delete(Abilities::DelIfEq, &set, &token, NotifyMode::Silent).remove(0),
-            delete(Abilities::Script, &set, &token, NotifyMode::Silent).remove(0),
+            delete(DeleteCommand::DelIfEq, &set, &token, NotifyMode::Silent).remove(0),
+            delete(DeleteCommand::Script, &set, &token, NotifyMode::Silent).remove(0),
         ),
         6 | 7 => same(exclusive(&set, false).extend(&set, &token, ttl)),
         8 | 9 => same(exclusive(&set, true).acquire(&set, &token, ttl)),
@@ -236,18 +236,18 @@ async fn releases_are_told_to_those_who_listen() {
     let timeout = Duration::from_secs(3);
     let subscriber = Subscriber::connect(&endpoint, timeout, hear).await.unwrap();
     let token = Token::from_text("one");
-    let release = |abilities, names: &[&str], send_release| {
+    let release = |delete_command, names: &[&str], send_release| {
         let set = keys(names);
         call(
             &memory,
             &words(&exclusive(&set, false).acquire(&set, &token, 40_000)),
         );
-        for cmd in delete(abilities, &set, &token, send_release) {
+        for cmd in delete(delete_command, &set, &token, send_release) {
             call(&memory, &words(&cmd));
         }
     };
     let native = |name: &str| {
-        release(Abilities::DelIfEq, &[name], NotifyMode::Publish);
+        release(DeleteCommand::DelIfEq, &[name], NotifyMode::Publish);
     };
     // No subscriber yet.
     native("a");
@@ -255,16 +255,16 @@ async fn releases_are_told_to_those_who_listen() {
     assert!(matches!(next(&mut pushes).await, Some(Push::Subscribed(key)) if &*key == b"a"));
     let releases: [&dyn Fn(); 3] = [
         &|| native("a"),
-        &|| release(Abilities::Script, &["a"], NotifyMode::Publish),
-        &|| release(Abilities::DelIfEq, &["a", "b"], NotifyMode::Publish),
+        &|| release(DeleteCommand::Script, &["a"], NotifyMode::Publish),
+        &|| release(DeleteCommand::DelIfEq, &["a", "b"], NotifyMode::Publish),
     ];
     for send_release in releases {
         send_release();
         assert!(matches!(next(&mut pushes).await, Some(Push::Released(key, _)) if &*key == b"a"));
     }
     // Neither silent deletes nor unsubscribed keys produce a message before the connection closes.
-    release(Abilities::Script, &["a"], NotifyMode::Silent);
-    release(Abilities::DelIfEq, &["a", "b"], NotifyMode::Silent);
+    release(DeleteCommand::Script, &["a"], NotifyMode::Silent);
+    release(DeleteCommand::DelIfEq, &["a", "b"], NotifyMode::Silent);
     subscriber.set_subscribed(b"a", false).await.unwrap();
     native("a");
     memory.fail();
