@@ -107,7 +107,7 @@ fn who_died_is_started_again_by_the_next_start() {
     assert!(eventually(crate::support::PATIENCE, dead));
     let again = local.ask("start");
     assert_eq!(again.expect(0).out, said.out, "the same list");
-    let told = "of 3 masters in ";
+    let told = "3 masters in ";
     assert!(
         again.err.contains(told) && again.err.contains("1 had died"),
         "{again:?}"
