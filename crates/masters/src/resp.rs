@@ -146,10 +146,11 @@ impl Reply {
                     .chain(all(data))
                     .collect(),
             ),
-            Value::ServerError(error) => Self::Error(match error.details() {
-                Some(details) => format!("{} {details}", error.code()),
-                None => error.code().to_owned(),
-            }),
+            Value::ServerError(error) => {
+                let parts: Vec<_> = [error.code()].into_iter().chain(error.details()).collect();
+                // A blob error may span lines, but errors are encoded as one line.
+                Self::Error(parts.join(" ").replace("\r\n", " "))
+            }
             other => Self::Error(format!("ERR unsupported RESP3 type: {other:?}")),
         }
     }
@@ -286,6 +287,12 @@ mod tests {
             false,
             b"*2\r\n$1\r\na\r\n:1\r\n",
         );
+    }
+
+    #[test]
+    fn a_blob_error_becomes_one_line() {
+        let reply = Reply::read(&mut b"!8\r\nERR a\r\nb\r\n".as_slice()).unwrap();
+        check(&reply, true, b"-ERR a b\r\n");
     }
 
     #[test]
