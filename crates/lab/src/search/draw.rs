@@ -78,13 +78,18 @@ pub fn draw(world: World, seed: u64) -> Plan {
 
 /// Like [`draw`], with another maximum number of faults.
 pub fn draw_with(world: World, faults: u8, seed: u64) -> Plan {
+    draw_on(world, world.masters(), faults, seed)
+}
+
+/// Like [`draw_with`], with another number of masters.
+pub(super) fn draw_on(world: World, masters: u8, faults: u8, seed: u64) -> Plan {
     let mut draws = Draws::new(seed);
     let fenced = match world {
         World::Assumed => draws.happens(500),
         World::Careless | World::Births => false,
         World::Fenced | World::Counters => true,
     };
-    let setting = setting(&mut draws, world, fenced);
+    let setting = setting(&mut draws, world, masters, fenced);
     // A queue may deliver a job to several clients.
     let jobs: fn(u8) -> Jobs = if draws.happens(300) {
         Jobs::Shared
@@ -92,7 +97,7 @@ pub fn draw_with(world: World, faults: u8, seed: u64) -> Plan {
         Jobs::Own
     };
     let clients = 2 + draws.below(2);
-    let clients = (0..clients).map(|_| client(&mut draws, world, fenced, jobs));
+    let clients = (0..clients).map(|_| client(&mut draws, world, masters, fenced, jobs));
     let mut plan = Plan {
         clients: clients.collect(),
         seed: draws.any(),
@@ -111,6 +116,8 @@ pub fn draw_with(world: World, faults: u8, seed: u64) -> Plan {
         plan.faults.push(fault);
     }
     match world {
+        // Only a minority may lose its data, and fewer than three masters have none.
+        _ if masters < 3 => {}
         World::Births => {
             late_connections(&mut draws, &mut plan);
             restarts(&mut draws, &mut plan, 2);
@@ -122,13 +129,13 @@ pub fn draw_with(world: World, faults: u8, seed: u64) -> Plan {
     plan
 }
 
-fn setting(draws: &mut Draws, world: World, fenced: bool) -> Setting {
+fn setting(draws: &mut Draws, world: World, masters: u8, fenced: bool) -> Setting {
     // Identical hardware drifts alike, so sometimes give all masters the same extreme rate.
     let alike = draws
         .happens(200)
         .then(|| draws.one_of(&[-MAX_PPM, MAX_PPM]));
     let mut setting = Setting {
-        masters: world.masters().into(),
+        masters: masters.into(),
         persistence: draws.one_of(&[
             Persistence::None,
             Persistence::None,
@@ -181,7 +188,13 @@ fn rate(draws: &mut Draws) -> i32 {
     }
 }
 
-fn client(draws: &mut Draws, world: World, fenced: bool, jobs: fn(u8) -> Jobs) -> ClientPlan {
+fn client(
+    draws: &mut Draws,
+    world: World,
+    masters: u8,
+    fenced: bool,
+    jobs: fn(u8) -> Jobs,
+) -> ClientPlan {
     let watchdog = draws.happens(500);
     let longest = if watchdog { 1_000 } else { 500 };
     // Clients reach a new deployment either almost simultaneously or far apart.
@@ -191,7 +204,7 @@ fn client(draws: &mut Draws, world: World, fenced: bool, jobs: fn(u8) -> Jobs) -
     };
     let connects = draws.span(Duration::ZERO, Duration::from_millis(connects));
     ClientPlan {
-        list: List::of(0..world.masters()),
+        list: List::of(0..masters),
         connects,
         starts: connects + draws.span(Duration::ZERO, Duration::from_millis(20)),
         jobs: jobs(draws.one_of(&[1, 1, 2])),

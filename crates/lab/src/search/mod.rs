@@ -214,6 +214,38 @@ mod tests {
         ),
     ];
 
+    fn search_one_to_seven_masters(seeds: u64) {
+        let (mut history, mut judge) = (History::default(), Judge::default());
+        let mut first_violations = BTreeMap::new();
+        for masters in 1..=7 {
+            let mut contended = 0;
+            for seed in 0..seeds {
+                let plan = draw::draw_on(World::Assumed, masters, FAULTS, seed);
+                run_into::<All>(&plan, &mut history);
+                let findings = judge.judge(&plan, &history);
+                contended += u64::from(findings.is_tested(Claim::OneHolder));
+                for claim in findings.all_broken() {
+                    first_violations
+                        .entry((masters, claim.name()))
+                        .or_insert(seed);
+                }
+            }
+            assert!(contended > seeds / 10, "{contended} on {masters} masters");
+        }
+        assert!(first_violations.is_empty(), "{first_violations:?}");
+    }
+
+    #[test]
+    fn one_to_seven_masters_keep_every_claim() {
+        search_one_to_seven_masters(2_000);
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn one_to_seven_masters_keep_every_claim_within_wider_bounds() {
+        search_one_to_seven_masters(150_000);
+    }
+
     #[test]
     fn the_same_seeds_give_the_same_histories_and_verdicts_for_ever() {
         let (mut history, mut judge) = (History::default(), Judge::default());
