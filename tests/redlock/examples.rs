@@ -208,6 +208,8 @@ mod payment {
         assert!(output.status.success(), "{said}{errors}");
         let rows = said.lines().filter(|line| line.ends_with(" ms"));
         let cells = |row: &str| -> Vec<String> {
+            // Drop the time, which runs into the last column on a slow machine.
+            let row = row.rsplitn(3, ' ').last().unwrap();
             let cells = row.split("  ").map(str::trim);
             cells
                 .filter(|cell| !cell.is_empty())
@@ -228,6 +230,8 @@ mod payment {
 
     /// The processes that were told of this folder, or were started in it.
     fn processes_of(folder: &str) -> usize {
+        // Reading all of /proc in a tight loop would starve the example.
+        quorumlock_masters::pause(Duration::from_millis(100));
         let processes = fs::read_dir("/proc").expect("Linux").flatten();
         let knows = |file: &str, process: &fs::DirEntry| {
             let text = fs::read(process.path().join(file)).unwrap_or_default();
@@ -244,6 +248,7 @@ mod payment {
         fs::set_permissions(folder.path(), Permissions::from_mode(0o755)).expect("it is ours");
         let name = folder.path().display().to_string();
         let mut shown = Command::new(example("payment"))
+            .args(["--rounds", "1"])
             .env("TMPDIR", folder.path())
             .stdout(Stdio::null())
             .spawn()

@@ -30,8 +30,7 @@ fn r30_a_forked_child_holds_nothing_and_sends_nothing() {
         .build()
         .unwrap();
     let (redlock, guard) = runtime.block_on(async {
-        let urls = relays.iter().map(Relay::url);
-        let redlock = connect_all(urls).await;
+        let redlock = connect_all(relays.iter().map(Relay::url)).await;
         let guard = redlock.lock("a").ttl(LONG).acquire().await.unwrap();
         (redlock, guard)
     });
@@ -42,12 +41,7 @@ fn r30_a_forked_child_holds_nothing_and_sends_nothing() {
         (owner, guards.0.unwrap(), guards.1.unwrap())
     };
     let waiting = blocking::Redlock::connect(relays.iter().map(Relay::url)).unwrap();
-    let on_all = || {
-        let warm = waiting.lock("warm").acquire().unwrap();
-        eventually(SOON / 10, || warm.grants() == 3)
-    };
-    assert!(eventually(LONG, on_all), "a master is not admitted");
-    fleet.assert_no_key("warm", SOON);
+    await_all_votes(&waiting, &fleet);
     let blocked = waiting.lock("c").ttl(LONG).acquire().unwrap();
     for key in ["a", "n", "c"] {
         assert!(eventually(SOON, || fleet.holders(key) == [0, 1, 2]));
@@ -162,4 +156,13 @@ fn at_once<T>(future: impl Future<Output = T>) -> T {
         Poll::Ready(result) => result,
         Poll::Pending => panic!("it waits for something"),
     }
+}
+
+fn await_all_votes(redlock: &blocking::Redlock, fleet: &Fleet) {
+    let on_all = || {
+        let warm = redlock.lock("warm").acquire().unwrap();
+        eventually(SOON / 10, || warm.grants() == 3)
+    };
+    assert!(eventually(LONG, on_all), "a master is not admitted");
+    fleet.assert_no_key("warm", SOON);
 }

@@ -279,6 +279,7 @@ fn a_runtime_that_is_run_only_for_its_jobs_is_connected_anew() {
     let (relays, runtime) = (relays_of(&fleet), current_thread());
     let redlock = Redlock::builder().masters(relays.iter().map(Relay::url));
     let redlock = redlock.connect_timeout(A_CYCLE / 3).build().unwrap();
+    runtime.block_on(crate::support::await_admission(&redlock));
     runtime.block_on(cycle(&redlock));
     relays.iter().for_each(|relay| relay.cut(Close::Reset));
     let job = || runtime.block_on(redlock.lock("a").try_acquire()).is_ok();

@@ -46,7 +46,9 @@ async fn locks_over_tls_with_an_authority_of_our_own() {
         let client = redis::Client::build_with_tls(localhost(server), certificates).unwrap();
         client.get_connection_info().clone()
     });
-    let redlock = Redlock::connect(trusted).await.unwrap();
+    // Each connection parses the system's certificates, which is slow in a debug build.
+    let builder = || Redlock::builder().connect_timeout(Duration::from_secs(20));
+    let redlock = builder().masters(trusted).connect().await.unwrap();
     let guard = redlock
         .lock("a")
         .ttl(Duration::from_secs(5))
@@ -57,7 +59,9 @@ async fn locks_over_tls_with_an_authority_of_our_own() {
     assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
 
     // Without the authority nobody is believed, and the error says so for each master.
-    let strangers = Redlock::connect(servers.iter().map(localhost))
+    let strangers = builder()
+        .masters(servers.iter().map(localhost))
+        .connect()
         .await
         .unwrap();
     let error = strangers.lock("a").try_acquire().await.unwrap_err();

@@ -87,8 +87,9 @@ async fn a_refusal_tells_its_votes_and_why_a_master_failed() {
     let fleet = Fleet::start(3);
     let other = connect(&fleet).await;
     let holder = other.lock("taken").ttl(secs(20)).acquire().await.unwrap();
+    fleet.assert_key_on_all("taken", SOON);
     fleet[2].kill();
-    let redlock = connect(&fleet).await;
+    let redlock = quorumlock::Redlock::connect(fleet.urls()).await.unwrap();
     let error = redlock.lock("taken").wait(ms(500)).acquire().await;
     assert!(error.unwrap_err().is_gave_up());
     all_told(&redlock).await;

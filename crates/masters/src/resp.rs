@@ -217,6 +217,10 @@ impl CommandParser {
     /// Appends bytes and returns the commands that they complete.
     pub fn push(&mut self, bytes: &[u8]) -> Vec<Vec<Vec<u8>>> {
         self.pending.extend_from_slice(bytes);
+        // Every command ends with a newline. This avoids parsing a large one again for each chunk.
+        if !bytes.contains(&b'\n') {
+            return Vec::new();
+        }
         let mut commands = Vec::new();
         let mut rest = self.pending.as_slice();
         while let Some((command, after)) = split_command(rest) {

@@ -117,7 +117,12 @@ async fn case_09_case_23_no_set_follows_the_end_of_its_attempt() {
             .lock(format!("k{}", round % 3))
             .ttl(TTL)
             .without_watchdog();
-        let patience = Duration::from_micros(dice.below(20_000));
+        // Some attempts run to the end, however slow the machine is.
+        let patience = if round % 16 == 0 {
+            super::SOON
+        } else {
+            Duration::from_micros(dice.below(20_000))
+        };
         match tokio::time::timeout(patience, lock.acquire()).await {
             Ok(guard) => {
                 won += 1;

@@ -144,21 +144,22 @@ fn nothing_is_created_behind_its_undo(network: &Network) {
         let mut deleted = BTreeSet::new();
         let mut created = BTreeMap::<Vec<u8>, u64>::new();
         for request in relay.log() {
-            let place = if is_set(&request) { 2 } else { 4 };
-            let Some(token) = request.args.get(place).cloned() else {
-                continue;
-            };
-            if is_delete(&request) {
-                deleted.insert((request.connection, token));
-            } else if is_set(&request) {
-                assert!(
-                    !deleted.contains(&(request.connection, token.clone())),
-                    "created behind its undo: {}",
-                    request.text()
-                );
-                *created.entry(token).or_default() += 1;
-            } else if is_extension(&request) {
-                extended += 1;
+            // A batched extension or delete carries the tokens of many locks.
+            let is_token =
+                |arg: &&Vec<u8>| arg.len() == 32 && arg.iter().all(u8::is_ascii_hexdigit);
+            for token in request.args.iter().filter(is_token).cloned() {
+                if is_delete(&request) {
+                    deleted.insert((request.connection, token));
+                } else if is_set(&request) {
+                    assert!(
+                        !deleted.contains(&(request.connection, token.clone())),
+                        "created behind its undo: {}",
+                        request.text()
+                    );
+                    *created.entry(token).or_default() += 1;
+                } else if is_extension(&request) {
+                    extended += 1;
+                }
             }
         }
         healed += created.values().filter(|times| **times > 1).count();

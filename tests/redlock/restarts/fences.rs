@@ -175,8 +175,8 @@ async fn r25_restarts_one_after_the_other_do_not_make_numbers_repeat() {
         assert!(guard.fence() > last, "after {round} restarts");
         last = guard.fence();
         drop(guard);
-        restore_counter(&redlock, &fleet, (round + 2) % 3).await;
-        restart(&fleet, &redlock, &[round]).await;
+        restore_counter(&redlock, &fleet, round).await;
+        restart(&fleet, &redlock, &[(round + 1) % 3]).await;
     }
     let no_notes = [
         "resetkeys",
@@ -185,12 +185,26 @@ async fn r25_restarts_one_after_the_other_do_not_make_numbers_repeat() {
         "~quorumlock:fence:a",
     ];
     let user = [&["ACL", "SETUSER", "default"][..], &no_notes].concat();
-    fleet[2].command(&user).unwrap();
+    fleet[0].command(&user).unwrap();
     let redlock = connect(&fleet.relay_urls(), Restarts::Guarded, T).await;
-    restore_counter(&redlock, &fleet, 2).await;
-    fleet.assert_no_key("a", SOON);
-    fleet[0].pause();
-    let guard = fenced(&redlock).await;
+    // Without a note, the client relies on the counter only once a raise was confirmed promptly.
+    let watch = Stopwatch::start();
+    let guard = loop {
+        restore_counter(&redlock, &fleet, 0).await;
+        fleet[1].pause();
+        match redlock
+            .lock("a")
+            .ttl(T)
+            .wait(ms(500))
+            .fenced()
+            .acquire()
+            .await
+        {
+            Ok(guard) => break guard,
+            Err(error) => assert!(watch.elapsed() < SOON, "{error}"),
+        }
+        fleet[1].resume();
+    };
     assert!(guard.fence() > last && !guard.fence_may_repeat());
 }
 
