@@ -15,7 +15,8 @@ fn memberships(fleet: &Fleet, options: &str) -> Vec<String> {
 #[test]
 fn r25_commands_keep_a_master_out_that_restarted() {
     let fleet = Fleet::start(3);
-    let t = "--max-ttl 3s --ttl 3s";
+    // The quarantine must outlast two commands that each wait for the paused master.
+    let t = "--max-ttl 10s --ttl 3s";
     output(on(&fleet), run(&format!("k {t}"), &["true"])).expect(0);
     fleet[0].restart();
     output(on(&fleet), run(&format!("k {t}"), &["true"])).expect(0);
@@ -23,7 +24,7 @@ fn r25_commands_keep_a_master_out_that_restarted() {
     let said = output(on(&fleet), run(&format!("k --no-wait {t}"), &["true"]));
     let told = &said.expect(69).err;
     assert!(told.contains("quarantined after a restart"), "{told}");
-    let said = output(on(&fleet), words("status k --max-ttl 3s"));
+    let said = output(on(&fleet), words("status k --max-ttl 10s"));
     assert!(said.out.contains("quarantined for another"), "{said:?}");
     let verdict = said.out.lines().next().unwrap_or_default();
     assert!(
@@ -32,7 +33,7 @@ fn r25_commands_keep_a_master_out_that_restarted() {
     );
     output(on(&fleet), run(&format!("k --wait 30s {t}"), &["true"])).expect(0);
     fleet[1].resume();
-    let all = || memberships(&fleet, "--max-ttl 3s") == ["member"; 3];
+    let all = || memberships(&fleet, "--max-ttl 10s") == ["member"; 3];
     assert!(eventually(PATIENCE, all));
 }
 
