@@ -299,10 +299,7 @@ fn an_extension_during_the_release_does_not_revive_the_hold() {
             (20, holds(TokenId { client: 1, ..A })),
         ];
         assert_eq!(
-            matches!(
-                judge(Claim::OneHolder, &[], &history),
-                Verdict::Broken { .. }
-            ),
+            matches!(judge(Claim::OneHolder, &[], &history), Verdict::Broken),
             overlaps
         );
     }
