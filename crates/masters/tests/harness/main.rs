@@ -1,5 +1,9 @@
 //! The test harness itself: servers, relays and scripted masters.
-#![expect(clippy::unwrap_used, reason = "test helpers fail by panicking")]
+#![expect(
+    clippy::unwrap_used,
+    clippy::panic,
+    reason = "test helpers fail by panicking"
+)]
 
 mod client;
 mod local;
