@@ -15,11 +15,17 @@ use std::str::FromStr;
 const EMPTY_ENTRY: &str = "the entry is empty (is a variable unset?), and a shorter list would have \
      a smaller quorum; fill it in or remove the extra separator";
 
+const SEVERAL_OR_ONE: &str = "this may be one URL or several; begin each master with redis:// or \
+     unix://, or percent-encode the comma, semicolon or space in the password or path (%2C, %3B, %20)";
+
 /// A checked list of masters; pass it to [`Redlock::connect`](crate::Redlock::connect).
 ///
 /// Entries are URLs or `host:port`, optionally quoted, and separated by commas, semicolons, spaces or
 /// line breaks. A `#` at the start of a line or after a space begins a comment. A `postgres://` URL
 /// stays one entry even if it names several hosts, and is checked when it is used.
+///
+/// Only commas and semicolons reveal an empty entry. In a string, unlike a file, extra spaces get a
+/// [warning](Self::warnings), and a comment after an entry may not contain a URL or `host:port`.
 #[derive(Clone)]
 pub struct MasterList {
     entries: Vec<Entry>,
@@ -43,7 +49,7 @@ impl MasterList {
     /// The file is unreadable, too large or empty, or an entry is invalid ([`ConfigError::line`]).
     pub fn from_file(path: impl AsRef<Path>) -> Result<Self, ConfigError> {
         let text = read_file(path).map_err(|error| ConfigError::new(error.to_string()))?;
-        parse(&text, "file")
+        parse(&text, true)
     }
 
     /// The URLs, with their passwords. There is at least one.
@@ -74,7 +80,7 @@ impl FromStr for MasterList {
     type Err = ConfigError;
 
     fn from_str(text: &str) -> Result<Self, ConfigError> {
-        parse(text, "list")
+        parse(text, false)
     }
 }
 
@@ -100,7 +106,8 @@ impl fmt::Debug for MasterList {
     }
 }
 
-fn parse(text: &str, source: &str) -> Result<MasterList, ConfigError> {
+fn parse(text: &str, is_file: bool) -> Result<MasterList, ConfigError> {
+    let source = if is_file { "file" } else { "list" };
     if text.len() > MAX_FILE_BYTES {
         let limit = MAX_FILE_BYTES >> 20;
         return Err(ConfigError::new(format!(
@@ -112,17 +119,26 @@ fn parse(text: &str, source: &str) -> Result<MasterList, ConfigError> {
         .replace("\r\n", "\n")
         .replace('\r', "\n")
         .replace("\n@", "@");
-    let mut parser = Parser::default();
+    let mut parser = Parser {
+        is_file,
+        ..Parser::default()
+    };
+    let may_be_indented = text.trim_end().contains('\n');
     for line in text.lines() {
         parser.line += 1;
+        let content = line.trim_start_matches(is_blank);
+        if content.starts_with('#') {
+            continue;
+        }
         parser
-            .read(line)
+            .read(if may_be_indented { content } else { line })
             .map_err(|error| at(parser.entries.len(), parser.line, error))?;
     }
     let Parser {
         entries,
         mut warnings,
         after_entry,
+        extra_space,
         ..
     } = parser;
     if entries.is_empty() {
@@ -131,10 +147,15 @@ fn parse(text: &str, source: &str) -> Result<MasterList, ConfigError> {
         )));
     }
     check_bare_entries(&entries)?;
+    let (count, plural) = (entries.len(), if entries.len() == 1 { "" } else { "s" });
     if !after_entry {
-        let (count, plural) = (entries.len(), if entries.len() == 1 { "" } else { "s" });
         warnings.push(format!(
             "the list ends with a separator and has {count} master{plural}; is one missing?"
+        ));
+    } else if extra_space && !is_file {
+        warnings.push(format!(
+            "the list has {count} master{plural} and a leading, trailing or doubled space; is one \
+             missing? Separate masters with commas, which reveal an empty entry"
         ));
     }
     Ok(MasterList { entries, warnings })
@@ -173,19 +194,37 @@ struct Parser {
     line: usize,
     /// An entry was read since the last comma or semicolon.
     after_entry: bool,
+    /// A space was seen that an empty variable may have left behind.
+    extra_space: bool,
+    is_file: bool,
 }
 
 impl Parser {
     /// Reads a line, or the text between two quotes.
     fn read(&mut self, mut rest: &str) -> Result<(), ConfigError> {
+        let length = rest.len();
         loop {
-            rest = rest.trim_start_matches(is_blank);
-            if rest.is_empty() || rest.starts_with('#') {
+            let next = rest.trim_start_matches(is_blank);
+            if let Some(comment) = next.strip_prefix('#') {
+                return self.check_comment(comment);
+            }
+            let spaces = rest[..rest.len() - next.len()].matches([' ', '\t']).count();
+            let at_edge = rest.len() == length || self.after_entry && next.is_empty();
+            let between_entries = self.after_entry && !next.starts_with([',', ';']);
+            self.extra_space |= at_edge && spaces > 0 || between_entries && spaces > 1;
+            rest = next;
+            if rest.is_empty() {
                 return Ok(());
             }
             if let Some(after) = rest.strip_prefix([',', ';']) {
                 if !std::mem::take(&mut self.after_entry) {
                     return Err(ConfigError::new(EMPTY_ENTRY));
+                }
+                if after.starts_with('#') {
+                    return Err(ConfigError::new(
+                        "a # directly after a comma or semicolon would hide the rest of the line; \
+                         remove the entry, or put a space before the # of a comment",
+                    ));
                 }
                 rest = after;
             } else if let Some((quoted, after)) = split_quoted(rest)? {
@@ -202,6 +241,21 @@ impl Parser {
                 rest = after;
             }
         }
+    }
+
+    /// Refuses `a:1 #b:2 c:3`, whose author may have meant to disable only `b`.
+    fn check_comment(&self, comment: &str) -> Result<(), ConfigError> {
+        let mut words =
+            comment.split(|c: char| !c.is_ascii_alphanumeric() && !"._-:[]".contains(c));
+        let is_time = |word: &str| word.chars().all(|c| c.is_ascii_digit() || c == ':');
+        let is_address = |word| is_host_and_port(word) && !is_time(word);
+        if !self.is_file && (comment.contains("://") || words.any(is_address)) {
+            return Err(ConfigError::new(
+                "a comment runs to the end of the line and would hide a URL or HOST:PORT, and a \
+                 shorter list has a smaller quorum; remove the comment or give it its own line",
+            ));
+        }
+        Ok(())
     }
 
     fn push(&mut self, text: &str) -> Result<(), ConfigError> {
@@ -286,11 +340,15 @@ fn entry_length(text: &str) -> Result<usize, ConfigError> {
     let body = until_next_url_or_comment(rest);
     let end = match scheme {
         Scheme::Postgres => None,
-        Scheme::Unix => separators(body)
-            .find(|(_, after)| {
-                strip_opening_quote(after).is_some() || is_host_and_port(first_word(after))
-            })
-            .map(|(at, _)| at),
+        Scheme::Unix => {
+            let end = separators(body)
+                .find(|(_, after)| {
+                    strip_opening_quote(after).is_some() || is_host_and_port(first_word(after))
+                })
+                .map(|(at, _)| at);
+            check_socket(&body[..end.unwrap_or(body.len())])?;
+            end
+        }
         Scheme::Tcp | Scheme::Tls | Scheme::Unknown => {
             let host = body.rfind('@').unwrap_or(0);
             check_credentials(&body[..host])?;
@@ -310,7 +368,7 @@ fn entry_length(text: &str) -> Result<usize, ConfigError> {
 fn until_next_url_or_comment(text: &str) -> &str {
     let last_at_sign = text.rfind('@').unwrap_or(0);
     let is_end = |(at, after): &(usize, &str)| match after.strip_prefix('#') {
-        // In `:P@ss #1@host` the # is part of a password, which the URL check then refuses.
+        // In `:P@ss #1@host` the # is part of a password, which `check_no_comment` refuses.
         Some(comment) => {
             let spaced = text[*at..].starts_with(is_blank) && comment.starts_with(is_blank);
             spaced || *at >= last_at_sign || split_scheme(comment).is_some()
@@ -324,18 +382,108 @@ fn until_next_url_or_comment(text: &str) -> &str {
 
 /// Refuses `redis://:secret@a:1,:secret@b:2`, which is also one URL with a long password.
 fn check_credentials(credentials: &str) -> Result<(), ConfigError> {
+    check_no_comment(credentials)?;
     let is_ambiguous = credentials.split('@').enumerate().any(|(index, part)| {
-        part.split_once(is_separator)
-            .is_some_and(|(before, after)| {
-                url::is_location(before)
-                    && (after.contains(':') || index > 0 && before.contains(':'))
-            })
+        part.split_once(is_separator).is_some_and(|(before, _)| {
+            url::is_location(before) && (index == 0 || part.contains(':'))
+        })
     });
     if is_ambiguous {
+        return Err(ConfigError::new(SEVERAL_OR_ONE));
+    }
+    Ok(())
+}
+
+/// Refuses `unix:///a,/b` and `unix:///a,secret@b:2`, each of which is also one long path.
+fn check_socket(socket: &str) -> Result<(), ConfigError> {
+    check_no_comment(socket)?;
+    let is_address = |word: &str| {
+        ["/", "./", "../", "~/", "unix:"]
+            .iter()
+            .any(|start| word.starts_with(start))
+            || word.rsplit('@').next().is_some_and(is_host_and_port)
+    };
+    if socket.split(is_separator).skip(1).any(is_address) {
+        return Err(ConfigError::new(SEVERAL_OR_ONE));
+    }
+    Ok(())
+}
+
+/// Refuses `redis://a:1 #ops@b`, which is also a URL with the password `1 #ops`.
+fn check_no_comment(text: &str) -> Result<(), ConfigError> {
+    if separators(text).any(|(_, after)| after.starts_with('#')) {
         return Err(ConfigError::new(
-            "this may be one URL or several; begin each master with redis://, or percent-encode the \
-             comma, semicolon or space in the password (%2C, %3B, %20)",
+            "a # before an @ may begin a comment or belong to a password; for a comment, put a \
+             space after the # and before it; in a password, write %23",
         ));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lists_that_could_lose_a_master_or_show_a_password_are_refused() {
+        for (text, cause, also_in_file) in [
+            ("redis://a:1 #redis://b:2 redis://c:3", "hide a URL", false),
+            (
+                "redis://a # one redis://b # two redis://c",
+                "hide a URL",
+                false,
+            ),
+            ("a:1, #b:2", "hide a URL", false),
+            ("\"a:1 # one '[::1]:2'\"", "hide a URL", false),
+            (
+                "redis://a:1,#redis://b:2,redis://c:3",
+                "directly after",
+                true,
+            ),
+            ("a:1;#b:2;c:3", "directly after", true),
+            ("unix:///a.s,/b.s,/c.s", "or several", true),
+            ("unix:///a.s ./b.s", "or several", true),
+            ("unix:///a.s,s3cret@b:2", "or several", true),
+            ("redis://127.0.0.1:1,s3cret@127.0.0.1:2", "or several", true),
+            ("redis://a s3cret@b", "or several", true),
+            ("redis://user:12;34@a:1", "or several", true),
+            ("redis://a:1 #ops@x", "space after the #", true),
+            ("redis://:s3cret@a:1 #ops@x", "space after the #", true),
+            ("unix:///a #ops@x", "space after the #", true),
+            ("redis://user:1?s3cret=x@host", "%40", true),
+            ("redis://user:1?name=s3cret@host:1", "%40", true),
+            ("redis://:p@s3cret:1?name=x@host", "%40", true),
+        ] {
+            let error = parse(text, false).expect_err(text).to_string();
+            assert!(
+                error.contains(cause) && !error.contains("s3cret"),
+                "{text}: {error}"
+            );
+            assert_eq!(parse(text, true).is_err(), also_in_file, "{text}");
+        }
+    }
+
+    #[test]
+    fn doubtful_lists_get_a_warning() {
+        for (text, count, expected) in [
+            ("redis://a:1  ", 1, "has 1 master and"),
+            ("'unix:///a '", 1, "has 1 master and"),
+            (" b:2 c:3", 2, "has 2 masters and"),
+            ("redis://a:1  redis://c:3", 2, "has 2 masters and"),
+            (
+                "redis://a:1?client_name=me@x b:2",
+                2,
+                "'client_name' is ignored",
+            ),
+            ("a:1 b:2  ,  c:3\r\n", 3, ""),
+            ("\n  a:1  # since 12:30\n  # b:2\n  c:3\n  ", 2, ""),
+        ] {
+            let list = parse(text, false).expect(text);
+            let warnings = list.warnings().concat();
+            assert_eq!(list.urls().len(), count, "{text}");
+            assert!(warnings.contains(expected), "{text}: {warnings}");
+            assert_eq!(warnings.is_empty(), expected.is_empty(), "{text}");
+        }
+        assert!(parse(" a:1  b:2 ", true).unwrap().warnings().is_empty());
+    }
 }

@@ -173,7 +173,7 @@ fn check_tcp(rest: &str, warnings: &mut Vec<String>) -> Result<(), ConfigError> 
         return Err(ConfigError::new(SEVERAL));
     }
     // In `:P@ss#1@host` a URL parser takes `ss` for the host, which would be shown and resolved.
-    if tail.contains('@') {
+    if tail.contains('@') && !(is_host_and_port(authority) && at_signs_are_in_names(tail)) {
         return Err(malformed(
             "a /, ? or # in the password has to be percent-encoded (%2F, %3F, %23), and so has \
              an @ after the host (%40)",
@@ -196,6 +196,36 @@ fn check_tcp(rest: &str, warnings: &mut Vec<String>) -> Result<(), ConfigError> 
     } else {
         return Ok(());
     }))
+}
+
+/// Whether each `@` after the authority is in a parameter such as `client_name=me@host`.
+///
+/// Not any parameter will do: `user:12?a=b@host` may have the password `12?a=b`.
+fn at_signs_are_in_names(tail: &str) -> bool {
+    const NAMES: [&str; 5] = [
+        "name",
+        "clientname",
+        "clientid",
+        "connectionname",
+        "applicationname",
+    ];
+    let is_name = |parameter: &str| {
+        parameter.split_once('=').is_some_and(|(name, value)| {
+            NAMES.contains(&&*normalize(name)) && value.split('@').all(is_word)
+        })
+    };
+    let (path, query) = tail.split_once('?').unwrap_or((tail, ""));
+    !tail.contains('#')
+        && !path.contains('@')
+        && query
+            .split('&')
+            .filter(|parameter| parameter.contains('@'))
+            .all(is_name)
+}
+
+/// Makes `client_name`, `client-name` and `clientName` equal.
+fn normalize(name: &str) -> String {
+    name.to_ascii_lowercase().replace(['_', '-'], "")
 }
 
 /// Checks the parameters of a URL, most of which other clients honour and redis-rs ignores.
@@ -228,7 +258,7 @@ impl Query {
     }
 
     fn check_one(&mut self, name: &str, value: &str) -> Result<(), ConfigError> {
-        let has_no_effect = match &*name.to_ascii_lowercase().replace(['_', '-'], "") {
+        let has_no_effect = match &*normalize(name) {
             "db" | "database" | "defaultdatabase" => return self.check_database(value),
             "ssl" | "tls" | "usessl" | "usetls" | "sslmode" | "secure" => {
                 let off = ["false", "f", "0", "no", "n", "off", "none", "disable"].contains(&value);
