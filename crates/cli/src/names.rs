@@ -5,7 +5,7 @@ use std::path::Path;
 
 use serde_json::{Map, Value};
 
-use crate::sanitize::{is_terminal_control, mask_url};
+use crate::sanitize::{is_terminal_control, mask_refused, mask_url};
 
 /// Escapes unprintable bytes and masks the password of a URL.
 pub(crate) fn show(name: &[u8]) -> String {
@@ -15,9 +15,14 @@ pub(crate) fn show(name: &[u8]) -> String {
     }
 }
 
-/// Like [`show`], for a path.
+/// Like [`show`], for a path. One that does not exist may be a misplaced connection string.
 pub(crate) fn show_path(path: &Path) -> String {
-    show(path.as_os_str().as_bytes())
+    let shown = show(path.as_os_str().as_bytes());
+    if path.exists() {
+        shown
+    } else {
+        mask_refused(&shown)
+    }
 }
 
 /// Puts `field` into `object` if the bytes are UTF-8, `field_base64` otherwise.
@@ -74,6 +79,18 @@ mod tests {
         assert_eq!(show("payment:4821 é".as_bytes()), "payment:4821 é");
         assert_eq!(show(&[0x00, 0xff, b'a', b'\n']), r"\x00\xffa\n");
         assert_eq!(show("pay\u{202e}021".as_bytes()), r"pay\xe2\x80\xae021");
+    }
+
+    #[test]
+    fn connection_strings_given_as_paths_are_masked() {
+        for (path, expected) in [
+            ("host=x password=s3cret", "host=x password=***"),
+            ("host=x password = 's3://cret'", "host=x password =***"),
+            ("default:s3cret@x:1", "***@x:1"),
+            ("/missing/app@1/masters", "/missing/app@1/masters"),
+        ] {
+            assert_eq!(show_path(Path::new(path)), expected);
+        }
     }
 
     #[test]

@@ -44,31 +44,71 @@ pub(crate) fn json(value: &Value) -> String {
     escaped
 }
 
+/// Splits after the first `scheme://` that a master can have.
+fn split_master_url(value: &str) -> Option<(&str, &str)> {
+    const SCHEMES: [&str; 7] = [
+        "redis",
+        "rediss",
+        "valkey",
+        "valkeys",
+        "unix",
+        "postgres",
+        "postgresql",
+    ];
+    let lowercase = value.to_ascii_lowercase();
+    let (at, separator) = lowercase.match_indices("://").find(|(at, _)| {
+        SCHEMES
+            .iter()
+            .any(|scheme| lowercase[..*at].ends_with(scheme))
+    })?;
+    Some(value.split_at(at + separator.len()))
+}
+
+/// Whether the value contains a master's URL with credentials.
+pub(crate) fn has_master_credentials(value: &str) -> bool {
+    split_master_url(value).is_some_and(|(_, rest)| mask_credentials(rest) != rest)
+}
+
 /// Masks the credentials in one value, if it is a URL.
+///
+/// A URL that cannot be a master's is masked only in its authority: `https://host/@bob` is an ordinary resource name.
 pub(crate) fn mask_url(value: &str) -> String {
-    match value.split_once("://") {
-        Some((scheme, rest)) => format!("{scheme}://{}", mask_credentials(rest)),
-        None => value.to_owned(),
+    let (other, master) = split_master_url(value).unwrap_or((value, ""));
+    let mut parts = other.split_inclusive("://");
+    let mut masked = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let authority = part.split(['/', '?', '#']).next().unwrap_or_default();
+        match authority.rfind('@') {
+            Some(at) => masked.extend([MASK, &part[at..]]),
+            None => masked.push_str(part),
+        }
+    }
+    masked + &mask_credentials(master)
+}
+
+/// Masks a value that was refused, and so may be a mistyped URL, `user:password@host` or libpq's `password=word`.
+pub(crate) fn mask_refused(value: &str) -> String {
+    match value.split_once(':') {
+        Some((scheme, rest)) if rest.starts_with("//") && password_start(scheme).is_none() => {
+            format!("{scheme}://{}", mask_credentials(&rest[2..]))
+        }
+        None if password_start(value).is_none() => value.to_owned(),
+        _ => mask_credentials(value),
     }
 }
 
-/// Masks a value that was refused, and so may be a URL without its scheme: `user:password@host`.
-pub(crate) fn mask_refused(value: &str) -> String {
-    match value.split_once(':') {
-        Some((_, rest)) if rest.starts_with("//") => mask_url(value),
-        Some(_) => mask_credentials(value),
-        None => value.to_owned(),
-    }
+/// Where the value of the first `pass=` or `password=` begins. libpq allows spaces before the `=`.
+fn password_start(text: &str) -> Option<usize> {
+    let lowercase = text.to_ascii_lowercase();
+    lowercase.match_indices('=').find_map(|(at, _)| {
+        let name = lowercase[..at].trim_end();
+        (name.ends_with("pass") || name.ends_with("password")).then_some(at + 1)
+    })
 }
 
 /// Keeps only what lies between the last `@` and a password parameter: a password may contain any delimiter.
 fn mask_credentials(text: &str) -> String {
-    let lowercase = text.to_ascii_lowercase();
-    let value_of = |name: &str| Some(lowercase.find(name)? + name.len());
-    let end = ["pass=", "password="]
-        .into_iter()
-        .filter_map(value_of)
-        .min();
+    let end = password_start(text);
     let start = text.rfind('@');
     let kept = text.get(start.unwrap_or(0)..end.unwrap_or(text.len()));
     let mask = |cut: Option<usize>| cut.map_or("", |_| MASK);
@@ -103,6 +143,7 @@ mod tests {
             "redis://[USER:PASSWORD@]HOST",
             "redis://host:1 is down",
             "the name user:bob@example",
+            "https://x/@bob",
         ] {
             assert_eq!(redact(text), text);
         }
@@ -112,6 +153,8 @@ mod tests {
             ("redis://u:p@ss/w?rd@host", "redis://***@host"),
             ("unix:///a?pass=s3&cret and", "unix:///a?pass=*** and"),
             ("postgres://a?password=s3@cret", "postgres://***"),
+            ("https://u:s3cret@x/@bob", "https://***@x/@bob"),
+            ("https://x,REDISS://:s3/cret@a", "https://x,REDISS://***@a"),
         ] {
             assert_eq!(redact(text), expected);
         }

@@ -261,10 +261,7 @@ fn add_variables(globals: &mut Globals) -> Result<(), Failure> {
         config::check_prefix(prefix.as_bytes())
             .map_err(|error| Failure::bad_input(format!("--prefix: {error}")))?;
     }
-    fill(&mut globals.prefix, "PREFIX", |prefix| {
-        config::check_prefix(prefix.as_bytes()).map_err(|error| error.to_string())?;
-        Ok(prefix.to_owned())
-    })?;
+    fill(&mut globals.prefix, "PREFIX", prefix_variable)?;
     fill(&mut globals.tls_ca, "TLS_CA", path)?;
     fill(&mut globals.tls_cert, "TLS_CERT", path)?;
     fill(&mut globals.tls_key, "TLS_KEY", path)?;
@@ -288,6 +285,17 @@ fn fill<T>(
             Some(parse(&value).map_err(|cause| Failure::bad_input(format!("{name}: {cause}")))?);
     }
     Ok(())
+}
+
+fn prefix_variable(value: &OsStr) -> Result<OsString, String> {
+    match config::check_prefix(value.as_bytes()) {
+        Ok(()) => Ok(value.to_owned()),
+        // The flag refuses this too.
+        Err(error) if ends_in_line_break(value) => Err(error.to_string()),
+        Err(error) => Err(format!(
+            "{error}, or, if other clients already use this prefix, pass it with --prefix, which keeps its bytes"
+        )),
+    }
 }
 
 /// A path without the quotes or line end of an environment file, unless the file's name does have them.
@@ -324,4 +332,17 @@ pub(crate) fn resource(name: &OsStr) -> Result<Vec<u8>, Failure> {
 /// An empty variable counts as unset.
 pub(crate) fn variable(name: &str) -> Option<OsString> {
     std::env::var_os(name).filter(|value| !value.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refused_prefix_names_the_flag_if_that_accepts_it() {
+        for (prefix, accepted) in [("app ", true), ("'app'", true), ("app\r", false)] {
+            let error = prefix_variable(OsStr::new(prefix)).unwrap_err();
+            assert_eq!(error.contains("--prefix, which keeps"), accepted, "{error}");
+        }
+    }
 }

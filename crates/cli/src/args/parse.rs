@@ -103,11 +103,23 @@ fn has_stray_master(cli: &Cli, arguments: &[OsString]) -> bool {
         .nth(1);
     positional_resources(cli).iter().any(|resource| {
         let name = resource.to_string_lossy();
-        let prints_password =
-            matches!(cli.verb, Action::Status(_)) && sanitize::mask_url(&name) != name;
+        let prints_password = matches!(cli.verb, Action::Status(_))
+            && (sanitize::has_master_credentials(&name) || is_login(&name));
         prints_password
             || Some(resource) == next && continues_list(&list, name.trim_end_matches(','))
     })
+}
+
+/// Whether the name has the form `[user]:password@host:port`.
+fn is_login(name: &str) -> bool {
+    name.trim_end_matches([',', ';'])
+        .rsplit_once('@')
+        .is_some_and(|(credentials, address)| {
+            credentials
+                .split_once(':')
+                .is_some_and(|(_, password)| !password.starts_with("//"))
+                && MasterAddress::from(address).connection_info().is_ok()
+        })
 }
 
 fn continues_list(list: &str, name: &str) -> bool {
@@ -116,12 +128,16 @@ fn continues_list(list: &str, name: &str) -> bool {
             .iter()
             .any(|ours| scheme.to_ascii_lowercase().starts_with(ours));
     }
+    let is_unfinished = list.ends_with([',', ';']);
+    if is_login(name) || is_unfinished && name.contains('@') && name.contains(':') {
+        return true;
+    }
     // `invoice:4821` is a valid HOST:PORT too, so it takes more than that.
     let resembles_list = name.rsplit_once(':').is_some_and(|(host, port)| {
         list.starts_with(&format!("{host}:"))
             || list.trim_end_matches(',').ends_with(&format!(":{port}"))
     });
-    !list.contains("://")
+    (is_unfinished || !list.contains("://"))
         && MasterAddress::from(name).connection_info().is_ok()
         && (resembles_list || name.parse::<SocketAddr>().is_ok())
 }
@@ -155,4 +171,52 @@ fn watching_names(arguments: &[OsString]) -> Vec<OsString> {
         }
     }
     read
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stray_masters_are_told_from_resources_and_never_quoted() {
+        for (line, cause) in [
+            ("status --json --masters redis://a:1 https://x/@bob", None),
+            ("status --masters redis://a:1 user:bob@example", None),
+            ("status --masters redis://a:1 deploy@host:22", None),
+            ("status --masters redis://a:1 ssh://deploy@host:22", None),
+            (
+                "status --masters a:1 k postgres://u:s3cret@b",
+                Some("another master"),
+            ),
+            (
+                "status --masters redis://a:1, default:s3cret@127.0.0.1:2",
+                Some("another master"),
+            ),
+            (
+                "status --masters redis://a:1, s3cret@b:2",
+                Some("another master"),
+            ),
+            (
+                "status --masters redis://a:1, 127.0.0.1:2",
+                Some("another master"),
+            ),
+            (
+                "run --masters redis://a:1 :s3cret@b:2 -- true",
+                Some("another master"),
+            ),
+            (
+                "doctor --masters host=127.0.0.1 password=s3cret",
+                Some("password=***"),
+            ),
+        ] {
+            let words = std::iter::once("quorumlock").chain(line.split(' '));
+            let result = Cli::read(&words.map(OsString::from).collect::<Vec<_>>());
+            match (result.err().map(|error| error.to_string()), cause) {
+                (None, None) => {}
+                (Some(error), Some(cause))
+                    if error.contains(cause) && !error.contains("s3cret") => {}
+                (error, _) => panic!("{line}: {error:?}"),
+            }
+        }
+    }
 }
