@@ -5,14 +5,14 @@ use crate::sys::lock;
 use std::sync::Mutex;
 use tokio::sync::Notify;
 
-/// Further release notifications are dropped; the waiter has long been woken.
+/// Release notifications beyond this many events are dropped; the waiter is already woken.
 const MAX_UNREAD: usize = 64;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WaiterEvent {
     /// This master will publish the next release to us.
     Subscribed(usize),
-    /// It no longer will.
+    /// The subscription to this master has ended.
     Unsubscribed(usize),
     /// This master published a release.
     Released(usize, Release),

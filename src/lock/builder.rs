@@ -157,8 +157,8 @@ impl Builder {
     /// this time once. With less, a process may exit before its lock or fencing counter has reached
     /// a distant master.
     ///
-    /// A server that is listed twice fails
-    /// `connect` only if it is identified in time; it never votes twice in any case.
+    /// A server that is listed twice fails `connect` only if it is identified in time; it never
+    /// votes twice in any case.
     pub fn connect_grace(mut self, grace: Duration) -> Self {
         self.connect_grace = grace;
         self

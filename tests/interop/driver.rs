@@ -127,7 +127,7 @@ impl Driver {
         (driver.answer() == "ready").then_some(driver)
     }
 
-    /// Says a verb without waiting for its answer.
+    /// Sends a command without waiting for its reply.
     pub(crate) fn ask(&mut self, verb: &str, time: Duration) {
         let stdin = self.child.stdin.as_mut().unwrap();
         writeln!(stdin, "{verb} job {}", time.as_millis()).unwrap();
@@ -147,7 +147,7 @@ impl Driver {
         said
     }
 
-    /// Extends it well beyond its TTL; for a library that cannot, it is done by hand.
+    /// Extends the lock well beyond its TTL, directly on the servers if the library cannot.
     pub(crate) fn extend(&mut self, fleet: &Fleet, key: &str) {
         let said = self.says("extend", LONGER);
         if said == "cannot" {

@@ -43,7 +43,7 @@ fn assert_extended(fleet: &Fleet, key: &str) {
     assert!(fleet.iter().filter(lasts).count() > fleet.len() / 2);
 }
 
-/// Somebody else holds it, as a single try of ours sees it.
+/// Asserts that a single try finds the lock held by another client.
 async fn assert_excluded(client: &Redlock, resource: &str) {
     let error = client
         .lock(resource)

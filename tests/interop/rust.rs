@@ -155,7 +155,7 @@ async fn both_contend_and_no_two_hold_at_once() {
                 let lock = manager.acquire_no_guard("job", TTL).await.unwrap();
                 here.enter(&here.theirs).await;
                 manager.unlock(&lock).await;
-                // Room for the others: their retries come without a pause.
+                // Yield to the other clients, which retry without backoff.
                 tokio::time::sleep(ms(5)).await;
             }
         });

@@ -1,4 +1,4 @@
-//! A network that fails without a word: no bytes, no acknowledgements, no end of the connection.
+//! A silent network partition: no data, no ACKs and no connection reset.
 #![cfg(target_os = "linux")]
 
 use crate::{SLOWER, ms};
@@ -67,7 +67,7 @@ async fn a_holder_that_is_cut_off_knows_before_the_next_one_begins() {
 
     let ttl = ms(3_000);
     let guard = cut_off.lock("job").ttl(ttl).acquire().await.unwrap();
-    // The server hears the cable, which might keep the connection for a holder that is gone.
+    // The server's peer is the proxy, which could keep a dead holder's connection open.
     assert!(guard.loss_may_be_late());
     let waiter = tokio::spawn(async move {
         let next = near.lock("job").acquire().await.unwrap();
@@ -93,7 +93,7 @@ async fn a_holder_that_is_cut_off_knows_before_the_next_one_begins() {
     assert_eq!(next.release().await.unwrap(), Released::WasOurs);
 }
 
-/// After a failover nobody tells idle connections that they are none.
+/// After a failover, idle connections are dead without having been closed.
 #[tokio::test]
 async fn connections_that_died_while_idle_cost_one_attempt_a_moment() {
     lateness();

@@ -23,7 +23,7 @@ async fn a_terminated_session_is_told_at_once() {
     assert_eq!(guard.release().await.unwrap(), Released::NoLongerOurs);
     assert!(next.is_held());
 
-    // Work is cancelled where it stands.
+    // The work is cancelled at its current await point.
     let work = locks.lock("other").run(async |_held| {
         let pid = locks.holders("other").await.unwrap()[0].pid();
         let end = format!("SELECT pg_terminate_backend({pid})");
@@ -158,7 +158,7 @@ fn a_guard_can_be_dropped_anywhere() {
     });
 }
 
-/// Who hands deadlines on is told of the end also where it came before the call.
+/// A caller that watches the deadline also sees an end that preceded its call.
 #[tokio::test]
 async fn a_change_that_came_before_the_call_is_not_waited_for() {
     let (database, locks) = locks().await;

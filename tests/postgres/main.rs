@@ -1,7 +1,7 @@
-//! Locks over PostgreSQL, on a real server: the verbs, waiting, loss, and what is refused.
+//! Advisory locks on a real PostgreSQL server: the API, waiting, loss and unsupported setups.
 //!
-//! Tests share one server, each with a database of its own, in which it alone has locks. Those that
-//! stop or restart the server have their own.
+//! Tests share one server, with a database each. Those that stop or restart a server start their
+//! own.
 
 #![expect(
     clippy::unwrap_used,

@@ -1,4 +1,4 @@
-//! What is refused, by name and with what to do instead.
+//! Unsupported setups and input are rejected with a cause and a remedy.
 #![expect(clippy::panic, reason = "another answer fails the test")]
 
 use crate::ms;
@@ -90,7 +90,7 @@ async fn input_that_can_never_be_right_is_refused_unasked() {
     }
 }
 
-/// Waiting mends no password that was forgotten, and no error has a part of one.
+/// A missing password is a permanent error, and no error leaks part of a password.
 #[tokio::test]
 async fn a_password_that_is_missing_or_misread_ends_the_wait() {
     let server = Postgres::builder().start().unwrap();

@@ -1,4 +1,4 @@
-//! A server that starts gives no locks until the holders that it has forgotten must have noticed.
+//! A restarted server is quarantined until earlier holders must have noticed their loss.
 #![expect(clippy::panic, reason = "another answer fails the test")]
 
 use crate::{client, ms};
@@ -6,7 +6,7 @@ use quorumlock::postgres::Locks;
 use quorumlock::{Answer, FaultKind};
 use quorumlock_masters::{Postgres, Stopwatch};
 
-/// The longest TTL, in seconds.
+/// The maximum TTL, in seconds.
 const LONGEST: u64 = 3;
 
 /// A server whose data are older than that, as any that had holders; set up as docs/postgres.md says.
@@ -43,7 +43,7 @@ async fn check_quarantine(locks: &Locks, watch: Stopwatch) {
         "{:?}",
         watch.elapsed()
     );
-    // Nobody relies on a lock for longer than others wait.
+    // The validity never exceeds the quarantine.
     assert!(guard.remaining() < ms(LONGEST * 1_000));
     guard.release().await.unwrap();
     locks

@@ -1,4 +1,4 @@
-//! What a wait that may be in vain says of itself (feature `tracing`).
+//! Log events for a wait that may never succeed (feature `tracing`).
 
 use crate::{locks, ms};
 use quorumlock::postgres::Key;
@@ -24,7 +24,7 @@ impl<S: Subscriber> Layer<S> for Warnings {
     }
 }
 
-/// A number that somebody else has locked, and a name that happens to have the same.
+/// A name collides with a number that another session has locked.
 #[tokio::test]
 async fn a_long_wait_for_a_lock_of_another_name_is_warned_of_once() {
     let warnings = Warnings::default();

@@ -53,17 +53,17 @@ async fn locks_over_tls_with_an_authority_of_our_own() {
     let next = locks.lock("a").wait(ms(5_000)).acquire().await;
     assert_eq!(next.unwrap().release().await.unwrap(), Released::WasOurs);
 
-    // Whoever names an authority wants no plain connection.
+    // Configuring a CA rules out a plaintext connection.
     let plain = Locks::builder(server.url()).tls_authorities(cert.clone());
     assert!(plain.connect().await.unwrap_err().is_bad_configuration());
 
-    // Neither a stranger's certificate is believed, nor one of another host.
+    // Certificates from an unknown issuer or for another host are rejected.
     let elsewhere = Locks::builder(url.replace("localhost", "127.0.0.1"));
     for settings in [
         Locks::builder(&url),
         elsewhere.tls_authorities(cert.clone()),
     ] {
-        // Waiting would not mend it.
+        // The error is permanent.
         let error = settings.connect().await.unwrap_err();
         assert!(error.is_unreachable(), "{error}");
         assert!(error.to_string().contains("not trusted"), "{error}");

@@ -1,4 +1,4 @@
-//! What every verb does: the same steps as for locks over Redis, and what PostgreSQL adds.
+//! The operations shared with the Redis client, and those specific to PostgreSQL.
 
 use crate::{client, locks, ms};
 use quorumlock::postgres::tokio_postgres::IsolationLevel;
@@ -67,7 +67,7 @@ async fn many_can_share_and_one_alone_excludes_them() {
     assert!(waits.await.unwrap().unwrap().is_held());
 }
 
-/// The number stands in the documentation of sqlx's `PgAdvisoryLock::new`.
+/// The expected number is from the documentation of sqlx's `PgAdvisoryLock::new`.
 #[tokio::test]
 async fn psql_and_sqlx_are_excluded_by_the_number_of_a_name() {
     let (database, locks) = locks().await;

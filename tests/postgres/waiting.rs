@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::time::timeout;
 
-/// Waits until so many sessions of this database stand in a queue of the server.
+/// Waits until this many sessions of the database are blocked on a lock.
 fn waiting_on_the_server(database: &Database, wanted: &str) {
     let query = "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND NOT granted \
                  AND database = (SELECT oid FROM pg_database WHERE datname = current_database())";
@@ -53,10 +53,10 @@ async fn a_wait_that_is_over_says_who_was_in_the_way() {
     holder.release().await.unwrap();
 }
 
-/// Whatever comes first, the lock is held by the waiter who says so, or by nobody.
+/// Whichever wins the race, the lock is held only if the waiter reports success.
 ///
-/// After a wait that was won the release comes later, after one that was given up earlier, so that
-/// the two meet, however fast the machine is.
+/// The release moves later after a success and earlier after a timeout, so the two converge on any
+/// host.
 #[tokio::test]
 async fn a_timeout_that_races_a_release_ends_held_or_not() {
     let (_database, locks) = locks().await;
@@ -167,7 +167,7 @@ async fn a_lock_that_was_granted_too_late_is_nobodys() {
     assert!(given_up > 0, "it was never too late");
 }
 
-/// Nor are those who are told meanwhile who is in the way.
+/// A silent server does not delay waiters that report the current holder either.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_that_falls_silent_holds_up_no_wait_that_is_over() {
     lateness();
@@ -195,7 +195,7 @@ async fn a_server_that_falls_silent_holds_up_no_wait_that_is_over() {
     server.resume();
 }
 
-/// What is dropped is let go in the background, while another session asks for the same lock (R21).
+/// A dropped guard is released in the background while another session requests the lock (R21).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_attempt_is_refused_by_its_handles_own_past() {
     let (_database, locks) = locks().await;

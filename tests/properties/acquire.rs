@@ -1,7 +1,7 @@
-//! The attempt as a machine (R6–R10), driven through virtual time in any order of events.
+//! The acquisition state machine (R6–R10), in virtual time with random event orders.
 //!
-//! Beside the machine runs a model of what the masters really hold: a SET may be carried out
-//! though its answer is lost, and only a denial or an error says that it was not.
+//! A model tracks the masters' real keys: a SET may execute although its reply is lost, and only a
+//! denial or an error proves that it did not.
 
 use crate::drawn::{config, gap, lease, majority, mending, moment, terms, vote};
 use proptest::prelude::*;
@@ -14,14 +14,13 @@ use std::time::Duration;
 /// What happens to a master, or to the clock.
 #[derive(Clone, Copy, Debug)]
 enum Event {
-    /// The SET goes out; `arrives` says whether the master carries it out should it grant or
-    /// never be heard of.
+    /// The SET is sent. `arrives` is whether the master executes it, given a grant or a lost reply.
     Send { arrives: bool },
     /// It answers that it granted, or denied, or nothing usable came.
     Vote(Vote),
     /// It answers with an error.
     Refuse(Vote),
-    /// Somebody looks at the clock.
+    /// The machine is given the current time.
     Time,
 }
 
@@ -125,7 +124,7 @@ impl World {
                         self.sent.insert(master, true);
                     }
                 }
-                // A second answer is nobody's: it must change nothing.
+                // A duplicate reply must change nothing.
                 self.round.handle_vote(master, vote, self.now);
             }
             Event::Refuse(vote) if was_sent => {
@@ -140,7 +139,7 @@ impl World {
         }
     }
 
-    /// The masters on which the SET stands: it went out, it arrived, and it was not refused.
+    /// The masters that hold the key: the SET was sent, arrived and was not refused.
     fn holding(&self) -> impl Iterator<Item = usize> {
         self.sent
             .iter()
@@ -247,7 +246,8 @@ impl World {
                 prop_assert!(majority(possible, masters) && !majority(self.granted(), masters));
             }
             None => {
-                // Undecided: neither is certain, and nobody has looked at a clock that is past.
+                // Undecided: neither outcome is certain, and the machine has not seen its deadline
+                // pass.
                 prop_assert!(!majority(self.granted(), masters) && majority(possible, masters));
                 let looked = matches!(event, Event::Time);
                 prop_assert!(
@@ -271,7 +271,7 @@ proptest! {
             world.play(after, master, event);
             world.check(event)?;
         }
-        // Whoever is silent is not waited for beyond the deadline.
+        // Silent masters are not awaited beyond the deadline.
         world.now = world.now.max(world.round.deadline());
         world.round.handle_time(world.now);
         world.check(Event::Time)?;

@@ -1,11 +1,11 @@
-//! What is drawn: settings, moments and votes; and how the runner draws.
+//! Proptest strategies for settings, times and votes, and the runner's configuration.
 
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed};
 use quorumlock::quorum::{Drift, LONGEST_TTL, Lease, Mending, Moment, Terms, Vote};
 use std::time::Duration;
 
-/// Any number that is not drawn; the draw is the same in every run unless the environment says.
+/// An arbitrary fixed seed, which the environment can override.
 const SEED: u64 = 0x5eed_0001;
 
 pub(crate) fn config() -> Config {

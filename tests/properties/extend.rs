@@ -1,4 +1,5 @@
-//! The extension as a machine (R16): proof by a quorum of our own, and healing only behind it.
+//! The extension state machine (R16): missing keys are repaired only after a quorum confirms
+//! ownership.
 
 use crate::drawn::{config, gap, lease, majority, mending, moment, terms};
 use proptest::prelude::*;

@@ -1,7 +1,7 @@
-//! The fenced attempt as a machine (R23), driven through virtual time in any order of events.
+//! The fenced acquisition state machine (R23), in virtual time with random event orders.
 //!
-//! Beside it a model counts by hand: whose grants took part, what their maxima are, who holds
-//! each number. A bare attempt runs along, too: which of the two is stricter is part of the claim.
+//! A reference model tracks the counted grants, their maxima and the holder of each fencing token.
+//! An unfenced attempt runs alongside, to check which is stricter.
 
 use crate::drawn::{config, gap, lease, majority, moment, terms, vote};
 use proptest::prelude::*;

@@ -1,7 +1,7 @@
-//! Fenced attempts of a crowd: up to five masters, six clients, sets of two resources.
+//! Fencing tokens stay unique and increasing per resource under contention.
 //!
-//! Wider than `crates/lab/src/exhaust/fence` and not exhaustive: in a drawn order of events, with the same
-//! masters' meaning, numbers stay unique and grow, resource by resource.
+//! Covers up to five masters, six clients and sets of two resources: more than
+//! `crates/lab/src/exhaust/fence`, but sampled instead of exhaustive.
 
 use crate::drawn::more;
 use proptest::prelude::*;
@@ -17,7 +17,7 @@ const CLIENTS: usize = 6;
 
 type Numbers = Vec<(usize, Fence)>;
 
-/// What is in the network, or in a client's ears next.
+/// An in-flight request or reply.
 #[derive(Clone, Debug)]
 enum Message {
     Set,
@@ -85,7 +85,7 @@ impl World {
         })
     }
 
-    /// One drawn event: a message moves, mostly; or a key ends, or a SET comes twice.
+    /// One random event: usually a delivery, sometimes an expiry or a duplicated SET.
     fn play(&mut self, kind: u8, choice: usize) -> Result<(), TestCaseError> {
         match kind {
             0..=3 => {
@@ -101,7 +101,7 @@ impl World {
             _ if self.messages.is_empty() => {}
             _ => {
                 let message = self.messages.swap_remove(choice % self.messages.len());
-                // Now and then an answer is lost, and the client hears that it is.
+                // Occasionally a reply is lost, which the client sees as a failure.
                 self.deliver(message, kind == 5)?;
             }
         }
@@ -262,7 +262,7 @@ proptest! {
     }
 }
 
-/// The draw above makes numbers in one round and in two, of sets, and one after another.
+/// The generator covers one-round, two-round, multi-resource and successive acquisitions.
 #[test]
 fn a_crowd_comes_to_numbers_in_every_way() {
     use proptest::strategy::ValueTree;

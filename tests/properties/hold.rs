@@ -1,4 +1,4 @@
-//! The life of a held lock as a machine (R15–R17), through virtual time in any order of calls.
+//! The state machine of a held lock (R15–R17), in virtual time with random call orders.
 
 use crate::drawn::{gap, lease, more, ordinary_moment};
 use proptest::prelude::*;
@@ -17,7 +17,7 @@ enum Call {
         sends: bool,
     },
     PollLoss,
-    /// An extension by hand is sent, if the lock is held.
+    /// A manual extension is sent, if the lock is held.
     ByHand,
     /// One that is under way ends. What it proves may lie before the validity that is known.
     Answer(Answer),
@@ -276,8 +276,8 @@ proptest! {
         }
     }
 
-    /// Asked at the moments that it names, a lock that nobody extends is lost in time: before
-    /// its validity ends, and told once.
+    /// Polled at its own deadlines, an unextended lock reports its loss once, before the validity
+    /// ends.
     #[test]
     fn loss_is_told_before_the_validity_ends(setting in setting(), unsure in any::<bool>()) {
         let mut world = World::new(setting);
@@ -319,7 +319,7 @@ proptest! {
         }
     }
 
-    /// A watchdog whose rounds succeed keeps the lock, whatever is extended by hand beside it.
+    /// A watchdog whose rounds succeed keeps the lock, despite concurrent manual extensions.
     #[test]
     fn a_watchdog_whose_rounds_succeed_keeps_the_lock(
         ttl_ms in 50_u64..60_000, acquired in 0_u32..20, rounds in prop::collection::vec(0_u32..20, 60),

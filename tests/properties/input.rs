@@ -1,4 +1,4 @@
-//! Which keys are a resource's (R28), and sets of masters against a set by hand.
+//! Key validation (R28), and master sets compared with a reference set.
 
 use crate::drawn::config;
 use proptest::prelude::*;

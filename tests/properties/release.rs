@@ -1,4 +1,4 @@
-//! The release as a machine (R22): as early as certain, never wrong, never changed.
+//! The release state machine (R22) decides correctly, finally, and as early as possible.
 
 use crate::drawn::{config, gap, lease, majority, moment, terms};
 use proptest::prelude::*;
@@ -14,7 +14,7 @@ fn deletion() -> impl Strategy<Value = Deletion> {
     ]
 }
 
-/// An answer of a master, or a look at the clock.
+/// Replies from masters, and clock ticks.
 fn events() -> impl Strategy<Value = Vec<(Duration, usize, Option<Deletion>)>> {
     let what = prop_oneof![4 => deletion().prop_map(Some), 1 => Just(None)];
     let step = prop_oneof![6 => Just(Duration::ZERO), 4 => gap()];

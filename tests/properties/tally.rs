@@ -1,5 +1,4 @@
-//! The tally against a count by hand, for any number of masters and any votes, repeated or of
-//! nobody.
+//! Compares the tally with a naive count, including duplicate votes and unknown masters.
 
 use crate::drawn::{config, majority, vote};
 use proptest::prelude::*;

@@ -1,5 +1,4 @@
-//! The wait between attempts (R11, R14): pauses in bounds, the deadline kept, one last try, and
-//! what is heard meanwhile.
+//! Waiting (R11, R14): backoff bounds, the deadline, the final attempt and release notifications.
 
 use crate::drawn::{config, gap, ordinary_moment};
 use proptest::prelude::*;
@@ -24,7 +23,7 @@ fn draws() -> impl Strategy<Value = u64> {
     prop_oneof![Just(0), Just(u64::MAX), any::<u64>()]
 }
 
-/// One attempt after another until the wait is over: how long each took, and what was drawn.
+/// Successive attempts, each with its duration and random value.
 fn attempts() -> impl Strategy<Value = Vec<(Duration, u64)>> {
     prop::collection::vec((gap(), draws()), 1..40)
 }
@@ -152,8 +151,8 @@ proptest! {
         prop_assert!(steps.len() >= 2, "no try after the first");
     }
 
-    /// Whatever is heard, in any order: the next try never comes after the pause or the deadline,
-    /// is due at once when a quorum has told, and the wait goes on as before if it is refused.
+    /// Notifications never delay the next attempt. A quorum of them triggers it at once, and the
+    /// wait continues if it is refused.
     #[test]
     fn what_is_heard_only_brings_the_next_try_nearer(
         masters in 1_usize..8, at_most in prop_oneof![Just(None), (1_u64..5_000).prop_map(Some)],

@@ -1,7 +1,7 @@
-//! The script that runs on a server does what `quorum::Order` says that it does (R25).
+//! The Lua admission script agrees with its pure model in `quorum` (R25).
 //!
-//! Every write meets every marker on a real server, before and after it was promoted; the pure
-//! function is asked the same, with the clock that the script read.
+//! Every write is tried on every marker on a real server, before and after promotion. The model
+//! gets the time that the script read.
 
 use quorumlock::quorum::{
     AdmissionTerms, Drift, MARKER_KEY, Marker, MarkerState, Order, RestartPolicy, RunId,
@@ -119,7 +119,7 @@ fn check_on(flavour: Flavour) {
     let server = Server::builder().flavour(flavour).start().unwrap();
     let mut wire = Wire::connect(server.address(), PATIENCE).unwrap();
     let look = Order::new(Write::Look, None, &terms());
-    // What is seen first is as old as its process, which has to be told from now.
+    // A new marker is dated from the server's start, which must be distinguishable from now.
     let is_of_some_age = || {
         let uptime = run(&mut wire, &look).0.uptime;
         assert!(uptime <= watch.elapsed(), "older than it is: {uptime:?}");

@@ -1,6 +1,4 @@
-//! What the compiler must accept: the bounds of types and futures, and the shape in which users write.
-//!
-//! Most of it is shown by compiling; where a lock is taken all the same, it is on servers of the test's own.
+//! Trait bounds of public types and futures, and typical usage. Most checks happen at compile time.
 
 use crate::support::secs;
 use quorumlock::guarded::{Proof, Refused};
@@ -193,7 +191,7 @@ async fn as_users_write_it(
         .run(|held| charge(held))
         .await??;
 
-    // by hand
+    // With an explicit guard.
     let guard = redlock.lock("payment:4821").ttl(secs(30)).acquire().await?;
     guard.release().await?;
 

@@ -1,4 +1,4 @@
-//! The examples run, and say what they are there to show.
+//! The examples run and print the expected output.
 
 use quorumlock_masters::Fleet;
 use std::path::{Path, PathBuf};
@@ -106,7 +106,7 @@ fn fenced() {
     assert!(third.starts_with(refused), "{said}");
 }
 
-/// Whoever gets the program's own words for an error can read them.
+/// An error returned from `main` prints as a readable message.
 #[test]
 fn an_error_that_main_returns_is_a_sentence() {
     let output = Command::new(example("run"))
@@ -228,7 +228,7 @@ mod payment {
         );
     }
 
-    /// The processes that were told of this folder, or were started in it.
+    /// The number of processes that were given this directory or started in it.
     fn processes_of(folder: &str) -> usize {
         // Reading all of /proc in a tight loop would starve the example.
         quorumlock_masters::pause(Duration::from_millis(100));

@@ -136,7 +136,7 @@ fn check_an_owner((owner, one, other): (Owner, Guard, Guard)) {
     drop((one, other));
 }
 
-/// Its thread is the parent's: nobody may wait for it here.
+/// The background thread exists only in the parent, so the child must not wait for it.
 fn check_blocking(redlock: blocking::Redlock, guard: blocking::Guard) {
     assert!(!guard.is_held() && guard.remaining().is_zero());
     assert_eq!(guard.lost(), Some(Loss::Forked));

@@ -1,4 +1,4 @@
-//! Masters in the process end with the last handle: no thread and no task stays behind.
+//! Dropping the last handle to in-memory masters leaks no thread or task.
 #![cfg(all(feature = "testing", target_os = "linux"))]
 
 use quorumlock::Redlock;

@@ -133,7 +133,7 @@ enum Ending {
     Dropped,
 }
 
-/// One of two players: waits for its turn, takes the lock at the first try, lets go, passes on.
+/// One of two players: on its turn, acquires at the first try, releases and passes the turn.
 async fn play(redlock: Redlock, mut turn: Receiver<u32>, other: Sender<u32>, ending: Ending) {
     while let Some(round) = turn.recv().await {
         let guard = redlock
@@ -194,7 +194,7 @@ fn a_release_dropped_while_connecting_is_known_to_the_next_call() {
     let first = current_thread();
     let guard = first.block_on(async {
         let redlock = Redlock::connect(fleet.urls()).await.unwrap();
-        // Waits for every lane, where an acquisition waits for a quorum of them.
+        // `status` waits for every master, whereas an acquisition waits only for a quorum.
         assert_eq!(redlock.status("a").await.unwrap().answered(), 3);
         let guard = redlock.lock("a").acquire().await.unwrap();
         granted_by_all(&guard).await;
@@ -214,8 +214,7 @@ fn a_release_dropped_while_connecting_is_known_to_the_next_call() {
     fleet.assert_no_key("a", SOON);
 }
 
-/// The lock was taken on the lanes of our own thread; the runtime of the others has ended since,
-/// and what replaces them is not there yet. A release is not refused for that.
+/// A release succeeds after another runtime that used the handle has shut down.
 #[test]
 fn a_release_goes_where_the_lock_was_taken_while_the_new_home_connects() {
     let fleet = Fleet::start(3);
@@ -226,7 +225,7 @@ fn a_release_goes_where_the_lock_was_taken_while_the_new_home_connects() {
             .unwrap()
     });
     current_thread().block_on(async {
-        // Waits for every lane, where an acquisition waits for a quorum of them.
+        // `status` waits for every master, whereas an acquisition waits only for a quorum.
         assert_eq!(redlock.status("a").await.unwrap().answered(), 3);
         let guard = redlock.lock("a").acquire().await.unwrap();
         granted_by_all(&guard).await;
@@ -238,7 +237,7 @@ fn a_release_goes_where_the_lock_was_taken_while_the_new_home_connects() {
     fleet.assert_no_key("a", SOON);
 }
 
-/// Its only thread did other work for a while, in which nobody read what the masters answered.
+/// Blocking the caller's runtime does not make the masters appear silent.
 #[test]
 fn a_runtime_that_was_blocked_does_not_take_its_masters_for_silent() {
     let fleet = Fleet::start(3);
@@ -286,8 +285,7 @@ fn a_runtime_that_is_run_only_for_its_jobs_is_connected_anew() {
     assert!(eventually(SOON * 2, job), "no job gets its lock any more");
 }
 
-/// Nobody reads in a runtime that is not run that all its connections have ended: the first job sees
-/// to that, and is not refused for it.
+/// Connections that closed while the caller's runtime was idle do not fail its next request.
 #[test]
 fn a_runtime_that_was_idle_while_its_connections_ended_gets_its_lock() {
     let fleet = Fleet::start(3);

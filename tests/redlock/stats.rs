@@ -1,4 +1,4 @@
-//! A handle's own figures, which need no feature.
+//! Per-handle statistics, which need no Cargo feature.
 
 use crate::support::connect_all;
 use quorumlock::Stats;

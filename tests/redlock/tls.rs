@@ -58,7 +58,7 @@ async fn locks_over_tls_with_an_authority_of_our_own() {
     assert!(guard.extend(Duration::from_secs(8)).await.is_ok());
     assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
 
-    // Without the authority nobody is believed, and the error says so for each master.
+    // Without the CA, verification fails and is reported for each master.
     let strangers = builder()
         .masters(servers.iter().map(localhost))
         .connect()

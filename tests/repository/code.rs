@@ -3,7 +3,7 @@
 use crate::files::{is_dependencies, read, report, section_keys, sources};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The rooms of `src/` with their floors; a file may name its own room and those below it.
+/// The modules of `src/` and their layers. A file may use its own module and lower layers.
 const ROOMS: [(&str, u8); 14] = [
     ("quorum", 0),
     ("config", 1),
@@ -166,7 +166,7 @@ fn room_of(path: &str) -> Option<(&str, u8)> {
     Some((room, floor_of(room)?))
 }
 
-/// What the front door exports, with the room it comes from.
+/// The crate root's re-exports, each with its source module.
 fn exports(front: &str) -> BTreeMap<String, String> {
     let mut found = BTreeMap::new();
     for statement in front.split(';') {
@@ -186,7 +186,7 @@ fn exports(front: &str) -> BTreeMap<String, String> {
     found
 }
 
-/// The names that stand behind `crate::`, also in a list; and rooms reached by `super::`.
+/// The names after `crate::`, including grouped imports, and modules reached through `super::`.
 fn names_from_the_root(code: &str) -> Vec<String> {
     let identifier = |text: &str| -> String {
         text.chars()

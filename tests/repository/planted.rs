@@ -1,7 +1,8 @@
-//! Mistakes planted in the machines: what `docs/verification.md` says of each is true.
+//! The mutation tests listed in `docs/verification.md`.
 //!
-//! Always: each can be planted as the page has it, and its tests are there. With `--ignored`, each is planted in a
-//! copy and every test named for it must fail. `QUORUMLOCK_PLANT=FILE` limits that to one source file.
+//! By default, checks that each mutation applies and that its tests exist. With `--ignored`,
+//! applies each to a copy, where all its tests must fail. `QUORUMLOCK_PLANT=FILE` selects one
+//! source file.
 #![expect(
     clippy::expect_used,
     reason = "a test that cannot do its work has failed"
@@ -36,7 +37,7 @@ fn mistakes() -> Vec<Mistake> {
     rows.into_iter().map(mistake).collect()
 }
 
-/// What `cargo test` is told to run a test of this name, from the place where it is written.
+/// The `cargo test` target that contains this test.
 fn target_of(test: &str) -> Option<String> {
     let written = format!("fn {test}(");
     let files = sources(&["src", "crates", "tests"]);

@@ -1,4 +1,4 @@
-//! The life of a lock as a subscriber hears it: spans, votes, validity, reasons.
+//! Tracing spans and events over a lock's lifecycle.
 
 use crate::subscriber::Told;
 use crate::{SOON, all_told, connect, ms, secs, watch};

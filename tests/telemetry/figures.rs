@@ -1,4 +1,4 @@
-//! The figures of the `metrics` facade count what happened, and nothing else.
+//! Metrics count exactly the events that occurred.
 
 use crate::subscriber::Told;
 use crate::{all_told, connect, ms, secs, watch};
@@ -48,7 +48,7 @@ async fn figures_count_what_happened() {
     assert!((0.1..2.0).contains(&held[2]), "{held:?}");
     let shares = watch.figures.values("quorumlock_held_ttl_ratio");
     assert!(shares.iter().all(|share| *share < 0.5), "{shares:?}");
-    // Every master voted, and each vote is somebody's.
+    // Every master voted, and each vote is attributed to one.
     let votes = |vote: &str| -> f64 {
         let of = |server: &quorumlock_masters::Server| {
             let master = server.address();
@@ -91,7 +91,7 @@ async fn split_votes_and_faults_are_counted_by_master() {
     denies.answers(Rule::Delay(ms(40)));
     let lock = redlock.lock("a").ttl(secs(10));
     assert!(lock.try_acquire().await.unwrap_err().is_held());
-    // What the dead master is owed stays open; all is told all the same.
+    // Deletes for the dead master stay pending, but telemetry is still flushed.
     let left = redlock.close(secs(1)).await;
     assert!(left.deletes() <= 2, "{left:?}");
 

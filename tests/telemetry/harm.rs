@@ -8,9 +8,9 @@ use quorumlock_masters::{Fleet, Stopwatch, eventually, lateness};
 use std::time::Duration;
 
 const TTL: Duration = secs(1);
-/// How many events find room.
+/// The capacity of the event queue.
 const ROOM: usize = 4_096;
-/// Refusals for a subscriber that blocks: each tells two events, more than there is room for.
+/// Enough refusals, at two events each, to overflow the queue.
 const MANY: usize = 3_000;
 /// For one that panics: each panic is printed.
 const SOME: usize = 20;
@@ -25,7 +25,7 @@ async fn live(watch: Watch, harm: Harm) {
     let held_for = Stopwatch::start();
     assert!(eventually(SOON, || watch.heard.harmed() > 0));
 
-    // Acquired, lost in time, let go, and refused more often than there is room for.
+    // Acquire, lose and release locks, then overflow the queue with refusals.
     let brief = redlock.lock("brief").ttl(ms(300)).without_watchdog();
     let brief = brief.acquire().await.unwrap();
     let told = Stopwatch::start();
@@ -59,7 +59,7 @@ async fn live(watch: Watch, harm: Harm) {
     let stats = redlock.stats();
     assert_eq!((stats.acquired, stats.lost), (3, 1));
     if harm == Harm::Panic {
-        // Whoever panicked is called again.
+        // A subscriber that panicked is called again.
         watch.heard.harm(None);
         let after = redlock.lock("after").acquire().await.unwrap();
         assert_eq!(after.release().await.unwrap(), Released::WasOurs);

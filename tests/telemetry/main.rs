@@ -1,7 +1,7 @@
-//! What is told of locks through `tracing` and `metrics`, on real servers.
+//! `tracing` and `metrics` output, on real servers.
 //!
-//! One subscriber and one recorder watch the whole process, so the tests take turns; each ends
-//! with `close`, which waits until everything was told.
+//! The subscriber and recorder are global, so tests run serially. Each ends with `close`, which
+//! flushes telemetry.
 #![expect(
     clippy::unwrap_used,
     clippy::panic,
@@ -32,14 +32,14 @@ use tokio::sync::{Mutex, MutexGuard};
 /// Within this time, on a loaded machine, what is due is done.
 pub(crate) const SOON: Duration = secs(5);
 
-/// What one test hears, from its beginning on.
+/// The telemetry captured during one test.
 pub(crate) struct Watch {
     pub(crate) heard: &'static Heard,
     pub(crate) figures: &'static Figures,
     _turn: MutexGuard<'static, ()>,
 }
 
-/// Waits for this test's turn; what was heard before is forgotten.
+/// Waits for this test's turn and clears the captured telemetry.
 pub(crate) async fn watch() -> Watch {
     static TURN: Mutex<()> = Mutex::const_new(());
     static WATCHERS: OnceLock<(&'static Heard, &'static Figures)> = OnceLock::new();
@@ -59,7 +59,7 @@ pub(crate) async fn connect(fleet: &Fleet) -> Redlock {
     connect_all(fleet.urls()).await
 }
 
-/// Closes, which waits for what is still to be told.
+/// Closes the handle, which flushes pending telemetry.
 pub(crate) async fn all_told(redlock: &Redlock) {
     let left = redlock.close(SOON).await;
     assert!(left.is_empty(), "{left:?}");

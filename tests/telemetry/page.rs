@@ -1,11 +1,11 @@
-//! The page on observability tells every figure that is described, and no other.
+//! `docs/observability.md` lists exactly the metrics that the library describes.
 
 use crate::{connect, secs, watch};
 use metrics::Unit;
 use quorumlock_masters::Fleet;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The rows of the page's table of figures, by name: kind, unit, labels.
+/// The documented metrics by name: kind, unit, labels.
 fn rows() -> BTreeMap<String, (String, String, BTreeSet<String>)> {
     let page = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/observability.md");
     let page = std::fs::read_to_string(page).unwrap();
@@ -42,7 +42,7 @@ async fn the_page_tells_every_figure() {
     redlock.lock("a").try_acquire().await.unwrap_err();
     guard.extend(secs(5)).await.unwrap();
     guard.release().await.unwrap();
-    // What was sent to the dead master stays open; all else is told.
+    // Deletes for the dead master stay pending, but telemetry is still flushed.
     let left = redlock.close(secs(1)).await;
     assert!(left.deletes() <= 2, "{left:?}");
 
@@ -70,13 +70,13 @@ async fn the_page_tells_every_figure() {
     }
 }
 
-/// Where figures are asked for by name: alerts and a dashboard that users take as they are.
+/// The shipped alerts and dashboard, which refer to metrics by name.
 const QUERIES: [&str; 2] = [
     "docs/monitoring/alerts.yaml",
     "docs/monitoring/dashboard.json",
 ];
 
-/// The names of figures in a text, as the facade knows them: without what Prometheus adds for histograms.
+/// The metric names in a text, without Prometheus's histogram suffixes.
 fn asked_for(text: &str) -> BTreeSet<String> {
     let beginnings = text.match_indices("quorumlock_").map(|(at, _)| at);
     let name = |at: usize| {
@@ -116,7 +116,7 @@ async fn alerts_and_dashboard_ask_for_figures_that_are_there() {
         assert!(asked.len() >= 5, "{file}: {asked:?}");
         let unknown: Vec<_> = asked.difference(&described).collect();
         assert!(unknown.is_empty(), "{file} asks for {unknown:?}");
-        // Values of labels stand on the page, whose labels are compared with what is told.
+        // Label values must be on the page, which is itself checked against emitted metrics.
         let values = text
             .split("=\"")
             .skip(1)

@@ -1,4 +1,4 @@
-//! A recorder that keeps every figure, and what was said of it.
+//! A recorder that stores every metric and its description.
 
 use metrics::{
     Counter, CounterFn, Gauge, Histogram, HistogramFn, Key, KeyName, Metadata, Recorder,
@@ -7,7 +7,7 @@ use metrics::{
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// What a recorder was told of a figure.
+/// A metric's registered description.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Description {
     pub(crate) kind: &'static str,
@@ -50,7 +50,7 @@ impl Figures {
         self.lock().descriptions.clone()
     }
 
-    /// The names of the labels that a figure was ever given.
+    /// The label names seen for each metric.
     pub(crate) fn labels(&self) -> BTreeMap<String, BTreeSet<String>> {
         self.lock().labels.clone()
     }
@@ -121,7 +121,7 @@ impl Recorder for Keeper {
     }
 }
 
-/// One figure with its labels.
+/// One metric with its labels.
 struct Series {
     figures: &'static Figures,
     name: String,

@@ -1,4 +1,4 @@
-//! A password stands in no span, event or figure (case 35).
+//! Passwords appear in no span, event or metric (case 35).
 
 use crate::{all_told, ms, secs, watch};
 use quorumlock::Redlock;

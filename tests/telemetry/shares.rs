@@ -7,7 +7,7 @@ use tracing::Level;
 
 const TTL: std::time::Duration = ms(2_000);
 
-/// A hundred holds, three of them of a quarter of the TTL; the warnings that were heard.
+/// The warnings from a hundred holds, three of which last a quarter of the TTL.
 async fn warnings(percent: Option<u32>) -> (Vec<u32>, Option<u32>) {
     let watch = watch().await;
     let fleet = Fleet::start(1);

@@ -18,7 +18,7 @@ pub(crate) struct Told {
     pub(crate) message: String,
     pub(crate) level: Level,
     pub(crate) fields: Fields,
-    /// The name of the span it stands in.
+    /// The name of the enclosing span.
     pub(crate) within: Option<String>,
     pub(crate) thread: String,
 }
@@ -33,7 +33,7 @@ pub(crate) struct Spanned {
     pub(crate) closed: bool,
 }
 
-/// What the subscriber does to whoever emits an event on a resource.
+/// How the subscriber misbehaves on an event about a resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Harm {
     Block,
@@ -61,7 +61,7 @@ impl Heard {
         self.changed.notify_all();
     }
 
-    /// From now on every event is answered like this; `None` lets go whoever was blocked.
+    /// Sets the misbehaviour for later events; `None` unblocks a blocked thread.
     pub(crate) fn harm(&self, harm: Option<Harm>) {
         self.lock().harm = harm;
         self.changed.notify_all();
@@ -90,7 +90,7 @@ impl Heard {
         spans.into_iter().filter(on).collect()
     }
 
-    /// All that was heard, as text.
+    /// Everything captured, as text.
     pub(crate) fn text(&self) -> String {
         let state = self.lock();
         format!("{:?}{:?}", state.events, state.spans)

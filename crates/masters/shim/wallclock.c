@@ -1,15 +1,13 @@
 /*
- * Shifts the wall clock of the one process that it is preloaded into, by an offset that can change at any time.
+ * An LD_PRELOAD shim that shifts one process's wall clock by an offset that can change at any time.
  *
- * Everything that measures intervals (CLOCK_MONOTONIC, CLOCK_BOOTTIME, processor time) stays as it is, and so does
- * whatever the C library asks the kernel by itself, such as a wait until a moment of the wall clock. The offset is
- * another process's to write; see src/wallclock.rs.
+ * Interval clocks (CLOCK_MONOTONIC, CLOCK_BOOTTIME, CPU time) are unaffected, as are libc's internal system calls,
+ * such as waits with an absolute deadline. Another process writes the offset to a file; see src/wallclock.rs.
  *
- * 1. Nothing here allocates, locks or looks up a symbol: an allocator may ask for the time while it sets itself up,
- *    before any constructor of ours has run. So the file is mapped at the first question, and the time is asked of
- *    the kernel directly.
- * 2. An offset is read whole: it is written into the slot that nobody reads, and one byte then says which slot counts.
- * 3. Without the variable, or without the file, the clock is the machine's.
+ * 1. Nothing here allocates, locks or resolves a symbol, because an allocator may read the time before constructors
+ *    run. The file is mapped on first use, and the time comes from a raw system call.
+ * 2. Reads are never torn: the writer fills the inactive slot, then switches slots by changing one byte.
+ * 3. Without QUORUMLOCK_WALLCLOCK or its file, the offset is zero.
  */
 #define _GNU_SOURCE
 #include <errno.h>
@@ -30,10 +28,10 @@
 
 #define SECOND INT64_C(1000000000)
 
-/* The file, byte by byte as src/wallclock.rs writes it. */
+/* The file layout, as src/wallclock.rs writes it. */
 struct shift {
     _Atomic int64_t nanoseconds[2];
-    _Atomic uint8_t changes; /* the slot that counts is that of the parity */
+    _Atomic uint8_t changes; /* its parity selects the active slot */
 };
 
 static struct shift unshifted;
@@ -60,7 +58,7 @@ static struct shift *the_shift(void)
     int error = errno;
     shift = map_file(path);
     errno = error;
-    /* Two threads may both have mapped it; either mapping is right, and the spare one is a page. */
+    /* Two threads may both have mapped it; both mappings are valid, and one page leaks. */
     atomic_store(&known, shift);
     return shift;
 }

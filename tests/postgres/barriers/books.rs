@@ -1,4 +1,4 @@
-//! A database of a test's own with one account, and connections to it.
+//! A per-test database with one account, and connections to it.
 
 use quorumlock::postgres::barriers;
 use quorumlock::postgres::tokio_postgres::{self, Client, IsolationLevel, NoTls};

@@ -1,4 +1,4 @@
-//! What `docs/fencing.md` tells people to copy does what the page says, from psql, a shell and Python.
+//! The psql, shell and Python recipes in `docs/fencing.md` work as documented.
 
 use super::books::Books;
 use quorumlock::postgres::barriers;

@@ -1,4 +1,4 @@
-//! Holders that were overtaken are refused, whatever the order and the isolation level.
+//! Stale holders are rejected, in any order and at any isolation level.
 
 use super::books::{Books, LEVELS};
 use quorumlock::Fence;
@@ -24,7 +24,7 @@ async fn write(client: &mut Client, level: IsolationLevel, proof: &Proof) -> Res
     Ok(writing.commit().await?)
 }
 
-/// The same, from its beginning for as long as others get in the way.
+/// The same, retried from the start after each conflict.
 async fn write_in_the_end(
     client: &mut Client,
     level: IsolationLevel,
@@ -117,7 +117,7 @@ async fn no_write_follows_a_newer_holders() {
         for writer in writers {
             refused += writer.await.unwrap();
         }
-        // The serial number is drawn behind the fence, so it has the order of the writes.
+        // The serial number is assigned after the fencing check, so it orders the writes.
         let rows = books
             .database
             .sql("SELECT amount FROM debits ORDER BY id")

@@ -1,4 +1,5 @@
-//! What has a key is done once: under duplicates, crashes, rollbacks, and wrong use.
+//! Work under an idempotency key takes effect once, despite duplicates, crashes, rollbacks and
+//! misuse.
 
 use super::books::{Books, LEVELS};
 use quorumlock::Fence;

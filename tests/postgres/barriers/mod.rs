@@ -1,5 +1,4 @@
-//! Barriers at a real PostgreSQL database: fences and keys under contention and crashes, and what
-//! the page about them says to people who write no Rust.
+//! Fencing tokens and idempotency keys on a real PostgreSQL server, under contention and crashes.
 
 mod books;
 mod documents;

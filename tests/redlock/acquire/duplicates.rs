@@ -81,7 +81,7 @@ async fn case_34_a_duplicate_that_is_gone_bars_nobody() {
     }
     relay.refuse(true);
     relay.cut(Close::Reset);
-    // The entry finds out when it looks again, at most five seconds later.
+    // The entry notices at its next check, within five seconds.
     let watch = Stopwatch::start();
     let guard = loop {
         match redlock.lock("a").try_acquire().await {

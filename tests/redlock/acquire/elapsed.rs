@@ -1,4 +1,4 @@
-//! Locks that came too late, and locks whose time is over.
+//! Late quorums and expired locks.
 
 use super::{SOON, connect, ms, secs};
 use quorumlock::{ErrorKind, Loss, Redlock, Released};
@@ -114,7 +114,7 @@ async fn case_04_the_end_of_the_validity_is_early_enough_for_any_delays() {
     }
 }
 
-/// The answers are in time, and whoever waits for them looks when the validity is over.
+/// The replies arrive in time, but the future is polled only after the validity has ended.
 #[tokio::test]
 async fn case_04_a_grant_that_is_looked_at_too_late_is_not_handed_over() {
     let fleet = Fleet::start(3);

@@ -1,4 +1,4 @@
-//! What may be asked for: times and names at their limits, refused before a byte is sent or served in full.
+//! Boundary values of durations and names either work or are rejected before anything is sent.
 
 use super::{SOON, connect, ms, secs};
 use quorumlock::{BadInput, Error, ErrorKind, Parts, Redlock, Released};

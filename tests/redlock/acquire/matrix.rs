@@ -1,4 +1,5 @@
-//! One bad master spoils nothing, two of three are told as what they are: the whole matrix.
+//! The fault matrix: one faulty master of three is tolerated, and two yield an error with the
+//! cause.
 
 use super::spoilt::{
     Bad, real_busy, real_demoted, real_killed, real_misconfigured, real_out_of_memory,
@@ -50,7 +51,7 @@ async fn check_one(bad: &Bad, grants: usize) {
     fleet.assert_no_key("a", SOON);
 }
 
-/// M2 and M3 are bad: refused in time, both reasons told, nothing left on M1.
+/// With M2 and M3 faulty, the attempt fails in time, reports both causes and leaves no key on M1.
 async fn check_two(bad: [Bad; 2], expected: &[FaultKind], lasting: bool) {
     let fleet = Fleet::start(1);
     let redlock = connect_to_some(&[&fleet[0].url(), &bad[0].url, &bad[1].url]).await;
@@ -80,7 +81,7 @@ async fn check_two(bad: [Bad; 2], expected: &[FaultKind], lasting: bool) {
     };
     assert_eq!(error.kind(), kind, "{error}");
     assert!(error.is_unreachable(), "{error}");
-    // A master that broke off may not yet have heard the rollback of the attempt before.
+    // A disconnected master may not have received the previous attempt's rollback yet.
     check_reasons(&error, &[expected, &[FaultKind::BehindOwnUndo]].concat());
     fleet.assert_no_key("a", SOON);
     bad.iter().for_each(Bad::mend);
@@ -108,13 +109,13 @@ async fn check(make: impl Fn() -> Bad, expected: &[FaultKind]) {
     check_two([make(), make()], expected, false).await;
 }
 
-/// As `check`, for what waiting cannot mend.
+/// Like `check`, for permanent errors.
 async fn check_lasting(make: impl Fn() -> Bad, expected: &[FaultKind]) {
     check_one(&make(), 2).await;
     check_two([make(), make()], expected, true).await;
 }
 
-/// Writes one test of the matrix: its name, the way of checking, the bad master, the faults told.
+/// Defines a test from its name, checker, faulty master and expected faults.
 macro_rules! behaviours {
     ($($name:ident: $check:ident($make:expr) tells $($fault:ident)|+;)+) => {
         $(

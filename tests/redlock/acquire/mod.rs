@@ -1,6 +1,6 @@
-//! Acquiring, against masters that are dead, slow, foreign or broken: cases from the field, each named by its number.
+//! Acquisition against dead, slow, occupied or broken masters, by regression case number.
 //!
-//! Every test starts servers of its own and ends with no key left, or with the key another owner's.
+//! Each test starts its own servers and leaves no key of ours.
 
 mod duplicates;
 mod elapsed;
@@ -28,8 +28,7 @@ pub(crate) async fn connect<A: AsRef<str>>(urls: &[A]) -> Redlock {
         .unwrap()
 }
 
-/// As [`connect`], for a deployment that is not whole from its birth: it could not be told from one
-/// that has forgotten, and would be used only after its longest TTL.
+/// Like [`connect`], for a new deployment with masters down, which would otherwise be quarantined.
 pub(crate) async fn connect_to_some<A: AsRef<str>>(urls: &[A]) -> Redlock {
     let builder = Redlock::builder().masters(urls.iter().map(AsRef::as_ref));
     builder.restarts(Restarts::Off).connect().await.unwrap()

@@ -86,7 +86,7 @@ async fn case_30_timeouts_without_an_end() {
             .longest_ttl(Duration::MAX)
     })
     .await;
-    // All clients of one deployment have the same longest TTL (R25).
+    // All clients of a deployment must use the same maximum TTL (R25).
     let fleet = Fleet::start(3);
     check_works(&fleet, |builder| builder.drift_ppm(0)).await;
     check_works(&fleet, |builder| builder.drift_ppm(500_000)).await;

@@ -1,4 +1,4 @@
-//! A quorum is one of the configured masters, and an error says who was in the way.
+//! The quorum is a majority of the configured masters, and errors identify the conflict.
 
 use super::{SOON, connect, connect_to_some, fault, faults, ms, secs};
 use crate::support::await_admission;
@@ -32,8 +32,8 @@ async fn case_01_a_master_that_comes_up_later_joins_by_itself() {
     let fleet = Fleet::start(5);
     fleet[3].kill();
     fleet[4].kill();
-    // A deployment that was never whole is used once its longest TTL has passed, and so is a master
-    // that comes back (R25).
+    // An incomplete new deployment is quarantined for the maximum TTL, as is a restarted master
+    // (R25).
     let builder = Redlock::builder().masters(fleet.urls());
     let redlock = builder.longest_ttl(secs(1)).connect().await.unwrap();
     let lock = redlock.lock("a").ttl(secs(1)).wait(secs(10));
@@ -79,7 +79,7 @@ async fn case_17_a_retry_is_not_blocked_by_its_own_earlier_attempt() {
             .command(&["SET", "a", "another", "PX", "250"])
             .unwrap();
     }
-    // Its own SET on M3 would stand there for 5 s: longer than the wait.
+    // Without a rollback, its own key on M3 would last 5 s, longer than the wait.
     let lock = redlock.lock("a").ttl(secs(5)).wait(secs(3));
     let waiting = tokio::spawn(lock.acquire());
     let first = relay.wait_for(SOON, |request| request.name() == "SET");

@@ -1,4 +1,4 @@
-//! Server errors are told apart: what each stops, what it lets through, and what passes by.
+//! Classification of server errors: which operations each blocks, and which are transient.
 
 use super::spoilt::{run, url_of_user};
 use super::{SOON, connect, fault, faults, ms, secs};
@@ -60,7 +60,7 @@ async fn case_36_a_script_without_the_right_to_delete_is_no_permission() {
     let redlock = connect(&urls_with_rights(&fleet, &all_but(&["del"]))).await;
     await_admission(&redlock).await;
     let guard = redlock.lock("a").acquire().await.unwrap();
-    // A master that has no key yet would deny, and say nothing of rights.
+    // A master without the key would deny instead of reporting the missing permission.
     assert!(eventually(SOON, || fleet.holders("a") == [0, 1, 2]));
     let watch = Stopwatch::start();
     let error = guard.release().await.unwrap_err();
@@ -78,11 +78,11 @@ async fn case_36_a_script_without_the_right_to_delete_is_no_permission() {
     let says_why = |text: &&String| text.contains("script");
     assert!(told.iter().filter(says_why).count() >= 2, "{error}");
     assert!(!guard.is_held(), "let go, whatever the masters say");
-    // A refused release keeps the token: with the right it goes through by itself.
+    // A rejected release is retried in the background, and succeeds once it is permitted.
     for server in fleet.iter() {
         run(server, &["ACL", "SETUSER", "u", "+del"]);
     }
-    // What waiting alone does not mend is tried again every two seconds.
+    // Permanent errors are retried periodically.
     fleet.assert_no_key("a", 2 * SOON);
     assert!(guard.release().await.is_ok());
 }
@@ -136,8 +136,8 @@ async fn case_36_loading_and_busy_pass_by() {
             .collect();
         let lock = redlock.lock("a").wait(secs(20));
         let guard = lock.acquire().await.unwrap();
-        // Two of three in the way: it was won when the first of them had said it three times. (The
-        // other may have been connected later, and have said it less often.)
+        // The lock is won once either failing master has returned its third error. The other may
+        // have connected later and returned fewer.
         let struck = [masters[1].struck(rules[0]), masters[2].struck(rules[1])];
         assert!(struck.contains(&3), "{text}: {struck:?}");
         assert!(guard.is_held());

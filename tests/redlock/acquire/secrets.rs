@@ -1,4 +1,4 @@
-//! A password stands in no error, whatever its cause, and in no debug print.
+//! Passwords appear in no error or debug output.
 
 use super::{connect, ms, secs};
 use quorumlock::{MasterAddress, Redlock, WakeUps};

@@ -1,4 +1,4 @@
-//! Masters that are of no use, each in its own way: scripted where that is enough, real servers where they differ.
+//! Fixtures for faulty masters: scripted where that suffices, otherwise real servers.
 
 use super::{SOON, ms, secs};
 use quorumlock_masters::{
@@ -6,7 +6,7 @@ use quorumlock_masters::{
 };
 use std::sync::{Arc, Mutex};
 
-/// One master that is or goes bad, how it is mended, and whether it has a key.
+/// A faulty master, with hooks to repair it and to check for a key.
 pub(crate) struct Bad {
     pub(crate) url: String,
     spoil: Box<dyn Fn()>,
@@ -89,7 +89,7 @@ impl Bad {
         }
     }
 
-    /// A real server, spoilt and mended by what is done to it.
+    /// A real server, with actions that break and repair it.
     pub(crate) fn real(
         server: Server,
         spoil: impl Fn(&Server) + 'static,
@@ -133,7 +133,7 @@ pub(crate) fn real_password(in_url: &str) -> Bad {
     Bad::real(server, |_| {}, |_| {}).through(url)
 }
 
-/// A real server whose user lacks a right.
+/// A real server whose user lacks a permission.
 pub(crate) fn real_rights(rights: &[&str]) -> Bad {
     let server = Server::start();
     let url = url_of_user(&server, rights);
@@ -190,7 +190,7 @@ pub(crate) fn real_busy() -> Bad {
         assert!(eventually(secs(5), busy));
     };
     let mend = |server: &Server| {
-        // A second mending finds no script to end.
+        // A second repair finds no script to kill.
         drop(server.command(&["SCRIPT", "KILL"]));
         assert!(eventually(secs(5), || server.command(&["PING"]).is_ok()));
     };
@@ -214,7 +214,7 @@ pub(crate) fn real_stopped() -> Bad {
     Bad::real(Server::start(), Server::pause, Server::resume)
 }
 
-/// A real server that is killed; mended, it runs again.
+/// A killed server, repaired by restarting it.
 pub(crate) fn real_killed() -> Bad {
     Bad::real(Server::start(), Server::kill, Server::restart)
 }
@@ -224,7 +224,7 @@ pub(crate) fn relayed(spoil: impl Fn(&Relay) + 'static) -> Bad {
     let server = Server::start();
     let relay = Arc::new(Relay::to(server.address()));
     let (url, mended) = (relay.url(), Arc::clone(&relay));
-    // What was swallowed stops its connection for good, so the mending makes an end of it.
+    // Dropped bytes stall the connection for good, so the repair closes it.
     let mend = move |_: &Server| {
         mended.heal();
         mended.cut(Close::Reset);
@@ -232,7 +232,7 @@ pub(crate) fn relayed(spoil: impl Fn(&Relay) + 'static) -> Bad {
     Bad::real(server, move |_| spoil(&relay), mend).through(url)
 }
 
-/// A scripted master that is slow beyond every timeout; mended, it works off what it was sent.
+/// A scripted master that exceeds every timeout, and processes its backlog once repaired.
 pub(crate) fn slow() -> Bad {
     let master = Arc::new(ScriptedMaster::start());
     let mended = Arc::clone(&master);

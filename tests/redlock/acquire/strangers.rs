@@ -1,4 +1,4 @@
-//! Servers that are no masters of their own: replicas, and one server behind two names.
+//! Servers that are not independent masters: replicas, and one server with two addresses.
 
 use super::{SOON, connect, connect_to_some, fault, faults, ms, secs};
 use crate::support::await_admission;

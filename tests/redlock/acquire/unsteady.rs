@@ -1,4 +1,4 @@
-//! Masters whose connections break again and again: nobody is refused by what was left of an earlier attempt.
+//! With flapping connections, no attempt is denied by a key left from an earlier one.
 
 use super::{SOON, connect, ms, secs};
 use quorumlock::{Guard, Redlock, Released};
@@ -8,14 +8,13 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-/// How many locks are let go between two cuts: on a machine too busy to connect in the time between
-/// them nobody could ever have one.
+/// Releases between two disconnects. Cutting on a timer could prevent all progress on a busy host.
 const LOCKS_A_CUT: u32 = 4;
 
 /// What cutter and cutters' victims know of each other.
 #[derive(Default)]
 struct Pace {
-    /// Locks that were let go.
+    /// The number of released locks.
     locks: AtomicU32,
     cuts: AtomicU32,
 }
@@ -74,7 +73,7 @@ fn relays(fleet: &Fleet) -> Vec<Arc<Relay>> {
     fleet.iter().map(relay).collect()
 }
 
-/// Lets go, again where the answers were cut off.
+/// Releases, retrying if the replies were cut off.
 async fn release(guard: &Guard) -> Released {
     let watch = Stopwatch::start();
     loop {
@@ -144,7 +143,7 @@ async fn case_18_a_master_that_breaks_off_again_and_again_costs_no_attempt() {
     fleet.assert_no_key("a", SOON);
 }
 
-/// One after another, each breaking off in its turn: a ghost would stand in the way for 30 s.
+/// Back-to-back cycles while connections break in turn. A leaked key would block them for 30 s.
 async fn cycles(redlock: Redlock, resource: String, least: Duration, pace: Arc<Pace>) {
     let watch = Stopwatch::start();
     let mut cycles = 0;

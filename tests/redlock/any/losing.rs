@@ -13,7 +13,7 @@ pub(crate) async fn outlives_its_ttl(site: &Site) {
     assert!(lost.is_err() && guard.is_held(), "{lost:?}");
     let refused = other.lock("long").try_acquire().await.unwrap_err();
     assert!(refused.is_held(), "{refused}");
-    // By hand only where a lock has a time of its own.
+    // Only Redlock guards can be extended manually.
     if let Guard::Redlock(guard) = &guard {
         guard.extend(ms(5_000)).await.unwrap();
         assert!(guard.remaining() > ms(4_000));
@@ -46,7 +46,7 @@ pub(crate) async fn tells_a_loss_and_cancels_work(site: &Site) {
     }
 }
 
-/// Whoever lets go late, by hand or by dropping, lets go of nothing that is somebody else's.
+/// A late release or drop does not affect the next holder.
 pub(crate) async fn spares_the_successor(site: &Site) {
     let (one, other) = (site.client().await, site.client().await);
     for by_hand in [true, false] {

@@ -1,7 +1,6 @@
-//! One list of steps in the life of a lock, run through `quorumlock::any` on every kind of it: three
-//! Redlock masters, one Redis, and a PostgreSQL server.
+//! Runs one lifecycle suite through `quorumlock::any` on three masters, one Redis and PostgreSQL.
 //!
-//! What only one kind can do is in `tests/redlock/conformance` and `tests/postgres`.
+//! Backend-specific tests are in `tests/redlock/conformance` and `tests/postgres`.
 
 mod losing;
 mod site;

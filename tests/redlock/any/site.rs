@@ -1,4 +1,4 @@
-//! A place for locks of one kind, and what a test does there behind the clients' backs.
+//! A fixture for one backend, with direct access to its servers.
 
 pub(crate) use crate::support::ms;
 use quorumlock::Redlock;
@@ -25,7 +25,7 @@ impl Site {
         Self::Postgres(quorumlock_masters::Postgres::shared().database())
     }
 
-    /// A client with connections of its own, of the kind that its URLs tell.
+    /// A new client, whose backend is inferred from its URLs.
     pub(crate) async fn by_url(&self) -> Locks {
         let urls = match self {
             Self::Masters(fleet) => fleet.urls(),

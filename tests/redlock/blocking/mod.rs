@@ -1,7 +1,4 @@
-//! The same verbs without async, on real servers: from plain threads, and inside runtimes.
-//!
-//! `verbs.rs`: each verb does what its async twin does. `places.rs`: where they may be called from,
-//! and what is left afterwards.
+//! The blocking API on real servers, from plain threads and inside runtimes.
 
 mod places;
 mod verbs;
@@ -30,7 +27,7 @@ fn assert_no_keys(fleet: &Fleet) {
     );
 }
 
-/// Gives the resource to somebody else on every master.
+/// Overwrites the key with a foreign token on every master.
 fn steal(fleet: &Fleet, resource: &str) {
     for master in fleet.iter() {
         drop(

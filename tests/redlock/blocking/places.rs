@@ -1,4 +1,4 @@
-//! Where the verbs may be called from, and what is left afterwards.
+//! The contexts from which blocking methods may be called, and their cleanup.
 
 use super::{SOON, assert_no_keys, connect, ms};
 use quorumlock::ErrorKind;

@@ -1,4 +1,4 @@
-//! Each verb does what its async twin does.
+//! Each blocking method behaves like its async counterpart.
 
 use super::{SOON, assert_no_keys, connect, ms, steal};
 use quorumlock::blocking::{Guard, Held, Lock, Owner, Redlock};
@@ -182,7 +182,7 @@ fn lost_work_goes_on_until_it_asks_and_is_no_success() {
     assert_eq!(taken.unwrap_err(), Failure::NotAcquired);
 }
 
-/// A thread that waits for loss is let go when the lock is.
+/// A release wakes a thread that is waiting for a loss.
 #[test]
 fn who_waits_for_loss_is_told_of_the_release() {
     let fleet = Fleet::start(3);

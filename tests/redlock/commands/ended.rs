@@ -1,8 +1,7 @@
-//! Relays with changing delays: no SET, extension or heal is sent for what has ended.
+//! Under random delays, no SET, extension or repair is sent after its attempt or hold has ended.
 //!
-//! On one connection the order is exact: nothing of a token but further deletes comes behind its
-//! first delete. Over two connections the relay may see what was sent first a moment later, so
-//! there something counts as sent afterwards when it comes more than [`late`] after the end.
+//! On a connection, only deletes may follow a token's first delete. A relay observes commands with
+//! some delay, so comparisons with the end of a hold allow a slack of [`late`].
 
 use super::{Deed, Dice, deed, eventually, ms, token, words_of};
 use crate::support::late;
@@ -157,7 +156,7 @@ struct Ended {
     at: Vec<Duration>,
 }
 
-/// Holds that are extended and healed by the watchdog and by hand, and let go at any moment.
+/// Holds locks with automatic and manual extensions and repairs, and ends them at random times.
 async fn holds(site: &Site, client: &Redlock, resource: &str, mut dice: Dice) -> Vec<Ended> {
     let mut ended = Vec::new();
     for _ in 0..8 {
@@ -176,7 +175,7 @@ async fn holds(site: &Site, client: &Redlock, resource: &str, mut dice: Dice) ->
     ended
 }
 
-/// Lets go by release, by a release that is dropped, or by drop.
+/// Ends the hold by a release, a cancelled release or a drop.
 async fn let_go(site: &Site, guard: Guard, dice: &mut Dice) -> Ended {
     let token = guard.token().to_owned();
     match dice.below(3) {

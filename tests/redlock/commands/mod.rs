@@ -1,8 +1,4 @@
-//! What masters are sent, read from their own MONITOR and from the logs of relays in front of them.
-//!
-//! `uncontended.rs`: an uncontended acquisition is one `SET key token NX PX ttl` and a release one
-//! command. `ended.rs` and `withdrawn.rs`: nothing that could create or lengthen a key is sent for
-//! an attempt or a hold that has ended. `refused.rs`: what a minority granted is undone.
+//! The commands that masters receive, observed through MONITOR and relay logs.
 
 mod ended;
 mod refused;

@@ -1,4 +1,4 @@
-//! A hundred refusals by a holder on a majority: what the minority granted each time is undone.
+//! When another client holds a majority, the minority's grants are rolled back after every attempt.
 
 use super::{SOON, eventually, ms};
 use crate::support::connect_all;
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 const TTL: Duration = Duration::from_secs(30);
 
-/// Somebody else's lock on as many masters as make a quorum, for longer than the test.
+/// Sets a foreign lock on a quorum, for longer than the test.
 fn hold(fleet: &Fleet) -> usize {
     let quorum = fleet.len() / 2 + 1;
     for server in &fleet[..quorum] {
@@ -67,7 +67,7 @@ async fn case_18_a_hundred_refusals_leave_no_key_all_at_once() {
     assert_undone(&fleet, quorum);
 }
 
-/// The refusal is decided long before the minority's grant comes, so it is undone unheard.
+/// The attempt is refused, and rolled back, before the minority's grant arrives.
 #[tokio::test]
 async fn case_16_a_grant_that_comes_after_the_refusal_is_undone() {
     let fleet = Fleet::start(3);

@@ -148,7 +148,7 @@ async fn an_acquisition_is_one_set_and_a_release_one_command() {
             watched.check_delete(&commands[1], &guard);
         }
         let mut by_script = watched.run_by_scripts();
-        // One master also counts who is told, and that takes a script everywhere.
+        // One master also counts the subscribers, which needs a script on every server version.
         by_script.retain(|line| !line.contains("\"PUBLISH\""));
         assert_eq!(
             by_script.is_empty(),
@@ -163,8 +163,7 @@ async fn an_acquisition_is_one_set_and_a_release_one_command() {
     .await;
 }
 
-/// A release tells those who wait once on every master, by script or behind the native delete;
-/// nothing else does.
+/// Only a release publishes, once per master: in its script or after the native delete.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_a_release_tells_those_who_wait_and_once() {
     on_all(|watched| async move {
@@ -185,7 +184,7 @@ async fn only_a_release_tells_those_who_wait_and_once() {
             let all = || told().iter().all(|count| *count >= releases);
             assert!(eventually(all).await, "{:?}", told());
         }
-        // Refused where two have the key of somebody else: what the third granted is undone.
+        // Two masters have a foreign key, so the third one's grant is rolled back.
         for server in &watched.fleet[..2] {
             server.command(&["SET", "k", "somebody"]).unwrap();
         }

@@ -1,5 +1,5 @@
-//! Steps: fencing numbers. Each takes its counters away at its end, once nothing raises them any
-//! more; nothing else takes them away.
+//! Steps: fencing tokens. Counters never expire, so each step deletes its own once background
+//! updates end.
 
 use super::site::{Site, eventually};
 use quorumlock::{Fence, Guard, Released};
@@ -21,7 +21,7 @@ fn set_counter(site: &Site, master: usize, resource: &str, number: &str) {
     site.call(master, &words);
 }
 
-/// Waits until a master's counter stands at the number.
+/// Waits until a master's fencing counter has this value.
 async fn stands_at(site: &Site, master: usize, resource: &str, number: u64) -> bool {
     let key = counter(site, resource);
     let wanted = number.to_string();

@@ -35,7 +35,7 @@ pub(crate) async fn drops_in_the_background(site: &Site) {
     assert!(eventually(|| site.keys().is_empty()).await);
 }
 
-/// A release that comes late must not delete the lock of whoever came next.
+/// A late release must not delete the next holder's lock.
 pub(crate) async fn spares_the_successor(site: &Site) {
     let (one, other) = (site.client().await, site.client().await);
     let lock = one
@@ -78,7 +78,7 @@ pub(crate) async fn spares_a_foreign_lock(site: &Site) {
         );
     }
     assert_eq!(site.with_token("foreign", guard.token()), site.size());
-    // With the right token it is let go, wherever it was acquired.
+    // Any client with the owner token can release the lock.
     assert_eq!(
         other.release("foreign", guard.token()).await.unwrap(),
         Released::WasOurs
@@ -131,7 +131,7 @@ pub(crate) async fn hands_over_and_adopts(site: &Site) {
     );
 }
 
-/// What a minority granted to a refused attempt is undone, and nothing of the holder's.
+/// A refused attempt rolls back its minority grants and leaves the holder's keys alone.
 pub(crate) async fn rolls_back_a_minority(site: &Site) {
     let client = site.client().await;
     site.steal(site.blocking(), "refused", "holder");

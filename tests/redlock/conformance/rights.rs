@@ -1,4 +1,4 @@
-//! The least rights of an ACL user, and what is told where one of them is missing.
+//! The minimal ACL permissions, and the error when one is missing.
 //!
 //! `SET` acquires and heals; `EVAL` extends and releases, and the scripts use `GET`, `PTTL`,
 //! `PEXPIRE` and `DEL`; a set of resources needs no more. Nothing else is needed: `INFO`, `SELECT` (for database 0), `CLIENT`,
@@ -17,7 +17,7 @@ const LEAST: [&str; 6] = ["+set", "+get", "+pttl", "+pexpire", "+del", "+eval"];
 const FENCING: [&str; 2] = ["+incr", "~quorumlock:fence:locks:*"];
 const TTL: Duration = Duration::from_secs(10);
 
-/// Servers on which the user `worker` has these rights, on keys that begin with `locks:`.
+/// Servers where the user `worker` has these permissions on `locks:*`.
 fn site(flavour: &Flavour, size: usize, rights: &[&str]) -> Site {
     let user = [
         "ACL", "SETUSER", "worker", "reset", "on", ">secret", "~locks:*", "-@all",
@@ -51,7 +51,7 @@ fn faults(error: &Error) -> Vec<FaultKind> {
     failed.collect()
 }
 
-/// Each right is needed: without it something fails, and the error says that a right is missing.
+/// Removing any permission causes a permission error.
 #[tokio::test]
 async fn case_36_each_of_the_least_rights_is_needed_and_missed_by_name() {
     for flavour in flavours() {
@@ -115,7 +115,7 @@ async fn case_36_the_rights_of_fencing_are_missed_by_name() {
     }
 }
 
-/// Keys outside the user's pattern are told as a missing right too, at once.
+/// A key outside the user's pattern is an immediate permission error.
 #[tokio::test]
 async fn case_36_keys_outside_the_pattern_end_the_wait() {
     for flavour in flavours() {

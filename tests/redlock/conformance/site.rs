@@ -1,4 +1,4 @@
-//! A site: masters of one kind, how clients reach them, and how a test looks into them.
+//! A fixture: masters of one kind, their addresses, and direct access for assertions.
 
 use quorumlock::{MasterAddress, Membership, Redlock};
 use quorumlock_masters::{
@@ -14,7 +14,7 @@ use std::time::Duration;
 pub(crate) const SOON: Duration = Duration::from_secs(3);
 /// What long locks give a master. Here they are short, and a busy machine needs more than theirs.
 const TO_ANSWER: Duration = Duration::from_secs(1);
-/// How long masters that are there take to be admitted, with room; some steps have some that are not.
+/// A generous bound on admitting the live masters; in some steps others are down.
 const SETTLED: Duration = Duration::from_millis(500);
 
 /// What a scripted master says it is, and can do.
@@ -38,7 +38,7 @@ pub(crate) struct Site {
     masters: Masters,
     /// Where clients are sent.
     urls: Vec<String>,
-    /// What stands before a resource's name in its key.
+    /// The key prefix.
     prefix: &'static str,
     /// One connection of the test's own to each master.
     wires: Vec<Mutex<Wire>>,
@@ -206,7 +206,7 @@ impl Site {
             .unwrap()
     }
 
-    /// Puts somebody else's lock there, whatever was there before.
+    /// Overwrites the key with a foreign token.
     pub(crate) fn steal(&self, masters: impl Iterator<Item = usize>, resource: &str, token: &str) {
         for master in masters {
             self.call(
@@ -292,8 +292,8 @@ fn imitate(imitation: Imitation) -> ScriptedMaster {
             master.offer_delex(true);
         }
         Imitation::Valkey9 => {
-            // A field that the scripted master does not know stands in another section of INFO, so
-            // this one is told behind one that it knows.
+            // The scripted master puts unknown fields in another INFO section, so append this to a
+            // known one.
             master.set_info("redis_version", "7.2.4\r\nvalkey_version:9.0.0");
             master.offer_delifeq(true);
         }

@@ -1,4 +1,4 @@
-//! Steps: who holds, forced release, names of any bytes, errors told apart.
+//! Steps: holder inspection, forced release, binary names and error kinds.
 
 use super::site::{Site, eventually};
 use quorumlock::{Answer, BadInput, ErrorKind, KeyState, Released, Verdict};
@@ -135,7 +135,7 @@ pub(crate) async fn tells_errors_apart(site: &Site) {
         );
         site.delete(site.all(), "odd");
     }
-    // On a minority it stands in nobody's way, and stays.
+    // On a minority, the key blocks no acquisition and is left alone.
     site.set_other_type(site.minority(), "odd");
     let guard = lock().try_acquire().await.unwrap();
     guard.extend(TTL).await.unwrap();

@@ -1,4 +1,4 @@
-//! A client is never refused by its own past: one resource acquired and released back to back.
+//! In back-to-back cycles on one resource, a client is never denied by its own previous key.
 
 use super::{SOON, block_on};
 use quorumlock::{Redlock, Released};

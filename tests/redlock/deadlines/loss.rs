@@ -1,4 +1,4 @@
-//! When a loss is told: before the validity ends, and soon after the process was stopped (R15).
+//! A loss is signalled before the validity ends, or soon after a stopped process resumes (R15).
 
 use super::{SOON, block_on, late, ms};
 use crate::support::connect_all;
@@ -6,7 +6,7 @@ use quorumlock::{Loss, Redlock};
 use quorumlock_masters::{ClientProcess, Fleet, Stopwatch, eventually, hear, pause, say};
 use std::env;
 
-/// The signal is aimed before the end of the validity: most of many holders hear it by then.
+/// The signal is scheduled before the validity ends, so most holders receive it by then.
 #[test]
 fn lost_is_told_before_the_validity_ends() {
     block_on(async {
@@ -91,7 +91,7 @@ fn stops_and_continues() {
     assert_eq!(fleet.holders("a"), [0]);
 }
 
-/// What the stopped process does: it holds a lock, and says what it hears.
+/// The child process: holds a lock and prints its loss.
 fn holds_until_lost(masters: &str) {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {

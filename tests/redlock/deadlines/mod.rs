@@ -11,5 +11,5 @@ mod waiting;
 use crate::support::{block_on, late, ms};
 use std::time::Duration;
 
-/// Within this time an undo that nothing hinders is done, on a busy machine too.
+/// An upper bound for an unobstructed delete, even on a busy host.
 pub(crate) const SOON: Duration = ms(1_500);

@@ -10,7 +10,7 @@ const TTL: Duration = ms(20_000);
 /// The per-master timeout that follows from the TTL.
 const TIMEOUT: Duration = ms(1_000);
 
-/// One try where this many of the masters are taken by somebody else and this many are silent.
+/// A single try with `taken` masters held by another client and `silent` ones unresponsive.
 async fn one_try(masters: usize, taken: usize, silent: usize) -> (ErrorKind, Duration) {
     let fleet = Fleet::start(masters);
     let redlock = connect_all(fleet.urls()).await;

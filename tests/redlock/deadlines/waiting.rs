@@ -1,4 +1,5 @@
-//! Waits end when they were told to, say who was in the way, and load nobody (cases 25, 27).
+//! Waits meet their deadline, report the conflict and put little load on the masters (cases 25,
+//! 27).
 
 use super::{SOON, block_on, ms};
 use crate::support::calls;
@@ -51,7 +52,7 @@ fn case_25_a_wait_ends_at_its_deadline_and_says_who_was_in_the_way() {
     });
 }
 
-/// The same where nobody answers, and where nobody is there: told apart from a holder.
+/// Silent and dead masters are reported differently from a held lock.
 #[test]
 fn case_25_a_wait_for_masters_that_are_away() {
     block_on(async {

@@ -1,4 +1,4 @@
-//! What a number survives, and how masters that were late are raised behind everybody's back.
+//! Durability of fencing tokens, and background updates of lagging counters.
 
 use super::{SOON, assert_no_locks, connect, counter, counters, ms, number, set_counter, soon};
 use crate::support::connect_all;
@@ -42,7 +42,7 @@ async fn durability_counts_the_masters_that_hold_the_number() {
     }
 }
 
-/// A master that denied has somebody else's key; its counter is raised all the same, and counts.
+/// A master that denied still has its counter raised, which adds to the durability.
 #[tokio::test]
 async fn a_master_that_denied_is_raised_in_the_background() {
     let network = Network::start(3);
@@ -154,7 +154,7 @@ async fn close_drains_raises_and_says_what_is_left() {
     assert_no_locks(&network, SOON);
 }
 
-/// Many quick locks on one resource leave no queue of raises: the latest number stands for all.
+/// Pending counter updates for one resource are coalesced into the latest.
 #[tokio::test]
 async fn the_latest_number_stands_for_those_before_it() {
     let network = Network::start(3);

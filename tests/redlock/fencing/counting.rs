@@ -1,4 +1,4 @@
-//! Numbers grow with every acquisition, whatever the counters stood at and whoever asks.
+//! Fencing tokens increase with every acquisition, for any client and any initial counters.
 
 use super::{
     SOON, assert_no_locks, connect, counter, counters, fence, ms, number, set_counter, soon,
@@ -121,7 +121,7 @@ async fn numbers_grow_in_the_order_of_holding() {
     assert_no_locks(&network, SOON);
 }
 
-/// A counter that cannot count refuses its master's grant, and the SET before it is undone.
+/// If a counter cannot be incremented, that master grants nothing and its SET is rolled back.
 #[tokio::test]
 async fn a_counter_that_cannot_count_grants_nothing() {
     let fleet = Fleet::start(3);
@@ -135,7 +135,7 @@ async fn a_counter_that_cannot_count_grants_nothing() {
         }
         for asked in [redlock.lock(name), redlock.lock_all(["0", name, "z"])] {
             let asked = asked.fenced().acquire();
-            // No wait mends it.
+            // The error is permanent.
             let error = tokio::time::timeout(SOON, asked)
                 .await
                 .unwrap()
@@ -151,7 +151,7 @@ async fn a_counter_that_cannot_count_grants_nothing() {
             );
             assert_no_locks(&fleet, SOON);
         }
-        // A minority of such masters hinders nobody.
+        // A minority of such masters is tolerated.
         let mend = ["DEL", &*key];
         drop(fleet[0].command(&mend).unwrap());
         let guard = redlock

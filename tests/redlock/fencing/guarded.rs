@@ -1,4 +1,4 @@
-//! The resource's side: a paused holder writes after its time, and is refused.
+//! The resource rejects a paused holder's stale write.
 
 use super::{SOON, fence, ms, number};
 use quorumlock::guarded::{self, Proof, Refused};
@@ -32,7 +32,7 @@ async fn a_holder_that_was_overtaken_is_refused() {
     let asked = redlock.lock("account").wait(SOON).fenced();
     let next = asked.acquire().await.unwrap();
     assert!(number(&next) > number(&paused));
-    // Until the next holder was there, nobody can know: the old one still passes.
+    // The stale token is accepted until the resource has seen a newer one.
     guarded::set(&mut store, &stale, "balance", "2")
         .await
         .unwrap();
@@ -119,7 +119,7 @@ async fn any_command_of_the_caller_is_guarded() {
     assert!(matches!(empty, Err(Refused::BadCommand)), "{empty:?}");
 }
 
-/// A fence of another resource is no older or newer: it is a mistake, and told as one.
+/// A fencing token of another resource is not comparable, and is reported as misuse.
 #[tokio::test]
 async fn a_number_of_another_resource_is_refused() {
     let server = Server::start();

@@ -1,4 +1,4 @@
-//! Numbers of sets, of locks that are handed over, and those that are raised by hand.
+//! Fencing tokens of sets and transferred locks, and manually raised counters.
 
 use super::{SOON, assert_no_locks, connect, counters, fence, number, set_counter, soon};
 use crate::support::connect_all;

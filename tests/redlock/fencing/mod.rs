@@ -1,9 +1,6 @@
-//! Fencing numbers on real servers (R23, R24): one round where the counters agree, a second where
-//! not; what each check prevents; what a number survives; and the resource that refuses.
+//! Fencing tokens on real servers (R23, R24): ordering, durability and checks at the resource.
 //!
-//! `counting.rs`: numbers grow. `rounds.rs`: what is sent, and what refuses. `background.rs`:
-//! durability, late grants, raises, `close`. `handing.rs`: sets, parts, raising by hand.
-//! `guarded.rs` and `paused.rs`: the resource's side.
+//! An acquisition takes one round if the counters agree, otherwise two.
 
 mod background;
 mod counting;

@@ -1,4 +1,4 @@
-//! A holder that is stopped past its TTL and writes when it goes on, as a process of its own.
+//! A holder process is stopped past its TTL and writes when it resumes.
 
 use super::{SOON, ms};
 use quorumlock::guarded::{self, Refused};
@@ -48,7 +48,7 @@ async fn overtakes() {
     }
 }
 
-/// What the stopped process does: it writes as soon as it goes on, and looks at nothing before.
+/// The child process: writes as soon as it resumes, without checking the lock.
 async fn writes_late(places: &str) {
     let (masters, data) = places.split_once(' ').unwrap();
     let redlock = Redlock::connect(masters.split(',')).await.unwrap();

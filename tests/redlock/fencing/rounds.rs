@@ -24,7 +24,7 @@ async fn where_counters_agree_it_is_one_command_a_master() {
         .await
         .unwrap();
     assert!(soon(|| guard.fence_durability() == Some(2)).await);
-    // Longer than the sweeper and the round's own time.
+    // Long enough for the round's timeout and any background work.
     tokio::time::sleep(ms(1_200)).await;
     let others = |request: &Request| request.mentions("PEXPIRE") || request.mentions(MARKER);
     let evals = |request: &Request| request.name() == "EVAL" && !others(request);
@@ -63,7 +63,7 @@ async fn only_used_grants_are_raised() {
         .iter()
         .for_each(quorumlock_masters::Relay::heal);
     assert!(soon(|| guard.grants() == 5).await);
-    // They stand above the number already; nobody lowers them, and they do not count.
+    // These counters already exceed the token, so they are neither lowered nor counted.
     tokio::time::sleep(ms(1_200)).await;
     assert_eq!(counters(&network, "a"), [5, 5, 5, 10, 10]);
     assert_eq!(guard.fence_durability(), Some(0));
@@ -114,7 +114,7 @@ fn check_refused(network: &Network, error: &quorumlock::Error) {
     assert_eq!(counter(&network[0], "a"), 5);
 }
 
-/// The lock check: whoever's key has passed to another does not raise the counter there.
+/// A client cannot raise the counter on a master where the key has a new owner.
 #[tokio::test]
 async fn a_raise_is_refused_where_the_lock_has_passed_on() {
     let network = Network::start(3);
@@ -142,7 +142,7 @@ async fn a_raise_is_refused_where_the_counter_has_passed() {
     }
 }
 
-/// Silence in the second round is no number: told as unreachable in time, and undone.
+/// An unanswered second round times out as unreachable and is rolled back.
 #[tokio::test]
 async fn a_second_round_that_is_not_answered_is_no_lock() {
     let network = Network::start(3);

@@ -1,4 +1,4 @@
-//! Locks that change hands: given up as parts, adopted elsewhere, proved before they are believed.
+//! Transferring a lock as parts: adoption verifies ownership first.
 
 use super::support::{Network, SOON, is_extension, is_set, let_go, ms};
 use quorumlock::{ErrorKind, Parts, Redlock, Released};
@@ -38,8 +38,7 @@ async fn a_lock_moves_to_another_handle_and_is_extended_there() {
     network.assert_no_key("a", SOON);
 }
 
-/// A SET that is still on its way when its lock is given up has come before the handle is closed:
-/// whoever lets the lock go elsewhere finds it.
+/// `close` waits for a transferred lock's in-flight SETs, so that a release elsewhere finds them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_on_its_way_has_come_when_the_handle_is_closed() {
     let network = Network::start(3);
@@ -55,7 +54,7 @@ async fn what_is_on_its_way_has_come_when_the_handle_is_closed() {
     network.assert_no_key("a", SOON);
 }
 
-/// What was given up is nobody's to extend: it lives until its TTL.
+/// A detached lock is not extended, and expires at its TTL.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn parts_that_nobody_adopts_expire() {
     let network = Network::start(3);
@@ -148,7 +147,7 @@ async fn a_quorum_is_adopted_and_healed() {
     network.assert_no_key("a", SOON);
 }
 
-/// Nobody answers: not held, nothing deleted, and it can be adopted later.
+/// An unanswered adoption fails, deletes nothing and can be retried.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_adoption_that_nobody_answers_leaves_the_lock() {
     let network = Network::start(3);

@@ -1,4 +1,4 @@
-//! More at once than a handle's own connections take: what finds no room waits for it.
+//! Backpressure: requests beyond a connection's in-flight limit wait for capacity.
 
 use super::support::{SOON, ms};
 use quorumlock::{Guard, Redlock, Verdict};
@@ -18,7 +18,7 @@ where
     futures_util::future::join_all(calls).await
 }
 
-/// One master, since it is the handle that has no room.
+/// One master suffices, since the backpressure is in the client.
 #[tokio::test]
 async fn a_burst_is_held_against_no_master() {
     let fleet = Fleet::start(1);

@@ -16,7 +16,7 @@ async fn connect(fleet: &Fleet) -> Redlock {
     redlock.await.unwrap()
 }
 
-/// Holds and lets go, again and again, so that whoever else asks meets every state.
+/// Acquires and releases in a loop, so that contenders meet every state.
 async fn rival(redlock: Redlock, stop: Arc<AtomicBool>, seed: u64) {
     let mut draw = Draw(seed);
     while !stop.load(Ordering::SeqCst) {
@@ -106,7 +106,7 @@ async fn case_09_dropped_after_any_number_of_polls_under_contention() {
     );
 }
 
-/// The same with nobody in the way and answers one by one, so that early polls differ.
+/// The same without contention and with staggered replies, so that early polls differ.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_09_dropped_after_each_of_the_first_polls() {
     let network = Network::start(3);

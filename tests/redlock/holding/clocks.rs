@@ -9,7 +9,7 @@ const TTL: Duration = ms(2_400);
 const PERIOD: Duration = ms(800);
 const HOUR: Duration = Duration::from_secs(3_600);
 
-/// A holder of `a` on all of three masters, and somebody who wants it, too.
+/// A holder of `a` on all three masters, and a contender.
 async fn held_and_wanted() -> (Network, Redlock, Guard, Redlock) {
     let network = Network::with_clocks(3);
     let (ours, others) = (network.connect().await, network.connect().await);
@@ -74,7 +74,7 @@ async fn case_07_a_servers_clock_jumps_back() {
     network.assert_no_key("a", SOON);
 }
 
-/// Where nobody is left to delete such a key, the other masters outvote it.
+/// If no client remains to delete such a key, the other masters outvote it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_07_a_key_that_outlasts_its_lock_is_outvoted() {
     let (network, _ours, guard, others) = held_and_wanted().await;
@@ -91,7 +91,7 @@ async fn case_07_a_key_that_outlasts_its_lock_is_outvoted() {
     network.assert_no_key("a", Duration::ZERO);
 }
 
-/// A quorum's worth of jumps ends the lock; its holder is told by the next extension.
+/// Clock jumps on a quorum expire the lock, and the next extension reports the loss.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_07_two_servers_clocks_jump_and_the_holder_is_told() {
     let (network, _ours, guard, others) = held_and_wanted().await;

@@ -1,4 +1,4 @@
-//! The end of a handle: `close` drains and says what is left, the last drop waits a little (R22).
+//! Shutdown: `close` drains and reports pending cleanup, and the last drop waits briefly (R22).
 
 use super::support::{Network, SOON, drop_after, late, let_go, ms};
 use quorumlock::ErrorKind;
@@ -55,7 +55,7 @@ async fn a_guard_outlives_the_closing() {
     network.assert_no_key("a", SOON);
 }
 
-/// Who waits when the handle is closed is told so, and not that it gave up.
+/// Closing the handle fails a waiter as closed, not as timed out.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn closing_ends_a_wait() {
     let network = Network::start(3);
@@ -96,7 +96,7 @@ async fn close_says_what_is_left_and_when_it_was_told_to() {
     assert!(redlock.close(SOON).await.is_empty());
 }
 
-/// Deletes of a cancelled release count as under way, whoever keeps its guard.
+/// A cancelled release's deletes count as pending, even while its guard is alive.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn close_counts_the_deletes_of_a_cancelled_release() {
     let network = Network::start(3);

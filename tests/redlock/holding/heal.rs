@@ -1,4 +1,4 @@
-//! What an extension gives back, and what it leaves alone (R16).
+//! Which keys an extension repairs, and which it must not touch (R16).
 
 use super::support::{Network, SOON, is_extension, is_set, late, let_go, ms};
 use quorumlock::{Redlock, Released};
@@ -51,7 +51,7 @@ async fn an_extension_gives_the_key_to_a_master_that_came_back_empty() {
     network.assert_no_key("a", SOON);
 }
 
-/// A key that somebody else put on a minority is neither taken nor extended, and is left behind.
+/// A foreign key on a minority is not overwritten, extended or deleted.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_foreign_key_on_a_minority_is_not_touched() {
     let network = Network::start(3);
@@ -99,7 +99,7 @@ async fn an_extension_never_brings_an_expiry_nearer() {
     network.assert_no_key("a", SOON);
 }
 
-/// A heal that is held on its way does not outlive the lock: its undo follows it.
+/// A delayed repair does not outlive the lock, because a delete follows it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_heal_that_is_under_way_does_not_survive_the_release() {
     let network = Network::start(3);
@@ -173,7 +173,7 @@ async fn a_second_heal_does_not_survive_the_release() {
     assert!(eventually(SOON, || !third.exists("a")), "it is left");
 }
 
-/// Somebody makes a held key persistent: it must not outlive its holder for ever.
+/// A held key whose expiry was removed gets one again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_extension_gives_a_persistent_key_of_ours_its_expiry_again() {
     let network = Network::start(3);

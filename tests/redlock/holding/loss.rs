@@ -16,7 +16,7 @@ enum Blow {
     Stopped,
     Killed,
     Stolen,
-    /// Bytes vanish in both directions, and nobody is told that the connection is gone.
+    /// Bytes are dropped in both directions, and the connection stays open.
     BlackHoled,
 }
 
@@ -125,7 +125,7 @@ fn strike(network: &Network, blow: Blow) {
     }
 }
 
-/// Brings the masters back, and looks that nothing of ours is left, and nobody else's touched.
+/// Restores the masters, and checks that our keys are gone and foreign ones intact.
 fn mend(network: &Network, blow: Blow) {
     for index in 0..2 {
         match blow {

@@ -1,5 +1,5 @@
-//! Extensions and deletes that scripted masters refuse: kept by the watchdog, harmless by hand (cases
-//! 10, 11), sent again before the next lock.
+//! Rejected commands: the watchdog retries, a failed manual extension is harmless (cases 10, 11),
+//! and a delete is resent before the next acquisition.
 
 use super::support::{is_delete, is_extension, let_go, ms};
 use quorumlock::{ErrorKind, Redlock};
@@ -91,7 +91,7 @@ async fn case_11_a_failed_extension_destroys_nothing() {
     no_key(&masters);
 }
 
-/// A delete that was refused is sent again before the next SET: nobody is refused by its own key.
+/// A rejected delete is resent before the next SET, so a client is not blocked by its own key.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_refused_delete_does_not_bar_its_own_client() {
     let master = ScriptedMaster::start();

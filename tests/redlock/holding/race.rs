@@ -64,7 +64,7 @@ fn unrest(network: &Arc<Network>, stop: &Arc<AtomicBool>) -> std::thread::JoinHa
     })
 }
 
-/// One lock whose end meets its extension: by the watchdog, or by hand.
+/// Races the end of one lock against an automatic or manual extension.
 async fn meet(redlock: Redlock, network: Arc<Network>, key: String, seed: u64) -> bool {
     const TTL: Duration = ms(1_800);
     let mut draw = Draw(seed);

@@ -72,7 +72,7 @@ async fn case_14_a_release_that_never_arrived_can_be_repeated() {
     network.assert_no_key("a", SOON);
 }
 
-/// Nobody asks again: what the broken connections owed is deleted on the next ones all the same.
+/// Pending deletes are resent after reconnecting, without a retry by the caller.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_14_a_release_that_never_arrived_is_made_good() {
     let network = Network::start(3);
@@ -127,7 +127,7 @@ async fn a_release_that_nobody_answers_is_an_error_in_time() {
     );
 }
 
-/// What is no lock may be somebody's data, and is not deleted on any master.
+/// A key of another type may be application data, so no master deletes it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_forced_release_deletes_no_other_type() {
     let fleet = Fleet::start(3);

@@ -1,4 +1,4 @@
-//! What is not handed over leaves no key, however late it is answered (cases 15, 16, R8–R10).
+//! An attempt that yields no guard leaves no key, however late the replies (cases 15, 16, R8–R10).
 
 use super::support::{Network, SOON, is_delete, is_set, late, let_go, ms};
 use quorumlock::{ErrorKind, Redlock, RunError};
@@ -145,7 +145,7 @@ async fn case_16_a_rollback_waits_for_the_next_connection() {
     network.answers(Rule::Hold);
     let task = tokio::spawn(redlock.lock("a").try_acquire());
     assert!(eventually(SOON, || network.holders("a").len() == 3));
-    // Cut one after the other: the undo that the second loss brings must not pass to the third.
+    // Cut in sequence: the rollback caused by the second cut must not reach the third master.
     for relay in &network.relays {
         relay.requests(Rule::Hold);
         relay.refuse(true);
@@ -162,7 +162,7 @@ async fn case_16_a_rollback_waits_for_the_next_connection() {
     network.assert_no_key("a", SOON);
 }
 
-/// Granted while nobody looked: what is left at the hand-over is what counts (R8).
+/// The validity is checked again when the caller polls for the grant (R8).
 #[tokio::test]
 async fn a_grant_that_is_looked_at_too_late_is_no_lock() {
     let network = Network::start(3);
@@ -172,7 +172,8 @@ async fn a_grant_that_is_looked_at_too_late_is_no_lock() {
         while network.sent(is_set).len() < 3 {
             tokio::task::yield_now().await;
         }
-        // The only thread of this runtime: the answers come, and nobody hears them.
+        // The replies arrive while this runtime's only thread is blocked, so the future is not
+        // polled.
         network.heal();
         pause(ms(400));
     };

@@ -1,4 +1,4 @@
-//! What these tests share: masters behind relays, a draw with a fixed seed, looks at what was sent.
+//! Helpers: masters behind relays, seeded randomness and inspection of sent commands.
 
 pub(crate) use crate::support::{late, ms};
 use quorumlock::{Guard, Redlock, Released};
@@ -9,7 +9,7 @@ use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
-/// Within this time an undo that nothing hinders is done, on a busy machine too.
+/// An upper bound for an unobstructed delete, even on a busy host.
 pub(crate) const SOON: Duration = ms(1_500);
 /// Real masters behind relays, and handles on them.
 pub(crate) struct Network(quorumlock_masters::Network);

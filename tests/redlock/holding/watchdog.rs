@@ -138,7 +138,7 @@ async fn the_watchdog_waits_for_no_blocked_runtime_once_it_has_its_own_connectio
     let patient = Redlock::builder().attempt_timeout(TTL);
     let redlock = connected_once(&network, patient).await;
     let guard = redlock.lock("a").ttl(TTL).acquire().await.unwrap();
-    // The first extension is under way by then, on connections that nobody drives.
+    // The first extension falls due during this pause.
     pause(TTL / 2);
     network.relays.iter().for_each(|relay| relay.refuse(false));
     network.all_were_sent(TTL, is_extension);

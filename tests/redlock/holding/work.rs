@@ -16,7 +16,7 @@ fn steal(network: &Network) {
     }
 }
 
-/// The thief's keys still stand, and ours is gone from the third.
+/// The thief's keys remain, and ours is gone from the third master.
 fn only_the_thief_is_left(network: &Network) {
     let left = quorumlock_masters::eventually(SOON, || network.holders("a") == [0, 1]);
     assert!(left, "on {:?}", network.holders("a"));
@@ -83,7 +83,7 @@ async fn an_output_that_came_too_late_is_inside_the_error() {
     network.assert_no_key("a", SOON);
 }
 
-/// Nobody noticed during the work, and the release finds the lock somebody else's.
+/// The loss goes unnoticed during the work, and the release reveals it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_release_that_finds_it_not_ours_makes_it_lost() {
     let (network, redlock) = start().await;
@@ -145,7 +145,7 @@ async fn the_works_own_error_comes_first() {
         expired.await.unwrap_err(),
         Failure::Own("expired")
     ));
-    // No error of its own: the loss is told, with the output inside.
+    // The work succeeded, so the error is the loss and carries the output.
     let lost = lock().ttl(ms(200)).without_watchdog().try_run(|_| async {
         pause(ms(200));
         Ok::<_, Failure>(7)
@@ -167,7 +167,7 @@ async fn the_works_own_error_comes_first() {
     network.assert_no_key("a", SOON);
 }
 
-/// A release that nobody answers hides neither an output nor an error, and goes on by itself.
+/// An unanswered release masks neither output nor error, and continues in the background.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_release_that_fails_hides_nothing() {
     let (network, redlock) = start().await;

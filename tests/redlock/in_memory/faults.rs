@@ -18,7 +18,7 @@ async fn a_minority_that_fails_is_in_nobodys_way() {
     before.extend(TTL).await.unwrap();
     assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
     assert_eq!(before.release().await.unwrap(), Released::WasOurs);
-    // What was set there is undone when they are back.
+    // Their keys are rolled back once they recover.
     masters.mend(1);
     masters.mend(4);
     assert!(is_empty(&masters).await, "{:?}", masters.keys());
@@ -51,7 +51,7 @@ async fn a_majority_that_fails_is_told_and_mended() {
     assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
 }
 
-/// The holder is told in time: no later than its validity ends.
+/// The holder is notified before its validity ends.
 #[tokio::test]
 async fn a_lock_whose_majority_fails_is_lost_when_its_validity_ends() {
     let masters = Redlock::in_memory(3).await.unwrap();
@@ -134,7 +134,7 @@ async fn a_mended_master_is_a_member_as_before() {
     assert!(eventually(|| guard.grants() == 3).await, "{guard:?}");
 }
 
-/// What was flushed and reached anew is kept out, as a server that restarted without its data.
+/// A flushed master is quarantined on reconnect, like a server that restarted empty.
 #[tokio::test]
 async fn a_master_that_forgot_is_kept_out() {
     let masters = Redlock::in_memory(3).await.unwrap();

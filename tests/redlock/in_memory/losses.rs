@@ -1,4 +1,4 @@
-//! Locks that are stolen or lost: guards and work learn of it at once, by the shipped path.
+//! Guards and work notice a stolen or lost lock at once, through the production code path.
 
 use super::is_empty;
 use quorumlock::{Loss, Redlock, Released, RunError};
@@ -51,7 +51,7 @@ async fn work_under_a_stolen_lock_is_cancelled() {
     assert!(matches!(loss, Some(Loss::NotOurs { .. })), "{loss:?}");
 }
 
-/// Nobody extends it early; the theft is found by its own extension.
+/// Without a watchdog, only a manual extension detects the theft.
 #[tokio::test]
 async fn a_guard_without_a_watchdog_is_told_by_its_own_extension() {
     let masters = Redlock::in_memory(3).await.unwrap();

@@ -1,8 +1,6 @@
-//! Masters in the process, as tests of other people's code use them:
-//! `cargo test --features testing in_memory`.
+//! In-memory masters, as used in downstream tests: `cargo test --features testing in_memory`.
 //!
-//! That they answer as servers do is shown by the conformance suite, and in
-//! `src/master/memory/tests.rs`.
+//! The conformance suite checks that they behave like real servers.
 #![cfg(feature = "testing")]
 
 mod faults;

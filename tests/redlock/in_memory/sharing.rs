@@ -8,7 +8,7 @@ use std::thread;
 use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
 
-/// It can be kept anywhere, and be spoilt from any task.
+/// It can be shared, so that any task can inject faults.
 #[test]
 fn it_can_be_shared() {
     fn check<T: Clone + Send + Sync + 'static>() {}
@@ -24,7 +24,7 @@ async fn cycle(redlock: &Redlock) {
     assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
 }
 
-/// As two processes would: the one waits, listening on every master, until the other lets go.
+/// Like two processes: one waits, subscribed on every master, until the other releases.
 #[tokio::test]
 async fn two_handles_exclude_each_other_and_take_turns() {
     let masters = Redlock::in_memory(3).await.unwrap();
@@ -89,7 +89,7 @@ fn the_masters_outlive_the_runtime_that_made_them() {
     );
 }
 
-/// A blocked runtime answers nobody, as on a network; its lock is extended all the same.
+/// The lock is extended even while the caller's runtime is not running.
 #[test]
 fn a_lock_outlives_a_runtime_that_is_not_run() {
     let runtime = current_thread();

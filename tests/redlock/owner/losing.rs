@@ -1,4 +1,4 @@
-//! Loss reaches all guards, and bars the owner until they are gone.
+//! A loss reaches all nested guards, and the owner cannot reacquire until they are dropped.
 
 use super::{SOON, assert_free, connect, ms};
 use quorumlock::{ErrorKind, Guard, Loss, Owner, Released, RunError};
@@ -11,7 +11,7 @@ async fn acquire(owner: &Owner) -> Guard {
     owner.lock("a").ttl(TTL).acquire().await.unwrap()
 }
 
-/// Gives the resource to somebody else on every master.
+/// Overwrites the key with a foreign token on every master.
 fn steal(fleet: &Fleet) {
     for master in fleet.iter() {
         drop(
@@ -125,7 +125,7 @@ async fn loss_cancels_all_work_that_is_nested() {
     assert_eq!(fleet.holders("a").len(), 3);
 }
 
-/// Handed over by one guard, it is gone for the others: they are told, and their work ends.
+/// When one guard transfers the lock, the others are notified and their work is cancelled.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_gives_the_lock_up_tells_the_other_guards() {
     let fleet = Fleet::start(3);
@@ -136,7 +136,7 @@ async fn who_gives_the_lock_up_tells_the_other_guards() {
         acquire(&owner).await,
         acquire(&owner).await,
     );
-    // Who has let go already gives nothing up.
+    // A released guard has nothing to transfer.
     assert_eq!(done.release().await.unwrap(), Released::WasOurs);
     drop(done.into_parts());
     assert!(outer.is_held() && inner.is_held());

@@ -1,11 +1,6 @@
-//! Reentrancy by an owner (R19), on real servers: nesting and counting, terms, loss, many tasks.
+//! Reentrancy through an owner (R19), on real servers.
 //!
-//! `nesting.rs`: what is granted, on which terms, and when it is let go. `losing.rs`: loss reaches
-//! all guards, and bars the owner until they are gone. `tasks.rs`: several tasks of one owner,
-//! dropped futures, closing. `without.rs`: who asks without an owner is told that it waits for its
-//! own handle.
-//!
-//! The runtimes have two workers, since a look at the servers blocks the one it is made on.
+//! The runtimes have two workers, because inspecting the servers blocks one.
 
 mod losing;
 mod nesting;

@@ -1,4 +1,4 @@
-//! What is granted, on which terms, and when it is let go.
+//! Nested acquisitions: which options are accepted, and when the lock is released.
 
 use super::{SOON, assert_free, assert_no_keys, connect, is_there, kind};
 use super::{ms, names};
@@ -41,7 +41,7 @@ async fn a_nested_acquisition_is_granted_at_once_and_sends_nothing() {
         assert_eq!(waiting.release().await.unwrap(), Released::WasOurs);
         assert_eq!(waiting.release().await.unwrap(), Released::WasOurs);
         drop(trying);
-        // Let go, it is no guard any more, although the lock is held.
+        // A released guard is invalid, although the owner still holds the lock.
         assert!(!waiting.is_held() && waiting.remaining().is_zero() && outer.is_held());
         assert_eq!(kind(waiting.extend(ms(100)).await), ErrorKind::Lost);
     }
@@ -57,7 +57,7 @@ async fn a_nested_acquisition_is_granted_at_once_and_sends_nothing() {
     assert_no_keys(&fleet);
 }
 
-/// How a guard is let go.
+/// How a guard is released.
 #[derive(Clone, Copy, Debug)]
 enum Way {
     Release,
@@ -129,7 +129,7 @@ async fn a_nested_request_for_what_the_lock_has_not_is_bad_input() {
     let owner = redlock.owner();
     let outer = owner.lock("a").ttl(ms(9_000)).acquire().await.unwrap();
 
-    // Whoever asks for no TTL gets the lock as it is.
+    // A request without a TTL accepts the existing lock's.
     drop(owner.lock("a").acquire().await.unwrap());
     drop(owner.lock("a").ttl(ms(9_000)).acquire().await.unwrap());
     let longer = owner.lock("a").ttl(ms(9_001)).acquire().await;
@@ -163,7 +163,7 @@ async fn a_nested_request_for_what_the_lock_has_not_is_bad_input() {
     fleet.assert_no_key("b", SOON);
 }
 
-/// Of a set some can be asked for again; they are let go with the whole.
+/// A subset nests in a held set, and is released with the whole set.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_part_of_a_set_nests_in_it() {
     let fleet = Fleet::start(3);
@@ -234,7 +234,7 @@ async fn two_owners_exclude_each_other() {
     assert_no_keys(&fleet);
 }
 
-/// Given up is given up for all guards, and nobody deletes what is another's to hold now.
+/// A transfer applies to all guards, and none of them deletes the key afterwards.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lock_that_is_given_up_is_so_for_all_its_guards() {
     let fleet = Fleet::start(3);

@@ -100,7 +100,7 @@ async fn a_dropped_acquisition_of_an_owner_leaves_no_key_and_no_count() {
     let owner = redlock.owner();
     let (mut dropped, mut won) = (0, 0);
     for polls in 1..=80 {
-        // Now nobody is in the way, now a stranger, now a guard of the owner itself.
+        // Alternate between a free lock, another holder and a guard of the same owner.
         let rival = match polls % 4 {
             0 => Some(hold(&stranger).await),
             1 => Some(owner.lock("a").wait(SOON).acquire().await.unwrap()),

@@ -1,4 +1,5 @@
-//! Without an owner a second acquisition is an ordinary waiter, which is told whose lock it is.
+//! Without an owner, a second acquisition waits normally and reports that its own handle holds the
+//! lock.
 
 use super::{SOON, assert_no_keys, connect, ms};
 use crate::support::connect_all;
@@ -31,13 +32,13 @@ async fn the_error_says_that_the_holder_is_this_handle() {
     assert!(waited.held_by_this_handle() && waited.is_held());
     assert!(waited.to_string().contains("by this handle"), "{waited}");
 
-    // To anybody else it is somebody else's.
+    // Other handles see an ordinary conflict.
     for at_most in [Duration::ZERO, ms(100)] {
         let error = wait(&stranger, at_most).await;
         assert!(error.is_held() && !error.held_by_this_handle(), "{error}");
         assert!(!error.to_string().contains("by this handle"), "{error}");
     }
-    // Nor is it this handle's for other resources, or once it was let go.
+    // No self-conflict is reported for other resources, or after the release.
     guard.release().await.unwrap();
     let rival = stranger.lock("a").acquire().await.unwrap();
     let error = wait(&redlock, Duration::ZERO).await;
@@ -56,7 +57,7 @@ async fn a_wait_behind_its_own_handle_is_noticed_after_a_ttl() {
     assert_eq!(redlock.attempts().behind_own, 0, "not before a TTL");
     drop(wait(&redlock, TTL * 4).await);
     assert_eq!(redlock.attempts().behind_own, 1);
-    // All who wait notice it, whoever of them asks the masters.
+    // Every waiter detects it, not only the head of the queue.
     let (one, two) = tokio::join!(wait(&redlock, TTL * 2), wait(&redlock, TTL * 2));
     assert!(one.held_by_this_handle() && two.held_by_this_handle());
     assert_eq!(redlock.attempts().behind_own, 3);
@@ -66,7 +67,7 @@ async fn a_wait_behind_its_own_handle_is_noticed_after_a_ttl() {
     assert_no_keys(&fleet);
 }
 
-/// An owner's nested acquisition waits for nobody, so there is nothing to notice.
+/// A nested acquisition does not wait, so no self-conflict is reported.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_owner_never_waits_for_itself() {
     let fleet = Fleet::start(3);
@@ -81,7 +82,7 @@ async fn an_owner_never_waits_for_itself() {
     assert_no_keys(&fleet);
 }
 
-/// It holds one resource of the set, and another is in the way.
+/// The handle holds one resource of the set, but the conflict is on another.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_in_the_way_of_a_set_is_not_what_we_hold_of_it() {
     let fleet = Fleet::start(3);
@@ -96,7 +97,7 @@ async fn what_is_in_the_way_of_a_set_is_not_what_we_hold_of_it() {
     assert!(error.is_held() && !error.held_by_this_handle(), "{error}");
     theirs.release().await.unwrap();
     fleet.assert_no_key("a", SOON);
-    // Whoever listens hears the same as the caller.
+    // The callback gets the same information as the caller.
     let told = Arc::new(AtomicBool::new(false));
     let heard = Arc::clone(&told);
     let both = both.on_refusal(move |error| {

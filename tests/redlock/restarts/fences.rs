@@ -1,7 +1,7 @@
-//! Counters of fenced locks that a master has lost (R25): its grants wait until they are raised.
+//! A master that lost fencing counters cannot grant fenced locks until they are restored (R25).
 //!
-//! Locks are let go by dropping their guards: whether a slow machine confirms a release within a tenth
-//! of so short a TTL is not what this is about.
+//! Guards are dropped instead of released, because a slow host may not confirm a release within a
+//! tenth of this short TTL.
 
 use super::{SOON, T, connect, is_quarantined, ms, secs, until};
 use crate::support::await_admission;
@@ -64,7 +64,7 @@ async fn forget(fleet: &Fleet, redlock: &Redlock, masters: &[usize]) {
     }
 }
 
-/// Why the first master's grant did not count, as the error tells it.
+/// The fault that the error reports for the first master.
 fn first_fault(refused: &Error) -> String {
     let Answer::Failed(fault) = refused.masters()[0].answer() else {
         return refused.to_string();
@@ -72,8 +72,8 @@ fn first_fault(refused: &Error) -> String {
     fault.to_string()
 }
 
-/// The number 5 stands on M1 and M2; M1 forgets it, and M2 cannot be asked: no number is given, and
-/// why is told.
+/// Counter 5 is on M1 and M2. M1 loses it and M2 is unreachable, so the attempt fails with that
+/// cause.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r25_a_lost_counter_gives_no_number_twice() {
     let fleet = Network::start(3);
@@ -91,7 +91,7 @@ async fn r25_a_lost_counter_gives_no_number_twice() {
     fleet[1].resume();
     fleet.assert_no_key("a", SOON);
 
-    // Where it is known before that no quorum can count, nobody is sent anything to count.
+    // If a quorum is known to be impossible, no increment is sent.
     fleet.relays[1].refuse(true);
     fleet.relays[1].cut(Close::Reset);
     until(&redlock, 1, |is| is == Membership::Unknown).await;
@@ -137,10 +137,10 @@ async fn r25_where_a_quorum_forgot_a_number_may_repeat_and_is_told_so() {
     }
 }
 
-/// A master that votes again while counters are being restored has none itself: it waits its turn.
+/// A master readmitted during a restoration lacks the counter too, and must be restored in turn.
 ///
-/// The number 7 stands on M1 to M3. M1 forgot it, M3 is about to be let in again without it, and M2
-/// cannot be asked.
+/// Counter 7 was on M1 to M3. M1 lost it, M3 is about to be readmitted without it, and M2 is
+/// unreachable.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r25_who_is_let_in_during_a_restoration_counts_only_after_its_own() {
     let fleet = Fleet::start(5);
@@ -162,8 +162,8 @@ async fn r25_who_is_let_in_during_a_restoration_counts_only_after_its_own() {
     assert!(fenced(&redlock).await.fence().unwrap().number() > 7);
 }
 
-/// A counter that was restored is whole for everybody: the next restart finds enough that are. Who
-/// may not note that on the master restores it all the same.
+/// A restored counter is a valid source for all clients at the next restart. A client without
+/// permission to record that still restores it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r25_restarts_one_after_the_other_do_not_make_numbers_repeat() {
     let fleet = Network::start(3);
@@ -223,8 +223,8 @@ async fn r25_a_hung_master_that_is_to_be_restored_is_not_waited_for() {
     drop(guard);
 }
 
-/// Two of three servers were replaced and admitted by hand, while nobody locked: the one that is left
-/// may not know the last number, and that is told. A new deployment is not suspected.
+/// After two of three masters are replaced and admitted manually, the third may lack the last
+/// token, which is reported. A new deployment is not flagged.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r25_who_is_admitted_by_hand_may_lack_counters() {
     let fleet = Fleet::start(5);
@@ -259,8 +259,8 @@ async fn r25_who_is_admitted_by_hand_may_lack_counters() {
     assert_eq!(guard.fence().unwrap().number(), 4);
 }
 
-/// One master after the other is emptied and restarted, drawn with a fixed seed, as soon as the
-/// one before votes again: the numbers grow strictly all the while (R23, R25).
+/// Fencing tokens increase strictly while random masters are wiped, each as soon as the previous
+/// one votes again (R23, R25).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_thousand_numbers_grow_while_minorities_are_wiped() {
     const WIPES: usize = 6;
@@ -270,7 +270,7 @@ async fn a_thousand_numbers_grow_while_minorities_are_wiped() {
     let mut last = None;
     let (mut given, mut seed) = (0, 20_261_201_u64);
     for wipe in 0..WIPES {
-        // A linear congruential draw: only its variety matters.
+        // A linear congruential generator; its quality does not matter.
         seed = seed
             .wrapping_mul(6_364_136_223_846_793_005)
             .wrapping_add(1_442_695_040_888_963_407);
@@ -278,8 +278,8 @@ async fn a_thousand_numbers_grow_while_minorities_are_wiped() {
         fleet[victim].restart();
         let watch = Stopwatch::start();
         let mut kept_out = false;
-        // At least its share, for as long as the wiped one is kept out, and then a few more, with
-        // which it learns the number again: before that, a second wipe could lose it.
+        // Keep acquiring past the quarantine, so that the wiped master's counter is restored before
+        // the next wipe.
         let share = NUMBERS / WIPES + 1;
         let (mut own, mut back) = (0, 0);
         while own < share || back < 3 {
@@ -302,9 +302,9 @@ async fn a_thousand_numbers_grow_while_minorities_are_wiped() {
     fleet.assert_no_key("a", SOON);
 }
 
-/// A master is emptied and vouched for twice: the second time, too, its counters are restored first.
+/// Counters are also restored after a second wipe and manual admission.
 ///
-/// The number 9 stands on M1 and M2; M1 forgets it, and M2 cannot be asked.
+/// Counter 9 is on M1 and M2. M1 loses it, and M2 is unreachable.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r25_who_vouches_for_locks_a_second_time_does_not_vouch_for_counters() {
     let fleet = Fleet::start(3);

@@ -1,4 +1,4 @@
-//! A master that restarted gives no vote before the longest TTL has passed.
+//! A restarted master is quarantined for the maximum TTL.
 
 use super::{SOON, T, connect, faults, hold, is_quarantined, ms, secs, until};
 use quorumlock::{FaultKind, Membership, Released, Restarts};
@@ -69,7 +69,7 @@ async fn case_02_a_holder_of_exactly_a_quorum_stays_alone() {
     fleet.assert_no_key("a", SOON);
 }
 
-/// Kept out it is for new locks alone: what it holds is extended there, healed and released.
+/// Quarantine blocks only new locks. Held ones are still extended, repaired and released there.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r25_a_master_that_is_kept_out_serves_the_locks_that_are_held() {
     let fleet = Fleet::start(3);

@@ -1,7 +1,7 @@
-//! Restarts without persistence, master after master, while four processes take turns.
+//! Rolling restarts without persistence while four processes contend.
 //!
-//! Each process says from when until when it surely held, by the machine's clock. Who held at the same moment, and
-//! which restart met a holder, is found afterwards.
+//! Each process reports its hold intervals on the host's clock. Overlaps with other holds and with
+//! restarts are computed afterwards.
 
 use super::{T, connect, ms};
 use quorumlock::{Guard, Restarts};
@@ -11,9 +11,9 @@ use std::iter::from_fn;
 use std::time::Duration;
 
 const CLIENTS: usize = 4;
-/// Restarts of two masters, after each of which everybody has time to go on.
+/// Rounds of restarting two masters, each followed by time to recover.
 const ROUNDS: usize = 5;
-/// How long a client holds; its lock stands for T.
+/// How long a client holds the lock, whose TTL is T.
 const HOLD: Duration = ms(600);
 /// Where the masters are, for a process that is a client: this test, started by itself.
 const MASTERS: &str = "QUORUMLOCK_TEST_TAKES_TURNS_ON";
@@ -21,14 +21,14 @@ const MASTERS: &str = "QUORUMLOCK_TEST_TAKES_TURNS_ON";
 /// What happened, as times since the machine was started.
 #[derive(Debug, Default)]
 struct Seen {
-    /// From when until when somebody held.
+    /// The start and end of each hold.
     turns: Vec<(Duration, Duration)>,
     /// When a master was killed.
     kills: Vec<Duration>,
 }
 
 impl Seen {
-    /// How often somebody began to hold while another process held.
+    /// How many holds began during another process's hold.
     fn overlaps(&self) -> usize {
         let mut turns = self.turns.clone();
         turns.sort_unstable();
@@ -41,7 +41,7 @@ impl Seen {
         overlaps
     }
 
-    /// How many masters were killed while somebody held.
+    /// How many masters were killed during a hold.
     fn struck(&self) -> usize {
         let met = |kill: &&Duration| {
             self.turns
@@ -59,7 +59,7 @@ async fn take_turns(masters: &str, restarts: Restarts) {
     let redlock = connect(&urls, restarts, T).await;
     say("ready");
     loop {
-        // Nothing is given back to a master that lost it: the lock stands where it stood.
+        // Without the watchdog, lost keys are not repaired.
         let lock = redlock.lock("a").ttl(T).without_watchdog().wait(ms(300));
         let Ok(guard) = lock.acquire().await else {
             continue;
@@ -148,7 +148,7 @@ fn r25_restarts_under_load_make_no_second_holder() {
     assert!(seen.struck() > 0, "{seen:?}");
 }
 
-/// The same harness finds the second holder where nobody looks at restarts.
+/// Control: with restart detection off, the same harness finds two holders.
 #[test]
 fn r25_restarts_under_load_make_a_second_holder_without_the_protection() {
     let own = "restarts::load::r25_restarts_under_load_make_a_second_holder_without_the_protection";

@@ -1,4 +1,4 @@
-//! What stands in the markers, and what becomes of a master whose marker is lost, foreign or hidden.
+//! The contents of restart markers, and masters whose marker is missing, foreign or unreadable.
 
 use super::{SOON, T, connect, faults, is_quarantined, marker, ms, secs, until};
 use crate::support::await_admission;
@@ -53,7 +53,7 @@ async fn r25_a_watchful_handle_voids_the_count_of_a_flushed_master() {
     }
 }
 
-/// Without a look at every lock the flush is seen by whoever connects next, for all.
+/// Without a per-lock marker check, the next client to connect detects the flush for all.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r25_a_flush_is_seen_at_the_next_connection() {
     let fleet = Fleet::start(3);
@@ -66,7 +66,7 @@ async fn r25_a_flush_is_seen_at_the_next_connection() {
     assert_eq!(next.memberships()[1..], [Membership::Member; 2]);
 }
 
-/// Many try the cluster that they have. Told only that it is not admitted yet, they would wait for ever.
+/// A cluster node must be named as such; "not admitted yet" would suggest that waiting helps.
 #[tokio::test]
 async fn a_node_of_a_cluster_says_why_it_is_not_admitted() {
     let fleet = Fleet::with(1, |_| Server::builder().args(["--cluster-enabled", "yes"])).unwrap();
@@ -110,7 +110,7 @@ async fn r25_a_master_that_forbids_to_look_counts_and_is_shown_unwatched() {
     assert_eq!(marker(&fleet[2]), [""]);
 }
 
-/// Another longest TTL is a bad configuration, and says which; so is what is no marker.
+/// A different maximum TTL or an invalid marker is a configuration error that names the cause.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r25_another_longest_ttl_is_a_bad_configuration() {
     let fleet = Fleet::start(3);
@@ -131,7 +131,7 @@ async fn r25_another_longest_ttl_is_a_bad_configuration() {
     let text = error.to_string();
     assert!(text.contains("60s") && text.contains("30s"), "{text}");
     assert!(eventually(SOON, || fleet.total_keys() == 0));
-    // Mended by hand, it is used by the handle that complained.
+    // After a manual repair, the handle that reported the error uses the master.
     let by_hand = connect(&fleet.urls(), Restarts::Off, secs(30)).await;
     by_hand.admit_masters(&[]).await.unwrap();
     until(&other, 0, |is| is == Membership::Member).await;

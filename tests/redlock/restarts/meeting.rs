@@ -1,4 +1,4 @@
-//! New deployments: usable at once by all who meet them, unless one is down or that is not wanted.
+//! A new deployment is usable at once, unless a master is down or the restart policy forbids it.
 
 use super::{SOON, T, connect, faults, is_quarantined, marker, secs, until};
 use crate::support::await_admission;
@@ -49,7 +49,7 @@ async fn r25_a_new_deployment_is_used_at_once_by_all_who_meet_it() {
     assert_eq!(redlock.memberships(), [Membership::Member; 3]);
 }
 
-/// With a master down it cannot be told from one that has forgotten: it waits T, and no longer.
+/// With a master down, a new deployment looks like one that lost data, so it waits for T.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r25_a_new_deployment_with_a_master_down_is_used_after_t() {
     let fleet = Fleet::start(3);
@@ -64,7 +64,7 @@ async fn r25_a_new_deployment_with_a_master_down_is_used_after_t() {
     let guard = lock.clone().acquire().await.unwrap();
     assert_eq!(fleet.holders("a"), [0, 1]);
     guard.release().await.unwrap();
-    // The third was never there: it is new to them, and kept out for T.
+    // The third master was never admitted, so it is quarantined for T.
     fleet[2].restart();
     until(&redlock, 2, is_quarantined).await;
     until(&redlock, 2, |is| is == Membership::Member).await;
@@ -73,7 +73,7 @@ async fn r25_a_new_deployment_with_a_master_down_is_used_after_t() {
     guard.release().await.unwrap();
 }
 
-/// Strict takes no deployment for a new one: it waits for T, or for somebody who knows.
+/// Strict mode exempts no new deployment: it waits for T or a manual admission.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r25_strict_waits_for_t_or_for_an_admission_by_hand() {
     let fleet = Fleet::start(3);
@@ -87,7 +87,7 @@ async fn r25_strict_waits_for_t_or_for_an_admission_by_hand() {
     for answer in by_hand.admit_masters(&[]).await.unwrap() {
         assert!(matches!(answer.answer(), Answer::Granted), "{answer:?}");
     }
-    // A handle that has looked already looks again when it connects; a new one sees it at once.
+    // An existing handle rereads the marker on reconnect; a new one sees it at once.
     waiting.abort();
     let redlock = connect(&fleet.urls(), Restarts::Strict, secs(60)).await;
     let guard = redlock.lock("a").try_acquire().await.unwrap();
@@ -99,7 +99,7 @@ async fn r25_strict_waits_for_t_or_for_an_admission_by_hand() {
     guard.unwrap().release().await.unwrap();
 }
 
-/// One that was added by hand votes at once, the others that were not named do not.
+/// Manual admission takes effect at once, and only for the named master.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r25_masters_are_admitted_by_hand_one_by_one() {
     let fleet = Fleet::start(3);

@@ -1,8 +1,4 @@
-//! Masters that restart and may have forgotten locks, on real servers (R25).
-//!
-//! `keeping_out.rs`: case 2, quarantine and its end, and the settings. `meeting.rs`: new deployments
-//! and those who meet them. `markers.rs`: what stands in the markers. `load.rs`: restarts under load,
-//! with the protection and without. `fences.rs`: counters that were lost.
+//! Restart detection, quarantine and counter restoration on real servers (R25, case 2).
 
 mod fences;
 mod keeping_out;
@@ -17,7 +13,7 @@ use std::time::Duration;
 
 /// Within this time, on a loaded machine, what is not timed has happened.
 pub(crate) const SOON: Duration = Duration::from_secs(10);
-/// A longest TTL that a test can wait for.
+/// A maximum TTL short enough for a test to wait out.
 pub(crate) const T: Duration = Duration::from_secs(1);
 
 pub(crate) async fn connect(urls: &[String], restarts: Restarts, longest: Duration) -> Redlock {
@@ -35,7 +31,7 @@ pub(crate) fn faults(error: &Error) -> Vec<Option<FaultKind>> {
     error.masters().iter().map(|of| kind(of.answer())).collect()
 }
 
-/// The words of a master's marker: state, `run_id`, since, longest TTL.
+/// The fields of a restart marker: state, `run_id`, since, maximum TTL.
 pub(crate) fn marker(server: &Server) -> Vec<String> {
     let text = server.get("quorumlock:member").unwrap_or_default();
     let text = String::from_utf8(text).unwrap();

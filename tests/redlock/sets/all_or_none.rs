@@ -1,4 +1,4 @@
-//! Acquiring a set: all or none on every master and in all, by one command each, whatever order.
+//! A set is acquired atomically, with one command per master, in any resource order.
 
 use super::{SOON, assert_no_keys, await_everywhere, connect, creates, ms};
 use crate::support::connect_all;
@@ -49,7 +49,7 @@ async fn a_set_is_one_command_a_master() {
     }
 }
 
-/// One resource of the set in the way on a quorum, and every one of the others stays free.
+/// A conflict on one resource leaves all others in the set free.
 #[tokio::test]
 async fn a_partial_denial_leaves_nothing() {
     let network = Network::start(5);
@@ -81,7 +81,7 @@ async fn a_partial_denial_leaves_nothing() {
     assert!(eventually(SOON, || network.total_keys() == 2));
 }
 
-/// A script looks at all first: where one is in the way, it writes nothing that must be undone.
+/// The script checks all keys first, so a conflict writes nothing.
 #[tokio::test]
 async fn a_denied_set_writes_nothing() {
     let fleet = Fleet::start(1);
@@ -105,7 +105,7 @@ async fn a_denied_set_writes_nothing() {
     assert!(!written.iter().any(foreign), "{written:#?}");
 }
 
-/// A script does not roll back: what it had set when an error came is undone by the script itself.
+/// Redis does not roll scripts back, so after an error the script deletes what it has set.
 #[tokio::test]
 async fn an_error_in_the_middle_undoes_what_was_set() {
     // A user that may look at every key, and may set only `a`.

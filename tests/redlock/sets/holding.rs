@@ -35,7 +35,7 @@ fn ask(redlock: &Redlock, fenced: bool) -> Lock {
     if fenced { asked.fenced() } else { asked }
 }
 
-/// One resource that is somebody else's on a quorum loses the whole, and nothing is extended.
+/// Losing one resource on a quorum loses the set, and nothing is extended.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_13_one_stolen_resource_loses_the_whole() {
     for fenced in [false, true] {
@@ -70,7 +70,7 @@ async fn case_13(fenced: bool) {
         panic!("{outcome:?}");
     };
     assert_eq!((missing, foreign), (0, 2));
-    // What was ours is let go, what was stolen stands.
+    // Our keys are deleted, and the stolen ones remain.
     let ours = || network.holders("a").len() + network.holders("c").len();
     assert!(eventually(SOON, || ours() == 0));
     assert!(eventually(SOON, || network.holders("b") == [0, 2]));
@@ -153,7 +153,7 @@ async fn a_heal_gives_back_what_is_missing() {
     assert_no_keys(&network, SOON);
 }
 
-/// What somebody else took before the heal arrived bars all of it there.
+/// If another client takes one key before the repair arrives, that master recreates none.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_heal_beside_a_stranger_gives_back_nothing() {
     let network = Network::start(3);
@@ -167,7 +167,7 @@ async fn a_heal_beside_a_stranger_gives_back_nothing() {
     network.relays[2].answers(Rule::Hold);
     guard.extend(ms(10_000)).await.unwrap();
     assert!(network.relays[2].wait_for(SOON, extends).is_some());
-    // It has said that one is missing, and nobody has heard it yet.
+    // The reply that reports the missing key is still in flight.
     let stranger = ["SET", "b", "stranger", "PX", "60000"];
     pause(ms(50));
     drop(forgets.command(&stranger).unwrap());
@@ -182,7 +182,7 @@ async fn a_heal_beside_a_stranger_gives_back_nothing() {
     assert_eq!(forgets.get("b").unwrap(), b"stranger");
     let sets = forgets.command(&["INFO", "commandstats"]).unwrap().text();
     let sets = sets.lines().find(|line| line.starts_with("cmdstat_set:"));
-    // Two of the master's own marker, three of the acquisition, one of the stranger.
+    // Two SETs for the restart marker, three for the acquisition and one by the other client.
     assert!(sets.unwrap().contains("calls=6,"), "{sets:?}");
 }
 
@@ -221,7 +221,7 @@ async fn case_08(fenced: bool) {
     assert_no_keys(&network, Duration::ZERO);
 }
 
-/// Masters that are stopped or black-holed: told in time, whatever the network does.
+/// The loss is signalled in time when masters are stopped or black-holed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_12_a_set_is_lost_in_time() {
     for fenced in [false, true] {

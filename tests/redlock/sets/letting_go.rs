@@ -1,4 +1,4 @@
-//! A set's release, its hand-over, and what is left where some of it was not ours any more.
+//! Releasing and transferring a set, including a partly lost one.
 
 use super::{SOON, assert_no_keys, await_everywhere, connect, ms};
 use crate::support::connect_all;
@@ -21,7 +21,7 @@ async fn was_ours_means_all_of_it_on_a_quorum() {
             drop(fleet[*master].command(&steal).unwrap());
         }
         assert_eq!(guard.release().await.unwrap(), expected, "{thefts:?}");
-        // What was ours is gone everywhere, and what was stolen is nobody else's to delete.
+        // Our keys are deleted everywhere, and the stolen ones remain.
         let stolen = || fleet.total_keys() == thefts.len();
         assert!(eventually(SOON, stolen), "{thefts:?}");
         for (master, key) in thefts {

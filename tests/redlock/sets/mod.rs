@@ -1,8 +1,5 @@
-//! Several resources as one lock (R20), on real servers: all or none, one command a master, in any
-//! order, with the same extension, loss and release as for one, fenced or not.
-//!
-//! `naming.rs`: what is asked for, and what is told. `all_or_none.rs`: acquiring. `holding.rs`:
-//! extending, healing, losing. `letting_go.rs`: release, rollback, handing over.
+//! Multi-resource locks on real servers (R20), fenced or not: atomic acquisition, extension, loss
+//! and release.
 
 mod all_or_none;
 mod holding;

@@ -1,4 +1,4 @@
-//! Which sets can be asked for, in which order they come back, and what an error names (case 31).
+//! Validation and ordering of sets, and the resource named in an error (case 31).
 
 use super::{SOON, assert_no_keys, await_everywhere, creates, ms, names};
 use crate::support::connect_all;
@@ -135,7 +135,7 @@ async fn a_denial_names_the_resource() {
         let text = error.to_string();
         assert!(text.contains("blocked by \"b\""), "{text}");
     }
-    // Where masters name different ones, the one that most of them name stands for all.
+    // If masters report different conflicts, the error names the most frequent.
     let other = ["SET", "p:a", "x", "PX", "60000"];
     drop(fleet[2].command(&other).unwrap());
     let asked = redlock.lock_all(["c", "b", "a"]);

@@ -1,8 +1,4 @@
-//! Waiting well: wake-ups (R11), the queue in the process (R12), many who want one lock (R13).
-//!
-//! `wake.rs`: hand-overs, lost messages, holders that tell nobody. `queue.rs`: order, giving up,
-//! trying behind others. `rights.rs`: users that may not listen or tell. `strangers.rs`: beside
-//! other libraries.
+//! Release notifications (R11), the local FIFO queue (R12) and progress under contention (R13).
 
 mod crowd;
 mod queue;

@@ -1,4 +1,5 @@
-//! The queue in the process: order, giving up anywhere, trying behind others (R12).
+//! The local wait queue: FIFO order, cancellation at any position, and single tries behind waiters
+//! (R12).
 
 use super::{SOON, block_on, calls, connect_without_polling, eventually, late, ms};
 use crate::support::completes;
@@ -26,7 +27,7 @@ fn take_turn(redlock: &Redlock, turns: &Turns, number: usize) -> JoinHandle<()> 
     })
 }
 
-/// Waits until so many wait: one more than stand before a try.
+/// Waits until this many waiters are queued.
 pub(crate) async fn queued(redlock: &Redlock, count: usize) {
     let watch = Stopwatch::start();
     loop {
@@ -76,7 +77,7 @@ fn a_try_behind_others_asks_no_master_and_says_how_many() {
             .map(|_| tokio::spawn(redlock.lock("a").acquire()))
             .collect();
         queued(&redlock, 3).await;
-        // The head has been told by the masters by then, and pauses.
+        // By then the head of the queue has been denied and is backing off.
         let told = async |redlock: &Redlock| {
             let error = redlock.lock("a").try_acquire().await.unwrap_err();
             error.denied() >= 2
@@ -127,7 +128,7 @@ fn a_bounded_wait_that_ends_in_the_queue_says_who_was_in_the_way() {
             assert_eq!(error.waiters_ahead(), 1, "{error}");
             assert!(error.denied() >= 2, "{error}");
         }
-        // Where the head waits for masters that are away, so does who stands behind it.
+        // If the head waits for unreachable masters, so do the waiters behind it.
         for server in &fleet[1..] {
             server.kill();
         }
@@ -232,7 +233,7 @@ fn a_hold_that_is_lost_lets_the_next_one_ask() {
     });
 }
 
-/// Waits of two handles are dropped at any moment: nobody is left behind, and no key is.
+/// Cancelling waits at any point, on two handles, leaks no queue entry or key.
 #[test]
 fn waits_that_are_dropped_anywhere_leave_nothing() {
     block_on(async {
@@ -281,7 +282,7 @@ fn waits_that_are_dropped_anywhere_leave_nothing() {
     });
 }
 
-/// Whoever waits in another runtime asks on other connections, and is told when that is in order.
+/// A release also wakes a waiter in another runtime.
 #[test]
 fn a_waiter_in_another_runtime_is_told_as_well() {
     block_on(async {
@@ -331,7 +332,7 @@ fn when_the_head_gives_up_the_next_one_asks() {
     });
 }
 
-/// Those who wait for a holder of their own handle pause for long, and are told all the same.
+/// Closing also wakes waiters that are in a long backoff behind a local holder.
 #[test]
 fn closing_the_handle_ends_every_wait_in_the_queue() {
     block_on(async {

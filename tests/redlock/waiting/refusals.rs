@@ -1,4 +1,4 @@
-//! What a waiter's caller hears while it waits: each refusal, and at its end who was in the way (R14).
+//! A waiter reports each refused attempt, and the conflict when it times out (R14).
 
 use super::queue::queued;
 use super::{SOON, block_on, eventually, ms};
@@ -50,7 +50,7 @@ fn a_wait_that_ends_behind_our_own_hold_says_that_it_is_held() {
     });
 }
 
-/// Far from its masters a waiter still hears one of them out before it asks the others.
+/// Even on a slow network, a waiter awaits the probed master's reply before asking the others.
 #[test]
 fn on_a_slow_network_one_denial_is_enough_too() {
     block_on(async {
@@ -71,7 +71,7 @@ fn on_a_slow_network_one_denial_is_enough_too() {
     });
 }
 
-/// What loses its expiry while somebody waits is nobody's lock any more, and no wait mends that.
+/// A key that loses its expiry during a wait is a permanent error.
 #[test]
 fn a_key_that_stops_expiring_ends_the_wait() {
     block_on(async {

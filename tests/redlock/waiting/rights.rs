@@ -1,4 +1,4 @@
-//! Users that may not listen or not tell: wake-ups are off, visibly, and nothing else is (R11).
+//! Missing pub/sub permissions are reported and disable only release notifications (R11).
 
 use super::{SOON, block_on, connect_without_polling, eventually, late, listening, ms};
 use crate::support::completes;
@@ -9,7 +9,7 @@ use quorumlock_masters::{Fleet, Server, Stopwatch};
 /// What a lock needs everywhere.
 const LEAST: [&str; 6] = ["+set", "+get", "+pttl", "+pexpire", "+del", "+eval"];
 
-/// Makes a user with these rights beyond the least ones; says by which URL it logs in.
+/// Creates a user with these permissions beyond the minimum, and returns its URL.
 fn user(server: &Server, more: &[&str]) -> String {
     let base = ["ACL", "SETUSER", "u", "reset", "on", ">pw", "~*", "-@all"];
     let words: Vec<&str> = base.iter().chain(&LEAST).chain(more).copied().collect();
@@ -117,7 +117,7 @@ fn without_the_right_to_tell_a_release_is_a_release() {
     });
 }
 
-/// With the rights that the documents name, both work.
+/// With the documented permissions, both publishing and subscribing work.
 #[test]
 fn with_the_rights_that_are_named_waiters_are_woken() {
     block_on(async {
@@ -141,7 +141,7 @@ fn with_the_rights_that_are_named_waiters_are_woken() {
     });
 }
 
-/// A server that is full for a moment is listened to when it has room again.
+/// A subscription that a full server rejected is retried soon.
 #[test]
 fn a_server_that_is_full_is_asked_again_soon() {
     block_on(async {

@@ -1,4 +1,4 @@
-//! Beside another library, whose clients keep the lock busy and tell nobody when they let go.
+//! Contention with another library, whose clients publish no release notifications.
 
 use super::{block_on, eventually, ms};
 use crate::support::connect_all;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-/// Whoever waits for such a lock asks for it as often as the others do, and not every few seconds.
+/// Against holders that do not publish, a waiter polls as often as they do.
 #[test]
 fn a_lock_that_others_keep_busy_without_a_word_is_asked_for_often() {
     block_on(async {

@@ -1,4 +1,4 @@
-//! Wake-ups: fast hand-overs, and what a message that does not come costs (case 26).
+//! Release notifications: fast hand-overs, and the delay after a lost message (case 26).
 
 use super::{
     SOON, block_on, calls, channels, connect_without_polling, connections, eventually, late,
@@ -89,7 +89,7 @@ fn case_26_killed_subscribers_wake_within_the_short_pause() {
     });
 }
 
-/// Native deletes and scripts, each kind of server tells; a guard that is dropped tells too.
+/// Every server version publishes a release, including that of a dropped guard.
 #[test]
 fn every_kind_of_server_wakes() {
     block_on(async {
@@ -117,7 +117,7 @@ fn every_kind_of_server_wakes() {
     });
 }
 
-/// The third connection is there while somebody waits, and only then.
+/// The pub/sub connection is open only while a task waits.
 #[test]
 fn a_third_connection_only_while_somebody_waits() {
     block_on(async {
@@ -153,7 +153,7 @@ fn set_by_hand(fleet: &Fleet, key: &str, ttl: Duration) {
     }
 }
 
-/// A holder of another library deletes, and tells nobody: it costs at most the pause.
+/// Another library's unpublished release delays the waiter by at most one backoff.
 #[test]
 fn a_holder_that_tells_nobody_costs_at_most_the_pause() {
     block_on(async {
@@ -177,7 +177,7 @@ fn a_holder_that_tells_nobody_costs_at_most_the_pause() {
     });
 }
 
-/// Whoever releases by force tells in the holder's place, and only if there was one.
+/// A forced release publishes a notification, but only if there was a holder.
 #[test]
 fn a_forced_release_wakes_those_who_wait() {
     block_on(async {
@@ -190,7 +190,7 @@ fn a_forced_release_wakes_those_who_wait() {
         let waiting = tokio::spawn(redlock.lock("a").acquire());
         listening(&redlock).await;
         operator.force_release("a").await.unwrap();
-        // Whoever waits has told nobody yet: it holds what it has got.
+        // The waiter still holds the lock, so it has published nothing.
         let guard = waiting.await.unwrap().unwrap();
         assert!(told().all(|count| count == 1));
         guard.release().await.unwrap();
@@ -198,7 +198,7 @@ fn a_forced_release_wakes_those_who_wait() {
     });
 }
 
-/// A holder that crashed tells nobody either; the time that its keys have left is known.
+/// A crashed holder publishes nothing, but the waiter knows when its keys expire.
 #[test]
 fn a_crashed_holder_is_followed_as_soon_as_its_keys_have_expired() {
     block_on(async {
@@ -223,7 +223,7 @@ fn a_crashed_holder_is_followed_as_soon_as_its_keys_have_expired() {
     });
 }
 
-/// A key on the one master that is asked first, behind which no quorum stands, bars nobody.
+/// A stale key on only the probed master blocks no waiter.
 #[test]
 fn a_stale_key_on_one_master_does_not_bar_those_who_are_woken() {
     block_on(async {

@@ -1,4 +1,4 @@
-//! What needs no master: help, version, completions, an output that is closed.
+//! Behaviour that needs no master: help, version, completions and a closed output.
 
 use std::process::Stdio;
 
@@ -78,7 +78,7 @@ fn verbs_that_ask_no_master_show_no_option_about_masters() {
         let shown = help.expect(0).out.contains(option);
         assert!(shown, "admit asks the masters: {option}");
     }
-    // They are read all the same: who sets them for every call is not told that he errs.
+    // Global options are accepted here too, so that wrappers can always pass them.
     output(bare(), words("--prefix p: completions bash --timeout 1s")).expect(0);
 }
 

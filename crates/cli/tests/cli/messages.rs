@@ -1,4 +1,4 @@
-//! What is said when something is wrong names that, and the way out.
+//! Error messages name the cause and the remedy.
 
 use std::io::Write as _;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Masters that restarted, as commands see them, each a client that lives for one lock; and fencing numbers for scripts.
+//! Restart quarantine and fencing tokens, as seen by short-lived CLI processes.
 
 use crate::support::{PATIENCE, on, output, run, words};
 use quorumlock_masters::{Fleet, eventually};
@@ -74,7 +74,7 @@ fn r25_another_longest_ttl_is_told_and_mended_by_hand() {
     output(on(&fleet), run(line, &["true"])).expect(0);
 }
 
-/// Who only looks, extends or releases leaves a new deployment new: the first lock sets its longest TTL.
+/// Only the first acquisition fixes a new deployment's maximum TTL.
 #[test]
 fn r25_verbs_that_acquire_nothing_fix_no_longest_ttl() {
     let fleet = Fleet::start(3);
@@ -110,7 +110,7 @@ fn the_restarts_setting_is_checked() {
     }
 }
 
-/// Numbers grow from command to command, whichever verb asks.
+/// Fencing tokens increase across invocations and subcommands.
 #[test]
 fn r23_a_fenced_command_gets_its_number() {
     let fleet = Fleet::start(3);

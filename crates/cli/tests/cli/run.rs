@@ -249,7 +249,7 @@ fn case_41_not_acquired_is_told_apart() {
         (Some("held"), Some(42))
     );
     assert_eq!(error["masters"].as_array().unwrap().len(), 3, "{error}");
-    // Two that are gone, and nobody who denies: not contended, but unreachable.
+    // Two masters down and no denial: unreachable, not contended.
     fleet[1].kill();
     fleet[2].kill();
     output(
@@ -379,12 +379,12 @@ fn masters_that_are_too_slow_for_the_ttl_are_told() {
 #[test]
 fn a_stopped_minority_does_not_hold_up_the_command() {
     let fleet = Fleet::start(3);
-    // Masters that were never all there could not be told from some that have forgotten.
+    // Admit all masters first: an incomplete new deployment would be quarantined.
     output(on(&fleet), run("k", &["true"])).expect(0);
     fleet[2].pause();
     let watch = Stopwatch::start();
     output(on(&fleet), run("k", &["true"])).expect(0);
-    // Connecting, acquiring and releasing wait for nobody; closing waits 100 ms at most.
+    // No step waits for the minority, except closing, for at most 100 ms.
     assert!(
         watch.elapsed() < Duration::from_secs(2),
         "{:?}",

@@ -1,4 +1,4 @@
-//! `acquire`, `extend`, `release` and `status`: the steps for scripts, their JSON, names that are any bytes, secrets, input.
+//! `acquire`, `extend`, `release` and `status`: JSON, binary names, redaction and input validation.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
@@ -291,7 +291,7 @@ fn case_41_bad_input_is_refused_before_a_byte_is_sent() {
         "without its feature 'tls'"
     };
     check("status k --tls-ca /ca.pem", authority);
-    // What connects looks at the master's own marker; nothing of a lock is sent.
+    // Connecting reads the restart marker; no lock command is sent.
     let marker = |line: &String| line.contains("quorumlock:member");
     assert!(monitor.lines_of("SET").iter().all(marker));
 }

@@ -1,8 +1,7 @@
-//! docs/studying.md, as a reader follows it: every command works, and prints what the page quotes.
+//! Every command in `docs/studying.md`, including inline ones, works and prints the quoted output.
 //!
-//! Text blocks directly behind a shell block are quotations: the lines of each stand one after the other in what the
-//! shell block printed. Text blocks elsewhere are drawings. A command may stand in the middle of a sentence, too.
-//! And what that page promises of its runs: the same histories everywhere, and nothing left behind on real servers.
+//! A text block directly after a shell block must match consecutive lines of its output; other text
+//! blocks are diagrams. Histories must be reproducible, and runs on real servers must clean up.
 
 use std::fs;
 use std::os::unix::process::ExitStatusExt;
@@ -137,9 +136,9 @@ fn a_page_that_cannot_be_written_costs_nothing_but_the_page() {
 /// What runs are known by: their JSON, a line each.
 const RUNS: &str = "crates/cli/tests/histories.txt";
 
-/// One seed gives one history, byte for byte, on every machine and from every clone.
+/// A seed yields a byte-identical history on every machine.
 ///
-/// Whoever changes what the laboratory draws or how its clients behave changes histories, and writes the file anew:
+/// After changing the simulator's random choices or clients, regenerate the file:
 /// `QUORUMLOCK_RENEW=1 cargo test -p quorumlock-cli --test cli histories`.
 #[test]
 fn histories_are_the_same_on_every_machine() {
@@ -193,7 +192,7 @@ fn living_in(folder: &Path) -> usize {
     places.filter(|place| place.starts_with(folder)).count()
 }
 
-/// Commands that stand together, and what is quoted of their output.
+/// A group of commands and their quoted output.
 struct Part {
     commands: Vec<String>,
     quoted: Vec<String>,
@@ -240,7 +239,7 @@ fn said(command: &str, folder: &Path) -> String {
     output(run, own).expect(0).out.clone()
 }
 
-/// Whether these lines stand in the output one after the other, whatever is around them.
+/// Whether the output contains these lines consecutively.
 fn has(said: &str, quoted: &str) -> bool {
     let trimmed = |text: &str| -> Vec<String> {
         let lines = text.lines().map(|line| line.trim().to_owned());

@@ -1,4 +1,4 @@
-//! What the tests of the command share: the command on a fleet of real masters, and a witness of who still lives.
+//! Helpers that run the command against real masters and detect surviving processes.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -109,7 +109,7 @@ impl From<Output> for Said {
 }
 
 impl Said {
-    /// The status as a shell has it: who died of a signal is told by 128 and its number.
+    /// The exit status as a shell reports it: 128 + N for signal N.
     pub(crate) fn code(&self) -> i32 {
         let signal = self.status.signal().map(|number| 128 + number);
         let code = self.status.code().or(signal);
@@ -233,7 +233,7 @@ impl Witness {
         }
     }
 
-    /// Waits until nobody is left; gives the lines that were said till then.
+    /// Waits until all processes have exited, and returns their output lines.
     #[track_caller]
     pub(crate) fn ended(&self, within: Duration) -> Vec<String> {
         let watch = quorumlock_masters::Stopwatch::start();
@@ -253,7 +253,7 @@ impl Witness {
     }
 }
 
-/// Arguments for `run`: what stands before `--`, and COMMAND.
+/// Arguments for `run`: the options, `--`, and COMMAND.
 pub(crate) fn run(options: &str, command: &[impl AsRef<str>]) -> Vec<String> {
     let options = ["run"].into_iter().chain(options.split_whitespace());
     options

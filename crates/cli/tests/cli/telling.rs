@@ -1,4 +1,4 @@
-//! What is told, and to whom: answers that nobody got, reports of runs that never began, failures by their kind.
+//! Reporting: undeliverable output, runs that never started, and error kinds.
 
 use std::process::Stdio;
 

@@ -115,7 +115,7 @@ impl Shell {
         );
     }
 
-    /// Types a line, and waits for what it shows, which must not stand in the line itself.
+    /// Types a line and waits for `shows`, which must not occur in the echoed line.
     #[track_caller]
     fn line(&mut self, line: &str, shows: &str) {
         self.type_in(&format!("{line}\n"));
@@ -159,7 +159,7 @@ fn ctrl_c_ends_command() {
     fleet.assert_no_key("k", SOON);
 }
 
-/// What stands behind our command in a script, after Ctrl-C.
+/// The rest of the script, which shows whether it continued after Ctrl-C.
 const NEXT: &str = "; echo went-$((1 + 1))-on";
 
 #[test]

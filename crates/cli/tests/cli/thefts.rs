@@ -1,7 +1,8 @@
-//! Case 40: TERM comes early enough that KILL after the grace still falls inside the validity.
+//! Case 40: SIGTERM is sent early enough that SIGKILL, after the grace period, falls within the
+//! validity.
 //!
-//! COMMAND ignores TERM and holds a file lock of the kernel (flock) in every process it starts, so that two commands that
-//! overlap, by however little, are found out: the second cannot have the file lock.
+//! COMMAND ignores SIGTERM and holds a `flock` in all its processes, so any overlap makes the
+//! second command's `flock` fail.
 
 use std::path::Path;
 use std::time::Duration;

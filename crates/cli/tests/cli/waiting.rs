@@ -1,4 +1,4 @@
-//! What is said of a wait while it lasts and when it is ended, and how long it takes in all.
+//! Progress messages, interruption and total duration of a wait.
 
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
@@ -10,7 +10,7 @@ use crate::support::{
 use quorumlock_masters::{Fleet, Network, Rule, Stopwatch, eventually};
 use rustix::process::{Pid, Signal, kill_process};
 
-/// What is still on its way when a verb has decided gets this long.
+/// How long a subcommand drains in-flight requests before it exits.
 const CLOSE: Duration = Duration::from_millis(100);
 
 #[test]
@@ -31,7 +31,7 @@ fn a_bounded_wait_is_bounded_in_all_also_when_a_majority_hangs() {
         let bound = Duration::from_millis(500) + CLOSE + seen_late();
         assert!(elapsed < bound, "{line} took {elapsed:?}: {said:?}");
         let told = told_wait(&said.expect(code).err);
-        // It is told in tenths of a second from one second on.
+        // Durations of a second or more are printed in tenths.
         let range = Duration::from_millis(500)..=elapsed + Duration::from_millis(50);
         assert!(range.contains(&told), "{elapsed:?} were told as {told:?}");
     }
@@ -40,7 +40,7 @@ fn a_bounded_wait_is_bounded_in_all_also_when_a_majority_hangs() {
     fleet.assert_no_key("k", crate::support::SOON);
 }
 
-/// How long a wait took that was given up, as the user is told.
+/// The duration reported in a wait-timeout message.
 fn told_wait(message: &str) -> Duration {
     let (_, after) = message
         .split_once("timed out waiting for \"k\" after ")
@@ -59,7 +59,7 @@ fn a_short_wait_gets_a_free_lock_while_a_minority_hangs() {
     let network = Network::start(3);
     let run_within =
         |options: &str| output(on_urls(&network.relay_urls()), run(options, &["true"]));
-    // Masters that were never all there could not be told from some that have forgotten.
+    // Admit all masters first: an incomplete new deployment would be quarantined.
     run_within("k").expect(0);
     network.answers(Rule::Delay(Duration::from_millis(4)));
     network[2].pause();
@@ -84,7 +84,7 @@ fn a_signal_that_ends_a_wait_is_told_with_what_was_in_the_way() {
     for line in ["acquire k --ttl 30s --json", "run k --json -- true"] {
         let monitor = fleet[0].monitor().unwrap();
         let running = Running::start(on(&fleet), line.split(' '));
-        // The second attempt comes after the first one's refusal was told.
+        // The second attempt follows the report of the first refusal.
         let attempts = || {
             let lines = monitor.lines_of("SET");
             lines.iter().filter(|line| line.contains("\"k\"")).count()
@@ -113,7 +113,7 @@ fn a_signal_that_ends_a_wait_is_told_with_what_was_in_the_way() {
     }
 }
 
-/// A program that dies while it waits for a lock leaves nobody who waits on.
+/// A parent that dies during the wait leaves no orphaned waiter.
 #[test]
 fn a_wait_ends_with_standard_input_if_that_is_asked_for() {
     let fleet = Fleet::start(1);

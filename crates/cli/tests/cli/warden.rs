@@ -1,5 +1,7 @@
-//! The warden: COMMAND ends in time also when `quorumlock`, or the warden itself, is killed or stopped.
-//! COMMAND ignores TERM where that makes it harder, and leaves its process group and session.
+//! The supervisor process (warden) ends COMMAND in time, even if it or `quorumlock` is killed or
+//! stopped.
+//!
+//! Where relevant, COMMAND ignores SIGTERM and leaves its process group and session.
 
 use std::time::Duration;
 
@@ -42,7 +44,7 @@ impl Case {
         children(self.running.pid())[0]
     }
 
-    /// KILL for whoever `pkill -9 quorumlock` finds.
+    /// Sends SIGKILL to the processes that `pkill -9 quorumlock` would match.
     fn kill_by_name(&self) {
         for pid in [self.running.pid(), self.warden()] {
             let name = std::fs::read_to_string(format!("/proc/{}/comm", pid.as_raw_nonzero()));
@@ -361,7 +363,7 @@ fn what_was_ignored_stays_ignored_as_nohup_wants() {
     let mut command = std::process::Command::new("env");
     command.args(["--ignore-signal=HUP", env!("CARGO_BIN_EXE_quorumlock")]);
     command.env("QUORUMLOCK_MASTERS", fleet.urls().join(","));
-    // A shell that gets HUP although it was not to be told would say so by its status.
+    // An unexpected SIGHUP would show in the shell's exit status.
     let script = witness.script("kill -HUP $$; echo ready; read line; echo $line; exit 3");
     command
         .args(run("k", &script))

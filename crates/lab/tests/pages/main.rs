@@ -1,9 +1,8 @@
-//! The pages as people get them: three scenarios and a chart, opened in a real browser.
+//! Opens three scenario pages and a chart in a browser, at phone and desktop sizes, in light and
+//! dark mode.
 //!
-//! One browser serves all checks, on a phone and on a desktop, in light and in dark. It is
-//! Chromium from the PATH, or what `QUORUMLOCK_CHROMIUM` names; where there is none, nothing is
-//! checked, unless `CI=true`. The pages stay in the `pages` folder of the tests' own, for people to
-//! look at; `QUORUMLOCK_PICTURES=1` puts a picture of each beside them.
+//! Ignored by default: it needs Chromium on the `PATH` or in `QUORUMLOCK_CHROMIUM`. The pages are
+//! kept in the tests' `pages` directory, with screenshots if `QUORUMLOCK_PICTURES=1`.
 #![expect(clippy::expect_used, reason = "a test that cannot go on fails")]
 
 mod browser;
@@ -212,7 +211,7 @@ fn check_keys(browser: &mut Browser) {
 /// A mark that is tapped says which message it is.
 fn check_marks(browser: &mut Browser) {
     browser.ask("document.querySelector('.dot.yes').click()");
-    // To show the step the page scrolls, which is told with the next pictures.
+    // Showing the step scrolls the page, which takes effect in the next frames.
     let frames =
         "new Promise(done => requestAnimationFrame(() => requestAnimationFrame(() => done(1))))";
     browser.ask(frames);

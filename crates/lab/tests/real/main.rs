@@ -1,7 +1,7 @@
-//! Scenarios on real servers come to the verdicts of their simulations.
+//! Scenarios reach the same verdicts on real servers as in simulation.
 //!
-//! This program is also the clients' ([`real::hidden_mode`]), and so has a `main` of its own. Names, or parts of them, as
-//! its arguments stage only those scenarios.
+//! This binary also runs the client processes ([`real::hidden_mode`]), so it has its own `main`.
+//! Arguments filter scenarios by substring.
 #![expect(clippy::print_stdout, reason = "it says what a test runner says")]
 
 use quorumlock_lab::claims::{Claim, Verdict};

@@ -1,4 +1,4 @@
-//! What the masters of this crate say is understood by a client that others wrote.
+//! A third-party client can talk to the harness's masters.
 
 use quorumlock_masters::{Relay, ScriptedMaster, Server};
 use redis::Commands;

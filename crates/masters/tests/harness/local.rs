@@ -138,7 +138,7 @@ fn a_stranger_with_the_recorded_number_is_left_alone() {
     let dir = parent.path().join("masters");
     let _stop = Stop(&dir);
     let ours = start(1, Some(&dir)).unwrap().masters[0].clone();
-    // Start times are told in hundredths of a second: the stranger must not share ours.
+    // Start times have a resolution of 10 ms, and the unrelated process must not share ours.
     let stranger = loop {
         let stranger = Server::start();
         if start_time(stranger.pid()) != start_time(ours.pid) {

@@ -1,4 +1,4 @@
-//! The relay: what passes, what is late, what is lost, and what it logs.
+//! The fault-injecting relay: forwarding, delays, drops and its log.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The scripted master: honest by default, dishonest as told.
+//! The scripted master: default behaviour and injected faults.
 
 use std::time::Duration;
 

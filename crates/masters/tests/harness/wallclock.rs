@@ -15,7 +15,7 @@ const SOON: Duration = Duration::from_secs(10);
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3_600);
 
-/// The machine's wall clock in whole microseconds, as a server tells its own.
+/// The host's wall clock in microseconds, the resolution of `TIME`.
 fn machine() -> u128 {
     SystemTime::UNIX_EPOCH.elapsed().unwrap().as_micros()
 }
@@ -32,7 +32,7 @@ fn time(server: &Server) -> u128 {
 /// What a server may be wrong by that reckons for a millisecond by itself; others are exact.
 const RECKONED: u128 = 100;
 
-/// Fails unless the server's clock stands just so: it was asked between two looks at the machine's.
+/// Asserts the server's clock offset, by reading it between two readings of the host's clock.
 #[track_caller]
 fn assert_shifted(server: &Server, shift: Shift) {
     let before = machine();
@@ -155,7 +155,7 @@ fn a_step_ahead_does_not_count_for_what_is_timed() {
         Err(CommandError::Io(_))
     ));
     server.shift_clock(Shift::Ahead(HOUR));
-    // A script that has run for longer than a minute is told of: BUSY.
+    // A script that has run for over a minute causes BUSY replies.
     let answer = ask(Duration::from_millis(500)).call(&["PING"]);
     assert!(matches!(answer, Err(CommandError::Io(_))), "{answer:?}");
     server.kill();

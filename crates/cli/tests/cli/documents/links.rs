@@ -1,4 +1,4 @@
-//! Links lead somewhere: to files that are there, and to headings that are on their pages. Nothing is fetched.
+//! Every link points to an existing file and heading. Nothing is fetched.
 
 use super::page::{Page, pages};
 use super::{report, root};

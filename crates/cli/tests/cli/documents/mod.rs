@@ -1,8 +1,8 @@
-//! The README and the pages under `docs/`, as their readers use them: what they say to type works, and prints what
-//! they quote; where a block cannot be run, what can be read of it is read; links lead somewhere.
+//! Checks the README and `docs/`: shell blocks run and print the quoted output, other blocks parse,
+//! and links resolve.
 //!
-//! Blocks have marks, in comments that readers do not see (`page.rs`). Rust blocks are compiled as doctests, through
-//! `src/pages.rs`; the lab's tour has a test of its own, `studying.rs`.
+//! HTML comments annotate the blocks (`page.rs`). Rust blocks are doctests, through `src/pages.rs`.
+//! `studying.rs` tests the laboratory tour.
 #![cfg(unix)]
 
 mod links;
@@ -83,7 +83,7 @@ fn check(page: &Page, block: &Block) -> Result<(), String> {
         "java" if matches!(block.mark, Mark::NotRun) => Ok(()),
         "json" => syntax::json(&block.text),
         "rust" | "rust,no_run" => syntax::is_a_doctest(page),
-        // Quotations stand behind what prints them, and are compared there; the others are drawings.
+        // Quoted output is compared when its shell block runs; other text blocks are diagrams.
         "text" => Ok(()),
         // Dependencies are compared with the manifest by `tests/repository`, the others by the
         // tests of what they are about.

@@ -1,4 +1,5 @@
-//! The tables of `docs/configuration.md`, computed again by the machines that ship, and by the binomial law.
+//! Recomputes the tables of `docs/configuration.md` from the state machines and the binomial
+//! distribution.
 
 use super::root;
 use quorumlock::quorum::{Drift, Hold, HoldAction, LONGEST_TTL, Lease, Moment, Terms, quorum_of};

@@ -1,7 +1,7 @@
-//! A reader's shell session: a page's blocks one after the other, in a folder of its own, with the command in the path.
+//! Runs a page's shell blocks in order, in a temporary directory with `quorumlock` on the `PATH`.
 //!
-//! It stops at the first block that fails. What blocks leave in the background is the page's fault, and found by
-//! `./check`; the masters are stopped here in any case.
+//! It stops at the first failure and always stops the masters. `./check` detects other leaked
+//! processes.
 
 use super::page::{Block, Mark, Page, pages};
 use super::root;
@@ -10,10 +10,10 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-/// Stands alone on the line before what a block prints.
+/// The marker line printed before each block's output.
 const BEGIN: &str = "@@ block ";
 
-/// Runs a page, including the blocks that need `tool`; says what did not go as it tells.
+/// Runs a page, including the blocks that need `tool`, and reports mismatches.
 pub(crate) fn run(page: &Page, tool: Option<&str>) -> Vec<String> {
     let folder = tempfile::tempdir().unwrap();
     let mut script = String::from("set -e\nexec 2>&1\n");

@@ -1,4 +1,4 @@
-//! What can be known of a block without running it: its language's grammar, and the command's own.
+//! Checks a block's syntax and `quorumlock` arguments without running it.
 
 use super::page::{Block, Page};
 use super::root;
@@ -52,14 +52,14 @@ fn understood(line: &str) -> Result<(), String> {
     ))
 }
 
-/// Commands that stand in sentences.
+/// Commands in inline code spans.
 pub(crate) fn inline_commands(page: &Page) -> Vec<String> {
     let prose = page.prose.iter();
     let inline = prose.flat_map(|(line, text)| {
         let spans = text.split('`').skip(1).step_by(2);
         spans.map(move |span| (line, span))
     });
-    // What follows is a verb or an option; else it is somebody's name for something.
+    // A span is a command only if a subcommand or option follows.
     let is_command = |span: &str| {
         let rest = span.strip_prefix("quorumlock ");
         rest.is_some_and(|rest| rest.starts_with(|c: char| c == '-' || c.is_ascii_lowercase()))

@@ -1,6 +1,6 @@
-//! The page on errors quotes what the code says: each text in its tables stands in the sources, word for word.
+//! Every message in the tables of `docs/errors.md` appears verbatim in the sources.
 //!
-//! `…` stands for what is different each time. Some of the texts are also printed by the page's own shell blocks.
+//! `…` matches a variable part.
 
 use super::{report, root};
 use std::fs;

@@ -1,7 +1,7 @@
-//! Deliberately bad deployments on real servers: each fault is found, named, and said of the right masters.
+//! `doctor` finds each misconfiguration of real servers and attributes it to the right masters.
 //!
-//! Several faults share a run, each on a master of its own; faults that need more than one machine are judged from
-//! readings, in `src/doctor/checks/tests.rs`.
+//! Several faults share a run, one per master. Those that need several hosts are unit-tested in
+//! `src/doctor/checks/tests.rs`.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ fn visit(urls: &[String], options: &str) -> Visit {
 }
 
 impl Visit {
-    /// There is such a finding, about exactly these masters, and it says this, why, and how to mend it.
+    /// Asserts a finding for exactly these masters, with this text, a reason and a fix.
     #[track_caller]
     fn found(&self, level: &str, check: &str, masters: &[usize], words: &str) {
         let found = self.findings.iter().any(|finding| {
@@ -224,7 +224,7 @@ fn lists_and_settings_that_do_not_fit_are_named() {
     visit.found("danger", "restarts", &[0, 2], "Recently restarted");
 }
 
-/// A user each with other rights: what it may not ask is unknown, what locks need and it lacks is named.
+/// With restricted ACLs, forbidden checks are unknown and missing lock permissions are named.
 #[test]
 fn users_with_few_rights_get_an_answer_too() {
     const LOCKS: &str = "+set +get +del +pttl +pexpire +eval";

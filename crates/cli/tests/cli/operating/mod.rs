@@ -1,4 +1,4 @@
-//! What an operator asks: `doctor`, `bench`, `status` of many locks, and the page that tells of them.
+//! The operator's subcommands (`doctor`, `bench`, `status`) and their documentation.
 
 mod bench;
 mod doctor;

@@ -1,4 +1,4 @@
-//! docs/operating.md, as a reader follows it: what it quotes is what the commands print, but for the numbers.
+//! The output quoted in `docs/operating.md` matches the commands' output, ignoring numbers.
 
 use std::fs;
 use std::path::Path;

@@ -82,7 +82,7 @@ fn a_lock_is_shown_with_its_fence_and_what_is_known_of_its_age() {
     output(on(&fleet), words("acquire k --ttl 20s --fenced")).expect(0);
     let text = output(on(&fleet), words("status k")).expect(0).out.clone();
     assert!(text.contains("last fencing token: 1"), "{text}");
-    // The longest TTL is 60 s, and about 20 s are left.
+    // The maximum TTL is 60 s, and about 20 s are left.
     assert!(text.contains("extended less than 40."), "{text}");
     let json = output(on(&fleet), words("status k --json")).json();
     assert_eq!(
@@ -132,7 +132,7 @@ fn a_watch_sees_since_when_a_lock_is_held() {
     assert_eq!(next()["resources"][1]["verdict"], "free");
     output(on(&fleet), words("acquire new --ttl 50s")).expect(0);
     let long = Duration::from_millis(300).as_millis();
-    // Each line is a look: the lock is seen, and then grows older.
+    // Each line is one poll: the lock appears, and then its age grows.
     let seen = std::iter::repeat_with(next).take(10_000).find(|json| {
         let age = json["resources"][1]["held_for_ms"].as_u64();
         age.is_some_and(|age| u128::from(age) >= long)

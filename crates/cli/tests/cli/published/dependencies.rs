@@ -1,4 +1,4 @@
-//! No crate that ours are built from asks for a newer Rust than ours say.
+//! No dependency needs a newer Rust than our MSRV.
 
 use serde_json::Value;
 use std::collections::BTreeSet;

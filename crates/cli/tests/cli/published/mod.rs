@@ -1,5 +1,4 @@
-//! What is published beside the code, and has to be as true as it: the rights that servers give us,
-//! and the Rust that we say is enough.
+//! Checks the published ACLs and MSRV.
 
 mod dependencies;
 mod operator;

@@ -1,5 +1,4 @@
-//! The rights that we publish for people who look after masters: with them `doctor` and `status --matching` see
-//! everything, and each of them is needed for that.
+//! The published operator ACL is sufficient and minimal for `doctor` and `status --matching`.
 
 use super::rights::{log_in, published};
 use crate::support::{PATIENCE, on_urls, output, words};

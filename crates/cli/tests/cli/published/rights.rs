@@ -1,5 +1,4 @@
-//! The least rights that we publish: with them everything works, and each of them is needed for
-//! something that has a name.
+//! The published client ACL is sufficient, and removing any permission breaks a named feature.
 
 use crate::support::{PATIENCE, bare, on_urls, output, run, words};
 use quorumlock::{Membership, Redlock, Verdict, WakeUps};
@@ -44,7 +43,7 @@ const THINGS: [Thing; 10] = [
     StopListening,
 ];
 
-/// Every right, and what does not work without it.
+/// Each permission, and what fails without it.
 const NEEDED_FOR: [(&str, Thing); 18] = [
     ("+set", Acquire),
     ("+get", ReadStatus),
@@ -75,12 +74,12 @@ pub(crate) fn published(name: &str) -> Vec<&'static str> {
     line.next().unwrap().split(' ').collect()
 }
 
-/// Gives a server the published user of services under this name, without one right; says how it logs in.
+/// Creates the published service user minus one permission, and returns its login.
 fn user(server: &Server, name: &str, without: &str) -> String {
     log_in(server, name, &published("quorumlock"), without)
 }
 
-/// Gives a server a user with all of these rights but one; says how it logs in.
+/// Creates a user with all these permissions but one, and returns its login.
 pub(crate) fn log_in(server: &Server, name: &str, rights: &[&str], without: &str) -> String {
     let rights = rights.iter().copied().filter(|right| *right != without);
     let words: Vec<_> = ["ACL", "SETUSER", name, "reset"]
@@ -91,7 +90,7 @@ pub(crate) fn log_in(server: &Server, name: &str, rights: &[&str], without: &str
     format!("redis://{name}:{PASSWORD}@{}", server.address())
 }
 
-/// A client that lacks this right everywhere.
+/// A client that lacks this permission on every master.
 async fn client(fleet: &Fleet, without: &str, longest_ttl: Duration) -> Redlock {
     let urls = fleet.iter().map(|server| user(server, "tried", without));
     let builder = Redlock::builder().masters(urls.collect::<Vec<_>>());
@@ -119,7 +118,7 @@ async fn memberships(client: &Redlock) -> Vec<Membership> {
     told(|| Some(client.memberships()).filter(|all| !all.iter().any(open))).await
 }
 
-/// Whether a client without this right can do it; the lock is one that no other trial uses.
+/// Whether the operation works without this permission. Each trial uses its own lock.
 async fn can(thing: Thing, fleet: &Fleet, without: &str) -> bool {
     let client = client(fleet, without, Duration::from_secs(60)).await;
     let name = format!("{thing:?}{without}");
@@ -153,7 +152,7 @@ async fn can(thing: Thing, fleet: &Fleet, without: &str) -> bool {
                     let mut ear = ear(&fleet[0], &name);
                     guard.release().await.unwrap();
                     told(|| (holders() == 0).then_some(())).await;
-                    // Whatever was told stands before the answer to this.
+                    // Any published message arrives before the reply to this PING.
                     ear.send(b"PING\r\n").unwrap();
                     first_word(&ear.receive().unwrap()) == "message"
                 }
@@ -165,7 +164,7 @@ async fn can(thing: Thing, fleet: &Fleet, without: &str) -> bool {
     }
 }
 
-/// A connection that hears of releases of this lock.
+/// A connection subscribed to this lock's release notifications.
 fn ear(server: &Server, name: &str) -> Wire {
     let mut wire = Wire::connect(server.address(), PATIENCE).unwrap();
     let channel = format!("quorumlock:free:{PREFIX}{name}");
@@ -181,8 +180,7 @@ fn first_word(reply: &Reply) -> String {
     }
 }
 
-/// Whether a waiter is told of releases; or whether one that gave up is told no more, while another
-/// of the same client still waits.
+/// Whether a waiter can subscribe, or unsubscribe while another waiter of the same client remains.
 async fn listens(thing: Thing, fleet: &Fleet, client: &Redlock, name: &str) -> bool {
     let (stays, goes) = (format!("{name} stays"), format!("{name} goes"));
     let holder = Redlock::builder().masters(fleet.urls()).prefix(PREFIX);
@@ -277,7 +275,7 @@ async fn each_published_right_is_needed_for_something_that_has_a_name() {
     }
 }
 
-/// Each verb that talks to masters, with a command line that must end with 0.
+/// Each subcommand that contacts masters, with a command line that must succeed.
 const VERBS: [(&str, &str); 7] = [
     ("run", "k --fenced --no-wait"),
     ("acquire", "acquire k --ttl 30s --fenced"),

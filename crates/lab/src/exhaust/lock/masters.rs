@@ -128,6 +128,7 @@ impl<R: Rules> Locks<R> {
         }
     }
 
+    /// Executes a pending `SET NX`. A denial reaches the client at once.
     pub(super) fn set(&mut self, after: &mut Successor<State>, client: u8, master: u8) {
         let facts = *self.facts(&after.state, client);
         let at = after.state.master(master);
@@ -146,6 +147,7 @@ impl<R: Rules> Locks<R> {
         self.deliver_inert_replies(&mut after.state, client);
     }
 
+    /// Executes a pending extension. Extending a foreign key is a violation.
     pub(super) fn extend(&mut self, after: &mut Successor<State>, client: u8, master: u8) {
         let attempt = self.facts(&after.state, client).attempt();
         let at = after.state.master(master);
@@ -168,6 +170,7 @@ impl<R: Rules> Locks<R> {
         self.deliver_inert_replies(&mut after.state, client);
     }
 
+    /// Executes a pending repair, which recreates the key if it is missing.
     pub(super) fn heal(&mut self, after: &mut Successor<State>, client: u8, master: u8) {
         let attempt = self.facts(&after.state, client).attempt();
         let at = after.state.master(master);
@@ -179,6 +182,7 @@ impl<R: Rules> Locks<R> {
         }
     }
 
+    /// Executes a delayed SET, whose reply no client receives.
     pub(super) fn set_late(
         &mut self,
         after: &mut Successor<State>,
@@ -192,6 +196,7 @@ impl<R: Rules> Locks<R> {
         self.normalize(&mut after.state, client);
     }
 
+    /// Executes a delayed delete. Deleting a foreign key is a violation.
     pub(super) fn delete_late(
         &mut self,
         after: &mut Successor<State>,
@@ -265,6 +270,7 @@ impl<R: Rules> Locks<R> {
         }
     }
 
+    /// Spends one of the delayed requests that the search allows.
     fn use_up_late(&self, state: &mut State) {
         state.left.late -= 1;
         if state.left.late == 0 {
