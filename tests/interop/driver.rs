@@ -15,7 +15,7 @@ use std::time::Duration;
 /// A library, and what has to be known of it.
 pub(crate) struct Library {
     pub(crate) name: &'static str,
-    /// What it puts before the name of a lock to make its key.
+    /// The library's key prefix.
     pub(crate) prefix: &'static str,
     masters: usize,
     command: fn() -> Command,

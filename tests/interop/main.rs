@@ -22,7 +22,7 @@ use quorumlock::{Redlock, Verdict};
 use quorumlock_masters::{Fleet, Server};
 use std::time::Duration;
 
-/// How long something that is under way may take on a busy machine.
+/// An upper bound for in-flight work on a busy host.
 const SOON: Duration = Duration::from_secs(20);
 const TTL: Duration = Duration::from_secs(10);
 /// What a lock is extended to, which shows in its keys.

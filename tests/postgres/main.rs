@@ -49,6 +49,6 @@ fn signal(kind: &str, pid: &str) {
     assert!(sent.unwrap().success());
 }
 
-/// What a bound allows for a busy machine, in times by which it wakes a thread too late: between a
-/// cause and what is seen of it some ten processes and threads have to be woken.
+/// Slack for a busy host, in scheduling delays: about ten threads must wake between cause and
+/// effect.
 const SLOWER: u32 = 10;

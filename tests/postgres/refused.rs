@@ -105,7 +105,7 @@ async fn a_password_that_is_missing_or_misread_ends_the_wait() {
     server.sql("SELECT pg_reload_conf()").unwrap();
     let url = |user: &str| server.url().replace("postgres@", &format!("{user}@"));
     let refused = async || Locks::connect(url("locked")).await.err();
-    // The server reads its rules anew when it comes to it.
+    // The server reloads its rules asynchronously.
     let read = async {
         loop {
             if let Some(error) = refused().await {
@@ -123,7 +123,7 @@ async fn a_password_that_is_missing_or_misread_ends_the_wait() {
     assert!(!error.to_string().contains("s3cret"), "{error}");
 }
 
-/// A TTL that is cut short for the server leaves less validity than was asked for: for ever.
+/// The capped TTL can never give the requested validity.
 #[tokio::test]
 async fn a_validity_beyond_the_longest_ttl_ends_the_wait() {
     let server = Postgres::builder().setting("quorumlock.longest_ttl", "2s");

@@ -36,7 +36,7 @@ async fn check_quarantine(locks: &Locks, watch: Stopwatch) {
     assert!(refused.is_unreachable() && !refused.is_held(), "{refused}");
     let told = refused.to_string();
     assert!(told.contains("available again in "), "{told}");
-    // Who waits goes on when the time is over.
+    // A waiter proceeds when the quarantine ends.
     let guard = locks.lock("job").ttl(ms(600_000)).acquire().await.unwrap();
     assert!(
         watch.elapsed() > ms(LONGEST * 1_000 - 500),

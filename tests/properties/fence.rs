@@ -188,7 +188,7 @@ impl World {
         }
     }
 
-    /// Whose grants took part without bringing every number.
+    /// The masters whose grants counted, but with a counter below its fencing token.
     fn low(&self) -> BTreeSet<usize> {
         let below = |all: &Vec<u64>| self.numbers.as_ref().is_some_and(|most| all != most);
         let used = self.used.iter().filter(|(_, all)| below(all));

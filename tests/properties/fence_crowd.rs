@@ -33,7 +33,7 @@ struct Client {
     wants: Vec<usize>,
     round: FencedRound,
     has_begun: bool,
-    /// The greatest number of each resource that was valid before it began.
+    /// Each resource's greatest fencing token that was valid before the attempt began.
     floor: [Option<Fence>; RESOURCES],
     is_counted: bool,
 }
@@ -192,7 +192,7 @@ impl World {
         answer
     }
 
-    /// Sends what is due, and judges numbers that have become valid.
+    /// Sends due requests and checks newly valid fencing tokens.
     fn look(&mut self, place: usize) -> Result<(), TestCaseError> {
         let client = &mut self.clients[place];
         for master in client.round.due_raises().iter() {

@@ -19,7 +19,7 @@ enum Call {
     PollLoss,
     /// A manual extension is sent, if the lock is held.
     ByHand,
-    /// One that is under way ends. What it proves may lie before the validity that is known.
+    /// An in-flight extension completes, possibly with a shorter validity than the current one.
     Answer(Answer),
     Lose(Loss),
     End,
@@ -89,7 +89,7 @@ struct World {
     /// When the hold began, after the acquisition.
     since: Moment,
     under_way: u32,
-    /// Whether the present call was the end of one that was under way.
+    /// Whether this call completed an in-flight extension.
     answered: bool,
     loss: Option<Loss>,
     told: bool,
@@ -361,7 +361,7 @@ proptest! {
     }
 }
 
-/// It lengthens the lock and bars none of the watchdog's; the longest hold ends both.
+/// A manual extension does not block the watchdog, and `max_hold` limits both.
 #[test]
 fn an_extension_by_hand_stands_beside_the_watchdogs() {
     let ms = Duration::from_millis;

@@ -195,7 +195,7 @@ async fn as_users_write_it(
     let guard = redlock.lock("payment:4821").ttl(secs(30)).acquire().await?;
     guard.release().await?;
 
-    // given up here, taken up elsewhere
+    // Transfer the lock to another holder.
     let guard = redlock.lock("payment:4821").acquire().await?;
     let parts = guard.into_parts();
     use_guard(redlock.adopt(parts).await?).await?;

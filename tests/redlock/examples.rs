@@ -80,7 +80,7 @@ fn tutorial() {
     let rest = said.strip_prefix("1 of 2 hosts made the report\nsent 4821, 4822, 4823\n");
     let leader = |line: &str| -> Option<u64> { line.strip_prefix("leader, number ")?.parse().ok() };
     let numbers: Option<Vec<_>> = rest.and_then(|rest| rest.lines().map(leader).collect());
-    // An attempt that a minority granted has counted as well: numbers grow, not by one each.
+    // Failed attempts also increment counters, so fencing tokens can have gaps.
     let [first, second] = numbers.as_deref().unwrap_or_default() else {
         panic!("{said}");
     };

@@ -69,7 +69,7 @@ fn a_handle_built_outside_any_runtime_serves_the_first_that_comes() {
     fleet.assert_no_key("a", SOON);
 }
 
-/// The runtime ends under the guard; the watchdog has its own.
+/// The caller's runtime shuts down, and the watchdog continues on the engine thread.
 #[test]
 fn a_guard_outlives_the_runtime_that_acquired_it() {
     let fleet = Fleet::start(3);
@@ -186,8 +186,8 @@ fn r21_nor_by_a_guard_that_the_other_has_just_dropped() {
     alternate(1_000, Ending::Dropped, [current_thread, multi_thread]);
 }
 
-/// A release that is dropped before the new runtime has connected sends its deletes all the same,
-/// and the next call knows that they were ours.
+/// A release cancelled in a new runtime still sends its deletes, and a retry reports that the lock
+/// was ours.
 #[test]
 fn a_release_dropped_while_connecting_is_known_to_the_next_call() {
     let fleet = Fleet::start(3);
@@ -230,7 +230,7 @@ fn a_release_goes_where_the_lock_was_taken_while_the_new_home_connects() {
         let guard = redlock.lock("a").acquire().await.unwrap();
         granted_by_all(&guard).await;
         home.shutdown_background();
-        // No new connection is made, those of our own thread stay.
+        // Refuse new connections; the engine's existing ones stay open.
         relays.iter().for_each(|relay| relay.refuse(true));
         assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
     });
@@ -246,7 +246,7 @@ fn a_runtime_that_was_blocked_does_not_take_its_masters_for_silent() {
         let urls = relays.iter().map(Relay::url);
         let redlock = Redlock::connect(urls).await.unwrap();
         let guard = redlock.lock("a").acquire().await.unwrap();
-        // So far away that no other connection is there before the silence has become long.
+        // Add latency, so that a quick reconnect cannot hide a false timeout.
         let far = Rule::Delay(Duration::from_millis(60));
         relays.iter().for_each(|relay| relay.both(far));
         drop(guard);

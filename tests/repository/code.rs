@@ -21,7 +21,7 @@ const ROOMS: [(&str, u8); 14] = [
     ("any", 10),
 ];
 
-/// What has no place on floor 0: runtimes, clients, clocks, randomness, the network.
+/// Forbidden in the protocol core: runtimes, clients, clocks, randomness and networking.
 const IMPURE: [&str; 12] = [
     "tokio",
     "redis",

@@ -110,7 +110,7 @@ fn red_of(copy: &Path, tests: &[String]) -> Vec<String> {
         let mut command = Command::new(env!("CARGO"));
         command.arg("test").args(target.split(' ')).arg("--");
         command.args(&tests).current_dir(copy);
-        // What the outer cargo says of this package would make the inner one build others anew.
+        // The outer Cargo's variables would cause rebuilds in the inner one.
         for (name, _) in env::vars_os() {
             let is_cargos = name.to_str().is_some_and(|name| name.starts_with("CARGO_"));
             if is_cargos && name != "CARGO_HOME" {
@@ -144,7 +144,7 @@ fn copy_sources(from: &Path, to: &Path) -> io::Result<()> {
         if entry.file_type()?.is_dir() {
             copy_sources(&path, &copy)?;
         } else if fs::read(&copy).ok() != Some(fs::read(&path)?) {
-            // What is the same keeps its time, so that it is not built again.
+            // Unchanged files keep their mtime, which avoids rebuilds.
             fs::copy(&path, &copy)?;
         }
     }

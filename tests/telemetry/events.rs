@@ -69,7 +69,7 @@ async fn a_lock_tells_its_life() {
     );
     let validity = number(attempt, "validity_ms");
     assert!((1..900).contains(&validity), "{attempt:?}");
-    // One number joins them all, the span included.
+    // The events and the span share one ID.
     for event in &events[1..] {
         assert_eq!(field(event, "lock"), span.fields["lock"], "{event:?}");
         assert_eq!(event.level, Level::DEBUG, "{event:?}");

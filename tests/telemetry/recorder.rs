@@ -32,7 +32,7 @@ impl Figures {
         self.lock().values.clear();
     }
 
-    /// What a counter counted, or a histogram was given in all; `name{label=value,…}`.
+    /// The total of a counter or histogram, selected as `name{label=value,…}`.
     pub(crate) fn sum(&self, series: &str) -> f64 {
         self.values(series).iter().sum()
     }

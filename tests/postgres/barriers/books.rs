@@ -48,7 +48,7 @@ impl Books {
         connect(&url).await.0
     }
 
-    /// A client, and the task that has its connection: who aborts it cuts the connection.
+    /// A client and its connection task. Aborting the task cuts the connection.
     pub(crate) async fn session(&self) -> (Client, JoinHandle<()>) {
         connect(self.database.url()).await
     }

@@ -12,7 +12,7 @@ fn proof(fence: u64, token: &str) -> Proof {
     Proof::of("account:7", Fence::new(fence).unwrap(), token)
 }
 
-/// Writes the number into the books, behind the fence.
+/// Records the fencing token, after the fencing check.
 async fn write(client: &mut Client, level: IsolationLevel, proof: &Proof) -> Result<(), Refused> {
     let build = client.build_transaction().isolation_level(level);
     let writing = build.start().await?;

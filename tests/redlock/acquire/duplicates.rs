@@ -40,7 +40,7 @@ async fn case_34_a_duplicate_found_later_loses_both_votes() {
     assert!(looks <= 40, "{looks} connections in two seconds");
 }
 
-/// The lock was held on a master that then turns out to be there twice: its key goes all the same.
+/// The key is deleted even from a master that later turns out to be a duplicate.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_34_what_a_duplicate_was_sent_is_undone() {
     let fleet = Fleet::start(2);

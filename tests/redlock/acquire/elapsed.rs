@@ -226,7 +226,7 @@ async fn case_06_a_late_release_leaves_the_successor_alone() {
     for relay in &relays {
         assert!(is_undone(relay, token.as_bytes()));
     }
-    // Behind the deletes on the same connections, so they have been carried out.
+    // This follows the deletes on the same connections, so they have executed when it returns.
     redlock.status("a").await.unwrap();
     assert!(owns_all() && successor.is_held());
     successor.release().await.unwrap();

@@ -22,7 +22,7 @@ impl Watched {
         Self { masters, redlock }
     }
 
-    /// Nothing but this lock's commands, and what begins a connection, has come since the start.
+    /// Asserts that only handshakes and this lock's commands were received.
     async fn assert_silent_until_now(self) {
         let guard = self.redlock.lock("witness").acquire().await.unwrap();
         guard.release().await.unwrap();

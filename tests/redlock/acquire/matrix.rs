@@ -225,7 +225,7 @@ async fn case_18_unknown_host() {
     check_two([unknown("none"), unknown("nobody")], &expected, false).await;
 }
 
-/// A key of another type on two masters is no lock of anybody, and waiting does not make it one.
+/// A key of another type on two masters is a permanent error, not a held lock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_18_wrongtype_real() {
     let fleet = Fleet::start(3);

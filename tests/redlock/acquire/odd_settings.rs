@@ -33,7 +33,7 @@ async fn check_works(fleet: &Fleet, odd: impl Fn(Builder) -> Builder) {
     }
 }
 
-/// Who names no TTL gets one that is allowed.
+/// The default TTL is capped at the maximum.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_usual_ttl_is_no_longer_than_the_longest() {
     let fleet = Fleet::start(1);

@@ -44,7 +44,7 @@ impl Bad {
         Self::nowhere(ScriptedMaster::start().url())
     }
 
-    /// A scripted master that these rules strike from the first connection on.
+    /// A scripted master that applies this fault from the first connection.
     pub(crate) fn from_the_start(rule: FaultRule) -> Self {
         let master = ScriptedMaster::start();
         master.rule(rule);
@@ -219,7 +219,7 @@ pub(crate) fn real_killed() -> Bad {
     Bad::real(Server::start(), Server::kill, Server::restart)
 }
 
-/// A real server behind a relay that spoils what passes.
+/// A real server behind a fault-injecting relay.
 pub(crate) fn relayed(spoil: impl Fn(&Relay) + 'static) -> Bad {
     let server = Server::start();
     let relay = Arc::new(Relay::to(server.address()));

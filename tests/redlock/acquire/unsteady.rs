@@ -11,7 +11,7 @@ use std::time::Duration;
 /// Releases between two disconnects. Cutting on a timer could prevent all progress on a busy host.
 const LOCKS_A_CUT: u32 = 4;
 
-/// What cutter and cutters' victims know of each other.
+/// State shared by the clients and the code that disconnects them.
 #[derive(Default)]
 struct Pace {
     /// The number of released locks.

@@ -6,7 +6,7 @@ use quorumlock::any::Locks;
 use quorumlock_masters::Fleet;
 use std::time::Duration;
 
-/// How long something that is under way may take on a busy machine.
+/// An upper bound for in-flight work on a busy host.
 pub(crate) const SOON: Duration = Duration::from_secs(10);
 
 pub(crate) enum Site {
@@ -76,7 +76,7 @@ impl Site {
     }
 }
 
-/// Fails, and says for what, what should have ended by itself.
+/// Awaits the future, and panics with `what` on timeout.
 pub(crate) async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
     let Ok(value) = tokio::time::timeout(SOON, future).await else {
         panic!("{what} took longer than {SOON:?}");

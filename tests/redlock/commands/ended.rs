@@ -89,7 +89,7 @@ struct Seen {
     at: Duration,
 }
 
-/// Behind the first delete on a connection only deletes follow there.
+/// Asserts that only deletes follow the first delete on each connection.
 fn assert_order(token: &str, seen: &[Seen]) {
     let mut deleting = Vec::new();
     for part in seen {

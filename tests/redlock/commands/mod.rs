@@ -9,10 +9,10 @@ use crate::support::ms;
 use quorumlock_masters::{Monitor, Request};
 use std::time::Duration;
 
-/// How long something that is under way may take on a busy machine.
+/// An upper bound for in-flight work on a busy host.
 const SOON: Duration = Duration::from_secs(5);
 
-/// Numbers that look random and are the same in every run.
+/// A deterministic pseudo-random generator.
 struct Dice(u64);
 
 impl Dice {
@@ -61,7 +61,7 @@ fn words_of(request: &Request) -> Vec<String> {
         .collect()
 }
 
-/// What a connection says about itself, and asks, before it is used.
+/// The handshake commands.
 const INTRODUCTIONS: [&str; 5] = ["HELLO", "AUTH", "CLIENT", "SELECT", "INFO"];
 
 /// A command that a client sent, and the connection it came on.
@@ -71,7 +71,7 @@ struct Sent {
     words: Vec<String>,
 }
 
-/// What clients sent, without introductions and what scripts ran, from the lines of MONITOR.
+/// Client commands from MONITOR, excluding handshakes and calls from scripts.
 fn from_clients(monitor: &Monitor) -> Vec<Sent> {
     let sent = monitor.lines().into_iter().filter_map(|line| {
         let (head, _) = line.split_once("] ")?;

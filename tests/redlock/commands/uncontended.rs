@@ -21,7 +21,7 @@ impl Watched {
     async fn start(flavour: Flavour) -> Self {
         let fleet = Fleet::with(3, |_| Server::builder().flavour(flavour.clone())).unwrap();
         let client = Redlock::connect(fleet.urls()).await.unwrap();
-        // Asks all three, so that every connection is made and has introduced itself.
+        // Query all three, so that every handshake is complete.
         assert_eq!(client.status("k").await.unwrap().answered(), 3);
         let monitors = fleet
             .iter()
@@ -35,10 +35,10 @@ impl Watched {
         }
     }
 
-    /// What every server was sent for the lock, once it is so many commands and no more.
+    /// Each server's commands for the lock, once there are exactly `count`.
     ///
-    /// That is what came on the connection that carried the SET. A second one may repeat the
-    /// delete, where a busy machine has left the first unanswered for long, and nothing else.
+    /// Only the connection that carried the SET counts. On a busy host, a replacement connection
+    /// may repeat the delete.
     async fn commands(&self, count: usize) -> Vec<Vec<Vec<String>>> {
         let all = || self.monitors.iter().map(own).collect::<Vec<_>>();
         let came = eventually(|| all().iter().all(|commands| commands.len() >= count)).await;
@@ -97,7 +97,7 @@ fn own(monitor: &Monitor) -> Vec<Vec<String>> {
         .collect()
 }
 
-/// Leaves out the messages to those who wait: each directly behind a native delete, of its token.
+/// Removes the release notification that follows each native delete.
 fn without_news(sent: Vec<Sent>) -> Vec<Sent> {
     let mut kept: Vec<Sent> = Vec::new();
     let mut behind_delete = false;
@@ -201,7 +201,7 @@ async fn only_a_release_tells_those_who_wait_and_once() {
     .await;
 }
 
-/// Who is the only one to wait learns that from the master that is asked first.
+/// A sole waiter learns from the probed master that no others wait.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_master_tells_a_waiter_who_is_the_only_one() {
     on_all(|watched| async move {

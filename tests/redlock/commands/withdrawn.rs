@@ -8,8 +8,8 @@ use std::time::Duration;
 
 const TTL: Duration = Duration::from_secs(30);
 
-/// A master hangs until its connection is full: what no longer fits is taken back with the end of
-/// its hold, and is not sent when the master goes on.
+/// Requests queued for a hung master are withdrawn when their hold ends, and not sent when it
+/// resumes.
 #[tokio::test]
 async fn case_21_what_a_hung_master_never_took_is_withdrawn() {
     let fleet = Fleet::start(3);

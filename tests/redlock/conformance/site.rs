@@ -10,14 +10,14 @@ use std::net::SocketAddr;
 use std::sync::Mutex;
 use std::time::Duration;
 
-/// How long something that is under way may take on a busy machine.
+/// An upper bound for in-flight work on a busy host.
 pub(crate) const SOON: Duration = Duration::from_secs(3);
-/// What long locks give a master. Here they are short, and a busy machine needs more than theirs.
+/// The per-master timeout. The default for these short TTLs is too tight on a busy host.
 const TO_ANSWER: Duration = Duration::from_secs(1);
 /// A generous bound on admitting the live masters; in some steps others are down.
 const SETTLED: Duration = Duration::from_millis(500);
 
-/// What a scripted master says it is, and can do.
+/// The server version and features that a scripted master imitates.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Imitation {
     Redis7,
@@ -313,7 +313,7 @@ pub(crate) async fn eventually(mut condition: impl FnMut() -> bool) -> bool {
     true
 }
 
-/// Fails, and says for what, what should have ended by itself.
+/// Awaits the future, and panics with `what` on timeout.
 pub(crate) async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
     let Ok(value) = tokio::time::timeout(SOON, future).await else {
         panic!("{what} took longer than {SOON:?}");

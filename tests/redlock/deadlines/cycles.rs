@@ -6,8 +6,8 @@ use quorumlock_masters::Fleet;
 
 const CYCLES: usize = 2_000;
 
-/// A release answers at the quorum, so that the next SET meets two masters on which the delete
-/// may still be on its way: it has to come behind it on each of them, every time (R21).
+/// A release returns at the quorum, while two deletes may be in flight. The next SET must follow
+/// them (R21).
 #[test]
 fn back_to_back_cycles_are_never_refused_and_leave_no_key() {
     block_on(async {

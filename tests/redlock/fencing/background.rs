@@ -71,7 +71,7 @@ async fn a_master_that_denied_is_raised_in_the_background() {
     assert_no_locks(&network, SOON);
 }
 
-/// A grant that is late brings its own number, and needs no raise unless it is behind.
+/// A late grant carries its counter, which is raised only if it lags.
 #[tokio::test]
 async fn a_late_grant_that_is_behind_is_raised() {
     let network = Network::start(3);
@@ -121,8 +121,8 @@ async fn case_16_a_late_fenced_set_does_not_survive_the_guard() {
     }
 }
 
-/// The number outlives the lock: who was silent is raised after the release, too, and `close`
-/// waits for it and says what is left.
+/// A silent master's counter is raised even after the release. `close` waits for that and reports
+/// what remains.
 #[tokio::test]
 async fn close_drains_raises_and_says_what_is_left() {
     let network = Network::start(3);

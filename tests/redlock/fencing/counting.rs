@@ -54,7 +54,7 @@ async fn numbers_begin_at_one_and_grow_by_one_where_counters_agree() {
     );
 }
 
-/// Counters that differ are evened out: the number is above all that a quorum said.
+/// With diverged counters, the fencing token exceeds all those of a quorum.
 #[tokio::test]
 async fn diverged_counters_give_one_number_above_all() {
     for start in [[3, 0, 1], [0, 0, 9], [7, 7, 2], [u64::MAX >> 12, 0, 0]] {
@@ -86,7 +86,7 @@ async fn diverged_counters_give_one_number_above_all() {
     }
 }
 
-/// Clients in each other's way, masters that answer late: in the order of holding, numbers grow.
+/// Fencing tokens increase in hold order, despite contention and late replies.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn numbers_grow_in_the_order_of_holding() {
     let network = Network::start(3);

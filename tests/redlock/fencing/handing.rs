@@ -6,7 +6,7 @@ use quorumlock::{BadInput, Error, ErrorKind, Fence, Parts, Redlock, Released};
 use quorumlock_masters::{Fleet, Network, Relay, Rule};
 use std::error::Error as _;
 
-/// Each resource has its own number, and they come in the caller's order.
+/// Each resource has its own fencing token, returned in the caller's order.
 #[tokio::test]
 async fn each_resource_of_a_set_has_its_own_number() {
     let network = Network::start(3);

@@ -57,7 +57,7 @@ fn counters(fleet: &Fleet, resource: &str) -> Vec<u64> {
     fleet.iter().map(own).collect()
 }
 
-/// Waits until no master has a key that is no counter.
+/// Waits until no keys but fencing counters remain.
 #[track_caller]
 fn assert_no_locks(fleet: &Fleet, within: Duration) {
     let lock = |key: &Vec<u8>| !key.starts_with(b"quorumlock:fence:");

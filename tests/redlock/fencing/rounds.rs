@@ -34,7 +34,7 @@ async fn where_counters_agree_it_is_one_command_a_master() {
     assert_no_locks(&network, SOON);
 }
 
-/// The second round goes to those whose grants were used and are behind, each once.
+/// The second round goes once to each master whose grant counted and whose counter lags.
 #[tokio::test]
 async fn only_used_grants_are_raised() {
     let network = Network::start(5);
@@ -42,7 +42,7 @@ async fn only_used_grants_are_raised() {
     for (server, number) in network.iter().zip([4, 0, 2, 9, 9]) {
         set_counter(server, "a", number);
     }
-    // The last two grant after the decision: their numbers take no part.
+    // The last two grant after the decision, so their counters are ignored.
     for relay in &network.relays[3..] {
         relay.answers(Rule::Hold);
     }
@@ -71,7 +71,7 @@ async fn only_used_grants_are_raised() {
     assert_no_locks(&network, SOON);
 }
 
-/// An attempt whose second round is on its way, and held before the masters that are behind.
+/// An attempt whose second-round requests are held in the relays of the lagging masters.
 async fn in_second_round(network: &Network, meanwhile: impl FnOnce()) -> quorumlock::Error {
     let redlock = connect(network).await;
     for (server, number) in network.iter().zip([4, 0, 0]) {
@@ -130,7 +130,7 @@ async fn a_raise_is_refused_where_the_lock_has_passed_on() {
     assert_no_locks(&network, SOON);
 }
 
-/// The counter check: a number that has been passed meanwhile is not valid, and nothing is lowered.
+/// A fencing token that was overtaken meanwhile is invalid, and no counter is lowered.
 #[tokio::test]
 async fn a_raise_is_refused_where_the_counter_has_passed() {
     for number in [5, 8] {
@@ -172,8 +172,8 @@ async fn a_second_round_that_is_not_answered_is_no_lock() {
     assert_no_locks(&network, SOON);
 }
 
-/// Dropped after any number of polls, also between the rounds: no key is left, and the next
-/// number is greater than any that was counted.
+/// Cancellation at any poll, even between rounds, leaves no key, and later fencing tokens still
+/// increase.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_09_a_dropped_fenced_acquisition_leaves_no_key() {
     let network = Network::start(3);

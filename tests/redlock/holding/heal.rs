@@ -127,8 +127,7 @@ async fn a_heal_that_is_under_way_does_not_survive_the_release() {
     network.assert_no_key("a", Duration::ZERO);
 }
 
-/// A heal that is unanswered is followed by a delete on its own connection, and what that deletes
-/// counts: from another runtime as well, whose releases take the same one.
+/// A delete follows an unanswered repair and counts towards the release, from any runtime.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_release_that_meets_a_heal_counts_what_was_deleted() {
     let network = Network::start(3);
@@ -152,7 +151,7 @@ async fn a_release_that_meets_a_heal_counts_what_was_deleted() {
     network.assert_no_key("a", SOON);
 }
 
-/// Two heals are under way to one master, and the first answer says nothing of the second.
+/// Two repairs are in flight to one master, and the first reply does not settle the second.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_second_heal_does_not_survive_the_release() {
     let (fleet, third) = (Fleet::start(2), ScriptedMaster::start());

@@ -10,7 +10,7 @@ const TTL: Duration = ms(1_000);
 /// The per-master timeout that follows from the TTL.
 const TIMEOUT: Duration = ms(100);
 
-/// What becomes of two of three masters.
+/// The fault injected into two of three masters.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Blow {
     Stopped,
@@ -83,7 +83,7 @@ async fn two_of_three(blow: Blow) {
     mend(&network, blow);
 }
 
-/// Waits for the loss; says, too, when the validity ended as it was last seen.
+/// Waits for the loss, and also returns the last observed deadline.
 async fn lost_and_deadline(guard: &Guard, watch: &Stopwatch) -> (Loss, Duration) {
     let mut ends = Duration::ZERO;
     let mut lost = pin!(guard.lost());

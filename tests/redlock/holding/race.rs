@@ -79,7 +79,7 @@ async fn meet(redlock: Redlock, network: Arc<Network>, key: String, seed: u64) -
         return false;
     };
     if draw.below(3) == 0 {
-        // A key that is gone on one master puts a heal into the race.
+        // Deleting the key on one master adds a repair to the race.
         let server = usize::try_from(draw.below(3)).unwrap();
         let delete = move || network[server].command(&["DEL", &key]).map(drop);
         tokio::task::spawn_blocking(delete).await.unwrap().unwrap();

@@ -57,7 +57,7 @@ async fn case_15_the_rollback_outlives_an_aborted_task() {
     network.assert_no_key("a", Duration::ZERO);
 }
 
-/// Handed over by two, dropped while the third's SET is still on its way.
+/// Granted by two masters, and dropped while the third SET is in flight.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_15_a_set_that_arrives_after_the_release_is_undone() {
     let network = Network::start(3);

@@ -136,7 +136,7 @@ pub(crate) async fn drop_after<F: Future>(polls: u64, future: F) -> Option<F::Ou
     .await
 }
 
-/// Says `true` once it was dropped: whether work was cancelled.
+/// A flag that is set on drop, to detect cancelled work.
 #[derive(Clone, Default)]
 pub(crate) struct Dropped(std::sync::Arc<std::sync::atomic::AtomicBool>);
 
@@ -145,7 +145,7 @@ impl Dropped {
         self.0.load(std::sync::atomic::Ordering::SeqCst)
     }
 
-    /// What sets it when it goes out of scope.
+    /// Returns a guard that sets the flag when dropped.
     pub(crate) fn on_drop(&self) -> impl Drop + Send + use<> {
         struct Sets(Dropped);
         impl Drop for Sets {

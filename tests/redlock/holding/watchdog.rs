@@ -114,7 +114,7 @@ async fn the_watchdog_goes_on_while_a_current_thread_runtime_is_blocked() {
     network.assert_no_key("a", SOON);
 }
 
-/// The masters take no second connection, and the first works: it is enough to keep the lock.
+/// The existing connections keep the lock alive while the masters refuse new ones.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_watchdog_extends_through_the_only_connection_there_is() {
     const TTL: Duration = ms(1_200);
@@ -130,7 +130,7 @@ async fn the_watchdog_extends_through_the_only_connection_there_is() {
     network.assert_no_key("a", SOON);
 }
 
-/// The only connection leads through a runtime that is blocked: the next one is taken when it comes.
+/// The watchdog extends the lock while the caller's runtime is blocked.
 #[tokio::test]
 async fn the_watchdog_waits_for_no_blocked_runtime_once_it_has_its_own_connections() {
     const TTL: Duration = ms(2_000);

@@ -80,7 +80,7 @@ async fn a_minority_that_hangs_delays_nobody() {
     assert!(is_empty(&masters).await, "{:?}", masters.keys());
 }
 
-/// What was sent meanwhile is carried out when they go on: the SETs, and the deletes behind them.
+/// When the masters resume, they execute the queued SETs and then the deletes.
 #[tokio::test]
 async fn a_majority_that_hangs_is_told_as_silent_and_leaves_nothing() {
     let masters = Redlock::in_memory(3).await.unwrap();
@@ -117,7 +117,7 @@ async fn a_hung_master_can_fail_and_be_mended() {
     assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
 }
 
-/// A failure is the network's: the process behind it goes on, and votes as soon as it is reached.
+/// A failure simulates a partition, so the master votes as soon as it is reachable again.
 #[tokio::test]
 async fn a_mended_master_is_a_member_as_before() {
     let masters = Redlock::in_memory(3).await.unwrap();

@@ -11,10 +11,10 @@ use quorumlock::InMemory;
 use std::future::Future;
 use std::time::Duration;
 
-/// How long something that is under way may take on a busy machine.
+/// An upper bound for in-flight work on a busy host.
 const SOON: Duration = Duration::from_secs(3);
 
-/// Fails, and says for what, what should have ended by itself.
+/// Awaits the future, and panics with `what` on timeout.
 async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
     match tokio::time::timeout(SOON, future).await {
         Ok(value) => value,

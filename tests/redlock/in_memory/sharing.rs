@@ -76,7 +76,7 @@ fn the_masters_outlive_the_runtime_that_made_them() {
         current_thread().block_on(cycle(&masters));
     }
     assert!(guard.is_held());
-    // From two runtimes at once: the second goes through the handle's own thread.
+    // From two runtimes at once.
     let other = masters.handle();
     let second = thread::spawn(move || current_thread().block_on(cycle(&other)));
     second.join().unwrap();

@@ -85,7 +85,7 @@ async fn r25_a_lost_counter_gives_no_number_twice() {
     let lock = redlock.lock("a").ttl(T).wait(ms(500));
     let refused = lock.clone().fenced().acquire().await.unwrap_err();
     assert!(first_fault(&refused).contains("counter"), "{refused}");
-    // Without a number the same two masters are enough.
+    // For an unfenced lock, the same two masters suffice.
     let plain = lock.clone().acquire().await.unwrap();
     drop(plain);
     fleet[1].resume();
@@ -115,7 +115,8 @@ async fn r25_a_lost_counter_gives_no_number_twice() {
     drop(guard);
 }
 
-/// Where a quorum forgot they are raised from one another, and the guard says what that is worth.
+/// If a quorum lost its counters, restoration is best-effort and the guard reports that the token
+/// may repeat.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r25_where_a_quorum_forgot_a_number_may_repeat_and_is_told_so() {
     let fleet = Fleet::start(3);
@@ -124,7 +125,7 @@ async fn r25_where_a_quorum_forgot_a_number_may_repeat_and_is_told_so() {
     let guard = fenced(&redlock).await;
     assert_eq!(guard.fence().unwrap().number(), 6);
     assert!(!guard.fence_may_repeat());
-    // On all three: no raise is under way that could reach one that has forgotten.
+    // Wait for all three, so that no in-flight update can restore a wiped counter.
     assert!(eventually(SOON, || guard.fence_durability() == Some(1)));
     drop(guard);
     forget(&fleet, &redlock, &[0, 1]).await;

@@ -37,7 +37,7 @@ async fn case_02_a_master_that_restarted_empty_gives_no_second_vote() {
     assert!(eventually(SOON, || fleet.holders("a") == [1, 2]));
 }
 
-/// What the protection is for: without it, the master that forgot lets a second holder in.
+/// Control: without the quarantine, an emptied master allows a second holder.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_02_without_the_protection_a_second_holder_wins() {
     let (_fleet, outcome) = emptied_under_a_holder(Restarts::Off).await;
@@ -77,12 +77,12 @@ async fn r25_a_master_that_is_kept_out_serves_the_locks_that_are_held() {
     let guard = redlock.lock("a").acquire().await.unwrap();
     fleet[0].restart();
     until(&redlock, 0, is_quarantined).await;
-    // The other connection may come a little later.
+    // Wait until the restarted master answers again.
     let watch = Stopwatch::start();
     while redlock.status("a").await.unwrap().answered() < 3 {
         assert!(watch.elapsed() < SOON, "it does not join again");
     }
-    // A heal takes the connection of our own thread, which may come later still.
+    // Extend until the key has been repaired there.
     while fleet.holders("a") != [0, 1, 2] {
         assert!(watch.elapsed() < SOON, "it is not healed");
         guard.extend(secs(40)).await.unwrap();

@@ -68,7 +68,7 @@ async fn take_turns(masters: &str, restarts: Restarts) {
         if let Some(until) = hold(&guard, from).await {
             say(&format!("{} {}", from.as_micros(), until.as_micros()));
         }
-        // What is lost or unanswered by then is not what this is about.
+        // Release errors are irrelevant to this test.
         drop(guard.release().await);
     }
 }

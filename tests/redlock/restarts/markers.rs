@@ -5,7 +5,7 @@ use crate::support::await_admission;
 use quorumlock::{ErrorKind, FaultKind, Membership, Restarts};
 use quorumlock_masters::{Fleet, Server, eventually};
 
-/// A flush under standing connections: seen at the next connection, and at once if watchful.
+/// A flush is detected at the next reconnect, or at once in watchful mode.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r25_a_watchful_handle_sees_a_flush_without_a_broken_connection() {
     let fleet = Fleet::start(3);
@@ -32,14 +32,14 @@ async fn r25_a_watchful_handle_sees_a_flush_without_a_broken_connection() {
     fleet.assert_no_key("a", SOON);
 }
 
-/// A flushed master answers a fenced lock with a number as it answers a refusal for several: its
-/// grant is void all the same, and no number is given twice.
+/// A flushed master's fenced grant is void, although its integer reply resembles a set's denial. No
+/// fencing token repeats.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r25_a_watchful_handle_voids_the_count_of_a_flushed_master() {
     for resources in [&["a"][..], &["a", "b"]] {
         let fleet = Fleet::start(3);
         let watchful = connect(&fleet.urls(), Restarts::Watchful, secs(60)).await;
-        // No second connection is made that would see the flush by itself.
+        // Nothing reconnects here, so only the per-lock marker check can detect the flush.
         let lock = watchful.lock_all(resources).fenced().without_watchdog();
         let guard = lock.clone().try_acquire().await.unwrap();
         guard.release().await.unwrap();

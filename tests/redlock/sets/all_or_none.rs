@@ -9,7 +9,7 @@ use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
-/// The commands of clients in the lines of MONITOR, without what begins a connection.
+/// Client commands from MONITOR, excluding handshakes.
 fn of_clients(monitor: &Monitor) -> Vec<String> {
     let own = |line: &String| {
         !line.contains(" lua] ") && (line.contains("\"EVAL\"") || line.contains("\"SET\""))

@@ -29,7 +29,7 @@ async fn the_watchdog_extends_the_whole_set() {
     assert_no_keys(&network, SOON);
 }
 
-/// The set, with numbers or without: fencing changes nothing about holding.
+/// Requests the set, fenced or not; holding behaves the same.
 fn ask(redlock: &Redlock, fenced: bool) -> Lock {
     let asked = redlock.lock_all(SET);
     if fenced { asked.fenced() } else { asked }

@@ -41,7 +41,7 @@ fn await_everywhere(fleet: &Fleet, keys: &[&str]) {
     }
 }
 
-/// Waits until no master has any key that is no counter.
+/// Waits until no keys but fencing counters remain.
 #[track_caller]
 fn assert_no_keys(fleet: &Fleet, within: Duration) {
     let lock = |key: &Vec<u8>| !key.starts_with(b"quorumlock:fence:");

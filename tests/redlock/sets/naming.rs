@@ -159,7 +159,7 @@ async fn a_denial_names_the_resource() {
     assert_no_keys(&fleet, SOON);
 }
 
-/// A key that is no lock of anybody is named, apart from 'held', and never overwritten.
+/// A key that is not a lock is reported as such, and never overwritten.
 #[tokio::test]
 async fn a_key_that_is_no_lock_is_named() {
     let fleet = Fleet::start(3);

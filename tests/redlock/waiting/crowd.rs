@@ -8,8 +8,7 @@ use quorumlock_masters::Fleet;
 const HANDLES: usize = 16;
 const TURNS: usize = 5;
 
-/// Hands a lock on among many handles; says how many SETs that took of a master that is not asked
-/// first.
+/// Passes a lock among many handles, and counts the SETs on a master that is not probed.
 async fn sets(one_first: bool) -> u64 {
     let fleet = Fleet::start(3);
     let mut handles = Vec::new();

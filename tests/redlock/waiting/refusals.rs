@@ -30,7 +30,7 @@ fn a_wait_tells_its_caller_each_refusal() {
     });
 }
 
-/// Who waits first behind its own handle's hold asks no master, and has no answer to pass on.
+/// A waiter behind a local holder contacts no master, so it has no answers to report.
 #[test]
 fn a_wait_that_ends_behind_our_own_hold_says_that_it_is_held() {
     block_on(async {

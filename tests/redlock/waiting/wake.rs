@@ -14,7 +14,7 @@ async fn connect(fleet: &Fleet) -> Redlock {
     connect_all(fleet.urls()).await
 }
 
-/// Nothing is subscribed, and every connection beyond the two of a handle is closed.
+/// No subscription remains, and the pub/sub connections are closed.
 async fn nothing_listens(fleet: &Fleet, handles: usize) {
     for server in fleet.iter() {
         let silent = eventually(SOON, || channels(server) == 0).await;

@@ -49,7 +49,7 @@ fn command_runs_under_the_lock_and_the_status_is_its_own() {
     output(on(&database), run("job --no-wait", &["true"])).expect(0);
 }
 
-/// What the server makes of the TTL is less than what was asked for, and the grace goes with it.
+/// The server caps the TTL, and the grace period shrinks with it.
 #[test]
 fn a_command_outlives_the_extensions_that_a_short_ttl_needs() {
     let server = Postgres::builder().setting("quorumlock.longest_ttl", "2s");
@@ -196,7 +196,7 @@ fn verbs_that_leave_locks_behind_say_why_not() {
     assert!(!said.expect(69).err.contains("s3cret"), "{said:?}");
 }
 
-/// However long a lock is waited for, the time that a connection may take is the URL's to say.
+/// The URL sets the connect timeout, regardless of the wait.
 #[test]
 fn a_server_that_is_slow_to_connect_is_waited_for() {
     let (server, listener) = (

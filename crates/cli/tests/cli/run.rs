@@ -37,7 +37,7 @@ fn command_gets_the_streams_and_the_environment_as_they_are() {
 #[test]
 fn command_inherits_nothing_of_ours() {
     let fleet = Fleet::start(3);
-    // What the test itself passes on is there with and without us.
+    // Descriptors inherited from the test appear with or without `quorumlock`.
     let list = "ls /proc/self/fd | wc -l";
     let without = std::process::Command::new("sh")
         .args(["-c", list])

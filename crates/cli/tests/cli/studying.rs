@@ -133,7 +133,7 @@ fn a_page_that_cannot_be_written_costs_nothing_but_the_page() {
     }
 }
 
-/// What runs are known by: their JSON, a line each.
+/// The golden file: one line of JSON per run.
 const RUNS: &str = "crates/cli/tests/histories.txt";
 
 /// A seed yields a byte-identical history on every machine.

@@ -89,7 +89,7 @@ pub(crate) fn output<A: AsRef<OsStr>>(
     Said::from(output)
 }
 
-/// What a command that ended had said.
+/// The result of a finished command.
 #[derive(Debug)]
 pub(crate) struct Said {
     pub(crate) status: ExitStatus,

@@ -124,7 +124,7 @@ fn a_wait_ends_with_standard_input_if_that_is_asked_for() {
     let streams = command.stdin(Stdio::piped()).stderr(Stdio::piped());
     let mut child = streams.spawn().unwrap();
     let mut input = child.stdin.take().unwrap();
-    // What is for COMMAND ends nothing.
+    // Input meant for COMMAND does not end the wait.
     std::io::Write::write_all(&mut input, b"a line\n").unwrap();
     let tries = || {
         let lines = monitor.lines_of("SET");
@@ -156,7 +156,7 @@ fn a_long_wait_says_what_for() {
     let mut stderr = BufReader::new(child.stderr.take().unwrap());
     let mut line = String::new();
     stderr.read_line(&mut line).unwrap();
-    // Ended before anything is judged: nothing is left behind by a failure.
+    // Terminate before asserting, so that a failure leaks no process.
     kill_process(Pid::from_child(&child), Signal::TERM).unwrap();
     let status = child.wait().unwrap();
     assert!(

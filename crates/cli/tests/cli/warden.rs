@@ -379,7 +379,7 @@ fn what_was_ignored_stays_ignored_as_nohup_wants() {
 #[test]
 fn a_run_inside_a_run_has_a_warden_and_a_fence_of_its_own() {
     let fleet = Fleet::start(3);
-    // Without --fenced there is no number, and above all not that of the outer lock.
+    // Without --fenced there is no fencing token, not even the outer lock's.
     let tell = "echo $QUORUMLOCK_RESOURCE ${QUORUMLOCK_FENCE-none}";
     let inner = format!("\"$0\" run inner -- sh -c '{tell}; exit 4'; echo $?; {tell}");
     let said = output(

@@ -14,7 +14,7 @@ use tempfile::TempDir;
 /// How long the browser may take for anything.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// What a page is looked at with.
+/// An emulated device.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Device {
     pub(crate) name: &'static str,
@@ -170,7 +170,7 @@ impl Browser {
         self.wait(|message| message["method"] == "Page.loadEventFired");
     }
 
-    /// What a script in the page comes to.
+    /// Evaluates a script in the page.
     pub(crate) fn ask(&mut self, script: &str) -> Value {
         let call = json!({ "expression": script, "returnByValue": true, "awaitPromise": true });
         let answer = self.call("Runtime.evaluate", call);

@@ -14,7 +14,7 @@ fn alive(pid: &str) -> bool {
     !state.is_empty() && !state.contains(") Z ")
 }
 
-/// The numbers of all its processes but the first, sessions and helpers.
+/// The PIDs of all its processes except the postmaster.
 fn processes(server: &Postgres) -> Vec<String> {
     let rows = server.sql("SELECT pid FROM pg_stat_activity").unwrap();
     rows.lines().map(str::to_owned).collect()

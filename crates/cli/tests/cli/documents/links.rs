@@ -104,7 +104,7 @@ fn resolved(path: &Path) -> PathBuf {
     })
 }
 
-/// What a page links to, by line: in the text, and in the list at its end.
+/// A page's inline and reference link targets, with line numbers.
 fn targets(page: &Page) -> Vec<(usize, String)> {
     let mut found = Vec::new();
     for (line, text) in &page.prose {

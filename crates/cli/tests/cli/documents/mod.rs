@@ -42,7 +42,8 @@ fn every_shell_block_runs_and_prints_what_is_quoted() {
     assert!(run > 15, "only {run} blocks: was their form changed?");
 }
 
-/// What only readers can run: the command's lines are read by its own parser, the rest by its language's.
+/// Blocks that cannot be run must parse: `quorumlock` lines as CLI arguments, the rest in their
+/// language.
 #[test]
 fn every_other_block_can_be_read() {
     let mut faults = Vec::new();

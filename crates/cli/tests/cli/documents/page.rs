@@ -24,7 +24,7 @@ pub(crate) struct Block {
     pub(crate) language: String,
     pub(crate) mark: Mark,
     pub(crate) text: String,
-    /// Directly behind another block, so that a text is a quotation of what that one prints.
+    /// Whether it directly follows another block, whose output it then quotes.
     pub(crate) follows: bool,
 }
 

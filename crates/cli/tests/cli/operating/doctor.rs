@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::support::{PATIENCE, Said, on, on_urls, output, run, sentinel, words};
 
-/// What a doctor said of a deployment.
+/// The result of one `doctor` run.
 struct Visit {
     said: Said,
     findings: Vec<Value>,

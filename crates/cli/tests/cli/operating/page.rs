@@ -61,7 +61,7 @@ fn what_the_page_quotes_is_what_is_printed() {
     );
 }
 
-/// The words of a text, with one sign for every number, and for every token; bars of a histogram are left out.
+/// Replaces numbers and tokens with a placeholder, and removes histogram bars.
 fn without_numbers(text: &str) -> String {
     let lines = text
         .lines()

@@ -66,7 +66,7 @@ fn a_lock_is_found_among_other_data_or_not_denied() {
     };
     let said = said_beside("for i = 1, 5000 do redis.call('SET', 'a' .. i, 'data') end");
     assert!(said.contains("1 of 1"), "{said}");
-    // What expires might be a lock.
+    // Any key with an expiry might be a lock.
     let said = said_beside("for i = 1, 5000 do redis.call('EXPIRE', 'a' .. i, 600) end");
     assert!(
         said.contains("1 of 1") || said.contains("scan was incomplete"),
@@ -99,7 +99,7 @@ fn masters_that_are_kept_out_stand_below_the_table() {
     let fleet = Fleet::start(3);
     output(on(&fleet), words("acquire k --ttl 50s")).expect(0);
     fleet[2].restart();
-    // Who acquires sees to it that the master has no vote.
+    // An acquiring client quarantines the master.
     output(on(&fleet), words("acquire other --ttl 50s")).expect(0);
     // A command can finish at the quorum before it has met the restarted master.
     let marked = || {

@@ -4,7 +4,7 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 use std::process::Command;
 
-/// What a tool answers; it is asked in the folder of this package.
+/// A tool's output, when run in this package's directory.
 fn told(program: &str, args: &[&str]) -> String {
     let output = Command::new(program).args(args).output().unwrap();
     let why = String::from_utf8_lossy(&output.stderr);
@@ -12,7 +12,7 @@ fn told(program: &str, args: &[&str]) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// `1.88` and `1.88.0` are the same; who says nothing is content with anything.
+/// `1.88` equals `1.88.0`. A package without an MSRV accepts any version.
 fn version(package: &Value) -> Vec<u32> {
     let text = package["rust_version"].as_str().unwrap_or("0");
     let mut parts: Vec<u32> = text.split('.').map(|part| part.parse().unwrap()).collect();

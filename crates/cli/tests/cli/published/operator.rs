@@ -5,7 +5,7 @@ use crate::support::{PATIENCE, on_urls, output, words};
 use quorumlock_masters::{Fleet, Server, eventually};
 use std::collections::BTreeSet;
 
-/// What they have and services have not, with the check of `doctor` that is unknown without it.
+/// Operator-only permissions, each with the `doctor` check that needs it.
 const NEEDED_FOR: [(&str, &str); 6] = [
     ("+scan", "endless"),
     ("+getrange", "endless"),

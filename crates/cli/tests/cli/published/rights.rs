@@ -11,7 +11,7 @@ const PUBLISHED: &str = include_str!("../../../../../docker/masters/users.conf")
 const PASSWORD: &str = "change-me";
 const PREFIX: &str = "locks:";
 
-/// What a client does; each can be tried by itself.
+/// A client operation that can be tested in isolation.
 #[derive(Clone, Copy, Debug)]
 enum Thing {
     Acquire,
@@ -65,7 +65,7 @@ const NEEDED_FOR: [(&str, Thing); 18] = [
     ("&quorumlock:free:locks:*", Tell),
 ];
 
-/// The words behind the name of a published user.
+/// The ACL rules of a published user.
 pub(crate) fn published(name: &str) -> Vec<&'static str> {
     let users = PUBLISHED
         .lines()
@@ -100,7 +100,7 @@ async fn client(fleet: &Fleet, without: &str, longest_ttl: Duration) -> Redlock 
     builder.connect().await.unwrap()
 }
 
-/// Waits, without stopping the runtime, until this says something.
+/// Polls until `ask` returns a value, without blocking the runtime.
 async fn told<T>(mut ask: impl FnMut() -> Option<T>) -> T {
     let watch = Stopwatch::start();
     loop {
