@@ -1,7 +1,7 @@
-//! Locks over PostgreSQL, on a real server: the verbs, waiting, loss, and what is refused.
+//! Advisory locks on a real PostgreSQL server: the API, waiting, loss and unsupported setups.
 //!
-//! Tests share one server, each with a database of its own, in which it alone has locks. Those that
-//! stop or restart the server have their own.
+//! Tests share one server, with a database each. Those that stop or restart a server start their
+//! own.
 
 #![expect(
     clippy::unwrap_used,
@@ -49,6 +49,6 @@ fn signal(kind: &str, pid: &str) {
     assert!(sent.unwrap().success());
 }
 
-/// What a bound allows for a busy machine, in times by which it wakes a thread too late: between a
-/// cause and what is seen of it some ten processes and threads have to be woken.
+/// Slack for a busy host, in scheduling delays: about ten threads must wake between cause and
+/// effect.
 const SLOWER: u32 = 10;

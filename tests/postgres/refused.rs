@@ -1,4 +1,4 @@
-//! What is refused, by name and with what to do instead.
+//! Unsupported setups and input are rejected with a cause and a remedy.
 #![expect(clippy::panic, reason = "another answer fails the test")]
 
 use crate::ms;
@@ -90,7 +90,7 @@ async fn input_that_can_never_be_right_is_refused_unasked() {
     }
 }
 
-/// Waiting mends no password that was forgotten, and no error has a part of one.
+/// A missing password is a permanent error, and no error leaks part of a password.
 #[tokio::test]
 async fn a_password_that_is_missing_or_misread_ends_the_wait() {
     let server = Postgres::builder().start().unwrap();
@@ -105,7 +105,7 @@ async fn a_password_that_is_missing_or_misread_ends_the_wait() {
     server.sql("SELECT pg_reload_conf()").unwrap();
     let url = |user: &str| server.url().replace("postgres@", &format!("{user}@"));
     let refused = async || Locks::connect(url("locked")).await.err();
-    // The server reads its rules anew when it comes to it.
+    // The server reloads its rules asynchronously.
     let read = async {
         loop {
             if let Some(error) = refused().await {
@@ -123,7 +123,7 @@ async fn a_password_that_is_missing_or_misread_ends_the_wait() {
     assert!(!error.to_string().contains("s3cret"), "{error}");
 }
 
-/// A TTL that is cut short for the server leaves less validity than was asked for: for ever.
+/// The capped TTL can never give the requested validity.
 #[tokio::test]
 async fn a_validity_beyond_the_longest_ttl_ends_the_wait() {
     let server = Postgres::builder().setting("quorumlock.longest_ttl", "2s");

@@ -1,4 +1,4 @@
-//! A database of a test's own with one account, and connections to it.
+//! A per-test database with one account, and connections to it.
 
 use quorumlock::postgres::barriers;
 use quorumlock::postgres::tokio_postgres::{self, Client, IsolationLevel, NoTls};
@@ -48,7 +48,7 @@ impl Books {
         connect(&url).await.0
     }
 
-    /// A client, and the task that has its connection: who aborts it cuts the connection.
+    /// A client and its connection task. Aborting the task cuts the connection.
     pub(crate) async fn session(&self) -> (Client, JoinHandle<()>) {
         connect(self.database.url()).await
     }

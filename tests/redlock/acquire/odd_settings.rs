@@ -33,7 +33,7 @@ async fn check_works(fleet: &Fleet, odd: impl Fn(Builder) -> Builder) {
     }
 }
 
-/// Who names no TTL gets one that is allowed.
+/// The default TTL is capped at the maximum.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_usual_ttl_is_no_longer_than_the_longest() {
     let fleet = Fleet::start(1);
@@ -86,7 +86,7 @@ async fn case_30_timeouts_without_an_end() {
             .longest_ttl(Duration::MAX)
     })
     .await;
-    // All clients of one deployment have the same longest TTL (R25).
+    // All clients of a deployment must use the same maximum TTL (R25).
     let fleet = Fleet::start(3);
     check_works(&fleet, |builder| builder.drift_ppm(0)).await;
     check_works(&fleet, |builder| builder.drift_ppm(500_000)).await;

@@ -1,4 +1,4 @@
-//! A place for locks of one kind, and what a test does there behind the clients' backs.
+//! A fixture for one backend, with direct access to its servers.
 
 pub(crate) use crate::support::ms;
 use quorumlock::Redlock;
@@ -6,7 +6,7 @@ use quorumlock::any::Locks;
 use quorumlock_masters::Fleet;
 use std::time::Duration;
 
-/// How long something that is under way may take on a busy machine.
+/// An upper bound for in-flight work on a busy host.
 pub(crate) const SOON: Duration = Duration::from_secs(10);
 
 pub(crate) enum Site {
@@ -25,7 +25,7 @@ impl Site {
         Self::Postgres(quorumlock_masters::Postgres::shared().database())
     }
 
-    /// A client with connections of its own, of the kind that its URLs tell.
+    /// A new client, whose backend is inferred from its URLs.
     pub(crate) async fn by_url(&self) -> Locks {
         let urls = match self {
             Self::Masters(fleet) => fleet.urls(),
@@ -76,7 +76,7 @@ impl Site {
     }
 }
 
-/// Fails, and says for what, what should have ended by itself.
+/// Awaits the future, and panics with `what` on timeout.
 pub(crate) async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
     let Ok(value) = tokio::time::timeout(SOON, future).await else {
         panic!("{what} took longer than {SOON:?}");

@@ -1,4 +1,4 @@
-//! A site: masters of one kind, how clients reach them, and how a test looks into them.
+//! A fixture: masters of one kind, their addresses, and direct access for assertions.
 
 use quorumlock::{MasterAddress, Membership, Redlock};
 use quorumlock_masters::{
@@ -10,14 +10,14 @@ use std::net::SocketAddr;
 use std::sync::Mutex;
 use std::time::Duration;
 
-/// How long something that is under way may take on a busy machine.
+/// An upper bound for in-flight work on a busy host.
 pub(crate) const SOON: Duration = Duration::from_secs(3);
-/// What long locks give a master. Here they are short, and a busy machine needs more than theirs.
+/// The per-master timeout. The default for these short TTLs is too tight on a busy host.
 const TO_ANSWER: Duration = Duration::from_secs(1);
-/// How long masters that are there take to be admitted, with room; some steps have some that are not.
+/// A generous bound on admitting the live masters; in some steps others are down.
 const SETTLED: Duration = Duration::from_millis(500);
 
-/// What a scripted master says it is, and can do.
+/// The server version and features that a scripted master imitates.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Imitation {
     Redis7,
@@ -38,7 +38,7 @@ pub(crate) struct Site {
     masters: Masters,
     /// Where clients are sent.
     urls: Vec<String>,
-    /// What stands before a resource's name in its key.
+    /// The key prefix.
     prefix: &'static str,
     /// One connection of the test's own to each master.
     wires: Vec<Mutex<Wire>>,
@@ -206,7 +206,7 @@ impl Site {
             .unwrap()
     }
 
-    /// Puts somebody else's lock there, whatever was there before.
+    /// Overwrites the key with a foreign token.
     pub(crate) fn steal(&self, masters: impl Iterator<Item = usize>, resource: &str, token: &str) {
         for master in masters {
             self.call(
@@ -292,8 +292,8 @@ fn imitate(imitation: Imitation) -> ScriptedMaster {
             master.offer_delex(true);
         }
         Imitation::Valkey9 => {
-            // A field that the scripted master does not know stands in another section of INFO, so
-            // this one is told behind one that it knows.
+            // The scripted master puts unknown fields in another INFO section, so append this to a
+            // known one.
             master.set_info("redis_version", "7.2.4\r\nvalkey_version:9.0.0");
             master.offer_delifeq(true);
         }
@@ -313,7 +313,7 @@ pub(crate) async fn eventually(mut condition: impl FnMut() -> bool) -> bool {
     true
 }
 
-/// Fails, and says for what, what should have ended by itself.
+/// Awaits the future, and panics with `what` on timeout.
 pub(crate) async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
     let Ok(value) = tokio::time::timeout(SOON, future).await else {
         panic!("{what} took longer than {SOON:?}");

@@ -1,4 +1,4 @@
-//! Numbers of sets, of locks that are handed over, and those that are raised by hand.
+//! Fencing tokens of sets and transferred locks, and manually raised counters.
 
 use super::{SOON, assert_no_locks, connect, counters, fence, number, set_counter, soon};
 use crate::support::connect_all;
@@ -6,7 +6,7 @@ use quorumlock::{BadInput, Error, ErrorKind, Fence, Parts, Redlock, Released};
 use quorumlock_masters::{Fleet, Network, Relay, Rule};
 use std::error::Error as _;
 
-/// Each resource has its own number, and they come in the caller's order.
+/// Each resource has its own fencing token, returned in the caller's order.
 #[tokio::test]
 async fn each_resource_of_a_set_has_its_own_number() {
     let network = Network::start(3);

@@ -1,9 +1,6 @@
-//! Fencing numbers on real servers (R23, R24): one round where the counters agree, a second where
-//! not; what each check prevents; what a number survives; and the resource that refuses.
+//! Fencing tokens on real servers (R23, R24): ordering, durability and checks at the resource.
 //!
-//! `counting.rs`: numbers grow. `rounds.rs`: what is sent, and what refuses. `background.rs`:
-//! durability, late grants, raises, `close`. `handing.rs`: sets, parts, raising by hand.
-//! `guarded.rs` and `paused.rs`: the resource's side.
+//! An acquisition takes one round if the counters agree, otherwise two.
 
 mod background;
 mod counting;
@@ -60,7 +57,7 @@ fn counters(fleet: &Fleet, resource: &str) -> Vec<u64> {
     fleet.iter().map(own).collect()
 }
 
-/// Waits until no master has a key that is no counter.
+/// Waits until no keys but fencing counters remain.
 #[track_caller]
 fn assert_no_locks(fleet: &Fleet, within: Duration) {
     let lock = |key: &Vec<u8>| !key.starts_with(b"quorumlock:fence:");

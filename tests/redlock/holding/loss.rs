@@ -10,13 +10,13 @@ const TTL: Duration = ms(1_000);
 /// The per-master timeout that follows from the TTL.
 const TIMEOUT: Duration = ms(100);
 
-/// What becomes of two of three masters.
+/// The fault injected into two of three masters.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Blow {
     Stopped,
     Killed,
     Stolen,
-    /// Bytes vanish in both directions, and nobody is told that the connection is gone.
+    /// Bytes are dropped in both directions, and the connection stays open.
     BlackHoled,
 }
 
@@ -83,7 +83,7 @@ async fn two_of_three(blow: Blow) {
     mend(&network, blow);
 }
 
-/// Waits for the loss; says, too, when the validity ended as it was last seen.
+/// Waits for the loss, and also returns the last observed deadline.
 async fn lost_and_deadline(guard: &Guard, watch: &Stopwatch) -> (Loss, Duration) {
     let mut ends = Duration::ZERO;
     let mut lost = pin!(guard.lost());
@@ -125,7 +125,7 @@ fn strike(network: &Network, blow: Blow) {
     }
 }
 
-/// Brings the masters back, and looks that nothing of ours is left, and nobody else's touched.
+/// Restores the masters, and checks that our keys are gone and foreign ones intact.
 fn mend(network: &Network, blow: Blow) {
     for index in 0..2 {
         match blow {

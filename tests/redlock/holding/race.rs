@@ -64,7 +64,7 @@ fn unrest(network: &Arc<Network>, stop: &Arc<AtomicBool>) -> std::thread::JoinHa
     })
 }
 
-/// One lock whose end meets its extension: by the watchdog, or by hand.
+/// Races the end of one lock against an automatic or manual extension.
 async fn meet(redlock: Redlock, network: Arc<Network>, key: String, seed: u64) -> bool {
     const TTL: Duration = ms(1_800);
     let mut draw = Draw(seed);
@@ -79,7 +79,7 @@ async fn meet(redlock: Redlock, network: Arc<Network>, key: String, seed: u64) -
         return false;
     };
     if draw.below(3) == 0 {
-        // A key that is gone on one master puts a heal into the race.
+        // Deleting the key on one master adds a repair to the race.
         let server = usize::try_from(draw.below(3)).unwrap();
         let delete = move || network[server].command(&["DEL", &key]).map(drop);
         tokio::task::spawn_blocking(delete).await.unwrap().unwrap();

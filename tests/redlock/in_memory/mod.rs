@@ -1,8 +1,6 @@
-//! Masters in the process, as tests of other people's code use them:
-//! `cargo test --features testing in_memory`.
+//! In-memory masters, as used in downstream tests: `cargo test --features testing in_memory`.
 //!
-//! That they answer as servers do is shown by the conformance suite, and in
-//! `src/master/memory/tests.rs`.
+//! The conformance suite checks that they behave like real servers.
 #![cfg(feature = "testing")]
 
 mod faults;
@@ -13,10 +11,10 @@ use quorumlock::InMemory;
 use std::future::Future;
 use std::time::Duration;
 
-/// How long something that is under way may take on a busy machine.
+/// An upper bound for in-flight work on a busy host.
 const SOON: Duration = Duration::from_secs(3);
 
-/// Fails, and says for what, what should have ended by itself.
+/// Awaits the future, and panics with `what` on timeout.
 async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
     match tokio::time::timeout(SOON, future).await {
         Ok(value) => value,

@@ -1,5 +1,7 @@
-//! The warden: COMMAND ends in time also when `quorumlock`, or the warden itself, is killed or stopped.
-//! COMMAND ignores TERM where that makes it harder, and leaves its process group and session.
+//! The supervisor process (warden) ends COMMAND in time, even if it or `quorumlock` is killed or
+//! stopped.
+//!
+//! Where relevant, COMMAND ignores SIGTERM and leaves its process group and session.
 
 use std::time::Duration;
 
@@ -42,7 +44,7 @@ impl Case {
         children(self.running.pid())[0]
     }
 
-    /// KILL for whoever `pkill -9 quorumlock` finds.
+    /// Sends SIGKILL to the processes that `pkill -9 quorumlock` would match.
     fn kill_by_name(&self) {
         for pid in [self.running.pid(), self.warden()] {
             let name = std::fs::read_to_string(format!("/proc/{}/comm", pid.as_raw_nonzero()));
@@ -361,7 +363,7 @@ fn what_was_ignored_stays_ignored_as_nohup_wants() {
     let mut command = std::process::Command::new("env");
     command.args(["--ignore-signal=HUP", env!("CARGO_BIN_EXE_quorumlock")]);
     command.env("QUORUMLOCK_MASTERS", fleet.urls().join(","));
-    // A shell that gets HUP although it was not to be told would say so by its status.
+    // An unexpected SIGHUP would show in the shell's exit status.
     let script = witness.script("kill -HUP $$; echo ready; read line; echo $line; exit 3");
     command
         .args(run("k", &script))
@@ -377,7 +379,7 @@ fn what_was_ignored_stays_ignored_as_nohup_wants() {
 #[test]
 fn a_run_inside_a_run_has_a_warden_and_a_fence_of_its_own() {
     let fleet = Fleet::start(3);
-    // Without --fenced there is no number, and above all not that of the outer lock.
+    // Without --fenced there is no fencing token, not even the outer lock's.
     let tell = "echo $QUORUMLOCK_RESOURCE ${QUORUMLOCK_FENCE-none}";
     let inner = format!("\"$0\" run inner -- sh -c '{tell}; exit 4'; echo $?; {tell}");
     let said = output(

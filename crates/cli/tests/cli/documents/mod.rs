@@ -1,8 +1,8 @@
-//! The README and the pages under `docs/`, as their readers use them: what they say to type works, and prints what
-//! they quote; where a block cannot be run, what can be read of it is read; links lead somewhere.
+//! Checks the README and `docs/`: shell blocks run and print the quoted output, other blocks parse,
+//! and links resolve.
 //!
-//! Blocks have marks, in comments that readers do not see (`page.rs`). Rust blocks are compiled as doctests, through
-//! `src/pages.rs`; the lab's tour has a test of its own, `studying.rs`.
+//! HTML comments annotate the blocks (`page.rs`). Rust blocks are doctests, through `src/pages.rs`.
+//! `studying.rs` tests the laboratory tour.
 #![cfg(unix)]
 
 mod links;
@@ -42,7 +42,8 @@ fn every_shell_block_runs_and_prints_what_is_quoted() {
     assert!(run > 15, "only {run} blocks: was their form changed?");
 }
 
-/// What only readers can run: the command's lines are read by its own parser, the rest by its language's.
+/// Blocks that cannot be run must parse: `quorumlock` lines as CLI arguments, the rest in their
+/// language.
 #[test]
 fn every_other_block_can_be_read() {
     let mut faults = Vec::new();
@@ -83,7 +84,7 @@ fn check(page: &Page, block: &Block) -> Result<(), String> {
         "java" if matches!(block.mark, Mark::NotRun) => Ok(()),
         "json" => syntax::json(&block.text),
         "rust" | "rust,no_run" => syntax::is_a_doctest(page),
-        // Quotations stand behind what prints them, and are compared there; the others are drawings.
+        // Quoted output is compared when its shell block runs; other text blocks are diagrams.
         "text" => Ok(()),
         // Dependencies are compared with the manifest by `tests/repository`, the others by the
         // tests of what they are about.

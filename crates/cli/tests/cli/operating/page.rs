@@ -1,4 +1,4 @@
-//! docs/operating.md, as a reader follows it: what it quotes is what the commands print, but for the numbers.
+//! The output quoted in `docs/operating.md` matches the commands' output, ignoring numbers.
 
 use std::fs;
 use std::path::Path;
@@ -61,7 +61,7 @@ fn what_the_page_quotes_is_what_is_printed() {
     );
 }
 
-/// The words of a text, with one sign for every number, and for every token; bars of a histogram are left out.
+/// Replaces numbers and tokens with a placeholder, and removes histogram bars.
 fn without_numbers(text: &str) -> String {
     let lines = text
         .lines()

@@ -1,12 +1,11 @@
-//! The rights that we publish for people who look after masters: with them `doctor` and `status --matching` see
-//! everything, and each of them is needed for that.
+//! The published operator ACL is sufficient and minimal for `doctor` and `status --matching`.
 
 use super::rights::{log_in, published};
 use crate::support::{PATIENCE, on_urls, output, words};
 use quorumlock_masters::{Fleet, Server, eventually};
 use std::collections::BTreeSet;
 
-/// What they have and services have not, with the check of `doctor` that is unknown without it.
+/// Operator-only permissions, each with the `doctor` check that needs it.
 const NEEDED_FOR: [(&str, &str); 6] = [
     ("+scan", "endless"),
     ("+getrange", "endless"),
