@@ -37,7 +37,6 @@ jobs:
         run: ./check
       - if: github.event_name == 'schedule'
         run: |
-          rustup toolchain install nightly --profile minimal
           cargo install --locked cargo-deny cargo-fuzz
           ./check --long
 
