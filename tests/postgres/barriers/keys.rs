@@ -212,7 +212,7 @@ async fn wrong_use_is_told_and_leaves_nothing() {
                 "SET default_transaction_read_only = off",
                 "CREATE ROLE stranger; SET ROLE stranger",
             ],
-            "rights",
+            "required privileges",
         ),
     ] {
         for statements in makes {

@@ -53,7 +53,7 @@ fn case_21_a_stopped_master_slows_nothing() {
         assert_eq!(more, 0, "tried again after a second and a half of silence");
         // Each SET has a delete, which may be resent after a reconnect.
         let all = third.relay.log().len();
-        assert!(tries < 8_192 && all <= 3 * tries + 20, "{all} for {tries}");
+        assert!(tries <= 4_096 && all <= 3 * tries + 20, "{all} for {tries}");
         assert!(third.relay.connections().open <= 2);
 
         third.fleet[2].resume();

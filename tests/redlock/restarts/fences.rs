@@ -27,9 +27,6 @@ async fn fenced(redlock: &Redlock) -> Guard {
 
 /// Locks until this master has a restored counter; a single acquisition may be decided without it.
 async fn restore_counter(redlock: &Redlock, network: &Network, master: usize) {
-    // Restoration does not wait for a master that answers later than the others.
-    network.answers(quorumlock_masters::Rule::Delay(ms(25)));
-    network.relays[master].heal();
     let server = &network[master];
     crate::support::completes(async {
         loop {
@@ -42,7 +39,6 @@ async fn restore_counter(redlock: &Redlock, network: &Network, master: usize) {
         }
     })
     .await;
-    network.heal();
 }
 
 /// Restarts these masters, and waits until their votes count again.
@@ -88,13 +84,13 @@ async fn r25_a_lost_counter_gives_no_number_twice() {
     // For an unfenced lock, the same two masters suffice.
     let plain = lock.clone().acquire().await.unwrap();
     drop(plain);
-    fleet[1].resume();
-    fleet.assert_no_key("a", SOON);
 
     // If a quorum is known to be impossible, no increment is sent.
     fleet.relays[1].refuse(true);
     fleet.relays[1].cut(Close::Reset);
     until(&redlock, 1, |is| is == Membership::Unknown).await;
+    fleet[1].resume();
+    fleet.assert_no_key("a", SOON);
     fleet.clear_logs();
     let refused = lock.fenced().try_acquire().await.unwrap_err();
     assert!(first_fault(&refused).contains("counter"), "{refused}");
@@ -188,24 +184,10 @@ async fn r25_restarts_one_after_the_other_do_not_make_numbers_repeat() {
     let user = [&["ACL", "SETUSER", "default"][..], &no_notes].concat();
     fleet[0].command(&user).unwrap();
     let redlock = connect(&fleet.relay_urls(), Restarts::Guarded, T).await;
-    // Without a note, the client relies on the counter only once a raise was confirmed promptly.
-    let watch = Stopwatch::start();
-    let guard = loop {
-        restore_counter(&redlock, &fleet, 0).await;
-        fleet[1].pause();
-        match redlock
-            .lock("a")
-            .ttl(T)
-            .wait(ms(500))
-            .fenced()
-            .acquire()
-            .await
-        {
-            Ok(guard) => break guard,
-            Err(error) => assert!(watch.elapsed() < SOON, "{error}"),
-        }
-        fleet[1].resume();
-    };
+    restore_counter(&redlock, &fleet, 0).await;
+    fleet.assert_no_key("a", SOON);
+    fleet[1].pause();
+    let guard = fenced(&redlock).await;
     assert!(guard.fence() > last && !guard.fence_may_repeat());
 }
 

@@ -19,7 +19,7 @@ async fn nothing_listens(fleet: &Fleet, handles: usize) {
     for server in fleet.iter() {
         let silent = eventually(SOON, || channels(server) == 0).await;
         assert!(silent, "something stays subscribed");
-        let closed = eventually(SOON, || connections(server) <= 2 * handles).await;
+        let closed = eventually(SOON, || connections(server) <= handles).await;
         assert!(closed, "{} connections", connections(server));
     }
 }
@@ -119,7 +119,7 @@ fn every_kind_of_server_wakes() {
 
 /// The pub/sub connection is open only while a task waits.
 #[test]
-fn a_third_connection_only_while_somebody_waits() {
+fn a_pub_sub_connection_only_while_somebody_waits() {
     block_on(async {
         let fleet = Fleet::start(3);
         let (one, other) = (connect(&fleet).await, connect(&fleet).await);

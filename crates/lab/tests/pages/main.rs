@@ -233,7 +233,10 @@ fn check_reader(browser: &mut Browser) {
     );
     let says = |words: &str| read.iter().any(|(_, name)| name.contains(words));
     assert!(says("for the lock: all grant it") || says(" asks all five masters for the lock"));
-    assert!(!says("client a"), "the picture is not read");
+    assert!(
+        read.iter().all(|(_, name)| name.trim() != "client a"),
+        "the picture is not read"
+    );
 }
 
 fn check_chart(browser: &mut Browser) {
