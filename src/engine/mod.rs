@@ -176,7 +176,7 @@ impl Engine {
     }
 
     /// The masters that are connected and admitted.
-    fn voters(&self, now: Moment) -> Members {
+    pub(crate) fn voters(&self, now: Moment) -> Members {
         self.masters_where(|to| to.is_up() && self.admission.admits(to.index, now))
     }
 

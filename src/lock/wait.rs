@@ -75,12 +75,11 @@ impl Acquisition<'_> {
                 _ => None,
             };
             let unsettled = refusal.reconnected || refusal.incomplete;
-            if unsettled && found != Some(Occupancy::Held) && !std::mem::replace(&mut retried, true)
+            if unsettled
+                && found != Some(Occupancy::Held)
+                && !std::mem::replace(&mut retried, true)
+                && self.gains_a_voter(&refusal).await?
             {
-                let limit = self.core.settings.connect_timeout;
-                self.core
-                    .call(async move |engine| engine.settled(limit).await)
-                    .await?;
                 continue;
             }
             let Some(found) = found else {
@@ -107,6 +106,19 @@ impl Acquisition<'_> {
         };
         self.on_refusal.inspect(|callback| callback.call(&error));
         Err(error)
+    }
+
+    /// Waits for the masters that are connecting, and returns whether a failed one can now vote.
+    async fn gains_a_voter(&self, refusal: &Refusal) -> Result<bool, Error> {
+        let limit = self.core.settings.connect_timeout;
+        let voters = self.core.call(async move |engine| {
+            engine.settled(limit).await;
+            engine.voters(clock::now())
+        });
+        Ok(voters
+            .await?
+            .iter()
+            .any(|master| matches!(refusal.answers[master], Answer::Failed(_))))
     }
 
     async fn wait(&mut self, wait_policy: WaitPolicy) -> Result<Arc<LockState>, Error> {
