@@ -143,11 +143,9 @@ impl Engine {
 
     /// Waits until `done` holds, at most until `deadline`.
     async fn wait_until(&self, deadline: Moment, done: impl Fn() -> bool) {
-        while !done()
-            && Box::pin(until(deadline, self.progress.notified()))
-                .await
-                .is_some()
-        {}
+        while !done() && clock::now() < deadline {
+            Box::pin(until(deadline, self.progress.notified())).await;
+        }
     }
 
     fn connect_deadline(&self) -> Moment {
