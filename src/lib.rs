@@ -107,7 +107,7 @@ pub use lock::{
 #[cfg(feature = "client")]
 pub use master::{Fault, FaultKind, MasterAddress};
 #[cfg(feature = "client")]
-pub use quorum::{BadInput, ErrorClass, Fence, Loss, Stale};
+pub use quorum::{BadInput, Fence, Loss, Stale};
 #[cfg(feature = "testing")]
 pub use testing::InMemory;
 
