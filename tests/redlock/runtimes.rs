@@ -189,7 +189,7 @@ fn r21_nor_by_a_guard_that_the_other_has_just_dropped() {
 /// A release cancelled in a new runtime still sends its deletes, and a retry reports that the lock
 /// was ours.
 #[test]
-fn a_release_dropped_while_connecting_is_known_to_the_next_call() {
+fn a_release_cancelled_in_a_new_runtime_is_known_to_the_next_call() {
     let fleet = Fleet::start(3);
     let first = current_thread();
     let guard = first.block_on(async {
@@ -208,7 +208,9 @@ fn a_release_dropped_while_connecting_is_known_to_the_next_call() {
             std::future::poll_fn(|cx| std::task::Poll::Ready(release.as_mut().poll(cx).is_ready()))
                 .await
         };
-        assert!(!dropped.await, "it did not have to connect");
+        fleet.iter().for_each(quorumlock_masters::Server::pause);
+        assert!(!dropped.await);
+        fleet.iter().for_each(quorumlock_masters::Server::resume);
         assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
     });
     fleet.assert_no_key("a", SOON);
