@@ -158,7 +158,13 @@ mod linux {
     pub(super) fn stop_all(tree: &ProcessTree) {
         let mut all = BTreeMap::new();
         for _ in 0..MAX_SCANS {
-            let mut new = scan_new(&mut all);
+            // Stop each at once, since it may fork and exit before the scan ends. The second pass
+            // covers a child that is listed before its parent.
+            let mut new = scan_new(&mut all, |raw, seen, all| {
+                if !seen.dead && contains(tree, seen, all) {
+                    signal_one(raw, seen, Signal::STOP);
+                }
+            });
             new.retain(|(_, process)| contains(tree, process, &all));
             if new.is_empty() {
                 return;
@@ -187,7 +193,7 @@ mod linux {
 
     fn members(tree: &ProcessTree) -> Vec<(i32, Process)> {
         let mut all = BTreeMap::new();
-        let mut members = scan_new(&mut all);
+        let mut members = scan_new(&mut all, |_, _, _| ());
         members.retain(|(_, process)| !process.dead && contains(tree, process, &all));
         members
     }
@@ -221,16 +227,23 @@ mod linux {
     }
 
     /// Adds processes that are not yet in `all`, and returns them.
-    fn scan_new(all: &mut BTreeMap<i32, Process>) -> Vec<(i32, Process)> {
+    fn scan_new(
+        all: &mut BTreeMap<i32, Process>,
+        on_found: impl Fn(i32, &Process, &BTreeMap<i32, Process>),
+    ) -> Vec<(i32, Process)> {
         let Ok(entries) = std::fs::read_dir("/proc") else {
             return Vec::new();
         };
-        let new: Vec<(i32, Process)> = entries
-            .filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok())
-            .filter(|pid| !all.contains_key(pid))
-            .filter_map(|pid| Some((pid, Process::read(pid)?)))
-            .collect();
-        all.extend(new.iter().copied());
+        let mut new = Vec::new();
+        for pid in entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok()) {
+            if !all.contains_key(&pid)
+                && let Some(process) = Process::read(pid)
+            {
+                all.insert(pid, process);
+                on_found(pid, &process, all);
+                new.push((pid, process));
+            }
+        }
         new
     }
 
@@ -259,7 +272,7 @@ mod linux {
             let parent = i32::try_from(std::os::unix::process::parent_id()).unwrap();
             let me = i32::try_from(std::process::id()).unwrap();
             let mut all = BTreeMap::new();
-            scan_new(&mut all);
+            scan_new(&mut all, |_, _, _| ());
             assert!(descends(&all[&me], parent, 0, &all));
             assert!(!descends(&all[&parent], me, 0, &all));
         }
