@@ -156,7 +156,7 @@ impl Connection {
         self.wake.notify_one();
     }
 
-    /// Queues a delete, which is repeated until it is acknowledged or its keys must have expired.
+    /// Queues a delete, which is repeated until it is acknowledged .
     pub(super) fn delete(
         &self,
         claim: &Arc<Claim>,
@@ -223,7 +223,7 @@ impl Connection {
         state.cleanup.handle_time(now);
         let mut requests =
             Vec::with_capacity(MAX_BATCH.min(state.queued.len() + state.cleanup.due()));
-        requests.extend(std::iter::from_fn(|| state.next_request(now)).take(MAX_BATCH));
+        requests.extend(std::iter::from_fn(|| state.next_request()).take(MAX_BATCH));
         if requests.is_empty() {
             return None;
         }
@@ -302,7 +302,7 @@ impl Connection {
                 respond(delete.responder.take(), self.index, Err(fault.clone()));
             }
         }
-        state.cleanup.handle_disconnected(now);
+        state.cleanup.handle_disconnected();
     }
 }
 
@@ -312,8 +312,8 @@ impl State {
         self.queued.push_back(request);
     }
 
-    fn next_request(&mut self, now: Moment) -> Option<Request> {
-        if let Some((id, delete)) = self.cleanup.poll_transmit(now) {
+    fn next_request(&mut self) -> Option<Request> {
+        if let Some((id, delete)) = self.cleanup.poll_transmit() {
             let request = Request {
                 command: Command::Delete(id, Rc::clone(delete)),
                 responder: None,

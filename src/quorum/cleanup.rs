@@ -1,8 +1,9 @@
 //! The deletes that one master has not yet acknowledged, and when to send each again (R9, R21).
 //!
 //! Invariants:
-//! 1. A delete is forgotten only when it is acknowledged, when its key must have expired, or when
-//!    [`MAX_UNSENT`] newer ones are waiting for a master that does not take them.
+//! 1. A delete is forgotten only when it is acknowledged, when it is rejected after its key must
+//!    have expired, or when [`MAX_UNSENT`] newer ones are waiting. Time alone is not enough: a
+//!    partition may deliver the SET only when it heals.
 //! 2. After a disconnect every delete is due at once.
 
 use super::{ErrorClass, Moment};
@@ -63,18 +64,9 @@ impl<K: Copy + Ord, T> CleanupQueue<K, T> {
     }
 
     /// Returns the next delete to send, and records it as in flight.
-    pub fn poll_transmit(&mut self, now: Moment) -> Option<(K, &T)> {
-        loop {
-            let id = self.due.pop_front()?;
-            if self
-                .entries
-                .get(&id)
-                .is_some_and(|entry| entry.expires > now)
-            {
-                return self.entries.get(&id).map(|entry| (id, &entry.delete));
-            }
-            self.entries.remove(&id);
-        }
+    pub fn poll_transmit(&mut self) -> Option<(K, &T)> {
+        std::iter::from_fn(|| self.due.pop_front())
+            .find_map(|id| Some((id, &self.entries.get(&id)?.delete)))
     }
 
     /// The master ran the delete, whether or not it found the key.
@@ -84,7 +76,12 @@ impl<K: Copy + Ord, T> CleanupQueue<K, T> {
 
     /// The master replied with an error. The delete is due again after a backoff.
     pub fn handle_rejected(&mut self, id: K, class: ErrorClass, now: Moment) {
-        let Some(entry) = self.entries.get_mut(&id) else {
+        let Some(entry) = self
+            .entries
+            .get_mut(&id)
+            .filter(|entry| entry.expires > now)
+        else {
+            self.entries.remove(&id);
             return;
         };
         let backoff = match class {
@@ -108,8 +105,7 @@ impl<K: Copy + Ord, T> CleanupQueue<K, T> {
     }
 
     /// The connection ended, or an attempt to connect failed.
-    pub fn handle_disconnected(&mut self, now: Moment) {
-        self.entries.retain(|_, entry| entry.expires > now);
+    pub fn handle_disconnected(&mut self) {
         while self.entries.len() > MAX_UNSENT {
             self.entries.pop_first();
         }
@@ -175,11 +171,11 @@ mod tests {
 
     fn sent(queue: &mut CleanupQueue<usize, ()>, now: Moment) -> Vec<usize> {
         queue.handle_time(now);
-        std::iter::from_fn(|| Some(queue.poll_transmit(now)?.0)).collect()
+        std::iter::from_fn(|| Some(queue.poll_transmit()?.0)).collect()
     }
 
     #[test]
-    fn resends_unacknowledged_deletes_after_a_disconnect_until_they_expire() {
+    fn resends_unacknowledged_deletes_after_a_disconnect_however_long() {
         let mut queue = CleanupQueue::default();
         for (id, ttl) in [(0, 100), (1, 100), (2, 10)] {
             queue.push(id, (), Duration::from_millis(ttl), at(0));
@@ -187,8 +183,8 @@ mod tests {
         assert_eq!(sent(&mut queue, at(0)), [0, 1, 2]);
         queue.handle_acknowledged(0);
         assert!(sent(&mut queue, at(1)).is_empty());
-        queue.handle_disconnected(at(2));
-        assert_eq!(sent(&mut queue, at(1_010)), [1]);
+        queue.handle_disconnected();
+        assert_eq!(sent(&mut queue, at(1_010)), [1, 2]);
         assert_eq!(queue.pending(at(1_099)).count(), 1);
         assert_eq!(queue.pending(at(1_100)).count(), 0);
     }
@@ -218,7 +214,7 @@ mod tests {
     fn keeps_only_the_newest_deletes_for_an_unavailable_master() {
         let mut queue = CleanupQueue::default();
         (0..MAX_UNSENT + 5).for_each(|id| queue.push(id, (), Duration::MAX, at(0)));
-        queue.handle_disconnected(at(0));
+        queue.handle_disconnected();
         assert!(sent(&mut queue, at(0)).into_iter().eq(5..MAX_UNSENT + 5));
     }
 }

@@ -116,13 +116,14 @@ pub(super) fn draw_on(world: World, masters: u8, faults: u8, seed: u64) -> Plan 
         plan.faults.push(fault);
     }
     match world {
-        // Only a minority may lose its data, and fewer than three masters have none.
-        _ if masters < 3 => {}
         World::Births => {
             late_connections(&mut draws, &mut plan);
             restarts(&mut draws, &mut plan, 2);
         }
-        World::Assumed | World::Careless | World::Fenced => restarts(&mut draws, &mut plan, 2),
+        // Only a minority may lose its data; otherwise fencing tokens may repeat.
+        World::Assumed | World::Careless | World::Fenced => {
+            restarts(&mut draws, &mut plan, u64::from((masters - 1) / 2).min(2))
+        }
         // Fencing tokens are documented to repeat if two masters lose data between attempts.
         World::Counters => restarts(&mut draws, &mut plan, 1),
     }

@@ -217,7 +217,7 @@ impl<R: Rules> Client<R> {
     ) -> bool {
         let ttl = self.lease.ttl().max(self.extension.ttl());
         self.masters.cleanup[slot].push(token.attempt, kind, ttl, now);
-        self.send_deletes(env, slot, true, now)
+        self.send_deletes(env, slot, true)
     }
 
     /// Sends the deletes that are due on one master, and returns whether any was sent.
@@ -226,11 +226,10 @@ impl<R: Rules> Client<R> {
         env: &mut Environment,
         slot: usize,
         first_try: bool,
-        now: Moment,
     ) -> bool {
         let mut sent = false;
         while env.link(self.me, slot).is_up
-            && let Some((attempt, &kind)) = self.masters.cleanup[slot].poll_transmit(now)
+            && let Some((attempt, &kind)) = self.masters.cleanup[slot].poll_transmit()
         {
             let ask = if first_try && kind == Kind::Undo && !R::UNDO_IS_WHOLE {
                 Command::DeleteByHash

@@ -126,12 +126,12 @@ impl<R: Rules> Members<R> {
     }
 
     /// A new connection is up, and every unacknowledged delete is due on it.
-    pub(super) fn handle_connected(&mut self, slot: usize, now: Moment) {
+    pub(super) fn handle_connected(&mut self, slot: usize) {
         self.admission.handle_connected(slot);
         self.tried.insert(slot);
         self.is_due = true;
         if R::REPEATS_UNDOS {
-            self.cleanup[slot].handle_disconnected(now);
+            self.cleanup[slot].handle_disconnected();
         } else {
             self.cleanup[slot] = CleanupQueue::default();
         }

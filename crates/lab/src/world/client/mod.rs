@@ -232,9 +232,8 @@ impl<R: Rules> Client<R> {
 
     /// Handles a new connection.
     pub(crate) fn handle_connected(&mut self, env: &mut Environment, slot: usize) {
-        let now = self.now(env);
-        self.masters.handle_connected(slot, now);
-        self.send_deletes(env, slot, false, now);
+        self.masters.handle_connected(slot);
+        self.send_deletes(env, slot, false);
         self.advance(env);
     }
 
