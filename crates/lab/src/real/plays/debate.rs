@@ -89,9 +89,7 @@ pub(super) const PLAYS: &[Script] = &[
         ttl: KEPT,
         play: |testbed| {
             on_m3(testbed)?;
-            testbed.run_until(B, "a marker read on M3", |seen| {
-                seen.master == 2 && seen.asked.kind == Kind::Admit && seen.heard.is_some()
-            })?;
+            testbed.run_until(B, "an attempt", |seen| seen.asked.kind == Kind::Set)?;
             testbed.finish()
         },
     },

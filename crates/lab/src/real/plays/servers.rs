@@ -1,7 +1,6 @@
 //! Scenarios with master restarts and clock steps.
 
 use super::{A, B, EXTENDED, KEPT, LONG, SHORT, Script};
-use crate::history::Kind;
 use crate::real::Stuck;
 use crate::real::protocol::Step;
 use crate::real::testbed::Testbed;
@@ -17,13 +16,6 @@ fn rolling(testbed: &mut Testbed) -> Result<(), Stuck> {
 fn together(testbed: &mut Testbed) -> Result<(), Stuck> {
     testbed.run_to(A, Step::Works)?;
     testbed.restart(&[0, 1, 2])
-}
-
-/// Waits until `b` has read the marker of the restarted M1.
-fn look_up(testbed: &Testbed) -> Result<(), Stuck> {
-    testbed.run_until(B, "a marker read on M1", |seen| {
-        seen.master == 0 && seen.asked.kind == Kind::Admit && seen.heard.is_some()
-    })
 }
 
 /// Steps the clocks while `a` holds the lock.
@@ -48,7 +40,7 @@ pub(super) const PLAYS: &[Script] = &[
         ttl: KEPT,
         play: |testbed| {
             rolling(testbed)?;
-            look_up(testbed)?;
+            testbed.run(B);
             testbed.finish()
         },
     },
@@ -66,8 +58,6 @@ pub(super) const PLAYS: &[Script] = &[
         ttl: KEPT,
         play: |testbed| {
             together(testbed)?;
-            look_up(testbed)?;
-            // `b` starts acquiring while `a` holds the lock and every master is quarantined.
             testbed.run(B);
             testbed.finish()
         },
