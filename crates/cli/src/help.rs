@@ -299,6 +299,8 @@ the expected one (which may be broken), and 1 otherwise.";
 pub(crate) const STUDY_EXAMPLES: &str = "\
 Examples:
   quorumlock study run payment-paused-holder --page paused.html
+  quorumlock study run payment-paused-holder --set ttl=20s
+  quorumlock study export payment-fenced > mine.toml
   quorumlock study all
   quorumlock study real payment-paused-holder
   quorumlock study soak --for 10m

@@ -79,6 +79,7 @@ fn answer(cli: Cli) -> Result<Exit, Failure> {
     // This is the only call, so it cannot fail.
     #[cfg(feature = "tls")]
     drop(rustls::crypto::ring::default_provider().install_default());
+    let globals = cli.globals.clone();
     let settings = Settings::from_flags_and_variables(cli.globals);
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -140,7 +141,7 @@ fn answer(cli: Cli) -> Result<Exit, Failure> {
         Action::Masters { action } => {
             render::answer(&commands::masters::masters(&action)?, settings.json())
         }
-        Action::Study { what } => render::answer(&study::study(&what)?, settings.json()),
+        Action::Study { what } => render::answer(&study::study(&what, &globals)?, settings.json()),
         Action::Completions { shell } => {
             render::answer(&commands::completions::completions(shell), settings.json())
         }

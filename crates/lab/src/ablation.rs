@@ -99,6 +99,7 @@ without!(LossRevoked, LOST_IS_FINAL);
 without!(WatchdogInside, WATCHDOG_APART);
 without!(BlindRelease, RELEASE_COMPARES);
 without!(NoQuarantine, QUARANTINE);
+without!(RunIdOnly, CHECKS_REPLICATION_ID);
 without!(CountersLost, RESTORES_COUNTERS);
 without!(ClockIgnored, COUNTS_ELAPSED, TIMES_OUT);
 without!(UndoByHash, UNDO_IS_WHOLE);
@@ -181,6 +182,27 @@ const BIRTHS: Place = Place::Among(
 const FENCES: Place = Place::Exhaustive("the check only matters when the timing assumptions fail");
 
 /// Every rule that can be disabled.
+pub fn all() -> impl Iterator<Item = &'static Ablation> {
+    ABLATIONS.iter().chain(MORE)
+}
+
+/// The rules that are not in [`ABLATIONS`], whose length is part of its public type.
+const MORE: &[Ablation] = &[
+    rare::<ClockIgnored>(
+        "elapsed-and-timeout",
+        "R7",
+        "an attempt never times out, and validity is counted from the last reply",
+        Place::Scenario("kleppmann-6-network"),
+    ),
+    rare::<RunIdOnly>(
+        "replication-id",
+        "R25",
+        "a master that keeps its run ID through a failover votes immediately",
+        Place::Scenario("failover-and-back"),
+    ),
+];
+
+/// The first 25 of [`all`] rules.
 pub const ABLATIONS: [Ablation; 25] = [
     row::<QuorumOfReached>(
         "configured-quorum",
@@ -310,7 +332,7 @@ mod tests {
 
     #[test]
     fn every_rule_that_chance_can_test_is_missed() {
-        for row in &ABLATIONS {
+        for row in all() {
             if let Some(found) = row.search(SEEDS, 2, &|_| {}) {
                 assert!(
                     found.first_break().is_some(),
@@ -323,7 +345,7 @@ mod tests {
 
     #[test]
     fn scenarios_miss_the_rules_that_they_are_named_for() {
-        for row in &ABLATIONS {
+        for row in all() {
             let Place::Scenario(name) = row.found else {
                 continue;
             };

@@ -17,7 +17,7 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | [`scenario`] | named scenarios with their expected verdicts |
+//! | [`scenario`] | built-in scenarios and the TOML format for your own |
 //! | [`search`] | randomized search over seeds, and shrinking of counterexamples |
 //! | [`exhaust`], also `model_check` | model checking with three masters and two clients |
 //! | [`ablation`] | disabling one rule at a time |

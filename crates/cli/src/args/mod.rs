@@ -53,7 +53,7 @@ pub(crate) fn definition() -> clap::Command {
 }
 
 /// Global options. Each overrides an environment variable.
-#[derive(Args, Debug)]
+#[derive(Args, Clone, Debug)]
 #[command(next_help_heading = "Masters and output")]
 pub(crate) struct Globals {
     /// The masters, separated by commas, semicolons or spaces [variable: QUORUMLOCK_MASTERS]

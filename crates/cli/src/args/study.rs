@@ -19,6 +19,9 @@ pub(crate) enum Study {
     /// Simulate one scenario and print its timeline
     #[command(after_help = help::STUDY_EXAMPLES)]
     Run(RunArgs),
+    /// Print a scenario as a TOML file, to edit and run
+    #[command(after_help = help::STUDY_EXAMPLES)]
+    Export(ScenarioArgs),
     /// Run every scenario, and compare the verdicts with those expected
     #[command(after_help = help::STUDY_EXAMPLES)]
     All {
@@ -62,12 +65,21 @@ pub(crate) enum Study {
 }
 
 #[derive(Args, Debug)]
-pub(crate) struct RunArgs {
-    /// Scenario name, from `study list`
-    pub(crate) name: String,
+pub(crate) struct ScenarioArgs {
+    /// Scenario name from `study list`, or the path of a scenario file
+    pub(crate) name: PathBuf,
+    /// Change the scenario, as in ttl=5s, masters=3, pause=500ms, fencing=on or b.start=2s
+    #[arg(long, value_name = "KEY=VALUE")]
+    pub(crate) set: Vec<String>,
     /// Random seed (default: the scenario's own)
     #[arg(long, value_name = "N")]
     pub(crate) seed: Option<u64>,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct RunArgs {
+    #[command(flatten)]
+    pub(crate) scenario: ScenarioArgs,
     /// Write the timeline as an HTML page
     #[arg(long, value_name = "FILE")]
     pub(crate) page: Option<PathBuf>,
@@ -122,6 +134,12 @@ pub(crate) struct SearchArgs {
     /// Rule to disable, from `study ablate`
     #[arg(long, value_name = "RULE")]
     pub(crate) without: Option<String>,
+    /// Change every history, as in ttl=5s, masters=3 or restarts=off
+    #[arg(long, value_name = "KEY=VALUE")]
+    pub(crate) set: Vec<String>,
+    /// Write the shortest counterexample as a scenario file
+    #[arg(long, value_name = "FILE", conflicts_with = "count")]
+    pub(crate) save: Option<PathBuf>,
     /// Count all violations instead of stopping at the first and shrinking it
     #[arg(long)]
     pub(crate) count: bool,

@@ -1,6 +1,6 @@
 //! `study ablate`: disables each rule in turn and reports what breaks.
 
-use quorumlock_lab::ablation::{ABLATIONS, Ablation, Place};
+use quorumlock_lab::ablation::{self, Ablation, Place};
 use quorumlock_lab::claims::Verdict;
 use quorumlock_lab::exhaust;
 use quorumlock_lab::scenario;
@@ -18,7 +18,7 @@ use crate::render::Answer;
 pub(super) fn ablate(args: &AblateArgs) -> Result<Answer, Failure> {
     let rows: Vec<&Ablation> = match &args.rule {
         Some(name) => vec![rule(name)?],
-        None => ABLATIONS.iter().collect(),
+        None => ablation::all().collect(),
     };
     let mut text = format!("Seeds from 0, at most {} for each rule\n\n", args.seeds);
     line(

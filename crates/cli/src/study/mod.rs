@@ -2,6 +2,7 @@
 
 mod ablate;
 mod exhaust;
+mod options;
 mod progress;
 mod real;
 mod run;
@@ -13,6 +14,7 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
 
+use crate::args::Globals;
 use crate::args::study::Study;
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -25,14 +27,16 @@ pub(crate) fn hidden_mode(arguments: &[OsString]) -> Option<ExitCode> {
 }
 
 /// Runs a `study` subcommand.
-pub(crate) fn study(asked: &Study) -> Result<Answer, Failure> {
+pub(crate) fn study(asked: &Study, globals: &Globals) -> Result<Answer, Failure> {
+    let changes = options::overrides(asked, globals)?;
     match asked {
         Study::List => Ok(run::list()),
-        Study::Run(args) => run::run(args),
+        Study::Run(args) => run::run(args, &changes),
+        Study::Export(args) => run::export(args, &changes),
         Study::All { seed } => Ok(run::all(*seed)),
         Study::Real(args) => real::real(args),
         Study::Soak(args) => soak::soak(args),
-        Study::Search(args) => search::search(args),
+        Study::Search(args) => search::search(args, &changes),
         Study::Exhaust { name } => exhaust::exhaust(name.as_deref()),
         Study::Ablate(args) => ablate::ablate(args),
         Study::Sweep(args) => sweep::sweep(args),
@@ -50,23 +54,33 @@ fn verdict(as_expected: bool) -> Exit {
 }
 
 /// Writes the HTML page, if requested.
+fn with_page(answer: Answer, file: Option<&Path>, page: impl FnOnce() -> String) -> Answer {
+    with_file(answer, "page", file, page)
+}
+
+/// Writes a file, if requested.
 ///
 /// A failed write keeps the result, which may have taken hours and may not be reproducible.
-fn with_page(answer: Answer, file: Option<&Path>, page: impl FnOnce() -> String) -> Answer {
+fn with_file(
+    answer: Answer,
+    what: &str,
+    file: Option<&Path>,
+    content: impl FnOnce() -> String,
+) -> Answer {
     let Some(file) = file else {
         return answer;
     };
-    let Err(error) = std::fs::write(file, page()) else {
+    let Err(error) = std::fs::write(file, content()) else {
         return answer;
     };
-    let what = format!("the page cannot be written to {}", names::show_path(file));
+    let what = format!("the {what} cannot be written to {}", names::show_path(file));
     let failure = Failure::system(&what, &error);
     let json = answer.json.map(|mut json| {
         json["error"] = failure.to_json()["error"].take();
         json
     });
     Answer {
-        note: format!("quorumlock: {}", failure.message),
+        note: format!("{}quorumlock: {}\n", answer.note, failure.message),
         json,
         exit: failure.exit,
         ..answer

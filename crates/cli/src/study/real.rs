@@ -22,8 +22,10 @@ pub(super) fn real(args: &RealArgs) -> Result<Answer, Failure> {
     let Some(name) = &args.name else {
         return Ok(all());
     };
-    let Some(scenario) = real::all().find(|scenario| scenario.name == name) else {
-        if quorumlock_lab::scenario::find(name).is_some() {
+    let file = quorumlock_lab::scenario::file(name);
+    let Some((scenario, file)) = real::all().find(|scenario| scenario.name == name).zip(file)
+    else {
+        if file.is_some() {
             let message = format!(
                 "'{name}' cannot run on real servers; simulate it with: quorumlock study run {name}"
             );
@@ -40,7 +42,7 @@ pub(super) fn real(args: &RealArgs) -> Result<Answer, Failure> {
     let mut json = verdicts_json(scenario, &outcome.findings);
     json["replay"] = json!(again);
     let answer = Answer {
-        text: format_report(scenario, &outcome, args.full, "On real servers", &again),
+        text: format_report(file, &outcome, args.full, "On real servers", &again),
         json: Some(json),
         ..Answer::only(verdict(scenario.is_as_expected(&outcome.findings)))
     };

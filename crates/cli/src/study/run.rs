@@ -1,20 +1,25 @@
-//! `study list`, `study run` and `study all`: simulated scenarios.
+//! `study list`, `study run`, `study export` and `study all`: simulated scenarios.
 
-use std::fmt::Write as _;
+use std::fmt::{Display, Write as _};
+use std::fs::File;
+use std::io::Read as _;
+use std::path::Path;
 
 use quorumlock_lab::claims::{Claim, Findings, Verdict};
 use quorumlock_lab::history::History;
 use quorumlock_lab::plan::Plan;
 use quorumlock_lab::real;
-use quorumlock_lab::scenario::{self, Outcome, Scenario};
+use quorumlock_lab::scenario::{self, Outcome, Override, Scenario, ScenarioFile};
 use quorumlock_lab::telling::{setting, tell};
 use serde_json::{Value, json};
 
+use super::options::{as_arguments, shell_word};
 use super::{unknown, verdict, with_page};
-use crate::args::study::RunArgs;
+use crate::args::study::{RunArgs, ScenarioArgs};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::render::Answer;
+use crate::{names, render};
 
 /// Lists the scenarios by family.
 pub(super) fn list() -> Answer {
@@ -59,31 +64,72 @@ fn can_be_real(scenario: &Scenario) -> bool {
     real::all().any(|real| real.name == scenario.name)
 }
 
-/// Runs one scenario and prints its trace.
-pub(super) fn run(args: &RunArgs) -> Result<Answer, Failure> {
-    let Some(scenario) = scenario::find(&args.name) else {
-        return Err(unknown(
-            "scenario",
-            &args.name,
-            scenario::all().map(|of| of.name),
-        ));
+/// Finds a built-in scenario or reads a file, and applies the changes.
+fn load(args: &ScenarioArgs, changes: &[Override]) -> Result<ScenarioFile, Failure> {
+    let name = args.name.to_string_lossy();
+    let mut file = match scenario::file(&name) {
+        Some(file) => file.clone(),
+        None if name.contains(['/', '.']) || args.name.exists() => read(&args.name)?,
+        None => {
+            return Err(unknown(
+                "scenario",
+                &name,
+                scenario::all().map(|of| of.name),
+            ));
+        }
     };
-    let outcome = scenario.run(args.seed);
-    let seed = format!("Seed {}", outcome.plan.seed);
+    file.seed = args.seed.unwrap_or(file.seed);
+    for warning in file.apply(changes)? {
+        render::warn(&warning);
+    }
+    Ok(file)
+}
+
+fn read(path: &Path) -> Result<ScenarioFile, Failure> {
+    let invalid =
+        |error: &dyn Display| Failure::bad_input(format!("{}: {error}", names::show_path(path)));
+    let (mut bytes, limit) = (Vec::new(), ScenarioFile::MAX_BYTES as u64 + 1);
+    File::open(path)
+        .and_then(|file| file.take(limit).read_to_end(&mut bytes))
+        .map_err(|error| invalid(&error))?;
+    ScenarioFile::parse(&bytes).map_err(|error| invalid(&error))
+}
+
+/// Prints a scenario as TOML.
+pub(super) fn export(args: &ScenarioArgs, changes: &[Override]) -> Result<Answer, Failure> {
+    let text = load(args, changes)?.to_string();
+    Ok(Answer {
+        json: Some(json!({ "toml": text })),
+        text,
+        ..Answer::only(Exit::Done)
+    })
+}
+
+/// Runs one scenario and prints its trace.
+pub(super) fn run(args: &RunArgs, changes: &[Override]) -> Result<Answer, Failure> {
+    let scenario = &load(&args.scenario, changes)?;
+    let outcome = scenario.run();
+    for warning in scenario.warnings(&outcome.history) {
+        render::warn(&warning);
+    }
+    let name = args.scenario.name.to_string_lossy();
+    let seed = format!("Seed {}", scenario.seed);
     let replay = format!(
-        "quorumlock study run {} --seed {}",
-        scenario.name, outcome.plan.seed
+        "quorumlock study run {} --seed {}{}",
+        shell_word(&name),
+        scenario.seed,
+        as_arguments(changes)
     );
     let as_expected = scenario.is_as_expected(&outcome.findings);
     let answer = Answer {
         text: format_report(scenario, &outcome, args.full, &seed, &replay),
         json: Some(json!({
-            "scenario": scenario.name,
+            "scenario": name,
             "seed": outcome.plan.seed,
             "events": outcome.history.events.len(),
             "fingerprint": format!("{:016x}", outcome.history.fingerprint()),
             "as_expected": as_expected,
-            "claims": claims(scenario, &outcome.findings),
+            "claims": claims(&scenario.expected, &outcome.findings),
             "replay": replay,
         })),
         ..Answer::only(verdict(as_expected))
@@ -94,16 +140,20 @@ pub(super) fn run(args: &RunArgs) -> Result<Answer, Failure> {
 
 /// Formats a run: description, settings, trace, verdicts and replay command.
 pub(super) fn format_report(
-    scenario: &Scenario,
+    scenario: &ScenarioFile,
     outcome: &Outcome,
     full: bool,
     from: &str,
     replay: &str,
 ) -> String {
     let telling = tell(&outcome.plan, &outcome.history, &outcome.findings);
-    let mut text = format!("{}\n\n{}\n", scenario.title, scenario.story);
-    line(&mut text, &format!("\nAssumption: {}", scenario.assumption));
-    line(&mut text, &format!("Source: {}", scenario.told_by));
+    let mut text = format!("{}\n\n", scenario.title);
+    if !scenario.story.is_empty() {
+        line(&mut text, &format!("{}\n", scenario.story));
+    }
+    for (label, note) in scenario.notes() {
+        line(&mut text, &format!("{label}: {note}"));
+    }
     line(&mut text, &format!("{from}: {}", setting(&outcome.plan)));
     if full {
         text += &dump_plan(&outcome.plan);
@@ -112,17 +162,14 @@ pub(super) fn format_report(
     if full {
         line(&mut text, &dump_events(&outcome.history));
     }
-    for (claim, expected) in scenario.expected {
-        let actual = outcome.findings.verdict(*claim);
-        let note = if actual == *expected {
-            "as expected"
-        } else {
-            "NOT as expected"
+    for (claim, expected) in reported(&scenario.expected, &outcome.findings) {
+        let actual = outcome.findings.verdict(claim);
+        let note = match expected {
+            Some(expected) if expected == actual => " (as expected)",
+            Some(_) => " (NOT as expected)",
+            None => "",
         };
-        line(
-            &mut text,
-            &format!("{actual:8} {} ({note})", claim.sentence()),
-        );
+        line(&mut text, &format!("{actual:8} {}{note}", claim.sentence()));
     }
     line(&mut text, &format!("\nReplay: {replay}"));
     text
@@ -193,19 +240,36 @@ pub(super) fn verdicts_json(scenario: &Scenario, findings: &Findings) -> Value {
     json!({
         "scenario": scenario.name,
         "as_expected": scenario.is_as_expected(findings),
-        "claims": claims(scenario, findings),
+        "claims": claims(scenario.expected, findings),
     })
 }
 
-fn claims(scenario: &Scenario, findings: &Findings) -> Vec<Value> {
-    let claim = |(claim, expected): &(Claim, Verdict)| {
+/// The claims with an expected verdict or, if there are none, all tested claims.
+fn reported(expected: &[(Claim, Verdict)], findings: &Findings) -> Vec<(Claim, Option<Verdict>)> {
+    if expected.is_empty() {
+        let tested = Claim::ALL
+            .into_iter()
+            .filter(|claim| findings.is_tested(*claim));
+        return tested.map(|claim| (claim, None)).collect();
+    }
+    expected
+        .iter()
+        .map(|(claim, verdict)| (*claim, Some(*verdict)))
+        .collect()
+}
+
+fn claims(expected: &[(Claim, Verdict)], findings: &Findings) -> Vec<Value> {
+    let claim = |(claim, expected): (Claim, Option<Verdict>)| {
         json!({
             "claim": claim.name(),
-            "verdict": findings.verdict(*claim).to_string(),
-            "expected": expected.to_string(),
+            "verdict": findings.verdict(claim).to_string(),
+            "expected": expected.map(|expected| expected.to_string()),
         })
     };
-    scenario.expected.iter().map(claim).collect()
+    reported(expected, findings)
+        .into_iter()
+        .map(claim)
+        .collect()
 }
 
 /// Adds a line; writing to a string cannot fail.

@@ -1,25 +1,26 @@
 //! `study search`: random search, reporting violation counts or a shrunk counterexample.
 
-use quorumlock_lab::ablation::{ABLATIONS, Ablation, Place};
-use quorumlock_lab::claims::Claim;
+use quorumlock_lab::ablation::{self, Ablation, Place};
+use quorumlock_lab::claims::{Claim, Verdict};
 use quorumlock_lab::history::History;
-use quorumlock_lab::page::{PageOf, page};
 use quorumlock_lab::plan::Plan;
 use quorumlock_lab::rules::All;
 use quorumlock_lab::run_into;
+use quorumlock_lab::scenario::{Override, ScenarioFile};
 use quorumlock_lab::search::shrink::{Shrunk, shrink};
-use quorumlock_lab::search::{FAULTS, Found, Search, World, draw_with};
+use quorumlock_lab::search::{FAULTS, Found, Plans, Search, World};
 use quorumlock_lab::telling::{broken, details, setting, tell};
 use serde_json::{Value, json};
 
+use super::options::as_arguments;
 use super::progress::Progress;
 use super::run::{dump_events, dump_plan, line};
-use super::{threads, unknown, verdict, with_page};
+use super::{threads, unknown, verdict, with_file, with_page};
 use crate::args::study::SearchArgs;
 use crate::failure::Failure;
 use crate::render::Answer;
 
-pub(super) fn search(args: &SearchArgs) -> Result<Answer, Failure> {
+pub(super) fn search(args: &SearchArgs, changes: &[Override]) -> Result<Answer, Failure> {
     let world = World::ALL
         .into_iter()
         .find(|world| world.name() == args.world);
@@ -27,6 +28,7 @@ pub(super) fn search(args: &SearchArgs) -> Result<Answer, Failure> {
         .ok_or_else(|| unknown("world", &args.world, World::ALL.iter().map(|of| of.name())))?;
     let rule = args.without.as_deref().map(rule).transpose()?;
     let run = rule.map_or(run_into::<All> as fn(&Plan, &mut History), |rule| rule.run);
+    let plans = Plans::new(world, args.faults, changes)?;
     let progress = Progress::begin("histories", args.seeds);
     let search = Search {
         world,
@@ -36,10 +38,10 @@ pub(super) fn search(args: &SearchArgs) -> Result<Answer, Failure> {
         stops_at_break: !args.count,
         threads: threads(),
     };
-    let found = search.run(&|done| progress.set(done));
+    let found = search.run_plans(&|seed| plans.draw(seed), &|done| progress.set(done));
     drop(progress);
-    let what = command(args, rule);
-    let mut text = head(args, rule, &found);
+    let what = command(args, rule) + &as_arguments(changes);
+    let mut text = head(args, rule, changes, &found);
     let mut json = json!({
         "world": world.name(),
         "without": rule.map(|rule| rule.name),
@@ -50,32 +52,20 @@ pub(super) fn search(args: &SearchArgs) -> Result<Answer, Failure> {
     });
     let count = if args.count { " --count" } else { "" };
     let mut replay = format!("{what} --from {} --seeds {}{count}", args.from, args.seeds);
-    let mut page = None;
+    let mut counterexample = None;
     if let Some((seed, claim)) = found.first_break().filter(|_| !args.count) {
-        let shrunk = shrink(&draw_with(world, args.faults, seed), run, claim);
+        let shrunk = shrink(&plans.draw(seed), run, claim);
         replay = format!("{what} --from {seed} --seeds 1");
         text += &shortest(&shrunk, seed, claim, args.full);
         json["seed"] = json!(seed);
         json["broken"] = json!(claim.name());
-        page = Some(page_of(&shrunk, claim, &replay));
+        json["fingerprint"] = json!(format!("{:016x}", shrunk.history.fingerprint()));
+        counterexample = Some(as_scenario(&shrunk, claim, rule, &replay));
     }
     // A violation is the expected result if a rule is disabled or an assumption does not hold.
     let must_break = rule.is_some() || !world.keeps_assumptions();
     if found.first_break().is_none() {
-        if must_break {
-            let hint = rule.and_then(|rule| elsewhere(rule, world));
-            let hint = hint.unwrap_or_else(|| "Increase --seeds".to_owned());
-            line(
-                &mut text,
-                &format!("\nExpected a violation but found none, so the exit status is 1. {hint}"),
-            );
-        }
-        if args.page.is_some() {
-            line(
-                &mut text,
-                "\nNo violation was found, so no page was written.",
-            );
-        }
+        text += &nothing_found(args, rule, world, must_break);
     }
     line(&mut text, &format!("\nReplay: {replay}"));
     json["replay"] = json!(replay);
@@ -86,10 +76,35 @@ pub(super) fn search(args: &SearchArgs) -> Result<Answer, Failure> {
         json: Some(json),
         ..Answer::only(verdict(as_expected))
     };
-    Ok(match page {
-        Some(page) => with_page(answer, args.page.as_deref(), || page),
-        None => answer,
-    })
+    let Some(file) = counterexample else {
+        return Ok(answer);
+    };
+    let answer = with_file(answer, "scenario", args.save.as_deref(), || {
+        file.to_string()
+    });
+    Ok(with_page(answer, args.page.as_deref(), || {
+        file.page(&file.run(), &replay)
+    }))
+}
+
+/// The remarks on a search without a violation.
+fn nothing_found(
+    args: &SearchArgs,
+    rule: Option<&Ablation>,
+    world: World,
+    must_break: bool,
+) -> String {
+    let mut text = String::new();
+    if must_break {
+        let hint = rule.and_then(|rule| elsewhere(rule, world));
+        let hint = hint.unwrap_or_else(|| "Increase --seeds".to_owned());
+        text +=
+            &format!("\nExpected a violation but found none, so the exit status is 1. {hint}\n");
+    }
+    if args.page.is_some() || args.save.is_some() {
+        text += "\nNo violation was found, so no file was written.\n";
+    }
+    text
 }
 
 /// The command without the seeds.
@@ -127,17 +142,18 @@ fn elsewhere(rule: &Ablation, world: World) -> Option<String> {
 }
 
 pub(super) fn rule(name: &str) -> Result<&'static Ablation, Failure> {
-    let found = ABLATIONS.iter().find(|row| row.name == name);
-    found.ok_or_else(|| unknown("rule", name, ABLATIONS.iter().map(|row| row.name)))
+    let found = ablation::all().find(|row| row.name == name);
+    found.ok_or_else(|| unknown("rule", name, ablation::all().map(|row| row.name)))
 }
 
-fn head(args: &SearchArgs, rule: Option<&Ablation>, found: &Found) -> String {
+fn head(args: &SearchArgs, rule: Option<&Ablation>, changes: &[Override], found: &Found) -> String {
     let last = args.from.saturating_add(args.seeds).saturating_sub(1);
     let seeds = match args.seeds {
         1 => format!("Seed {last}"),
         _ => format!("Seeds {} to {last}", args.from),
     };
     let mut text = format!("{seeds} in world '{}'", args.world);
+    text.extend(changes.iter().map(|change| format!(", {change}")));
     if let Some(rule) = rule {
         text += &format!(", without {} ({}): {}", rule.name, rule.rule, rule.without);
     }
@@ -204,15 +220,17 @@ fn shortest(shrunk: &Shrunk, seed: u64, claim: Claim, full: bool) -> String {
     text
 }
 
-fn page_of(shrunk: &Shrunk, claim: Claim, replay: &str) -> String {
-    page(&PageOf {
-        title: broken(claim),
-        story: "A counterexample found by random search, then shrunk.",
-        notes: &[],
-        plan: &shrunk.plan,
-        history: &shrunk.history,
-        findings: &shrunk.findings,
-        expected: &[],
-        replay,
-    })
+fn as_scenario(
+    shrunk: &Shrunk,
+    claim: Claim,
+    rule: Option<&'static Ablation>,
+    replay: &str,
+) -> ScenarioFile {
+    let mut file = ScenarioFile::from_plan(shrunk.plan.clone());
+    file.title = broken(claim).to_owned();
+    file.story = "A counterexample found by random search, then shrunk.".to_owned();
+    file.source = replay.to_owned();
+    file.without = rule;
+    file.expected = vec![(claim, Verdict::Broken)];
+    file
 }

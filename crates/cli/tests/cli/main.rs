@@ -18,6 +18,7 @@ mod postgres_env;
 mod published;
 mod restarts;
 mod run;
+mod scenario_files;
 mod snapshots;
 mod steps;
 mod studying;

@@ -142,6 +142,11 @@ impl List {
         self.masters[place]
     }
 
+    /// The masters, in order.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = u8> + use<> {
+        self.masters.into_iter().take(self.len())
+    }
+
     /// The indices at which `master` appears in the list.
     pub fn places(&self, master: u8) -> impl Iterator<Item = usize> + use<> {
         let list = *self;

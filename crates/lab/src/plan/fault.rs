@@ -53,6 +53,9 @@ pub enum Strike {
     /// A master crashes, and restarts after this time with its persisted data.
     Restart(u8, Duration),
     /// A master fails over to a replica with this replication lag.
+    ///
+    /// A second failover at the same instant goes back to the former primary, which keeps its run
+    /// ID but has the replica's data.
     Failover(u8, Duration),
     /// A master's wall clock is stepped by this many milliseconds.
     SetClock(u8, i64),

@@ -1,12 +1,9 @@
 //! Named scenarios, each with a description, a fault schedule and expected verdicts.
 
-mod clocks;
-mod debate;
-mod lists;
-mod network;
-mod parts;
-mod payment;
-mod restarts;
+mod builtin;
+mod file;
+
+pub use self::file::{FileError, Override, ScenarioFile};
 
 use crate::claims::{Claim, Findings, Judge, Verdict};
 use crate::history::History;
@@ -119,15 +116,13 @@ impl Scenario {
 
 /// Every scenario, in suggested reading order.
 pub fn all() -> impl Iterator<Item = &'static Scenario> {
-    let families = [
-        payment::SCENARIOS,
-        debate::SCENARIOS,
-        restarts::SCENARIOS,
-        clocks::SCENARIOS,
-        network::SCENARIOS,
-        lists::SCENARIOS,
-    ];
-    families.into_iter().flatten()
+    builtin::SCENARIOS.iter().map(|(scenario, _)| scenario)
+}
+
+/// The editable form of the built-in scenario of this name.
+pub fn file(name: &str) -> Option<&'static ScenarioFile> {
+    let mut all = builtin::SCENARIOS.iter();
+    all.find_map(|(scenario, file)| (scenario.name == name).then_some(*file))
 }
 
 /// The scenario of this name.

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::ablation::NoDrift;
-use crate::plan::{Strike, When};
+use crate::plan::When;
 use crate::rules::All;
 use crate::run_into;
 use crate::telling::tell;
@@ -67,19 +67,12 @@ fn what_nothing_threatened_is_unknown() {
         run_into::<All>(plan, &mut history);
         Judge::default().judge_story(plan, &history).verdict(claim)
     };
-    let met = parts::play(
-        parts::masters(5),
-        vec![
-            parts::worker(5, parts::ms(0), parts::ms(100)),
-            parts::worker(5, parts::ms(50), parts::ms(100)),
-        ],
-        &[(
-            When::Holds(0, parts::ms(10)),
-            Strike::Restart(0, parts::ms(5)),
-        )],
-    );
+    let met = b"version = 1
+        client = [{}, { start = '50ms' }]
+        fault = [{ kind = 'restart', master = 1, for = '5ms', when = 'a holds', after = '10ms' }]";
+    let met = ScenarioFile::parse(met).unwrap().plan();
     let mut alone = met.clone();
-    alone.clients[1].starts = parts::ms(1_000);
+    alone.clients[1].starts = std::time::Duration::from_secs(1);
     let mut calm = met.clone();
     calm.faults[0].when = When::Loses(0);
     for claim in [Claim::OneHolder, Claim::Once, Claim::Progress] {
@@ -149,6 +142,12 @@ fn names_are_unique_and_families_stand_together() {
             Some(scenario.title)
         );
     }
+}
+
+#[test]
+fn every_file_is_embedded() {
+    let files = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/scenarios"));
+    assert_eq!(files.unwrap().count(), all().count());
 }
 
 #[test]

@@ -66,7 +66,7 @@ impl World {
 /// The maximum clock rate error in parts per million.
 const MAX_PPM: i32 = 4_500;
 
-const TTL: Duration = Duration::from_secs(1);
+pub(super) const TTL: Duration = Duration::from_secs(1);
 
 /// The default maximum number of faults per plan, not counting master restarts.
 pub const FAULTS: u8 = 4;

@@ -3,9 +3,11 @@
 //! The result does not depend on the number of threads. Histories are not kept, so memory use is
 //! constant.
 
+mod custom;
 mod draw;
 pub mod shrink;
 
+pub use custom::Plans;
 pub use draw::{FAULTS, World, draw, draw_with};
 
 use crate::claims::{Claim, Findings, Judge};
@@ -123,6 +125,15 @@ impl Search {
     ///
     /// A search that stops at a violation has checked every lower seed.
     pub fn run(&self, progress: &(dyn Fn(u64) + Sync)) -> Found {
+        self.run_plans(&|seed| draw_with(self.world, self.faults, seed), progress)
+    }
+
+    /// Like [`run`](Self::run), but `draw` generates the plans instead of `world` and `faults`.
+    pub fn run_plans(
+        &self,
+        draw: &(dyn Fn(u64) -> Plan + Sync),
+        progress: &(dyn Fn(u64) + Sync),
+    ) -> Found {
         let next = AtomicU64::new(self.seeds.start);
         // Lowered to the seed of the first violation, if that stops the search.
         let end = AtomicU64::new(self.seeds.end);
@@ -134,7 +145,7 @@ impl Search {
         });
         std::thread::scope(|scope| {
             for _ in 0..self.threads.max(1) {
-                scope.spawn(|| self.run_worker(&next, &end, &merging, progress));
+                scope.spawn(|| self.run_worker(draw, &next, &end, &merging, progress));
             }
         });
         let merging = merging.into_inner();
@@ -143,6 +154,7 @@ impl Search {
 
     fn run_worker(
         &self,
+        draw: &(dyn Fn(u64) -> Plan + Sync),
         next: &AtomicU64,
         end: &AtomicU64,
         merging: &Mutex<Merging>,
@@ -156,7 +168,7 @@ impl Search {
             }
             let (mut block, mut broke) = (Found::default(), false);
             for seed in from..(from + BLOCK).min(self.seeds.end) {
-                let plan = draw_with(self.world, self.faults, seed);
+                let plan = draw(seed);
                 (self.run)(&plan, &mut history);
                 let findings = judge.judge(&plan, &history);
                 block.note(seed, history.events.len(), &findings);

@@ -146,12 +146,13 @@ fn simpler(fault: Fault) -> Fault {
     };
     let mut strike = fault.strike;
     if let Some(span) = span_of(&mut strike) {
-        *span = rounded(*span);
+        // A fault without a duration would never end.
+        *span = rounded(*span).max(Duration::from_micros(1));
     }
     Fault { when, strike }
 }
 
-fn span_of(strike: &mut Strike) -> Option<&mut Duration> {
+pub(super) fn span_of(strike: &mut Strike) -> Option<&mut Duration> {
     match strike {
         Strike::Pause(_, span)
         | Strike::Suspend(_, span)

@@ -138,7 +138,12 @@ pub(super) fn strike(strikes: &[Strike], masters: usize) -> String {
         }
         Strike::Failover(_, lag) => {
             let lag = span(lag);
-            format!("{all} fail{s} over to a replica that lags by {lag}")
+            let back = if strikes.len() > who.masters.len() {
+                " and back"
+            } else {
+                ""
+            };
+            format!("{all} fail{s} over to a replica that lags by {lag}{back}")
         }
         Strike::SetClock(_, by_ms) => {
             let clock = who.form("clock", "clocks");
@@ -280,6 +285,9 @@ pub fn label(strikes: &[Strike], seen_by: Who) -> String {
         Some(Strike::Block(..)) => "blocked".to_owned(),
         Some(Strike::Crash(_)) => "crashed".to_owned(),
         Some(Strike::Restart(..)) => "down".to_owned(),
+        Some(Strike::Failover(..)) if strikes.len() > who.masters.len() => {
+            "failover and back".to_owned()
+        }
         Some(Strike::Failover(..)) => "failover to a lagging replica".to_owned(),
         Some(Strike::SetClock(_, by_ms)) => format!("clock stepped {}", step(*by_ms)),
         Some(Strike::Full(..)) => "out of memory".to_owned(),

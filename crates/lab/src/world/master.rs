@@ -23,6 +23,8 @@ pub(crate) struct Memory {
     pub(crate) key: Option<Key>,
     counter: Option<Fence>,
     marker: Option<Marker>,
+    /// The replication ID at the last reading of the marker.
+    replication_id: u16,
 }
 
 /// The key of the lock.
@@ -45,8 +47,13 @@ pub(crate) struct Master {
     saved: (Memory, u64),
     /// Earlier snapshots for a lagging replica, kept only if the plan has a failover.
     past: Option<Vec<(Time, Memory)>>,
-    /// The process generation, incremented on each start.
+    /// Incremented on each start and promotion, like `master_replid`. No request on a connection
+    /// to an earlier generation counts, and its client reconnects.
     pub(crate) process: u16,
+    /// The generation in which the serving process began, which determines its run ID.
+    run: u16,
+    /// The time of the last failover, and the `run` of the primary that it demoted.
+    demoted: Option<(Time, u16)>,
     pub(crate) is_up: bool,
     started: u64,
     promoted: bool,
@@ -71,6 +78,8 @@ impl Master {
             saved: (Memory::default(), 0),
             past: None,
             process: 0,
+            run: 0,
+            demoted: None,
             is_up: true,
             started: (shown - nanos(setting.age)) / 1_000_000,
             promoted: false,
@@ -233,6 +242,16 @@ impl Master {
 
     fn admit<R: Rules>(&mut self, order: &Order, now: Time) -> Reply {
         let server = self.facts(now);
+        let stored_id = std::mem::replace(&mut self.memory.replication_id, self.process);
+        // The marker of another process leads to a quarantine anyway.
+        if R::CHECKS_REPLICATION_ID
+            && self.promoted
+            && stored_id != self.process
+            && let Some(marker) = &mut self.memory.marker
+            && marker.run_id == server.run_id
+        {
+            (marker.state, marker.since) = (MarkerState::Member, server.time);
+        }
         self.memory.marker = order.result_under::<R::Admission>(self.memory.marker, &server);
         Reply::Marker(Box::new(self.reading(now)))
     }
@@ -262,7 +281,7 @@ impl Master {
             b'M',
             b'1' + self.index,
             b'.',
-            b'a' + u8::try_from(self.process % 26).unwrap_or(0),
+            b'a' + u8::try_from(self.run % 26).unwrap_or(0),
         ];
         let text = str::from_utf8(&text).unwrap_or("M");
         match text.parse() {
@@ -286,13 +305,14 @@ impl Master {
     pub(crate) fn start(&mut self, now: Time) {
         self.is_up = true;
         self.process += 1;
+        self.run = self.process;
         self.started = self.wall_ms(now);
         self.promoted = false;
         self.has_script = false;
         self.listeners.clear();
     }
 
-    /// Promotes a replica that is `lag` behind.
+    /// Promotes a replica that is `lag` behind, or the primary that was demoted this instant.
     pub(crate) fn fail_over(&mut self, lag: Duration, now: Time) {
         let seen = |(at, _): &&(Time, Memory)| now.since(*at) >= lag;
         // A lag longer than the history gives the initial state.
@@ -302,7 +322,11 @@ impl Master {
             .and_then(|past| past.iter().rev().find(seen).or(past.first()));
         self.memory = past.map_or_else(Memory::default, |(_, memory)| *memory);
         let started = self.started;
+        let demoted = self.demoted.replace((now, self.run));
         self.start(now);
+        if let Some((_, run)) = demoted.filter(|(at, _)| *at == now) {
+            self.run = run;
+        }
         self.started = started;
         self.promoted = true;
     }

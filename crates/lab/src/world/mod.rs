@@ -46,7 +46,7 @@ pub fn run_into<R: Rules>(plan: &Plan, history: &mut History) {
 }
 
 /// A run with more events is considered livelocked and is stopped.
-const MAX_EVENTS: usize = 20_000;
+pub(crate) const MAX_EVENTS: usize = 20_000;
 
 struct World<'p, R: Rules> {
     plan: &'p Plan,
