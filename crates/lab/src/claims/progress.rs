@@ -60,8 +60,10 @@ impl Progress {
     }
 
     pub(super) fn judge(&self, history: &History, findings: &mut Findings) {
-        if self.ended.contains(&false) {
-            let last = history.events.len().saturating_sub(1);
+        // Without events, the run ended before any client started.
+        if self.ended.contains(&false)
+            && let Some(last) = history.events.len().checked_sub(1)
+        {
             findings.break_at(Claim::Progress, last, None);
         }
     }

@@ -137,12 +137,8 @@ pub(super) fn strike(strikes: &[Strike], masters: usize) -> String {
             format!("{all} crash{es} and {is} down for {}", span(length))
         }
         Strike::Failover(_, lag) => {
-            let lag = span(lag);
-            let back = if strikes.len() > who.masters.len() {
-                " and back"
-            } else {
-                ""
-            };
+            let (lag, again) = (span(lag), strikes.len() > who.masters.len());
+            let back = if again { ", and back" } else { "" };
             format!("{all} fail{s} over to a replica that lags by {lag}{back}")
         }
         Strike::SetClock(_, by_ms) => {

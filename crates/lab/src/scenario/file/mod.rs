@@ -25,6 +25,7 @@ use crate::page::{PageOf, page};
 use crate::plan::{ClientPlan, Plan, Recipe, Setting};
 use crate::rules::All;
 use crate::run_into;
+use crate::time::Time;
 use crate::world::MAX_EVENTS;
 use std::fmt;
 
@@ -162,6 +163,10 @@ impl ScenarioFile {
     pub fn warnings(&self, history: &History) -> Vec<String> {
         let mut warnings = Vec::new();
         for (index, client) in (0..).zip(&self.clients) {
+            if client.starts >= self.setting.ends.since(Time::ZERO) {
+                let name = history::name(index);
+                warnings.push(format!("client {name} starts after the time-limit"));
+            }
             let is_ignored = client.fenced || client.once || client.list.len() > 1;
             if client.recipe != Recipe::Quorumlock && is_ignored {
                 warnings.push(format!(

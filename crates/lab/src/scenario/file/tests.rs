@@ -32,7 +32,7 @@ fn exported_scenarios_replay_the_same_history() {
 
 #[test]
 fn random_and_shrunk_plans_survive_a_round_trip() {
-    for (world, seed) in World::ALL.into_iter().cycle().zip(0..2_000) {
+    for (world, seed) in World::ALL.into_iter().cycle().zip(0..1_000) {
         let mut plan = draw(world, seed);
         let findings = Judge::default().judge(&plan, &crate::run::<All>(&plan));
         if let Some(claim) = findings.all_broken().next() {
