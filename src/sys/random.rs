@@ -55,7 +55,9 @@ fn fetch(into: &mut Vec<[u8; TOKEN]>) {
 /// A uniformly random number, for jitter.
 #[expect(clippy::disallowed_methods, reason = "the one place that draws")]
 pub(crate) fn draw() -> u64 {
-    rand::Rng::next_u64(&mut rand::rng())
+    // Forked workers inherit the generator's state, and must not retry in step.
+    let process = u64::from(std::process::id()).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    rand::Rng::next_u64(&mut rand::rng()) ^ process
 }
 
 #[cfg(test)]
