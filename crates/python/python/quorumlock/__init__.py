@@ -1,0 +1,53 @@
+"""Distributed locks on Redis, Valkey or PostgreSQL.
+
+    redlock = quorumlock.Redlock(["redis://a", "redis://b", "redis://c"])
+    with redlock.lock("payment:4821", ttl=30, wait=5, fenced=True) as held:
+        charge(fence=held.fence)
+
+A native thread extends the lock, so it stays held while the GIL or the event loop is blocked.
+See also the modules `barriers` (psycopg), `compat` (redis-py's interface) and `testing`.
+"""
+
+from . import _native
+from ._client import Redlock
+from ._decorator import current
+from ._errors import (
+    Closed,
+    ConfigurationError,
+    Error,
+    InvalidArgument,
+    LockHeld,
+    LockLost,
+    MasterAnswer,
+    NoQuorum,
+    NotALock,
+    Unavailable,
+)
+from ._held import Held
+from ._lock import Lock
+from ._request import LockOptions
+
+__version__ = _native.VERSION
+
+__all__ = [
+    "Closed",
+    "ConfigurationError",
+    "Error",
+    "Held",
+    "InvalidArgument",
+    "Lock",
+    "LockHeld",
+    "LockLost",
+    "LockOptions",
+    "MasterAnswer",
+    "NoQuorum",
+    "NotALock",
+    "Redlock",
+    "Unavailable",
+    "current",
+]
+
+# Tracebacks and pickles use the public names.
+for _name in __all__:
+    if isinstance(_class := globals()[_name], type) and issubclass(_class, Error | MasterAnswer):
+        _class.__module__ = __name__

@@ -1,0 +1,51 @@
+"""Checks and converts arguments. The library validates their meaning."""
+
+from datetime import timedelta
+
+from ._errors import InvalidArgument
+
+Duration = float | timedelta
+Name = str | bytes
+
+_MAX_SECONDS = 100 * 365 * 24 * 3600
+
+
+def wrong_type(argument: str, expected: str, value: object) -> TypeError:
+    return TypeError(f"{argument} must be {expected}, not {type(value).__name__}")
+
+
+def duration(argument: str, value: Duration) -> timedelta:
+    if isinstance(value, timedelta):
+        value = value.total_seconds()
+    elif isinstance(value, bool) or not isinstance(value, int | float):
+        raise wrong_type(argument, "a number of seconds or a timedelta", value)
+    if not 0 <= value <= _MAX_SECONDS:
+        raise InvalidArgument(f"{argument} must be between 0 and 100 years, not {value} seconds")
+    return timedelta(0, value)
+
+
+def optional_duration(argument: str, value: Duration | None) -> timedelta | None:
+    return None if value is None else duration(argument, value)
+
+
+def name(argument: str, value: Name) -> bytes:
+    if isinstance(value, str):
+        # Names from `sys.argv` or `os.listdir` get their original bytes, as in the command.
+        return value.encode(errors="surrogateescape")
+    if isinstance(value, bytes):
+        return value
+    raise wrong_type(argument, "str or bytes", value)
+
+
+def flag(argument: str, value: bool) -> bool:
+    if not isinstance(value, bool):
+        raise wrong_type(argument, "True or False", value)
+    return value
+
+
+def integer(argument: str, value: int, least: int, most: int) -> int:
+    if isinstance(value, bool) or not isinstance(value, int):
+        raise wrong_type(argument, "an int", value)
+    if not least <= value <= most:
+        raise InvalidArgument(f"{argument} must be between {least} and {most}, not {value}")
+    return value

@@ -1,0 +1,53 @@
+"""The lifetime of a native client: closing it, and interpreter exit."""
+
+import atexit
+import time
+import weakref
+from datetime import timedelta
+
+from . import _native
+from ._errors import Closed
+from ._settings import Settings
+from ._wait import wait
+
+# How long exit waits for unacknowledged releases and rollbacks, over all clients.
+_EXIT_SECONDS = 0.5
+
+
+class Connection:
+    """Shared by a `Redlock` and its locks."""
+
+    def __init__(self, settings: Settings) -> None:
+        self._client = _native.Client(settings)
+        self._closed = False
+        self.exiting = False
+        _connections[id(self)] = self
+
+    @property
+    def client(self) -> _native.Client:
+        if self._closed:
+            raise Closed("the client was closed")
+        return self._client
+
+    def close(self, at_most: timedelta) -> _native.Operation[object] | None:
+        self._closed = True
+        return self._client.close(at_most)
+
+    def drain(self, at_most: timedelta) -> None:
+        """Finishes pending deletes. A later exit handler that needs a lock connects again."""
+        self.exiting = True
+        if closing := self._client.close(at_most):
+            wait(closing)
+
+
+_connections = weakref.WeakValueDictionary[int, Connection]()
+
+
+@atexit.register
+def _drain_all() -> None:
+    """Releases nothing: a daemon thread or a subprocess may still be working under a lock."""
+    _native.begin_exit()
+    deadline = time.monotonic() + _EXIT_SECONDS
+    for reference in _connections.valuerefs():
+        if connection := reference():
+            connection.drain(timedelta(seconds=max(0, deadline - time.monotonic())))

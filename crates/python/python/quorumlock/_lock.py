@@ -1,0 +1,128 @@
+"""A request for a lock, and the blocks that run under it."""
+
+import asyncio
+import logging
+import threading
+from collections.abc import Callable
+from typing import NamedTuple, ParamSpec, TypeVar
+
+from ._connection import Connection
+from ._decorator import decorate
+from ._errors import Closed, Error, LockLost
+from ._held import Held, unreleased
+from ._request import Request
+from ._wait import Interrupt, wait, wait_async
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+_log = logging.getLogger("quorumlock")
+
+
+class _Block(NamedTuple):
+    owner: object
+    held: Held
+    interrupt: Interrupt | None = None
+
+
+class Lock:
+    """A request from `Redlock.lock`: a context manager, sync or async, and a decorator.
+
+    Threads and tasks can share one, and each use is an acquisition of its own. It is not reentrant.
+
+    If the lock is lost, an `async with` body is cancelled, and leaving either kind of block raises
+    `LockLost`. An exception from the body takes precedence and gets the loss as a note.
+    """
+
+    def __init__(self, connection: Connection, request: Request) -> None:
+        self._connection = connection
+        self._request = request
+        self._blocks: list[_Block] = []
+
+    def __repr__(self) -> str:
+        return f"<quorumlock.Lock {self._request.names!r}>"
+
+    def acquire(self) -> Held:
+        """Waits for the lock, which stays held until `Held.release` or the end of the process.
+
+        Raises `Unavailable` when the wait ends without it.
+        """
+        return unreleased.keep(self._acquire())
+
+    async def acquire_async(self) -> Held:
+        """As `acquire`. Cancellation rolls the attempt back."""
+        return unreleased.keep(await self._acquire_async())
+
+    def __call__(self, function: Callable[P, T]) -> Callable[P, T]:
+        return decorate(function, lambda *args, **kwargs: Lock(self._connection, self._request))
+
+    def __enter__(self) -> Held:
+        held = self._acquire()
+        self._blocks.append(_Block(_owner(), held))
+        return held
+
+    def __exit__(self, kind: object, raised: BaseException | None, traceback: object) -> None:
+        try:
+            self._leave().held.release()
+        except Error as error:
+            _report(error, raised)
+
+    async def __aenter__(self) -> Held:
+        task = asyncio.current_task()
+        if task is None:
+            raise RuntimeError("`async with` on a lock needs an asyncio task")
+        held = await self._acquire_async()
+        self._blocks.append(_Block(task, held, Interrupt(task, held._guard.lost())))
+        return held
+
+    async def __aexit__(
+        self, kind: object, raised: BaseException | None, traceback: object
+    ) -> None:
+        _, held, interrupt = self._leave()
+        cancelled = interrupt and interrupt.stop() and isinstance(raised, asyncio.CancelledError)
+        try:
+            await held.release_async()
+        except Error as error:
+            _report(error, None if cancelled else raised)
+
+    def _acquire(self) -> Held:
+        acquisition = self._connection.client.acquire(self._request)
+        try:
+            return Held(wait(acquisition), self._request.names)
+        except Closed:
+            if self._connection.exiting:
+                raise SystemExit from None  # Ends a waiting daemon thread without a traceback.
+            raise
+
+    async def _acquire_async(self) -> Held:
+        acquisition = self._connection.client.acquire(self._request)
+        return Held(await wait_async(acquisition), self._request.names)
+
+    def _leave(self) -> _Block:
+        """Removes the caller's block. Frameworks may leave a block on another thread or task."""
+        blocks = self._blocks.copy()
+        if len(blocks) > 1:
+            owner = _owner()
+            blocks = [block for block in blocks if block.owner == owner]
+        if not blocks:
+            raise RuntimeError("this thread or task did not enter the lock; call lock() per block")
+        self._blocks.remove(blocks[-1])
+        return blocks[-1]
+
+
+def _owner() -> object:
+    try:
+        return asyncio.current_task()
+    except RuntimeError:
+        return threading.get_ident()
+
+
+def _report(error: Error, raised: BaseException | None) -> None:
+    """Handles a failed release at the end of a block, whose body may have raised."""
+    if not isinstance(error, LockLost):
+        # The work finished under the lock, so an exception would invite a needless retry.
+        _log.warning("release not confirmed; the lock may remain until it expires: %s", error)
+    elif raised is None:
+        raise error
+    elif not isinstance(raised, LockLost):
+        raised.add_note(f"quorumlock: {error}")

@@ -1,0 +1,141 @@
+"""Resolves a client's settings as the command does: argument, then variable, then default."""
+
+import contextlib
+import os
+import warnings
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from datetime import timedelta
+
+from . import _arguments, _native
+from ._arguments import Duration, Name, wrong_type
+from ._errors import ConfigurationError
+
+File = str | os.PathLike[str]
+
+
+@dataclass(frozen=True, repr=False)  # URLs and keys are secret.
+class Settings:
+    """Resolved settings, whose attributes the native module reads."""
+
+    urls: list[str]
+    in_memory: int | None = None
+    credentials_file: str | None = None
+    prefix: bytes = b""
+    max_ttl: timedelta | None = None
+    restarts: str = "default"
+    timeout: timedelta | None = None
+    connect_timeout: timedelta | None = None
+    authorities: str | None = None
+    identity: tuple[str, str] | None = None
+
+    def __post_init__(self) -> None:
+        schemes = {url.partition(":")[0].lower() for url in self.urls}
+        if schemes & {"postgres", "postgresql"}:
+            if len(self.urls) > 1:
+                raise ConfigurationError("a PostgreSQL URL must be the only entry in the list")
+            for setting in ("max_ttl", "restarts", "timeout"):
+                if getattr(self, setting) != getattr(Settings, setting):
+                    raise ConfigurationError(f"{_label(setting)} applies only to Redis masters")
+        elif (self.authorities or self.identity) and not schemes & {"rediss", "valkeys"}:
+            warnings.warn(
+                "certificates are given, but connections are plaintext: use rediss://", stacklevel=4
+            )
+
+
+def masters(given: str | Iterable[str] | None, file: File | None) -> tuple[list[str], str | None]:
+    """Returns the URLs, and their file if it can be read again for new credentials."""
+    if given is None and file is None:
+        given, file = _variable("masters"), _path("masters_file", None)
+    if given is not None and file is None:
+        with _reading("masters"):
+            urls, doubts = _parse_masters(given)
+    elif file is not None and given is None:
+        with _reading("masters_file"):
+            urls, doubts = _native.read_masters(os.fspath(file))
+    else:
+        raise ConfigurationError(
+            f"give exactly one of {_label('masters')} and {_label('masters_file')}"
+        )
+    for doubt in doubts:
+        warnings.warn(doubt, stacklevel=3)
+    return urls, os.path.abspath(file) if file and os.path.isfile(file) else None
+
+
+def _parse_masters(given: str | Iterable[str]) -> tuple[list[str], list[str]]:
+    if isinstance(given, str):
+        return _native.parse_masters(given)
+    entries = list(given) if isinstance(given, Iterable) else [given]
+    for entry in entries:
+        if not isinstance(entry, str):
+            raise wrong_type("a master", "a URL as str", entry)
+    urls, doubts = _native.parse_masters(",".join(entries))
+    if len(urls) != len(entries):
+        raise ConfigurationError("each entry of the list must be exactly one URL")
+    return urls, doubts
+
+
+def prefix(given: Name | None) -> bytes:
+    if given is not None:
+        return _arguments.name("prefix", given)
+    value = os.fsencode(_variable("prefix") or "")
+    with _reading("prefix"):
+        _native.check_prefix(value)
+    return value
+
+
+def duration(setting: str, given: Duration | None) -> timedelta | None:
+    if given is None and (text := _variable(setting)):
+        with _reading(setting):
+            given = _native.parse_duration(text)
+    return _arguments.optional_duration(setting, given)
+
+
+def restarts(given: str | None) -> str:
+    if given is None:
+        given = _native.unquote(_variable("restarts") or "default").lower()
+    if given not in ("default", "strict", "off", "watchful"):
+        raise ConfigurationError(f"{_label('restarts')} must be default, strict, off or watchful")
+    return given
+
+
+def pem(setting: str, given: File | None) -> str | None:
+    file = _path(setting, given)
+    with _reading(setting):
+        if file and "-----BEGIN" in file:
+            raise ConfigurationError("give the path of a file, not its contents")
+        return None if file is None else _native.read_file(file)
+
+
+def identity(certificate_file: File | None, key_file: File | None) -> tuple[str, str] | None:
+    certificate, key = pem("tls_cert", certificate_file), pem("tls_key", key_file)
+    if certificate is None and key is None:
+        return None
+    if certificate is None or (key is None and "PRIVATE KEY" not in certificate):
+        raise ConfigurationError("a client certificate needs both tls_cert and tls_key")
+    return certificate, key or certificate
+
+
+def _path(setting: str, given: File | None) -> str | None:
+    if given is not None:
+        return os.fspath(given)
+    text = _variable(setting)
+    return text if text is None or os.path.exists(text) else _native.unquote(text)
+
+
+def _variable(setting: str) -> str | None:
+    return os.environ.get(f"QUORUMLOCK_{setting.upper()}") or None
+
+
+def _label(setting: str) -> str:
+    return f"{setting} (QUORUMLOCK_{setting.upper()})"
+
+
+@contextlib.contextmanager
+def _reading(setting: str) -> Iterator[None]:
+    """Adds the setting's name to an error."""
+    try:
+        yield
+    except (ValueError, OSError) as error:
+        cause = str(error).removeprefix("bad configuration: ")
+        raise ConfigurationError(f"{_label(setting)}: {cause}") from None

@@ -1,0 +1,61 @@
+//! State that belongs to one process, and what becomes of it at a fork and at exit.
+
+use pyo3::prelude::*;
+use std::mem::ManuallyDrop;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::{future, io, process, thread};
+use tokio::runtime::{Builder, Handle};
+
+static EXITING: AtomicBool = AtomicBool::new(false);
+
+/// Stops destructors from releasing locks, since a daemon thread may still be working under one.
+#[pyfunction]
+pub(crate) fn begin_exit() {
+    EXITING.store(true, Ordering::Relaxed);
+}
+
+/// A value that is leaked at exit and in a forked child, where its threads no longer exist.
+pub(crate) struct ProcessLocal<T>(Option<(u32, T)>);
+
+impl<T> ProcessLocal<T> {
+    pub(crate) const EMPTY: Self = Self(None);
+
+    pub(crate) fn new(value: T) -> Self {
+        Self(Some((process::id(), value)))
+    }
+
+    /// Returns the value if this process created it.
+    pub(crate) fn get(&mut self) -> Option<&mut T> {
+        let (owner, value) = self.0.as_mut()?;
+        (*owner == process::id()).then_some(value)
+    }
+}
+
+impl<T> Drop for ProcessLocal<T> {
+    fn drop(&mut self) {
+        if self.get().is_none() || EXITING.load(Ordering::Relaxed) {
+            let _leaked = ManuallyDrop::new(self.0.take());
+        }
+    }
+}
+
+/// Returns the runtime that drives the timers of waiting operations, starting it if necessary.
+pub(crate) fn runtime() -> io::Result<Handle> {
+    static RUNTIME: Mutex<ProcessLocal<Handle>> = Mutex::new(ProcessLocal::EMPTY);
+    let mut current = locked(&RUNTIME);
+    if let Some(handle) = current.get() {
+        return Ok(handle.clone());
+    }
+    let runtime = Builder::new_current_thread().enable_time().build()?;
+    let handle = runtime.handle().clone();
+    thread::Builder::new()
+        .name("quorumlock-timers".to_owned())
+        .spawn(move || runtime.block_on(future::pending::<()>()))?;
+    *current = ProcessLocal::new(handle.clone());
+    Ok(handle)
+}
+
+pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,124 @@
+//! The parsers of `quorumlock::config`, and connecting with the settings that Python resolved.
+
+use crate::error::Failure;
+use pyo3::prelude::*;
+use quorumlock::any::Locks;
+use quorumlock::config::{self, MasterList, Tls};
+use quorumlock::{Builder, Error, InMemory, Redlock, Restarts, postgres};
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// `quorumlock._settings.Settings`.
+#[derive(Clone, FromPyObject)]
+pub(crate) struct Settings {
+    urls: Vec<String>,
+    in_memory: Option<usize>,
+    credentials_file: Option<PathBuf>,
+    prefix: Vec<u8>,
+    max_ttl: Option<Duration>,
+    restarts: String,
+    timeout: Option<Duration>,
+    connect_timeout: Option<Duration>,
+    authorities: Option<String>,
+    identity: Option<(String, String)>,
+}
+
+impl Settings {
+    pub(crate) async fn connect(self) -> Result<(Locks, Option<Box<InMemory>>), Error> {
+        // Fails only if an earlier call has installed it.
+        drop(rustls::crypto::ring::default_provider().install_default());
+        Ok(match (self.in_memory, &*self.urls) {
+            (Some(count), _) => {
+                let masters = self.redis().in_memory(count).await?;
+                (masters.handle().into(), Some(Box::new(masters)))
+            }
+            (None, [url]) if Locks::is_postgres(url) => {
+                (self.postgres(url).connect().await?.into(), None)
+            }
+            (None, _) => (self.redis().connect().await?.into(), None),
+        })
+    }
+
+    fn redis(self) -> Builder {
+        let tls = Tls::default()
+            .with(self.authorities, Tls::authorities)
+            .with(self.identity, |tls, (certificate, key)| {
+                tls.identity(certificate, key)
+            });
+        Redlock::builder()
+            .masters(self.urls)
+            .tls(tls)
+            .prefix(self.prefix)
+            .restarts(match &*self.restarts {
+                "strict" => Restarts::Strict,
+                "watchful" => Restarts::Watchful,
+                "off" => Restarts::Off,
+                _ => Restarts::Guarded,
+            })
+            .with(self.max_ttl, Builder::max_ttl)
+            .with(self.timeout, Builder::attempt_timeout)
+            .with(self.connect_timeout, Builder::connect_timeout)
+            .with(self.credentials_file, |builder, file| {
+                builder.credentials(move |master| {
+                    let found =
+                        MasterList::from_file(&file).map(|list| list.credentials(master.address()));
+                    async { Ok(found?.ok_or("the masters file no longer lists this master")?) }
+                })
+            })
+    }
+
+    fn postgres(&self, url: &str) -> postgres::Builder {
+        postgres::Locks::builder(url)
+            .prefix(&self.prefix)
+            .with(self.connect_timeout, postgres::Builder::connect_timeout)
+            .with(self.authorities.clone(), postgres::Builder::tls_authorities)
+            .with(self.identity.clone(), |builder, (certificate, key)| {
+                builder.tls_identity(certificate, key)
+            })
+    }
+}
+
+/// Applies a builder's setter if there is a value.
+pub(crate) trait With: Sized {
+    fn with<T>(self, value: Option<T>, set: impl FnOnce(Self, T) -> Self) -> Self {
+        match value {
+            Some(value) => set(self, value),
+            None => self,
+        }
+    }
+}
+
+impl<B> With for B {}
+
+/// Returns the URLs and any warnings.
+#[pyfunction]
+pub(crate) fn parse_masters(text: &str) -> Result<(Vec<String>, Vec<String>), Failure> {
+    let list: MasterList = text.parse()?;
+    Ok((list.urls(), list.warnings().to_vec()))
+}
+
+#[pyfunction]
+pub(crate) fn read_masters(file: PathBuf) -> Result<(Vec<String>, Vec<String>), Failure> {
+    let list = MasterList::from_file(file)?;
+    Ok((list.urls(), list.warnings().to_vec()))
+}
+
+#[pyfunction]
+pub(crate) fn parse_duration(text: &str) -> Result<f64, Failure> {
+    Ok(config::parse_duration(text)?.as_secs_f64())
+}
+
+#[pyfunction]
+pub(crate) fn check_prefix(prefix: &[u8]) -> Result<(), Failure> {
+    Ok(config::check_prefix(prefix)?)
+}
+
+#[pyfunction]
+pub(crate) fn read_file(file: PathBuf) -> PyResult<String> {
+    Ok(config::read_file(file)?)
+}
+
+#[pyfunction]
+pub(crate) fn unquote(text: &str) -> &str {
+    config::unquote(text)
+}

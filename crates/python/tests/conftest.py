@@ -1,0 +1,114 @@
+import contextlib
+import os
+import signal
+import subprocess
+import sys
+import textwrap
+import uuid
+
+import pytest
+import redis
+
+import quorumlock
+import servers
+from quorumlock.testing import InMemory
+
+for variable in [name for name in os.environ if name.startswith(("QUORUMLOCK_", "PG"))]:
+    del os.environ[variable]
+
+
+class Fleet:
+    def __init__(self, masters):
+        self.urls = [master.url for master in masters]
+        self.clients = [redis.Redis.from_url(url) for url in self.urls]
+
+    def count(self, key):
+        return sum(client.exists(key) for client in self.clients)
+
+    def steal(self, key):
+        for client in self.clients:
+            client.set(key, "thief", ex=600)
+
+    def wait_for_no_key(self, key):
+        servers.wait_until(lambda: self.count(key) == 0)
+
+    def wait_for_waiter(self, key):
+        servers.wait_until(lambda: any(c.pubsub_channels(f"*{key}*") for c in self.clients))
+
+
+@pytest.fixture(scope="session")
+def fleet():
+    with servers.masters(3) as masters:
+        fleet = Fleet(masters)
+        with quorumlock.Redlock(fleet.urls) as redlock, redlock.lock("admit the masters"):
+            yield fleet
+
+
+@pytest.fixture(scope="session")
+def database():
+    with servers.postgres() as url:
+        yield url
+
+
+@pytest.fixture(params=["redis", "postgres"])
+def urls(request, fleet, database):
+    return fleet.urls if request.param == "redis" else [database]
+
+
+@pytest.fixture
+def redlock(fleet):
+    with quorumlock.Redlock(fleet.urls) as client:
+        yield client
+
+
+@pytest.fixture
+def either(urls):
+    """A client of each backend in turn."""
+    with quorumlock.Redlock(urls) as client:
+        yield client
+
+
+@pytest.fixture
+def memory():
+    with InMemory() as client:
+        yield client
+
+
+@pytest.fixture
+def key():
+    return uuid.uuid4().hex
+
+
+class Program(subprocess.Popen):
+    def expect(self, line):
+        assert self.stdout.readline() == f"{line}\n"
+
+    def finish(self, output=""):
+        assert (self.stdout.read(), self.wait()) == (output, 0)
+
+    def stop(self):
+        if self.returncode is None:
+            os.killpg(self.pid, signal.SIGKILL)
+
+
+@pytest.fixture
+def program(fleet, key):
+    """Starts Python code that has `redlock` and `key`. Errors are part of its output."""
+    with contextlib.ExitStack() as stack:
+
+        def start(code, urls=fleet.urls, before=""):
+            head = f"{before}\nimport asyncio, os, sys, threading, time, quorumlock\n"
+            head += f"redlock, key = quorumlock.Redlock({urls!r}), {key!r}\n"
+            command = [sys.executable, "-uWignore::DeprecationWarning", "-c"]
+            child = Program(
+                [*command, head + textwrap.dedent(code)],
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.STDOUT,
+                text=True,
+                process_group=0,
+            )
+            stack.callback(stack.enter_context(child).stop)
+            return child
+
+        yield start

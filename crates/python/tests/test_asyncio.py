@@ -1,0 +1,159 @@
+import asyncio
+import functools
+import gc
+import os
+
+import pytest
+
+import quorumlock
+from quorumlock import LockLost
+from servers import wait_until
+
+
+def in_loop(test):
+    return functools.wraps(test)(lambda **fixtures: asyncio.run(test(**fixtures)))
+
+
+def descriptors():
+    gc.collect()
+    return len(os.listdir("/dev/fd"))
+
+
+@in_loop
+async def test_decorated_tasks_take_turns(either, key):
+    total = 0
+
+    @either.locked("{name}", fenced=True)
+    async def add(name):
+        nonlocal total
+        before = total
+        await asyncio.sleep(0.001)
+        total = before + 1
+        return quorumlock.current().fence
+
+    fences = await asyncio.gather(*(add(key) for _ in range(30)))
+    assert total == len(set(fences)) == 30
+
+
+@in_loop
+async def test_explicit_acquire_extend_release(fleet, key):
+    async with quorumlock.Redlock(fleet.urls) as redlock:
+        held = await redlock.lock(key, ttl=10).acquire_async()
+        assert await held.extend_async(50) > 40
+        await held.release_async()
+    assert fleet.count(key) == 0
+
+
+@in_loop
+async def test_loss_cancels_the_body_and_not_the_task(memory):
+    with pytest.raises(LockLost):
+        async with memory.lock("k"):
+            asyncio.get_running_loop().call_later(0.01, memory.steal, "k")
+            await asyncio.Future()
+    await asyncio.sleep(0)
+    assert asyncio.current_task().cancelling() == 0
+
+
+@in_loop
+async def test_loss_in_a_body_that_never_awaits(memory):
+    with pytest.raises(LockLost):
+        async with memory.lock("k") as held:
+            memory.steal("k")
+            wait_until(lambda: not held.is_held)
+    await asyncio.sleep(0)
+    assert asyncio.current_task().cancelling() == 0
+
+
+@pytest.mark.parametrize("stolen", [["outer"], ["inner"], ["inner", "outer"]])
+@in_loop
+async def test_loss_in_nested_blocks(memory, stolen):
+    with pytest.raises(LockLost, match=stolen[-1]):
+        async with memory.lock("outer") as outer, memory.lock("inner") as inner:
+            for name in stolen:
+                memory.steal(name)
+            wait_until(lambda: outer.is_held + inner.is_held == 2 - len(stolen))
+            await asyncio.Future()
+    assert not outer.is_held
+    assert not inner.is_held
+    assert asyncio.current_task().cancelling() == 0
+
+
+@in_loop
+async def test_loss_does_not_swallow_another_cancellation(memory):
+    async def work():
+        async with memory.lock("k") as held:
+            memory.steal("k")
+            wait_until(lambda: not held.is_held)
+            asyncio.get_running_loop().call_soon(task.cancel)
+            await asyncio.Future()
+
+    task = asyncio.create_task(work())
+    await asyncio.wait([task])
+    assert task.cancelled()
+
+
+@in_loop
+async def test_loss_does_not_hide_an_error_from_cleanup(memory):
+    with pytest.raises(KeyError, match="lost"):
+        async with memory.lock("k"):
+            memory.steal("k")
+            try:
+                await asyncio.Future()
+            finally:
+                raise KeyError
+
+
+@in_loop
+async def test_cancellation_at_any_point_leaves_no_key(redlock, fleet, key):
+    async def work(name):
+        async with redlock.lock(name, ttl=60):
+            await asyncio.sleep(0)
+
+    await work(key)
+    # The tasks keep their tracebacks, so no destructor can do the clean-up.
+    tasks = []
+    for steps in range(300):
+        tasks.append(asyncio.create_task(work(f"{key}:{steps}")))
+        for _ in range(steps % 30):
+            await asyncio.sleep(0)
+            if steps % 4 == 1:
+                fleet.count(key)  # Lets replies arrive that the task has not seen.
+        tasks[-1].cancel()
+    await asyncio.wait(tasks)
+    await redlock.close_async(30)
+    assert any(task.cancelled() for task in tasks)
+    assert [client.keys(f"{key}*") for client in fleet.clients] == [[], [], []]
+
+
+@in_loop
+async def test_timed_out_waiter_leaves_the_queue(either, key):
+    async with either.lock(key):
+        with pytest.raises(TimeoutError) as _kept:
+            await asyncio.wait_for(either.lock(key).acquire_async(), 0.05)
+    async with either.lock(key, wait=10) as held:
+        assert held.is_held
+
+
+@in_loop
+async def test_blocking_call_finishes_a_connection_that_a_task_began(redlock, key):
+    task = asyncio.create_task(redlock.lock(key).acquire_async())
+    await asyncio.sleep(0)
+    with redlock.lock(key + "2") as held:
+        assert held.is_held
+    await (await task).release_async()
+
+
+def test_tasks_and_finished_loops_cost_no_descriptors(memory):
+    async def hold(name, everyone):
+        async with memory.lock(name):
+            if await everyone.wait() == 0:
+                assert descriptors() < before + 10
+
+    async def crowd(size):
+        everyone = asyncio.Barrier(size)
+        await asyncio.gather(*(hold(str(number), everyone) for number in range(size)))
+
+    with memory.lock("connect"):
+        before = descriptors()
+    for size in [1] * 10 + [500]:
+        asyncio.run(crowd(size))

@@ -1,0 +1,76 @@
+import asyncio
+import pickle
+
+import psycopg
+import pytest
+from psycopg.rows import dict_row
+
+from quorumlock import ConfigurationError, barriers
+
+
+@pytest.fixture
+def db(database):
+    with psycopg.connect(database, autocommit=True, row_factory=dict_row) as connection:
+        barriers.install(connection)
+        yield connection
+
+
+def test_fence_rejects_the_older_holder(db, either, key):
+    with either.lock(key, fenced=True) as old, db.transaction():
+        barriers.fence(db, old)
+    with either.lock(key, fenced=True) as new, db.transaction():
+        barriers.fence(db, new)
+    with pytest.raises(barriers.StaleFence) as raised, db.transaction():
+        barriers.fence(db, old)
+    assert pickle.loads(pickle.dumps(raised.value)).seen == new.fence
+
+
+def test_names_are_spelled_as_in_rust(db, memory):
+    names = {"ü'%s": "ü'%s", b"a\0b": r"\x610062", b"\xff": r"\xff", r"\xff": r"\x5c786666"}
+    with memory.lock(names, fenced=True) as held, db.transaction():
+        barriers.fence(db, held)
+    rows = db.execute("SELECT resource FROM quorumlock.fences WHERE token = %s", [held.token])
+    assert {row["resource"] for row in rows} == set(names.values())
+
+
+def test_repeat_gets_the_committed_result(db, key):
+    with db.transaction(force_rollback=True):
+        assert barriers.once(db, key, "100").first
+    with db.transaction():
+        assert barriers.once(db, key, "100")
+        barriers.store(db, key, "receipt")
+    with db.transaction():
+        repeat = barriers.once(db, key, "100")
+    assert not repeat
+    assert repeat == (False, "receipt")
+    for call in (barriers.once, barriers.store):
+        with pytest.raises(barriers.KeyConflict), db.transaction():
+            call(db, key, "200")
+
+
+def test_async_connection(db, database, memory, key):
+    async def pay(held):
+        async with await psycopg.AsyncConnection.connect(database) as connection:
+            with pytest.raises(TypeError, match="AsyncConnection"):
+                barriers.fence(connection, held)
+            await barriers.fence_async(connection, held)
+            if claim := await barriers.once_async(connection, key, "100"):
+                await barriers.store_async(connection, key, "receipt")
+            return claim
+
+    with memory.lock(key, fenced=True) as old:
+        assert asyncio.run(pay(old)) == (True, None)
+    with memory.lock(key, fenced=True) as new:
+        assert asyncio.run(pay(new)) == (False, "receipt")
+    with pytest.raises(barriers.StaleFence):
+        asyncio.run(pay(old))
+
+
+def test_use_that_would_protect_nothing_is_refused(db, memory):
+    with pytest.raises(ValueError, match="transaction"):
+        barriers.once(db, "k", "100")
+    with pytest.raises(ValueError, match="fenced=True"), memory.lock("k") as held:
+        barriers.fence(db, held)
+    with pytest.raises(ConfigurationError, match="install"), db.transaction():
+        db.execute("DROP SCHEMA quorumlock CASCADE")
+        barriers.once(db, "k", "100")

@@ -1,0 +1,35 @@
+"""The manual's snippets and the Celery example."""
+
+import re
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+
+import demo
+
+PAGE = (Path(__file__).parents[3] / "docs/python.md").read_text()
+
+
+def test_snippets_run(program, fleet, monkeypatch):
+    monkeypatch.setenv("QUORUMLOCK_MASTERS", ",".join(fleet.urls))
+    snippets = re.findall(r"tests run it -->\n```python\n(.*?)```", PAGE, re.DOTALL)
+    program("".join(snippets) + "pay(1); asyncio.run(transfer())").finish(
+        "charging with fencing token 1\ncancelled if the lock is lost\n"
+    )
+
+
+@pytest.mark.timeout(300)
+def test_celery_charges_as_documented():
+    def run(pool):
+        command = [sys.executable, demo.__file__, pool]
+        return subprocess.run(command, stdout=subprocess.PIPE, text=True)
+
+    with ThreadPoolExecutor() as threads:
+        for result in threads.map(run, demo.POOLS):
+            assert result.returncode == 0, result.stdout
+            assert "1 (StaleFence)" in result.stdout
+    for fault, charges in demo.EXPECTED.items():
+        assert "| {} | {} | {} | {} |".format(fault, *charges) in PAGE

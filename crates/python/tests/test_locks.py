@@ -1,0 +1,249 @@
+"""The synchronous API."""
+
+import ctypes
+import gc
+import inspect
+import pickle
+import time
+import weakref
+from concurrent.futures import ThreadPoolExecutor
+from datetime import timedelta
+
+import psycopg
+import pytest
+
+import quorumlock
+from quorumlock import LockHeld, LockLost, NoQuorum, Redlock
+from servers import wait_until
+
+
+def test_block_excludes_others_until_it_ends(either, urls, key):
+    with Redlock(urls) as other:
+        with either.lock(key, ttl=timedelta(seconds=20), fenced=True) as held:
+            held.check()
+            assert 0 < held.remaining < 20
+            for wait in (0, 0.5):
+                with pytest.raises(LockHeld, match=key):
+                    other.lock(key, wait=wait).acquire()
+        with pytest.raises(LockLost, match="already released"):
+            held.check()
+        with other.lock(key, wait=10, fenced=True) as later:
+            assert later.fence > held.fence
+            assert later.token != held.token
+
+
+def test_threads_share_one_lock_object(either, key):
+    lock, total = either.lock(key), 0
+
+    def add(_):
+        nonlocal total
+        with lock as held:
+            before = total
+            time.sleep(0.001)
+            total = before + held.is_held
+
+    with ThreadPoolExecutor(8) as pool:
+        list(pool.map(add, range(80)))
+    assert total == 80
+
+
+def test_block_can_end_on_another_thread(redlock, key):
+    lock = redlock.lock(key)
+    with ThreadPoolExecutor() as pool:
+        held = pool.submit(lock.__enter__).result()
+    lock.__exit__(None, None, None)
+    assert not held.is_held
+
+
+def test_extended_while_the_gil_is_held_for_three_ttls(redlock, fleet, database, key):
+    with Redlock(database) as postgres, postgres.lock(key, ttl=1.5) as in_postgres:
+        with redlock.lock(key, ttl=1.5) as in_redis:
+            assert ctypes.PyDLL(None).usleep(4_500_000) == 0
+            assert in_redis.is_held
+            assert in_postgres.is_held
+            assert fleet.count(key) == 3
+
+
+def test_explicit_acquire_extend_release(redlock, fleet, key):
+    held = redlock.lock(key, ttl=10, watchdog=False).acquire()
+    assert held.fence is None
+    assert held.extend(50) > 40
+    assert max(client.ttl(key) for client in fleet.clients) > 40
+    held.release()
+    held.release()
+    assert fleet.count(key) <= 1
+    with pytest.raises(LockLost):
+        held.extend(10)
+
+
+def test_garbage_collection_does_not_release(memory):
+    memory.lock("k").acquire()
+    gc.collect()
+    with pytest.raises(LockHeld):
+        memory.lock("k", wait=0).acquire()
+
+
+def test_locks_left_to_expire_are_forgotten(memory):
+    expired = weakref.ref(memory.lock("k", ttl=0.3, watchdog=False).acquire())
+    wait_until(lambda: not expired().is_held)
+    for number in range(100):
+        memory.lock(str(number)).acquire()
+    assert expired() is None
+
+
+def test_several_resources_have_their_own_fences(redlock, key):
+    binary = b"\0\xff" + key.encode()
+    with redlock.lock(key, fenced=True):
+        pass
+    with redlock.lock([key, binary], fenced=True) as held:
+        assert held.fences == {key: 2, binary: 1}
+        with pytest.raises(LockHeld):
+            redlock.lock(binary, wait=0).acquire()
+
+
+def test_loss_is_raised_by_check_and_on_exit(memory):
+    with pytest.raises(LockLost, match="another client"), memory.lock("k") as held:
+        memory.steal("k")
+        wait_until(lambda: not held.is_held)
+        with pytest.raises(LockLost) as lost:
+            held.check()
+        assert [master.answer for master in lost.value.masters].count("denied") >= 2
+
+
+def test_loss_found_by_the_release_is_raised(redlock, fleet, key):
+    with pytest.raises(LockLost, match="on release"), redlock.lock(key, watchdog=False):
+        fleet.steal(key)
+    assert fleet.count(key) == 3
+
+
+def test_loss_does_not_hide_the_exception_of_the_body(memory):
+    with pytest.raises(KeyError) as raised, memory.lock("k"):
+        memory.steal("k")
+        raise KeyError
+    assert "lost" in raised.value.__notes__[0]
+
+
+def test_max_hold_ends_the_lock(memory):
+    with pytest.raises(LockLost, match="maximum hold"):
+        with memory.lock("k", ttl=0.5, max_hold=0.01) as held:
+            wait_until(lambda: not held.is_held)
+
+
+def test_terminated_postgres_session_is_a_loss(database, key):
+    with Redlock(database) as client, psycopg.connect(database) as db:
+        with pytest.raises(LockLost, match="session"), client.lock(key) as held:
+            db.execute("SELECT pg_terminate_backend(pid) FROM pg_locks WHERE locktype = 'advisory'")
+            wait_until(lambda: not held.is_held)
+
+
+def test_unconfirmed_release_does_not_fail_finished_work(memory, caplog):
+    with memory.lock("k", ttl=5):
+        memory.hang(0)
+        memory.hang(1)
+    assert "release not confirmed" in caplog.text
+    memory.recover(0)
+    memory.recover(1)
+
+
+def test_error_has_each_answer_and_survives_pickling(memory):
+    memory.fail(0)
+    memory.fail(2)
+    with pytest.raises(NoQuorum) as raised:
+        memory.lock("k", wait=0.2).acquire()
+    error = pickle.loads(pickle.dumps(raised.value))
+    assert (type(error), str(error)) == (NoQuorum, str(raised.value))
+    assert [master.answer == "failed" for master in error.masters] == [True, False, True]
+    assert "connect" in error.masters[0].detail
+    memory.recover(0)
+    with memory.lock("k") as held:
+        assert held.is_held
+
+
+def test_key_of_another_type_is_not_a_lock(redlock, fleet, key):
+    for client in fleet.clients:
+        client.rpush(key, "job")
+    with pytest.raises(quorumlock.NotALock):
+        redlock.lock(key).acquire()
+
+
+def test_close_ends_waits_but_not_holds(redlock, fleet, key):
+    fleet.steal(key)
+    with redlock.lock("still held") as held, ThreadPoolExecutor() as pool:
+        waiter = pool.submit(redlock.lock(key).acquire)
+        fleet.wait_for_waiter(key)
+        redlock.close()
+        assert isinstance(waiter.exception(), quorumlock.Closed)
+        assert held.is_held
+    with pytest.raises(quorumlock.Closed):
+        redlock.lock(key).acquire()
+
+
+def test_decorators_name_the_resource(memory):
+    def pay(payment, shop="main"):
+        assert quorumlock.current().is_held
+        return quorumlock.current().resources
+
+    assert memory.lock("all")(pay)(7) == ("all",)
+    assert memory.locked(lambda payment: ["a", str(payment)])(pay)(7) == ("a", "7")
+    by_template = memory.locked("{shop}:{payment}", wait=0)(pay)
+    assert by_template(7) == by_template(payment=7) == ("main:7",)
+    assert by_template("{shop}") == ("main:{shop}",)
+    assert inspect.signature(by_template) == inspect.signature(pay)
+    with pytest.raises(RuntimeError, match="decorated"):
+        quorumlock.current()
+    with pytest.raises(ValueError, match="not a parameter"):
+        memory.locked("{order}")(pay)
+
+
+def test_decorator_refuses_work_that_would_run_after_the_release(memory):
+    async def later():
+        pass
+
+    with pytest.raises(TypeError, match="generator"):
+        memory.lock("k")(lambda: (yield))
+    with pytest.raises(TypeError, match="coroutine"):
+        memory.lock("k")(lambda: later())()
+
+
+@pytest.mark.parametrize(
+    ("resource", "options", "error", "cause"),
+    [
+        ("", {}, ValueError, "empty"),
+        ([], {}, ValueError, "empty|no resource"),
+        (["a", "a"], {}, ValueError, "twice|duplicate|more than once"),
+        ("quorumlock:member", {}, ValueError, "reserved"),
+        ("\ud800", {}, ValueError, "surrogate"),
+        (7, {}, TypeError, "resource"),
+        ([None], {}, TypeError, "resource"),
+        ("k", {"ttl": 0}, ValueError, "TTL"),
+        ("k", {"ttl": 61}, ValueError, "maximum"),
+        ("k", {"ttl": float("nan")}, ValueError, "ttl"),
+        ("k", {"ttl": "30s"}, TypeError, "ttl"),
+        ("k", {"wait": -1}, ValueError, "wait"),
+        ("k", {"wait": 10**400}, ValueError, "wait"),
+        ("k", {"wait": True}, TypeError, "wait"),
+        ("k", {"max_hold": timedelta.max}, ValueError, "max_hold"),
+        ("k", {"min_validity": 40}, ValueError, "validity"),
+        ("k", {"fenced": "no"}, TypeError, "fenced"),
+        ("k", {"timeout": 5}, TypeError, "unknown option 'timeout'"),
+    ],
+)
+def test_bad_argument_names_its_cause(memory, resource, options, error, cause):
+    with pytest.raises(error, match=cause):
+        memory.lock(resource, **options).acquire()
+
+
+def test_missing_in_memory_master_is_no_panic(memory):
+    with pytest.raises(ValueError, match="between 0 and 2"):
+        memory.fail(3)
+
+
+def test_postgres_refuses_what_needs_redis(database, key):
+    with Redlock(database) as client, client.lock(key) as held:
+        for call in (
+            client.lock(["a", "b"]).acquire,
+            client.lock("a", watchdog=False).acquire,
+            lambda: held.extend(1),
+        ):
+            with pytest.raises(ValueError, match="PostgreSQL"):
+                call()

@@ -1,0 +1,97 @@
+import subprocess
+
+import pytest
+import redis
+
+import servers
+from quorumlock import ConfigurationError, NoQuorum, Redlock, compat
+
+
+def test_variables_apply_unless_an_argument_is_given(fleet, key, monkeypatch):
+    monkeypatch.setenv("QUORUMLOCK_MASTERS", f'"{",".join(fleet.urls)}"\r')
+    monkeypatch.setenv("QUORUMLOCK_PREFIX", "app:")
+    monkeypatch.setenv("QUORUMLOCK_MAX_TTL", "2min")
+    monkeypatch.setenv("QUORUMLOCK_RESTARTS", "'OFF'")
+    monkeypatch.setenv("QUORUMLOCK_TIMEOUT", "")
+    with Redlock() as redlock, redlock.lock(key, ttl=120):
+        assert fleet.count(f"app:{key}") >= 2
+    with Redlock(prefix="") as redlock, redlock.lock(key):
+        assert fleet.count(key) >= 2
+
+
+@pytest.mark.parametrize(
+    ("variable", "value", "cause"),
+    [
+        ("MASTERS", "", "exactly one"),
+        ("MASTERS", "redis://a.invalid,,", "empty"),
+        ("MASTERS_FILE", "masters.txt", "exactly one"),
+        ("PREFIX", "app:\r", "carriage return"),
+        ("MAX_TTL", "60", "no unit"),
+        ("CONNECT_TIMEOUT", "soon", "not a duration"),
+        ("RESTARTS", "on", "strict"),
+        ("TLS_CA", "missing.pem", "No such file"),
+        ("TLS_KEY", "-----BEGIN secret", "not its contents"),
+    ],
+)
+def test_bad_variable_is_named(fleet, monkeypatch, variable, value, cause):
+    monkeypatch.setenv("QUORUMLOCK_MASTERS", fleet.urls[0])
+    monkeypatch.setenv(f"QUORUMLOCK_{variable}", value)
+    with pytest.raises(ConfigurationError, match=cause) as raised:
+        Redlock()
+    assert f"QUORUMLOCK_{variable}" in str(raised.value)
+
+
+def test_bad_list_is_refused(fleet, database):
+    url = fleet.urls[0]
+    for masters in ([], [url, ""], [url, " # b"], [url, database], [database, url], url + "?db=2"):
+        with pytest.raises(ConfigurationError):
+            Redlock(masters)
+    for masters in (7, [url, None], fleet.clients):
+        with pytest.raises(TypeError, match="URL"):
+            Redlock(masters)
+    with pytest.raises(ConfigurationError, match="only to Redis"):
+        Redlock(database, max_ttl=10)
+    with pytest.raises(ConfigurationError, match="same server"):
+        Redlock([url, url]).lock("k").acquire()
+    with pytest.warns(UserWarning, match="comma|separator"):
+        Redlock(url + ",")
+
+
+def test_password_is_read_again_from_the_file_and_never_shown(tmp_path):
+    file = tmp_path / "masters"
+    with servers.redis("--requirepass", "first-secret") as master:
+        url = master.url.replace("//", "//:first-secret@")
+        file.write_text(url)
+        with Redlock(masters_file=file) as redlock, redis.Redis.from_url(url) as admin:
+            redlock.lock("before").acquire().release()
+            file.write_text(url.replace("first", "second"))
+            admin.config_set("requirepass", "second-secret")
+            admin.client_kill_filter(_type="normal")
+            redlock.lock("after").acquire().release()
+        with Redlock(url) as stale, pytest.raises(NoQuorum, match="authentication") as raised:
+            stale.lock("k").acquire()
+    assert "secret" not in repr((raised.value, raised.value.masters))
+
+
+def test_tls_with_a_client_certificate(tmp_path):
+    cert, private = str(tmp_path / "crt"), str(tmp_path / "key")
+    create = (
+        "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=redis "
+        "-addext basicConstraints=critical,CA:FALSE -addext subjectAltName=IP:127.0.0.1"
+    )
+    subprocess.run([*create.split(), "-out", cert, "-keyout", private], check=True)
+    files = ["--tls-cert-file", cert, "--tls-key-file", private, "--tls-ca-cert-file", cert]
+    with servers.redis(*files, tls=True) as master:
+        url = master.url.replace("redis:", "rediss:")
+        client = redis.Redis.from_url(
+            url, ssl_ca_certs=cert, ssl_certfile=cert, ssl_keyfile=private
+        )
+        with Redlock(url, tls_ca=cert, tls_cert=cert, tls_key=private) as redlock:
+            with redlock.lock("k"):
+                assert compat.Lock(client, "k").locked()
+        with Redlock(url) as untrusting, pytest.raises(NoQuorum, match="certificate"):
+            untrusting.lock("k").acquire()
+        with pytest.raises(ConfigurationError, match="both"):
+            Redlock(url, tls_cert=cert)
+        with pytest.warns(UserWarning, match="plaintext"):
+            Redlock(master.url, tls_ca=cert)

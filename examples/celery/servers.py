@@ -1,0 +1,93 @@
+"""Throwaway Redis and PostgreSQL servers, as context managers."""
+
+import contextlib
+import glob
+import os
+import shutil
+import signal
+import socket
+import subprocess
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any, NamedTuple
+
+
+def wait_until(condition: Callable[[], object], what: str = "a condition") -> None:
+    deadline = time.monotonic() + 60
+    while not condition():
+        if time.monotonic() > deadline:
+            raise TimeoutError(f"timed out waiting for {what}")
+        time.sleep(0.01)
+
+
+@contextlib.contextmanager
+def process(
+    command: list[str], ready: str, stop: int = signal.SIGKILL, **options: Any
+) -> Iterator[subprocess.Popen[bytes]]:
+    """Runs a process group for the length of the block, which starts once it logs `ready`."""
+    with (
+        tempfile.NamedTemporaryFile() as log,
+        subprocess.Popen(
+            command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, process_group=0, **options
+        ) as child,
+    ):
+        output = Path(log.name).read_text
+        try:
+            wait_until(lambda: ready in output() or child.poll() is not None, command[0])
+            if child.returncode is not None:
+                raise ChildProcessError(f"{command[0]} did not start:\n{output()}")
+            yield child
+        except TimeoutError as error:
+            error.add_note(f"{' '.join(command)}:\n{output()[-2000:]}")
+            raise
+        finally:
+            if child.returncode is None:
+                os.killpg(child.pid, stop)
+
+
+class Redis(NamedTuple):
+    pid: int
+    port: int
+
+    @property
+    def url(self) -> str:
+        return f"redis://127.0.0.1:{self.port}"
+
+
+@contextlib.contextmanager
+def redis(*options: str, tls: bool = False) -> Iterator[Redis]:
+    with socket.socket() as reserved, tempfile.TemporaryDirectory() as folder:
+        # Bound but not listening: the server can bind it too, and nobody else is given the port.
+        reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        reserved.bind(("127.0.0.1", 0))
+        port = reserved.getsockname()[1]
+        listen = ["--port", "0", "--tls-port", str(port)] if tls else ["--port", str(port)]
+        command = ["redis-server", "--bind", "127.0.0.1", "--save", "", *listen, *options]
+        with process(command, "eady to accept connections", cwd=folder) as server:
+            yield Redis(server.pid, port)
+
+
+@contextlib.contextmanager
+def masters(count: int) -> Iterator[list[Redis]]:
+    with contextlib.ExitStack() as stack:
+        yield [stack.enter_context(redis()) for _ in range(count)]
+
+
+@contextlib.contextmanager
+def postgres() -> Iterator[str]:
+    """Yields the URL of a server that listens only on a socket in its own folder."""
+    found = glob.glob("/usr/lib/postgresql/*/bin/initdb")
+    initdb = max(found, default=None) or shutil.which("initdb")
+    if initdb is None:
+        raise FileNotFoundError("PostgreSQL's initdb is not installed")
+    user = "nobody" if os.geteuid() == 0 else None  # It refuses to run as root.
+    with tempfile.TemporaryDirectory() as folder:
+        if user:
+            shutil.chown(folder, user)
+        create = [initdb, "--no-sync", "--locale=C", "-EUTF8", "-Atrust", "-Upostgres", "data"]
+        subprocess.run(create, check=True, stdout=subprocess.DEVNULL, user=user, cwd=folder)
+        command = [str(Path(initdb).with_name("postgres")), "-FDdata", "-h", "", "-k", folder]
+        with process(command, "ready to accept connections", signal.SIGQUIT, user=user, cwd=folder):
+            yield f"postgres:///postgres?user=postgres&host={folder}"
