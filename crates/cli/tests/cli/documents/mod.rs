@@ -8,6 +8,7 @@
 mod links;
 mod numbers;
 mod page;
+mod recipes;
 mod session;
 mod syntax;
 mod words;
