@@ -2,10 +2,11 @@
 //!
 //! Workers are copies of this program and share the host's clock. A hold is a blocking sleep of 1
 //! ms. Its measured duration is subtracted, so the rates reflect only the idle time between
-//! holders. Both fan-out strategies are measured: probing one master first, and all at once.
+//! holders. Waiting is measured with and without the queue.
 //!
 //! `--check` exits with 1 if a target is missed, `--quick` shortens the run, and `hand-over`,
-//! `tasks`, `processes` or `load` selects one part.
+//! `tasks`, `processes`, `fairness` or `load` selects one part. `--baseline=PATH` makes `fairness`
+//! also compare with another build of this benchmark.
 
 #![expect(clippy::unwrap_used, reason = "a benchmark panics on failure")]
 #![expect(clippy::print_stdout, reason = "prints its results")]
@@ -25,8 +26,9 @@ mod workers;
 
 use numbers::{median, percentile};
 use quorumlock::{Guard, Redlock};
-use quorumlock_masters::{Fleet, Server, Stopwatch};
+use quorumlock_masters::{Fleet, Network, Rule, Server, Stopwatch};
 use report::Report;
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 use workers::{Strategy, Tally, WorkerArgs, WorkerPool, serve};
@@ -69,7 +71,7 @@ fn main() -> ExitCode {
             load: Duration::from_secs(60),
         }
     };
-    let parts = ["hand-over", "tasks", "processes", "load"];
+    let parts = ["hand-over", "tasks", "processes", "fairness", "load"];
     let all = !parts.iter().any(|part| has(part));
     let mut report = Report::new();
     if all || has("hand-over") {
@@ -80,6 +82,10 @@ fn main() -> ExitCode {
     }
     if all || has("processes") {
         processes(&times, &mut report);
+    }
+    if all || has("fairness") {
+        let baseline = args.iter().find_map(|arg| arg.strip_prefix("--baseline="));
+        fairness(&times, baseline.map(Path::new), &mut report);
     }
     if all || has("load") {
         load(&times, &mut report);
@@ -97,7 +103,7 @@ fn hand_over(times: &Times, report: &mut Report) {
         let pool = WorkerPool::start(2, &fleet.urls(), strategy, "turns", HELD);
         (strategy, fleet, pool, Vec::new())
     };
-    let mut all = [Strategy::OneFirst, Strategy::Together, Strategy::Raw].map(start);
+    let mut all = [Strategy::Default, Strategy::Unfair, Strategy::Raw].map(start);
     for _ in 0..times.hand_overs / IN_A_ROW {
         for (_, _, pool, waits) in &mut all {
             waits.extend(pool.hand_overs(IN_A_ROW));
@@ -182,18 +188,18 @@ fn tasks(times: &Times, report: &mut Report) {
     );
 }
 
-/// Throughput and fairness among processes, for both fan-out strategies.
+/// Throughput and fairness among processes, with and without the queue.
 fn processes(times: &Times, report: &mut Report) {
     println!("processes on one lock");
     let mut alone = 0.0;
-    for strategy in [Strategy::OneFirst, Strategy::Together] {
+    for strategy in [Strategy::Default, Strategy::Unfair] {
         for crowd in PROCESS_COUNTS {
             let fleet = Fleet::start(MASTERS);
             let mut pool = WorkerPool::start(crowd, &fleet.urls(), strategy, "crowd", HOLD);
             let tallies = pool.crowd(times.rates);
             pool.end();
             let rate = rate(&tallies, times.rates);
-            if crowd == 1 && strategy == Strategy::OneFirst {
+            if crowd == 1 && strategy == Strategy::Default {
                 alone = rate;
             }
             let sum = |part: fn(&Tally) -> u64| tallies.iter().map(part).sum::<u64>();
@@ -211,7 +217,7 @@ fn processes(times: &Times, report: &mut Report) {
                 served[served.len() - 1],
                 median(&served),
             );
-            if crowd == 16 && strategy == Strategy::OneFirst {
+            if crowd == 16 && strategy == Strategy::Default {
                 report.at_least(
                     "throughput of 16 processes, ratio to one",
                     rate / alone,
@@ -224,6 +230,53 @@ fn processes(times: &Times, report: &mut Report) {
                 );
             }
         }
+    }
+}
+
+/// Grants among 16 processes with 5 ms holds, of which one has a round trip that is 5 ms longer.
+///
+/// One process alone never waits, so its rate is what an unfair lock could reach.
+fn fairness(times: &Times, baseline: Option<&Path>, report: &mut Report) {
+    const FIVE: Duration = Duration::from_millis(5);
+    println!("16 processes on one lock, one of them {FIVE:?} farther away");
+    let run = |name: &str, program: &Path, count: usize| {
+        let network = Network::start(MASTERS);
+        network.requests(Rule::Delay(FIVE));
+        let (near, far) = (network.urls(), network.relay_urls());
+        let mut lists = [&near[..]; 16];
+        lists[15] = &far;
+        let mut pool =
+            WorkerPool::start_each(program, &lists[..count], Strategy::Default, "crowd", FIVE);
+        let grants: Vec<u64> = pool
+            .crowd(times.rates / 2)
+            .iter()
+            .map(|tally| tally.cycles)
+            .collect();
+        pool.end();
+        println!("  {name:<8} {grants:?}");
+        let share = *grants.iter().min().unwrap() as f64 / *grants.iter().max().unwrap() as f64;
+        (grants.iter().sum::<u64>() as f64, share)
+    };
+    let this = std::env::current_exe().unwrap();
+    let (mut shares, mut to_alone, mut to_baseline) = (Vec::new(), Vec::new(), Vec::new());
+    for _ in 0..3 {
+        let (total, share) = run("queue", &this, 16);
+        shares.push(share);
+        to_alone.push(total / run("alone", &this, 1).0);
+        to_baseline.extend(baseline.map(|program| total / run("baseline", program, 16).0));
+    }
+    report.at_least("grants, least to most served", median(&shares), 0.7);
+    report.at_least(
+        "total rate, ratio to one process alone",
+        median(&to_alone),
+        0.7,
+    );
+    if baseline.is_some() {
+        report.at_least(
+            "total rate, ratio to the baseline build",
+            median(&to_baseline),
+            0.7,
+        );
     }
 }
 
@@ -251,21 +304,18 @@ fn load(times: &Times, report: &mut Report) {
     runtime.block_on(async {
         let holder = Redlock::connect(fleet.urls()).await.unwrap();
         let guard = holder.lock("one").acquire().await.unwrap();
-        let before: Vec<_> = fleet.iter().map(all_calls).collect();
-        let pool = WorkerPool::start(WAITING, &fleet.urls(), Strategy::OneFirst, "wait", HOLD);
+        let pool = WorkerPool::start(WAITING, &fleet.urls(), Strategy::Default, "wait", HOLD);
         let waiting: Vec<_> = fleet.iter().map(all_calls).collect();
         tokio::time::sleep(times.load).await;
         let after: Vec<_> = fleet.iter().map(all_calls).collect();
         guard.release().await.unwrap();
         pool.end();
-        let most = |from: &[u64]| {
-            let spans = after.iter().zip(from).map(|(after, before)| after - before);
-            spans.max().unwrap() as f64 / times.load.as_secs_f64()
-        };
-        println!(
-            "  including connection setup: {:.1} commands/s",
-            most(&before)
-        );
-        report.at_most("commands/s on the busiest master", most(&waiting), 50.0);
+        let rate =
+            |(after, before): (&u64, &u64)| (after - before) as f64 / times.load.as_secs_f64();
+        let mut rates: Vec<f64> = after.iter().zip(&waiting).map(rate).collect();
+        rates.sort_by(|a, b| b.total_cmp(a));
+        // A renewal counts as four commands: EVAL, and TIME, GET and SET inside it.
+        report.at_most("commands/s on the queue's master", rates[0], 275.0);
+        report.at_most("commands/s on the busiest other master", rates[1], 50.0);
     });
 }

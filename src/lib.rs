@@ -95,7 +95,8 @@ mod testing;
 pub use answer::{Answer, MasterAnswer};
 #[cfg(feature = "client")]
 pub use engine::{
-    Attempts, KeyState, Membership, PendingCleanup, PendingCleanup as Remaining, WakeUps,
+    Attempts, DisabledFeature, KeyState, Membership, PendingCleanup, PendingCleanup as Remaining,
+    WakeUps,
 };
 #[cfg(feature = "client")]
 pub use error::{Error, ErrorKind};

@@ -5,26 +5,28 @@ use quorumlock::Redlock;
 use quorumlock_masters::Stopwatch;
 use std::fmt;
 use std::io::{BufRead, BufReader, Write};
+use std::path::Path;
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
-/// The fan-out strategy of waiters that wake together.
+/// How a worker waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Strategy {
-    OneFirst,
-    Together,
+    Default,
+    /// Without the queue.
+    Unfair,
     /// The redis-rs baseline.
     Raw,
 }
 
 impl Strategy {
-    const ALL: [Self; 3] = [Self::OneFirst, Self::Together, Self::Raw];
+    const ALL: [Self; 3] = [Self::Default, Self::Unfair, Self::Raw];
 
     /// The name used in a worker's arguments.
     fn word(self) -> &'static str {
         match self {
-            Self::OneFirst => "one-first",
-            Self::Together => "together",
+            Self::Default => "one-first",
+            Self::Unfair => "unfair",
             Self::Raw => "raw",
         }
     }
@@ -33,9 +35,9 @@ impl Strategy {
 impl fmt::Display for Strategy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::OneFirst => "probe first",
-            Self::Together => "all at once",
-            Self::Raw => "baseline   ",
+            Self::Default => "default ",
+            Self::Unfair => "no queue",
+            Self::Raw => "baseline",
         })
     }
 }
@@ -96,8 +98,8 @@ pub(crate) fn serve(order: &WorkerArgs) {
             return raw_turns(&Raw::connect(&order.urls).await, order.hold).await;
         }
         let mut builder = Redlock::builder().masters(&order.urls);
-        if order.strategy == Strategy::Together {
-            builder = builder.without_one_first();
+        if order.strategy == Strategy::Unfair {
+            builder = builder.without_fair_waiting();
         }
         let redlock = builder.connect().await.unwrap();
         match order.job.as_str() {
@@ -215,8 +217,25 @@ impl WorkerPool {
         job: &str,
         hold: Duration,
     ) -> Self {
-        let start = |_| {
-            let mut child = Command::new(std::env::current_exe().unwrap())
+        Self::start_each(
+            &std::env::current_exe().unwrap(),
+            &vec![urls; count],
+            strategy,
+            job,
+            hold,
+        )
+    }
+
+    /// Starts one worker of `program`, a build of this benchmark, for each list of masters.
+    pub(crate) fn start_each(
+        program: &Path,
+        lists: &[&[String]],
+        strategy: Strategy,
+        job: &str,
+        hold: Duration,
+    ) -> Self {
+        let start = |urls: &&[String]| {
+            let mut child = Command::new(program)
                 .args(["--worker", job, strategy.word()])
                 .arg(hold.as_micros().to_string())
                 .arg(urls.join(","))
@@ -230,7 +249,7 @@ impl WorkerPool {
                 child,
             }
         };
-        let mut workers: Vec<Worker> = (0..count).map(start).collect();
+        let mut workers: Vec<Worker> = lists.iter().map(start).collect();
         for worker in &mut workers {
             assert_eq!(worker.receive(), "ready");
         }

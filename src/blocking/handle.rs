@@ -136,6 +136,11 @@ impl Redlock {
         wait(self.redlock.status_all(resources))
     }
 
+    /// As [`Redlock::disabled_features`](crate::Redlock::disabled_features).
+    pub fn disabled_features(&self) -> Vec<crate::DisabledFeature> {
+        self.redlock.disabled_features()
+    }
+
     /// As [`Redlock::close`](crate::Redlock::close).
     pub fn close(&self, at_most: Duration) -> PendingCleanup {
         let _timers = self.redlock.engine().runtime().enter();

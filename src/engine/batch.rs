@@ -154,6 +154,12 @@ impl Request {
             return Ok(Value::Array(values.collect()));
         }
         let (result, last) = (into_result(values.next()), values.last());
+        // A native delete and its PUBLISH give the same result as the release script.
+        if let (Command::Delete(..), Ok(Value::Int(1)), Some(Value::Int(subscribers @ 1..))) =
+            (&self.command, &result, &last)
+        {
+            return Ok(Value::Int(subscribers.saturating_add(1)));
+        }
         if let Command::Acquire {
             claim,
             marker: Some(marker),

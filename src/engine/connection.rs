@@ -10,6 +10,7 @@
 
 use super::batch::{Batch, Command, Delete, Replay, Request};
 use super::replies::Responder;
+use super::ticket::Contended;
 use super::{Claim, HIGH_WATER_MARK};
 use crate::master::parse::{self, Acquired};
 use crate::master::{DeleteCommand, Endpoint, Fault, FaultKind, NotifyMode};
@@ -63,6 +64,7 @@ struct State {
     cleanup: CleanupQueue<u64, Rc<Delete>>,
     next_delete: u64,
     disconnected_at: Moment,
+    contended: Arc<Contended>,
 }
 
 struct InFlight {
@@ -73,7 +75,7 @@ struct InFlight {
 }
 
 impl Connection {
-    pub(super) fn new(index: usize, endpoint: Endpoint) -> Self {
+    pub(super) fn new(index: usize, endpoint: Endpoint, contended: Arc<Contended>) -> Self {
         Self {
             index,
             endpoint,
@@ -88,6 +90,7 @@ impl Connection {
                 cleanup: CleanupQueue::default(),
                 next_delete: 0,
                 disconnected_at: Moment::ZERO,
+                contended,
             }),
         }
     }
@@ -403,6 +406,9 @@ impl State {
         let claim = &delete.claim;
         match parse::delete(&result) {
             Ok(Deletion::Deleted) => {
+                if let Ok(Value::Int(2..)) = result {
+                    self.contended.insert(claim.keys.first());
+                }
                 claim.deleted.insert(self.index);
                 self.cleanup.handle_acknowledged(id);
             }
@@ -461,6 +467,7 @@ mod tests {
                 .resolve()
                 .unwrap()
                 .0,
+            Arc::default(),
         );
         connection.set_status(Status::Up, NOW);
         let keys = Keys::One(Key::from(*b"a"));

@@ -2,17 +2,19 @@
 
 use super::queue::WaitQueues;
 use super::thread::Message;
-use super::{Attempts, Engine, Membership, WakeUps};
+use super::ticket::Contended;
+use super::{Attempts, DisabledFeature, Engine, Membership, WakeUps};
 use crate::answer::{Answer, MasterAnswer};
 use crate::error::Error;
 use crate::master::{Key, Keys};
 use crate::quorum::{
-    AdmissionConfig, BadInput, Fence, Lease, Members, QuorumConfig, RestartPolicy, Retry, Verdict,
-    check_key, sort_keys,
+    AdmissionConfig, BadInput, Fence, Lease, Members, Moment, QuorumConfig, RestartPolicy, Retry,
+    Verdict, check_key, sort_keys,
 };
 use crate::sys::random::Tokens;
 use crate::sys::{clock, lock};
 use crate::telemetry::Telemetry;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -35,6 +37,8 @@ pub(crate) struct Settings {
     pub(crate) watchful: bool,
     pub(crate) connect_timeout: Duration,
     pub(crate) wake_ups: bool,
+    /// Whether waiters queue on a master.
+    pub(crate) fair: bool,
     pub(crate) prefix: Vec<u8>,
     pub(crate) retry: Retry,
 }
@@ -45,6 +49,11 @@ pub(crate) struct Core {
     /// The masters' display names, without credentials.
     pub(crate) addresses: Vec<Arc<str>>,
     pub(crate) queue: WaitQueues,
+    pub(crate) contended: Arc<Contended>,
+    /// Names this handle in the queues on the masters, which only its first waiter per key joins.
+    pub(super) queue_id: String,
+    /// When each forbidden feature is tried again.
+    pub(super) disabled: Mutex<BTreeMap<DisabledFeature, Moment>>,
     pub(crate) telemetry: Arc<Telemetry>,
     pub(crate) attempts: Mutex<Attempts>,
     pub(crate) wake_ups: Mutex<Vec<WakeUps>>,
@@ -76,6 +85,9 @@ impl Core {
         Self {
             settings,
             queue: WaitQueues::default(),
+            contended: Arc::default(),
+            queue_id: Tokens::default().draw().as_str()[16..].to_owned(),
+            disabled: Mutex::default(),
             telemetry: Telemetry::new(addresses.iter().cloned()),
             attempts: Mutex::default(),
             wake_ups: Mutex::new(vec![wake_ups; addresses.len()]),

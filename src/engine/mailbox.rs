@@ -1,6 +1,6 @@
 //! Events for one waiter, from the subscribers and from the local wait queue.
 
-use crate::master::Release;
+use super::Position;
 use crate::sys::lock;
 use std::sync::Mutex;
 use tokio::sync::Notify;
@@ -14,8 +14,10 @@ pub(crate) enum WaiterEvent {
     Subscribed(usize),
     /// The subscription to this master has ended.
     Unsubscribed(usize),
-    /// This master published a release.
-    Released(usize, Release),
+    /// This master published a release, of the token with this hash.
+    Released(usize, u64),
+    /// The queue on the masters has answered.
+    Queued(Position),
     /// This handle released the lock, and the deletes are queued.
     ReleasedLocally,
     /// The head of the queue changed, or the handle was closed.

@@ -13,6 +13,7 @@
 
 mod acquire;
 mod admission;
+mod advisory;
 mod batch;
 mod claim;
 mod connection;
@@ -28,12 +29,14 @@ mod restore;
 mod subscriptions;
 mod supervisor;
 mod thread;
+mod ticket;
 mod watchdog;
 
 pub(crate) use self::core::{Core, Settings};
 pub use acquire::Attempts;
 pub(crate) use acquire::{AcquireRequest, Refusal};
 pub use admission::Membership;
+pub use advisory::DisabledFeature;
 pub(crate) use claim::Claim;
 pub(crate) use inspect::Entry;
 pub use inspect::KeyState;
@@ -44,6 +47,7 @@ pub use release::PendingCleanup;
 pub(crate) use subscriptions::Subscription;
 pub use subscriptions::WakeUps;
 pub(crate) use thread::EngineHandle;
+pub(crate) use ticket::{Position, Ticket};
 
 use crate::master::Endpoint;
 use crate::quorum::{Members, Moment, QuorumConfig, RttEstimator};
@@ -74,6 +78,8 @@ pub(crate) struct Engine {
     rtt: RefCell<RttEstimator>,
     /// Background raises of fencing counters that are not finished, counted per master.
     pending_raises: Cell<usize>,
+    /// Advisory requests that are neither answered nor late.
+    pending_advisory: Cell<usize>,
     /// Notified when a batch is answered, or a connection or an admission changes state.
     progress: Notify,
     /// Orders the tasks that wait for capacity, so that only the first watches `progress`.
@@ -87,7 +93,7 @@ impl Engine {
         let engine = Rc::new(Self {
             terms: core.settings.terms,
             connections: connections
-                .map(|(index, to)| Connection::new(index, to))
+                .map(|(index, to)| Connection::new(index, to, Arc::clone(&core.contended)))
                 .collect(),
             admission: admission::AdmissionDriver::new(&core),
             watchdog: watchdog::Watchdog::default(),
@@ -95,6 +101,7 @@ impl Engine {
             restored: RefCell::default(),
             rtt: RefCell::default(),
             pending_raises: Cell::new(0),
+            pending_advisory: Cell::new(0),
             progress: Notify::new(),
             capacity_turn: Mutex::new(()),
             core,

@@ -100,18 +100,12 @@ impl Engine {
         // The master that waiters probe goes first, because its notification wakes them (R13).
         let first = asked_first(claim.keys.first(), self.core.all_masters(), masters).unwrap_or(0);
         for master in (first..masters).chain(0..first) {
-            let counted = master == first && masters > 1;
-            let notify = if counted {
-                NotifyMode::PublishCounted
-            } else {
-                NotifyMode::Publish
-            };
             let (connection, responder) = (&self.connections[master], replies.responder());
             match connection.check(Replay::Never) {
                 Err(fault) if !claim.written.get().contains(master) => {
                     responder.respond(master, Err(fault))
                 }
-                _ => connection.delete(claim, notify, Some(responder), now),
+                _ => connection.delete(claim, NotifyMode::Publish, Some(responder), now),
             }
         }
         replies
@@ -157,7 +151,7 @@ impl Engine {
                     .sum(),
                 raises: self.pending_raises.get(),
             };
-            if remaining.is_empty() || now >= deadline {
+            if remaining.is_empty() && self.pending_advisory.get() == 0 || now >= deadline {
                 return remaining;
             }
             super::until(

@@ -84,7 +84,7 @@ impl<'a> Subscription<'a> {
         }
     }
 
-    /// Unsubscribes without lingering, because notifications are too frequent to be useful.
+    /// Unsubscribes without lingering, because the next releases concern other waiters.
     pub(crate) fn cancel_now(mut self) {
         self.linger = Duration::ZERO;
     }

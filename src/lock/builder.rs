@@ -39,6 +39,7 @@ pub struct Builder {
     retry: (Duration, Duration),
     long_pause: Option<Duration>,
     wake_ups: bool,
+    fair: bool,
     one_first: bool,
     restarts: Restarts,
     warn_held_percent: u32,
@@ -59,6 +60,7 @@ impl Builder {
             retry: (Duration::from_millis(10), Duration::from_millis(250)),
             long_pause: None,
             wake_ups: true,
+            fair: true,
             one_first: true,
             restarts: Restarts::default(),
             warn_held_percent: WARN_HELD_PERCENT,
@@ -205,9 +207,18 @@ impl Builder {
 
     /// Makes waiters poll instead of subscribing to release notifications.
     ///
-    /// This handle still publishes its own releases for other clients.
+    /// This handle still publishes its own releases for other clients. Fair waiting needs
+    /// notifications, so this implies [`without_fair_waiting`](Self::without_fair_waiting).
     pub fn without_wake_ups(mut self) -> Self {
         self.wake_ups = false;
+        self
+    }
+
+    /// Makes waiters race other handles for a released lock, instead of queueing with them.
+    ///
+    /// A busy lock with very short holds is then acquired more often, but waiters can starve.
+    pub fn without_fair_waiting(mut self) -> Self {
+        self.fair = false;
         self
     }
 
@@ -272,6 +283,7 @@ impl Builder {
             watchful: self.restarts == Restarts::Watchful,
             connect_timeout,
             wake_ups: self.wake_ups,
+            fair: self.fair && self.wake_ups,
             prefix: self.prefix,
             retry,
         };

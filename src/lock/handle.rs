@@ -6,7 +6,9 @@ use super::parts::Parts;
 use super::request::Lock;
 use crate::PendingCleanup;
 use crate::answer::{Answer, MasterAnswer};
-use crate::engine::{AcquireRequest, Attempts, Claim, Core, EngineHandle, LockState, WakeUps};
+use crate::engine::{
+    AcquireRequest, Attempts, Claim, Core, DisabledFeature, EngineHandle, LockState, WakeUps,
+};
 use crate::error::{Error, ErrorKind};
 use crate::master::{FaultKind, Key, Keys, MasterAddress, exclusive};
 use crate::quorum::{BadInput, Fanout, Moment, Token, bounded_name, bounded_set};
@@ -265,6 +267,11 @@ impl Redlock {
     /// others. A missing permission shows here while a task waits, and for a minute afterwards.
     pub fn wake_ups(&self) -> Vec<WakeUps> {
         lock(&self.core().wake_ups).clone()
+    }
+
+    /// Returns the advisory features that a master's ACL has forbidden within the last minute.
+    pub fn disabled_features(&self) -> Vec<DisabledFeature> {
+        self.core().disabled_features()
     }
 
     /// Waits until a quorum is connected and admitted; an error names two entries that reach one server.

@@ -5,17 +5,18 @@
 
 use crate::answer::Answer;
 use crate::engine::{
-    AcquireRequest, Ahead, Core, KeyState, LockState, QueueEntry, Refusal, Subscription,
-    WaiterEvent,
+    AcquireRequest, Ahead, Core, KeyState, LockState, Position, QueueEntry, Refusal, Subscription,
+    Ticket, WaiterEvent,
 };
 use crate::error::{Error, ErrorKind};
-use crate::master::{FaultKind, Key};
+use crate::master::{FaultKind, Key, Keys};
 use crate::quorum::{
     AcquireOutcome, Fanout, Moment, Next, Occupancy, SplitAction, SplitRetry, WaitPolicy, Waiting,
     expected_free, number_of,
 };
 use crate::sys::{clock, lock, random};
 use crate::telemetry::{AcquireTrace, Votes};
+use futures_util::future::OptionFuture;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -312,10 +313,13 @@ fn occupancy_of(found: &[KeyState], masters: usize) -> Occupancy {
     Occupancy::of(&locks(found).0, unread.count(), masters)
 }
 
-/// A request's position in the local queue, its subscription and its pauses.
+/// A request's places in the local and the shared queue, its subscription and its pauses.
 struct Waiter<'a> {
     core: &'a Core,
     waiting: Waiting,
+    began: Moment,
+    /// Dropped before `entry`, because the next local waiter joins under the same id.
+    ticket: Option<Ticket<'a>>,
     entry: QueueEntry<'a>,
     subscription: Option<Subscription<'a>>,
     /// No master was asked, because this handle holds the lock.
@@ -337,6 +341,8 @@ impl<'a> Waiter<'a> {
                 core.settings.terms.masters,
                 now,
             ),
+            began: now,
+            ticket: None,
             entry: core.queue.enter(request.keys.clone()),
             subscription: None,
             behind_own: false,
@@ -412,20 +418,52 @@ impl<'a> Waiter<'a> {
         if self.waiting.handle_refusal(clock::now(), random::draw()) == Next::GiveUp {
             return Ok(None);
         }
-        let settings = &self.core.settings;
-        if settings.wake_ups && self.waiting.wants_to_listen() {
-            self.waiting
-                .hearing()
-                .set_lead(refusal.probe.filter(|_| settings.retry.one_first()));
-            let subscribe =
-                || Subscription::new(self.core, &acquisition.request.keys, &self.entry.mailbox);
-            self.subscription.get_or_insert_with(subscribe);
-        } else if let Some(subscription) = self.subscription.take() {
-            subscription.cancel_now();
-            self.read_events();
-            self.waiting.handle_deaf();
+        let probe = refusal
+            .probe
+            .filter(|_| self.core.settings.retry.one_first());
+        self.waiting.hearing().set_lead(probe);
+        if refusal.kind == ErrorKind::Held {
+            self.join_queue(&acquisition.request.keys);
+        } else {
+            // A waiter that could not take a free lock must not hold up others.
+            self.ticket = None;
         }
         self.pause(acquisition).await
+    }
+
+    fn join_queue(&mut self, keys: &Keys) {
+        if self.ticket.is_none() {
+            self.ticket = Ticket::new(self.core, keys, self.began);
+        }
+    }
+
+    /// Follows the shared queue, and listens for releases unless others are ahead in it.
+    fn poll_queue(&mut self, keys: &Keys, now: Moment) -> Position {
+        let refused = self.waiting.refusals() > 0;
+        if !refused && self.ticket.is_none() && self.core.contended.take(keys.first()) {
+            self.join_queue(keys);
+        }
+        let position = self
+            .ticket
+            .as_mut()
+            .map_or(Position::Unknown, |ticket| ticket.poll(now));
+        self.waiting.handle_queue(
+            matches!(position, Position::Joining | Position::Behind(_)),
+            now,
+        );
+        if !self.waiting.wants_to_listen() {
+            self.stop_listening();
+        } else if refused && self.core.settings.wake_ups && self.subscription.is_none() {
+            self.waiting.handle_deaf();
+            self.subscription = Some(Subscription::new(self.core, keys, &self.entry.mailbox));
+        }
+        position
+    }
+
+    fn stop_listening(&mut self) {
+        if let Some(subscription) = self.subscription.take() {
+            subscription.cancel_now();
+        }
     }
 
     /// Sleeps until the next attempt is due.
@@ -433,13 +471,20 @@ impl<'a> Waiter<'a> {
         loop {
             self.read_events();
             let now = clock::now();
+            let position = self.poll_queue(&acquisition.request.keys, now);
             match self.waiting.poll_next() {
                 Next::GiveUp => return Ok(None),
                 Next::PauseUntil(due) if due > now => self.sleep_until(due, acquisition).await?,
                 Next::PauseUntil(_) => {
                     self.behind_own = false;
                     self.entry.block(acquisition.request.keys.as_slice());
-                    return Ok(Some(self.waiting.begin_try(now)));
+                    let approach = self.waiting.begin_try(now);
+                    // The first in line has no rivals to probe for.
+                    return Ok(Some(if position == Position::First {
+                        Fanout::All
+                    } else {
+                        approach
+                    }));
                 }
             }
         }
@@ -452,9 +497,11 @@ impl<'a> Waiter<'a> {
         acquisition: &Acquisition<'_>,
     ) -> Result<(), Error> {
         let limit = clock::now().until(due.min(self.warn_at));
-        tokio::time::timeout(limit, self.entry.mailbox.posted())
-            .await
-            .unwrap_or(());
+        let queue = OptionFuture::from(self.ticket.as_ref().map(Ticket::changed));
+        tokio::select! {
+            _ = tokio::time::timeout(limit, self.entry.mailbox.posted()) => {}
+            Some(()) = queue => {}
+        }
         self.core.check_open()?;
         if clock::now() >= self.warn_at {
             self.warn_at = Moment::MAX;
@@ -475,14 +522,9 @@ impl<'a> Waiter<'a> {
                 }
                 WaiterEvent::Unsubscribed(master) => self.waiting.handle_lost(master, now),
                 WaiterEvent::Released(master, release) => {
-                    self.waiting
-                        .hearing()
-                        .handle_release(master, release.name, now);
-                    if release.alone {
-                        self.waiting.hearing().handle_alone(master);
-                    }
+                    self.waiting.hearing().handle_release(master, release, now);
                 }
-                WaiterEvent::ReleasedLocally | WaiterEvent::Recheck => {}
+                WaiterEvent::ReleasedLocally | WaiterEvent::Recheck | WaiterEvent::Queued(_) => {}
             }
             if (event == WaiterEvent::ReleasedLocally || self.behind_own)
                 && !self.entry.waits_for_own()
@@ -490,6 +532,14 @@ impl<'a> Waiter<'a> {
                 self.behind_own = false;
                 self.waiting.hearing().handle_freed(now);
             }
+        }
+    }
+}
+
+impl Drop for Waiter<'_> {
+    fn drop(&mut self) {
+        if self.ticket.is_some() {
+            self.stop_listening();
         }
     }
 }

@@ -13,6 +13,7 @@ mod marker;
 mod memory;
 pub(crate) mod parse;
 mod primitive;
+pub(crate) mod queue;
 mod scripts;
 mod secret;
 mod subscriber;
@@ -29,7 +30,7 @@ pub(crate) use marker::{MarkerAnswer, is_marker, look_at_marker, marker, read_ma
 pub(crate) use memory::Memory;
 pub(crate) use primitive::{DeleteCommand, NotifyMode, Primitive, exclusive};
 pub(crate) use scripts::Script;
-pub(crate) use subscriber::{Push, Release, Subscriber, channel};
+pub(crate) use subscriber::{Push, Subscriber, channel};
 #[cfg(any(test, fuzzing))]
 pub(crate) use {connect::field as info_field, subscriber::parse_push};
 

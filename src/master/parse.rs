@@ -72,10 +72,10 @@ pub(crate) fn raised(answer: &Result<Value, Fault>) -> Result<Raised, Fault> {
     }
 }
 
-/// Parses the reply to a delete.
+/// Parses the reply to a delete. A release adds the number of notified subscribers to its 1.
 pub(crate) fn delete(answer: &Result<Value, Fault>) -> Result<Deletion, Fault> {
     match answer {
-        Ok(Value::Int(1)) => Ok(Deletion::Deleted),
+        Ok(Value::Int(1..)) => Ok(Deletion::Deleted),
         Ok(Value::Int(0)) => Ok(Deletion::NotOurs),
         Ok(other) => Err(unexpected("a delete", other)),
         // A key of another type is certainly not our lock.

@@ -31,8 +31,6 @@ pub(crate) enum NotifyMode {
     /// A rollback: the lock was never held.
     Silent,
     Publish,
-    /// Also lets a sole subscriber know that it is the only one. One master does this for all.
-    PublishCounted,
 }
 
 /// One kind of lock.
@@ -112,17 +110,11 @@ impl Primitive for Single {
             (DeleteCommand::DelEx, _) => out.cmd("DELEX").arg(key).arg("IFEQ"),
             (DeleteCommand::Script, NotifyMode::Silent) => out.add_command(eval(Script::Delete)),
             (DeleteCommand::Script, NotifyMode::Publish) => out.add_command(eval(Script::Release)),
-            (DeleteCommand::Script, NotifyMode::PublishCounted) => {
-                out.add_command(eval(Script::ReleaseCounted))
-            }
         }
         .arg(token);
-        match (server, notify) {
-            (DeleteCommand::Script, _) | (_, NotifyMode::Silent) => return,
-            (_, NotifyMode::Publish) => out.cmd("PUBLISH").arg(channel(key)),
-            (_, NotifyMode::PublishCounted) => out.add_command(eval(Script::PublishCounted)),
+        if server != DeleteCommand::Script && notify == NotifyMode::Publish {
+            out.cmd("PUBLISH").arg(channel(key)).arg(token);
         }
-        .arg(token);
     }
 
     fn is_batchable(&self) -> bool {

@@ -49,19 +49,17 @@ scripts! {
     ExtendBatch = "extend_batch",
     /// KEYS: lock. ARGV: token. Returns 1 if deleted, otherwise 0.
     Delete = "delete",
-    /// As `Delete`, then publishes the token. A failed PUBLISH does not change the result.
+    /// As `Delete`, then publishes the token and adds the number of subscribers, unless that fails.
     Release = "release",
-    /// As `Delete`, then `PublishCounted`.
-    ReleaseCounted = "release_counted",
-    /// KEYS: lock. ARGV: token. Counts subscribers with an empty message, then publishes the token,
-    /// followed by `!` if there is only one.
-    PublishCounted = "publish_counted",
     /// KEYS: locks. ARGV: token, and any second value to publish. Deletes the keys that hold the
     /// token, even if another key fails. Returns 1 if all did, otherwise 0.
     DeleteAll = "delete_all",
     /// `Delete` for unrelated locks. ARGV: a token per key, then a string with a `1` at the index
     /// of each key whose release is published. Returns a result or error per key.
     DeleteBatch = "delete_batch",
+    /// KEYS: queue. ARGV: id, channel prefix, lease, maximum length, and the time waited unless the
+    /// caller leaves. Notifies a new first in line. Returns how many are ahead, or remain.
+    Queue = "queue",
     /// KEYS: locks, then counters. ARGV: token, then values. Returns 1 if all counters were raised,
     /// 0 if a lock is not ours, -1 if a counter is not below its value.
     Raise = "raise",

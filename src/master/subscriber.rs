@@ -20,17 +20,9 @@ pub(crate) fn channel(key: &[u8]) -> Vec<u8> {
 #[derive(Debug)]
 pub(crate) enum Push {
     Subscribed(Key),
-    Released(Key, Release),
+    /// With a hash of the released token, which is the same on all masters.
+    Released(Key, u64),
     Closed,
-}
-
-/// A release notification.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Release {
-    /// A hash of the released token, which is the same on all masters.
-    pub(crate) name: u64,
-    /// This master has no other subscriber.
-    pub(crate) alone: bool,
 }
 
 /// A pub/sub connection. Dropping it closes the socket.
@@ -90,12 +82,10 @@ pub(crate) fn parse_push(push: PushInfo) -> Option<Push> {
         PushKind::Message => {
             let key = key_of(&data.next()?)?;
             match data.next()? {
-                // An empty message only counts subscribers.
+                // Version 0.1.0 also publishes an empty message, and may append `!` to the token.
                 Value::BulkString(payload) if !payload.is_empty() => {
-                    let token = payload.strip_suffix(b"!");
-                    let alone = token.is_some();
-                    let name = number_of(token.unwrap_or(&payload));
-                    Some(Push::Released(key, Release { name, alone }))
+                    let token = payload.strip_suffix(b"!").unwrap_or(&payload);
+                    Some(Push::Released(key, number_of(token)))
                 }
                 _ => None,
             }
@@ -128,8 +118,7 @@ mod tests {
         match parse_push(message(&channel(b"a\xff:"))) {
             Some(Push::Released(key, release)) => {
                 assert_eq!(&*key, b"a\xff:");
-                assert_eq!(release.name, number_of(b"token"));
-                assert!(!release.alone);
+                assert_eq!(release, number_of(b"token"));
             }
             other => panic!("{other:?}"),
         }
@@ -138,8 +127,7 @@ mod tests {
         other.data[1] = bulk(b"token!");
         match parse_push(other.clone()) {
             Some(Push::Released(_, release)) => {
-                let name = number_of(b"token");
-                assert_eq!(release, Release { name, alone: true });
+                assert_eq!(release, number_of(b"token"));
             }
             other => panic!("{other:?}"),
         }

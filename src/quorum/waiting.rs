@@ -6,6 +6,7 @@
 //! 3. The probe master alone cannot block a waiter forever. All masters are asked in the first and
 //!    last attempts, in every second timer-driven attempt, and after each [`MAX_PROBE_RUN`] of
 //!    consecutive probes.
+//! 4. A queue can only defer an attempt: by at most [`MAX_DEFERRAL`], and never the last one.
 
 mod silence;
 
@@ -21,15 +22,10 @@ const LAST_TRY_MARGIN: Duration = Duration::from_millis(10);
 /// An abandoned key can block the probe master until it expires. Jitter adds up to the same time
 /// again.
 const MAX_PROBE_RUN: Duration = Duration::from_millis(50);
-/// Consecutive futile wake-ups after which a waiter unsubscribes for a while.
+/// How often a waiter tries although others are ahead, in case they cannot acquire the lock.
 ///
-/// A heavily contended lock wakes every waiter at each release, and only one wins. Polling is
-/// cheaper then, and leaves the lock no more idle.
-const MAX_FUTILE_WAKEUPS: u32 = 4;
-/// How long it stays unsubscribed. Jitter adds up to the same time again.
-const POLLING_PERIOD: Duration = Duration::from_millis(200);
-/// The backoff step used while it polls.
-const POLLING_STEP: u32 = 2;
+/// Longer than dead waiters stay in a queue, so that those do not upset the order.
+const MAX_DEFERRAL: Duration = Duration::from_secs(5);
 
 /// How long a caller waits for a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,14 +98,10 @@ pub struct Waiting {
     tried_at: Moment,
     /// A notification or a new subscription triggered the latest attempt.
     woken: bool,
-    /// The latest attempt followed a release, so the new holder's TTL is not worth reading yet.
-    after_release: bool,
-    /// Consecutive wake-ups that ended in a refusal.
-    futile_wakeups: u32,
     /// The next attempt must go to all masters.
     fan_out_next: bool,
-    /// Until when to poll instead of subscribing, because of heavy contention.
-    polling_until: Option<Moment>,
+    /// When to try out of turn; set while others are ahead in a queue.
+    deferred_until: Option<Moment>,
     /// The latest timer-driven attempt was a probe.
     probed: bool,
     /// The first and latest times in a run of consecutive probes.
@@ -142,10 +134,8 @@ impl Waiting {
             last: false,
             tried_at: now,
             woken: false,
-            after_release: false,
-            futile_wakeups: 0,
             fan_out_next: false,
-            polling_until: None,
+            deferred_until: None,
             probed: false,
             one_first: None,
             max_probe_run: MAX_PROBE_RUN,
@@ -180,14 +170,15 @@ impl Waiting {
         self.tried_at = now;
         let reached = |moment: Option<Moment>| moment.is_some_and(|moment| moment <= now);
         self.woken = reached(self.hearing.due());
-        let (expired, polling) = (reached(self.hint), self.is_polling(now));
-        let contended = self.woken || expired || polling;
+        self.deferred_until = self.deferred_until.map(|_| now.plus(MAX_DEFERRAL));
+        let expired = reached(self.hint);
+        let contended = self.woken || expired;
         if contended {
             self.backoff_step = 0;
             self.no_hint = false;
         }
         // A confirmed subscription does not imply that the holder changed.
-        let released = polling || self.woken && self.hearing.is_let_go();
+        let released = self.woken && self.hearing.is_let_go();
         if released {
             self.silence.end();
         } else if expired {
@@ -197,7 +188,6 @@ impl Waiting {
         if expired || released {
             self.hint = None;
         }
-        self.after_release = self.woken || polling;
         let alone = self.woken && self.hearing.is_alone();
         self.hearing.begin_try();
         let together = std::mem::take(&mut self.fan_out_next) || alone;
@@ -277,31 +267,28 @@ impl Waiting {
         // Reuse the low bits, which barely affect the backoff, for the other jitter.
         let share = u32::from(draw.to_le_bytes()[0]);
         self.max_probe_run = MAX_PROBE_RUN.saturating_add(MAX_PROBE_RUN * share / 255);
-        self.futile_wakeups = if self.woken {
-            self.futile_wakeups + 1
-        } else {
-            0
-        };
-        if self.futile_wakeups >= MAX_FUTILE_WAKEUPS {
-            self.futile_wakeups = 0;
-            let span = POLLING_PERIOD.saturating_add(POLLING_PERIOD * share / 255);
-            self.polling_until = Some(now.plus(span));
-        }
-        if self.is_polling(now) {
-            return self.pause(now, POLLING_STEP, draw);
-        }
-        self.polling_until = None;
         self.pause(now, self.backoff_step, draw)
     }
 
-    /// Whether to be subscribed to releases after this refusal.
+    /// Records whether other waiters are ahead in a queue. While they are, attempts are deferred.
+    pub fn handle_queue(&mut self, behind: bool, now: Moment) {
+        // The duration of an attempt is not known before the first, so that one gets half the time.
+        let limit = match self.deadline {
+            Some(end) if self.refusals == 0 => MAX_DEFERRAL.min(now.until(end) / 2),
+            Some(_) | None => MAX_DEFERRAL,
+        };
+        self.deferred_until = behind.then(|| self.deferred_until.unwrap_or(now.plus(limit)));
+    }
+
+    /// Whether to be subscribed to releases, which do not concern a waiter behind others.
     pub fn wants_to_listen(&self) -> bool {
-        self.polling_until.is_none()
+        self.deferred_until.is_none()
     }
 
     /// Records that the waiter unsubscribed.
     pub fn handle_deaf(&mut self) {
         self.hearing.forget_confirmed();
+        self.silence.end();
     }
 
     /// Waits for a local release without an attempt, because this process holds the lock.
@@ -352,14 +339,14 @@ impl Waiting {
     /// Always true after the first attempt, to detect keys that are not locks.
     pub fn wants_hint(&self) -> bool {
         let sample_holder = self.hearing.is_trusted() && self.silence.wants_sample();
-        self.refusals == 0
-            || !self.after_release && !self.no_hint && (self.hint.is_none() || sample_holder)
+        self.refusals == 0 || !self.woken && !self.no_hint && (self.hint.is_none() || sample_holder)
     }
 
     /// Returns the next step, given all events so far.
     pub fn poll_next(&mut self) -> Next {
         let triggers = self.hearing.due().into_iter().chain(self.hint);
         let wake = triggers.fold(self.pause_until, Moment::min);
+        let wake = self.deferred_until.unwrap_or(wake);
         // The delay ends at the last attempt at the latest.
         self.last = self.last_at.is_some_and(|last| wake >= last);
         match self.last_at {
@@ -386,10 +373,6 @@ impl Waiting {
             .is_some_and(|end| now.until(end) > self.margin)
     }
 
-    fn is_polling(&self, now: Moment) -> bool {
-        self.polling_until.is_some_and(|end| now < end)
-    }
-
     fn pause(&mut self, now: Moment, backoff_step: u32, draw: u64) -> Next {
         if self.deadline.is_some_and(|end| now >= end) {
             return Next::GiveUp;
@@ -404,12 +387,9 @@ impl Waiting {
         } else {
             self.retry.pause(backoff_step, draw)
         };
-        // After a futile wake-up, retry soon to learn the new holder's TTL. While unsubscribed,
-        // retry soon enough to subscribe again.
+        // After a futile wake-up, retry soon to learn the new holder's TTL.
         let pause = if self.woken {
             pause.min(self.retry.spread(draw))
-        } else if self.polling_until.is_some() {
-            pause.min(POLLING_PERIOD)
         } else {
             pause
         };

@@ -104,3 +104,20 @@ pub(crate) async fn connect_all(urls: impl IntoIterator<Item = String>) -> Redlo
     await_admission(&redlock).await;
     redlock
 }
+
+/// Creates the service user of the released `users.conf`, whose keys start with `locks:`, and returns its URLs.
+pub(crate) fn released_user(servers: &[Server]) -> Vec<String> {
+    let mut users = include_str!("../compatibility/fixtures/users.conf").lines();
+    let user = users
+        .find(|line| line.starts_with("user quorumlock "))
+        .unwrap();
+    let command: Vec<_> = ["ACL", "SETUSER"]
+        .into_iter()
+        .chain(user.split(' ').skip(1))
+        .collect();
+    let create = |server: &Server| {
+        server.command(&command).unwrap();
+        format!("redis://quorumlock:change-me@{}", server.address())
+    };
+    servers.iter().map(create).collect()
+}

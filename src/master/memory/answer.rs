@@ -31,7 +31,7 @@ pub(super) fn answer(
         b"EVAL" => eval(store, words, &process.facts(now), messages),
         b"PUBLISH" => {
             messages.push((word(words, 1).to_vec(), word(words, 2).to_vec()));
-            // Subscribers are not counted.
+            // The caller counts the subscribers.
             Ok(Value::Int(0))
         }
         _ => on_keys(store, words).unwrap_or_else(|| {

@@ -9,6 +9,7 @@
 
 mod answer;
 mod marker;
+mod queue;
 mod scripts;
 mod session;
 mod store;
@@ -179,21 +180,27 @@ impl State {
         let (now, mut messages) = ((memory.clock)(), Vec::new());
         self.store.advance(now);
         let store = &mut self.store;
-        let answer = answer::answer(store, &memory.process, now, words, &mut messages);
+        let mut answer = answer::answer(store, &memory.process, now, words, &mut messages);
         for (channel, text) in messages {
-            self.publish(&channel, &text);
+            let subscribers = self.publish(&channel, &text);
+            if words[0].eq_ignore_ascii_case(b"PUBLISH") {
+                answer = Ok(Value::Int(subscribers));
+            }
         }
         answer
     }
 
-    fn publish(&mut self, channel: &[u8], text: &[u8]) {
+    fn publish(&mut self, channel: &[u8], text: &[u8]) -> i64 {
         let bulk = |bytes: &[u8]| Value::BulkString(bytes.to_vec());
         let bytes = wire::push(&[bulk(b"message"), bulk(channel), bulk(text)]);
         let is_subscribed = |peer: &&Peer| peer.channels.contains(channel);
+        let mut subscribers = 0;
         for peer in self.sessions.values().filter(is_subscribed) {
             // The subscriber may have disconnected.
             peer.answers.send(bytes.clone()).unwrap_or_default();
+            subscribers += 1;
         }
+        subscribers
     }
 
     /// Handles `SUBSCRIBE` and `UNSUBSCRIBE` and returns the confirmations; `None` for other

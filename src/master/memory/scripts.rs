@@ -46,9 +46,7 @@ pub(super) fn run(
         Script::AcquireAll => acquire_all(store, call),
         Script::RepairAll => repair_all(store, call),
         Script::Delete => delete_all(store, call, |_| ()),
-        Script::Release | Script::ReleaseCounted => {
-            delete_all(store, call, |key| published.push(message(key)))
-        }
+        Script::Release => delete_all(store, call, |key| published.push(message(key))),
         Script::DeleteAll => {
             let publishes = call.args.len() > 1;
             delete_all(store, call, |key| {
@@ -57,10 +55,7 @@ pub(super) fn run(
                 }
             })
         }
-        Script::PublishCounted => {
-            published.extend(call.keys.iter().map(|key| message(key)));
-            Ok(Value::Int(1))
-        }
+        Script::Queue => super::queue::update(store, call, server.time.as_millis(), published),
         Script::Extend | Script::ExtendAll => extend(store, call),
         // A key of another type fails the whole batch here; the client then sends each key alone.
         Script::ExtendBatch => {

@@ -147,6 +147,26 @@ fn call(memory: &Memory, words: &[Vec<u8>]) -> Reply {
 }
 
 #[test]
+fn the_queue_orders_waiters_as_on_a_real_server() {
+    let server = Server::start();
+    let mut wire = Wire::connect(server.address(), Duration::from_secs(10)).unwrap();
+    let memory = Memory::new(1, || Moment::ZERO);
+    let mut draw = Draw(7);
+    for round in 0..300 {
+        let id = draw.below(6);
+        let waited = (draw.below(3) > 0).then_some(Duration::from_secs(3_600 * id));
+        let mut cmd = words(&crate::master::queue::update(b"a", &id.to_string(), waited));
+        // A lease that outlasts the test, and room for only four.
+        (cmd[6], cmd[7]) = (b"600000".into(), b"4".into());
+        assert_eq!(
+            call(&memory, &cmd),
+            ask_server(&mut wire, &cmd),
+            "round {round}"
+        );
+    }
+}
+
+#[test]
 fn every_command_does_what_it_does_on_a_real_server() {
     let server = Server::start();
     let mut wire = Wire::connect(server.address(), Duration::from_secs(10)).unwrap();

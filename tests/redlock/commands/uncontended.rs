@@ -102,17 +102,11 @@ fn without_news(sent: Vec<Sent>) -> Vec<Sent> {
     let mut kept: Vec<Sent> = Vec::new();
     let mut behind_delete = false;
     for sent in sent {
-        let counts = sent.words[0] == "EVAL" && !sent.words[1].contains("'DEL'");
-        let counts = counts && sent.words[1].contains("'PUBLISH'");
-        if counts || sent.words[0] == "PUBLISH" {
+        if sent.words[0] == "PUBLISH" {
             let deleted = kept.last().filter(|_| behind_delete).unwrap();
             assert!(deleted.words[0].starts_with("DEL"), "{deleted:?}");
             let (key, token) = (&deleted.words[1], token(&deleted.words));
-            if counts {
-                assert_eq!(sent.words[2..], ["1", key, token]);
-            } else {
-                assert_eq!(sent.words[1..], [&format!("quorumlock:free:{key}"), token]);
-            }
+            assert_eq!(sent.words[1..], [&format!("quorumlock:free:{key}"), token]);
             behind_delete = false;
         } else {
             behind_delete = true;
@@ -147,9 +141,7 @@ async fn an_acquisition_is_one_set_and_a_release_one_command() {
         for commands in watched.commands(2).await {
             watched.check_delete(&commands[1], &guard);
         }
-        let mut by_script = watched.run_by_scripts();
-        // One master also counts the subscribers, which needs a script on every server version.
-        by_script.retain(|line| !line.contains("\"PUBLISH\""));
+        let by_script = watched.run_by_scripts();
         assert_eq!(
             by_script.is_empty(),
             watched.flavour == Flavour::Valkey9,
@@ -197,49 +189,6 @@ async fn only_a_release_tells_those_who_wait_and_once() {
         assert!(watched.client.close(ms(2_000)).await.is_empty());
         assert_eq!(told(), [3, 3, 3]);
         watched.fleet.assert_no_key("k", ms(1_000));
-    })
-    .await;
-}
-
-/// A sole waiter learns from the probed master that no others wait.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_master_tells_a_waiter_who_is_the_only_one() {
-    on_all(|watched| async move {
-        let lead = asked_first(b"k", (0..3).collect(), 3).unwrap();
-        let channel = "quorumlock:free:k";
-        for waiters in 0..=2 {
-            let guard = watched.client.lock("k").ttl(TTL).acquire().await.unwrap();
-            let token = guard.token().to_owned();
-            let mut waiting = Vec::new();
-            for _ in 0..waiters {
-                let other = Redlock::connect(watched.fleet.urls()).await.unwrap();
-                waiting.push(tokio::spawn(async move {
-                    let guard = other.lock("k").acquire().await.unwrap();
-                    guard.release().await.unwrap()
-                }));
-            }
-            let count = ["PUBSUB", "NUMSUB", channel];
-            let all = Reply::Array(vec![Reply::bulk(channel), Reply::Int(waiters)]);
-            let listens = |server: &Server| server.command(&count).unwrap() == all;
-            assert!(eventually(|| watched.fleet.iter().all(listens)).await);
-            watched.monitors.iter().for_each(Monitor::clear);
-            assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
-            for (index, monitor) in watched.monitors.iter().enumerate() {
-                let mut told = Vec::new();
-                let heard = || {
-                    told = monitor.lines_of("PUBLISH");
-                    told.retain(|line| line.contains(&token));
-                    !told.is_empty() || index == lead && waiters == 0
-                };
-                assert!(eventually(heard).await, "{index}: {waiters}");
-                let says = |line: &String| line.contains(&format!("{token}!"));
-                let alone = told.iter().any(says);
-                assert_eq!(alone, index == lead && waiters == 1, "{told:?}");
-            }
-            for task in waiting {
-                assert_eq!(task.await.unwrap(), Released::WasOurs);
-            }
-        }
     })
     .await;
 }

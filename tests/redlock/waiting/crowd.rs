@@ -13,7 +13,9 @@ async fn sets(one_first: bool) -> u64 {
     let fleet = Fleet::start(3);
     let mut handles = Vec::new();
     for _ in 0..HANDLES {
-        let builder = Redlock::builder().masters(fleet.urls());
+        let builder = Redlock::builder()
+            .masters(fleet.urls())
+            .without_fair_waiting();
         let builder = if one_first {
             builder
         } else {

@@ -1,6 +1,7 @@
 //! Release notifications (R11), the local FIFO queue (R12) and progress under contention (R13).
 
 mod crowd;
+mod fair;
 mod queue;
 mod refusals;
 mod rights;

@@ -1,4 +1,4 @@
-//! Tests of waiting under contention: probing, and falling back to polling.
+//! Tests of waiting under contention: probing, and deferring to a queue.
 
 use super::super::super::Members;
 use super::*;
@@ -60,40 +60,39 @@ fn a_try_that_asked_all_together_or_was_not_woken_ends_the_row() {
     }
 }
 
-/// Repeated futile wake-ups make the waiter poll for a while, then subscribe again.
 #[test]
-fn a_lock_that_changes_hands_all_the_time_is_looked_at_instead() {
-    let futile_wakeup = |waiting: &mut Waiting, now: Moment, draw| {
-        release(waiting, now.as_nanos(), now);
-        waiting.begin_try(now);
-        waiting.handle_refusal(now, draw);
-        waiting.wants_to_listen()
-    };
-    for (draw, span) in [(0, ms(200)), (255, ms(400))] {
-        let mut waiting = subscribed();
-        // The attempt after subscribing was the first futile one.
-        assert!(futile_wakeup(&mut waiting, at(1_000), draw));
-        assert!(futile_wakeup(&mut waiting, at(1_002), draw));
-        assert!(!futile_wakeup(&mut waiting, at(1_004), draw));
-        waiting.handle_deaf();
-        let end = at(1_004).plus(span);
-        let (mut now, mut tries) = (at(1_004), 0);
-        while now < end {
-            waiting.begin_try(now);
-            let Next::PauseUntil(wake) = waiting.handle_refusal(now, u64::MAX) else {
-                panic!("gave up");
-            };
-            assert!(!waiting.wants_to_listen(), "{now:?}");
-            assert!(wake.since(now) <= ms(20), "{wake:?}");
-            now = wake;
-            tries += 1;
-        }
-        assert!(tries >= 9, "{tries}");
-        waiting.begin_try(end);
-        waiting.handle_refusal(end, 0);
-        assert!(waiting.wants_to_listen());
-        assert!(futile_wakeup(&mut waiting, end.plus(ms(1)), 0), "once more");
+fn a_queue_defers_attempts_for_a_bounded_time() {
+    let mut waiting = subscribed();
+    release(&mut waiting, 1, at(100));
+    for now in [100, 3_000] {
+        waiting.handle_queue(true, at(now));
+        assert_eq!(waiting.poll_next(), Next::PauseUntil(at(5_100)));
     }
+    assert!(!waiting.wants_to_listen());
+    waiting.begin_try(at(5_100));
+    assert_eq!(
+        waiting.handle_refusal(at(5_100), 0),
+        Next::PauseUntil(at(10_100))
+    );
+    waiting.handle_queue(false, at(6_000));
+    assert_eq!(waiting.poll_next(), Next::PauseUntil(at(5_101)));
+}
+
+#[test]
+fn a_queue_leaves_time_for_the_first_and_last_attempts() {
+    let mut waiting = Waiting::begin(
+        Retry::default(),
+        WaitPolicy::AtMost(ms(400)),
+        MASTERS,
+        at(0),
+    );
+    waiting.handle_queue(true, at(0));
+    assert_eq!(waiting.poll_next(), Next::PauseUntil(at(200)));
+    waiting.begin_try(at(200));
+    assert_eq!(
+        waiting.handle_refusal(at(201), 0),
+        Next::PauseUntil(at(390))
+    );
 }
 
 #[test]

@@ -24,13 +24,15 @@ enum Thing {
     Tell,
     Listen,
     StopListening,
+    Queue,
 }
 use Thing::{
     Acquire, Count, Extend, Listen, NoteWhatWasRestored, NoticeRestarts, ReadStatus, Release,
     StopListening, Tell,
 };
 
-const THINGS: [Thing; 10] = [
+const THINGS: &[Thing] = &[
+    Thing::Queue,
     Acquire,
     ReadStatus,
     Extend,
@@ -44,7 +46,8 @@ const THINGS: [Thing; 10] = [
 ];
 
 /// Each permission, and what fails without it.
-const NEEDED_FOR: [(&str, Thing); 18] = [
+const NEEDED_FOR: &[(&str, Thing)] = &[
+    ("~quorumlock:queue:locks:*", Thing::Queue),
     ("+set", Acquire),
     ("+get", ReadStatus),
     ("+del", Release),
@@ -158,6 +161,15 @@ async fn can(thing: Thing, fleet: &Fleet, without: &str) -> bool {
                 }
             }
         }
+        Thing::Queue => {
+            on_all(&["SET", &key, "somebody", "PX", "60000"]);
+            let waiter = tokio::spawn(lock.acquire());
+            let queued = || !fleet.holders(format!("quorumlock:queue:{key}")).is_empty();
+            told(|| (queued() || !client.disabled_features().is_empty()).then_some(())).await;
+            let works = queued();
+            waiter.abort();
+            works
+        }
         NoticeRestarts => memberships(&client).await == vec![Membership::Member; fleet.len()],
         Listen | StopListening => listens(thing, fleet, &client, &name).await,
         NoteWhatWasRestored => notes(without).await,
@@ -264,10 +276,10 @@ async fn each_published_right_is_needed_for_something_that_has_a_name() {
         .filter(is_right)
         .collect();
     assert_eq!(rights, NEEDED_FOR.iter().map(|(right, _)| *right).collect());
-    for thing in THINGS {
+    for &thing in THINGS {
         assert!(can(thing, &fleet, "").await, "{thing:?} needs more");
     }
-    for (right, thing) in NEEDED_FOR {
+    for &(right, thing) in NEEDED_FOR {
         assert!(
             !can(thing, &fleet, right).await,
             "{thing:?} needs no {right}"
@@ -347,13 +359,19 @@ fn a_release_is_one_command_once_that_is_allowed() {
     assert!(refused.is_empty(), "{refused:?}");
 }
 
-/// The other tests show that the published rights suffice, so the released ones do while they include them.
+/// Rights that only features added since the release need.
+const ADDED: &[&str] = &["~quorumlock:queue:locks:*"];
+
 #[test]
-fn the_released_acl_grants_every_published_right() {
+fn the_released_acl_lacks_only_the_rights_of_new_features() {
     let released = include_str!("../../../../../tests/compatibility/fixtures/users.conf");
     for user in released.lines().map(words) {
         for right in published(user[1]) {
-            assert!(user.contains(&right), "{} now needs {right}", user[1]);
+            assert!(
+                user.contains(&right) || ADDED.contains(&right),
+                "{} now needs {right}",
+                user[1]
+            );
         }
     }
 }

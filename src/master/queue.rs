@@ -1,0 +1,33 @@
+//! The queue in which handles wait for one lock. It lives on one master.
+//!
+//! It is a string of `ID:ARRIVED:RENEWED` entries in the master's milliseconds. A waiter states how
+//! long it has waited, so it regains its place after a stall or on another master. Only the first
+//! in line is never overtaken, since it has been told that it is its turn.
+//!
+//! Invariant: the script is never given the lock's key, so it cannot affect mutual exclusion.
+
+use super::{Key, Script, channel};
+use redis::Cmd;
+use std::iter::once;
+use std::time::Duration;
+
+/// How long an entry lasts without renewal.
+const LEASE_MS: u64 = 2_000;
+/// A live waiter notices expired entries within this time, so dead ones cost less than 3 s in all.
+pub(crate) const RENEW_EVERY: Duration = Duration::from_millis(900);
+/// Bounds the script's run time. Later arrivals enter at a renewal, once there is room.
+const MAX_ENTRIES: usize = 128;
+
+/// The name whose [`channel`] tells waiter `id` that it has become the first in line.
+pub(crate) fn turn_of(key: &[u8], id: &str) -> Key {
+    [key, b"#turn:", id.as_bytes()].concat().into()
+}
+
+/// Adds or renews the entry of a waiter that has `waited` so long, or removes it if that is `None`.
+pub(crate) fn update(key: &[u8], id: &str, waited: Option<Duration>) -> Cmd {
+    let mut cmd = Script::Queue.eval(once([b"quorumlock:queue:", key].concat()));
+    cmd.arg(id).arg(channel(&turn_of(key, "")));
+    cmd.arg(LEASE_MS).arg(MAX_ENTRIES);
+    cmd.arg(waited.map(|waited| waited.as_millis().to_string()));
+    cmd
+}

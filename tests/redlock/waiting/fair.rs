@@ -1,0 +1,234 @@
+//! Handles are served in their order of arrival, through a queue that cannot affect safety.
+
+use super::{calls, connect_without_polling, eventually, late, listening, ms};
+use crate::support::{block_on, completes, connect_all, secs};
+use quorumlock::{DisabledFeature, Redlock};
+use quorumlock_masters::{Fleet, Network, Rule, Server, Stopwatch};
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::sync::{Arc, Mutex};
+use tokio::task::JoinSet;
+
+const QUEUE: &str = "quorumlock:queue:a";
+
+/// Waits until a running master has this many entries in the queue, and returns that master.
+async fn queued(fleet: &Fleet, count: usize) -> &Server {
+    let length = |server: &Server| Some(server.get(QUEUE)?.split(|byte| *byte == b' ').count());
+    let find = || {
+        fleet
+            .iter()
+            .find(|server| server.is_running() && length(server) == Some(count))
+    };
+    assert!(
+        eventually(secs(10), || find().is_some()).await,
+        "not {count} waiters"
+    );
+    find().unwrap()
+}
+
+/// Queues five handles behind a holder, applies `fault` to the queue's master, and returns the
+/// order in which they are served.
+async fn order_after(fault: impl Fn(&Server)) -> Vec<usize> {
+    let fleet = Fleet::start(3);
+    let guard = connect_all(fleet.urls())
+        .await
+        .lock("a")
+        .acquire()
+        .await
+        .unwrap();
+    fleet.assert_key_on_all("a", secs(10));
+    let (order, mut tasks) = (Arc::new(Mutex::new(Vec::new())), JoinSet::new());
+    for number in 0..5 {
+        let (lock, order) = (
+            connect_all(fleet.urls()).await.lock("a"),
+            Arc::clone(&order),
+        );
+        tasks.spawn(async move {
+            let _guard = lock.acquire().await.unwrap();
+            order.lock().unwrap().push(number);
+        });
+        queued(&fleet, number + 1).await;
+        // Arrival times are only as exact as the delay of a request.
+        tokio::time::sleep(late()).await;
+    }
+    fault(queued(&fleet, 5).await);
+    queued(&fleet, 5).await;
+    guard.release().await.unwrap();
+    completes(tasks.join_all()).await;
+    order.lock().unwrap().clone()
+}
+
+#[test]
+fn handles_are_served_in_order_of_arrival() {
+    assert_eq!(block_on(order_after(|_| ())), [0, 1, 2, 3, 4]);
+}
+
+#[test]
+fn at_most_one_waiter_gets_ahead_when_the_queue_is_lost() {
+    let order = block_on(order_after(|server| {
+        drop(server.command(&["DEL", QUEUE]).unwrap())
+    }));
+    // The former first in line has renewed too, so it knows its new place.
+    assert!(order[1..].is_sorted(), "{order:?}");
+}
+
+/// Counts the turns of two tasks of `busy` while `other` gets twenty.
+async fn turns_during_twenty(busy: Redlock, other: Redlock) -> usize {
+    let (turns, mut tasks) = (Arc::new(AtomicUsize::new(0)), JoinSet::new());
+    for _ in 0..2 {
+        let (lock, turns) = (busy.lock("a"), Arc::clone(&turns));
+        tasks.spawn(async move {
+            while let Ok(_guard) = lock.clone().acquire().await {
+                turns.fetch_add(1, SeqCst);
+                tokio::time::sleep(ms(10)).await;
+            }
+        });
+    }
+    assert!(eventually(secs(10), || turns.load(SeqCst) > 2).await);
+    for _ in 0..20 {
+        let _guard = completes(other.lock("a").acquire()).await.unwrap();
+        tokio::time::sleep(ms(10)).await;
+    }
+    turns.load(SeqCst)
+}
+
+#[test]
+fn two_busy_tasks_do_not_starve_a_distant_handle() {
+    block_on(async {
+        let network = Network::start(3);
+        let (near, far) = (
+            connect_all(network.urls()).await,
+            connect_all(network.relay_urls()).await,
+        );
+        network.requests(Rule::Delay(ms(5)));
+        let turns = turns_during_twenty(near, far).await;
+        assert!(turns < 120, "{turns} turns; 40 would be exact");
+    });
+}
+
+#[cfg(feature = "testing")]
+#[test]
+fn in_memory_masters_are_fair_too() {
+    block_on(async {
+        let masters = Redlock::in_memory(3).await.unwrap();
+        let turns = turns_during_twenty(masters.handle(), masters.another().await.unwrap()).await;
+        assert!(turns < 120, "{turns} turns; 40 would be exact");
+    });
+}
+
+#[test]
+fn stuck_waiters_cost_three_seconds_in_all() {
+    block_on(async {
+        let fleet = Fleet::start(3);
+        let guard = connect_all(fleet.urls())
+            .await
+            .lock("a")
+            .acquire()
+            .await
+            .unwrap();
+        let mut stuck = Vec::new();
+        for _ in 0..6 {
+            stuck.push(connect_all(fleet.urls()).await.lock("a").acquire());
+        }
+        let last = connect_all(fleet.urls()).await;
+        let mut stuck = Box::pin(futures_util::future::join_all(stuck));
+        tokio::select! {
+            _ = &mut stuck => panic!("the lock is held"),
+            _ = queued(&fleet, 6) => {}
+        }
+        let watch = Stopwatch::start();
+        let waiter = tokio::spawn(last.lock("a").acquire());
+        queued(&fleet, 7).await;
+        guard.release().await.unwrap();
+        let _guard = completes(waiter).await.unwrap().unwrap();
+        assert!(watch.elapsed() < secs(3) + late(), "{:?}", watch.elapsed());
+    });
+}
+
+#[test]
+fn the_queue_is_left_and_no_longer_used_when_contention_ends() {
+    block_on(async {
+        let fleet = Fleet::start(1);
+        let (holder, other) = (
+            connect_all(fleet.urls()).await,
+            connect_all(fleet.urls()).await,
+        );
+        let guard = holder.lock("a").acquire().await.unwrap();
+        let waiter = tokio::spawn(other.lock("a").acquire());
+        queued(&fleet, 1).await;
+        guard.release().await.unwrap();
+        drop(waiter.await.unwrap().unwrap());
+        assert!(other.close(secs(10)).await.is_empty());
+        assert!(!fleet[0].exists(QUEUE));
+        assert!(eventually(secs(10), || super::channels(&fleet[0]) == 0).await);
+        let before = calls(&fleet[0], "time");
+        for _ in 0..20 {
+            holder.lock("a").run(async |_| ()).await.unwrap();
+        }
+        assert!(
+            calls(&fleet[0], "time") - before <= 2,
+            "more than one join and leave"
+        );
+    });
+}
+
+/// Gives all waiters their turn at once, and replaces the queue with something random.
+const SCRAMBLE: &str = "
+    for _, channel in ipairs(redis.call('PUBSUB', 'CHANNELS', '*#turn:*')) do redis.call('PUBLISH', channel, 'x') end
+    local time = redis.call('TIME')
+    local choice = time[2] % 4
+    redis.call('DEL', KEYS[1])
+    if choice == 0 then redis.call('SET', KEYS[1], 'abc:1:' .. time[1] .. '999') end
+    if choice == 1 then redis.call('SET', KEYS[1], 'not a queue') end
+    if choice == 2 then redis.call('RPUSH', KEYS[1], 'x') end";
+
+#[test]
+fn a_queue_that_answers_at_random_breaks_neither_exclusion_nor_progress() {
+    block_on(async {
+        let fleet = Fleet::start(3);
+        let (counter, mut tasks) = (Arc::new(AtomicUsize::new(0)), JoinSet::new());
+        for _ in 0..6 {
+            let (lock, counter) = (
+                connect_all(fleet.urls()).await.lock("a"),
+                Arc::clone(&counter),
+            );
+            tasks.spawn(async move {
+                for _ in 0..25 {
+                    let _guard = lock.clone().acquire().await.unwrap();
+                    let read = counter.load(SeqCst);
+                    tokio::time::sleep(ms(2)).await;
+                    assert_eq!(counter.swap(read + 1, SeqCst), read, "two holders");
+                }
+            });
+        }
+        let finished = eventually(secs(60), || {
+            for server in fleet.iter() {
+                server.command(&["EVAL", SCRAMBLE, "1", QUEUE]).unwrap();
+            }
+            tasks.try_join_next().transpose().unwrap();
+            tasks.is_empty()
+        });
+        assert!(finished.await);
+        assert_eq!(counter.load(SeqCst), 150);
+    });
+}
+
+#[test]
+fn the_released_acl_turns_fair_waiting_off_visibly() {
+    block_on(async {
+        let fleet = Fleet::start(3);
+        let urls = crate::support::released_user(&fleet);
+        let guard = connect_all(urls.clone())
+            .await
+            .lock("locks:a")
+            .acquire()
+            .await
+            .unwrap();
+        let other = connect_without_polling(urls).await;
+        let waiter = tokio::spawn(other.lock("locks:a").acquire());
+        listening(&other).await;
+        let reported = || other.disabled_features() == [DisabledFeature::FairWaiting];
+        assert!(eventually(secs(10), reported).await);
+        guard.release().await.unwrap();
+        drop(completes(waiter).await.unwrap().unwrap());
+    });
+}
