@@ -1,6 +1,6 @@
 //! What each master answered, as errors and releases report it.
 
-use crate::master::Fault;
+use crate::master::{Fault, Holder};
 use std::fmt;
 use std::sync::Arc;
 
@@ -12,6 +12,8 @@ pub struct MasterAnswer {
     answer: Answer,
     /// The conflicting resource, if the master denied an acquisition.
     pub(crate) in_the_way: Option<Arc<[u8]>>,
+    /// The token and holder that a forced release found.
+    pub(crate) removed: Option<Arc<(Vec<u8>, Option<Holder>)>>,
 }
 
 impl MasterAnswer {
@@ -21,6 +23,7 @@ impl MasterAnswer {
             address: Arc::clone(address),
             answer,
             in_the_way: None,
+            removed: None,
         }
     }
 
@@ -49,6 +52,16 @@ impl MasterAnswer {
     /// first conflict that the master found.
     pub fn conflicting_resource(&self) -> Option<&[u8]> {
         self.in_the_way.as_deref()
+    }
+
+    /// The owner token that a [forced release](crate::Redlock::force_release) deleted on this master.
+    pub fn removed_token(&self) -> Option<&[u8]> {
+        Some(&self.removed.as_ref()?.0)
+    }
+
+    /// The holder of the [removed token](Self::removed_token), if this master had its record.
+    pub fn removed_holder(&self) -> Option<&Holder> {
+        self.removed.as_ref()?.1.as_ref()
     }
 
     /// Alias of [`conflicting_resource`](Self::conflicting_resource).

@@ -4,7 +4,7 @@ mod display;
 pub(crate) mod names;
 
 use crate::answer::{Answer, MasterAnswer};
-use crate::master::Keys;
+use crate::master::{Holder, Keys};
 use crate::quorum::{BadInput, Loss};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -57,6 +57,9 @@ struct Inner {
     ahead: usize,
     /// The requesting handle already holds the lock.
     own: bool,
+    holder: Option<Holder>,
+    /// Circumstances that are not the cause.
+    notes: Vec<String>,
 }
 
 #[derive(Clone, Debug)]
@@ -83,10 +86,17 @@ impl Error {
 
     /// The caller is queued behind local waiters; `refused` is the first waiter's last error.
     pub(crate) fn held_behind(resources: &Keys, ahead: usize, refused: Option<Self>) -> Self {
-        let masters = refused.map_or_else(Vec::new, |refused| refused.0.masters);
+        let (masters, holder) = refused
+            .map(|refused| (refused.0.masters, refused.0.holder))
+            .unwrap_or_default();
         let mut error = Self::of_masters(ErrorKind::Held, resources, masters);
         error.0.ahead = ahead;
-        error
+        error.held_by(holder)
+    }
+
+    pub(crate) fn held_by(mut self, holder: Option<Holder>) -> Self {
+        self.0.holder = holder;
+        self
     }
 
     pub(crate) fn bad_input(input: BadInput) -> Self {
@@ -139,6 +149,11 @@ impl Error {
         self
     }
 
+    pub(crate) fn with_notes(mut self, notes: &[impl ToString]) -> Self {
+        self.0.notes = notes.iter().map(ToString::to_string).collect();
+        self
+    }
+
     pub(crate) fn split(mut self) -> Self {
         self.0.cause = Cause::Split;
         self
@@ -173,6 +188,8 @@ impl Error {
             waited: None,
             ahead: 0,
             own: false,
+            holder: None,
+            notes: Vec::new(),
         }))
     }
 
@@ -220,6 +237,11 @@ impl Error {
     /// Alias of [`conflicting_resource`](Self::conflicting_resource).
     pub fn in_the_way(&self) -> Option<&[u8]> {
         self.conflicting_resource()
+    }
+
+    /// Who held the lock, if both that holder and this request had a [label](crate::Lock::label).
+    pub fn holder(&self) -> Option<&Holder> {
+        self.0.holder.as_ref()
     }
 
     /// The quorum size: a majority of the configured masters.

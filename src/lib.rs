@@ -43,6 +43,7 @@
 //! - [`Guard`] is a held lock, [`Held`] a view of it for the work.
 //! - [`Error`] describes a failure, with each master's [`Answer`].
 //! - [`Owner`] makes locks reentrant.
+//! - [`Holder`] says who has a lock, and [`Election`] elects a leader.
 //! - [`blocking`] is the same API for synchronous code.
 //! - [`any`] is one interface over these locks and those in PostgreSQL.
 //! - [`guarded`] has writes that reject a stale holder.
@@ -102,11 +103,11 @@ pub use engine::{
 pub use error::{Error, ErrorKind};
 #[cfg(feature = "client")]
 pub use lock::{
-    Builder, Guard, Held, Lock, MasterStatus, Owner, Parts, Redlock, Released, Restarts, RunError,
-    Stats, Status, Verdict,
+    Builder, Election, Guard, Held, Leader, Leadership, Lock, MasterStatus, Observer, Owner, Parts,
+    Redlock, Released, Restarts, RunError, Stats, Status, Verdict,
 };
 #[cfg(feature = "client")]
-pub use master::{Fault, FaultKind, MasterAddress};
+pub use master::{Fault, FaultKind, Holder, MasterAddress};
 #[cfg(feature = "client")]
 pub use quorum::{BadInput, Fence, Loss, Stale};
 #[cfg(feature = "testing")]

@@ -11,6 +11,9 @@ mod comparison {}
 #[doc = include_str!("../docs/fencing.md")]
 mod fencing {}
 
+#[doc = include_str!("../docs/holders.md")]
+mod holders {}
+
 #[cfg(feature = "testing")]
 #[doc = include_str!("../docs/library.md")]
 mod library {}

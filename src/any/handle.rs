@@ -2,7 +2,7 @@
 
 use super::request::Lock;
 use crate::error::Error;
-use crate::{PendingCleanup, Redlock, Stats};
+use crate::{Election, PendingCleanup, Redlock, Stats};
 use std::time::Duration;
 
 /// A handle on locks of either backend; cheap to clone.
@@ -70,6 +70,20 @@ impl Locks {
             Self::Redlock(redlock) => Lock::Redlock(redlock.lock(resource)),
             #[cfg(feature = "postgres")]
             Self::Postgres(locks) => Lock::Postgres(locks.lock(resource.as_ref())),
+        }
+    }
+
+    /// As [`Redlock::election`].
+    ///
+    /// # Errors
+    /// [`ErrorKind::BadInput`](crate::ErrorKind::BadInput) on PostgreSQL, which stores no labels.
+    pub fn election(&self, name: impl AsRef<[u8]>) -> Result<Election, Error> {
+        match self {
+            Self::Redlock(redlock) => Ok(redlock.election(name)),
+            #[cfg(feature = "postgres")]
+            Self::Postgres(_) => Err(Error::bad_input(crate::postgres::unsupported(
+                "an election",
+            ))),
         }
     }
 

@@ -40,6 +40,15 @@ impl Lock {
         each!(self, lock => lock.max_hold(longest))
     }
 
+    /// Records this process as the holder. On PostgreSQL the request fails as bad input.
+    pub fn label(self, label: impl AsRef<str>) -> Self {
+        match self {
+            Self::Redlock(lock) => Self::Redlock(lock.label(label)),
+            #[cfg(feature = "postgres")]
+            Self::Postgres(lock) => Self::Postgres(lock.unsupported("a label")),
+        }
+    }
+
     /// Asks for a fencing token with the lock.
     pub fn fenced(self) -> Self {
         each!(self, lock => lock.fenced())

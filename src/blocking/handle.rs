@@ -1,5 +1,6 @@
 //! The blocking handle and owner.
 
+use super::election::Election;
 use super::executor::wait;
 use super::guard::Guard;
 use super::request::Lock;
@@ -63,6 +64,11 @@ impl Redlock {
         I::Item: AsRef<[u8]>,
     {
         Lock::new(self.redlock.lock_all(resources))
+    }
+
+    /// As [`Redlock::election`](crate::Redlock::election).
+    pub fn election(&self, name: impl AsRef<[u8]>) -> Election {
+        Election(self.redlock.election(name))
     }
 
     /// As [`Redlock::owner`](crate::Redlock::owner).

@@ -42,11 +42,13 @@
 //!
 //! [`quorumlock::Redlock`]: crate::Redlock
 
+mod election;
 mod executor;
 mod guard;
 mod handle;
 mod request;
 
+pub use election::{Election, Leadership};
 pub use guard::{Guard, Held};
 pub use handle::{Owner, Redlock};
 pub use request::Lock;

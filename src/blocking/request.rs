@@ -37,6 +37,11 @@ impl Lock {
         self.map(crate::Lock::without_watchdog)
     }
 
+    /// As [`Lock::label`](crate::Lock::label).
+    pub fn label(self, label: impl AsRef<str>) -> Self {
+        self.map(|lock| lock.label(label))
+    }
+
     /// As [`Lock::max_hold`](crate::Lock::max_hold).
     pub fn max_hold(self, longest: Duration) -> Self {
         self.map(|lock| lock.max_hold(longest))

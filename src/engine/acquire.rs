@@ -10,7 +10,7 @@ use super::{Claim, Core, Engine, LockState};
 use crate::answer::Answer;
 use crate::error::{Error, ErrorKind};
 use crate::master::parse::{self, Acquired};
-use crate::master::{Fault, FaultKind, Key, Keys, NotifyMode, exclusive, raise, spread};
+use crate::master::{Fault, FaultKind, Holder, Key, Keys, NotifyMode, exclusive, raise, spread};
 use crate::quorum::{
     AcquireOutcome, AcquireRound, Attempt, Fanout, FencedRound, Lease, MIN_TIMEOUT, Members,
     Moment, Tally, Transmit, Vote, asked_first,
@@ -62,6 +62,8 @@ pub(crate) struct AcquireRequest {
     pub(crate) min_validity: Duration,
     pub(crate) watchdog: bool,
     pub(crate) max_hold: Option<Duration>,
+    /// Set if the holder is recorded, and looked up after a refusal.
+    pub(crate) label: Option<Arc<str>>,
     /// The end of the caller's wait.
     pub(crate) deadline: Option<Moment>,
     pub(crate) approach: Fanout,
@@ -187,6 +189,17 @@ impl Engine {
         run.record(outcome);
         if let AcquireOutcome::Granted { valid_until } = outcome {
             let (lock, votes) = run.grant(valid_until);
+            if let Some(label) = &request.label {
+                let fence = lock
+                    .fences
+                    .first()
+                    .copied()
+                    .filter(|_| claim.keys.len() == 1);
+                claim
+                    .record
+                    .get_or_init(|| Holder::record(label, fence, clock::wall()).into());
+                self.sync_holder(claim);
+            }
             if caller.send(Ok((Arc::clone(&lock), votes))).is_ok() {
                 run.follow_up(&lock).await;
             }
@@ -216,7 +229,7 @@ impl Engine {
     }
 
     /// Deletes the claim's keys on those of `masters` that were sent a SET. Later calls do nothing.
-    fn roll_back(&self, claim: &Arc<Claim>, masters: Members) {
+    fn roll_back(self: &Rc<Self>, claim: &Arc<Claim>, masters: Members) {
         claim.end();
         // Waiters may have seen a quorum of these keys, and be waiting for their release.
         let won = claim.granted.get().len() >= self.terms.quorum();
@@ -233,6 +246,9 @@ impl Engine {
             .filter(|master| masters.contains(*master))
         {
             self.connections[master].delete(claim, notify, None, now);
+        }
+        if claim.record.get().is_some() {
+            self.sync_holder(claim);
         }
     }
 

@@ -25,11 +25,14 @@ const RETRY_AFTER: Duration = Duration::from_secs(60);
 pub enum DisabledFeature {
     /// Waiters of different handles are not served in their order of arrival.
     FairWaiting,
+    /// Holders are neither recorded nor shown.
+    HolderIdentity,
 }
 
 impl fmt::Display for DisabledFeature {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
+Self::HolderIdentity => "holder identity is off: the ACL user needs ~quorumlock:holder:*",
             Self::FairWaiting => {
                 "fair waiting is off: the ACL user needs ~quorumlock:queue:*, with +time +publish &quorumlock:free:*"
             }

@@ -2,9 +2,9 @@
 
 use crate::master::{Keys, Primitive};
 use crate::quorum::{Members, Token};
-use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// The keys and token of one attempt, and of the lock that it may become.
@@ -23,6 +23,8 @@ pub(crate) struct Claim {
     /// Set when the lock is handed to another process, which could release it before our last SET
     /// arrives. `close` therefore waits for those SETs.
     pub(super) detached: AtomicBool,
+    /// The holder record without its token, once a labelled lock is granted.
+    pub(super) record: OnceLock<Box<str>>,
     max_ttl_ms: AtomicU64,
     ended: AtomicBool,
 }
@@ -46,6 +48,7 @@ impl Claim {
             deleted: AtomicMembers::default(),
             detached: AtomicBool::new(false),
             max_ttl_ms: AtomicU64::new(ttl_ms),
+            record: OnceLock::new(),
             ended: AtomicBool::new(false),
         })
     }

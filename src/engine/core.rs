@@ -39,6 +39,8 @@ pub(crate) struct Settings {
     pub(crate) wake_ups: bool,
     /// Whether waiters queue on a master.
     pub(crate) fair: bool,
+    /// Whether every lock has a holder record.
+    pub(crate) identify: bool,
     pub(crate) prefix: Vec<u8>,
     pub(crate) retry: Retry,
 }

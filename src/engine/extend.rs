@@ -61,7 +61,7 @@ struct Run {
 }
 
 impl Run {
-    fn begin(engine: &Engine, lock: Arc<LockState>, lease: Lease) -> Option<Self> {
+    fn begin(engine: &Rc<Engine>, lock: Arc<LockState>, lease: Lease) -> Option<Self> {
         let (now, ttl_ms) = (clock::now(), lease.ttl_ms());
         if !lock.is_held_at(now) {
             return None;
@@ -76,6 +76,7 @@ impl Run {
                 replies.responder(),
             );
         }
+        engine.sync_holder(&lock.claim);
         let round = ExtendRound::begin(&engine.terms, &lease, now);
         Some(Self {
             lock,

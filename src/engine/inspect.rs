@@ -3,8 +3,8 @@
 use super::Engine;
 use super::batch::{Command, Replay, into_result};
 use super::replies::Replies;
-use crate::answer::Answer;
-use crate::master::{Fault, FaultKind, Key, Keys, ask, channel, parse, spread};
+use crate::answer::{Answer, MasterAnswer};
+use crate::master::{Fault, FaultKind, Holder, Key, Keys, ask, channel, holder, parse, spread};
 use crate::quorum::{Fence, Members, Moment};
 use crate::sys::clock;
 use redis::{Cmd, Value};
@@ -133,7 +133,7 @@ impl Engine {
     }
 
     /// Deletes `key` regardless of its holder, unless any master stores another type under it.
-    pub(crate) async fn force_release(&self, key: &Key, timeout: Duration) -> Vec<Answer> {
+    pub(crate) async fn force_release(&self, key: &Key, timeout: Duration) -> Vec<MasterAnswer> {
         let targets: Vec<_> = (0..self.terms.masters)
             .map(|master| (master, Arc::clone(key)))
             .collect();
@@ -144,30 +144,62 @@ impl Engine {
             .flatten()
             .any(|fault| fault.kind() == FaultKind::WrongType)
         {
-            return faults
-                .into_iter()
-                .map(|fault| fault.map_or(Answer::Unanswered, Answer::Failed))
-                .collect();
+            let answer = |fault: Option<Fault>| fault.map_or(Answer::Unanswered, Answer::Failed);
+            return self.core.label(faults.into_iter().map(answer).collect());
         }
+        // Read again in the same pipeline, since the lock may have changed hands.
+        let record = holder::record_of(key);
+        let commands = |_| {
+            vec![
+                ask(&[b"GET", &record]),
+                ask(&[b"GET", key]),
+                ask(&[b"DEL", key]),
+                ask(&[b"DEL", &record]),
+            ]
+        };
         let results = self
-            .broadcast(&ask(&[b"DEL", key]), Replay::IfNotRun, timeout)
+            .gather_many(self.core.all_masters(), commands, Replay::IfNotRun, timeout)
             .await;
-        if results
+        let answers: Vec<_> = results
+            .into_iter()
+            .enumerate()
+            .map(|(master, result)| self.removal(master, result))
+            .collect();
+        if answers
             .iter()
-            .any(|result| matches!(result, Ok(Value::Int(1..))))
+            .any(|master| matches!(master.answer(), Answer::Granted))
         {
             // Waiters wake when a quorum publishes the same token.
             let token = self.core.tokens.draw();
             let publish = ask(&[b"PUBLISH", &channel(key), token.as_str().as_bytes()]);
             self.broadcast(&publish, Replay::Always, timeout).await;
         }
-        let answer = |result| match result {
+        answers
+    }
+
+    /// Parses one master's replies to a forced release.
+    fn removal(&self, master: usize, result: Result<vec::IntoIter<Value>, Fault>) -> MasterAnswer {
+        let mut removed = None;
+        let deleted = result.and_then(|mut values| {
+            let mut text = || match values.next() {
+                Some(Value::BulkString(bytes)) => Some(bytes),
+                _ => None,
+            };
+            if let (record, Some(token)) = (text(), text()) {
+                let holder = record.and_then(|record| Holder::parse(&record, &token));
+                removed = Some(Arc::new((token, holder)));
+            }
+            into_result(values.next())
+        });
+        let answer = match deleted {
             Ok(Value::Int(0)) => Answer::Denied,
             Ok(Value::Int(_)) => Answer::Granted,
             Ok(_) => Answer::Failed(unexpected("DEL")),
             Err(fault) => Answer::Failed(fault),
         };
-        results.into_iter().map(answer).collect()
+        let mut answer = MasterAnswer::new(master, &self.core.addresses[master], answer);
+        answer.removed = removed.filter(|_| matches!(answer.answer(), Answer::Granted));
+        answer
     }
 
     /// Raises the fencing counter of `key` to at least `value` on every master that answers.

@@ -8,6 +8,7 @@ use crate::error::Error;
 use crate::master::{NotifyMode, parse};
 use crate::quorum::{Deletion, Moment, ReleaseOutcome, ReleaseRound, asked_first};
 use crate::sys::clock;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -88,13 +89,13 @@ impl LockState {
 
 impl Engine {
     /// Releases a lock that this handle does not hold. `ttl` selects the timeout.
-    pub(crate) async fn release(&self, claim: &Arc<Claim>, ttl: Duration) -> Report {
+    pub(crate) async fn release(self: &Rc<Self>, claim: &Arc<Claim>, ttl: Duration) -> Report {
         let replies = self.send_deletes(claim, ttl);
         self.reachable().await;
         self.confirm(claim, ttl, replies).await
     }
 
-    fn send_deletes(&self, claim: &Arc<Claim>, ttl: Duration) -> Replies {
+    fn send_deletes(self: &Rc<Self>, claim: &Arc<Claim>, ttl: Duration) -> Replies {
         let (masters, now) = (self.terms.masters, clock::now());
         let mut replies = Replies::new(self.terms.timeout_for(ttl));
         // The master that waiters probe goes first, because its notification wakes them (R13).
@@ -108,6 +109,7 @@ impl Engine {
                 _ => connection.delete(claim, NotifyMode::Publish, Some(responder), now),
             }
         }
+        self.sync_holder(claim);
         replies
     }
 

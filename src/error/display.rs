@@ -28,7 +28,13 @@ Cause::Split => f.write_str(": no client holds it on a quorum (hint: wait for th
             1 => f.write_str("; 1 waiter of this process is ahead")?,
             ahead => write!(f, "; {ahead} waiters of this process are ahead")?,
         }
+        if let Some(holder) = self.holder() {
+            write!(f, "\n  holder: {holder}")?;
+        }
         self.write_answers(f)?;
+        for note in &self.0.notes {
+            write!(f, "\n  note: {note}")?;
+        }
         self.write_hints(f)
     }
 }

@@ -40,6 +40,7 @@ pub struct Builder {
     long_pause: Option<Duration>,
     wake_ups: bool,
     fair: bool,
+    identify: bool,
     one_first: bool,
     restarts: Restarts,
     warn_held_percent: u32,
@@ -61,6 +62,7 @@ impl Builder {
             long_pause: None,
             wake_ups: true,
             fair: true,
+            identify: false,
             one_first: true,
             restarts: Restarts::default(),
             warn_held_percent: WARN_HELD_PERCENT,
@@ -231,6 +233,14 @@ impl Builder {
         self
     }
 
+    /// Records the holder of every lock, as if each request had an empty [label](crate::Lock::label).
+    ///
+    /// The handle also maintains the existing record of a lock that it adopts or releases by token.
+    pub fn identify(mut self) -> Self {
+        self.identify = true;
+        self
+    }
+
     /// Sets how restarted masters are handled; [`Restarts::Guarded`] by default.
     pub fn restarts(mut self, restarts: Restarts) -> Self {
         self.restarts = restarts;
@@ -284,6 +294,7 @@ impl Builder {
             connect_timeout,
             wake_ups: self.wake_ups,
             fair: self.fair && self.wake_ups,
+            identify: self.identify,
             prefix: self.prefix,
             retry,
         };

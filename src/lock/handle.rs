@@ -122,6 +122,7 @@ impl Redlock {
             min_validity: Duration::ZERO,
             watchdog: true,
             max_hold: None,
+            label: None,
             deadline: None,
             approach: Fanout::All,
         };
@@ -186,7 +187,7 @@ impl Redlock {
     ///
     /// This breaks mutual exclusion: a live holder continues until it detects the loss. It is meant
     /// for an operator who knows that the holder is gone. `Granted` means deleted, `Denied` no such
-    /// key.
+    /// key. [`MasterAnswer::removed_holder`] says whose lock it was.
     ///
     /// # Errors
     /// - [`ErrorKind::BadInput`]: an invalid resource name.
@@ -212,13 +213,12 @@ impl Redlock {
                 engine.force_release(&key, timeout).await
             })
             .await?;
-        let fault = |answer: &Answer| match answer {
+        let fault = |master: &MasterAnswer| match master.answer() {
             Answer::Failed(fault) => Some(fault.kind()),
             _ => None,
         };
         let faults: Vec<FaultKind> = answers.iter().filter_map(fault).collect();
         let answered = answers.len() - faults.len();
-        let answers = core.label(answers);
         let kind = if faults.contains(&FaultKind::WrongType) {
             ErrorKind::NotALock
         } else if answered < core.settings.terms.quorum() {

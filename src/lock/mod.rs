@@ -1,6 +1,7 @@
 //! The public API of the Redis client: a thin facade that submits requests to the engine.
 
 mod builder;
+mod election;
 #[cfg(test)]
 mod engine_tests;
 mod fence;
@@ -18,6 +19,7 @@ mod wait;
 
 pub use crate::telemetry::Stats;
 pub use builder::Builder;
+pub use election::{Election, Leader, Leadership, Observer};
 pub use guard::{Guard, Released};
 pub use handle::Redlock;
 pub use held::Held;

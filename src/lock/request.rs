@@ -8,7 +8,7 @@ use crate::error::Error;
 #[cfg(doc)]
 use crate::error::ErrorKind;
 use crate::master::Keys;
-use crate::quorum::{BadInput, Fanout, Lease, WaitPolicy};
+use crate::quorum::{BadInput, Fanout, Lease, MAX_LABEL_BYTES, WaitPolicy};
 use crate::telemetry::AcquireTrace;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,6 +28,7 @@ pub struct Lock {
     watchdog: bool,
     max_hold: Option<Duration>,
     fenced: bool,
+    label: Option<Arc<str>>,
     on_refusal: Option<OnRefusal>,
     /// Set if the request is reentrant (R19).
     owner: Option<Arc<Nesting>>,
@@ -44,6 +45,7 @@ impl Lock {
             watchdog: true,
             max_hold: None,
             fenced: false,
+            label: None,
             on_refusal: None,
             owner: None,
         }
@@ -112,6 +114,16 @@ impl Lock {
         self
     }
 
+    /// Records this process as the [holder](crate::Holder), with a label of at most 512 bytes.
+    ///
+    /// [`Status::holder`](crate::Status::holder) shows the record, and a refusal of this request
+    /// [names the other holder](Error::holder). It costs one background command per master for each
+    /// grant, extension and release. A nested request keeps the outer lock's record.
+    pub fn label(mut self, label: impl AsRef<str>) -> Self {
+        self.label = Some(label.as_ref().into());
+        self
+    }
+
     /// Calls `callback` with the error of each refused attempt, for example to log a long wait.
     ///
     /// It runs in the waiting task and delays the next attempt. It is not called for retries that
@@ -132,7 +144,7 @@ impl Lock {
     ///   permissions, a wrong password) rule out a quorum.
     /// - [`ErrorKind::BadConfiguration`]: a quorum was admitted under another maximum TTL.
     /// - [`ErrorKind::NotALock`]: a quorum stores something other than a lock under the key.
-    /// - [`ErrorKind::BadInput`]: the resource, TTL or minimum validity is invalid.
+    /// - [`ErrorKind::BadInput`]: the resource, label, TTL or minimum validity is invalid.
     /// - [`ErrorKind::Closed`]: the handle or the owner was closed, or the background thread has
     ///   failed.
     /// - [`ErrorKind::Lost`]: the [owner](crate::Owner) has lost this lock and still has guards for
@@ -204,6 +216,10 @@ impl Lock {
             min_validity: self.min_validity,
             watchdog: self.watchdog,
             max_hold: self.max_hold,
+            label: self
+                .label
+                .clone()
+                .or_else(|| core.settings.identify.then(Arc::default)),
             deadline: None,
             approach: Fanout::All,
         };
@@ -233,6 +249,13 @@ impl Lock {
     }
 
     fn checked_lease(&self, core: &Core) -> Result<Lease, Error> {
+        if self
+            .label
+            .as_ref()
+            .is_some_and(|label| label.len() > MAX_LABEL_BYTES)
+        {
+            return Err(Error::bad_input(BadInput::LabelTooLong));
+        }
         let lease = core.lease(core.ttl(self.ttl))?;
         if self.min_validity >= lease.most_validity() {
             return Err(Error::bad_input(BadInput::ValidityOutOfReach {

@@ -3,7 +3,7 @@
 use super::handle::{NOMINAL_TTL, Redlock, names};
 use crate::engine::{Entry, KeyState, Membership};
 use crate::error::Error;
-use crate::master::{Key, counter_of};
+use crate::master::{Holder, Key, counter_of, holder};
 use crate::quorum::{Fence, Moment, bounded_name};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -52,11 +52,14 @@ impl Redlock {
         let (terms, connect_timeout) = (core.settings.terms, core.settings.connect_timeout);
         let mut targets = Vec::new();
         for key in keys {
-            let counter = Key::from(counter_of(key));
-            targets
-                .extend((0..terms.masters).flat_map(|master| {
-                    [(master, Arc::clone(key)), (master, Arc::clone(&counter))]
-                }));
+            let keys = [
+                Arc::clone(key),
+                counter_of(key).into(),
+                holder::record_of(key),
+            ];
+            targets.extend(
+                (0..terms.masters).flat_map(|master| keys.clone().map(|key| (master, key))),
+            );
         }
         let entries = core
             .call(async move |engine| {
@@ -67,17 +70,18 @@ impl Redlock {
             })
             .await?;
         let memberships = core.memberships();
-        let master = |(index, [lock, counter]): (usize, &[Entry; 2])| MasterStatus {
+        let master = |(index, [lock, counter, record]): (usize, &[Entry; 3])| MasterStatus {
             index,
             address: Arc::clone(&core.addresses[index]),
             state: KeyState::of(lock.clone()),
             membership: memberships[index],
             fence: fence_in(counter),
+            holder: core.holder_in(lock, record),
         };
         let per_key = entries.as_chunks().0.chunks(terms.masters);
         Ok(per_key
-            .map(|pairs| Status {
-                masters: pairs.iter().enumerate().map(master).collect(),
+            .map(|entries| Status {
+                masters: entries.iter().enumerate().map(master).collect(),
                 quorum: terms.quorum(),
             })
             .collect())
@@ -92,6 +96,7 @@ pub struct MasterStatus {
     state: KeyState,
     membership: Membership,
     fence: Option<Fence>,
+    holder: Option<Holder>,
 }
 
 impl MasterStatus {
@@ -160,6 +165,17 @@ impl Status {
     /// Refused attempts also increment counters, so no holder may have had this token.
     pub fn fence(&self) -> Option<Fence> {
         self.masters.iter().filter_map(MasterStatus::fence).max()
+    }
+
+    /// Who holds the lock on a quorum, if it has a [label](crate::Lock::label).
+    pub fn holder(&self) -> Option<&Holder> {
+        let Verdict::Held { token: held, .. } = self.verdict() else {
+            return None;
+        };
+        self.masters.iter().find_map(|master| match &master.state {
+            KeyState::Held { token, .. } if *token == held => master.holder.as_ref(),
+            _ => None,
+        })
     }
 
     /// How many masters make a quorum.

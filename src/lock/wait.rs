@@ -5,8 +5,8 @@
 
 use crate::answer::Answer;
 use crate::engine::{
-    AcquireRequest, Ahead, Core, KeyState, LockState, Position, QueueEntry, Refusal, Subscription,
-    Ticket, WaiterEvent,
+    AcquireRequest, Ahead, Core, KeyState, LockState, Lookup, Position, QueueEntry, Refusal,
+    Subscription, Ticket, WaiterEvent,
 };
 use crate::error::{Error, ErrorKind};
 use crate::master::{FaultKind, Key, Keys};
@@ -105,6 +105,7 @@ impl Acquisition<'_> {
                 }
             }
         };
+        let error = self.explain(error, None).await?;
         self.on_refusal.inspect(|callback| callback.call(&error));
         Err(error)
     }
@@ -153,6 +154,7 @@ impl Acquisition<'_> {
                 || refusal.outcome != AcquireOutcome::CutShort && !refusal.denied_by_probe
             {
                 let error = self.error(&refusal, refusal.kind);
+                let error = self.explain(error, last_error.as_ref()).await?;
                 waiter.entry.share(&error);
                 self.on_refusal.inspect(|callback| callback.call(&error));
                 last_error = Some(error);
@@ -255,6 +257,26 @@ impl Acquisition<'_> {
             answers[*master].in_the_way = Some(self.core.resource_of(key));
         }
         self.attribute(Error::of_masters(kind, &self.request.resources, answers))
+    }
+
+    /// Adds the holder, for a labelled request, and the features that are off. If the holder cannot be
+    /// read in time, that of the `previous` error stays.
+    async fn explain(&self, mut error: Error, previous: Option<&Error>) -> Result<Error, Error> {
+        if let (Some(_), Some(resource)) = (&self.request.label, error.conflicting_resource()) {
+            let key = self.core.key_of(&resource.into())?;
+            let deadline = self.request.deadline.unwrap_or(Moment::MAX);
+            let lookup = self.core.call(async move |engine| {
+                engine
+                    .find_holder(&key, deadline.min(engine.advisory_deadline()))
+                    .await
+            });
+            error = error.held_by(match lookup.await? {
+                Lookup::Held(_, holder) => holder,
+                Lookup::Vacant => None,
+                Lookup::Unknown(_) => previous.and_then(Error::holder).cloned(),
+            });
+        }
+        Ok(error.with_notes(&self.core.disabled_features()))
     }
 
     fn error_behind(&self, ahead: Ahead) -> Error {

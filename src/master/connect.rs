@@ -61,6 +61,9 @@ pub(crate) async fn connect(
         let on_end = on_end.clone();
         async move {
             let mut connection = open(&endpoint, timeout, on_end).await?;
+            connection
+                .send_packed_command(&super::holder::set_client_name())
+                .await?;
             let identity = identify(&endpoint, &mut connection).await?;
             let delete_command = probe(&mut connection, &identity).await;
             Ok(Connected {

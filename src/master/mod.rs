@@ -7,6 +7,7 @@ mod connect;
 mod counters;
 mod endpoint;
 mod fault;
+pub(crate) mod holder;
 mod keys;
 mod marker;
 #[cfg(feature = "testing")]
@@ -24,6 +25,7 @@ pub(crate) use connect::{Connected, connect};
 pub(crate) use counters::{counter_of, note_of, raise, restore, spread};
 pub(crate) use endpoint::Endpoint;
 pub use fault::{Fault, FaultKind};
+pub use holder::Holder;
 pub(crate) use keys::{Key, Keys};
 pub(crate) use marker::{MarkerAnswer, is_marker, look_at_marker, marker, read_marker};
 #[cfg(feature = "testing")]

@@ -60,6 +60,9 @@ scripts! {
     /// KEYS: queue. ARGV: id, channel prefix, lease, maximum length, and the time waited unless the
     /// caller leaves. Notifies a new first in line. Returns how many are ahead, or remain.
     Queue = "queue",
+    /// KEYS: locks, then holder records. ARGV: token, and optionally the rest of a new record. Gives
+    /// the token's record the expiry of its lock, or deletes it. Publishes creations and deletions.
+    Holder = "holder",
     /// KEYS: locks, then counters. ARGV: token, then values. Returns 1 if all counters were raised,
     /// 0 if a lock is not ours, -1 if a counter is not below its value.
     Raise = "raise",

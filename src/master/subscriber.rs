@@ -44,7 +44,10 @@ impl Subscriber {
             }
             Ok::<(), ()>(())
         });
-        let connection = endpoint.open_subscriber(&config, timeout).await?;
+        let mut connection = endpoint.open_subscriber(&config, timeout).await?;
+        connection
+            .send_packed_command(&super::holder::set_client_name())
+            .await?;
         Ok(Self {
             connection,
             timeout,

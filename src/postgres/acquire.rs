@@ -35,6 +35,8 @@ pub(super) struct Request {
     pub(super) pool: Arc<Pool>,
     pub(super) key: Key,
     pub(super) shared: bool,
+    /// An option that was set through [`any`](crate::any), and is refused.
+    pub(super) unsupported: Option<&'static str>,
     pub(super) fenced: bool,
     pub(super) ttl: Duration,
     /// Zero tries once; `Duration::MAX` waits indefinitely.
@@ -60,6 +62,9 @@ impl Request {
 
     fn validate(&self) -> Result<Lease, BadInput> {
         self.key.check(&self.pool.prefix)?;
+        if let Some(option) = self.unsupported {
+            return Err(super::unsupported(option));
+        }
         if self.shared && self.fenced {
             return Err(BadInput::SharedFence);
         }

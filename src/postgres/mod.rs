@@ -81,3 +81,11 @@ fn locked<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 #[doc = include_str!("../../docs/postgres.md")]
 #[expect(dead_code, reason = "only its documentation matters")]
 struct Page;
+
+/// The error for a kind of lock that only Redis masters offer.
+pub(crate) fn unsupported(kind: &'static str) -> crate::quorum::BadInput {
+    crate::quorum::BadInput::Incompatible {
+        one: kind,
+        other: "PostgreSQL",
+    }
+}

@@ -22,6 +22,7 @@ impl Lock {
             pool,
             key,
             shared: false,
+            unsupported: None,
             fenced: false,
             ttl: Duration::from_secs(30),
             wait: Duration::MAX,
@@ -29,6 +30,12 @@ impl Lock {
             max_hold: None,
             on_refusal: None,
         })
+    }
+
+    /// Makes the request fail, because advisory locks lack this option.
+    pub(crate) fn unsupported(mut self, option: &'static str) -> Self {
+        self.0.unsupported = Some(option);
+        self
     }
 
     /// Requests a shared lock, which conflicts only with exclusive ones.

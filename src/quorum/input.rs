@@ -15,6 +15,9 @@ pub const MAX_SET_SIZE: usize = 20_000;
 /// Maximum total length of one lock's keys (16 MiB).
 pub const MAX_SET_BYTES: usize = 16 << 20;
 
+/// Maximum length of a holder's label in bytes.
+pub const MAX_LABEL_BYTES: usize = 512;
+
 /// How many bytes of a key an error shows.
 const SHOWN_KEY: usize = 80;
 
@@ -88,9 +91,19 @@ pub enum BadInput {
     },
     /// A set exceeds [`MAX_SET_SIZE`] or [`MAX_SET_BYTES`].
     SetTooLarge,
+    /// The label is longer than [`MAX_LABEL_BYTES`].
+    LabelTooLong,
+    /// Two options, or an option and the backend, cannot be combined.
+    Incompatible {
+        /// A description of the first.
+        one: &'static str,
+        /// A description of the second.
+        other: &'static str,
+    },
 }
 
 impl fmt::Display for BadInput {
+    #[expect(clippy::too_many_lines, reason = "one message per variant")]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::EmptyResource => write!(f, "the resource's name is empty"),
@@ -138,6 +151,9 @@ impl fmt::Display for BadInput {
                 f,
                 "a validity of at least {least:?} was requested, but this TTL gives at most {most:?}"
             ),
+            Self::LabelTooLong => {
+                write!(f, "the label exceeds the limit of {MAX_LABEL_BYTES} bytes")
+            }
             Self::EmptyToken => write!(f, "the token is empty"),
             Self::FencesMismatch => {
                 write!(f, "expected one valid fencing token per resource")
@@ -146,6 +162,7 @@ impl fmt::Display for BadInput {
                 f,
                 "the maximum hold time has passed, so the lock cannot be extended"
             ),
+            Self::Incompatible { one, other } => write!(f, "{one} cannot be used with {other}"),
             Self::SharedFence => write!(f, "a shared lock cannot have a fencing token"),
             Self::NestedFence => write!(
                 f,

@@ -68,7 +68,8 @@ pub use fence::{
 };
 pub use hold::{Hold, HoldAction};
 pub use input::{
-    BadInput, MAX_KEY_BYTES, MAX_SET_BYTES, MAX_SET_SIZE, RESERVED_PREFIX, check_key, sort_keys,
+    BadInput, MAX_KEY_BYTES, MAX_LABEL_BYTES, MAX_SET_BYTES, MAX_SET_SIZE, RESERVED_PREFIX,
+    check_key, sort_keys,
 };
 #[cfg(feature = "client")]
 pub(crate) use input::{bounded_name, bounded_set};

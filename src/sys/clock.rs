@@ -1,7 +1,7 @@
 //! The only file that reads a clock: monotonic, and counting the time the host was suspended.
 //!
 //! `std::time::Instant` stops during suspension on Linux and macOS; a holder that slept through
-//! its TTL would believe that it still holds. Wall-clock time is never read (R5).
+//! its TTL would believe that it still holds. Wall-clock time never decides who holds a lock (R5).
 
 use crate::quorum::Moment;
 
@@ -38,6 +38,15 @@ pub(crate) fn now() -> Moment {
     let start = *START.get_or_init(Instant::now);
     // Offset by an hour, so that moments shortly before the start are representable.
     Moment::from_nanos(3_600_000_000_000).plus(start.elapsed())
+}
+
+/// The wall-clock time.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the one place that reads the clock"
+)]
+pub(crate) fn wall() -> std::time::SystemTime {
+    std::time::SystemTime::now()
 }
 
 #[cfg(test)]

@@ -67,6 +67,28 @@ fn blocking() {
 }
 
 #[test]
+fn election() {
+    let said = said("election");
+    let leaders: Vec<_> = said
+        .lines()
+        .filter_map(|line| line.split_once(" leads in term "))
+        .collect();
+    assert!(
+        matches!(leaders[..], [("\"web-1:8080\"", _), ("\"web-2:8080\"", _)]),
+        "{said}"
+    );
+}
+
+#[test]
+fn turns() {
+    let said = said("turns");
+    assert!(
+        said.contains("(\"backup\") since") && said.matches(" runs\n").count() == 3,
+        "{said}"
+    );
+}
+
+#[test]
 fn by_hand() {
     check(
         "by_hand",

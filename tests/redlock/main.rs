@@ -19,6 +19,7 @@ mod deadlines;
 mod examples;
 mod fencing;
 mod fork;
+mod holders;
 mod holding;
 mod in_memory;
 mod in_memory_shutdown;

@@ -6,12 +6,14 @@
 use std::time::Duration;
 
 use quorumlock::config::MasterList;
+use quorumlock::quorum::RESERVED_PREFIX;
 use quorumlock::redis::aio::MultiplexedConnection;
 use quorumlock::redis::{
     AsyncConnectionConfig, Client, Cmd, ConnectionAddr, ConnectionInfo, Pipeline, ProtocolVersion,
     RedisConnectionInfo, RedisError, RedisResult, Value,
 };
 use quorumlock::{Fault, FaultKind};
+use uuid::{Uuid, Variant};
 
 use crate::failure::Failure;
 use crate::names;
@@ -195,7 +197,9 @@ impl Connection {
         /// Bounds the work on a database with millions of keys.
         const MAX_SCAN_CALLS: usize = 100;
         let (mut found, mut cursor) = (Vec::new(), b"0".to_vec());
-        for _ in 0..MAX_SCAN_CALLS {
+        // Without a pattern that could be narrowed, look further.
+        let rounds = if filter == KeyFilter::OwnLocks { 10 } else { 1 };
+        for _ in 0..rounds * MAX_SCAN_CALLS {
             let args: [&[u8]; 8] = [
                 b"SCAN", &cursor, b"MATCH", pattern, b"COUNT", SCAN_COUNT, b"TYPE", b"string",
             ];
@@ -207,8 +211,17 @@ impl Connection {
             };
             let mut keys: Vec<Vec<u8>> =
                 keys.iter().filter_map(bytes).map(<[u8]>::to_vec).collect();
-            if filter == KeyFilter::Expiring && !keys.is_empty() {
-                keys = self.expiring(keys).await?;
+            if filter != KeyFilter::All {
+                keys = self
+                    .without(keys, b"PTTL", &[], |ttl| matches!(ttl, Value::Int(..0)))
+                    .await?;
+            }
+            if filter == KeyFilter::OwnLocks {
+                keys = self
+                    .without(keys, b"GETRANGE", &[b"0", b"32"], |start| {
+                        !bytes(start).is_some_and(is_own_lock)
+                    })
+                    .await?;
             }
             found.append(&mut keys);
             cursor = bytes(next).unwrap_or(b"0").to_vec();
@@ -222,16 +235,35 @@ impl Connection {
         Ok((found, false))
     }
 
-    /// Keeps the keys that have an expiry, or whose `PTTL` fails.
-    async fn expiring(&mut self, keys: Vec<Vec<u8>>) -> QueryResult<Vec<Vec<u8>>> {
-        let commands: Vec<Vec<&[u8]>> = keys.iter().map(|key| vec![&b"PTTL"[..], key]).collect();
-        let left = self.pipeline(&commands).await?;
-        let stays = |left: &QueryResult<Value>| matches!(left, Ok(Value::Int(left)) if *left < 0);
-        let keys = keys.into_iter().zip(&left);
-        Ok(keys
-            .filter_map(|(key, left)| (!stays(left)).then_some(key))
-            .collect())
+    /// Drops the keys for which `command KEY args` succeeds with an `unwanted` reply.
+    async fn without(
+        &mut self,
+        keys: Vec<Vec<u8>>,
+        command: &[u8],
+        args: &[&[u8]],
+        unwanted: fn(&Value) -> bool,
+    ) -> QueryResult<Vec<Vec<u8>>> {
+        if keys.is_empty() {
+            return Ok(keys);
+        }
+        let commands: Vec<_> = keys
+            .iter()
+            .map(|key| [&[command, key], args].concat())
+            .collect();
+        let replies = self.pipeline(&commands).await?;
+        let kept = keys
+            .into_iter()
+            .zip(replies)
+            .filter(|(_, reply)| !reply.as_ref().is_ok_and(unwanted));
+        Ok(kept.map(|(key, _)| key).collect())
     }
+}
+
+/// Whether a value that starts so is a token or another lock value of this library.
+fn is_own_lock(start: &[u8]) -> bool {
+    let is_random =
+        |uuid: Uuid| uuid.get_version_num() == 4 && uuid.get_variant() == Variant::RFC4122;
+    start.starts_with(RESERVED_PREFIX) || Uuid::try_parse_ascii(start).is_ok_and(is_random)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -239,6 +271,8 @@ pub(crate) enum KeyFilter {
     All,
     /// Keys with an expiry, which every lock has.
     Expiring,
+    /// Those of them whose value has the format of our locks.
+    OwnLocks,
 }
 
 /// Escapes glob characters.

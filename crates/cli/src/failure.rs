@@ -17,6 +17,7 @@ pub(crate) struct Failure {
     pub(crate) exit: Exit,
     pub(crate) message: String,
     masters: Vec<Value>,
+    holder: Option<Value>,
     /// Standard output goes to `eval`, which must fail too.
     pub(crate) evaluated: bool,
     /// The vote is split, so no other host is running the job either.
@@ -84,6 +85,7 @@ impl Failure {
             exit,
             message: message.into(),
             masters: Vec::new(),
+            holder: None,
             evaluated: false,
             split: false,
         }
@@ -114,14 +116,18 @@ impl Failure {
         }
     }
 
-    /// `{"error": {kind, exit, message, masters}}`.
+    /// `{"error": {kind, exit, message, masters}}`, with `holder` if it is known.
     pub(crate) fn to_json(&self) -> Value {
-        json!({"error": {
+        let mut json = json!({"error": {
             "kind": self.kind,
             "exit": self.exit.code(),
             "message": redact(&self.message),
             "masters": self.masters,
-        }})
+        }});
+        if let Some(holder) = &self.holder {
+            json["error"]["holder"] = holder.clone();
+        }
+        json
     }
 }
 
@@ -133,6 +139,7 @@ impl From<Error> for Failure {
             exit,
             message: message(&error),
             masters: answers(&error),
+            holder: error.holder().map(crate::holder::to_json),
             split: error.is_split(),
             evaluated: false,
         }

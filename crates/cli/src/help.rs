@@ -144,10 +144,12 @@ pub(crate) const RELEASE: &str = "\
 Release a previously acquired lock.
 
 --token deletes the key on every master where the token matches, and exits with
-76 if the lock was already lost. --force deletes it regardless of its owner.
+76 if the lock was already lost. --force deletes it regardless of its owner,
+and says who that was.
 
-With --json: {resource, released}. --force adds masters, where granted means
-deleted and denied means no such key; released is false if no master had it.";
+With --json: {resource, released}. --force adds holder, if known, and masters,
+where granted means deleted and denied means no such key; released is false if
+no master had it.";
 
 pub(crate) const RELEASE_EXAMPLES: &str = "\
 Examples:
@@ -157,8 +159,9 @@ Examples:
 pub(crate) const STATUS: &str = "\
 Show who holds locks, on each master.
 
-Without a name, lists all held locks. The result is a snapshot: only the holder
-knows whether its lease is still valid. The verdict is one of:
+Without a name, lists all keys that look like locks; --matching '*' lists every
+string with an expiry. The result is a snapshot: only the holder knows whether
+its lease is still valid. The verdict is one of:
   free        not locked
   held        one token has a quorum
   split       keys exist, but no token has a quorum
@@ -171,9 +174,10 @@ left_ms}]}]}. state is free, held, not_a_lock or failed. membership is the
 restart status: member, unwatched, quarantined, undecided, bad_marker or
 unknown; left_ms is the time until the master may vote. Masters are counted from
 1 in text and from 0 in JSON. fence is the last fencing token, if the resource
-has one.
+has one. holder is {host, pid, since_ms, label}, if the holder recorded itself;
+since_ms is Unix time on its clock.
 
-Masters do not store when a lock was acquired, so only --watch shows hold times.
+--watch measures hold times itself, also for holders without a record.
 With --json it prints one value per line, adding held_for_ms and saw_begin
 (false if the lock predates the watch). --matching adds complete (false if there
 may be more locks).

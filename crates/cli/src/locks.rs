@@ -35,7 +35,9 @@ pub(crate) async fn connect(
     let urls = settings.masters()?;
     match urls.iter().find(|url| Locks::is_postgres(url)) {
         None => {
-            let mut builder = quorumlock::Redlock::builder().masters(settings.addresses()?);
+            let mut builder = quorumlock::Redlock::builder()
+                .identify()
+                .masters(settings.addresses()?);
             if !fenced {
                 builder = builder.connect_grace(CONNECT_GRACE);
             }

@@ -15,6 +15,7 @@ mod durations;
 mod exit;
 mod failure;
 mod help;
+mod holder;
 mod layout;
 mod locks;
 mod names;
@@ -89,6 +90,7 @@ fn answer(cli: Cli) -> Result<Exit, Failure> {
     let answer = match cli.verb {
         Action::Run(args) => Ok(runtime.block_on(run::run(&settings, args))),
         Action::Acquire(args) => {
+            holder::check_label(args.label.as_deref())?;
             let waiting = Waiting::begin(args.wait);
             runtime.block_on(session::run(&settings, Some(&waiting), async |redlock| {
                 commands::acquire::acquire(redlock, &args, &waiting).await

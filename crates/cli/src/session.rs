@@ -22,7 +22,14 @@ pub(crate) async fn run(
     waiting: Option<&Waiting>,
     work: impl AsyncFnOnce(&Redlock) -> Result<Answer, Failure>,
 ) -> Result<Exit, Failure> {
-    run_with(settings, settings.restarts(), waiting, work).await
+    run_on(
+        Redlock::builder().identify(),
+        settings,
+        settings.restarts(),
+        waiting,
+        work,
+    )
+    .await
 }
 
 /// Like [`run`], but never writes restart markers. For subcommands that acquire nothing.
@@ -34,21 +41,39 @@ pub(crate) async fn run_read_only(
         Restarts::Off => Restarts::Off,
         _ => Restarts::ReadOnly,
     };
-    run_with(settings, restarts, None, work).await
+    run_on(
+        Redlock::builder().identify(),
+        settings,
+        restarts,
+        None,
+        work,
+    )
+    .await
 }
 
-/// Like [`run`], with an explicit restart policy.
+/// Like [`run`], with an explicit restart policy and without holder records.
 pub(crate) async fn run_with(
     settings: &Settings,
     restarts: Restarts,
     waiting: Option<&Waiting>,
     work: impl AsyncFnOnce(&Redlock) -> Result<Answer, Failure>,
 ) -> Result<Exit, Failure> {
+    run_on(Redlock::builder(), settings, restarts, waiting, work).await
+}
+
+async fn run_on(
+    builder: Builder,
+    settings: &Settings,
+    restarts: Restarts,
+    waiting: Option<&Waiting>,
+    work: impl AsyncFnOnce(&Redlock) -> Result<Answer, Failure>,
+) -> Result<Exit, Failure> {
+    let builder = builder.masters(settings.addresses()?);
     let signals = Signals::ending();
     let mut signals =
         signals.map_err(|error| Failure::system("cannot install signal handlers", &error))?;
     let redlock = tokio::select! {
-        connected = connect(settings, restarts, waiting) => connected?,
+        connected = connect_to(builder, settings, restarts, waiting) => connected?,
         number = signals.next_ending() => return Err(interrupted(number, waiting)),
     };
     let result = tokio::select! {

@@ -3,7 +3,7 @@
 //! Fencing reuses the model-checked [`Stored`]; the marker script is in `marker.rs`. Scripts are
 //! atomic because the store is locked while they run.
 
-use super::super::Script;
+use super::super::{Script, holder};
 use super::marker;
 use super::store::{Answer, ErrorReply, Store, number_of};
 use crate::quorum::{AllFenceRules, Fence, Raised, ServerFacts, Stored};
@@ -56,6 +56,9 @@ pub(super) fn run(
             })
         }
         Script::Queue => super::queue::update(store, call, server.time.as_millis(), published),
+        Script::Holder => sync_holder(store, call, |key| {
+            published.push(message(&holder::changes_of(key)))
+        }),
         Script::Extend | Script::ExtendAll => extend(store, call),
         // A key of another type fails the whole batch here; the client then sends each key alone.
         Script::ExtendBatch => {
@@ -160,6 +163,34 @@ fn extend(store: &mut Store, call: &Call<'_>) -> Answer {
     let ttl = call.ttl_ms()?;
     for key in call.keys {
         push(store, key, ttl);
+    }
+    Ok(Value::Int(1))
+}
+
+fn sync_holder(store: &mut Store, call: &Call<'_>, mut on_change: impl FnMut(&[u8])) -> Answer {
+    let own = [call.token(), b" "].concat();
+    for (key, record) in call.with_counters() {
+        let recorded = store
+            .get(record)?
+            .is_some_and(|text| text.starts_with(&own));
+        let held = store.get(key)? == Some(call.token());
+        let ttl = u64::try_from(store.ms_left(key))
+            .ok()
+            .filter(|ttl| held && *ttl > 0);
+        match (recorded, ttl, call.args.get(1)) {
+            (true, Some(ttl), _) => {
+                store.expire_in(record, ttl);
+            }
+            (true, None, _) => {
+                store.delete(record);
+                on_change(key);
+            }
+            (false, Some(_), Some(rest)) => {
+                store.set(record, &[&own[..], rest].concat(), ttl);
+                on_change(key);
+            }
+            (false, ..) => {}
+        }
     }
     Ok(Value::Int(1))
 }

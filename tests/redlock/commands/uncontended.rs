@@ -2,9 +2,8 @@
 
 use super::{Deed, Sent, deed, eventually, from_clients, ms, token};
 use crate::support::flavours;
-use quorumlock::quorum::asked_first;
 use quorumlock::{Guard, Redlock, Released};
-use quorumlock_masters::{Flavour, Fleet, Monitor, Reply, Server};
+use quorumlock_masters::{Flavour, Fleet, Monitor, Server};
 use std::time::Duration;
 
 const TTL: Duration = Duration::from_secs(10);

@@ -225,6 +225,9 @@ pub(crate) struct Run {
     /// Stop waiting when the other end of standard input is closed
     #[arg(long)]
     pub(crate) until_eof: bool,
+    /// Text shown to others beside this host and pid while the lock is held; at most 512 bytes
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) label: Option<String>,
     /// Pass COMMAND a fencing token in QUORUMLOCK_FENCE, greater than all earlier ones for this
     /// resource
     #[arg(long)]
@@ -264,6 +267,9 @@ pub(crate) struct Acquire {
     /// Also print a fencing token, greater than all earlier ones for this resource
     #[arg(long)]
     pub(crate) fenced: bool,
+    /// Text shown to others beside this host and pid while the lock is held; at most 512 bytes
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) label: Option<String>,
 }
 
 #[derive(Args, Debug)]

@@ -9,7 +9,7 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::render::Answer;
 use crate::waiting::Waiting;
-use crate::{names, settings};
+use crate::{holder, names, session, settings};
 
 pub(crate) const MAY_REPEAT: &str =
     "the fencing token may repeat: too many masters lost their counters";
@@ -21,12 +21,19 @@ pub(crate) async fn acquire(
 ) -> Result<Answer, Failure> {
     let resource = settings::resource(args.resource.name())?;
     let mut lock = redlock.lock(&resource).ttl(args.ttl).without_watchdog();
+    if let Some(label) = &args.label {
+        lock = lock.label(label);
+    }
     if args.fenced {
         lock = lock.fenced();
     }
     let Guard::Redlock(guard) = waiting.acquire(lock.into()).await? else {
         return Err(Failure::bad_input("this lock cannot outlive the process"));
     };
+    if args.label.is_some() {
+        session::close(redlock).await;
+        holder::warn_if_unrecorded(redlock);
+    }
     let (grants, fence) = (guard.grants(), guard.fence());
     let may_repeat = guard.fence_may_repeat();
     let parts = guard.into_parts();

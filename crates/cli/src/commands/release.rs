@@ -1,19 +1,19 @@
 //! `quorumlock release`: deletes a lock by its owner token, or by force.
 
-use quorumlock::{Answer as Reply, Redlock, Released};
+use quorumlock::{Answer as Reply, Holder, MasterAnswer, Redlock, Released};
 use serde_json::{Map, Value, json};
 
 use crate::args::Release;
 use crate::exit::Exit;
 use crate::failure::{Failure, master};
 use crate::render::Answer;
-use crate::{names, settings};
+use crate::{holder, names, settings};
 
 pub(crate) async fn release(redlock: &Redlock, args: &Release) -> Result<Answer, Failure> {
     let resource = settings::resource(args.resource.name())?;
     let mut json = Map::new();
     names::put(&mut json, "resource", &resource);
-    let mut deleted = true;
+    let (mut deleted, mut note) = (true, String::new());
     if let Some(token) = &args.token {
         let released = redlock.release(&resource, token).await;
         if released.map_err(Failure::for_existing_lock)? == Released::NoLongerOurs {
@@ -28,17 +28,39 @@ pub(crate) async fn release(redlock: &Redlock, args: &Release) -> Result<Answer,
         deleted = answers
             .iter()
             .any(|answer| matches!(answer.answer(), Reply::Granted));
+        note = match removed(&answers) {
+            Some((_, Some(holder))) => {
+                json.insert("holder".to_owned(), holder::to_json(holder));
+                format!("removed the lock of {holder}")
+            }
+            Some((token, None)) => format!(
+                "removed the lock of an unnamed holder, token {}",
+                names::show(token)
+            ),
+            None if deleted => "removed the lock of an unknown holder".to_owned(),
+            None => format!("\"{}\" was not locked", names::show(&resource)),
+        };
         json.insert("masters".to_owned(), answers.iter().map(master).collect());
     }
     json.insert("released".to_owned(), json!(deleted));
     Ok(Answer {
         text: String::new(),
-        note: if deleted {
-            String::new()
-        } else {
-            format!("\"{}\" was not locked", names::show(&resource))
-        },
+        note,
         json: Some(Value::Object(json)),
         ..Answer::only(Exit::Done)
     })
+}
+
+/// The token that the most masters deleted, and its holder.
+fn removed(answers: &[MasterAnswer]) -> Option<(&[u8], Option<&Holder>)> {
+    let with = |token| {
+        answers
+            .iter()
+            .filter(move |answer| answer.removed_token() == Some(token))
+    };
+    let token = answers
+        .iter()
+        .filter_map(MasterAnswer::removed_token)
+        .max_by_key(|token| with(*token).count())?;
+    Some((token, with(token).find_map(MasterAnswer::removed_holder)))
 }

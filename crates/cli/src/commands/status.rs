@@ -5,7 +5,6 @@ mod matching;
 mod since;
 mod text;
 
-use std::ffi::OsStr;
 use std::time::Duration;
 
 use quorumlock::{Redlock, Status as LockStatus, Verdict};
@@ -107,9 +106,9 @@ async fn query(
             since: None,
         });
     }
-    let everything = snapshots.is_empty().then_some(OsStr::new("*"));
-    let found = match args.matching.as_deref().or(everything) {
+    let found = match args.matching.as_deref() {
         Some(pattern) => Some(matching::query(redlock, settings, pattern).await?),
+        None if snapshots.is_empty() => Some(matching::all(redlock, settings).await?),
         None => None,
     };
     let complete = found.as_ref().map(|found| found.complete);
@@ -126,6 +125,8 @@ async fn query(
         json["complete"] = json!(complete);
     }
     let longest = settings.max_ttl().unwrap_or(LONGEST_TTL);
+    let off = redlock.disabled_features().into_iter();
+    let notes: String = off.map(|feature| format!("\nnote: {feature}")).collect();
     Ok(Answer {
         text: match complete {
             Some(complete) => text::table(&snapshots, complete),
@@ -136,7 +137,7 @@ async fn query(
                     .collect();
                 texts.join("\n\n")
             }
-        },
+        } + &notes,
         json: Some(json),
         ..Answer::only(if unknown {
             Exit::Unavailable

@@ -19,8 +19,10 @@ pub(super) async fn try_all(
     let counter = [b"quorumlock:fence:", key].concat();
     let note = [b"quorumlock:fence:quorumlock:", key].concat();
     let channel = [b"quorumlock:free:", key].concat();
+    let queue = [b"quorumlock:queue:", key].concat();
+    let holder = [b"quorumlock:holder:", key].concat();
     let marker = MARKER_KEY.as_bytes();
-    let commands: [(&'static str, Purpose, &[&[u8]]); 15] = [
+    let commands: [(&'static str, Purpose, &[&[u8]]); 17] = [
         (
             "SET",
             Purpose::Locks,
@@ -54,6 +56,8 @@ pub(super) async fn try_all(
             &[b"SET", marker, b"-", b"NX", b"XX"],
         ),
         ("TIME", Purpose::Restarts, &[b"TIME"]),
+        ("GET", Purpose::FairWaiting, &[b"GET", &queue]),
+        ("GET", Purpose::Holders, &[b"GET", &holder]),
         ("PUBLISH", Purpose::WakeUps, &[b"PUBLISH", &channel, b""]),
     ];
     let mut counted = true;

@@ -197,6 +197,8 @@ pub(super) enum Purpose {
     Notes,
     Restarts,
     WakeUps,
+    FairWaiting,
+    Holders,
     /// Native compare-and-delete, where the server supports it.
     Releases,
 }

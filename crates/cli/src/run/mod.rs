@@ -90,6 +90,7 @@ impl Plan {
     fn check(settings: &Settings, mut args: Run) -> Result<Self, Failure> {
         // `--conflict-exit 0` declares contention normal.
         args.wait.quiet |= args.conflict_exit == Some(0);
+        crate::holder::check_label(args.label.as_deref())?;
         let resource = settings::resource(args.resource.name())?;
         let ttl = args
             .ttl
@@ -113,6 +114,9 @@ impl Plan {
         // With PostgreSQL, the effective TTL and grace period are known only after acquiring.
         if matches!(locks, Locks::Redlock(_)) {
             lock = lock.min_validity(self.least_validity());
+        }
+        if let Some(label) = &self.args.label {
+            lock = lock.label(label);
         }
         if self.args.fenced {
             lock = lock.fenced();
@@ -199,6 +203,7 @@ async fn execute(settings: &Settings, plan: Plan) -> Result<Report, Failure> {
         acquired = waiting.acquire(plan.lock(&locks)) => acquired.map_err(Failure::from),
         why = cancelled(&mut signals, &mut caller, &waiting) => Err(why),
     };
+    let labelled = plan.args.label.is_some() && acquired.is_ok();
     let result = match acquired {
         Ok(guard) => match plan.fitted_to(&guard) {
             Ok(plan) => hold(&guard, &plan, &mut signals, waiting.began()).await,
@@ -207,6 +212,9 @@ async fn execute(settings: &Settings, plan: Plan) -> Result<Report, Failure> {
         Err(failure) => Err(failure.with_conflict_exit(plan.args.conflict_exit)),
     };
     let _remaining = locks.close(session::DRAIN_TIMEOUT).await;
+    if labelled && let Locks::Redlock(redlock) = &locks {
+        crate::holder::warn_if_unrecorded(redlock);
+    }
     result
 }
 

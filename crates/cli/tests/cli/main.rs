@@ -9,6 +9,7 @@ mod compatibility;
 mod config;
 mod documents;
 mod help;
+mod holders;
 mod masters;
 mod messages;
 mod operating;

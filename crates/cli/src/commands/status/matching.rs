@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorumlock::quorum::{RESERVED_PREFIX, quorum_of};
-use quorumlock::{Redlock, Verdict};
+use quorumlock::{KeyState, Membership, Redlock, Verdict};
 
 use super::Snapshot;
 use crate::direct::{self, Entry, KeyFilter, QueryResult, escape_glob};
@@ -19,6 +19,8 @@ use crate::settings::Settings;
 const MAX_LOCKS: usize = 1_000;
 /// Resources per status request; small enough for a busy connection.
 const BATCH_SIZE: usize = 32;
+/// Other libraries' tokens encode at least this many random bytes.
+const MIN_TOKEN_BYTES: usize = 16;
 const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct Found {
@@ -27,14 +29,53 @@ pub(super) struct Found {
     pub(super) complete: bool,
 }
 
+/// Returns all locks, and leaves out other data with an expiry.
+///
+/// Ours are recognized by their token. Another library's shows as one long value on a quorum of
+/// independent servers, so on a single server it cannot be told from a cache entry.
+pub(super) async fn all(redlock: &Redlock, settings: &Settings) -> Result<Found, Failure> {
+    let mut found = find(redlock, settings, KeyFilter::OwnLocks, b"*").await?;
+    if redlock.memberships().len() > 1 {
+        let others = find(redlock, settings, KeyFilter::Expiring, b"*")
+            .await?
+            .snapshots;
+        let is_lock = |other: &Snapshot| matches!(other.seen.verdict(), Verdict::Held { token, .. } if token.len() >= MIN_TOKEN_BYTES);
+        found.snapshots.extend(others.into_iter().filter(is_lock));
+        found.snapshots.sort_by(|a, b| a.resource.cmp(&b.resource));
+        found.snapshots.dedup_by(|a, b| a.resource == b.resource);
+    }
+    let max_ttl = settings.max_ttl().unwrap_or(super::LONGEST_TTL);
+    found.snapshots.retain(|snapshot| fits(snapshot, max_ttl));
+    Ok(found)
+}
+
+/// Whether the key's TTL is possible for a lock. Only a restart marker confirms `max_ttl`.
+fn fits(snapshot: &Snapshot, max_ttl: Duration) -> bool {
+    snapshot.seen.masters().iter().any(|master| {
+        matches!(
+            master.membership(),
+            Membership::Unwatched | Membership::BadMarker
+        ) || matches!(master.state(), KeyState::Held { ttl_left, .. } if *ttl_left <= max_ttl)
+    })
+}
+
 /// Returns the currently locked resources that match `pattern`.
 pub(super) async fn query(
     redlock: &Redlock,
     settings: &Settings,
     pattern: &OsStr,
 ) -> Result<Found, Failure> {
+    find(redlock, settings, KeyFilter::Expiring, pattern.as_bytes()).await
+}
+
+async fn find(
+    redlock: &Redlock,
+    settings: &Settings,
+    filter: KeyFilter,
+    pattern: &[u8],
+) -> Result<Found, Failure> {
     let prefix = settings.prefix().unwrap_or_default();
-    let (names, complete) = names(settings, prefix, pattern.as_bytes()).await?;
+    let (names, complete) = names(settings, filter, prefix, pattern).await?;
     let mut snapshots = Vec::new();
     for some in names.chunks(BATCH_SIZE) {
         let seen = redlock.status_all(some).await?;
@@ -56,12 +97,13 @@ pub(super) async fn query(
 
 async fn names(
     settings: &Settings,
+    filter: KeyFilter,
     prefix: &[u8],
     pattern: &[u8],
 ) -> Result<(Vec<Vec<u8>>, bool), Failure> {
     let entries = direct::entries(settings)?;
     let pattern = [&escape_glob(prefix), pattern].concat();
-    let result = join_all(entries.iter().map(|entry| scan(entry, &pattern))).await;
+    let result = join_all(entries.iter().map(|entry| scan(entry, filter, &pattern))).await;
     let answered = result.iter().filter(|result| result.is_ok()).count();
     // This many masters intersect every quorum, so no held lock is missed.
     let needed = entries.len() - quorum_of(entries.len()) + 1;
@@ -95,9 +137,11 @@ async fn names(
     Ok((names.into_iter().take(MAX_LOCKS).collect(), complete))
 }
 
-async fn scan(entry: &Entry, pattern: &[u8]) -> QueryResult<(Vec<Vec<u8>>, bool)> {
+async fn scan(
+    entry: &Entry,
+    filter: KeyFilter,
+    pattern: &[u8],
+) -> QueryResult<(Vec<Vec<u8>>, bool)> {
     let mut connection = entry.connect(REPLY_TIMEOUT).await?;
-    connection
-        .scan(KeyFilter::Expiring, pattern, MAX_LOCKS)
-        .await
+    connection.scan(filter, pattern, MAX_LOCKS).await
 }

@@ -15,6 +15,9 @@ pub(super) const NOT_A_LOCK: &str = "not a lock: another type of value, or one t
 /// Formats one resource in detail. `longest` is the maximum TTL.
 pub(super) fn details(snapshot: &Snapshot, longest: Duration) -> String {
     let mut text = describe(&snapshot.resource, &snapshot.seen);
+    if let Some(holder) = snapshot.seen.holder() {
+        text.push_str(&format!("\n  holder: {holder}"));
+    }
     if let Some(fence) = snapshot.seen.fence() {
         text.push_str(&format!("\n  last fencing token: {fence}"));
     }
@@ -63,13 +66,18 @@ pub(super) fn table(snapshots: &[Snapshot], complete: bool) -> String {
         };
         return text.to_owned();
     }
-    let heads = ["resource", "held on", "left", "for", "fence", "token"];
+    let heads = [
+        "resource", "held on", "left", "for", "fence", "token", "holder",
+    ];
+    let named = snapshots
+        .iter()
+        .any(|snapshot| snapshot.seen.holder().is_some());
     let watched = snapshots.iter().any(|snapshot| snapshot.since.is_some());
     let fenced = snapshots
         .iter()
         .any(|snapshot| snapshot.seen.fence().is_some());
-    let keep = |row: [String; 6]| -> Vec<String> {
-        let wanted = [true, true, true, watched, fenced, true];
+    let keep = |row: [String; 7]| -> Vec<String> {
+        let wanted = [true, true, true, watched, fenced, true, named];
         row.into_iter()
             .zip(wanted)
             .filter_map(|(cell, wanted)| wanted.then_some(cell))
@@ -102,7 +110,7 @@ pub(super) fn table(snapshots: &[Snapshot], complete: bool) -> String {
     text
 }
 
-fn row(snapshot: &Snapshot) -> [String; 6] {
+fn row(snapshot: &Snapshot) -> [String; 7] {
     /// Longer names are truncated to avoid wrapping; `--json` has them in full.
     const NAME: usize = 36;
     const TOKEN: usize = 8;
@@ -136,6 +144,11 @@ fn row(snapshot: &Snapshot) -> [String; 6] {
             .map(|fence| fence.to_string())
             .unwrap_or_default(),
         token,
+        snapshot
+            .seen
+            .holder()
+            .map(ToString::to_string)
+            .unwrap_or_default(),
     ]
 }
 
@@ -217,7 +230,7 @@ fn quarantine_note(seen: &LockStatus) -> Option<String> {
     ))
 }
 
-/// The suffix for a master that cannot vote; otherwise empty.
+/// The suffix for a master that cannot vote or is unwatched; otherwise empty.
 fn votes(membership: Membership) -> String {
     match membership {
         Membership::Quarantined { left } => {
@@ -227,6 +240,7 @@ fn votes(membership: Membership) -> String {
             format!("; not admitted for another {}", show(left))
         }
         Membership::Undecided { left: None } => "; not admitted yet".to_owned(),
+        Membership::Unwatched => "; unwatched: restarts or failovers go undetected".to_owned(),
         Membership::BadMarker => "; incompatible restart marker".to_owned(),
         _ => String::new(),
     }

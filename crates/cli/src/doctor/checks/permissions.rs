@@ -48,6 +48,8 @@ pub(super) fn permissions(deployment: &Deployment) -> Vec<Finding> {
         Purpose::Notes,
         Purpose::Restarts,
         Purpose::WakeUps,
+        Purpose::FairWaiting,
+        Purpose::Holders,
         Purpose::Releases,
     ] {
         for (indices, commands) in lacking(purpose) {
@@ -92,6 +94,16 @@ fn finding(
             "Restarts go undetected, so the master may grant a lock twice.",
             "+info +time +get +set +eval ~quorumlock:member",
         ),
+        Purpose::FairWaiting => (
+            "quorumlock:queue:*",
+            "Waiters race for a released lock, so some can starve.",
+            "~quorumlock:queue:*",
+        ),
+        Purpose::Holders => (
+            "quorumlock:holder:*",
+            "Holders are known only by their token, and elections are refused.",
+            "~quorumlock:holder:*",
+        ),
         Purpose::Releases => (
             "lock keys",
             "Releases fall back to a Lua script, which is slightly slower.",
@@ -107,7 +119,9 @@ fn finding(
     let fix = format!("ACL SETUSER … {fix}");
     let finding = match purpose {
         Purpose::Locks => Finding::danger("rights", indices, what),
-        Purpose::Releases => Finding::note("rights", what),
+        Purpose::FairWaiting | Purpose::Holders | Purpose::Releases => {
+            Finding::note("rights", what)
+        }
         Purpose::Fences | Purpose::Notes | Purpose::Restarts | Purpose::WakeUps => {
             Finding::warning("rights", indices, what)
         }

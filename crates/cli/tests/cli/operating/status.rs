@@ -66,14 +66,35 @@ fn a_lock_is_found_among_other_data_or_not_denied() {
     };
     let said = said_beside("for i = 1, 5000 do redis.call('SET', 'a' .. i, 'data') end");
     assert!(said.contains("1 of 1"), "{said}");
-    // Any key with an expiry might be a lock.
-    let said = said_beside("for i = 1, 5000 do redis.call('EXPIRE', 'a' .. i, 600) end");
+    let said =
+        said_beside("for i = 1, 5000 do redis.call('EXPIRE', 'a' .. i, 50 + i % 2 * 600) end");
     assert!(
-        said.contains("1 of 1") || said.contains("scan was incomplete"),
+        said.contains("\nz ") && said.matches("1 of 1").count() == 1,
         "{said}"
     );
     let said = output(on(&fleet), words("status --matching z*"));
     assert!(said.expect(0).out.contains("1 of 1"), "{said:?}");
+}
+
+#[test]
+fn bare_status_tells_foreign_locks_from_other_data() {
+    let fleet = Fleet::start(3);
+    let token = "c29tZSByYW5kb20gYnl0ZXM=";
+    for (key, value, ttl, masters) in [
+        ("lock", token, "50", 3),
+        ("session", token, "600", 3),
+        ("local", token, "50", 1),
+        ("counter", "1", "50", 3),
+    ] {
+        for server in &fleet[..masters] {
+            server.command(&["SET", key, value, "EX", ttl]).unwrap();
+        }
+    }
+    let table = output(on(&fleet), words("status")).out;
+    assert!(
+        table.contains("\nlock ") && table.matches(" of 3").count() == 1,
+        "{table}"
+    );
 }
 
 #[test]

@@ -2,4 +2,4 @@
 
 mod dependencies;
 mod operator;
-mod rights;
+pub(crate) mod rights;

@@ -25,6 +25,8 @@ enum Thing {
     Listen,
     StopListening,
     Queue,
+    Identify,
+    NameConnections,
 }
 use Thing::{
     Acquire, Count, Extend, Listen, NoteWhatWasRestored, NoticeRestarts, ReadStatus, Release,
@@ -33,6 +35,8 @@ use Thing::{
 
 const THINGS: &[Thing] = &[
     Thing::Queue,
+    Thing::Identify,
+    Thing::NameConnections,
     Acquire,
     ReadStatus,
     Extend,
@@ -48,6 +52,8 @@ const THINGS: &[Thing] = &[
 /// Each permission, and what fails without it.
 const NEEDED_FOR: &[(&str, Thing)] = &[
     ("~quorumlock:queue:locks:*", Thing::Queue),
+    ("~quorumlock:holder:locks:*", Thing::Identify),
+    ("+client|setname", Thing::NameConnections),
     ("+set", Acquire),
     ("+get", ReadStatus),
     ("+del", Release),
@@ -160,6 +166,16 @@ async fn can(thing: Thing, fleet: &Fleet, without: &str) -> bool {
                     first_word(&ear.receive().unwrap()) == "message"
                 }
             }
+        }
+        Thing::Identify => {
+            let _guard = lock.label("x").acquire().await.unwrap();
+            client.status(&name).await.unwrap().holder().is_some()
+        }
+        Thing::NameConnections => {
+            memberships(&client).await;
+            let list = fleet[0].command(&["CLIENT", "LIST"]).unwrap().text();
+            let newest = list.lines().rfind(|line| line.contains("user=tried"));
+            newest.unwrap().contains("name=quorumlock:")
         }
         Thing::Queue => {
             on_all(&["SET", &key, "somebody", "PX", "60000"]);
@@ -360,7 +376,11 @@ fn a_release_is_one_command_once_that_is_allowed() {
 }
 
 /// Rights that only features added since the release need.
-const ADDED: &[&str] = &["~quorumlock:queue:locks:*"];
+const ADDED: &[&str] = &[
+    "~quorumlock:queue:locks:*",
+    "~quorumlock:holder:locks:*",
+    "+client|setname",
+];
 
 #[test]
 fn the_released_acl_lacks_only_the_rights_of_new_features() {

@@ -1,0 +1,165 @@
+//! Holder identity, fair turns and elections between processes.
+
+use crate::published::rights::log_in;
+use crate::support::{PATIENCE, Running, on, on_urls, output, run, words};
+use quorumlock::blocking::Redlock;
+use quorumlock_masters::{Fleet, Server, eventually};
+use rustix::process::Signal;
+
+#[test]
+fn the_holder_is_named_with_its_label_escaped() {
+    let fleet = Fleet::start(3);
+    let label = "a\x1b[2J\nb";
+    let holder = Running::start(
+        on(&fleet),
+        ["run", "k", "--label", label, "--", "sleep", "100"],
+    );
+    assert!(eventually(PATIENCE, || fleet
+        .holders("quorumlock:holder:k")
+        .len()
+        >= 2));
+    let pid = holder.pid().as_raw_nonzero().get();
+    let status = output(on(&fleet), words("status k --json")).json();
+    let named = &status["resources"][0]["holder"];
+    assert_eq!(
+        (&named["pid"], &named["label"]),
+        (&pid.into(), &label.into())
+    );
+    let refusal = output(on(&fleet), words("acquire k --ttl 9s -n --json")).json();
+    assert_eq!(refusal["error"]["holder"], *named);
+    let expected = format!(
+        r#"pid {pid} on {} ("a\u{{1b}}[2J\nb") since 2"#,
+        named["host"].as_str().unwrap()
+    );
+    // The long wait prints a progress message before its refusal.
+    for (line, times) in [
+        ("status k", 1),
+        ("status", 1),
+        ("run k -n -- true", 1),
+        ("run k -w 5.5 -- true", 2),
+        ("release k --force", 1),
+    ] {
+        let said = output(on(&fleet), words(line));
+        assert_eq!(
+            format!("{}{}", said.out, said.err)
+                .matches(&expected)
+                .count(),
+            times,
+            "{line}: {said:?}"
+        );
+    }
+    assert!(fleet.holders("quorumlock:holder:k").is_empty());
+    let oversized = output(
+        on(&fleet),
+        run(&format!("k --label {}", "x".repeat(513)), &["true"]),
+    );
+    assert!(oversized.expect(2).err.contains("512 bytes"));
+}
+
+#[test]
+fn later_commands_extend_and_delete_the_record() {
+    let fleet = Fleet::start(1);
+    let lock = output(on(&fleet), words("acquire k --ttl 20s --json")).json();
+    let token = lock["token"].as_str().unwrap();
+    output(
+        on(&fleet),
+        ["extend", "k", "--ttl", "60s", "--token", token],
+    )
+    .expect(0);
+    assert!(fleet[0].pttl("quorumlock:holder:k").unwrap().as_secs() > 20);
+    output(on(&fleet), ["release", "k", "--token", token]).expect(0);
+    assert_eq!(fleet.total_keys(), 0);
+}
+
+#[test]
+fn the_released_acl_keeps_jobs_quiet_and_explains_what_is_off() {
+    let fleet = Fleet::start(1);
+    let released = include_str!("../../../../tests/compatibility/fixtures/users.conf");
+    let user = released
+        .lines()
+        .map(words)
+        .find(|user| user[1] == "quorumlock")
+        .unwrap();
+    let urls = [log_in(&fleet[0], "old", &user[2..], "")];
+    assert_eq!(
+        output(on_urls(&urls), run("locks:k", &["true"]))
+            .expect(0)
+            .err,
+        ""
+    );
+    for (line, code, right) in [
+        ("run locks:k --label x -- true", 0, "holder"),
+        ("acquire locks:k --ttl 60s --label x", 0, "holder"),
+        ("status locks:k", 0, "holder"),
+        ("run locks:k -w 1 -- true", 75, "queue"),
+    ] {
+        let said = output(on_urls(&urls), words(line));
+        let text = format!("{}{}", said.expect(code).out, said.err);
+        assert!(
+            text.contains(&format!("needs ~quorumlock:{right}:*")),
+            "{line}: {text}"
+        );
+    }
+    let doctor = output(on_urls(&urls), words("doctor --like locks:")).out;
+    assert!(
+        doctor.contains("quorumlock:queue:*") && doctor.contains("quorumlock:holder:*"),
+        "{doctor}"
+    );
+    output(on_urls(&urls), words("release locks:k --force")).expect(0);
+}
+
+/// Waits until a running master has this many waiters in its queue, and returns that master.
+fn queued(fleet: &Fleet, count: usize) -> &Server {
+    let length = |server: &Server| {
+        Some(
+            server
+                .get("quorumlock:queue:k")?
+                .split(|byte| *byte == b' ')
+                .count(),
+        )
+    };
+    let find = || {
+        fleet
+            .iter()
+            .find(|server| server.is_running() && length(server) == Some(count))
+    };
+    assert!(
+        eventually(PATIENCE, || find().is_some()),
+        "not {count} waiters"
+    );
+    find().unwrap()
+}
+
+#[test]
+fn candidates_keep_their_order_with_a_master_killed_and_one_restarted() {
+    let fleet = Fleet::start(5);
+    let election = Redlock::connect(fleet.urls()).unwrap().election("k");
+    let first = election.campaign("first").unwrap();
+    fleet.assert_key_on_all("k", PATIENCE);
+    let start = |number: usize| {
+        let candidate = Running::start(
+            on(&fleet),
+            run(&format!("k --fenced --label {number}"), &["sleep", "100"]),
+        );
+        queued(&fleet, number + 1);
+        // Arrival times are only as exact as the delay of a request.
+        quorumlock_masters::pause(crate::support::seen_late());
+        candidate
+    };
+    let candidates: Vec<_> = (0..5).map(start).collect();
+    queued(&fleet, 5).kill();
+    queued(&fleet, 5).restart();
+    queued(&fleet, 5);
+    candidates[2].signal(Signal::KILL);
+
+    let (mut term, mut order) = (first.term(), Vec::new());
+    first.resign().unwrap();
+    for leader in election.observe().flatten().flatten().take(4) {
+        assert!(leader.term() > std::mem::replace(&mut term, leader.term()));
+        let number: usize = leader.label().parse().unwrap();
+        order.push(number);
+        candidates[number].signal(Signal::TERM);
+    }
+    // The first to reach an empty queue stays first.
+    assert!(order[1..].is_sorted(), "{order:?}");
+}

@@ -1,0 +1,86 @@
+//! Keeps holder records in step with their locks, and looks them up.
+//!
+//! A record is updated by a command of its own, so that a forbidden key cannot fail the lock.
+
+use super::{Claim, Connection, Core, DisabledFeature, Engine, Entry};
+use crate::answer::Answer;
+use crate::master::{Holder, Key, holder};
+use crate::quorum::{Moment, Occupancy, number_of};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// What the masters say about the holder of one key.
+pub(crate) enum Lookup {
+    /// A token with this hash is on a quorum.
+    Held(u64, Option<Holder>),
+    /// No token can be on a quorum.
+    Vacant,
+    /// It depends on the masters that failed.
+    Unknown(Vec<Answer>),
+}
+
+impl Engine {
+    /// Updates the claim's records behind a grant, an extension or a release, if it has any.
+    pub(super) fn sync_holder(self: &Rc<Self>, claim: &Claim) {
+        let feature = DisabledFeature::HolderIdentity;
+        let record = claim.record.get().map(|record| &**record);
+        if record.is_some() || self.core.settings.identify {
+            let cmd = holder::sync(&claim.keys, &claim.token, record);
+            for master in self.masters_where(Connection::is_responsive).iter() {
+                self.send_advisory(feature, master, cmd.clone(), |_, _| ());
+            }
+        }
+    }
+
+    /// Reads `key` and its record on all masters, until the replies are conclusive.
+    pub(crate) async fn find_holder(&self, key: &Key, deadline: Moment) -> Lookup {
+        let masters = self.terms.masters;
+        let read = async |master| {
+            let targets = [(master, Arc::clone(key)), (master, holder::record_of(key))];
+            (master, self.read(&targets, Duration::MAX, deadline).await)
+        };
+        let mut reads: FuturesUnordered<_> = (0..masters).map(read).collect();
+        let (mut tokens, mut holders) = (Vec::new(), Vec::new());
+        let (mut unread, mut answers) = (masters, vec![Answer::Unanswered; masters]);
+        while let Some((master, entries)) = reads.next().await {
+            let holder = self.core.holder_in(&entries[0], &entries[1]);
+            match (&entries[0], &entries[1]) {
+                (Err(fault), _) | (_, Err(fault)) => {
+                    answers[master] = Answer::Failed(fault.clone())
+                }
+                (Ok(None), _) => unread -= 1,
+                (Ok(Some((token, _))), _) => {
+                    let token = number_of(token);
+                    unread -= 1;
+                    tokens.push(token);
+                    holders.extend(holder.map(|holder| (token, holder)));
+                    if Occupancy::of(&tokens, 0, masters) == Occupancy::Held {
+                        let own = holders.into_iter().find(|(other, _)| *other == token);
+                        return Lookup::Held(token, own.map(|(_, holder)| holder));
+                    }
+                }
+            }
+            if let Occupancy::Free | Occupancy::Split(_) = Occupancy::of(&tokens, unread, masters) {
+                return Lookup::Vacant;
+            }
+        }
+        Lookup::Unknown(answers)
+    }
+}
+
+impl Core {
+    /// The holder according to one master's `lock` and `record`. Notes a forbidden record.
+    pub(crate) fn holder_in(&self, lock: &Entry, record: &Entry) -> Option<Holder> {
+        match (lock, record) {
+            (Ok(Some((token, _))), Ok(Some((record, _)))) => Holder::parse(record, token),
+            (Ok(_), Err(fault)) => {
+                self.disable_if_forbidden(DisabledFeature::HolderIdentity, fault);
+                None
+            }
+            _ => None,
+        }
+    }
+}

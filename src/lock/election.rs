@@ -1,0 +1,261 @@
+//! Leader election: a fenced lock with a holder record. The fencing token is the term.
+
+use super::handle::NOMINAL_TTL;
+use super::request::Lock;
+use super::{Guard, Redlock, Released};
+use crate::answer::Answer;
+use crate::engine::{DisabledFeature, Lookup, Mailbox, Subscription};
+use crate::error::{Error, ErrorKind};
+use crate::master::{FaultKind, Holder, Key, Keys, holder};
+use crate::quorum::{Fence, bounded_name};
+use crate::sys::clock;
+use futures_util::stream::{self, BoxStream, Stream, StreamExt};
+use std::fmt;
+use std::ops::Deref;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+/// How often an observer reads without a notification, since an expiry sends none.
+const POLL_EVERY: Duration = Duration::from_secs(1);
+
+/// An election of one leader among all clients that use its name; created by [`Redlock::election`].
+#[derive(Clone, Debug)]
+#[must_use = "an election does nothing until it is entered or observed"]
+pub struct Election {
+    redlock: Redlock,
+    name: Key,
+    lock: Lock,
+}
+
+impl Redlock {
+    /// Returns the election of this name, which is also the name of its lock. Nothing is sent yet.
+    pub fn election(&self, name: impl AsRef<[u8]>) -> Election {
+        Election {
+            redlock: self.clone(),
+            name: bounded_name(name.as_ref()).into(),
+            lock: self.lock(name).fenced(),
+        }
+    }
+}
+
+impl Election {
+    /// Sets how long a crashed leader blocks its successor; see [`Lock::ttl`].
+    pub fn ttl(mut self, ttl: Duration) -> Self {
+        self.lock = self.lock.ttl(ttl);
+        self
+    }
+
+    /// Limits how long a campaign waits for the current leader; see [`Lock::wait`].
+    pub fn wait(mut self, at_most: Duration) -> Self {
+        self.lock = self.lock.wait(at_most);
+        self
+    }
+
+    /// Waits until this candidate leads. Observers see its `label`, such as its address.
+    ///
+    /// # Errors
+    /// As [`Lock::acquire`] with a [label](Lock::label), and [`ErrorKind::BadConfiguration`] if the
+    /// ACL forbids holder records.
+    ///
+    /// # Cancel safety
+    /// Dropping the future withdraws the candidate.
+    pub async fn campaign(&self, label: impl AsRef<str>) -> Result<Leadership, Error> {
+        let lock = self.lock.clone().label(label);
+        lock.requirements()?;
+        // Without the permission, this candidate would lead unseen.
+        if let Err(error) = self.leader().await
+            && error.is_bad_configuration()
+        {
+            return Err(error);
+        }
+        lock.acquire().await.map(Leadership)
+    }
+
+    /// Reads the current leader, who becomes visible one round trip after winning.
+    ///
+    /// The answer may already be stale. Only a [`Leadership`] entitles a process to act as leader.
+    ///
+    /// # Errors
+    /// - [`ErrorKind::Unreachable`]: too few masters answered to tell.
+    /// - [`ErrorKind::BadConfiguration`]: the ACL forbids holder records.
+    /// - [`ErrorKind::BadInput`]: an invalid name.
+    /// - [`ErrorKind::Closed`]: the handle was closed.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: it changes nothing.
+    pub async fn leader(&self) -> Result<Option<Leader>, Error> {
+        self.read(None).await
+    }
+
+    /// Returns a stream of the current [`leader`](Self::leader), and then of each change.
+    pub fn observe(&self) -> Observer {
+        let step = async |(election, last): (Self, Option<Observation>)| {
+            if matches!(&last, Some(Err(error)) if !error.is_unreachable()) {
+                return None;
+            }
+            let next = election.changed_from(last.as_ref()).await;
+            Some((next.clone(), (election, Some(next))))
+        };
+        Observer(stream::unfold((self.clone(), None), step).fuse().boxed())
+    }
+
+    pub(crate) fn redlock(&self) -> &Redlock {
+        &self.redlock
+    }
+
+    async fn changed_from(&self, last: Option<&Observation>) -> Observation {
+        let Some(last) = last.map(|last| last.as_ref().map_err(Error::kind)) else {
+            return self.leader().await;
+        };
+        let (core, mailbox) = (self.redlock.core(), Arc::<Mailbox>::default());
+        core.check_open()?;
+        let changes = Keys::One(holder::changes_of(&core.key_of(&self.name)?));
+        let _subscription = core
+            .settings
+            .wake_ups
+            .then(|| Subscription::new(core, &changes, &mailbox));
+        loop {
+            let current = self.read(last.ok().and_then(Option::as_ref)).await;
+            if current.as_ref().map_err(Error::kind) != last {
+                return current;
+            }
+            tokio::time::timeout(POLL_EVERY, mailbox.posted())
+                .await
+                .unwrap_or(());
+            drop(mailbox.take());
+        }
+    }
+
+    /// A `known` leader is recognized by its token, since some masters may lack its record.
+    async fn read(&self, known: Option<&Leader>) -> Observation {
+        let core = self.redlock.core();
+        core.check_open()?;
+        let key = core.key_of(&self.name)?;
+        let timeout = core.settings.terms.timeout_for(NOMINAL_TTL);
+        let lookup = core.call(async move |engine| {
+            engine.reachable().await;
+            engine.find_holder(&key, clock::now().plus(timeout)).await
+        });
+        match lookup.await? {
+            Lookup::Held(token, Some(holder)) => Ok(holder.fence().map(|term| Leader {
+                token,
+                term,
+                holder,
+            })),
+            Lookup::Held(token, None) => Ok(known.filter(|known| known.token == token).cloned()),
+            Lookup::Vacant => Ok(None),
+            Lookup::Unknown(answers) => Err(self.error(answers)),
+        }
+    }
+
+    fn error(&self, answers: Vec<Answer>) -> Error {
+        let (core, feature) = (self.redlock.core(), DisabledFeature::HolderIdentity);
+        let forbidden = |answer: &&Answer| matches!(answer, Answer::Failed(fault) if fault.kind() == FaultKind::NoPermission);
+        let allowed = answers.len() - answers.iter().filter(forbidden).count();
+        if allowed < core.settings.terms.quorum() && core.disabled_features().contains(&feature) {
+            return Error::configuration(format!("elections are unavailable while {feature}"));
+        }
+        Error::of_masters(
+            ErrorKind::Unreachable,
+            &Keys::One(self.name.clone()),
+            core.label(answers),
+        )
+    }
+}
+
+/// The guard of an election's winner. Dropping it resigns in the background.
+///
+/// Stop acting as leader as soon as [`lost`](Guard::lost) completes.
+#[derive(Debug)]
+#[must_use = "dropping the leadership resigns immediately"]
+pub struct Leadership(Guard);
+
+impl Leadership {
+    /// The number of its [fencing token](Guard::fence): greater than all earlier terms, with gaps.
+    pub fn term(&self) -> u64 {
+        self.0.fence().map_or(0, Fence::number)
+    }
+
+    /// Steps down, which lets the next candidate lead.
+    ///
+    /// # Errors
+    /// As [`Guard::release`].
+    ///
+    /// # Cancel safety
+    /// As [`Guard::release`].
+    pub async fn resign(&self) -> Result<Released, Error> {
+        self.0.release().await
+    }
+
+    /// Returns the guard of the election's lock.
+    pub fn into_guard(self) -> Guard {
+        self.0
+    }
+}
+
+impl Deref for Leadership {
+    type Target = Guard;
+
+    fn deref(&self) -> &Guard {
+        &self.0
+    }
+}
+
+/// An observed leader. It derefs to its [`Holder`], for the label, host and pid.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Leader {
+    /// A hash of the owner token.
+    token: u64,
+    term: Fence,
+    holder: Holder,
+}
+
+impl Leader {
+    /// Its [term](Leadership::term).
+    pub fn term(&self) -> u64 {
+        self.term.number()
+    }
+}
+
+impl Deref for Leader {
+    type Target = Holder;
+
+    fn deref(&self) -> &Holder {
+        &self.holder
+    }
+}
+
+type Observation = Result<Option<Leader>, Error>;
+
+/// The stream of [`Election::observe`]: a leader, `None` for a vacancy, or an error.
+///
+/// It can skip short terms. An outage is reported once, as [`ErrorKind::Unreachable`], and the
+/// stream continues; any other error ends it.
+#[must_use = "streams do nothing unless polled"]
+pub struct Observer(BoxStream<'static, Observation>);
+
+impl Observer {
+    /// Waits for the next item, without the need for `StreamExt`.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub async fn next(&mut self) -> Option<Result<Option<Leader>, Error>> {
+        self.0.next().await
+    }
+}
+
+impl Stream for Observer {
+    type Item = Result<Option<Leader>, Error>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.0.poll_next_unpin(cx)
+    }
+}
+
+impl fmt::Debug for Observer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Observer").finish_non_exhaustive()
+    }
+}
