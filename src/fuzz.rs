@@ -32,7 +32,8 @@ pub(crate) fn answer(bytes: &[u8]) {
     assert_eq!(parse::raised(&answer).is_ok(), number(-1));
     // These two treat WRONGTYPE as "not our lock".
     assert!(parse::extend(&answer).is_ok() == number(-1) || answer.is_err());
-    assert!(parse::delete(&answer).is_ok() == number(0) || answer.is_err());
+    let count = matches!(answer, Ok(Value::Int(0..)));
+    assert!(parse::delete(&answer).is_ok() == count || answer.is_err());
     if let Err(fault) = &answer {
         let output = fault.clone().without(SECRET);
         let output = format!(

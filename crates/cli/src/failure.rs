@@ -116,18 +116,15 @@ impl Failure {
         }
     }
 
-    /// `{"error": {kind, exit, message, masters}}`, with `holder` if it is known.
+    /// `{"error": {kind, exit, message, masters, holder}}`.
     pub(crate) fn to_json(&self) -> Value {
-        let mut json = json!({"error": {
+        json!({"error": {
             "kind": self.kind,
             "exit": self.exit.code(),
             "message": redact(&self.message),
             "masters": self.masters,
-        }});
-        if let Some(holder) = &self.holder {
-            json["error"]["holder"] = holder.clone();
-        }
-        json
+            "holder": self.holder,
+        }})
     }
 }
 

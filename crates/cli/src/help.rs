@@ -174,7 +174,7 @@ left_ms}]}]}. state is free, held, not_a_lock or failed. membership is the
 restart status: member, unwatched, quarantined, undecided, bad_marker or
 unknown; left_ms is the time until the master may vote. Masters are counted from
 1 in text and from 0 in JSON. fence is the last fencing token, if the resource
-has one. holder is {host, pid, since_ms, label}, if the holder recorded itself;
+has one. holder is {host, pid, since_ms, label}, or null without a record;
 since_ms is Unix time on its clock.
 
 --watch measures hold times itself, also for holders without a record.

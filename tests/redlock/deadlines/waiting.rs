@@ -166,10 +166,10 @@ fn case_27_fifty_waiters_of_one_process_try_as_often_as_one() {
     });
 }
 
-/// Clients of their own do not queue behind each other; once their pauses have grown, fifty of
-/// them load a master with less than fifty commands a second.
+/// Fifty handles load a master with less than fifty commands a second, apart from renewing their
+/// places in the queue every 0.9 s.
 #[test]
-fn case_27_fifty_clients_that_wait_cost_less_than_fifty_commands_a_second() {
+fn case_27_fifty_waiting_clients_have_a_bounded_command_rate() {
     block_on(async {
         const SECONDS: u64 = 8;
         let fleet = Fleet::start(3);
@@ -187,11 +187,24 @@ fn case_27_fifty_clients_that_wait_cost_less_than_fifty_commands_a_second() {
             .map(|client| tokio::spawn(client.lock("a").acquire()))
             .collect();
         tokio::time::sleep(Duration::from_secs(6)).await;
-        let before: Vec<_> = prompt.iter().map(all_calls).collect();
+        // A renewal is an EVAL that runs TIME, GET and SET.
+        let renewals = |server| crate::support::calls(server, "time");
+        let watch = Stopwatch::start();
+        let before: Vec<_> = prompt
+            .iter()
+            .map(|server| (renewals(server), all_calls(server)))
+            .collect();
         tokio::time::sleep(Duration::from_secs(SECONDS)).await;
         for (server, before) in prompt.iter().zip(before) {
-            let commands = all_calls(server) - before;
-            assert!(commands / SECONDS < 50, "{commands} in {SECONDS} s");
+            let (commands, renewed) = (all_calls(server) - before.1, renewals(server) - before.0);
+            assert!(
+                u128::from(renewed) <= 50 * (watch.elapsed().as_millis() / 900 + 2),
+                "{renewed} renewals"
+            );
+            assert!(
+                commands < 50 * SECONDS + 4 * renewed,
+                "{commands} in {SECONDS} s"
+            );
             assert!(commands > 2 * SECONDS, "nobody waits: {commands}");
         }
         let watch = Stopwatch::start();

@@ -129,6 +129,9 @@ async fn query(
     let notes: String = off.map(|feature| format!("\nnote: {feature}")).collect();
     Ok(Answer {
         text: match complete {
+            Some(true) if snapshots.is_empty() && args.matching.is_none() => {
+                "no locks (hint: --matching '*' lists every expiring key)".to_owned()
+            }
             Some(complete) => text::table(&snapshots, complete),
             None => {
                 let texts: Vec<String> = snapshots

@@ -120,7 +120,7 @@ fn json_has_the_documented_fields() {
     assert_eq!(
         keys(held),
         [
-            "held_on", "masters", "quorum", "resource", "token", "verdict"
+            "held_on", "holder", "masters", "quorum", "resource", "token", "verdict"
         ]
     );
     assert_eq!(keys(held), keys(free));
@@ -152,7 +152,7 @@ fn json_has_the_documented_fields() {
     assert_eq!(keys(&denied), ["error"]);
     assert_eq!(
         keys(&denied["error"]),
-        ["exit", "kind", "masters", "message"]
+        ["exit", "holder", "kind", "masters", "message"]
     );
     assert_eq!(
         keys(&denied["error"]["masters"][0]),

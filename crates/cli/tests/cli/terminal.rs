@@ -203,7 +203,7 @@ fn a_watch_stays_within_the_terminal() {
         steal(&fleet, &format!("k{place}"), Duration::from_secs(60));
     }
     let mut shell = Shell::start(&fleet);
-    shell.type_in("stty rows 10 cols 80; $Q status --watch\n");
+    shell.type_in("stty rows 10 cols 80; $Q status --matching 'k*' --watch\n");
     let shown = shell.expect("more lines");
     assert!(shown.contains("k16") && !shown.contains("k17"), "{shown}");
     shell.type_in(CTRL_C);

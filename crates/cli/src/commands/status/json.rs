@@ -39,9 +39,10 @@ pub(super) fn snapshot(snapshot: &Snapshot) -> Value {
     if let Some(fence) = seen.fence() {
         json.insert("fence".to_owned(), json!(fence.number()));
     }
-    if let Some(holder) = seen.holder() {
-        json.insert("holder".to_owned(), crate::holder::to_json(holder));
-    }
+    json.insert(
+        "holder".to_owned(),
+        json!(seen.holder().map(crate::holder::to_json)),
+    );
     if let Some(since) = snapshot.since {
         json.insert("held_for_ms".to_owned(), json!(since.held_for.as_millis()));
         json.insert("saw_begin".to_owned(), json!(since.saw_begin));
