@@ -70,16 +70,14 @@ impl Engine {
         feature: DisabledFeature,
         master: usize,
         cmd: Cmd,
+        deadline: Moment,
         done: impl FnOnce(&Self, Option<Value>) + 'static,
     ) {
         let mut replies = Replies::new(MAX_TIMEOUT);
         self.connections[master].send(Command::One(cmd), Replay::Always, replies.responder());
         self.pending_advisory.update(|count| count + 1);
         self.spawn(async move |engine| {
-            let result = replies
-                .next(engine.advisory_deadline())
-                .await
-                .map(|reply| reply.result);
+            let result = replies.next(deadline).await.map(|reply| reply.result);
             if let Some(Err(fault)) = &result {
                 engine.core.disable_if_forbidden(feature, fault);
             }

@@ -30,7 +30,13 @@ impl Engine {
         if record.is_some() || self.core.settings.identify {
             let cmd = holder::sync(&claim.keys, &claim.token, record);
             for master in self.masters_where(Connection::is_responsive).iter() {
-                self.send_advisory(feature, master, cmd.clone(), |_, _| ());
+                self.send_advisory(
+                    feature,
+                    master,
+                    cmd.clone(),
+                    self.advisory_deadline(),
+                    |_, _| (),
+                );
             }
         }
     }

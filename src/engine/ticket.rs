@@ -118,8 +118,11 @@ impl<'a> Ticket<'a> {
 
     fn submit(&self, waited: Option<Duration>) {
         let (key, mailbox) = (Arc::clone(&self.key), Arc::clone(&self.mailbox));
+        // A slow renewal is no reason to jump the queue, as long as the next one is not due.
+        let renewal = waited.is_some() && self.position != Position::Joining;
+        let deadline = renewal.then_some(self.renew_at);
         self.core
-            .submit(move |engine| engine.update_queue(key, waited, mailbox));
+            .submit(move |engine| engine.update_queue(key, waited, deadline, mailbox));
     }
 }
 
@@ -133,7 +136,13 @@ impl Drop for Ticket<'_> {
 
 impl Engine {
     /// Sends [`queue::update`], and posts the resulting position.
-    fn update_queue(self: &Rc<Self>, key: Key, waited: Option<Duration>, mailbox: Arc<Mailbox>) {
+    fn update_queue(
+        self: &Rc<Self>,
+        key: Key,
+        waited: Option<Duration>,
+        deadline: Option<Moment>,
+        mailbox: Arc<Mailbox>,
+    ) {
         // A new handle must choose the same master as the others, even if that one connects last.
         let usable = self.masters_where(|to| to.is_responsive() || to.is_starting());
         let feature = DisabledFeature::FairWaiting;
@@ -146,7 +155,10 @@ impl Engine {
         let waited =
             waited.filter(|_| !matches!(lock(&self.core.wake_ups)[master], WakeUps::Off(_)));
         let cmd = queue::update(&key, &self.core.queue_id, waited);
-        self.send_advisory(feature, master, cmd, move |engine, reply| {
+        let deadline = self
+            .advisory_deadline()
+            .max(deadline.unwrap_or(Moment::ZERO));
+        self.send_advisory(feature, master, cmd, deadline, move |engine, reply| {
             if let Some(Value::Int(1..)) = reply {
                 engine.core.contended.insert(&key);
             }

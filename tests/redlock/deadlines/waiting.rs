@@ -188,7 +188,7 @@ fn case_27_fifty_waiting_clients_have_a_bounded_command_rate() {
             .collect();
         tokio::time::sleep(Duration::from_secs(6)).await;
         // A renewal is an EVAL that runs TIME, GET and SET.
-        let renewals = |server| crate::support::calls(server, "time");
+        let renewals = |server| calls(server, "time");
         let watch = Stopwatch::start();
         let before: Vec<_> = prompt
             .iter()
@@ -203,7 +203,7 @@ fn case_27_fifty_waiting_clients_have_a_bounded_command_rate() {
             );
             assert!(
                 commands < 50 * SECONDS + 4 * renewed,
-                "{commands} in {SECONDS} s"
+                "{commands} with {renewed} renewals in {SECONDS} s"
             );
             assert!(commands > 2 * SECONDS, "nobody waits: {commands}");
         }
