@@ -1,5 +1,9 @@
 // Step navigation and tooltips. The timeline and the list also work without JavaScript.
-(() => {
+let listeners;
+function enableSteps() {
+  // The playground calls this again for every run.
+  listeners?.abort();
+  const { signal } = (listeners = new AbortController());
   const all = (query) => [...document.querySelectorAll(query)];
   const [picture, track, now, told] = ["#picture", ".track", "#now", "#told"].map((query) => document.querySelector(query));
   const steps = all("#steps > li");
@@ -42,9 +46,10 @@
   addEventListener("keydown", (event) => {
     const to = { ArrowLeft: here - 1, ArrowRight: here + 1 }[event.key];
     if (to === undefined || event.altKey || event.ctrlKey || event.metaKey || event.shiftKey) return;
+    if (event.defaultPrevented || event.target.matches("input, select, textarea")) return;
     event.preventDefault();
     go(to);
-  });
+  }, { signal });
   steps.forEach((step, place) => step.addEventListener("click", (event) => {
     if (!event.target.closest("details")) go(place);
   }));
@@ -53,7 +58,7 @@
   const say = document.createElement("div");
   say.id = "say";
   say.hidden = true;
-  document.body.append(say);
+  picture.after(say);
   const show = (mark, event) => {
     say.textContent = mark.dataset.say;
     say.hidden = false;
@@ -61,15 +66,15 @@
     say.style.left = `${Math.max(8, Math.min(event.clientX - say.offsetWidth / 2, room))}px`;
     say.style.top = `${event.clientY > say.offsetHeight + 24 ? event.clientY - say.offsetHeight - 14 : event.clientY + 20}px`;
   };
-  all(".room i").forEach((mark) => {
+  all(".lane i").forEach((mark) => {
     mark.dataset.say = mark.title;
     mark.removeAttribute("title");
     mark.addEventListener("pointerenter", (event) => show(mark, event));
     mark.addEventListener("pointerleave", (event) => { if (event.pointerType === "mouse") say.hidden = true; });
     mark.addEventListener("click", (event) => { go(Number(mark.dataset.step)); show(mark, event); event.stopPropagation(); });
   });
-  addEventListener("click", () => { say.hidden = true; });
-  addEventListener("scroll", () => { if (performance.now() > scrolls) say.hidden = true; }, true);
+  addEventListener("click", () => { say.hidden = true; }, { signal });
+  addEventListener("scroll", () => { if (performance.now() > scrolls) say.hidden = true; }, { capture: true, signal });
 
   go(here, "instant");
-})();
+}

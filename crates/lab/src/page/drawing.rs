@@ -214,6 +214,15 @@ impl Drawing<'_> {
                 bars.push(bar);
             }
         }
+        for event in &self.history.events {
+            if matches!(event.what, What::Checks(token) if token.client == client) {
+                let mut bar = self.bar(event.at, event.at, "check", who);
+                bar.top = GAP + MAIN;
+                bar.text = "✓".to_owned();
+                bar.tooltip = format!("{who} checks its lock at {}: still valid", exact(event.at));
+                bars.push(bar);
+            }
+        }
         self.add_faults(&mut bars, |clients, _| clients.contains(&client), who);
         bars
     }
@@ -368,7 +377,7 @@ fn vote(exchange: &Exchange, deed: Deed) -> &'static str {
 
 fn height_of(kind: &str) -> u64 {
     match kind {
-        "trouble" | "key" => FAULT,
+        "trouble" | "key" | "check" => FAULT,
         _ if kind.starts_with("dot") => DOTS,
         _ => MAIN,
     }

@@ -47,6 +47,8 @@ struct Run<'a> {
     summary: &'a Summary,
     as_expected: bool,
     claims: Vec<(Claim, Verdict)>,
+    untested: Vec<(Claim, Verdict)>,
+    knots: String,
     /// The timeline's minimum width, in pixels.
     min_width: u64,
     height: u64,
@@ -77,7 +79,11 @@ struct Mark {
     text: String,
 }
 
-const STYLE: &str = include_str!("../../templates/style.css");
+/// The script of a run's page. It defines `enableSteps()`, to be called once a run is in the document.
+pub const SCRIPT: &str = include_str!("../../templates/run.js");
+
+/// The style sheet of all pages.
+pub const STYLE: &str = include_str!("../../templates/style.css");
 
 /// Renders a run as a self-contained HTML page.
 pub fn page(of: &PageOf<'_>) -> String {
@@ -98,22 +104,21 @@ pub fn page(of: &PageOf<'_>) -> String {
     let is_met = |(claim, verdict): &(Claim, Verdict)| of.findings.verdict(*claim) == *verdict;
     // The headline describes the first violation.
     let leads = |(claim, _): &(Claim, _)| of.expected.contains(&(*claim, Verdict::Broken));
-    let mut claims = Claim::ALL
-        .map(|claim| (claim, of.findings.verdict(claim)))
-        .to_vec();
-    claims.sort_by_key(|(_, verdict)| match verdict {
-        Verdict::Broken => 0,
-        Verdict::Upheld => 1,
-        Verdict::Unknown => 2,
-    });
+    let claims = Claim::ALL.map(|claim| (claim, of.findings.verdict(claim)));
+    let (untested, mut claims): (Vec<_>, Vec<_>) = claims
+        .into_iter()
+        .partition(|(_, verdict)| *verdict == Verdict::Unknown);
+    claims.sort_by_key(|(_, verdict)| *verdict != Verdict::Broken);
     render(&Run {
         style: STYLE,
-        script: include_str!("../../templates/run.js"),
+        script: SCRIPT,
         of,
         summary: &telling.summary,
         as_expected: telling.summary.breaks.first().is_some_and(leads)
             && of.expected.iter().all(is_met),
         claims,
+        untested,
+        knots: scale.to_json(),
         min_width: scale.width(),
         height: lanes.last().map_or(0, |lane| lane.top + lane.height),
         ticks: ticks(&telling, &scale),
@@ -181,9 +186,13 @@ fn ticks(telling: &Telling, scale: &Scale) -> Vec<Mark> {
     let mut steps: Vec<&Step> = telling.steps.iter().collect();
     steps.sort_by_key(weight);
     let (mut on_screen, mut on_paper) = (Vec::new(), Vec::new());
-    let mut ticks = Vec::new();
+    let mut ticks: Vec<Mark> = Vec::new();
     for step in steps {
         let text = moment(step.at).replace(" ms", "");
+        // Steps within one millisecond can be far enough apart for two equal labels.
+        if ticks.iter().any(|tick| tick.text == text) {
+            continue;
+        }
         let at = scale.at(step.at);
         let half = u64::try_from(text.len()).unwrap_or(0) * 4 + 4;
         // A printout cannot scroll, so it has space for fewer labels.
@@ -286,7 +295,7 @@ fn in_words(verdict: &Verdict) -> &'static str {
     match verdict {
         Verdict::Upheld => "✔ upheld",
         Verdict::Broken => "✖ broken",
-        Verdict::Unknown => "– unknown: not tested",
+        Verdict::Unknown => "– unknown",
     }
 }
 
@@ -294,6 +303,23 @@ fn in_words(verdict: &Verdict) -> &'static str {
 mod tests {
     use super::*;
     use crate::plan::Setting;
+
+    #[test]
+    fn the_axis_repeats_no_label() {
+        for scenario in crate::scenario::all() {
+            let page = scenario.page(&scenario.run(None), "");
+            let ticks = page
+                .lines()
+                .filter(|line| line.contains("<span class=\"tick"));
+            let labels: Vec<_> = ticks.map(|tick| tick.split('>').nth(1)).collect();
+            let unique: std::collections::BTreeSet<_> = labels.iter().collect();
+            assert!(
+                unique.len() > 1 && unique.len() == labels.len(),
+                "{}",
+                scenario.name
+            );
+        }
+    }
 
     #[test]
     fn what_comes_from_outside_is_escaped_and_an_empty_history_is_a_page_too() {

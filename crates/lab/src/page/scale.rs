@@ -76,6 +76,15 @@ impl Scale {
         folded.collect()
     }
 
+    /// The knots as JSON, in nanoseconds and percent, for scripts that map positions to times.
+    pub(super) fn to_json(&self) -> String {
+        let knots = self
+            .knots
+            .iter()
+            .map(|(time, _)| format!("[{time},{}]", self.at(Time::from_nanos(*time))));
+        format!("[{}]", knots.collect::<Vec<_>>().join(","))
+    }
+
     /// The distance between two times.
     pub(super) fn between(&self, from: Time, until: Time) -> Fraction {
         Fraction(self.at(until).0.saturating_sub(self.at(from).0))

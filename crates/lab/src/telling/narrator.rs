@@ -44,7 +44,7 @@ impl Narrator<'_> {
                 let strike = fault::strike(&self.strikes(bundle), self.plan.setting.masters);
                 format!("{}{}", capitalize(&strike), self.keys_gone(bundle))
             }
-            Topic::Recovery => capitalize(&fault::recovery(self.plan, &self.strikes(bundle))),
+            Topic::Recovery => self.recovery(bundle),
             Topic::Finish(of) => {
                 let gives_up = |event: &Event| event.what == What::GivesUp(of);
                 let does = match self.events(bundle).any(gives_up) {
@@ -75,6 +75,27 @@ impl Narrator<'_> {
     /// `all five masters`, or their names.
     pub(super) fn masters(&self, masters: Vec<u8>) -> String {
         masters_among(masters, self.plan.setting.masters)
+    }
+
+    fn recovery(&self, bundle: &Bundle) -> String {
+        let strikes = self.strikes(bundle);
+        let text = capitalize(&fault::recovery(self.plan, &strikes));
+        let pending = match *strikes {
+            [
+                Strike::Pause(of, _)
+                | Strike::Suspend(of, _)
+                | Strike::Freeze(of, _)
+                | Strike::Block(of, _),
+            ] => self.pending_write(bundle, of),
+            _ => None,
+        };
+        match pending {
+            Some((_, at)) => format!(
+                "{text} and goes on with the write: the check was at {}, before the pause",
+                moment(at)
+            ),
+            None => text,
+        }
     }
 
     fn admission(&self, bundle: &Bundle, of: u8) -> String {
@@ -191,6 +212,15 @@ impl Narrator<'_> {
             Some(Loss::Forked) => "the process forked",
             Some(_) => "ownership cannot be confirmed",
         };
+        if self
+            .pending_write(bundle, token.client)
+            .is_some_and(|(checked, _)| checked == token)
+        {
+            let a = client(token.client);
+            return format!(
+                "The write is already on its way when {a} detects the loss of its lock: {why}"
+            );
+        }
         let over = self
             .beliefs
             .iter()

@@ -109,8 +109,9 @@ fn summarize(narrator: &Narrator<'_>, run: &[Bundle], again: &[Repeat]) -> Strin
     let count = |kind: Repeat| again.iter().filter(|other| **other == kind).count();
     let (extended, failed) = (count(Repeat::Extended), count(Repeat::NotExtended));
     let tries = again.len() - extended - failed;
+    let s = if extenders.len() == 1 { "s" } else { "" };
     if tries == 0 {
-        return extensions(&list(&extenders), (extended, failed), &last);
+        return extensions(&list(&extenders), s, (extended, failed), &last);
     }
     let (who, verb) = (
         list(&contenders),
@@ -141,7 +142,7 @@ fn summarize(narrator: &Narrator<'_>, run: &[Bundle], again: &[Repeat]) -> Strin
         (0, _) => String::new(),
         (_, true) => format!(" and extends it {}", times(extended)),
         (_, false) => format!(
-            "; {} extends the lock {}",
+            "; {} extend{s} the lock {}",
             list(&extenders),
             times(extended)
         ),
@@ -149,17 +150,17 @@ fn summarize(narrator: &Narrator<'_>, run: &[Bundle], again: &[Repeat]) -> Strin
     format!("{who} {verb} {often}{why}{also}")
 }
 
-/// Summarizes a sequence that contains only extensions.
-fn extensions(who: &str, (extended, failed): (usize, usize), last: &str) -> String {
+/// Summarizes a sequence that contains only extensions. `s` is the ending of its verbs.
+fn extensions(who: &str, s: &str, (extended, failed): (usize, usize), last: &str) -> String {
     match (extended, failed) {
         (_, 0) => {
             let times = times(extended);
-            format!("{who} extends the lock {times}, most recently at {last}")
+            format!("{who} extend{s} the lock {times}, most recently at {last}")
         }
-        (0, 1) => format!("{who} fails to extend the lock again"),
+        (0, 1) => format!("{who} fail{s} to extend the lock again"),
         (0, _) => {
             let times = number(failed);
-            format!("{who} fails to extend the lock {times} more times until {last}")
+            format!("{who} fail{s} to extend the lock {times} more times until {last}")
         }
         (_, _) => {
             let (times, all) = (number(extended), number(extended + failed));

@@ -3,7 +3,8 @@
 use super::bundle::{Bundle, Topic};
 use super::narrator::Narrator;
 use super::sentence::{client, moment, span};
-use crate::history::{Answer, TokenId, What};
+use crate::history::{Answer, Event, TokenId, What};
+use crate::time::Time;
 use std::time::Duration;
 
 impl Narrator<'_> {
@@ -27,7 +28,21 @@ impl Narrator<'_> {
                 _ => {}
             }
         }
-        format!("{a} {checks}is about to charge the account")
+        format!(
+            "{a} checks its lock for the last time: still valid. Its next instruction is the write"
+        )
+    }
+
+    /// The time of a client's last lock check, if the write that it allowed arrives after `bundle`.
+    pub(super) fn pending_write(&self, bundle: &Bundle, client: u8) -> Option<(TokenId, Time)> {
+        let (before, after) = self.history.events.split_at(*bundle.events.first()?);
+        let (checked, at) = before.iter().rev().find_map(|event| match event.what {
+            What::Checks(token) if token.client == client => Some((token, event.at)),
+            _ => None,
+        })?;
+        let is_write =
+            |event: &Event| matches!(event.what, What::Charged { token, .. } if token == checked);
+        after.iter().any(is_write).then_some((checked, at))
     }
 
     fn look(&self, token: TokenId, job: u8, answer: Answer) -> String {

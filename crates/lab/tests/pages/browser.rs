@@ -24,6 +24,26 @@ pub(crate) struct Device {
     pub(crate) is_dark: bool,
 }
 
+pub(crate) const PHONE: Device = Device {
+    name: "phone",
+    width: 390,
+    height: 844,
+    is_phone: true,
+    is_dark: false,
+};
+pub(crate) const DESKTOP: Device = Device {
+    name: "desktop",
+    width: 1280,
+    height: 800,
+    is_phone: false,
+    is_dark: false,
+};
+pub(crate) const DARK: Device = Device {
+    name: "dark",
+    is_dark: true,
+    ..DESKTOP
+};
+
 pub(crate) struct Browser {
     process: Child,
     to: Option<ChildStdin>,
@@ -115,7 +135,7 @@ impl Browser {
         browser
     }
 
-    fn call(&mut self, method: &str, params: Value) -> Value {
+    pub(crate) fn call(&mut self, method: &str, params: Value) -> Value {
         self.calls += 1;
         let mut call = json!({ "id": self.calls, "method": method, "params": params });
         if let Some(session) = &self.session {
@@ -144,6 +164,10 @@ impl Browser {
 
     /// Opens a file as this device shows it.
     pub(crate) fn open(&mut self, file: &Path, device: Device) {
+        self.visit(&format!("file://{}", file.display()), device);
+    }
+
+    pub(crate) fn visit(&mut self, url: &str, device: Device) {
         let metrics = json!({
             "width": device.width, "height": device.height,
             "deviceScaleFactor": if device.is_phone { 2 } else { 1 }, "mobile": device.is_phone,
@@ -163,10 +187,7 @@ impl Browser {
             "Emulation.setEmulatedMedia",
             json!({ "media": "", "features": features }),
         );
-        self.call(
-            "Page.navigate",
-            json!({ "url": format!("file://{}", file.display()) }),
-        );
+        self.call("Page.navigate", json!({ "url": url }));
         self.wait(|message| message["method"] == "Page.loadEventFired");
     }
 
@@ -181,10 +202,22 @@ impl Browser {
 
     /// Presses a key and lets it go, wherever the focus is.
     pub(crate) fn press(&mut self, key: &str) {
+        // Native controls react to the key code and the text, not to the name.
+        let (code, text) = match key {
+            "Tab" => (9, ""),
+            "Enter" => (13, "\r"),
+            " " => (32, " "),
+            "End" => (35, ""),
+            "Home" => (36, ""),
+            "ArrowLeft" => (37, ""),
+            "ArrowRight" => (39, ""),
+            "ArrowDown" => (40, ""),
+            _ => (0, ""),
+        };
         for kind in ["keyDown", "keyUp"] {
             self.call(
                 "Input.dispatchKeyEvent",
-                json!({ "type": kind, "key": key, "code": key }),
+                json!({ "type": kind, "key": key, "windowsVirtualKeyCode": code, "text": text }),
             );
         }
     }

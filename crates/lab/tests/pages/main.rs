@@ -7,30 +7,10 @@
 
 mod browser;
 
-use browser::{Browser, Device};
+use browser::{Browser, DARK, DESKTOP, Device, PHONE};
 use quorumlock_lab::page::{Axis, Chart, Line, Numbers, Spacing, charts};
 use quorumlock_lab::scenario;
 use std::path::{Path, PathBuf};
-
-const PHONE: Device = Device {
-    name: "phone",
-    width: 390,
-    height: 844,
-    is_phone: true,
-    is_dark: false,
-};
-const DESKTOP: Device = Device {
-    name: "desktop",
-    width: 1280,
-    height: 800,
-    is_phone: false,
-    is_dark: false,
-};
-const DARK: Device = Device {
-    name: "dark",
-    is_dark: true,
-    ..DESKTOP
-};
 
 #[test]
 #[ignore = "needs Chromium"]
@@ -184,6 +164,12 @@ fn check_text(browser: &mut Browser, headline: &str) {
     let steps = steps.as_str().expect("a text");
     let first = "0 ms a asks all five masters for the lock: all grant it.";
     assert!(steps.starts_with(first), "{steps}");
+    let text = browser.ask("document.body.innerText").to_string();
+    assert!(text.contains("last check before a write"), "no legend");
+    assert!(
+        text.contains("did not test") && !text.contains("a new deployment"),
+        "untested claims are folded"
+    );
     let files = browser.ask("performance.getEntriesByType('resource').length");
     assert_eq!(files, 0, "the page is complete in itself");
 }
