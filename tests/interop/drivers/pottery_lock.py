@@ -25,6 +25,9 @@ def answer(verb, name, seconds):
 print("ready", flush=True)
 for line in sys.stdin:
     verb, name, milliseconds = line.split()
+    if verb == "validity":
+        print(int(held.locked() * 1000), flush=True)
+        continue
     try:
         said = answer(verb, name, int(milliseconds) / 1000)
     except PrimitiveError:

@@ -1,7 +1,7 @@
 """redlock-py, driven by lines; see ../driver.rs. It extends nothing."""
 import sys
 
-from redlock import Redlock
+from redlock import MultipleRedlockException, Redlock
 
 locks = Redlock(sys.argv[1].split(","), retry_count=1, retry_delay=0.01)
 held = None
@@ -24,4 +24,10 @@ for line in sys.stdin:
     if verb == "extend":
         print("cannot", flush=True)
         continue
-    print("yes" if answer(verb, name, int(milliseconds)) else "no", flush=True)
+    if verb == "validity":
+        print(held.validity, flush=True)
+        continue
+    try:
+        print("yes" if answer(verb, name, int(milliseconds)) else "no", flush=True)
+    except MultipleRedlockException as error:
+        print("error", error, flush=True)

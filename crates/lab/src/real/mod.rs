@@ -15,12 +15,14 @@
 //! | `capture.rs`, `record.rs`, `record/` | building a history from captured traffic |
 //! | `measured.rs` | the plan with measured durations |
 //! | [`soak`] | random faults for any duration |
+//! | [`conformance`] | a report card for any Redlock client |
 //!
 //! A program that uses this module must call [`hidden_mode`] at the start of `main`.
 
 mod capture;
 mod client;
 mod clock;
+pub mod conformance;
 mod coordinator;
 mod inject;
 mod measured;
@@ -54,10 +56,12 @@ const HIDDEN: &str = "@laboratory-client";
     reason = "a client's stderr is the log that the coordinator reads"
 )]
 pub fn hidden_mode(arguments: &[OsString]) -> Option<ExitCode> {
-    if arguments.get(1)? != HIDDEN {
-        return None;
-    }
-    Some(match client::main(arguments.get(2..)?) {
+    let main = match arguments.get(1)?.to_str()? {
+        HIDDEN => client::main,
+        conformance::reference::HIDDEN => conformance::reference::main,
+        _ => return None,
+    };
+    Some(match main(arguments.get(2..)?) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             eprintln!("{failure}");
