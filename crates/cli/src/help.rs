@@ -293,7 +293,7 @@ Simulate, model-check and stress-test Redlock's guarantees.
 
 Runs the library's own state machines in virtual time, with simulated masters,
 clocks and networks, and checks the resulting history. A seed determines the
-history. Only `study real` and `study soak` need real servers.
+history. Only `real`, `soak` and `client` need real servers.
 
 `study list` shows the scenarios: double payments, the 2016 Redlock debate,
 restarts, clock faults and network faults. Each claim is upheld, broken, or
@@ -302,11 +302,13 @@ the expected one (which may be broken), and 1 otherwise.";
 
 pub(crate) const STUDY_EXAMPLES: &str = "\
 Examples:
+  quorumlock study serve
   quorumlock study run payment-paused-holder --page paused.html
   quorumlock study run payment-paused-holder --set ttl=20s
   quorumlock study export payment-fenced > mine.toml
   quorumlock study all
   quorumlock study real payment-paused-holder
+  quorumlock study client -- python3 my_driver.py
   quorumlock study soak --for 10m
   quorumlock study search --seeds 1000000
   quorumlock study exhaust

@@ -1,5 +1,6 @@
 //! Arguments of `quorumlock study`.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -13,6 +14,13 @@ const MOST: u64 = 1 << 62;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Study {
+    /// Serve the interactive playground on this machine
+    #[command(after_help = help::STUDY_EXAMPLES)]
+    Serve {
+        /// Port on 127.0.0.1; 0 picks a free one
+        #[arg(long, value_name = "N", default_value_t = 8379)]
+        port: u16,
+    },
     /// List the scenarios
     #[command(after_help = help::STUDY_EXAMPLES)]
     List,
@@ -36,6 +44,16 @@ pub(crate) enum Study {
     /// marks the supported scenarios.
     #[command(after_help = help::STUDY_EXAMPLES)]
     Real(RealArgs),
+    /// Test any Redlock client on real servers, and print its report card
+    ///
+    /// COMMAND gets the URLs of five temporary masters as its last argument, and prints `ready`. It
+    /// then answers each line `VERB NAME MILLISECONDS`: try, extend and release with `yes`, `no` or
+    /// `error TEXT`, and validity with milliseconds. It may answer extend and validity with `cannot`.
+    ///
+    /// The exit status is 1 if a check that the specification requires fails, and 2 if a check could
+    /// not be completed.
+    #[command(after_help = help::STUDY_EXAMPLES)]
+    Client(ClientArgs),
     /// Soak-test real servers and clients under random faults
     ///
     /// Four clients contend for one lock on five redis-server processes, under pauses, crashes,
@@ -98,6 +116,19 @@ pub(crate) struct RealArgs {
     /// Print every setting and message
     #[arg(long, requires = "name")]
     pub(crate) full: bool,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct ClientArgs {
+    /// Run only this check; can be repeated
+    #[arg(long, value_name = "NAME")]
+    pub(crate) check: Vec<String>,
+    /// How long COMMAND may take to start or to answer
+    #[arg(long, value_name = "D", default_value = "20s", value_parser = durations::parse)]
+    pub(crate) reply_timeout: Duration,
+    /// The client's driver (default: quorumlock itself)
+    #[arg(last = true)]
+    pub(crate) command: Vec<OsString>,
 }
 
 #[derive(Args, Debug)]

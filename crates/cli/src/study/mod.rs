@@ -1,8 +1,10 @@
 //! `quorumlock study`: the command-line front end of the `quorumlock-lab` crate.
 
 mod ablate;
+mod client;
 mod exhaust;
 mod options;
+mod playground;
 mod progress;
 mod real;
 mod run;
@@ -20,6 +22,7 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::names;
 use crate::render::Answer;
+use crate::settings::json_requested;
 
 /// Runs this process as a client of the laboratory, if its arguments say so.
 pub(crate) fn hidden_mode(arguments: &[OsString]) -> Option<ExitCode> {
@@ -30,6 +33,8 @@ pub(crate) fn hidden_mode(arguments: &[OsString]) -> Option<ExitCode> {
 pub(crate) fn study(asked: &Study, globals: &Globals) -> Result<Answer, Failure> {
     let changes = options::overrides(asked, globals)?;
     match asked {
+        Study::Serve { port } => playground::serve(*port, globals.json || json_requested()),
+        Study::Client(args) => client::client(args),
         Study::List => Ok(run::list()),
         Study::Run(args) => run::run(args, &changes),
         Study::Export(args) => run::export(args, &changes),

@@ -224,7 +224,10 @@ fn parts(page: &str) -> Vec<Part> {
 /// Those of these texts that are commands of the laboratory; `…` stands for one that the reader chooses.
 fn with<'a>(texts: impl IntoIterator<Item = &'a str>) -> Part {
     let is_command = |text: &&str| text.starts_with(COMMAND) && !text.contains('…');
-    let commands = texts.into_iter().filter(is_command);
+    // The server does not end by itself; `playground.rs` tests it.
+    let commands = texts
+        .into_iter()
+        .filter(|text| is_command(text) && !text.ends_with("study serve"));
     Part {
         commands: commands.map(str::to_owned).collect(),
         quoted: Vec::new(),

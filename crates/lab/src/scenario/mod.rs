@@ -3,7 +3,7 @@
 mod builtin;
 mod file;
 
-pub use self::file::{FileError, Override, ScenarioFile};
+pub use self::file::{FaultSummary, FileError, Override, ScenarioFile};
 
 use crate::claims::{Claim, Findings, Judge, Verdict};
 use crate::history::History;

@@ -7,7 +7,8 @@ use super::values::{
 };
 use crate::history::{self, Kind as Request};
 use crate::plan::{Fault, Strike, Way, When};
-use crate::telling::{is_alike, struck};
+use crate::telling::sentence::list;
+use crate::telling::{Who, is_alike, struck};
 use crate::time::Time;
 use std::time::Duration;
 use toml_edit::Value;
@@ -103,6 +104,18 @@ pub(super) struct FaultSpec {
     breaks: bool,
 }
 
+/// A `[[fault]]` table, for display.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct FaultSummary {
+    /// Its kind, its targets and any event that triggers it.
+    pub label: String,
+    /// When it began, if it did.
+    pub at: Option<Time>,
+    /// The key and value of its duration, lag or clock step.
+    pub length: Option<(&'static str, String)>,
+}
+
 impl FaultSpec {
     pub(super) fn new(kind: Kind) -> Self {
         Self {
@@ -115,6 +128,19 @@ impl FaultSpec {
             way: Way::Both,
             breaks: false,
         }
+    }
+
+    pub(super) fn summary(&self, at: Option<Time>, size: Size) -> FaultSummary {
+        let clients = self.clients.iter().copied().map(Who::Client);
+        let targets = list(clients.chain(self.masters.iter().copied().map(Who::Master)));
+        let mut label = format!("{} {targets}", KINDS.name(self.kind));
+        label.extend(write_event(self.when).map(|event| format!(", after {}", text(&event))));
+        let length = self
+            .kind
+            .keys()
+            .find(|key| ["for", "lag", "by"].contains(&key.name));
+        let length = length.and_then(|key| Some((key.name, text(&(key.write)(self, size)?))));
+        FaultSummary { label, at, length }
     }
 
     /// The plan's faults, one per target.

@@ -13,6 +13,7 @@ mod tests;
 mod values;
 mod write;
 
+pub use self::fault::FaultSummary;
 pub use self::overrides::Override;
 
 use self::fault::FaultSpec;
@@ -175,9 +176,8 @@ impl ScenarioFile {
                 ));
             }
         }
-        for (number, index) in (1..).zip(self.first_faults()) {
-            let mut events = history.events.iter();
-            if !events.any(|event| event.what == What::Struck(index)) {
+        for (number, fault) in (1..).zip(self.faults(history)) {
+            if fault.at.is_none() {
                 warnings.push(format!("fault {number} was never triggered"));
             }
         }
@@ -189,13 +189,16 @@ impl ScenarioFile {
         warnings
     }
 
-    /// For each `[[fault]]`, the index of its first fault in the plan.
-    fn first_faults(&self) -> impl Iterator<Item = u8> {
-        self.faults.iter().scan(0, |next, fault| {
-            let first = u8::try_from(*next).ok();
-            *next += fault.expand().len();
-            first
-        })
+    /// Summarizes each `[[fault]]` and its part in a run.
+    pub fn faults(&self, history: &History) -> Vec<FaultSummary> {
+        let mut next = 0;
+        let summary = |fault: &FaultSpec| {
+            let start = u8::try_from(next).map(What::Struck);
+            next += fault.expand().len();
+            let event = history.events.iter().find(|event| Ok(event.what) == start);
+            fault.summary(event.map(|event| event.at), self.size())
+        };
+        self.faults.iter().map(summary).collect()
     }
 
     fn size(&self) -> Size {

@@ -106,6 +106,9 @@ impl ScenarioFile {
             }
             if changed.title == self.title && !self.title.ends_with(" (modified)") {
                 changed.title += " (modified)";
+                if changed.story == self.story && !self.story.is_empty() {
+                    changed.story.insert_str(0, "Before the changes: ");
+                }
             }
         } else if changed.expected.is_empty() {
             changed.expected.clone_from(&self.expected);

@@ -1,0 +1,275 @@
+//! `study serve`: its HTTP guards, and the page in a real browser.
+//!
+//! With `QUORUMLOCK_PICTURES=1`, screenshots are kept in the tests' temporary directory.
+
+#[path = "../../../lab/tests/pages/browser.rs"]
+#[expect(
+    dead_code,
+    clippy::expect_used,
+    reason = "shared with the tests of static pages"
+)]
+mod browser;
+
+use crate::support::{PATIENCE, bare, output, words};
+use browser::{Browser, DARK, DESKTOP, PHONE};
+use quorumlock_masters::{Process, eventually};
+use serde_json::{Value, json};
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
+use std::path::Path;
+
+const TWICE: &str = "The same job was done twice";
+const UPHELD: &str = "All tested claims were upheld";
+
+/// Starts a server and returns its URL.
+fn serve() -> (Process, String) {
+    let (banner, stdout) = std::io::pipe().unwrap();
+    let server = Process::spawn(
+        bare()
+            .args(words("study serve --port 0 --json"))
+            .stdout(stdout),
+        None,
+    )
+    .unwrap();
+    let banner = BufReader::new(banner).lines().next().unwrap().unwrap();
+    let banner: Value = serde_json::from_str(&banner).unwrap();
+    (server, banner["url"].as_str().unwrap().to_owned())
+}
+
+#[test]
+fn foreign_oversized_and_invalid_requests_are_refused() {
+    let (_server, url) = serve();
+    let address = url.trim_start_matches("http://").trim_end_matches('/');
+    let check = |line: &str, headers: &str, body: &str, status: u16| {
+        let mut stream = TcpStream::connect(address).unwrap();
+        let request = format!(
+            "{line} HTTP/1.1\r\n{headers}\r\nContent-Length: {}\r\n\r\n{body}",
+            body.len()
+        );
+        stream.write_all(request.as_bytes()).unwrap();
+        let mut response = [0; 12];
+        stream.read_exact(&mut response).unwrap();
+        assert_eq!(
+            String::from_utf8_lossy(&response),
+            format!("HTTP/1.1 {status}"),
+            "{request:.200}"
+        );
+    };
+    let _idle = TcpStream::connect(address).unwrap();
+    let host = format!("Host: {address}");
+    let run = |name: &str, set: &[&str]| json!({ "scenario": name, "set": set }).to_string();
+    let valid = run("payment-fenced", &[]);
+    check("GET /", &host, "", 200);
+    check("GET /", "Host: localhost.invalid", "", 403);
+    check("GET /", "Accept: */*", "", 403);
+    check("GET /Cargo.toml", &host, "", 404);
+    for (origin, status) in [
+        (&*format!("http://{address}"), 200),
+        ("http://127.0.0.1:1", 403),
+        ("null", 403),
+    ] {
+        check(
+            "POST /run",
+            &format!("{host}\r\nOrigin: {origin}"),
+            &valid,
+            status,
+        );
+    }
+    check("POST /run", &host, &" ".repeat(128 * 1024 + 1), 413);
+    check("POST /run", &host, "{", 400);
+    check(
+        "POST /run",
+        &host,
+        &run("payment-fenced", &["ttl=1s"; 201]),
+        400,
+    );
+    check(
+        "POST /run",
+        &host,
+        &run("../lab/scenarios/payment-fenced.toml", &[]),
+        400,
+    );
+    let port = address.rsplit(':').next().unwrap();
+    let second = output(bare(), ["study", "serve", "--port", port]);
+    assert!(second.expect(1).err.contains("--port 0"), "{second:?}");
+}
+
+struct Page(Browser);
+
+impl Page {
+    /// Evaluates `member` of an element, once the page has drawn the latest change.
+    fn get(&mut self, query: &str, member: &str) -> Value {
+        assert!(eventually(PATIENCE, || self
+            .0
+            .ask("document.querySelector('#run').ariaBusy")
+            == "false"));
+        self.0
+            .ask(&format!("document.querySelector({query:?}).{member}"))
+    }
+
+    #[track_caller]
+    fn shows(&mut self, query: &str, text: &str) {
+        let shown = self.get(query, "innerText");
+        assert!(shown.as_str().unwrap().contains(text), "{query}: {shown}");
+    }
+
+    fn press(&mut self, keys: &[&str]) {
+        keys.iter().for_each(|key| self.0.press(key));
+    }
+
+    /// Presses the mouse at a fraction of an element's width, and releases it `by` pixels further.
+    fn drag(&mut self, query: &str, fraction: f64, by: f64) {
+        self.get(query, "scrollIntoView({ block: 'center' })");
+        let rect = self.get(query, "getBoundingClientRect().toJSON()");
+        let [left, top, width] = ["left", "top", "width"].map(|name| rect[name].as_f64().unwrap());
+        let x = left + width * fraction;
+        for (kind, x) in [
+            ("mousePressed", x),
+            ("mouseMoved", x + by),
+            ("mouseReleased", x + by),
+        ] {
+            let event =
+                json!({ "type": kind, "x": x, "y": top + 20.0, "button": "left", "clickCount": 1 });
+            self.0.call("Input.dispatchMouseEvent", event);
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs Chromium"]
+fn the_playground_works_in_chromium() {
+    let (_server, url) = serve();
+    let mut page = Page(Browser::start(&browser::find().unwrap()));
+    for device in [PHONE, DARK, DESKTOP] {
+        page.0.visit(&url, device);
+        page.shows("#result", TWICE);
+        assert_eq!(page.get("html", "scrollWidth"), device.width);
+        if std::env::var_os("QUORUMLOCK_PICTURES").is_some() {
+            page.0.photograph(
+                &Path::new(env!("CARGO_TARGET_TMPDIR"))
+                    .join(format!("playground.{}.png", device.name)),
+            );
+        }
+    }
+    pause_and_fence_by_keyboard(&mut page);
+    reload_and_download(&mut page);
+    add_move_and_remove_faults(&mut page);
+    use_the_other_controls(&mut page);
+    edit_the_file(&mut page);
+}
+
+fn pause_and_fence_by_keyboard(page: &mut Page) {
+    page.press(&["Tab"; 3]);
+    page.press(&["ArrowLeft"; 8]);
+    page.shows("label:has(#pause)", "800ms");
+    page.shows("#result", UPHELD);
+    page.press(&["ArrowRight"; 5]);
+    page.shows("#result", TWICE);
+    page.press(&["Tab", "Tab", "Tab", "Tab", " "]);
+    page.shows("#result", UPHELD);
+    page.shows(
+        "#steps",
+        "a is rejected by the account, which has seen a higher fencing token",
+    );
+}
+
+fn reload_and_download(page: &mut Page) {
+    let before = page.get("body", "innerText");
+    assert_eq!(
+        page.0.ask("location.hash"),
+        "#scenario=payment-paused-holder&set=pause=2s&set=fencing=on"
+    );
+    let url = page.0.ask("location.href");
+    page.0.visit("about:blank", DESKTOP);
+    page.0.visit(url.as_str().unwrap(), DESKTOP);
+    assert_eq!(page.get("body", "innerText"), before);
+    assert_eq!(page.get("#fencing", "checked"), true);
+
+    let folder = tempfile::tempdir().unwrap();
+    page.0.call(
+        "Page.setDownloadBehavior",
+        json!({ "behavior": "allow", "downloadPath": folder.path() }),
+    );
+    page.drag("#download", 0.5, 0.0);
+    let export = output(
+        bare(),
+        words("study export payment-paused-holder --set pause=2s --set fencing=on"),
+    );
+    let downloaded = || std::fs::read_to_string(folder.path().join("scenario.toml"));
+    assert!(
+        eventually(PATIENCE, || downloaded()
+            .is_ok_and(|file| file == export.expect(0).out)),
+        "{:?}",
+        downloaded()
+    );
+}
+
+fn add_move_and_remove_faults(page: &mut Page) {
+    let time = |page: &mut Page| {
+        page.get("#faults li:nth-child(2) input", "valueAsNumber")
+            .as_i64()
+            .unwrap()
+    };
+    for (choice, step) in [
+        "M2 crashes",
+        "M2 is partitioned",
+        "The clock of M2 is stepped",
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        page.get("#reset", "click()");
+        page.drag("[data-who=M2] .room", 0.69, 0.0);
+        page.press(&["Tab"]);
+        page.press(&vec!["ArrowDown"; choice]);
+        page.press(&["Tab", "Enter"]);
+        page.shows("#steps", step);
+        let added = time(page);
+        page.drag("#handle-2", 0.5, -200.0);
+        let dragged = time(page);
+        assert!(0 < dragged && dragged < added, "{added} to {dragged}");
+        page.press(&["ArrowRight"]);
+        assert_eq!(time(page), dragged + 10);
+        page.press(&["Delete"]);
+        assert_eq!(page.get("#faults", "children.length"), 1);
+    }
+    page.get("#faults button", "click()");
+    page.shows("#result", UPHELD);
+}
+
+fn use_the_other_controls(page: &mut Page) {
+    for (scenario, control, key, is_broken) in [
+        ("payment-paused-holder", "#ttl", "End", false),
+        ("drift-beyond", "#drift", "Home", false),
+        ("restart-without-quarantine", "#masters", "End", false),
+        ("restart-with-quarantine", "#restarts", " ", true),
+        ("payment-watchdog", "#watchdog", " ", true),
+    ] {
+        page.get("#scenario", &format!("value = '{scenario}'"));
+        page.get("#scenario", "dispatchEvent(new Event('change'))");
+        assert_eq!(
+            page.get(".result", "matches('.broke')"),
+            !is_broken,
+            "{scenario}"
+        );
+        page.get(control, "focus()");
+        page.press(&[key]);
+        assert_eq!(
+            page.get(".result", "matches('.broke')"),
+            is_broken,
+            "{scenario}"
+        );
+    }
+}
+
+fn edit_the_file(page: &mut Page) {
+    for (key, shown_in) in [("title", "h1"), ("ttl", "#error")] {
+        page.get(
+            "#toml",
+            &format!("value = `version = 1\n{key} = '<img src=x>'\n[[client]]`"),
+        );
+        page.get("#apply", "click()");
+        page.shows(shown_in, "<img src=x>");
+        assert_eq!(page.0.ask("document.images.length"), 0);
+    }
+}
