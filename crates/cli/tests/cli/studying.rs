@@ -62,6 +62,9 @@ fn the_readme_takes_its_commands_from_the_tour() {
 fn a_search_succeeds_if_it_comes_out_as_it_must() {
     for (line, status) in [
         ("study search --seeds 10", 0),
+        // This history reaches the limit of events while its clients are still making progress.
+        ("study search --set ttl=1m --from 120 --seeds 1", 0),
+        ("study search --set ttl=2m", 2),
         ("study search --seeds 10 --faults 12 --count", 0),
         ("study search --world careless --seeds 1", 1),
         ("study search --world careless --seeds 1000", 0),

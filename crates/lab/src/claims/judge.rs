@@ -138,7 +138,7 @@ impl Judge {
 
     /// Runs the checks that need the complete history.
     fn judge_whole(&mut self, plan: &Plan, history: &History, findings: &mut Findings) {
-        self.progress.judge(history, findings);
+        self.progress.judge(plan, history, findings);
         if plan.setting.is_new {
             judge_first_use(findings, plan, history);
         }

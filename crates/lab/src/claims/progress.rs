@@ -2,8 +2,9 @@
 
 use super::{Claim, Findings};
 use crate::history::{History, What};
-use crate::plan::{Plan, Strike};
+use crate::plan::{Plan, Setting, Strike};
 use crate::time::Time;
+use crate::world::MAX_EVENTS;
 use std::time::Duration;
 
 /// Tracks finished clients and the time of the last progress.
@@ -59,7 +60,15 @@ impl Progress {
         self.ended[usize::from(client)] = true;
     }
 
-    pub(super) fn judge(&self, history: &History, findings: &mut Findings) {
+    pub(super) fn judge(&self, plan: &Plan, history: &History, findings: &mut Findings) {
+        // Waiters poll at a fixed rate, so with a long TTL they can use up the simulator's events
+        // before progress is due. With the default TTL, only a livelock can.
+        if history.events.len() > MAX_EVENTS
+            && plan.setting.longest_ttl > Setting::default().longest_ttl
+            && history.ended <= self.since.plus(self.max_stall)
+        {
+            return;
+        }
         // Without events, the run ended before any client started.
         if self.ended.contains(&false)
             && let Some(last) = history.events.len().checked_sub(1)

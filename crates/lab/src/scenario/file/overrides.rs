@@ -64,6 +64,10 @@ impl Override {
             file.set(change).map_err(|message| change.error(&message))?;
         }
         file.validate_changes()?;
+        // A random plan can take 60 TTLs, and the time limit is at most an hour.
+        if file.setting.ttl > HOUR / 60 {
+            return Err(FileError("ttl: the limit in a search is 1m".to_owned()));
+        }
         Ok(file.plan())
     }
 }
