@@ -9,7 +9,8 @@ function enableSteps() {
   const steps = all("#steps > li");
   if (!steps.length) return;
   const first = steps.findIndex((step) => step.classList.contains("breaks"));
-  let here = Math.max(first, 0);
+  // Start at the violation, or else at the refused write that averted one.
+  let here = first >= 0 ? first : Number(document.querySelector(".refused")?.dataset.step ?? 0);
 
   // Scrolling before this time is programmatic and must not hide the tooltip.
   let scrolls = 0;

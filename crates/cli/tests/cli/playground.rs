@@ -168,7 +168,7 @@ fn pause_and_fence_by_keyboard(page: &mut Page) {
     page.press(&["Tab", "Tab", "Tab", "Tab", " "]);
     page.shows("#result", UPHELD);
     page.shows(
-        "#steps",
+        "#told",
         "a is rejected by the account, which has seen a higher fencing token",
     );
 }

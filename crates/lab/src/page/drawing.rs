@@ -150,6 +150,8 @@ impl Drawing<'_> {
             };
             if broken(place) {
                 bar.kind = "pays wrong";
+            } else if answer != Answer::Accepted {
+                bar.kind = "pays refused";
             }
             bar.text = format!("{who} {does}");
             bar.tooltip = format!("{who} {does} at {}", exact(event.at));

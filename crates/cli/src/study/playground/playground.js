@@ -111,7 +111,7 @@ function showControls({ state, result: { controls, clients, faults } }) {
   faults.forEach(showFault);
 }
 
-const milliseconds = (nanoseconds) => Math.round(nanoseconds / 1e6);
+const milliseconds = (nanoseconds) => Math.floor(nanoseconds / 1e6);
 const moveFault = (number, ms) => set(`fault.${number}.at`, `${Math.max(ms, 0)}ms`);
 
 function removeFault(number) {
