@@ -137,7 +137,6 @@ impl Error {
     }
 
     /// Adds a description of the cause.
-    #[cfg(feature = "postgres")]
     pub(crate) fn because(mut self, text: &str) -> Self {
         self.0.cause = Cause::Text(Arc::from(text));
         self

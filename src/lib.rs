@@ -40,6 +40,8 @@
 //! - [`Redlock`] is the handle, [`Builder`] its settings.
 //! - [`Lock`] is a request: [`run`](Lock::run), [`acquire`](Lock::acquire),
 //!   [`try_acquire`](Lock::try_acquire).
+//! - [`shared`](Lock::shared), [`permits`](Lock::permits) and [`run_once`](Lock::run_once) make it a read
+//!   lock, a semaphore or a job that runs once per [`Period`].
 //! - [`Guard`] is a held lock, [`Held`] a view of it for the work.
 //! - [`Error`] describes a failure, with each master's [`Answer`].
 //! - [`Owner`] makes locks reentrant.
@@ -104,7 +106,7 @@ pub use error::{Error, ErrorKind};
 #[cfg(feature = "client")]
 pub use lock::{
     Builder, Election, Guard, Held, Leader, Leadership, Lock, MasterStatus, Observer, Owner, Parts,
-    Redlock, Released, Restarts, RunError, Stats, Status, Verdict,
+    Period, PeriodRun, PeriodState, Redlock, Released, Restarts, RunError, Stats, Status, Verdict,
 };
 #[cfg(feature = "client")]
 pub use master::{Fault, FaultKind, Holder, MasterAddress};

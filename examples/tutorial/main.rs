@@ -21,13 +21,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         Redlock::connect(masters.split(',')),
     )?;
 
-    let done = std::env::temp_dir().join(format!("quorumlock-tutorial-{}", std::process::id()));
-    tokio::fs::create_dir_all(&done).await?;
-    let (first, second) = tokio::try_join!(
-        nightly::nightly(&one, "2026-12-17", &done),
-        nightly::nightly(&other, "2026-12-17", &done),
-    )?;
-    tokio::fs::remove_dir_all(&done).await?;
+    let (first, second) = tokio::try_join!(nightly::nightly(&one), nightly::nightly(&other))?;
     println!(
         "{} of 2 hosts made the report",
         u8::from(first) + u8::from(second)

@@ -1,31 +1,19 @@
 //! A job that runs once a night, however many hosts start it.
 
-use quorumlock::Redlock;
+use quorumlock::{Held, Period, Redlock};
 use std::error::Error;
-use std::path::Path;
+use std::time::Duration;
 
-/// Creates the night's report unless it exists, and returns whether it did.
-pub(crate) async fn nightly(
-    redlock: &Redlock,
-    night: &str,
-    done: &Path,
-) -> Result<bool, Box<dyn Error>> {
-    let mark = done.join(night);
-    let lock = redlock.lock("cron:report");
-    lock.try_run(|_held| async move {
-        if tokio::fs::try_exists(&mark).await? {
-            return Ok(false);
-        }
-        report(night).await?;
-        // Mark it last, so that the next host retries if the work fails.
-        tokio::fs::write(&mark, "").await?;
-        Ok(true)
-    })
-    .await
+/// Creates the night's report unless another host has, and returns whether it did.
+pub(crate) async fn nightly(redlock: &Redlock) -> Result<bool, Box<dyn Error>> {
+    let hour = Duration::from_secs(3_600);
+    let night = Period::current(24 * hour, 3 * hour)?;
+    let run = redlock.lock("cron:report").run_once(night, report).await?;
+    Ok(run.is_some())
 }
 
 /// The work itself.
-async fn report(_night: &str) -> std::io::Result<()> {
+async fn report(_held: Held) -> Result<(), Box<dyn Error>> {
     tokio::task::yield_now().await;
     Ok(())
 }

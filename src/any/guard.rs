@@ -2,7 +2,7 @@
 
 use crate::error::Error;
 use crate::guarded::Proof;
-use crate::{Fence, Loss, Released};
+use crate::{Fence, Loss, Period, PeriodState, Released};
 use std::time::Duration;
 
 /// A held lock of either backend; dropping it releases in the background.
@@ -110,6 +110,41 @@ impl Guard {
         }
     }
 
+    /// Finds out whether the job under this lock has run in `period`.
+    ///
+    /// # Errors
+    /// As [`Guard::begin_period`](crate::Guard::begin_period). On PostgreSQL it fails as bad input.
+    ///
+    /// # Cancel safety
+    /// As [`Guard::begin_period`](crate::Guard::begin_period).
+    pub async fn begin_period(&self, period: Period) -> Result<PeriodState, Error> {
+        match self {
+            Self::Redlock(guard) => guard.begin_period(period).await,
+            #[cfg(feature = "postgres")]
+            Self::Postgres(_) => Err(super::no_periods()),
+        }
+    }
+
+    /// Records `period` as done.
+    ///
+    /// # Errors
+    /// As [`Guard::complete_period`](crate::Guard::complete_period). On PostgreSQL it fails as bad input.
+    ///
+    /// # Cancel safety
+    /// As [`Guard::complete_period`](crate::Guard::complete_period).
+    pub async fn complete_period(&self, period: Period) -> Result<(), Error> {
+        match self {
+            Self::Redlock(guard) => guard.complete_period(period).await,
+            #[cfg(feature = "postgres")]
+            Self::Postgres(_) => Err(super::no_periods()),
+        }
+    }
+
+    /// The slot of a permit, counted from zero.
+    pub fn slot(&self) -> Option<usize> {
+        self.held().slot()
+    }
+
     /// Releases the lock and reports whether it was still held.
     ///
     /// # Errors
@@ -123,6 +158,15 @@ impl Guard {
 }
 
 impl Held {
+    /// The slot of a permit, counted from zero.
+    pub fn slot(&self) -> Option<usize> {
+        match self {
+            Self::Redlock(held) => held.slot(),
+            #[cfg(feature = "postgres")]
+            Self::Postgres(_) => None,
+        }
+    }
+
     /// As [`Held::last_answers`](crate::Held::last_answers); always empty for PostgreSQL.
     pub fn last_answers(&self) -> Vec<crate::MasterAnswer> {
         match self {

@@ -1,8 +1,8 @@
 //! A request for a lock of either backend, and work under it.
 
 use super::guard::{Guard, Held};
-use crate::RunError;
 use crate::error::Error;
+use crate::{Period, PeriodRun, RunError};
 use std::time::Duration;
 
 /// A request for a lock of either backend; created by [`Locks::lock`](super::Locks::lock).
@@ -52,6 +52,20 @@ impl Lock {
     /// Asks for a fencing token with the lock.
     pub fn fenced(self) -> Self {
         each!(self, lock => lock.fenced())
+    }
+
+    /// Requests a read lock, which conflicts only with exclusive locks.
+    pub fn shared(self) -> Self {
+        each!(self, lock => lock.shared())
+    }
+
+    /// Requests one of a semaphore's permits. On PostgreSQL the request fails as bad input.
+    pub fn permits(self, permits: usize) -> Self {
+        match self {
+            Self::Redlock(lock) => Self::Redlock(lock.permits(permits)),
+            #[cfg(feature = "postgres")]
+            Self::Postgres(lock) => Self::Postgres(lock.unsupported("a semaphore")),
+        }
     }
 
     /// Calls `callback` with the error of each refused attempt.
@@ -122,6 +136,33 @@ impl Lock {
         E: From<RunError<T>>,
     {
         RunError::flatten(self.run(work).await)
+    }
+
+    /// As [`try_run`](Self::try_run), but skips work that was completed in this `period`.
+    ///
+    /// # Errors
+    /// As [`Lock::run_once`](crate::Lock::run_once). On PostgreSQL it fails as bad input.
+    ///
+    /// # Cancel safety
+    /// As [`run`](Self::run).
+    pub async fn run_once<F, Fut, T, E>(
+        self,
+        period: Period,
+        work: F,
+    ) -> Result<Option<PeriodRun<T>>, E>
+    where
+        F: FnOnce(Held) -> Fut,
+        Fut: Future<Output = Result<T, E>>,
+        E: From<RunError<T>>,
+    {
+        match self {
+            Self::Redlock(lock) => {
+                lock.run_once(period, |held| work(Held::Redlock(held)))
+                    .await
+            }
+            #[cfg(feature = "postgres")]
+            Self::Postgres(_) => Err(RunError::NotAcquired(super::no_periods()).into()),
+        }
     }
 }
 

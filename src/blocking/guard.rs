@@ -2,7 +2,7 @@
 
 use super::executor::{wait, wait_until};
 use crate::sys::clock;
-use crate::{Error, Loss, Parts, Released};
+use crate::{Error, Loss, Parts, Period, PeriodState, Released};
 use std::fmt;
 use std::ops::Deref;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use std::time::Duration;
 #[must_use = "dropping the guard releases the lock immediately"]
 pub struct Guard {
     held: Held,
-    guard: crate::Guard,
+    pub(super) guard: crate::Guard,
 }
 
 /// A view of a held lock, for the work that runs under it; see [`quorumlock::Held`](crate::Held).
@@ -69,6 +69,22 @@ impl Guard {
     #[must_use = "the release may report that the lock was already lost"]
     pub fn release(&self) -> Result<Released, Error> {
         wait(self.guard.release())
+    }
+
+    /// As [`Guard::begin_period`](crate::Guard::begin_period).
+    ///
+    /// # Errors
+    /// The same as for the async method.
+    pub fn begin_period(&self, period: Period) -> Result<PeriodState, Error> {
+        wait(self.guard.begin_period(period))
+    }
+
+    /// As [`Guard::complete_period`](crate::Guard::complete_period).
+    ///
+    /// # Errors
+    /// The same as for the async method.
+    pub fn complete_period(&self, period: Period) -> Result<(), Error> {
+        wait(self.guard.complete_period(period))
     }
 
     /// As [`Guard::into_parts`](crate::Guard::into_parts).

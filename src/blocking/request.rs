@@ -2,7 +2,7 @@
 
 use super::executor::wait;
 use super::guard::{Guard, Held};
-use crate::{Error, RunError};
+use crate::{Error, Period, PeriodRun, RunError};
 use std::time::Duration;
 
 /// A request for a lock; see [`quorumlock::Lock`](crate::Lock).
@@ -52,6 +52,16 @@ impl Lock {
         self.map(crate::Lock::fenced)
     }
 
+    /// As [`Lock::shared`](crate::Lock::shared).
+    pub fn shared(self) -> Self {
+        self.map(crate::Lock::shared)
+    }
+
+    /// As [`Lock::permits`](crate::Lock::permits).
+    pub fn permits(self, permits: usize) -> Self {
+        self.map(|lock| lock.permits(permits))
+    }
+
     /// Blocks until the lock is acquired, as [`Lock::acquire`](crate::Lock::acquire).
     ///
     /// # Errors
@@ -85,18 +95,8 @@ impl Lock {
         F: FnOnce(&Held) -> T,
     {
         let guard = self.acquire().map_err(RunError::NotAcquired)?;
-        // The validity may have ended since the acquisition (R8).
-        if let loss @ Some(_) = guard.loss() {
-            return Err(RunError::Lost { loss, output: None });
-        }
-        let output = work(guard.held());
-        match guard.loss() {
-            loss @ Some(_) => Err(RunError::Lost {
-                loss,
-                output: Some(output),
-            }),
-            None => RunError::judge(guard.release(), output),
-        }
+        let output = run_while_held(&guard, work)?;
+        RunError::judge(guard.release(), output)
     }
 
     /// As [`run`](Self::run), for work that can fail; see [`Lock::try_run`](crate::Lock::try_run).
@@ -111,9 +111,47 @@ impl Lock {
         RunError::flatten(self.run(work))
     }
 
+    /// As [`try_run`](Self::try_run), once per period; see [`Lock::run_once`](crate::Lock::run_once).
+    ///
+    /// # Errors
+    /// The same as for the async method.
+    pub fn run_once<F, T, E>(self, period: Period, work: F) -> Result<Option<PeriodRun<T>>, E>
+    where
+        F: FnOnce(&Held) -> Result<T, E>,
+        E: From<RunError<T>>,
+    {
+        let due = {
+            let _timers = self.lock.engine().runtime().enter();
+            wait(self.lock.clone().acquire_if_due(period))
+        };
+        let Some((guard, state)) = due.map_err(RunError::NotAcquired)? else {
+            return Ok(None);
+        };
+        let guard = Guard::new(guard);
+        let output = RunError::flatten(run_while_held(&guard, work))?;
+        Ok(Some(wait(
+            guard.guard.finish_period(period, state, output),
+        )?))
+    }
+
     fn map(self, change: impl FnOnce(crate::Lock) -> crate::Lock) -> Self {
         Self {
             lock: change(self.lock),
         }
+    }
+}
+
+fn run_while_held<T>(guard: &Guard, work: impl FnOnce(&Held) -> T) -> Result<T, RunError<T>> {
+    // The validity may have ended since the acquisition (R8).
+    if let loss @ Some(_) = guard.loss() {
+        return Err(RunError::Lost { loss, output: None });
+    }
+    let output = work(guard.held());
+    match guard.loss() {
+        loss @ Some(_) => Err(RunError::Lost {
+            loss,
+            output: Some(output),
+        }),
+        None => Ok(output),
     }
 }

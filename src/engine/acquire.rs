@@ -10,7 +10,9 @@ use super::{Claim, Core, Engine, LockState};
 use crate::answer::Answer;
 use crate::error::{Error, ErrorKind};
 use crate::master::parse::{self, Acquired};
-use crate::master::{Fault, FaultKind, Holder, Key, Keys, NotifyMode, exclusive, raise, spread};
+use crate::master::{
+    Fault, FaultKind, Holder, Key, Keys, NotifyMode, primitive_for, raise, spread,
+};
 use crate::quorum::{
     AcquireOutcome, AcquireRound, Attempt, Fanout, FencedRound, Lease, MIN_TIMEOUT, Members,
     Moment, Tally, Transmit, Vote, asked_first,
@@ -58,6 +60,9 @@ pub(crate) struct AcquireRequest {
     /// The prefixed names, sorted.
     pub(crate) keys: Keys,
     pub(crate) fenced: bool,
+    pub(crate) shared: bool,
+    /// Set if the key is a slot of a semaphore.
+    pub(crate) slot: Option<usize>,
     pub(crate) lease: Lease,
     pub(crate) min_validity: Duration,
     pub(crate) watchdog: bool,
@@ -99,11 +104,17 @@ impl Core {
     /// # Cancel safety
     /// Dropping the future rolls the attempt back.
     pub(crate) async fn attempt(&self, request: &AcquireRequest) -> Result<AttemptResult, Error> {
-        let primitive = exclusive(&request.keys, request.fenced);
+        let token = self.tokens.draw();
+        let token = if request.shared {
+            token.shared()
+        } else {
+            token
+        };
+        let primitive = primitive_for(&request.keys, &token, request.fenced);
         let claim = Claim::new(
             primitive,
             request.keys.clone(),
-            self.tokens.draw(),
+            token,
             request.lease.ttl_ms(),
             Members::NONE,
         );

@@ -454,7 +454,7 @@ fn is_misdirected(fault: &Fault) -> bool {
 mod tests {
     use super::super::replies::Replies;
     use super::*;
-    use crate::master::{Key, Keys, MasterAddress, exclusive};
+    use crate::master::{Key, Keys, MasterAddress, primitive_for};
     use crate::quorum::{Members, Token};
 
     const NOW: Moment = Moment::ZERO;
@@ -471,10 +471,11 @@ mod tests {
         );
         connection.set_status(Status::Up, NOW);
         let keys = Keys::One(Key::from(*b"a"));
+        let token = Token::from_text("t");
         let claim = Claim::new(
-            exclusive(&keys, false),
+            primitive_for(&keys, &token, false),
             keys,
-            Token::from_text("t"),
+            token,
             9_000,
             Members::NONE,
         );

@@ -27,7 +27,7 @@ impl Engine {
     pub(super) fn sync_holder(self: &Rc<Self>, claim: &Claim) {
         let feature = DisabledFeature::HolderIdentity;
         let record = claim.record.get().map(|record| &**record);
-        if record.is_some() || self.core.settings.identify {
+        if (record.is_some() || self.core.settings.identify) && !claim.token.is_shared() {
             let cmd = holder::sync(&claim.keys, &claim.token, record);
             for master in self.masters_where(Connection::is_responsive).iter() {
                 self.send_advisory(

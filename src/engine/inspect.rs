@@ -117,8 +117,7 @@ impl Engine {
         self.capacity(deadline).await;
         let commands = |master| {
             let keys = targets.iter().filter(|(index, _)| *index == master);
-            keys.flat_map(|(_, key)| [ask(&[b"GET", key]), ask(&[b"PTTL", key])])
-                .collect()
+            keys.flat_map(|(_, key)| read_entry(key)).collect()
         };
         let masters = targets.iter().map(|(master, _)| *master).collect();
         let timeout = timeout.min(clock::now().until(deadline));
@@ -130,6 +129,34 @@ impl Engine {
             parse_entry(values.next(), values.next())
         };
         targets.iter().map(next).collect()
+    }
+
+    /// Reads all `keys` on the first quorum of masters to answer, or on fewer if `timeout` passes.
+    pub(crate) async fn read_on_quorum(
+        &self,
+        keys: &Keys,
+        timeout: Duration,
+    ) -> Vec<Vec<KeyState>> {
+        let deadline = clock::now().plus(timeout);
+        let mut replies = Replies::new(timeout.max(crate::quorum::MAX_TIMEOUT));
+        for connection in &self.connections {
+            let commands = keys.iter().flat_map(|key| read_entry(key)).collect();
+            connection.send(Command::Many(commands), Replay::Always, replies.responder());
+        }
+        let (mut found, mut answered) = (vec![Vec::new(); keys.len()], 0);
+        while answered < self.terms.quorum()
+            && let Some(reply) = replies.next(deadline).await
+        {
+            let Ok(Value::Array(values)) = reply.result else {
+                continue;
+            };
+            let mut values = values.into_iter();
+            for states in &mut found {
+                states.push(KeyState::of(parse_entry(values.next(), values.next())));
+            }
+            answered += 1;
+        }
+        found
     }
 
     /// Deletes `key` regardless of its holder, unless any master stores another type under it.
@@ -221,6 +248,10 @@ impl Engine {
             |result| parse::raised(result).map_or_else(Answer::Failed, |_| Answer::Granted);
         results.iter().map(answer).collect()
     }
+}
+
+fn read_entry(key: &[u8]) -> [Cmd; 2] {
+    [ask(&[b"GET", key]), ask(&[b"PTTL", key])]
 }
 
 fn parse_entry(value: Option<Value>, ttl: Option<Value>) -> Entry {

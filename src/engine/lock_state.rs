@@ -19,6 +19,7 @@ pub(crate) struct LockState {
     pub(crate) claim: Arc<Claim>,
     /// The names in the caller's order.
     pub(crate) resources: Keys,
+    pub(crate) slot: Option<usize>,
     /// One fencing token per resource, or none.
     pub(crate) fences: Box<[Fence]>,
     pub(crate) fence_may_repeat: bool,
@@ -51,6 +52,7 @@ impl LockState {
             core: Arc::clone(core),
             claim,
             resources: request.resources.clone(),
+            slot: request.slot,
             fences: Box::default(),
             fence_may_repeat: false,
             trace: HoldTrace::new(&core.telemetry, request.resources.clone(), now),
@@ -74,7 +76,10 @@ impl LockState {
     /// Records that the caller has the lock. The watchdog extends it only from now on.
     pub(crate) fn activate(&self) {
         self.trace.held(self.fence_may_repeat);
-        self.core.queue.begin_hold(&self.claim.keys);
+        // A reader must not hold up local waiters: readers may join it, and writers must mark the key.
+        if !self.claim.token.is_shared() {
+            self.core.queue.begin_hold(&self.claim.keys);
+        }
         let mut inner = lock(&self.inner);
         inner.active = true;
         let loss = inner
@@ -257,7 +262,7 @@ impl LockState {
 
     /// Lets the next local waiter try.
     pub(super) fn leave_queue(&self) {
-        if std::mem::take(&mut lock(&self.inner).active) {
+        if std::mem::take(&mut lock(&self.inner).active) && !self.claim.token.is_shared() {
             self.core.queue.end_hold(&self.claim.keys);
         }
     }

@@ -23,6 +23,7 @@ mod holder;
 mod inspect;
 mod lock_state;
 mod mailbox;
+mod period;
 mod queue;
 mod release;
 mod replies;
@@ -32,6 +33,7 @@ mod supervisor;
 mod thread;
 mod ticket;
 mod watchdog;
+mod writer_mark;
 
 pub(crate) use self::core::{Core, Settings};
 pub use acquire::Attempts;
@@ -50,6 +52,7 @@ pub(crate) use subscriptions::Subscription;
 pub use subscriptions::WakeUps;
 pub(crate) use thread::EngineHandle;
 pub(crate) use ticket::{Position, Ticket};
+pub(crate) use writer_mark::WriterMark;
 
 use crate::master::Endpoint;
 use crate::quorum::{Members, Moment, QuorumConfig, RttEstimator};

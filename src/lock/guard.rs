@@ -2,6 +2,7 @@
 
 use super::held::Held;
 use super::nesting::{Left, Share};
+use super::options::Options;
 use super::parts::Parts;
 use crate::answer::MasterAnswer;
 use crate::engine::{EngineHandle, LockState};
@@ -108,7 +109,7 @@ impl Guard {
     }
 
     /// Makes this the first guard of a reentrant lock.
-    pub(super) fn shared(mut self, share: Share) -> Self {
+    pub(super) fn with_share(mut self, share: Share) -> Self {
         self.nested = Some(Box::new(Nested { names: None, share }));
         self
     }
@@ -127,6 +128,11 @@ impl Guard {
     /// A guard nested in an [owner](crate::Owner)'s set returns only those that it asked for.
     pub fn resources(&self) -> impl ExactSizeIterator<Item = &[u8]> {
         self.names().iter().map(|name| &**name)
+    }
+
+    /// As [`Held::slot`].
+    pub fn slot(&self) -> Option<usize> {
+        self.state.slot
     }
 
     /// The owner token: the random value that proves ownership.
@@ -303,6 +309,16 @@ impl Guard {
 
     pub(super) fn names(&self) -> &Keys {
         self.own_names().unwrap_or(&self.state.resources)
+    }
+
+    pub(super) fn options(&self) -> Options {
+        Options {
+            shared: self.state.claim.token.is_shared(),
+            permit: self.state.slot.is_some(),
+            set: self.state.resources.len() > 1,
+            reentrant: self.nested.is_some(),
+            ..Options::default()
+        }
     }
 
     fn own_names(&self) -> Option<&Keys> {

@@ -10,7 +10,7 @@ use crate::engine::{
     AcquireRequest, Attempts, Claim, Core, DisabledFeature, EngineHandle, LockState, WakeUps,
 };
 use crate::error::{Error, ErrorKind};
-use crate::master::{FaultKind, Key, Keys, MasterAddress, exclusive};
+use crate::master::{FaultKind, Key, Keys, MasterAddress, primitive_for};
 use crate::quorum::{BadInput, Fanout, Moment, Token, bounded_name, bounded_set};
 use crate::sys::{clock, lock};
 use crate::telemetry::Stats;
@@ -108,7 +108,7 @@ impl Redlock {
         let token = token_of(parts.token())?;
         core.call(async |engine| engine.reachable().await).await?;
         let claim = Claim::new(
-            exclusive(&keys, false),
+            primitive_for(&keys, &token, false),
             keys.clone(),
             token,
             lease.ttl_ms(),
@@ -118,6 +118,8 @@ impl Redlock {
             resources,
             keys,
             fenced: false,
+            shared: claim.token.is_shared(),
+            slot: None,
             lease,
             min_validity: Duration::ZERO,
             watchdog: true,
@@ -170,10 +172,11 @@ impl Redlock {
         let keys = core.keys_of(&resources)?;
         let ttl_ms =
             u64::try_from(core.settings.admission.longest_ttl.as_millis()).unwrap_or(u64::MAX);
+        let token = token_of(token)?;
         let claim = Claim::new(
-            exclusive(&keys, false),
+            primitive_for(&keys, &token, false),
             keys,
-            token_of(token)?,
+            token,
             ttl_ms,
             core.all_masters(),
         );

@@ -31,6 +31,12 @@ impl Held {
         self.names().iter().map(|name| &**name)
     }
 
+    /// The slot of a [permit](crate::Lock::permits), counted from zero; `None` for any other lock,
+    /// and for an adopted one.
+    pub fn slot(&self) -> Option<usize> {
+        self.state.slot
+    }
+
     /// The owner token: the random value that proves ownership.
     pub fn token(&self) -> &str {
         self.state.claim.token.as_str()

@@ -49,6 +49,7 @@ pub(crate) struct Requirements {
     pub(crate) ttl: Option<Duration>,
     pub(crate) min_validity: Duration,
     pub(crate) fenced: bool,
+    pub(crate) shared: bool,
 }
 
 /// One guard's reference to an owner's lock.
@@ -186,6 +187,9 @@ impl State {
 impl Requirements {
     /// Checks that the outer lock satisfies this request.
     fn check(&self, outer: &LockState) -> Result<(), Error> {
+        if !self.shared && outer.claim.token.is_shared() {
+            return Err(Error::bad_input(BadInput::NestedUpgrade));
+        }
         if self.fenced && outer.fences.is_empty() {
             return Err(Error::bad_input(BadInput::NestedFence));
         }

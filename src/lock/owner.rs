@@ -25,6 +25,8 @@ use std::sync::Arc;
 ///   until they are all dropped or released, so that work under the lost lock ends first.
 /// - A nested request inherits the outer lock's watchdog, `max_hold`, fencing token and TTL. Asking
 ///   for a longer TTL, or for fencing inside an unfenced lock, is a `BadInput` error.
+/// - A [shared](Lock::shared) request nests in any lock. An exclusive one inside a shared lock is a
+///   `BadInput` error.
 /// - A nested request may name a subset of a held set; its guard reports only that subset. A set
 ///   that is partly held, or spans several held locks, is a `BadInput` error.
 ///
@@ -117,7 +119,7 @@ impl Lock {
     ) -> Result<Guard, Error> {
         loop {
             if let Some(share) = nesting.register(guard.state()) {
-                return Ok(guard.shared(share));
+                return Ok(guard.with_share(share));
             }
             if let Some(nested) = self.nested(nesting, requirements)? {
                 return Ok(nested);

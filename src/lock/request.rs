@@ -2,6 +2,8 @@
 
 use super::guard::Guard;
 use super::nesting::{Nesting, Requirements};
+use super::options::Options;
+use super::semaphore::Slots;
 use super::wait::{Acquisition, OnRefusal};
 use crate::engine::{AcquireRequest, Core, EngineHandle};
 use crate::error::Error;
@@ -29,6 +31,8 @@ pub struct Lock {
     max_hold: Option<Duration>,
     fenced: bool,
     label: Option<Arc<str>>,
+    shared: bool,
+    permits: Option<usize>,
     on_refusal: Option<OnRefusal>,
     /// Set if the request is reentrant (R19).
     owner: Option<Arc<Nesting>>,
@@ -46,6 +50,8 @@ impl Lock {
             max_hold: None,
             fenced: false,
             label: None,
+            shared: false,
+            permits: None,
             on_refusal: None,
             owner: None,
         }
@@ -124,6 +130,26 @@ impl Lock {
         self
     }
 
+    /// Requests a read lock, which conflicts only with exclusive locks, those of other libraries included.
+    ///
+    /// Up to 256 readers hold the resource together, each with its own TTL. While an exclusive request
+    /// waits for them, new readers wait too, so a task that nests read locks needs an
+    /// [owner](crate::Owner). A shared lock cannot be fenced, labelled, upgraded, or cover a set.
+    pub fn shared(mut self) -> Self {
+        self.shared = true;
+        self
+    }
+
+    /// Requests one of a semaphore's `permits`, of which there can be 1 to 256.
+    ///
+    /// A permit is an ordinary lock on one [slot](Guard::slot). Slot 0 is the resource itself, and slot N
+    /// is `RESOURCE#slot:N`; [`Guard::resource`] and fencing tokens refer to that name. If clients disagree
+    /// on `permits`, the greatest number is the limit. A permit cannot be shared, reentrant, or cover a set.
+    pub fn permits(mut self, permits: usize) -> Self {
+        self.permits = Some(permits);
+        self
+    }
+
     /// Calls `callback` with the error of each refused attempt, for example to log a long wait.
     ///
     /// It runs in the waiting task and delays the next attempt. It is not called for retries that
@@ -144,7 +170,8 @@ impl Lock {
     ///   permissions, a wrong password) rule out a quorum.
     /// - [`ErrorKind::BadConfiguration`]: a quorum was admitted under another maximum TTL.
     /// - [`ErrorKind::NotALock`]: a quorum stores something other than a lock under the key.
-    /// - [`ErrorKind::BadInput`]: the resource, label, TTL or minimum validity is invalid.
+    /// - [`ErrorKind::BadInput`]: the resource, label, TTL, minimum validity or number of permits is
+    ///   invalid, or two options cannot be combined.
     /// - [`ErrorKind::Closed`]: the handle or the owner was closed, or the background thread has
     ///   failed.
     /// - [`ErrorKind::Lost`]: the [owner](crate::Owner) has lost this lock and still has guards for
@@ -208,10 +235,13 @@ impl Lock {
     ) -> Result<Guard, Error> {
         let core = self.engine.core();
         core.check_open()?;
-        let request = AcquireRequest {
+        self.options().check()?;
+        let mut request = AcquireRequest {
             resources: self.resources.clone(),
             keys: core.keys_of(&self.resources)?,
             fenced: self.fenced,
+            shared: self.shared,
+            slot: None,
             lease: self.checked_lease(core)?,
             min_validity: self.min_validity,
             watchdog: self.watchdog,
@@ -223,7 +253,9 @@ impl Lock {
             deadline: None,
             approach: Fanout::All,
         };
+        let slots = Slots::of(core, &mut request, self.permits)?;
         let acquisition = Acquisition {
+            slots: slots.as_ref(),
             core,
             request,
             on_refusal: self.on_refusal.as_ref(),
@@ -239,13 +271,26 @@ impl Lock {
         core.check_open()?;
         let keys = core.keys_of(&self.resources)?;
         self.checked_lease(core)?;
+        self.options().check()?;
         Ok(Requirements {
             resources: self.resources.clone(),
             keys,
             ttl: self.ttl,
             min_validity: self.min_validity,
             fenced: self.fenced,
+            shared: self.shared,
         })
+    }
+
+    pub(super) fn options(&self) -> Options {
+        Options {
+            shared: self.shared,
+            permit: self.permits.is_some(),
+            set: self.resources.len() > 1,
+            labelled: self.label.is_some(),
+            reentrant: self.owner.is_some(),
+            fenced: self.fenced,
+        }
     }
 
     fn checked_lease(&self, core: &Core) -> Result<Lease, Error> {

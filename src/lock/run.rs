@@ -199,6 +199,15 @@ pub(crate) async fn run_under<T, Fut: Future<Output = T>>(
     guard: &impl RunGuard,
     work: impl FnOnce() -> Fut,
 ) -> Result<T, RunError<T>> {
+    let output = run_while_held(guard, work).await?;
+    RunError::judge(guard.release().await, output)
+}
+
+/// As [`run_under`], without the release.
+pub(super) async fn run_while_held<T, Fut: Future<Output = T>>(
+    guard: &impl RunGuard,
+    work: impl FnOnce() -> Fut,
+) -> Result<T, RunError<T>> {
     let lost = |loss, output| RunError::Lost {
         loss: Some(loss),
         output,
@@ -214,6 +223,6 @@ pub(crate) async fn run_under<T, Fut: Future<Output = T>>(
     };
     match guard.loss() {
         Some(loss) => Err(lost(loss, Some(output))),
-        None => RunError::judge(guard.release().await, output),
+        None => Ok(output),
     }
 }

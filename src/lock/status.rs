@@ -1,6 +1,7 @@
 //! Inspects who holds a resource, per master and overall.
 
 use super::handle::{NOMINAL_TTL, Redlock, names};
+use super::readers::readers_in;
 use crate::engine::{Entry, KeyState, Membership};
 use crate::error::Error;
 use crate::master::{Holder, Key, counter_of, holder};
@@ -145,6 +146,11 @@ pub enum Verdict {
     Split,
     /// No quorum answered.
     Unknown,
+    /// [Readers](crate::Lock::shared) hold the lock.
+    Shared {
+        /// The tokens that a quorum lists, sorted.
+        tokens: Vec<String>,
+    },
 }
 
 /// A snapshot of a resource's state on all masters.
@@ -178,6 +184,23 @@ impl Status {
         })
     }
 
+    fn readers(&self) -> Vec<String> {
+        let mut listed: BTreeMap<&str, usize> = BTreeMap::new();
+        for MasterStatus { state, .. } in &self.masters {
+            if let (Some(mut readers), KeyState::Held { ttl_left, .. }) = (readers_in(state), state)
+                && let Some(expiry) = readers.expiry()
+            {
+                // The key expires with its last reader, which gives the master's time.
+                readers.expire(expiry.minus(*ttl_left));
+                readers
+                    .tokens()
+                    .for_each(|token| *listed.entry(token).or_default() += 1);
+            }
+        }
+        listed.retain(|_, masters| *masters >= self.quorum);
+        listed.into_keys().map(str::to_owned).collect()
+    }
+
     /// How many masters make a quorum.
     pub fn quorum(&self) -> usize {
         self.quorum
@@ -193,6 +216,10 @@ impl Status {
 
     /// The overall state of the resource across all masters.
     pub fn verdict(&self) -> Verdict {
+        let tokens = self.readers();
+        if !tokens.is_empty() {
+            return Verdict::Shared { tokens };
+        }
         let mut tokens: BTreeMap<&[u8], usize> = BTreeMap::new();
         let (mut free, mut not_locks) = (0, 0);
         for master in &self.masters {

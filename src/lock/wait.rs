@@ -3,16 +3,18 @@
 //! [`Waiting`] and [`SplitRetry`] decide when to try. This runs in the caller's future, so a waiter
 //! that is no longer polled stops competing for the lock.
 
+use super::readers::{WriterMarks, obstacle};
+use super::semaphore::Slots;
 use crate::answer::Answer;
 use crate::engine::{
     AcquireRequest, Ahead, Core, KeyState, LockState, Lookup, Position, QueueEntry, Refusal,
     Subscription, Ticket, WaiterEvent,
 };
 use crate::error::{Error, ErrorKind};
-use crate::master::{FaultKind, Key, Keys};
+use crate::master::{FaultKind, Key, Keys, writers_of};
 use crate::quorum::{
     AcquireOutcome, Fanout, Moment, Next, Occupancy, SplitAction, SplitRetry, WaitPolicy, Waiting,
-    expected_free, number_of,
+    expected_free, holder_of,
 };
 use crate::sys::{clock, lock, random};
 use crate::telemetry::{AcquireTrace, Votes};
@@ -45,24 +47,32 @@ impl fmt::Debug for OnRefusal {
 pub(super) struct Acquisition<'a> {
     pub(super) core: &'a Core,
     pub(super) request: AcquireRequest,
+    pub(super) slots: Option<&'a Slots>,
     pub(super) on_refusal: Option<&'a OnRefusal>,
     pub(super) trace: &'a mut AcquireTrace,
 }
+
+/// The result of an attempt, or an error that ends the acquisition.
+pub(super) type Attempted = Result<Result<Arc<LockState>, Box<Refusal>>, Error>;
 
 impl Acquisition<'_> {
     /// Returns an active lock, which the caller must put into a guard without awaiting.
     pub(super) async fn run(mut self, wait_policy: WaitPolicy) -> Result<Arc<LockState>, Error> {
         match wait_policy {
-            WaitPolicy::Once => self.try_once().await,
+            WaitPolicy::Once => match self.slots {
+                Some(slots) => Box::pin(self.try_any_slot(slots)).await,
+                None => self.try_once().await,
+            },
             WaitPolicy::AtMost(_) | WaitPolicy::Forever => self.wait(wait_policy).await,
         }
     }
 
     /// Does not wait for a holder, but retries after a split vote and once if a master
     /// was connecting or reconnecting.
-    async fn try_once(&mut self) -> Result<Arc<LockState>, Error> {
+    pub(super) async fn try_once(&mut self) -> Result<Arc<LockState>, Error> {
         let ahead = self.core.queue.ahead(&self.request.keys);
-        if ahead.waiters > 0 {
+        // Where several can hold the lock, a waiter ahead proves no conflict.
+        if ahead.waiters > 0 && !self.request.shared && self.slots.is_none() {
             return Err(self.error_behind(ahead));
         }
         let (mut split, mut retried) = (SplitRetry::default(), false);
@@ -125,13 +135,26 @@ impl Acquisition<'_> {
 
     async fn wait(&mut self, wait_policy: WaitPolicy) -> Result<Arc<LockState>, Error> {
         let began = clock::now();
-        let mut waiter = Waiter::new(self.core, &self.request, wait_policy, began);
-        self.request.deadline = waiter.waiting.deadline();
+        if let WaitPolicy::AtMost(limit) = wait_policy {
+            self.request.deadline = Some(began.plus(limit));
+        }
         let (mut last_error, mut reconnected) = (None, false);
+        // Readers queue only after a refusal, so that they do not wait for each other's round trips.
+        if self.request.shared {
+            match self.attempt().await? {
+                Ok(lock) => return Ok(lock),
+                Err(refusal) => last_error = Some(self.error(&refusal, refusal.kind)),
+            }
+        }
+        let mut waiter = Waiter::new(self.core, &self.request, wait_policy, began);
         let mut turn = waiter.first_turn(self).await?;
         while let Some(approach) = turn {
             self.request.approach = approach;
-            let refusal = match self.attempt().await? {
+            let attempted = match self.slots {
+                Some(slots) => Box::pin(self.attempt_any_slot(slots)).await,
+                None => self.attempt().await,
+            };
+            let refusal = match attempted? {
                 Ok(lock) => return Ok(lock),
                 Err(refusal) => refusal,
             };
@@ -142,12 +165,13 @@ impl Acquisition<'_> {
                 return Err(self.error(&refusal, refusal.kind));
             }
             waiter.handle_refusal(&refusal, approach);
+            let mut found = Vec::new();
             if !refusal.conflicts.is_empty() && waiter.waiting.wants_hint() {
-                waiter.handle_conflicts(
-                    &self.read_conflicts(&refusal).await?,
-                    &refusal,
-                    self.request.keys.len(),
-                );
+                found = self.read_conflicts(&refusal).await?;
+                waiter.handle_conflicts(&found, &refusal, self.watched().len());
+            }
+            if !self.request.shared {
+                waiter.marks.handle_conflicts(&refusal.conflicts, &found);
             }
             // A probe, or an attempt that our deadline cut short, says less than the one before it.
             if last_error.is_none()
@@ -165,8 +189,26 @@ impl Acquisition<'_> {
         Err(self.attribute(error.gave_up(clock::now().since(began), waiter.waiting.refusals())))
     }
 
-    async fn attempt(&mut self) -> Result<Result<Arc<LockState>, Box<Refusal>>, Error> {
-        Ok(match self.core.attempt(&self.request).await? {
+    /// The keys whose release may let this request in.
+    fn watched(&self) -> &Keys {
+        self.slots.map_or(&self.request.keys, |slots| &slots.0)
+    }
+
+    /// Whether other handles were last seen waiting for this lock, or for any slot of this semaphore.
+    fn is_contended(&self) -> bool {
+        let contended = &self.core.contended;
+        let slots = self.slots.iter().flat_map(|slots| slots.0.iter());
+        slots.fold(contended.take(self.request.keys.first()), |any, key| {
+            contended.take(key) || any
+        })
+    }
+
+    pub(super) async fn attempt(&mut self) -> Attempted {
+        let slot = self
+            .slots
+            .map(|slots| slots.narrow(self.core, &self.request));
+        let request = slot.as_ref().unwrap_or(&self.request);
+        Ok(match self.core.attempt(request).await? {
             Ok((lock, votes)) => {
                 self.trace.attempt(
                     AcquireOutcome::Granted {
@@ -185,16 +227,27 @@ impl Acquisition<'_> {
         })
     }
 
+    /// Reads what is in the way at each target. For a reader, that may be a waiting writer.
     async fn read(
         &self,
-        targets: Vec<(usize, Key)>,
+        mut targets: Vec<(usize, Key)>,
         timeout: Duration,
     ) -> Result<Vec<KeyState>, Error> {
         let deadline = self.request.deadline.unwrap_or(Moment::MAX);
+        if self.request.shared {
+            let both = |(master, key): &(usize, Key)| {
+                [(*master, Arc::clone(key)), (*master, writers_of(key))]
+            };
+            targets = targets.iter().flat_map(both).collect();
+        }
         let entries = self
             .core
             .call(async move |engine| engine.read(&targets, timeout, deadline).await);
-        Ok(entries.await?.into_iter().map(KeyState::of).collect())
+        let found: Vec<_> = entries.await?.into_iter().map(KeyState::of).collect();
+        Ok(match self.request.shared {
+            true => found.as_chunks().0.iter().map(obstacle).collect(),
+            false => found,
+        })
     }
 
     /// Reads the conflicting key on each master that denied. Fails if it is not a lock.
@@ -256,7 +309,13 @@ impl Acquisition<'_> {
         for (master, key) in &refusal.conflicts {
             answers[*master].in_the_way = Some(self.core.resource_of(key));
         }
-        self.attribute(Error::of_masters(kind, &self.request.resources, answers))
+        let error = Error::of_masters(kind, &self.request.resources, answers);
+        match self.slots {
+            Some(Slots(keys)) if kind == ErrorKind::Held => {
+                error.because(&format!("all {} permits are taken", keys.len()))
+            }
+            _ => self.attribute(error),
+        }
     }
 
     /// Adds the holder, for a labelled request, and the features that are off. If the holder cannot be
@@ -320,9 +379,9 @@ fn conflicting_keys(refusal: &Refusal) -> Vec<Key> {
 }
 
 /// The hashed token and the remaining TTL of each lock among `found`.
-fn locks(found: &[KeyState]) -> (Vec<u64>, Vec<Duration>) {
+pub(super) fn locks(found: &[KeyState]) -> (Vec<u64>, Vec<Duration>) {
     let lock = |state: &KeyState| match state {
-        KeyState::Held { token, ttl_left } => Some((number_of(token), *ttl_left)),
+        KeyState::Held { token, ttl_left } => Some((holder_of(token), *ttl_left)),
         KeyState::Free | KeyState::NotALock | KeyState::Failed(_) => None,
     };
     found.iter().filter_map(lock).unzip()
@@ -340,6 +399,8 @@ struct Waiter<'a> {
     core: &'a Core,
     waiting: Waiting,
     began: Moment,
+    /// Dropped first, so that the next waiter is not refused by them.
+    marks: WriterMarks<'a>,
     /// Dropped before `entry`, because the next local waiter joins under the same id.
     ticket: Option<Ticket<'a>>,
     entry: QueueEntry<'a>,
@@ -364,6 +425,7 @@ impl<'a> Waiter<'a> {
                 now,
             ),
             began: now,
+            marks: WriterMarks::default(),
             ticket: None,
             entry: core.queue.enter(request.keys.clone()),
             subscription: None,
@@ -460,10 +522,11 @@ impl<'a> Waiter<'a> {
     }
 
     /// Follows the shared queue, and listens for releases unless others are ahead in it.
-    fn poll_queue(&mut self, keys: &Keys, now: Moment) -> Position {
+    fn poll_queue(&mut self, acquisition: &Acquisition<'_>, now: Moment) -> Position {
+        let keys = acquisition.watched();
         let refused = self.waiting.refusals() > 0;
-        if !refused && self.ticket.is_none() && self.core.contended.take(keys.first()) {
-            self.join_queue(keys);
+        if !refused && self.ticket.is_none() && acquisition.is_contended() {
+            self.join_queue(&acquisition.request.keys);
         }
         let position = self
             .ticket
@@ -493,10 +556,15 @@ impl<'a> Waiter<'a> {
         loop {
             self.read_events();
             let now = clock::now();
-            let position = self.poll_queue(&acquisition.request.keys, now);
+            let position = self.poll_queue(acquisition, now);
+            let renew_at = self
+                .marks
+                .poll(self.core, self.waiting.wants_to_listen(), now);
             match self.waiting.poll_next() {
                 Next::GiveUp => return Ok(None),
-                Next::PauseUntil(due) if due > now => self.sleep_until(due, acquisition).await?,
+                Next::PauseUntil(due) if due > now => {
+                    self.sleep_until(due.min(renew_at), acquisition).await?
+                }
                 Next::PauseUntil(_) => {
                     self.behind_own = false;
                     self.entry.block(acquisition.request.keys.as_slice());

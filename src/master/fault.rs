@@ -69,6 +69,10 @@ pub enum FaultKind {
     Server,
     /// The credentials provider failed, or has not answered yet.
     Credentials,
+    /// The server restarted or lost data during this period, so it cannot tell whether a job has run.
+    RecordLost,
+    /// The period starts too far ahead of the server's clock.
+    ClockSkew,
 }
 
 impl FaultKind {
@@ -84,6 +88,7 @@ impl FaultKind {
             | Self::WrongPlace
             | Self::Pooled
             | Self::Untrusted
+            | Self::ClockSkew
             | Self::BadMarker => Mending::Lasting,
             Self::NotConnected
             | Self::Unreachable
@@ -101,6 +106,7 @@ impl FaultKind {
             | Self::Quarantined
             | Self::NotAdmitted
             | Self::Terminated
+            | Self::RecordLost
             | Self::Credentials
             | Self::Server => Mending::Passing,
         }
@@ -135,6 +141,8 @@ impl FaultKind {
             Self::Pooled => "behind a connection pooler",
             Self::Untrusted => "certificate not trusted",
             Self::Credentials => "no credentials are available",
+            Self::RecordLost => "may have lost this period's record",
+            Self::ClockSkew => "clocks differ",
             Self::Server => "server error",
         }
     }
@@ -286,6 +294,8 @@ impl Fault {
             | FaultKind::Terminated
             | FaultKind::Pooled
             | FaultKind::Untrusted
+            | FaultKind::RecordLost
+            | FaultKind::ClockSkew
             | FaultKind::Server => true,
         }
     }

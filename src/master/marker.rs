@@ -121,6 +121,8 @@ fn of_fault(fault: Fault) -> MarkerAnswer {
         | FaultKind::Terminated
         | FaultKind::Pooled
         | FaultKind::Untrusted
+        | FaultKind::RecordLost
+        | FaultKind::ClockSkew
         | FaultKind::Credentials
         | FaultKind::Server => MarkerAnswer::Failed(fault),
     }

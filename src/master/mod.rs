@@ -13,10 +13,12 @@ mod marker;
 #[cfg(feature = "testing")]
 mod memory;
 pub(crate) mod parse;
+mod period;
 mod primitive;
 pub(crate) mod queue;
 mod scripts;
 mod secret;
+mod shared;
 mod subscriber;
 
 pub use address::MasterAddress;
@@ -30,8 +32,10 @@ pub(crate) use keys::{Key, Keys};
 pub(crate) use marker::{MarkerAnswer, is_marker, look_at_marker, marker, read_marker};
 #[cfg(feature = "testing")]
 pub(crate) use memory::Memory;
-pub(crate) use primitive::{DeleteCommand, NotifyMode, Primitive, exclusive};
+pub(crate) use period::{period_record, was_recorded};
+pub(crate) use primitive::{DeleteCommand, NotifyMode, Primitive, primitive_for};
 pub(crate) use scripts::Script;
+pub(crate) use shared::{Listed, writers_of};
 pub(crate) use subscriber::{Push, Subscriber, channel};
 #[cfg(any(test, fuzzing))]
 pub(crate) use {connect::field as info_field, subscriber::parse_push};

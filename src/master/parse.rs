@@ -100,7 +100,7 @@ fn counter_overflow() -> Fault {
     Fault::with_detail(FaultKind::BadCounter, "it has run out")
 }
 
-fn unexpected(what: &str, answer: &Value) -> Fault {
+pub(super) fn unexpected(what: &str, answer: &Value) -> Fault {
     let kind = match answer {
         Value::Int(number) => format!("the number {number}"),
         Value::SimpleString(_) | Value::BulkString(_) => "a string".to_owned(),

@@ -10,7 +10,7 @@
 
 use super::parse::{self, Acquired};
 use super::scripts::Script;
-use super::{Fault, Keys, channel, counter_of};
+use super::{Fault, Keys, Listed, channel, counter_of};
 use crate::quorum::Token;
 use redis::{Cmd, Pipeline, Value};
 
@@ -66,9 +66,10 @@ pub(crate) trait Primitive: Sync {
     }
 }
 
-/// The primitive of an exclusive lock on `keys`.
-pub(crate) fn exclusive(keys: &Keys, fenced: bool) -> &'static dyn Primitive {
+/// The primitive of a lock on `keys`. The token says whether it is shared.
+pub(crate) fn primitive_for(keys: &Keys, token: &Token, fenced: bool) -> &'static dyn Primitive {
     match (keys, fenced) {
+        (Keys::One(_), _) if token.is_shared() => &Listed::Reader,
         (Keys::One(_), false) => &Single,
         (Keys::One(_), true) => &Fenced(Single, Script::AcquireFenced),
         (Keys::Set(_), false) => &Multi,

@@ -63,6 +63,15 @@ scripts! {
     /// KEYS: locks, then holder records. ARGV: token, and optionally the rest of a new record. Gives
     /// the token's record the expiry of its lock, or deletes it. Publishes creations and deletions.
     Holder = "holder",
+    /// Changes a list of [`Readers`](crate::quorum::Readers). KEYS: the list, and optionally another
+    /// whose existence denies the request. ARGV: token, TTL, `join`, `extend` or `leave`, the size limit,
+    /// and optionally the key to publish for when the list becomes empty or ceases to be full. Replies
+    /// as `SET NX`, `Extend` and `Delete`. A server that is out of memory rejects only a script's first
+    /// write, so the PEXPIRE lets a listed reader extend and leave there.
+    Readers = "readers",
+    /// KEYS: record. ARGV: the period's start, how far that may be ahead of the server's clock, and any
+    /// third value to record it. Returns 1 if it was recorded before, 0 if not, -1 if it is too far ahead.
+    Period = "period",
     /// KEYS: locks, then counters. ARGV: token, then values. Returns 1 if all counters were raised,
     /// 0 if a lock is not ours, -1 if a counter is not below its value.
     Raise = "raise",

@@ -1,5 +1,6 @@
 //! Input validation, done before any request is sent.
 
+use super::MAX_PERMITS;
 use std::fmt;
 use std::time::Duration;
 
@@ -93,6 +94,20 @@ pub enum BadInput {
     SetTooLarge,
     /// The label is longer than [`MAX_LABEL_BYTES`].
     LabelTooLong,
+    /// A semaphore has no permits, or more than [`MAX_PERMITS`].
+    PermitsOutOfRange {
+        /// The requested number.
+        permits: usize,
+    },
+    /// A period is zero, or shorter than a millisecond.
+    PeriodTooShort,
+    /// A period's offset is not below its length.
+    OffsetBeyondPeriod {
+        /// The requested offset.
+        offset: Duration,
+        /// The period's length.
+        length: Duration,
+    },
     /// Two options, or an option and the backend, cannot be combined.
     Incompatible {
         /// A description of the first.
@@ -100,6 +115,8 @@ pub enum BadInput {
         /// A description of the second.
         other: &'static str,
     },
+    /// A nested request is exclusive, but the outer lock is shared.
+    NestedUpgrade,
 }
 
 impl fmt::Display for BadInput {
@@ -162,7 +179,20 @@ impl fmt::Display for BadInput {
                 f,
                 "the maximum hold time has passed, so the lock cannot be extended"
             ),
+            Self::PermitsOutOfRange { permits } => write!(
+                f,
+                "a semaphore needs 1 to {MAX_PERMITS} permits, not {permits}"
+            ),
+            Self::PeriodTooShort => write!(f, "the period must be at least one millisecond"),
+            Self::OffsetBeyondPeriod { offset, length } => write!(
+                f,
+                "the offset of {offset:?} must be less than the period of {length:?}"
+            ),
             Self::Incompatible { one, other } => write!(f, "{one} cannot be used with {other}"),
+            Self::NestedUpgrade => write!(
+                f,
+                "a shared lock cannot be upgraded; release it before requesting the exclusive lock"
+            ),
             Self::SharedFence => write!(f, "a shared lock cannot have a fencing token"),
             Self::NestedFence => write!(
                 f,

@@ -19,6 +19,8 @@
 //! | [`RttEstimator`] | one handle | how long to wait for a probe |
 //! | [`ReleaseTracker`] | one wait | whether release notifications trigger an attempt |
 //! | [`Restoration`] | one lost counter | its new value, or that tokens may repeat |
+//! | [`SlotSearch`] | one pass over a semaphore | which slot to try |
+//! | [`PeriodCheck`] | one periodic job | whether it has run, and when to record it |
 //! | [`Hold`] | one held lock | when to extend it, and when it is lost |
 //! | [`Admission`] | one handle | which masters may vote after restarts |
 //!
@@ -45,9 +47,12 @@ mod loss;
 mod members;
 mod moment;
 mod notifications;
+mod period;
+mod readers;
 mod release;
 mod retry;
 mod rtt;
+mod slots;
 mod split;
 mod tally;
 mod token;
@@ -78,9 +83,14 @@ pub use loss::Loss;
 pub use members::{MAX_MASTERS, Members};
 pub use moment::Moment;
 pub use notifications::ReleaseTracker;
+pub use period::{MAX_CLOCK_LEAD, PeriodCheck, PeriodReply, PeriodVerdict, period_start};
+#[cfg(feature = "client")]
+pub(crate) use readers::holder_of;
+pub use readers::{MAX_READERS, Readers};
 pub use release::{Deletion, ReleaseOutcome, ReleaseRound};
 pub use retry::Retry;
 pub use rtt::RttEstimator;
+pub use slots::{MAX_PERMITS, SlotSearch, SlotStep, slot_name};
 pub use split::{Occupancy, SplitAction, SplitRetry};
 pub use tally::{ErrorClass, Standing, Tally, Vote, quorum_of};
 pub use token::Token;

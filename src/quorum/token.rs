@@ -27,6 +27,19 @@ impl Token {
         Self(Arc::from(str::from_utf8(&text).unwrap_or_default()))
     }
 
+    /// Makes a generated token a reader's. The prefix lets any process extend or release a shared lock
+    /// by its token alone.
+    #[must_use]
+    pub fn shared(&self) -> Self {
+        Self(format!("{SHARED_PREFIX}{self}").into())
+    }
+
+    /// Whether this is a [reader's](Self::shared) token.
+    pub fn is_shared(&self) -> bool {
+        let digits = self.0.strip_prefix(SHARED_PREFIX).unwrap_or_default();
+        digits.len() == 32 && digits.bytes().all(|digit| HEX.contains(&digit))
+    }
+
     /// Wraps an existing token.
     pub fn from_text(text: &str) -> Self {
         Self(Arc::from(text))
@@ -38,6 +51,7 @@ impl Token {
     }
 }
 
+const SHARED_PREFIX: &str = "shared-";
 const HEX: &[u8; 16] = b"0123456789abcdef";
 
 impl fmt::Display for Token {

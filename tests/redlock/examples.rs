@@ -97,6 +97,14 @@ fn by_hand() {
 }
 
 #[test]
+fn kinds() {
+    assert_eq!(
+        said("kinds"),
+        "saved 12 files\nalready done today\nslots [0, 1, 2]; a fourth fits: false\ntwo readers; a writer fits: false\none writer\n"
+    );
+}
+
+#[test]
 fn tutorial() {
     let said = said("tutorial");
     let rest = said.strip_prefix("1 of 2 hosts made the report\nsent 4821, 4822, 4823\n");

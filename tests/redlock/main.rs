@@ -23,6 +23,7 @@ mod holders;
 mod holding;
 mod in_memory;
 mod in_memory_shutdown;
+mod kinds;
 mod lifecycle;
 mod owner;
 mod recovery;

@@ -29,6 +29,8 @@ macro_rules! run_examples {
 Examples:
   quorumlock run nightly -- ./backup.sh --all
   quorumlock run nightly --no-wait --conflict-exit 0 -- ./backup.sh      skip if already running
+  quorumlock run nightly --once-per 1d -- ./backup.sh                    skip if done today
+  quorumlock run gpu --permits 3 -- ./encode.sh
   quorumlock run invoice:4821 --wait 10s --ttl 1m -- python3 charge.py
   quorumlock run deploy --report - -- sh -c 'make && make install'"
     };
@@ -56,7 +58,8 @@ pub(crate) const RUN_LONG: &str = concat!(
 
 Environment and signals:
   COMMAND inherits the standard streams and the environment, plus
-  QUORUMLOCK_RESOURCE, QUORUMLOCK_TOKEN and, with --fenced, QUORUMLOCK_FENCE. It
+  QUORUMLOCK_RESOURCE, QUORUMLOCK_TOKEN and, with --fenced, QUORUMLOCK_FENCE.
+  --permits adds QUORUMLOCK_SLOT, and --once-per QUORUMLOCK_PERIOD_START. COMMAND
   is looked up in PATH before the lock is acquired, and runs in its own process
   group, which gets the terminal. Signals sent to quorumlock are forwarded to
   that group, including suspend (Ctrl-Z) and resume. A suspended job does not
@@ -95,7 +98,7 @@ Limitations:
 The report (--report FILE) is one JSON object:
   resource          the name; resource_base64 if it is not UTF-8
   exit              quorumlock's exit status
-  outcome           exited | signaled | lost | not_started
+  outcome           exited | signaled | lost | not_started | skipped
   status            COMMAND's exit status, or null
   signal            the signal that killed COMMAND, or null
   lost              why the lock was lost, or null
@@ -107,6 +110,10 @@ The report (--report FILE) is one JSON object:
   fence_may_repeat  whether it may be a duplicate, because masters lost data
   loss_may_be_late  whether a loss may have been detected after the validity
                     ended (PostgreSQL behind a proxy)
+  slot              with --permits, the slot
+  period            with --once-per, {start, may_repeat, recorded}: its start in
+                    Unix seconds, whether masters may have lost its record, and
+                    whether it is recorded now
   waited_ms         time until the lock was acquired
   held_ms           time from then until the release
 If the lock was not acquired, it is {\"error\": …}, as with --json."
@@ -123,7 +130,9 @@ rely on) and, with --fenced, fence=…. On failure, standard output is empty and
 `eval` would succeed, so check the exit status first, as in the example.
 
 With --json: {resource, token, validity_ms, grants}. --fenced adds fence and
-fence_may_repeat (true if masters lost data, so it may be a duplicate).";
+fence_may_repeat (true if masters lost data, so it may be a duplicate).
+
+--permits adds slot to both forms; pass it to `extend` and `release` as --slot.";
 
 pub(crate) const ACQUIRE_EXAMPLES: &str = "\
 Examples:
@@ -164,6 +173,7 @@ string with an expiry. The result is a snapshot: only the holder knows whether
 its lease is still valid. The verdict is one of:
   free        not locked
   held        one token has a quorum
+  shared      readers hold it; with --json, readers lists their tokens
   split       keys exist, but no token has a quorum
   not_a_lock  keys of another type, or without an expiry, prevent a quorum
   unknown     no quorum answered (exit status 69)

@@ -33,3 +33,8 @@ pub(crate) fn to_json(holder: &Holder) -> Value {
         .unwrap_or_default();
     json!({"host": holder.host(), "pid": holder.pid(), "since_ms": since.as_millis(), "label": holder.label()})
 }
+
+/// Describes the holders of a shared lock, which have no records.
+pub(crate) fn readers(count: usize) -> String {
+    format!("{count} reader{}", if count == 1 { "" } else { "s" })
+}

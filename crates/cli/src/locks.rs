@@ -50,6 +50,25 @@ pub(crate) async fn connect(
     }
 }
 
+/// Refuses an option that PostgreSQL does not support, before connecting.
+pub(crate) fn check_redis_only(
+    settings: &Settings,
+    option: &str,
+    is_given: bool,
+) -> Result<(), Failure> {
+    if is_given
+        && settings
+            .masters()?
+            .iter()
+            .any(|url| Locks::is_postgres(url))
+    {
+        return Err(Failure::bad_input(format!(
+            "{option} cannot be used with PostgreSQL; it needs Redis or Valkey masters"
+        )));
+    }
+    Ok(())
+}
+
 /// Duplicates the socket of the session that holds a PostgreSQL lock.
 pub(crate) fn socket_of(guard: &Guard) -> io::Result<Option<OwnedFd>> {
     match guard {

@@ -10,6 +10,7 @@
 mod answer;
 mod marker;
 mod queue;
+mod readers;
 mod scripts;
 mod session;
 mod store;

@@ -21,7 +21,7 @@ impl Call<'_> {
     }
 
     /// The TTL in milliseconds, which follows the token.
-    fn ttl_ms(&self) -> Result<u64, ErrorReply> {
+    pub(super) fn ttl_ms(&self) -> Result<u64, ErrorReply> {
         let text = self.args.get(1).map(Vec::as_slice).unwrap_or_default();
         u64::try_from(number_of(text)?).map_err(|_| ErrorReply::not_a_number())
     }
@@ -87,6 +87,10 @@ pub(super) fn run(
                 .collect::<Result<_, _>>()
                 .map(Value::Array)
         }
+        Script::Readers => {
+            super::readers::change(store, call, server.time, |key| published.push(message(key)))
+        }
+        Script::Period => period(store, call),
         Script::AcquireFenced => acquire_one_fenced(store, call),
         Script::AcquireAllFenced => acquire_fenced(store, call),
         Script::Raise => raise(store, call),
@@ -94,6 +98,18 @@ pub(super) fn run(
         Script::Restore => restore(store, call),
         Script::Marker => marker::change(store, call, server),
     }
+}
+
+/// Unlike the script, this accepts any future period, so that tests can choose the date.
+fn period(store: &mut Store, call: &Call<'_>) -> Answer {
+    let ([key], [start, _, writes @ ..]) = (call.keys, call.args) else {
+        return Err(ErrorReply::new("ERR too few arguments"));
+    };
+    let recorded = store.number(key)? >= Some(number_of(start)?);
+    if !recorded && !writes.is_empty() {
+        store.set(key, start, None);
+    }
+    Ok(Value::Int(recorded.into()))
 }
 
 /// The reply for a conflicting key: its one-based index.

@@ -4,11 +4,11 @@
 //! in-memory clock is frozen here; `store.rs` tests expiry.
 
 use super::super::{
-    DeleteCommand, Endpoint, Key, Keys, NotifyMode, Push, Script, Subscriber, ask, exclusive,
-    raise, restore, spread,
+    DeleteCommand, Endpoint, Key, Keys, Listed, NotifyMode, Primitive, Push, Script, Subscriber,
+    ask, period_record, primitive_for, raise, restore, spread,
 };
 use super::{Answer, Memory, wire};
-use crate::quorum::{Fence, Moment, Token};
+use crate::quorum::{Fence, Moment, Readers, ServerTime, Token};
 use quorumlock_masters::{CommandError, Reply, Server, Wire};
 use redis::{Cmd, Value};
 use std::time::Duration;
@@ -46,7 +46,7 @@ fn keys(names: &[&str]) -> Keys {
 
 fn delete(server: DeleteCommand, keys: &Keys, token: &Token, notify: NotifyMode) -> Vec<Cmd> {
     let mut pipeline = redis::pipe();
-    exclusive(keys, false).release(keys, token, notify, server, &mut pipeline);
+    primitive_for(keys, token, false).release(keys, token, notify, server, &mut pipeline);
     pipeline.cmd_iter().cloned().collect()
 }
 
@@ -72,7 +72,12 @@ fn drawn(draw: &mut Draw) -> (Cmd, Cmd) {
         .as_bytes();
     let stood = draw.of(&["x", "-3", "0", "2", "9007199254740991", "9007199254740992"]);
     let same = |cmd: Cmd| (cmd.clone(), cmd);
-    match draw.below(16) {
+    match draw.below(17) {
+        16 => same(period_record(
+            name,
+            ServerTime::from_millis(draw.below(3)),
+            draw.of(&[false, true]),
+        )),
         14 => same(
             Script::ExtendBatch
                 .eval(["a", "b"].iter())
@@ -85,15 +90,15 @@ fn drawn(draw: &mut Draw) -> (Cmd, Cmd) {
                 .arg((token.as_str(), "one", "01"))
                 .clone(),
         ),
-        0..=2 => same(exclusive(&set, false).acquire(&set, &token, ttl)),
-        3 => same(exclusive(&set, false).repair(&set, &token, ttl)),
+        0..=2 => same(primitive_for(&set, &token, false).acquire(&set, &token, ttl)),
+        3 => same(primitive_for(&set, &token, false).repair(&set, &token, ttl)),
         4 => same(delete(DeleteCommand::Script, &set, &token, send_release).remove(0)),
         5 => (
             delete(DeleteCommand::DelIfEq, &set, &token, NotifyMode::Silent).remove(0),
             delete(DeleteCommand::Script, &set, &token, NotifyMode::Silent).remove(0),
         ),
-        6 | 7 => same(exclusive(&set, false).extend(&set, &token, ttl)),
-        8 | 9 => same(exclusive(&set, true).acquire(&set, &token, ttl)),
+        6 | 7 => same(primitive_for(&set, &token, false).extend(&set, &token, ttl)),
+        8 | 9 => same(primitive_for(&set, &token, true).acquire(&set, &token, ttl)),
         10 => same(raise(&set, &token, numbers)),
         11 if restored[0] > restored[1] => same(restore(&set, &restored[..set.len()], "one 1")),
         11 => same(spread(&set, numbers)),
@@ -197,6 +202,7 @@ fn every_command_does_what_it_does_on_a_real_server() {
             ("a", false),
             ("b", false),
             ("quorumlock:fence:a", true),
+            ("quorumlock:done:a", false),
             ("quorumlock:fence:b", true),
             ("quorumlock:fence:quorumlock:a", true),
         ] {
@@ -240,6 +246,58 @@ fn every_command_does_what_it_does_on_a_real_server() {
     }
 }
 
+#[test]
+fn readers_behave_as_on_a_real_server() {
+    let server = Server::start();
+    let mut wire = Wire::connect(server.address(), Duration::from_secs(10)).unwrap();
+    let memory = Memory::new(1, || Moment::ZERO);
+    let (mut draw, key) = (Draw(2), keys(&["a"]));
+    // Expiries are on each master's own clock, so they are compared through PTTL.
+    let normalize = |reply: Reply| match (reply.as_bytes().and_then(Readers::parse), reply.as_int())
+    {
+        (Some(readers), _) => format!(
+            "{:?}",
+            std::collections::BTreeSet::from_iter(readers.tokens())
+        ),
+        (_, Some(ttl @ 2..)) => format!("TTL {}", (ttl + TTL_TOLERANCE_MS) / 40_000),
+        _ => form(&reply),
+    };
+    for round in 0..ROUNDS / 2 {
+        let token = Token::from_text(draw.of(&["one", "two", "three"]));
+        let ttl = draw.of(&[40_000, 80_000]);
+        let list = draw.of(&[&Listed::Reader, &Listed::Reader, &Listed::WaitingWriter]);
+        let mut commands = redis::pipe();
+        match draw.below(14) {
+            0..=2 => commands.add_command(Listed::Reader.acquire(&key, &token, ttl)),
+            3..=5 => commands.add_command(list.repair(&key, &token, ttl)),
+            6 | 7 => commands.add_command(list.extend(&key, &token, ttl)),
+            8 => commands
+                .cmd(draw.of(&["SET", "RPUSH"]))
+                .arg(draw.of(&["a", "a#writers"]))
+                .arg("x"),
+            9 | 10 => commands.cmd("FLUSHALL"),
+            _ => {
+                list.release(
+                    &key,
+                    &token,
+                    NotifyMode::Publish,
+                    DeleteCommand::Script,
+                    &mut commands,
+                );
+                &mut commands
+            }
+        };
+        commands.get("a").pttl("a").get("a#writers");
+        for words in commands.cmd_iter().map(words) {
+            assert_eq!(
+                normalize(call(&memory, &words)),
+                normalize(ask_server(&mut wire, &words)),
+                "round {round}"
+            );
+        }
+    }
+}
+
 /// The next push message, or `None` after a timeout.
 async fn next(pushes: &mut UnboundedReceiver<Push>) -> Option<Push> {
     let next = tokio::time::timeout(Duration::from_secs(3), pushes.recv());
@@ -260,7 +318,7 @@ async fn releases_are_told_to_those_who_listen() {
         let set = keys(names);
         call(
             &memory,
-            &words(&exclusive(&set, false).acquire(&set, &token, 40_000)),
+            &words(&primitive_for(&set, &token, false).acquire(&set, &token, 40_000)),
         );
         for cmd in delete(delete_command, &set, &token, send_release) {
             call(&memory, &words(&cmd));

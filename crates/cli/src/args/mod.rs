@@ -5,6 +5,7 @@
     reason = "these comments are the text of --help, where backticks would be seen"
 )]
 
+mod kinds;
 mod parse;
 pub(crate) mod study;
 
@@ -16,6 +17,7 @@ use clap::{Args, CommandFactory, Parser, Subcommand};
 
 use quorumlock::Restarts;
 
+pub(crate) use self::kinds::{Periodic, Sharing};
 use self::study::Study;
 use crate::{durations, help};
 
@@ -207,7 +209,7 @@ pub(crate) struct Wait {
     /// Fail instead of waiting if the lock is unavailable
     #[arg(short = 'n', long = "no-wait", alias = "nonblock", conflicts_with_all = ["at_most", "seconds"])]
     pub(crate) once: bool,
-    /// Do not print progress on standard error while waiting
+    /// Do not print progress on standard error while waiting, nor that a job was skipped
     #[arg(long)]
     pub(crate) quiet: bool,
 }
@@ -232,6 +234,10 @@ pub(crate) struct Run {
     /// resource
     #[arg(long)]
     pub(crate) fenced: bool,
+    #[command(flatten)]
+    pub(crate) sharing: Sharing,
+    #[command(flatten)]
+    pub(crate) periodic: Periodic,
     /// Stop extending the lock after holding it this long
     ///
     /// COMMAND is terminated before the remaining validity expires, and the exit status is 76.
@@ -264,6 +270,8 @@ pub(crate) struct Acquire {
     pub(crate) ttl: Duration,
     #[command(flatten)]
     pub(crate) wait: Wait,
+    #[command(flatten)]
+    pub(crate) sharing: Sharing,
     /// Also print a fencing token, greater than all earlier ones for this resource
     #[arg(long)]
     pub(crate) fenced: bool,
@@ -279,6 +287,9 @@ pub(crate) struct Extend {
     /// The owner token that `acquire` printed
     #[arg(long, value_name = "T")]
     pub(crate) token: String,
+    /// The slot that `acquire --permits` printed
+    #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
+    pub(crate) slot: usize,
     /// New TTL, counted from now; never shortens the lock
     #[arg(long, value_name = "D", allow_hyphen_values = true, value_parser = durations::parse)]
     pub(crate) ttl: Duration,
@@ -292,6 +303,9 @@ pub(crate) struct Release {
     /// The owner token that `acquire` printed; the lock is released only if it matches
     #[arg(long, value_name = "T")]
     pub(crate) token: Option<String>,
+    /// The slot that `acquire --permits` printed
+    #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
+    pub(crate) slot: usize,
     /// Delete the lock regardless of its owner; unsafe unless the holder has stopped working
     #[arg(long)]
     pub(crate) force: bool,

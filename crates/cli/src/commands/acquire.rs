@@ -27,7 +27,7 @@ pub(crate) async fn acquire(
     if args.fenced {
         lock = lock.fenced();
     }
-    let Guard::Redlock(guard) = waiting.acquire(lock.into()).await? else {
+    let Guard::Redlock(guard) = waiting.acquire(args.sharing.apply(lock.into())).await? else {
         return Err(Failure::bad_input("this lock cannot outlive the process"));
     };
     if args.label.is_some() {
@@ -36,6 +36,7 @@ pub(crate) async fn acquire(
     }
     let (grants, fence) = (guard.grants(), guard.fence());
     let may_repeat = guard.fence_may_repeat();
+    let (resource, slot) = (guard.resource().to_vec(), guard.slot());
     let parts = guard.into_parts();
     let validity = parts.validity();
     let mut json = Map::new();
@@ -52,6 +53,10 @@ pub(crate) async fn acquire(
         json.insert("fence".to_owned(), json!(fence.number()));
         json.insert("fence_may_repeat".to_owned(), json!(may_repeat));
         text.push_str(&format!("\nfence={fence}"));
+    }
+    if let Some(slot) = slot {
+        json.insert("slot".to_owned(), json!(slot));
+        text.push_str(&format!("\nslot={slot}"));
     }
     let note = if may_repeat {
         MAY_REPEAT.to_owned()

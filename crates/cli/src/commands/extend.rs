@@ -1,5 +1,6 @@
 //! `quorumlock extend`: extends a lock by its owner token.
 
+use quorumlock::quorum::slot_name;
 use quorumlock::{Parts, Redlock};
 use serde_json::{Map, Value, json};
 
@@ -11,7 +12,7 @@ use crate::{names, settings};
 
 /// Extends, if the token still owns the lock.
 pub(crate) async fn extend(redlock: &Redlock, args: &Extend) -> Result<Answer, Failure> {
-    let resource = settings::resource(args.resource.name())?;
+    let resource = slot_name(&settings::resource(args.resource.name())?, args.slot);
     let parts = Parts::new(&resource, &args.token).ttl(args.ttl);
     // `adopt` extends the lock, and `into_parts` detaches the guard without releasing.
     let adopted = redlock.adopt(parts).await;

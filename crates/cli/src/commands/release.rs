@@ -1,5 +1,6 @@
 //! `quorumlock release`: deletes a lock by its owner token, or by force.
 
+use quorumlock::quorum::{Readers, slot_name};
 use quorumlock::{Answer as Reply, Holder, MasterAnswer, Redlock, Released};
 use serde_json::{Map, Value, json};
 
@@ -10,7 +11,7 @@ use crate::render::Answer;
 use crate::{holder, names, settings};
 
 pub(crate) async fn release(redlock: &Redlock, args: &Release) -> Result<Answer, Failure> {
-    let resource = settings::resource(args.resource.name())?;
+    let resource = slot_name(&settings::resource(args.resource.name())?, args.slot);
     let mut json = Map::new();
     names::put(&mut json, "resource", &resource);
     let (mut deleted, mut note) = (true, String::new());
@@ -33,10 +34,16 @@ pub(crate) async fn release(redlock: &Redlock, args: &Release) -> Result<Answer,
                 json.insert("holder".to_owned(), holder::to_json(holder));
                 format!("removed the lock of {holder}")
             }
-            Some((token, None)) => format!(
-                "removed the lock of an unnamed holder, token {}",
-                names::show(token)
-            ),
+            Some((token, None)) => match Readers::parse(token) {
+                Some(list) => format!(
+                    "removed the lock of {}",
+                    holder::readers(list.tokens().len())
+                ),
+                None => format!(
+                    "removed the lock of an unnamed holder, token {}",
+                    names::show(token)
+                ),
+            },
             None if deleted => "removed the lock of an unknown holder".to_owned(),
             None => format!("\"{}\" was not locked", names::show(&resource)),
         };

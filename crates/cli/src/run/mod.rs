@@ -3,6 +3,7 @@
 //! Every path, a signal included, ends in a release (or rollback) and a close.
 
 mod caller;
+mod period;
 mod program;
 mod report;
 mod supervise;
@@ -28,6 +29,7 @@ use crate::waiting::Waiting;
 use crate::warden::{End, Program};
 use crate::{locks, process, render, session};
 use caller::Caller;
+use period::Job;
 use program::Missing;
 use report::{Outcome, Report, Target};
 use supervise::{Ending, Times};
@@ -48,6 +50,7 @@ struct Plan {
     program: Program,
     ttl: Duration,
     grace: Duration,
+    job: Option<Job>,
     args: Run,
 }
 
@@ -96,6 +99,8 @@ impl Plan {
             .ttl
             .unwrap_or(settings.max_ttl().map_or(TTL, |longest| longest.min(TTL)));
         let grace = grace(ttl, args.grace)?;
+        locks::check_redis_only(settings, "--permits", args.sharing.permits.is_some())?;
+        locks::check_redis_only(settings, "--once-per", args.periodic.once_per.is_some())?;
         let path = std::env::var_os("PATH");
         let program = program::find(&args.command, path.as_deref())
             .map_err(|missing| refused(missing, args.command.first()))?;
@@ -104,13 +109,17 @@ impl Plan {
             program,
             ttl,
             grace,
+            job: Job::of(args.periodic)?,
             args,
         })
     }
 
     /// Builds the lock request.
     fn lock(&self, locks: &Locks) -> Lock {
-        let mut lock = locks.lock(&self.resource).ttl(self.ttl);
+        let mut lock = self
+            .args
+            .sharing
+            .apply(locks.lock(&self.resource).ttl(self.ttl));
         // With PostgreSQL, the effective TTL and grace period are known only after acquiring.
         if matches!(locks, Locks::Redlock(_)) {
             lock = lock.min_validity(self.least_validity());
@@ -241,18 +250,11 @@ async fn hold(
     let acquired = Instant::now();
     let (grants, token) = (guard.grants(), guard.token().to_owned());
     let fence = guard.fence().map(|fence| fence.number());
-    let shown = fence.map(|number| number.to_string());
-    let environment = [
-        ("QUORUMLOCK_RESOURCE", Some(plan.args.resource.name())),
-        ("QUORUMLOCK_TOKEN", Some(OsStr::new(token.as_str()))),
-        // `None` unsets a token inherited from an enclosing `run` on another resource.
-        ("QUORUMLOCK_FENCE", shown.as_deref().map(OsStr::new)),
-    ];
-    let times = Times {
-        grace: plan.grace,
-        longest: plan.args.max_hold,
-    };
-    let ending = supervise::supervise(guard, &plan.program, times, environment, signals).await;
+    let mut job = plan.job;
+    if let Some(job) = &mut job {
+        job.begin(guard).await?;
+    }
+    let ending = run_command(guard, plan, job.as_mut(), signals).await;
     let released = guard.release().await;
     let answered = Instant::now();
     let mut ending = ending.map_err(|error| Failure::system("cannot start COMMAND", &error))?;
@@ -272,7 +274,9 @@ async fn hold(
         ending.loss = Some("the loss was detected on release".to_owned());
     }
     let mut report = Report {
-        resource: plan.resource.clone(),
+        resource: guard.resource().to_vec(),
+        slot: guard.slot(),
+        job,
         token,
         fence,
         fence_may_repeat: guard.fence_may_repeat(),
@@ -297,7 +301,60 @@ async fn hold(
             show(plan.ttl)
         ));
     }
+    if job.is_some_and(|job| job.is_done()) {
+        return Ok(skipped(report, plan));
+    }
     conclude(report, ending, plan)
+}
+
+/// Runs COMMAND unless its period is done, and records the period after a success.
+async fn run_command(
+    guard: &Guard,
+    plan: &Plan,
+    job: Option<&mut Job>,
+    signals: &mut Signals,
+) -> std::io::Result<Ending> {
+    if job.as_deref().is_some_and(Job::is_done) {
+        return Ok(Ending::default());
+    }
+    let fence = guard.fence().map(|fence| fence.to_string());
+    let slot = guard.slot().map(|slot| slot.to_string());
+    let start = job.as_deref().map(|job| job.start().to_string());
+    let environment = [
+        (
+            "QUORUMLOCK_RESOURCE",
+            Some(OsStr::from_bytes(guard.resource())),
+        ),
+        ("QUORUMLOCK_TOKEN", Some(OsStr::new(guard.token()))),
+        // `None` unsets a value inherited from an enclosing `run` on another resource.
+        ("QUORUMLOCK_FENCE", fence.as_deref().map(OsStr::new)),
+        ("QUORUMLOCK_SLOT", slot.as_deref().map(OsStr::new)),
+        ("QUORUMLOCK_PERIOD_START", start.as_deref().map(OsStr::new)),
+    ];
+    let times = Times {
+        grace: plan.grace,
+        longest: plan.args.max_hold,
+    };
+    let ending = supervise::supervise(guard, &plan.program, times, environment, signals).await?;
+    if let Some(job) = job
+        && ending.started
+        && ending.loss.is_none()
+        && matches!(ending.end, Some(End::Status(0)))
+    {
+        job.complete(guard).await;
+    }
+    Ok(ending)
+}
+
+fn skipped(mut report: Report, plan: &Plan) -> Report {
+    (report.exit, report.outcome) = (Exit::Done, Outcome::Skipped);
+    if !plan.args.wait.quiet {
+        let name = crate::names::show(&plan.resource);
+        report.messages.push(format!(
+            "skipped: \"{name}\" has already run in this period"
+        ));
+    }
+    report
 }
 
 /// Fills in the report's outcome, exit status and messages.

@@ -11,6 +11,7 @@ use rustix::fs::{Access, access};
 use rustix::process::Signal;
 use serde_json::{Map, Value, json};
 
+use super::period::Job;
 use crate::args::Cli;
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -24,6 +25,8 @@ pub(super) struct Report {
     pub(super) fence: Option<u64>,
     pub(super) fence_may_repeat: bool,
     pub(super) loss_may_be_late: bool,
+    pub(super) slot: Option<usize>,
+    pub(super) job: Option<Job>,
     pub(super) grants: usize,
     pub(super) waited: Duration,
     pub(super) held: Duration,
@@ -42,6 +45,8 @@ pub(super) struct Report {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
     NotStarted,
+    /// The period is done.
+    Skipped,
     Exited(u8),
     Signaled(i32),
 }
@@ -50,6 +55,7 @@ impl Report {
     pub(super) fn to_json(&self) -> Value {
         let (outcome, status, signal) = match self.outcome {
             Outcome::NotStarted => ("not_started", None, None),
+            Outcome::Skipped => ("skipped", None, None),
             Outcome::Exited(status) => ("exited", Some(status), None),
             Outcome::Signaled(number) => ("signaled", None, Some(number)),
         };
@@ -80,6 +86,8 @@ impl Report {
         ] {
             json.insert(field.to_owned(), value);
         }
+        json.extend(self.slot.map(|slot| ("slot".to_owned(), json!(slot))));
+        json.extend(self.job.map(|job| ("period".to_owned(), job.to_json())));
         Value::Object(json)
     }
 }

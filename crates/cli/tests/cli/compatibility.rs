@@ -308,3 +308,21 @@ fn release_binary_and_this_one_contend_for_a_fenced_lock() {
         .count();
     assert!(alternations > 3, "the versions did not contend: {log}");
 }
+
+#[test]
+#[ignore = "needs the release's binary"]
+fn release_binary_and_readers_exclude_each_other() {
+    let fleet = Fleet::start(3);
+    let acquire = |mut command: Command, options: &str| {
+        command.env("QUORUMLOCK_MASTERS", fleet.urls().join(","));
+        output(
+            command,
+            words(&format!("acquire {options} --ttl 1m --no-wait")),
+        )
+    };
+    acquire(bare(), "read --shared").expect(0);
+    acquire(release(), "read").expect(75);
+    acquire(release(), "read --fenced").expect(75);
+    acquire(release(), "written").expect(0);
+    acquire(bare(), "written --shared").expect(75);
+}

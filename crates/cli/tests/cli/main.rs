@@ -10,6 +10,7 @@ mod config;
 mod documents;
 mod help;
 mod holders;
+mod kinds;
 mod masters;
 mod messages;
 mod operating;

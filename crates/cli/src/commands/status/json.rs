@@ -16,6 +16,10 @@ pub(super) fn snapshot(snapshot: &Snapshot) -> Value {
     let (verdict, holder) = match seen.verdict() {
         Verdict::Free => ("free", None),
         Verdict::Held { token, masters } => ("held", Some((token, masters))),
+        Verdict::Shared { tokens } => {
+            json.insert("readers".to_owned(), json!(tokens));
+            ("shared", None)
+        }
         Verdict::NotALock => ("not_a_lock", None),
         Verdict::Split => ("split", None),
         _ => ("unknown", None),

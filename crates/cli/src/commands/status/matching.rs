@@ -81,8 +81,12 @@ async fn find(
         let seen = redlock.status_all(some).await?;
         let seen = some.iter().cloned().zip(seen);
         // Skip keys that were released since the scan, or are not locks.
-        let taken =
-            seen.filter(|(_, seen)| !matches!(seen.verdict(), Verdict::Free | Verdict::NotALock));
+        let taken = seen.filter(|(name, seen)| match seen.verdict() {
+            Verdict::Free | Verdict::NotALock => false,
+            // The writers that wait for a shared lock are listed like readers.
+            Verdict::Shared { .. } => !name.ends_with(b"#writers"),
+            _ => true,
+        });
         snapshots.extend(taken.map(|(resource, seen)| Snapshot {
             resource,
             seen,

@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use quorumlock::quorum::Readers;
 use quorumlock::{KeyState, MasterStatus, Membership, Status as LockStatus, Verdict};
 
 use super::Snapshot;
 use super::since::HoldTime;
 use crate::durations::show;
+use crate::holder::readers;
 use crate::sanitize::redact;
 use crate::{layout, names};
 
@@ -128,6 +130,7 @@ fn row(snapshot: &Snapshot) -> [String; 7] {
             format!("{masters} of {count}"),
             cut(&names::show(&token), TOKEN),
         ),
+        Verdict::Shared { tokens } => (readers(tokens.len()), String::new()),
         Verdict::Split => ("split".to_owned(), String::new()),
         Verdict::Free => ("free".to_owned(), String::new()),
         Verdict::NotALock => ("no lock".to_owned(), String::new()),
@@ -171,6 +174,7 @@ fn describe(resource: &[u8], seen: &LockStatus) -> String {
             names::show(&token),
             if count == 1 { "master" } else { "masters" }
         ),
+        Verdict::Shared { tokens } => format!("shared by {}", readers(tokens.len())),
         Verdict::NotALock => NOT_A_LOCK.to_owned(),
         Verdict::Split => "split: keys exist, but no client has a quorum".to_owned(),
         _ => "unknown: no quorum of masters answered".to_owned(),
@@ -185,7 +189,9 @@ fn describe(resource: &[u8], seen: &LockStatus) -> String {
         let state = match master.state() {
             KeyState::Free => "free".to_owned(),
             KeyState::Held { token, ttl_left } => {
-                format!("held by {}, {} left", names::show(token), show(*ttl_left))
+                let holder = Readers::parse(token)
+                    .map_or_else(|| names::show(token), |_| "readers".to_owned());
+                format!("held by {holder}, {} left", show(*ttl_left))
             }
             KeyState::NotALock => NOT_A_LOCK.to_owned(),
             KeyState::Failed(fault) => format!("failed: {}", redact(&fault.to_string())),

@@ -25,6 +25,7 @@ enum Thing {
     Listen,
     StopListening,
     Queue,
+    OncePer,
     Identify,
     NameConnections,
 }
@@ -35,6 +36,7 @@ use Thing::{
 
 const THINGS: &[Thing] = &[
     Thing::Queue,
+    Thing::OncePer,
     Thing::Identify,
     Thing::NameConnections,
     Acquire,
@@ -54,6 +56,7 @@ const NEEDED_FOR: &[(&str, Thing)] = &[
     ("~quorumlock:queue:locks:*", Thing::Queue),
     ("~quorumlock:holder:locks:*", Thing::Identify),
     ("+client|setname", Thing::NameConnections),
+    ("~quorumlock:done:locks:*", Thing::OncePer),
     ("+set", Acquire),
     ("+get", ReadStatus),
     ("+del", Release),
@@ -127,6 +130,16 @@ async fn memberships(client: &Redlock) -> Vec<Membership> {
     told(|| Some(client.memberships()).filter(|all| !all.iter().any(open))).await
 }
 
+async fn records_a_period(lock: quorumlock::Lock) -> bool {
+    let period = quorumlock::Period::current(Duration::from_secs(60), Duration::ZERO).unwrap();
+    lock.acquire()
+        .await
+        .unwrap()
+        .complete_period(period)
+        .await
+        .is_ok()
+}
+
 /// Whether the operation works without this permission. Each trial uses its own lock.
 async fn can(thing: Thing, fleet: &Fleet, without: &str) -> bool {
     let client = client(fleet, without, Duration::from_secs(60)).await;
@@ -186,6 +199,7 @@ async fn can(thing: Thing, fleet: &Fleet, without: &str) -> bool {
             waiter.abort();
             works
         }
+        Thing::OncePer => records_a_period(lock).await,
         NoticeRestarts => memberships(&client).await == vec![Membership::Member; fleet.len()],
         Listen | StopListening => listens(thing, fleet, &client, &name).await,
         NoteWhatWasRestored => notes(without).await,
@@ -377,6 +391,7 @@ fn a_release_is_one_command_once_that_is_allowed() {
 
 /// Rights that only features added since the release need.
 const ADDED: &[&str] = &[
+    "~quorumlock:done:locks:*",
     "~quorumlock:queue:locks:*",
     "~quorumlock:holder:locks:*",
     "+client|setname",

@@ -1,0 +1,81 @@
+//! Keeps new readers out while a writer waits for the present ones.
+//!
+//! The mark is advisory: it only ever refuses a reader, so its failures are ignored.
+
+use super::batch::{Command, Replay};
+use super::replies::Replies;
+use super::{Claim, Core};
+use crate::master::{Key, Keys, Listed, NotifyMode};
+use crate::quorum::{Members, Moment};
+use crate::sys::clock;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a crashed writer keeps readers out.
+const TTL_MS: u64 = 3_000;
+const RENEWAL: Duration = Duration::from_millis(TTL_MS / 3);
+
+/// A writer's entry in the list of those waiting for one key. Dropping it removes the entry.
+pub(crate) struct WriterMark<'a> {
+    core: &'a Core,
+    claim: Arc<Claim>,
+    renew_at: Moment,
+}
+
+impl<'a> WriterMark<'a> {
+    pub(crate) fn new(core: &'a Core, key: Key) -> Self {
+        let token = core.tokens.draw();
+        Self {
+            core,
+            claim: Claim::new(
+                &Listed::WaitingWriter,
+                Keys::One(key),
+                token,
+                TTL_MS,
+                Members::NONE,
+            ),
+            renew_at: Moment::ZERO,
+        }
+    }
+
+    /// Writes the mark in the background if that is due, and returns when it is due next.
+    pub(crate) fn renew(&mut self, now: Moment) -> Moment {
+        if now < self.renew_at {
+            return self.renew_at;
+        }
+        self.renew_at = now.plus(RENEWAL);
+        let (claim, deadline) = (Arc::clone(&self.claim), self.renew_at);
+        self.core.submit(move |engine| {
+            let mut replies = Replies::new(RENEWAL);
+            for connection in &engine.connections {
+                let command = Command::Repair {
+                    claim: Arc::clone(&claim),
+                    ttl_ms: TTL_MS,
+                };
+                connection.send(command, Replay::Never, replies.responder());
+            }
+            engine.spawn(async move |_| while replies.next(deadline).await.is_some() {});
+        });
+        self.renew_at
+    }
+}
+
+impl Drop for WriterMark<'_> {
+    fn drop(&mut self) {
+        if self.core.is_forked() {
+            return;
+        }
+        self.claim.end();
+        let claim = Arc::clone(&self.claim);
+        // Readers are woken unless the writer has the lock now.
+        let notify = match self.core.queue.held(&claim.keys).is_empty() {
+            true => NotifyMode::Publish,
+            false => NotifyMode::Silent,
+        };
+        self.core.submit(move |engine| {
+            for master in claim.written.take().iter() {
+                engine.connections[master].delete(&claim, notify, None, clock::now());
+            }
+        });
+    }
+}

@@ -1,0 +1,60 @@
+//! Waiting between readers and writers: a writer marks the keys on which it finds readers, and a
+//! refused reader waits for that mark as it would for a holder.
+
+use crate::engine::{Core, KeyState, WriterMark};
+use crate::master::Key;
+use crate::quorum::{Moment, Readers};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The keys on which a waiting writer has found readers, each with its mark while that is written.
+#[derive(Default)]
+pub(super) struct WriterMarks<'a>(BTreeMap<Key, Option<WriterMark<'a>>>);
+
+impl<'a> WriterMarks<'a> {
+    /// Takes in the `conflicts` of a refusal, and their values if they were read.
+    pub(super) fn handle_conflicts(&mut self, conflicts: &[(usize, Key)], found: &[KeyState]) {
+        // A set closes its keys in sorted order, so it cannot deadlock with readers that keep that order.
+        if let Some(last) = conflicts.iter().map(|(_, key)| key).max() {
+            self.0.retain(|key, _| key <= last);
+        }
+        for ((_, key), state) in conflicts.iter().zip(found) {
+            if readers_in(state).is_some() {
+                self.0.entry(Arc::clone(key)).or_default();
+            }
+        }
+    }
+
+    /// Renews the marks, and returns when that is due again. They are withdrawn unless the writer
+    /// `is_next`, because readers may be ahead of it in the queue.
+    pub(super) fn poll(&mut self, core: &'a Core, is_next: bool, now: Moment) -> Moment {
+        let mut due = Moment::MAX;
+        for (key, mark) in &mut self.0 {
+            if is_next {
+                let mark = mark.get_or_insert_with(|| WriterMark::new(core, Arc::clone(key)));
+                due = due.min(mark.renew(now));
+            } else {
+                *mark = None;
+            }
+        }
+        due
+    }
+}
+
+pub(super) fn readers_in(state: &KeyState) -> Option<Readers<&str>> {
+    match state {
+        KeyState::Held { token, .. } => Readers::parse(token),
+        KeyState::Free | KeyState::NotALock | KeyState::Failed(_) => None,
+    }
+}
+
+/// What keeps a reader out of one master, given the lock's key and that of its waiting writers.
+pub(super) fn obstacle([lock, writers]: &[KeyState; 2]) -> KeyState {
+    let has_room = matches!(lock, KeyState::Free)
+        || readers_in(lock).is_some_and(|readers| !readers.is_full());
+    match readers_in(writers) {
+        _ if !has_room => lock.clone(),
+        Some(_) => writers.clone(),
+        None => KeyState::Free,
+    }
+}

@@ -1,0 +1,138 @@
+//! Acquires one of a semaphore's slots, in the order that [`SlotSearch`] chooses.
+//!
+//! The request queues under one key for the whole semaphore, which is never locked. Each attempt is an
+//! ordinary one on a slot's key.
+
+use super::wait::{Acquisition, Attempted, locks};
+use crate::engine::{AcquireRequest, Core, KeyState, LockState};
+use crate::error::{Error, ErrorKind};
+use crate::master::{Key, Keys};
+use crate::quorum::{
+    BadInput, Fanout, MAX_PERMITS, MAX_SET_BYTES, Moment, Occupancy, SlotSearch, SlotStep,
+    slot_name,
+};
+use crate::sys::{clock, random};
+use std::sync::Arc;
+
+/// The keys of a semaphore's slots, in order.
+pub(super) struct Slots(pub(super) Keys);
+
+impl Slots {
+    /// Validates `permits` and adapts the request. A single permit needs no search.
+    pub(super) fn of(
+        core: &Core,
+        request: &mut AcquireRequest,
+        permits: Option<usize>,
+    ) -> Result<Option<Self>, Error> {
+        match permits {
+            None | Some(1) => {
+                request.slot = permits.map(|_| 0);
+                Ok(None)
+            }
+            Some(permits @ 2..=MAX_PERMITS) => {
+                if request.keys.first().len() * permits > MAX_SET_BYTES {
+                    return Err(Error::bad_input(BadInput::SetTooLarge));
+                }
+                let key = |slot| core.key_of(&slot_name(request.resources.first(), slot).into());
+                let keys = (0..permits).map(key).collect::<Result<_, _>>()?;
+                request.keys = Keys::One([request.keys.first(), b"#slots"].concat().into());
+                Ok(Some(Self(Keys::of(keys))))
+            }
+            Some(permits) => Err(Error::bad_input(BadInput::PermitsOutOfRange { permits })),
+        }
+    }
+
+    /// The request for an attempt on the slot that `request` has selected.
+    pub(super) fn narrow(&self, core: &Core, request: &AcquireRequest) -> AcquireRequest {
+        let key: &Key = &self.0.as_slice()[request.slot.unwrap_or_default()];
+        AcquireRequest {
+            resources: Keys::One(core.resource_of(key)),
+            keys: Keys::One(Arc::clone(key)),
+            ..request.clone()
+        }
+    }
+
+    /// A random slot that this handle does not hold.
+    fn guess(&self, core: &Core) -> Option<usize> {
+        let (keys, held) = (self.0.as_slice(), core.queue.held(&self.0));
+        let start = usize::try_from(random::draw() >> 32).unwrap_or_default() % keys.len();
+        (start..keys.len())
+            .chain(0..start)
+            .find(|slot| !held.contains(&keys[*slot]))
+    }
+}
+
+impl Acquisition<'_> {
+    /// Makes a single try, with its retries after a split vote, on each slot that may be free.
+    pub(super) async fn try_any_slot(&mut self, slots: &Slots) -> Result<Arc<LockState>, Error> {
+        let mut search = self.select_first_slot(slots).await?;
+        let mut split = None;
+        loop {
+            self.request.approach = Fanout::All;
+            let error = match self.try_once().await {
+                Err(error) if error.kind() == ErrorKind::Held => error,
+                result => return result,
+            };
+            // A slot that nobody holds must not be reported as taken.
+            split = split.or_else(|| error.is_split().then(|| error.clone()));
+            if !self.select_slot(slots, &mut search).await? {
+                return Err(split.unwrap_or(error));
+            }
+        }
+    }
+
+    /// Makes one attempt on each slot that may be free, and returns the last result.
+    pub(super) async fn attempt_any_slot(&mut self, slots: &Slots) -> Attempted {
+        let mut search = self.select_first_slot(slots).await?;
+        loop {
+            let result = self.attempt().await?;
+            let held = result
+                .as_ref()
+                .is_err_and(|refusal| refusal.kind == ErrorKind::Held);
+            if !held || !self.select_slot(slots, &mut search).await? {
+                return Ok(result);
+            }
+        }
+    }
+
+    async fn select_first_slot(&mut self, slots: &Slots) -> Result<SlotSearch, Error> {
+        // After a refusal, a guess is unlikely to hit.
+        let guess = slots
+            .guess(self.core)
+            .filter(|_| self.request.slot.is_none());
+        let mut search = SlotSearch::begin(guess);
+        self.select_slot(slots, &mut search).await?;
+        Ok(search)
+    }
+
+    /// Points the request at the next slot, and returns whether there is one.
+    async fn select_slot(&mut self, slots: &Slots, search: &mut SlotSearch) -> Result<bool, Error> {
+        loop {
+            match search.poll() {
+                SlotStep::Try(slot) => {
+                    self.request.slot = Some(slot);
+                    return Ok(true);
+                }
+                SlotStep::Survey => self.survey(slots, search).await?,
+                SlotStep::Exhausted => return Ok(false),
+            }
+        }
+    }
+
+    async fn survey(&self, slots: &Slots, search: &mut SlotSearch) -> Result<(), Error> {
+        let (terms, keys) = (self.core.settings.terms, slots.0.clone());
+        let left = clock::now().until(self.request.deadline.unwrap_or(Moment::MAX));
+        let timeout = terms.timeout_for(self.request.lease.ttl()).min(left);
+        let found = self
+            .core
+            .call(async move |engine| engine.read_on_quorum(&keys, timeout).await);
+        let judge = |found: &Vec<KeyState>| {
+            let (tokens, ttls) = locks(found);
+            let occupancy = Occupancy::of(&tokens, terms.masters - found.len(), terms.masters);
+            (occupancy, ttls.into_iter().max().unwrap_or_default())
+        };
+        let slots: Vec<_> = found.await?.iter().map(judge).collect();
+        search.handle_survey(&slots, random::draw());
+        Ok(())
+    }
+}

@@ -1,0 +1,202 @@
+//! Decides whether a periodic job has already run, from a record on each master.
+//!
+//! The record is the start of the latest period that is done. It is read and written under the
+//! job's ordinary lock, and outlives it. The quarantine covers only lost locks, so a missing record
+//! counts only on a *witness*: a master that has lost no data since the period could be recorded.
+//!
+//! Invariants:
+//! 1. A record only grows, and never runs more than [`MAX_CLOCK_LEAD`] ahead of its master's clock.
+//! 2. A period that was recorded on a quorum is never [`Due`](PeriodVerdict::Due) again.
+//! 3. At most once: a period is due for at most one client, even if the lock fails.
+
+use super::{BadInput, Marker, MarkerState, ServerTime, quorum_of};
+use std::time::Duration;
+
+/// A job that starts up to this long before a boundary belongs to the next period. Schedulers fire
+/// on whole minutes, so half a minute is farthest from any of them.
+const EARLY_START: Duration = Duration::from_secs(30);
+
+/// How far a period's start may be ahead of a master's clock: an early start, and a minute of skew.
+/// Without a limit, one host with a wrong date could mark years as done.
+pub const MAX_CLOCK_LEAD: Duration = Duration::from_secs(90);
+
+/// Returns the start of the period for a job that starts at `now`, counted from 1970.
+///
+/// # Errors
+/// [`BadInput::PeriodTooShort`] or [`BadInput::OffsetBeyondPeriod`].
+pub fn period_start(
+    now: Duration,
+    length: Duration,
+    offset: Duration,
+) -> Result<ServerTime, BadInput> {
+    if length.as_millis() == 0 {
+        return Err(BadInput::PeriodTooShort);
+    }
+    if offset.as_millis() >= length.as_millis() {
+        return Err(BadInput::OffsetBeyondPeriod { offset, length });
+    }
+    let now = now.saturating_add(EARLY_START.min(length / 4)).as_millis();
+    let elapsed = (now + length.as_millis() - offset.as_millis()) % length.as_millis();
+    let start = u64::try_from(now.saturating_sub(elapsed)).unwrap_or(u64::MAX);
+    Ok(ServerTime::from_millis(start))
+}
+
+/// What one master knew about a period before the request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PeriodReply {
+    /// It has recorded this period, or a later one.
+    Recorded,
+    /// It has no such record, and cannot have lost one.
+    Unrecorded,
+    /// It has no such record, but may have lost one.
+    Unsure,
+    /// It failed or did not answer.
+    Failed,
+}
+
+impl PeriodReply {
+    /// Judges an admitted master that has no record of the period at `start`, by its restart marker.
+    ///
+    /// By invariant 1, this needs no agreement between clocks. The `quarantine` is added because a
+    /// manual admission backdates the marker by that much.
+    pub fn without_record(marker: Option<Marker>, start: ServerTime, quarantine: Duration) -> Self {
+        let is_witness = marker.is_some_and(|Marker { state, since, .. }| {
+            state == MarkerState::Member
+                && (since == ServerTime::ZERO
+                    || since.plus(quarantine).plus(MAX_CLOCK_LEAD) < start)
+        });
+        if is_witness {
+            Self::Unrecorded
+        } else {
+            Self::Unsure
+        }
+    }
+
+    /// Whether a quorum answered. After a write, the period is then recorded.
+    pub fn is_quorum(replies: &[Self]) -> bool {
+        replies.len() - Self::Failed.count(replies) >= quorum_of(replies.len())
+    }
+
+    fn count(self, replies: &[Self]) -> usize {
+        replies.iter().filter(|reply| **reply == self).count()
+    }
+}
+
+/// The result of a [`PeriodCheck`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PeriodVerdict {
+    /// Skip the job.
+    Done,
+    /// Run the job.
+    Due,
+    /// Run the job, although it may have run: too few masters are witnesses.
+    Unknown,
+    /// Fail: no quorum answered or, for at most once, no quorum of witnesses. Nothing was written.
+    Refused,
+    /// Fail: the at-most-once record was not confirmed, and may make other clients skip the period.
+    Unconfirmed,
+}
+
+/// The check before a periodic job.
+///
+/// Calling order: read all masters and call [`handle_replies`](Self::handle_replies). If that gives
+/// no verdict, write the record to all masters and call it again.
+#[derive(Clone, Copy, Debug)]
+pub struct PeriodCheck {
+    at_most_once: bool,
+    phase: Phase,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Phase {
+    Reading,
+    /// Copying a record to the masters that lack it.
+    Repairing,
+    /// Recording the period before the job.
+    Claiming,
+}
+
+impl PeriodCheck {
+    /// Starts a check. With `at_most_once`, it records the period before it reports it as due.
+    pub fn begin(at_most_once: bool) -> Self {
+        Self {
+            at_most_once,
+            phase: Phase::Reading,
+        }
+    }
+
+    /// Takes in one reply per configured master.
+    pub fn handle_replies(&mut self, replies: &[PeriodReply]) -> Option<PeriodVerdict> {
+        let quorum = quorum_of(replies.len());
+        let witnesses = PeriodReply::Unrecorded.count(replies);
+        match self.phase {
+            Phase::Reading if replies.contains(&PeriodReply::Recorded) => {
+                self.phase = Phase::Repairing;
+                let lacking = witnesses + PeriodReply::Unsure.count(replies);
+                (lacking == 0).then_some(PeriodVerdict::Done)
+            }
+            Phase::Reading if self.at_most_once => {
+                self.phase = Phase::Claiming;
+                (witnesses < quorum).then_some(PeriodVerdict::Refused)
+            }
+            Phase::Reading if !PeriodReply::is_quorum(replies) => Some(PeriodVerdict::Refused),
+            Phase::Reading if witnesses + quorum > replies.len() => Some(PeriodVerdict::Due),
+            Phase::Reading => Some(PeriodVerdict::Unknown),
+            Phase::Repairing => Some(PeriodVerdict::Done),
+            Phase::Claiming if witnesses >= quorum => Some(PeriodVerdict::Due),
+            Phase::Claiming => Some(PeriodVerdict::Unconfirmed),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clocks_on_both_sides_of_a_boundary_agree_on_the_period() {
+        let secs = Duration::from_secs;
+        for (length, offset, early) in [(86_400, 10_800, 30), (3_600, 0, 30), (60, 0, 15)] {
+            let boundary = 20_000 * length + offset;
+            let start = |now| {
+                period_start(secs(now), secs(length), secs(offset))
+                    .unwrap()
+                    .as_millis()
+                    / 1_000
+            };
+            assert_eq!(start(boundary - early - 1), boundary - length);
+            for now in [boundary - early, boundary, boundary + length - early - 1] {
+                assert_eq!(start(now), boundary);
+            }
+        }
+        assert_eq!(
+            period_start(secs(5), Duration::MAX, secs(99)),
+            Ok(ServerTime::ZERO)
+        );
+    }
+
+    #[test]
+    fn only_witnesses_make_a_period_due() {
+        use PeriodReply::{Failed, Recorded, Unrecorded, Unsure};
+        use PeriodVerdict::{Done, Due, Refused, Unconfirmed, Unknown};
+        for (replies, default, at_most_once) in [
+            ([Unrecorded, Unrecorded, Failed], Some(Due), None),
+            ([Unrecorded, Unsure, Unsure], Some(Unknown), Some(Refused)),
+            ([Unrecorded, Failed, Failed], Some(Refused), Some(Refused)),
+            ([Recorded, Failed, Failed], Some(Done), Some(Done)),
+            ([Recorded, Unsure, Failed], None, None),
+        ] {
+            assert_eq!(PeriodCheck::begin(false).handle_replies(&replies), default);
+            assert_eq!(
+                PeriodCheck::begin(true).handle_replies(&replies),
+                at_most_once
+            );
+        }
+        let mut claim = PeriodCheck::begin(true);
+        assert_eq!(claim.handle_replies(&[Unrecorded; 3]), None);
+        assert_eq!(
+            claim.handle_replies(&[Unrecorded, Recorded, Unsure]),
+            Some(Unconfirmed)
+        );
+    }
+}

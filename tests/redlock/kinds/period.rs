@@ -1,0 +1,108 @@
+//! Periodic jobs: failures, clocks, and masters that lose the record.
+
+use super::{DAY, SOON, day, runs, two_clients};
+use crate::support::secs;
+use quorumlock::{Period, PeriodState, RunError};
+use std::error::Error;
+
+const RECORD: &str = "quorumlock:done:job";
+
+#[tokio::test]
+async fn a_failed_job_runs_again_unless_it_is_at_most_once() {
+    let (_fleet, one, other) = two_clients().await;
+    for (period, again) in [(day(1), true), (day(2).at_most_once(), false)] {
+        let failed = one.lock("job").run_once(period, async |_| {
+            Err::<(), Box<dyn Error>>("disk full".into())
+        });
+        assert_eq!(failed.await.unwrap_err().to_string(), "disk full");
+        assert_eq!(runs(other.lock("job"), period).await.unwrap(), again);
+        assert!(!runs(one.lock("job"), period).await.unwrap());
+    }
+}
+
+#[tokio::test]
+async fn hosts_on_both_sides_of_a_boundary_run_once() {
+    let (_fleet, one, _) = two_clients().await;
+    let boundary = day(9).start();
+    for (clock, expected) in [
+        (boundary - secs(5), true),
+        (boundary, false),
+        (boundary + secs(600), false),
+    ] {
+        let period = Period::at(clock, DAY, secs(0)).unwrap();
+        assert_eq!(runs(one.lock("job"), period).await.unwrap(), expected);
+    }
+}
+
+#[tokio::test]
+async fn a_host_with_a_wrong_date_records_nothing() {
+    let (fleet, one, _) = two_clients().await;
+    let error = runs(one.lock("job"), day(99_000).at_most_once())
+        .await
+        .unwrap_err();
+    assert!(
+        error.is_bad_configuration() && error.to_string().contains("clock is ahead"),
+        "{error}"
+    );
+    assert!(fleet.holders(RECORD).is_empty());
+}
+
+#[tokio::test]
+async fn the_last_copy_of_a_record_is_honoured_and_spread() {
+    let (fleet, one, _) = two_clients().await;
+    assert!(runs(one.lock("job"), day(1)).await.unwrap());
+    for master in 0..2 {
+        fleet[master].command(&["DEL", RECORD]).unwrap();
+    }
+    assert!(!runs(one.lock("job"), day(1)).await.unwrap());
+    fleet.assert_key_on_all(RECORD, SOON);
+}
+
+#[tokio::test]
+async fn a_master_that_lost_data_is_a_witness_only_for_later_periods() {
+    let (fleet, one, _) = two_clients().await;
+    let guard = one.lock("job").acquire().await.unwrap();
+    // One master was flushed on a live connection, and another restarted on day 5.
+    fleet[0].command(&["FLUSHALL"]).unwrap();
+    let marker = String::from_utf8(fleet[1].get("quorumlock:member").unwrap()).unwrap();
+    let marker = marker.replace(" 0 ", &format!(" {} ", (DAY * 5).as_millis()));
+    fleet[1]
+        .command(&["SET", "quorumlock:member", &marker])
+        .unwrap();
+    assert_eq!(
+        guard.begin_period(day(5)).await.unwrap(),
+        PeriodState::Unknown
+    );
+    assert!(
+        guard
+            .begin_period(day(5).at_most_once())
+            .await
+            .unwrap_err()
+            .is_unreachable()
+    );
+    assert!(fleet.holders(RECORD).is_empty());
+    assert_eq!(guard.begin_period(day(6)).await.unwrap(), PeriodState::Due);
+}
+
+#[tokio::test]
+async fn an_unconfirmed_record_is_reported_with_the_output() {
+    let (fleet, one, _) = two_clients().await;
+    let work = async |_| {
+        fleet[0].kill();
+        fleet[1].kill();
+        Ok::<_, RunError<u8>>(7)
+    };
+    let run = one
+        .lock("job")
+        .run_once(day(1), work)
+        .await
+        .unwrap()
+        .unwrap();
+    assert!(run.output == 7 && !run.may_repeat);
+    assert!(
+        run.record_error
+            .unwrap()
+            .to_string()
+            .contains("may run again")
+    );
+}
