@@ -21,6 +21,7 @@
 //! | [`search`] | randomized search over seeds, and shrinking of counterexamples |
 //! | [`exhaust`], also `model_check` | model checking with three masters and two clients |
 //! | [`ablation`] | disabling one rule at a time |
+//! | [`kinds`] | shared locks, semaphores and periodic jobs |
 //! | [`sweep`] | violation rates as a function of one parameter |
 //! | [`plan`], [`history`], [`claims`] | a run's input, output and checked properties |
 //! | [`telling`], also `narrative` | a history as text |
@@ -34,6 +35,7 @@ pub mod claims;
 pub mod draws;
 pub mod exhaust;
 pub mod history;
+pub mod kinds;
 pub mod page;
 pub mod plan;
 #[cfg(feature = "real")]

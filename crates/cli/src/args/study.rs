@@ -74,6 +74,11 @@ pub(crate) enum Study {
         /// Rule or assumption to disable, or all (default: none)
         name: Option<String>,
     },
+    /// Simulate shared locks, semaphores and periodic jobs, or a design of them that fails
+    #[command(
+        after_help = "Examples:\n  quorumlock study kinds --seeds 1000\n  quorumlock study kinds counted-permits"
+    )]
+    Kinds(KindsArgs),
     /// Disable one protocol rule at a time and show which guarantee fails
     #[command(after_help = help::STUDY_EXAMPLES)]
     Ablate(AblateArgs),
@@ -189,6 +194,21 @@ pub(crate) struct AblateArgs {
     /// Maximum histories per rule
     #[arg(long, value_name = "N", default_value_t = 200_000, value_parser = clap::value_parser!(u64).range(1..=MOST))]
     pub(crate) seeds: u64,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct KindsArgs {
+    /// shared, permits, once-per or at-most-once (default: all four), or a design that fails
+    ///
+    /// Those are counted-permits, readers-in-side-key, reader-deletes-key, period-without-record,
+    /// period-without-witnesses and period-exact-boundary. Without --seeds or --from, each replays its scenario.
+    pub(crate) name: Option<String>,
+    /// Number of random histories per design (default: 1000000)
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=MOST))]
+    pub(crate) seeds: Option<u64>,
+    /// First seed (default: 0)
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(..=MOST))]
+    pub(crate) from: Option<u64>,
 }
 
 #[derive(Args, Debug)]

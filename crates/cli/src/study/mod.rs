@@ -3,6 +3,7 @@
 mod ablate;
 mod client;
 mod exhaust;
+mod kinds;
 mod options;
 mod playground;
 mod progress;
@@ -43,6 +44,7 @@ pub(crate) fn study(asked: &Study, globals: &Globals) -> Result<Answer, Failure>
         Study::Soak(args) => soak::soak(args),
         Study::Search(args) => search::search(args, &changes),
         Study::Exhaust { name } => exhaust::exhaust(name.as_deref()),
+        Study::Kinds(args) => kinds::kinds(args),
         Study::Ablate(args) => ablate::ablate(args),
         Study::Sweep(args) => sweep::sweep(args),
     }

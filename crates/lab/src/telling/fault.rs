@@ -108,7 +108,7 @@ impl Targets {
 }
 
 /// Describes simultaneous faults of one kind. `masters` is the total number of masters.
-pub(super) fn strike(strikes: &[Strike], masters: usize) -> String {
+pub(crate) fn strike(strikes: &[Strike], masters: usize) -> String {
     let who = Targets::by(strikes, masters);
     let Some(first) = strikes.first() else {
         return "A key changes on a master".to_owned();

@@ -20,6 +20,7 @@ mod tests;
 mod work;
 
 pub use exchange::Exchange;
+pub(crate) use fault::strike as describe_fault;
 pub use fault::{is_alike, label, struck};
 pub use sentence::{Part, Sentence, Who, exact, moment, span};
 pub use settings::{details, setting};

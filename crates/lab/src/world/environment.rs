@@ -3,6 +3,7 @@
 //! As in TCP, each direction of a connection preserves order, and blocked messages arrive once the
 //! fault ends.
 
+use super::kinds::Kinds;
 use super::message::{Call, Command, ConnectionId, Reply, Scheduled};
 use crate::draws::Draws;
 use crate::history::{Deed, Event, Message, TokenId, What};
@@ -40,6 +41,8 @@ pub(crate) struct Environment {
     links: Vec<Connection>,
     /// How much longer each client's next write to the resource takes.
     pub(crate) slow_writes: Vec<Duration>,
+    /// Set unless the lock is an ordinary exclusive one.
+    pub(crate) kinds: Option<Kinds>,
 }
 
 impl Environment {
@@ -72,6 +75,7 @@ impl Environment {
             most_delay,
             delays: nanos(most_delay.saturating_sub(least_delay)) / 1_000 + 1,
             links,
+            kinds: None,
             slow_writes: vec![Duration::ZERO; plan.clients.len()],
         }
     }

@@ -3,6 +3,7 @@
 //! Scripts for counters and markers use the library's own models ([`Stored`],
 //! [`Order::result_under`]). The basic lock commands are modelled here.
 
+use super::kinds::{Kinds, Server};
 use super::message::{Command, Reply};
 use crate::history::{Deed, TokenId};
 use crate::plan::{Persistence, Setting};
@@ -15,11 +16,13 @@ use quorumlock::quorum::{
 use std::time::Duration;
 
 /// The initial reading of a correct wall clock, larger than any uptime.
-const INITIAL_WALL_CLOCK: u64 = 1_000_000_000_000_000;
+pub(super) const INITIAL_WALL_CLOCK: u64 = 1_000_000_000_000_000;
 
 /// What a master stores.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Memory {
+    /// The version of its data in [`Kinds`].
+    kinds: usize,
     pub(crate) key: Option<Key>,
     counter: Option<Fence>,
     marker: Option<Marker>,
@@ -120,6 +123,23 @@ impl Master {
         (reply, deed)
     }
 
+    /// Executes a request for another kind of lock; `None` if [`handle`](Self::handle) serves it.
+    pub(crate) fn handle_kind(
+        &mut self,
+        kinds: &mut Kinds,
+        token: TokenId,
+        ask: &Command,
+        now: Time,
+    ) -> Option<Reply> {
+        self.save(now);
+        let server = Server {
+            now: ServerTime::from_millis(self.wall_ms(now)),
+            marker: self.memory.marker,
+            is_full: now < self.full_until,
+        };
+        kinds.execute(&mut self.memory.kinds, token, ask, server)
+    }
+
     /// Whether the request needs a `SET` or `INCR`, which fail with OOM on a full server.
     ///
     /// A plain `SET` fails even if the key exists. A script fails only once it reaches its write.
@@ -154,6 +174,7 @@ impl Master {
             }
             Command::Count => (Reply::Counter(self.memory.counter), Deed::Yes),
             Command::Admit(order) => (self.admit::<R>(order, now), Deed::Yes),
+            Command::Query(_) => unreachable!("only the other kinds of lock send queries"),
             Command::Listen => (Reply::Listening, Deed::Yes),
         }
     }

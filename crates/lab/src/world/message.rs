@@ -1,5 +1,6 @@
 //! The simulator's network messages and scheduled events.
 
+use super::kinds::{Found, Query};
 use crate::history::{Kind, TokenId};
 use quorumlock::quorum::{Fence, Order, Raised, Reading};
 use std::time::Duration;
@@ -39,6 +40,7 @@ pub(crate) enum Command {
     Count,
     Admit(Box<Order>),
     Listen,
+    Query(Query),
 }
 
 /// A master's reply.
@@ -55,6 +57,7 @@ pub(crate) enum Reply {
     Counter(Option<Fence>),
     Marker(Box<Reading>),
     Listening,
+    Found(Box<Found>),
     /// Out of memory.
     Full,
     /// The script is not cached, so nothing was executed.

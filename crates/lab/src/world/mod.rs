@@ -6,12 +6,14 @@
 mod client;
 mod environment;
 mod inject;
+mod kinds;
 mod master;
 mod message;
 mod resource;
 
 use self::client::Client;
 use self::environment::Environment;
+pub(crate) use self::kinds::run_kind;
 use self::master::{Key, Master};
 use self::message::{Call, Command, ConnectionId, Scheduled};
 pub(crate) use self::resource::Resource;
@@ -206,7 +208,16 @@ impl<'p, R: Rules> World<'p, R> {
             return;
         }
         let before = master.memory.key;
-        let (reply, deed) = master.handle::<R>(call.token, ask, self.env.now);
+        let now = self.env.now;
+        let (reply, deed) = match self
+            .env
+            .kinds
+            .as_mut()
+            .and_then(|kinds| master.handle_kind(kinds, call.token, ask, now))
+        {
+            Some(reply) => (reply.clone(), deed(&reply)),
+            None => master.handle::<R>(call.token, ask, now),
+        };
         let after = master.memory.key;
         let slow_by = master.slow_by;
         self.env.answer(line, call, reply, (index, deed), slow_by);
@@ -218,11 +229,18 @@ impl<'p, R: Rules> World<'p, R> {
             self.note_key(index, after);
         }
         let publishes = self.plan.clients[usize::from(line.client)].recipe == Recipe::Quorumlock;
-        if let (Kind::Release, None, Some(released), true) = (call.kind, after, before, publishes) {
+        let released = match deed {
+            Deed::Yes => Some(call.token),
+            Deed::ToAnother(holder) => Some(holder),
+            _ => before
+                .filter(|_| after.is_none())
+                .map(|expired| expired.holder),
+        };
+        if let (Kind::Release, Some(released), true) = (call.kind, released, publishes) {
             let master = &self.masters[usize::from(index)];
             for listener in &master.listeners {
                 if listener.client != line.client {
-                    self.env.publish(*listener, released.holder);
+                    self.env.publish(*listener, released);
                 }
             }
         }
@@ -271,6 +289,7 @@ fn deed(reply: &message::Reply) -> Deed {
         | Reply::Counter(_)
         | Reply::Marker(_)
         | Reply::Listening
+        | Reply::Found(_)
         | Reply::Raised(quorumlock::quorum::Raised::Raised) => Deed::Yes,
         Reply::Denied(_) | Reply::Foreign | Reply::Raised(_) => Deed::Foreign,
         Reply::Missing => Deed::Missing,

@@ -12,6 +12,7 @@ use crate::time::Clock;
 use quorumlock::quorum::{
     Attempt, ExtendRound, Extension, Fence, Hold, HoldAction, Members, Mending, Moment,
 };
+use std::ops::ControlFlow::Break;
 use std::time::Duration;
 
 /// A held lock.
@@ -40,7 +41,7 @@ pub(super) struct Holding<R: Rules> {
 
 /// The progress of the job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Work {
+pub(super) enum Work {
     /// About to ask the resource whether the job is done.
     Begins,
     /// Waiting for the resource.
@@ -238,6 +239,8 @@ impl<R: Rules> Client<R> {
         let job = self.plan.jobs.id(self.me, self.job);
         if self.is_blocked(env) {
             due = due.min(self.unblocked());
+        } else if let Break(next) = self.step_period(env, holding.token, &mut holding.work, now) {
+            due = due.min(next);
         } else if let Some(next) = holding.advance_job(env, job, now) {
             due = due.min(next);
         } else if let Work::Over { done } = holding.work {
@@ -360,6 +363,7 @@ fn to_extension(reply: &Reply) -> Extension {
         | Reply::Counter(_)
         | Reply::Marker(_)
         | Reply::Listening
+        | Reply::Found(_)
         | Reply::Full
         | Reply::NoScript => Extension::Failed(Mending::Passing),
     }

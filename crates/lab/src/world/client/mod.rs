@@ -11,11 +11,13 @@
 //! | `retry.rs` | waiting after a failed attempt |
 //! | `holding.rs` | extending the lock and running the job |
 //! | `releasing.rs` | releasing |
+//! | `kinds.rs` | choosing a semaphore's slot, and checking a period |
 //! | `naive.rs` | all phases for a naive lock, or no lock |
 
 mod admission;
 mod clock_change;
 mod holding;
+mod kinds;
 mod naive;
 pub(super) use admission::reconnect;
 mod acquiring;
@@ -26,6 +28,7 @@ mod retry;
 use self::acquiring::{Acquiring, RESOURCE};
 use self::admission::Members as Masters;
 use self::holding::Holding;
+use self::kinds::KindState;
 use self::naive::ByHand;
 use self::releasing::Releasing;
 use self::restoring::Restoring;
@@ -65,6 +68,7 @@ pub(crate) struct Client<R: Rules> {
     masters: Masters<R>,
     waiting: Option<Waiting>,
     pace: Pace,
+    kind: KindState,
     stage: Stage<R>,
     /// When it is woken next, in true time and by its own clock.
     armed: (Time, Moment),
@@ -117,6 +121,7 @@ impl<R: Rules> Client<R> {
             masters: Masters::new(&plan.setting, own, masters, now),
             waiting: None,
             pace: Pace::default(),
+            kind: KindState::default(),
             stage: Stage::Resting(now.plus(own.starts)),
             armed: NEVER,
         }
@@ -157,6 +162,10 @@ impl<R: Rules> Client<R> {
         reply: Reply,
     ) {
         let (now, slot) = (self.now(env), usize::from(line.slot));
+        if let Reply::Found(found) = reply {
+            self.kind.handle_found(slot, call, *found);
+            return self.advance(env);
+        }
         match (call.kind, &mut self.stage) {
             (kind, Stage::ByHand(own)) => own.handle_answer(call.token, kind, &reply),
             (Kind::Admit, _) => self.masters.handle_marker(slot, reply, now),
@@ -316,7 +325,10 @@ impl<R: Rules> Client<R> {
             {
                 (stage, Some(until))
             }
-            Stage::Readying(_) => (self.begin_try(env, now), None),
+            Stage::Readying(_) => match self.choose_slot(env, now).break_value() {
+                Some(due) => (stage, Some(due)),
+                None => (self.begin_try(env, now), None),
+            },
             Stage::Pausing => match self.waiting.as_mut().map(Waiting::poll_next) {
                 Some(Next::PauseUntil(until)) if now < until => (stage, Some(until)),
                 Some(_) | None => (Stage::Readying(now.plus(CONNECT_TIMEOUT)), None),

@@ -43,6 +43,7 @@ impl Releasing {
             | Reply::Counter(_)
             | Reply::Marker(_)
             | Reply::Listening
+            | Reply::Found(_)
             | Reply::Full
             | Reply::NoScript => Deletion::Failed,
         };

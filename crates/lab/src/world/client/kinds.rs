@@ -1,0 +1,271 @@
+//! The clients' side of semaphores and periodic jobs. A reader needs nothing of its own.
+
+use super::super::environment::Environment;
+use super::super::kinds::{Found, Query};
+use super::super::master::INITIAL_WALL_CLOCK;
+use super::super::message::{Call, Command};
+use super::Client;
+use super::holding::Work;
+use crate::history::{Kind, TokenId};
+use crate::kinds::{Flaw, JobEvent, LockKind, PERIOD, PERMITS};
+use crate::rules::Rules;
+use quorumlock::quorum::{
+    Members, Moment, Occupancy, PeriodCheck, PeriodReply, PeriodVerdict, ServerTime, SlotSearch,
+    SlotStep, period_start,
+};
+use std::ops::ControlFlow::{self, Break, Continue};
+use std::time::Duration;
+
+/// How many seconds each client's wall clock is ahead.
+const CLOCK_SKEWS: [i64; 4] = [-3, 2, 25, -25];
+
+/// A step's result, or the time until which it waits for replies.
+type Step<T = ()> = ControlFlow<Moment, T>;
+
+#[derive(Default)]
+pub(super) struct KindState {
+    /// The job's index and its pass over the slots.
+    search: Option<(u8, SlotSearch)>,
+    /// The attempt whose lock the periodic job runs under, and its progress.
+    job: Option<(TokenId, Job)>,
+    /// Numbers the rounds, so that stale replies are ignored.
+    rounds: u16,
+    round: Option<Round>,
+}
+
+#[derive(Clone, Copy)]
+enum Job {
+    Checking { check: PeriodCheck, writes: bool },
+    Running,
+    Recording,
+    Over,
+}
+
+/// One query to all masters.
+struct Round {
+    replies: Vec<Option<Found>>,
+    /// The masters that were admitted when it was sent.
+    admitted: Members,
+    deadline: Moment,
+}
+
+impl KindState {
+    pub(super) fn handle_found(&mut self, master: usize, call: Call, found: Found) {
+        if let Some(round) = self.round.as_mut().filter(|_| call.round == self.rounds) {
+            round.replies[master] = Some(found);
+        }
+    }
+}
+
+impl<R: Rules> Client<R> {
+    /// Chooses the slot of a semaphore's next attempt.
+    pub(super) fn choose_slot(&mut self, env: &mut Environment, now: Moment) -> Step {
+        while let Some(kinds) = &mut env.kinds
+            && kinds.kind == LockKind::Permits
+            && kinds.flaw.is_none()
+        {
+            self.kind.search.take_if(|(job, _)| *job != self.job);
+            let guess = || {
+                (
+                    self.job,
+                    SlotSearch::begin(usize::try_from(env.draws.below(PERMITS as u64)).ok()),
+                )
+            };
+            let (_, search) = self.kind.search.get_or_insert_with(guess);
+            match search.poll() {
+                SlotStep::Try(slot) => {
+                    kinds.slots.insert(
+                        TokenId {
+                            client: self.me,
+                            attempt: self.attempts + 1,
+                        },
+                        slot,
+                    );
+                    break;
+                }
+                SlotStep::Exhausted => *search = SlotSearch::begin(None),
+                SlotStep::Survey => {
+                    let round = self.query(env, Query::Slots, self.terms.quorum(), now)?;
+                    let slots: Vec<_> = (0..PERMITS).map(|slot| round.occupancy(slot)).collect();
+                    if let Some((_, search)) = &mut self.kind.search {
+                        search.handle_survey(&slots, env.draws.any());
+                    }
+                }
+            }
+        }
+        Continue(())
+    }
+
+    /// Checks the period before a periodic job's work, and records it afterwards.
+    pub(super) fn step_period(
+        &mut self,
+        env: &mut Environment,
+        token: TokenId,
+        work: &mut Work,
+        now: Moment,
+    ) -> Step {
+        let Some(kind) = env
+            .kinds
+            .as_ref()
+            .map(|kinds| kinds.kind)
+            .filter(|kind| kind.is_periodic())
+        else {
+            return Continue(());
+        };
+        loop {
+            let job = self
+                .kind
+                .job
+                .filter(|(of, _)| *of == token)
+                .map(|(_, job)| job);
+            let (next, event) = match (job, *work) {
+                (None, Work::Begins) => {
+                    self.kind.round = None;
+                    let check = PeriodCheck::begin(kind == LockKind::AtMostOnce);
+                    (
+                        Job::Checking {
+                            check,
+                            writes: false,
+                        },
+                        Some(JobEvent::Checks),
+                    )
+                }
+                (Some(Job::Checking { mut check, writes }), Work::Begins) => {
+                    let verdict = check.handle_replies(&self.period_round(env, writes, now)?);
+                    let next = match verdict {
+                        None => Job::Checking {
+                            check,
+                            writes: true,
+                        },
+                        Some(PeriodVerdict::Due | PeriodVerdict::Unknown) => Job::Running,
+                        Some(_) => {
+                            *work = Work::Over { done: true };
+                            Job::Over
+                        }
+                    };
+                    (next, verdict.map(JobEvent::Decides))
+                }
+                (Some(Job::Running), Work::Over { done: true }) if kind == LockKind::OncePer => {
+                    (Job::Recording, Some(JobEvent::Succeeds))
+                }
+                (Some(Job::Recording), _) => {
+                    let confirmed = PeriodReply::is_quorum(&self.period_round(env, true, now)?);
+                    (Job::Over, confirmed.then_some(JobEvent::Recorded))
+                }
+                _ => return Continue(()),
+            };
+            self.kind.job = Some((token, next));
+            if let (Some(kinds), Some(event)) = (&mut env.kinds, event) {
+                kinds.jobs.push((env.now, self.me, event));
+            }
+        }
+    }
+
+    fn period_round(
+        &mut self,
+        env: &mut Environment,
+        writes: bool,
+        now: Moment,
+    ) -> Step<Vec<PeriodReply>> {
+        let flaw = env.kinds.as_ref().and_then(|kinds| kinds.flaw);
+        let start = self.period_start(flaw);
+        let round = self.query(
+            env,
+            Query::Period { start, writes },
+            self.terms.masters,
+            now,
+        )?;
+        // In these plans the TTL is also the maximum TTL.
+        let quarantine = self.lease.ttl() + self.lease.drift();
+        let replies = round
+            .replies
+            .iter()
+            .enumerate()
+            .map(|(master, found)| match found {
+                Some(Found::Recorded) => PeriodReply::Recorded,
+                Some(Found::NoRecord(_)) if !round.admitted.contains(master) => PeriodReply::Unsure,
+                Some(Found::NoRecord(_)) if flaw == Some(Flaw::NoWitnesses) => {
+                    PeriodReply::Unrecorded
+                }
+                Some(Found::NoRecord(marker)) => {
+                    PeriodReply::without_record(*marker, start, quarantine)
+                }
+                Some(Found::Slots(_) | Found::Error) | None => PeriodReply::Failed,
+            });
+        Continue(replies.collect())
+    }
+
+    /// The period that this client's wall clock selects when it starts.
+    fn period_start(&self, flaw: Option<Flaw>) -> ServerTime {
+        let boundary = Duration::from_nanos(INITIAL_WALL_CLOCK).as_secs();
+        let clock = (boundary + self.plan.starts.as_secs())
+            .saturating_add_signed(CLOCK_SKEWS[usize::from(self.me)]);
+        let offset = boundary % PERIOD.as_secs();
+        if flaw == Some(Flaw::ExactBoundary) {
+            return ServerTime::from_millis((clock - (clock - offset) % PERIOD.as_secs()) * 1_000);
+        }
+        let Ok(start) = period_start(
+            Duration::from_secs(clock),
+            PERIOD,
+            Duration::from_secs(offset),
+        ) else {
+            unreachable!("the offset is less than the period");
+        };
+        start
+    }
+
+    /// Sends `query` unless it is in flight, and returns the round once it has `needed` replies or times out.
+    fn query(
+        &mut self,
+        env: &mut Environment,
+        query: Query,
+        needed: usize,
+        now: Moment,
+    ) -> Step<Round> {
+        let round = self.kind.round.take().unwrap_or_else(|| {
+            self.kind.rounds += 1;
+            let call = Call {
+                token: TokenId {
+                    client: self.me,
+                    attempt: 0,
+                },
+                kind: Kind::Count,
+                round: self.kind.rounds,
+            };
+            for master in 0..self.terms.masters {
+                self.ask(env, master, call, Command::Query(query));
+            }
+            Round {
+                replies: vec![None; self.terms.masters],
+                admitted: self.masters.votes(now),
+                deadline: now.plus(self.timeout),
+            }
+        });
+        if round.replies.iter().flatten().count() >= needed || now >= round.deadline {
+            return Continue(round);
+        }
+        Break(self.kind.round.insert(round).deadline)
+    }
+}
+
+impl Round {
+    fn occupancy(&self, slot: usize) -> (Occupancy, Duration) {
+        let holders = self.replies.iter().filter_map(|found| match found {
+            Some(Found::Slots(slots)) => slots[slot],
+            _ => None,
+        });
+        let (tokens, ttls): (Vec<_>, Vec<_>) = holders
+            .map(|(token, ttl)| {
+                (
+                    u64::from(token.client) << 16 | u64::from(token.attempt),
+                    ttl,
+                )
+            })
+            .unzip();
+        let unread = self.replies.iter().filter(|found| found.is_none()).count();
+        (
+            Occupancy::of(&tokens, unread, self.replies.len()),
+            ttls.into_iter().max().unwrap_or_default(),
+        )
+    }
+}

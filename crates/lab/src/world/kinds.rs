@@ -1,0 +1,170 @@
+//! The masters' side of shared locks, semaphores and periodic jobs.
+
+use super::World;
+use super::message::{Command, Reply};
+use crate::history::{History, TokenId};
+use crate::kinds::{Flaw, JobEvent, LockKind, PERMITS, Run};
+use crate::plan::Plan;
+use crate::rules::All;
+use crate::time::Time;
+use quorumlock::quorum::{MAX_CLOCK_LEAD, Marker, Readers, ServerTime};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Simulates a plan whose clients use this kind of lock.
+pub(crate) fn run_kind(kind: LockKind, flaw: Option<Flaw>, plan: Plan) -> Run {
+    let mut world = World::<All>::new(&plan, Vec::new());
+    world.env.kinds = Some(Kinds {
+        kind,
+        flaw,
+        slots: BTreeMap::new(),
+        versions: vec![Data::default()],
+        jobs: Vec::new(),
+    });
+    world.go();
+    let env = world.env;
+    Run {
+        kind,
+        history: History {
+            events: env.events,
+            ended: env.now.min(plan.setting.ends),
+        },
+        jobs: env.kinds.map(|kinds| kinds.jobs).unwrap_or_default(),
+        plan,
+    }
+}
+
+/// The additional state of such a run.
+pub(crate) struct Kinds {
+    pub(super) kind: LockKind,
+    pub(super) flaw: Option<Flaw>,
+    /// The slot that each attempt's commands name.
+    pub(super) slots: BTreeMap<TokenId, usize>,
+    /// Every state that any master has had, the empty one first. A master's memory holds an index, so
+    /// persistence and replication apply to these keys too.
+    versions: Vec<Data>,
+    pub(super) jobs: Vec<(Time, u8, JobEvent)>,
+}
+
+#[derive(Clone, Default, PartialEq)]
+struct Data {
+    /// Exclusive keys, as lists of one entry. The first is the lock's own key.
+    slots: [Readers<TokenId>; PERMITS],
+    readers: Readers<TokenId>,
+    record: Option<ServerTime>,
+}
+
+/// A request that concerns no single attempt.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Query {
+    Slots,
+    Period { start: ServerTime, writes: bool },
+}
+
+/// The reply to a [`Query`].
+#[derive(Clone, Debug)]
+pub(crate) enum Found {
+    Slots([Option<(TokenId, Duration)>; PERMITS]),
+    Recorded,
+    NoRecord(Option<Marker>),
+    Error,
+}
+
+/// The state of the master that executes a command.
+#[derive(Clone, Copy)]
+pub(super) struct Server {
+    pub(super) now: ServerTime,
+    pub(super) marker: Option<Marker>,
+    pub(super) is_full: bool,
+}
+
+impl Kinds {
+    /// Executes a command on the data at `version`; `None` if it does not concern those.
+    pub(super) fn execute(
+        &mut self,
+        version: &mut usize,
+        token: TokenId,
+        command: &Command,
+        server: Server,
+    ) -> Option<Reply> {
+        let (mut data, now) = (self.versions[*version].clone(), server.now);
+        data.slots
+            .iter_mut()
+            .chain([&mut data.readers])
+            .for_each(|list| list.expire(now));
+        let conflict = self.conflict(&data, token, now);
+        let is_reader = self.kind.is_reader(token.client);
+        let list = if is_reader {
+            &mut data.readers
+        } else {
+            &mut data.slots[self.slot(token)]
+        };
+        let is_listed = list.tokens().any(|other| *other == token);
+        let reply = match *command {
+            Command::Set { .. } if server.is_full => Reply::Full,
+            Command::Set { ttl, .. } if conflict.is_none() && list.join(token, now.plus(ttl?)) => {
+                Reply::Granted(None)
+            }
+            Command::Set { .. } => Reply::Denied(conflict),
+            Command::Extend { ttl, .. } if list.extend(&token, now.plus(ttl)) => Reply::Done,
+            Command::Delete { .. } if is_listed && self.flaw == Some(Flaw::ReaderDeletesKey) => {
+                *list = Readers::default();
+                Reply::Done
+            }
+            Command::Delete { .. } if list.leave(&token) => Reply::Done,
+            Command::Extend { .. } | Command::Delete { .. } => {
+                conflict.map_or(Reply::Missing, |_| Reply::Foreign)
+            }
+            Command::Query(query) => Reply::Found(Box::new(self.query(&mut data, query, server))),
+            _ => return None,
+        };
+        if data != self.versions[*version] {
+            *version = self.versions.len();
+            self.versions.push(data);
+        }
+        Some(reply)
+    }
+
+    fn slot(&self, token: TokenId) -> usize {
+        self.slots.get(&token).copied().unwrap_or_default()
+    }
+
+    /// The holder that keeps this attempt out, and its key's TTL.
+    fn conflict(
+        &self,
+        data: &Data,
+        token: TokenId,
+        now: ServerTime,
+    ) -> Option<(TokenId, Duration)> {
+        let key = &data.slots[self.slot(token)];
+        let limit = if self.flaw == Some(Flaw::CountsPerMaster) {
+            PERMITS
+        } else {
+            1
+        };
+        let sees_readers =
+            !self.kind.is_reader(token.client) && self.flaw != Some(Flaw::ReadersInSideKey);
+        let exclusive = holder(key, now).filter(|_| key.tokens().len() >= limit);
+        exclusive.or(holder(&data.readers, now).filter(|_| sees_readers))
+    }
+
+    fn query(&self, data: &mut Data, query: Query, server: Server) -> Found {
+        let Query::Period { start, writes } = query else {
+            return Found::Slots(data.slots.each_ref().map(|key| holder(key, server.now)));
+        };
+        if data.record >= Some(start) {
+            return Found::Recorded;
+        }
+        if start > server.now.plus(MAX_CLOCK_LEAD) || writes && server.is_full {
+            return Found::Error;
+        }
+        if writes && self.flaw != Some(Flaw::NoRecord) {
+            data.record = Some(start);
+        }
+        Found::NoRecord(server.marker)
+    }
+}
+
+fn holder(key: &Readers<TokenId>, now: ServerTime) -> Option<(TokenId, Duration)> {
+    Some((*key.tokens().next()?, now.until(key.expiry()?)))
+}
