@@ -53,7 +53,7 @@ def test_extension(make, client, key):
         client.expire(key, 10)
         assert lock.reacquire()
         assert 15 < client.ttl(key) < 25
-        assert lock.extend(15)
+        assert all(lock.extend(1) for _ in range(15))
         assert 30 < client.ttl(key) < 40
         assert lock.extend(50, replace_ttl=True)
         assert 45 < client.ttl(key) < 55

@@ -4,6 +4,7 @@ import contextlib
 import functools
 import logging
 import threading
+import time
 from collections.abc import Iterator
 from types import SimpleNamespace
 from typing import Any, Literal, Self
@@ -26,6 +27,7 @@ _log = logging.getLogger("quorumlock")
 class _ThreadState(threading.local):
     token: bytes | None = None
     held: Held | None = None
+    expires: float
 
 
 class Lock:
@@ -97,6 +99,7 @@ class Lock:
         except Unavailable:
             return False
         self.local.held, self.local.token = held, held.token.encode()
+        self.local.expires = time.monotonic() + (self.timeout or 0)
         return True
 
     def locked(self) -> bool:
@@ -134,11 +137,14 @@ class Lock:
         if held is None or not self.timeout:
             cause = "it has no timeout" if held else "it was not acquired here"
             raise self._error(LockError, f"the lock cannot be extended: {cause}")
-        span = additional_time + (0 if replace_ttl else held.remaining)
+        # Not from `held.remaining`, whose margins would add up over many extensions.
+        now = time.monotonic()
+        span = additional_time + (0 if replace_ttl else max(0, self.local.expires - now))
         with self._redis_errors():
             held.check()
             if span > 0:
                 held.extend(span)
+                self.local.expires = now + span
         return True
 
     def reacquire(self) -> Literal[True]:
