@@ -1,15 +1,15 @@
 //! A handle that connects at its first use in each process.
 
 use crate::error::Failure;
-use crate::guard::Guard;
+use crate::holder::{Holder, Observer};
 use crate::operation::Operation;
 use crate::process::{ProcessLocal, locked};
 use crate::request::Request;
 use crate::settings::Settings;
-use futures_util::future::{BoxFuture, FutureExt, Shared};
+use futures_util::future::{BoxFuture, FutureExt, Shared, TryFutureExt};
 use pyo3::prelude::*;
 use quorumlock::any::Locks;
-use quorumlock::{Error, InMemory, Redlock, Released, Verdict};
+use quorumlock::{Election, Error, InMemory, Redlock, Released, Status, Verdict};
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -35,9 +35,26 @@ impl Client {
     fn acquire(&self, request: Request) -> Operation {
         let connection = self.connection();
         Operation::new(async move {
-            let lock = request.build(&connection.await?.0)?;
-            Ok(Guard::new(lock.acquire().await?))
+            // First, since connecting and waiting may cross a period's boundary.
+            let period = request.period()?;
+            request.acquire(&connection.await?.0, period).await
         })
+    }
+
+    fn holder(&self, resource: Vec<u8>) -> Operation {
+        Operation::new(
+            self.read(resource)
+                .map_ok(|status| status.holder().map(Holder::new)),
+        )
+    }
+
+    fn leader(&self, name: Vec<u8>) -> Operation {
+        let election = self.election(name);
+        Operation::new(async { Holder::of_leader(election.await?.leader().await) })
+    }
+
+    fn observe(&self, name: Vec<u8>) -> Observer {
+        Observer::new(self.election(name))
     }
 
     /// Returns whether the token still owned the lock.
@@ -50,15 +67,10 @@ impl Client {
 
     /// Returns whether the resource is locked, and the token that a quorum has.
     fn status(&self, resource: Vec<u8>) -> Operation {
-        let redlock = self.redlock("reading a lock's owner");
-        Operation::new(async move {
-            match redlock.await?.status(resource).await?.verdict() {
-                Verdict::Free => Ok((false, None)),
-                Verdict::Held { token, .. } => Ok((true, Some(token))),
-                Verdict::Unknown => Err(Failure::new("NoQuorum", "no quorum of masters answered")),
-                _ => Ok((true, None)),
-            }
-        })
+        Operation::new(self.read(resource).map_ok(|status| match status.verdict() {
+            Verdict::Held { token, .. } => (true, Some(token)),
+            verdict => (verdict != Verdict::Free, None),
+        }))
     }
 
     /// Closes this process's connection, if there is one. A later call connects again.
@@ -111,6 +123,22 @@ impl Client {
             Locks::Redlock(redlock) => Ok(redlock),
             _ => Err(Failure::needs_redis(purpose)),
         })
+    }
+
+    fn election(&self, name: Vec<u8>) -> impl Future<Output = Result<Election, Failure>> + use<> {
+        self.connection()
+            .map(|connected| Ok(connected?.0.election(name)?))
+    }
+
+    fn read(&self, resource: Vec<u8>) -> impl Future<Output = Result<Status, Failure>> + use<> {
+        let redlock = self.redlock("reading a lock's holder");
+        async {
+            let status = redlock.await?.status(resource).await?;
+            match status.verdict() {
+                Verdict::Unknown => Err(Failure::no_quorum(&status)),
+                _ => Ok(status),
+            }
+        }
     }
 
     fn in_memory<T: for<'py> IntoPyObject<'py> + 'static>(

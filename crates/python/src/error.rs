@@ -1,13 +1,18 @@
 //! Converts the library's errors to the exceptions in `quorumlock._errors`.
 
+use crate::holder::Holder;
 use pyo3::prelude::*;
-use quorumlock::{Answer, Error, ErrorKind, MasterAnswer};
+use quorumlock::{Answer, Error, ErrorKind, KeyState, Status};
+
+/// The fields of `quorumlock.MasterAnswer`.
+type Fields = (String, &'static str, Option<String>);
 
 /// An exception that has not been created yet, so that futures need no Python.
 pub(crate) struct Failure {
     class: &'static str,
     message: String,
-    masters: Vec<MasterAnswer>,
+    masters: Vec<Fields>,
+    holder: Option<Holder>,
 }
 
 impl Failure {
@@ -16,7 +21,21 @@ impl Failure {
             class,
             message: message.into(),
             masters: Vec::new(),
+            holder: None,
         }
+    }
+
+    pub(crate) fn no_quorum(status: &Status) -> Self {
+        let mut failure = Self::new("NoQuorum", "no quorum of masters answered");
+        for master in status.masters() {
+            let mut answer = Answer::Granted;
+            if let KeyState::Failed(fault) = master.state() {
+                failure.message += &format!("\n  {}: {fault}", master.address());
+                answer = Answer::Failed(fault.clone());
+            }
+            failure.masters.push(fields(master.address(), &answer));
+        }
+        failure
     }
 
     pub(crate) fn needs_redis(what: &str) -> Self {
@@ -42,31 +61,35 @@ impl<E: Into<Error>> From<E> for Failure {
             ErrorKind::Closed => "Closed",
             _ => "Error",
         };
+        let masters = error.masters().iter();
         Self {
             class,
             message: error.to_string(),
-            masters: error.masters().to_vec(),
+            masters: masters
+                .map(|master| fields(master.address(), master.answer()))
+                .collect(),
+            holder: error.holder().map(Holder::new),
         }
     }
 }
 
 impl From<Failure> for PyErr {
     fn from(failure: Failure) -> Self {
-        let masters: Vec<_> = failure.masters.iter().map(fields).collect();
+        let arguments = (failure.message, failure.masters, failure.holder);
         Python::attach(|py| {
             py.import("quorumlock._errors")
-                .and_then(|errors| errors.call_method1(failure.class, (failure.message, masters)))
+                .and_then(|errors| errors.call_method1(failure.class, arguments))
                 .map_or_else(|error| error, Self::from_value)
         })
     }
 }
 
-fn fields(master: &MasterAnswer) -> (&str, &str, Option<String>) {
-    let (answer, detail) = match master.answer() {
+fn fields(address: &str, answer: &Answer) -> Fields {
+    let (answer, detail) = match answer {
         Answer::Granted => ("granted", None),
         Answer::Denied => ("denied", None),
         Answer::Failed(fault) => ("failed", Some(fault.to_string())),
         _ => ("unanswered", None),
     };
-    (master.address(), answer, detail)
+    (address.to_owned(), answer, detail)
 }

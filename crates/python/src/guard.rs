@@ -5,23 +5,25 @@ use crate::operation::Operation;
 use crate::process::ProcessLocal;
 use pyo3::prelude::*;
 use quorumlock::guarded::Proof;
-use quorumlock::{Released, any};
+use quorumlock::{Period, PeriodState, Released, any};
 use std::sync::Arc;
 use std::time::Duration;
 
 #[pyclass(frozen)]
 pub(crate) struct Guard {
     inner: Arc<any::Guard>,
+    period: Option<(Period, PeriodState)>,
     /// Leaking this reference keeps the destructor from releasing the lock at exit.
     _owner: ProcessLocal<Arc<any::Guard>>,
 }
 
 impl Guard {
-    pub(crate) fn new(guard: any::Guard) -> Self {
+    pub(crate) fn new(guard: any::Guard, period: Option<(Period, PeriodState)>) -> Self {
         let inner = Arc::new(guard);
         Self {
             _owner: ProcessLocal::new(Arc::clone(&inner)),
             inner,
+            period,
         }
     }
 }
@@ -54,6 +56,23 @@ impl Guard {
 
     fn fence_may_repeat(&self) -> bool {
         self.inner.fence_may_repeat()
+    }
+
+    fn slot(&self) -> Option<usize> {
+        self.inner.slot()
+    }
+
+    fn period_is_unknown(&self) -> bool {
+        matches!(self.period, Some((_, PeriodState::Unknown)))
+    }
+
+    /// Records a periodic job as done, unless it lost its lock.
+    fn complete_period(&self) -> Option<Operation> {
+        let (period, _) = self.period.filter(|_| self.inner.loss().is_none())?;
+        let guard = Arc::clone(&self.inner);
+        Some(Operation::new(async move {
+            Ok(guard.complete_period(period).await?)
+        }))
     }
 
     /// Raises `LockLost` if the lock was lost.

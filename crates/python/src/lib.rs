@@ -11,6 +11,7 @@
 mod client;
 mod error;
 mod guard;
+mod holder;
 mod operation;
 mod process;
 mod request;
@@ -22,6 +23,7 @@ mod _native {
     use crate::{
         client::Client,
         guard::Guard,
+        holder::Observer,
         operation::{Notifier, Operation, notifier},
         process::begin_exit,
         settings::{check_prefix, parse_duration, parse_masters, read_file, read_masters, unquote},

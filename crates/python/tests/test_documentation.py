@@ -17,7 +17,8 @@ def test_snippets_run(program, fleet, monkeypatch):
     monkeypatch.setenv("QUORUMLOCK_MASTERS", ",".join(fleet.urls))
     snippets = re.findall(r"tests run it -->\n```python\n(.*?)```", PAGE, re.DOTALL)
     program("".join(snippets) + "pay(1); asyncio.run(transfer())").finish(
-        "charging with fencing token 1\ncancelled if the lock is lost\n"
+        "charging with fencing token 1\nbacking up\nleading in term 1\n"
+        "cancelled if the lock is lost\n"
     )
 
 

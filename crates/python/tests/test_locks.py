@@ -225,12 +225,20 @@ def test_decorator_refuses_work_that_would_run_after_the_release(memory):
         ("k", {"max_hold": timedelta.max}, ValueError, "max_hold"),
         ("k", {"min_validity": 40}, ValueError, "validity"),
         ("k", {"fenced": "no"}, TypeError, "fenced"),
+        ("k", {"permits": -1}, ValueError, "permits"),
+        ("k", {"permits": 2, "shared": True}, ValueError, "semaphore"),
+        ("k", {"label": 7}, TypeError, "label"),
+        ("k", {"label": "x" * 513}, ValueError, "label"),
+        ("k", {"once_per": 0}, ValueError, "period"),
+        ("k", {"once_per": 60, "offset": 60}, ValueError, "offset"),
+        ("k", {"once_per": 60, "shared": True}, ValueError, "exclusive"),
+        ("k", {"at_most_once": True}, ValueError, "need once_per"),
         ("k", {"timeout": 5}, TypeError, "unknown option 'timeout'"),
     ],
 )
 def test_bad_argument_names_its_cause(memory, resource, options, error, cause):
     with pytest.raises(error, match=cause):
-        memory.lock(resource, **options).acquire()
+        memory.lock(resource, **options).__enter__()
 
 
 def test_missing_in_memory_master_is_no_panic(memory):
@@ -243,6 +251,12 @@ def test_postgres_refuses_what_needs_redis(database, key):
         for call in (
             client.lock(["a", "b"]).acquire,
             client.lock("a", watchdog=False).acquire,
+            client.lock("a", permits=2).acquire,
+            client.lock("a", label="me").acquire,
+            client.lock(key, once_per=60).__enter__,
+            client.election("a").campaign("me").acquire,
+            client.election("a").observe().__next__,
+            lambda: client.holder("a"),
             lambda: held.extend(1),
         ):
             with pytest.raises(ValueError, match="PostgreSQL"):

@@ -11,10 +11,13 @@ See also the modules `barriers` (psycopg), `compat` (redis-py's interface) and `
 from . import _native
 from ._client import Redlock
 from ._decorator import current
+from ._election import Election, Observer
 from ._errors import (
+    AlreadyDone,
     Closed,
     ConfigurationError,
     Error,
+    Holder,
     InvalidArgument,
     LockHeld,
     LockLost,
@@ -30,10 +33,13 @@ from ._request import LockOptions
 __version__ = _native.VERSION
 
 __all__ = [
+    "AlreadyDone",
     "Closed",
     "ConfigurationError",
+    "Election",
     "Error",
     "Held",
+    "Holder",
     "InvalidArgument",
     "Lock",
     "LockHeld",
@@ -42,6 +48,7 @@ __all__ = [
     "MasterAnswer",
     "NoQuorum",
     "NotALock",
+    "Observer",
     "Redlock",
     "Unavailable",
     "current",
@@ -49,5 +56,5 @@ __all__ = [
 
 # Tracebacks and pickles use the public names.
 for _name in __all__:
-    if isinstance(_class := globals()[_name], type) and issubclass(_class, Error | MasterAnswer):
+    if isinstance(_class := globals()[_name], type) and issubclass(_class, Error | tuple):
         _class.__module__ = __name__

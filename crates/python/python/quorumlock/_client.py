@@ -4,9 +4,11 @@ from collections.abc import Callable, Iterable
 from typing import Literal, ParamSpec, Self, TypeVar, Unpack
 
 from . import _settings
-from ._arguments import Duration, Name, duration, wrong_type
+from ._arguments import Duration, Name, duration, name, wrong_type
 from ._connection import Connection
 from ._decorator import decorate, formatter
+from ._election import Election
+from ._errors import Holder
 from ._lock import Lock
 from ._request import LockOptions, Request, Resources
 from ._settings import File, Settings
@@ -71,10 +73,22 @@ class Redlock:
         Request((), options)  # Reports a bad option at import, instead of at the first call.
 
         def decorator(function: Callable[P, T]) -> Callable[P, T]:
-            name = formatter(resource, function) if isinstance(resource, str) else resource
-            return decorate(function, lambda *a, **kw: self.lock(name(*a, **kw), **options))
+            name_of = formatter(resource, function) if isinstance(resource, str) else resource
+            return decorate(function, lambda *a, **kw: self.lock(name_of(*a, **kw), **options))
 
         return decorator
+
+    def holder(self, resource: Name) -> Holder | None:
+        """Returns who holds the lock, or `None` if it is free or its holder gave no `label`."""
+        return wait(self._connection.client.holder(name("the resource", resource)))
+
+    async def holder_async(self, resource: Name) -> Holder | None:
+        """As `holder`."""
+        return await wait_async(self._connection.client.holder(name("the resource", resource)))
+
+    def election(self, resource: Name) -> Election:
+        """Returns the election whose leader holds this resource. Nothing is sent yet."""
+        return Election(self._connection, resource)
 
     def close(self, timeout: Duration = 1) -> None:
         """Ends all waits with `Closed`, and waits for pending releases. Held locks stay valid."""

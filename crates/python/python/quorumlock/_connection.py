@@ -4,11 +4,14 @@ import atexit
 import time
 import weakref
 from datetime import timedelta
+from typing import TypeVar
 
 from . import _native
 from ._errors import Closed
 from ._settings import Settings
 from ._wait import wait
+
+T = TypeVar("T")
 
 # How long exit waits for unacknowledged releases and rollbacks, over all clients.
 _EXIT_SECONDS = 0.5
@@ -20,7 +23,7 @@ class Connection:
     def __init__(self, settings: Settings) -> None:
         self._client = _native.Client(settings)
         self._closed = False
-        self.exiting = False
+        self._exiting = False
         _connections[id(self)] = self
 
     @property
@@ -29,13 +32,22 @@ class Connection:
             raise Closed("the client was closed")
         return self._client
 
+    def wait(self, operation: _native.Operation[T]) -> T:
+        """Waits for an operation that a daemon thread may still be in at exit."""
+        try:
+            return wait(operation)
+        except Closed:
+            if self._exiting:
+                raise SystemExit from None  # Ends the thread without a traceback.
+            raise
+
     def close(self, at_most: timedelta) -> _native.Operation[object] | None:
         self._closed = True
         return self._client.close(at_most)
 
     def drain(self, at_most: timedelta) -> None:
         """Finishes pending deletes. A later exit handler that needs a lock connects again."""
-        self.exiting = True
+        self._exiting = True
         if closing := self._client.close(at_most):
             wait(closing)
 

@@ -1,4 +1,4 @@
-"""The exceptions. The native module creates them by name."""
+"""The exceptions and their details. The native module creates them by name."""
 
 from collections.abc import Iterable
 from typing import Literal, NamedTuple
@@ -14,14 +14,34 @@ class MasterAnswer(NamedTuple):
     detail: str | None
 
 
+class Holder(NamedTuple):
+    """The holder of a labelled lock, or a leader, whose term is `fence`.
+
+    `since` is a Unix time by its own clock. `label` is another client's text: escape it to show it.
+    """
+
+    label: str
+    host: str
+    pid: int
+    since: float
+    fence: int | None
+
+
 class Error(Exception):
-    """A failed operation. `masters` has each master's answer, if any was asked."""
+    """A failed operation. `masters` has each master's answer, if any was asked.
+
+    `holder` tells who had the lock, if both that client and the refused request had a label.
+    """
 
     def __init__(
-        self, message: str = "", masters: Iterable[tuple[str, Answer, str | None]] = ()
+        self,
+        message: str = "",
+        masters: Iterable[tuple[str, Answer, str | None]] = (),
+        holder: Holder | None = None,
     ) -> None:
         super().__init__(message)
         self.masters = tuple(MasterAnswer(*master) for master in masters)
+        self.holder = holder
 
 
 class Unavailable(Error):
@@ -38,6 +58,10 @@ class NoQuorum(Unavailable):
 
 class LockLost(Error):
     """The lock is no longer held, so another client may be doing the same work."""
+
+
+class AlreadyDone(Error):
+    """A job with `once_per` was skipped, because it has run in this period."""
 
 
 class NotALock(Error):

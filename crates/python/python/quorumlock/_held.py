@@ -38,6 +38,11 @@ class Held:
         return self._guard.fence_may_repeat()
 
     @property
+    def slot(self) -> int | None:
+        """Which permit of a semaphore this is, counted from 0."""
+        return self._guard.slot()
+
+    @property
     def remaining(self) -> float:
         """The seconds for which the lock can be relied on without another extension."""
         return self._guard.remaining()

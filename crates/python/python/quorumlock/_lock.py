@@ -8,8 +8,9 @@ from typing import NamedTuple, ParamSpec, TypeVar
 
 from ._connection import Connection
 from ._decorator import decorate
-from ._errors import Closed, Error, LockLost
+from ._errors import Error, InvalidArgument, LockLost
 from ._held import Held, unreleased
+from ._native import Guard
 from ._request import Request
 from ._wait import Interrupt, wait, wait_async
 
@@ -47,10 +48,12 @@ class Lock:
 
         Raises `Unavailable` when the wait ends without it.
         """
+        self._refuse_periodic()
         return unreleased.keep(self._acquire())
 
     async def acquire_async(self) -> Held:
         """As `acquire`. Cancellation rolls the attempt back."""
+        self._refuse_periodic()
         return unreleased.keep(await self._acquire_async())
 
     def __call__(self, function: Callable[P, T]) -> Callable[P, T]:
@@ -62,8 +65,15 @@ class Lock:
         return held
 
     def __exit__(self, kind: object, raised: BaseException | None, traceback: object) -> None:
+        held = self._leave().held
         try:
-            self._leave().held.release()
+            try:
+                if raised is None and (recording := held._guard.complete_period()):
+                    wait(recording)
+            except Error as error:
+                _log.warning("%s", error)
+            finally:
+                held.release()
         except Error as error:
             _report(error, raised)
 
@@ -81,22 +91,32 @@ class Lock:
         _, held, interrupt = self._leave()
         cancelled = interrupt and interrupt.stop() and isinstance(raised, asyncio.CancelledError)
         try:
-            await held.release_async()
+            try:
+                if raised is None and (recording := held._guard.complete_period()):
+                    await wait_async(recording)
+            except Error as error:
+                _log.warning("%s", error)
+            finally:
+                await held.release_async()
         except Error as error:
             _report(error, None if cancelled else raised)
 
     def _acquire(self) -> Held:
         acquisition = self._connection.client.acquire(self._request)
-        try:
-            return Held(wait(acquisition), self._request.names)
-        except Closed:
-            if self._connection.exiting:
-                raise SystemExit from None  # Ends a waiting daemon thread without a traceback.
-            raise
+        return self._held(self._connection.wait(acquisition))
 
     async def _acquire_async(self) -> Held:
         acquisition = self._connection.client.acquire(self._request)
-        return Held(await wait_async(acquisition), self._request.names)
+        return self._held(await wait_async(acquisition))
+
+    def _held(self, guard: Guard) -> Held:
+        if guard.period_is_unknown():
+            _log.warning("%r may have run in this period: masters are down or restarted", self)
+        return Held(guard, self._request.names)
+
+    def _refuse_periodic(self) -> None:
+        if self._request.once_per is not None:
+            raise InvalidArgument("once_per must see whether the work succeeds; use `with`")
 
     def _leave(self) -> _Block:
         """Removes the caller's block. Frameworks may leave a block on another thread or task."""

@@ -1,0 +1,62 @@
+"""Leader election."""
+
+from typing import Self
+
+from ._arguments import Duration, Name, name
+from ._connection import Connection
+from ._errors import Holder
+from ._lock import Lock
+from ._request import LockOptions, Request
+from ._wait import wait, wait_async
+
+
+class Observer:
+    """Yields the current leader and then each change, with `for` or `async for`.
+
+    `None` is a vacancy, and short terms can be skipped. An outage raises `NoQuorum` once, after
+    which the iteration can be resumed.
+    """
+
+    def __init__(self, connection: Connection, resource: bytes) -> None:
+        self._connection = connection
+        self._changes = connection.client.observe(resource)
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> Holder | None:
+        return self._connection.wait(self._changes.next())
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> Holder | None:
+        return await wait_async(self._changes.next())
+
+
+class Election:
+    """An election of one leader; created by `Redlock.election`."""
+
+    def __init__(self, connection: Connection, resource: Name) -> None:
+        self._connection = connection
+        self._name = resource
+        self._resource = name("the resource", resource)
+
+    def campaign(
+        self, label: str, *, ttl: Duration | None = None, wait: Duration | None = None
+    ) -> Lock:
+        """Returns the lock whose holder leads. Its `fence` is the term, and releasing resigns."""
+        options = LockOptions(label=label, ttl=ttl, wait=wait)
+        return Lock(self._connection, Request(self._name, options, campaign=True))
+
+    def leader(self) -> Holder | None:
+        """Reads the current leader. This is a hint: only a held lock entitles a process to lead."""
+        return wait(self._connection.client.leader(self._resource))
+
+    async def leader_async(self) -> Holder | None:
+        """As `leader`."""
+        return await wait_async(self._connection.client.leader(self._resource))
+
+    def observe(self) -> Observer:
+        """Follows the leader as it changes."""
+        return Observer(self._connection, self._resource)
