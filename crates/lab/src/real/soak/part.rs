@@ -4,7 +4,7 @@ use super::Usage;
 use super::fault_schedule::FaultSchedule;
 use super::report::{Broke, Report};
 use crate::claims::{Claim, Judge};
-use crate::plan::{Plan, Strike, When};
+use crate::plan::When;
 use crate::real::clock::Timestamp;
 use crate::real::protocol::Step;
 use crate::real::testbed::Testbed;
@@ -50,8 +50,7 @@ impl Testbed {
     fn judged(&self) -> Outcome {
         let history = record::history(self);
         let plan = measured::measured(&self.plan, &history);
-        let findings =
-            Judge::after(self.coordinator.fence_before()).judge(&excusing(&plan), &history);
+        let findings = Judge::after(self.coordinator.fence_before()).judge(&plan, &history);
         Outcome {
             plan,
             history,
@@ -175,18 +174,4 @@ impl Testbed {
         self.coordinator.end();
         self.note_stuck(self.finish(), report);
     }
-}
-
-/// The plan to check against, with late delivery on a broken connection turned into a plain break.
-///
-/// The claims do not excuse late delivery, because a scenario demonstrates its effect. In a soak
-/// test it must not count as a failure.
-fn excusing(plan: &Plan) -> Plan {
-    let mut plan = plan.clone();
-    for fault in &mut plan.faults {
-        if let Strike::Strand(client, master, _) = fault.strike {
-            fault.strike = Strike::Break(client, master);
-        }
-    }
-    plan
 }
