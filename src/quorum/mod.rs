@@ -60,16 +60,16 @@ mod waiting;
 
 pub use acquire::{AcquireOutcome, AcquireRound};
 pub use admission::{
-    Admission, AdmissionConfig, Asked, Full, InvalidMarker, Known, MARKER_KEY, Marker, MarkerError,
-    MarkerState, Order, Reading, RestartPolicy, Rules, RunId, ServerFacts, ServerTime, Verdict,
-    View, Write,
+    Admission, AdmissionConfig, Asked, Full, InvalidMarker, Known, MARKER_KEY, Marker,
+    MarkerEditor, MarkerError, MarkerState, Observation, Order, Reading, RestartPolicy, Rules,
+    RunId, ServerFacts, ServerTime, Verdict, View, Write,
 };
 pub use attempt::{Attempt, Transmit};
 pub use cleanup::CleanupQueue;
 pub use extend::{ExtendOutcome, ExtendRound, Extension};
 pub use fence::{
-    AllFenceRules, CounterReading, Fence, FenceRules, FencedRound, Raised, Restoration,
-    RestoreStep, Stale, Stored, check_fence,
+    AllFenceRules, CopyStage, CounterReading, Fence, FenceRules, FencedRound, Raised, RepairStep,
+    Restoration, RestoreStep, Stale, Stored, check_fence,
 };
 pub use hold::{Hold, HoldAction};
 pub use input::{

@@ -2,7 +2,7 @@
 //!
 //! These functions are pure; `mod.rs` stores the readings and the in-flight requests.
 
-use super::{Admission, Known, RestartPolicy, Rules, View, Write};
+use super::{Admission, InvalidMarker, Known, RestartPolicy, Rules, View, Write};
 use crate::quorum::Moment;
 
 impl<R: Rules> Admission<R> {
@@ -41,7 +41,7 @@ impl<R: Rules> Admission<R> {
     /// For a master without a marker: quarantine it if another is a member, claim it if the
     /// deployment is new, and otherwise wait for its uptime to pass the quarantine.
     fn operation_for_missing(&self, view: &View, now: Moment) -> Option<Write> {
-        if !self.has_second_reading() {
+        if !self.has_second_reading() || self.disputed_ttl().is_some() {
             return None;
         }
         if self.sees_a_member() {
@@ -51,10 +51,32 @@ impl<R: Rules> Admission<R> {
             return Some(Write::Claim);
         }
         match view.due() {
-            None => Some(Write::Seen),
+            // Alone with an empty master, a client cannot know whether its maximum TTL is right.
+            None => (!R::AGREED_TTL || self.reaches_a_quorum()).then_some(Write::Seen),
             Some(due) if now >= due && self.is_settled(now) => Some(Write::Seen),
             Some(_) => None,
         }
+    }
+
+    /// The maximum TTL of other markers, if at least half of them disagree with this client's.
+    pub(super) fn disputed_ttl(&self) -> Option<InvalidMarker> {
+        let (mut agreeing, mut disagreeing, mut other) = (0, 0, None);
+        for master in &self.masters {
+            if let Known::Spoilt(why @ InvalidMarker::OtherTtl(_)) = master.view.known {
+                disagreeing += 1;
+                other = Some(why);
+            }
+            agreeing += usize::from(matches!(
+                master.view.known,
+                Known::Inherited | Known::Member(_)
+            ));
+        }
+        other.filter(|_| R::AGREED_TTL && disagreeing >= agreeing)
+    }
+
+    fn reaches_a_quorum(&self) -> bool {
+        let connected = self.masters.iter().filter(|m| m.view.known != Known::Away);
+        connected.count() >= self.terms.quorum()
     }
 
     /// Whether *fresh* masters can become members.

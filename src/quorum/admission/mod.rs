@@ -14,7 +14,7 @@
 //!    breaks or a request times out. Do not report replies after that; report a late one as a new
 //!    connection, so that the master is read again.
 //! 3. After each of these, and at [`next_due`](Admission::next_due), for every master:
-//!    [`poll`](Admission::poll) until it returns `None`. Each [`Order`] is one run of the script;
+//!    [`poll`](Admission::poll) until it returns `None`. [`MarkerEditor`] applies each [`Order`];
 //!    its answer goes to [`handle_answer`](Admission::handle_answer), or to
 //!    [`handle_spoilt`](Admission::handle_spoilt) or
 //!    [`handle_unreadable`](Admission::handle_unreadable).
@@ -32,6 +32,7 @@
 //! 3. At most one request per master is in flight.
 
 mod decide;
+mod editor;
 mod marker;
 mod rules;
 #[cfg(test)]
@@ -39,6 +40,7 @@ mod tests;
 mod view;
 mod write;
 
+pub use editor::{MarkerEditor, Observation};
 pub use marker::{MARKER_KEY, Marker, MarkerError, MarkerState, RunId, ServerTime};
 pub use rules::{AdmissionConfig, Full, RestartPolicy, Rules};
 pub use view::{Asked, InvalidMarker, Known, Reading, View};
@@ -227,6 +229,11 @@ impl<R: Rules> Admission<R> {
     pub fn verdict(&self, master: usize, now: Moment) -> Verdict {
         if self.is_off() {
             return Verdict::Unwatched;
+        }
+        if self.view(master).is_missing()
+            && let Some(why) = self.disputed_ttl()
+        {
+            return Verdict::Spoilt(why);
         }
         match self.view(master).known {
             Known::Away => Verdict::Away,

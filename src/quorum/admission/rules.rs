@@ -21,6 +21,18 @@ pub trait Rules: Copy + Debug {
     const FRESH_BY_ALL: bool = true;
     /// A promoted replica's age counts from when it is first seen, regardless of its uptime.
     const PROMOTED_IS_YOUNG: bool = true;
+    /// So does the age of a process without a marker that may have been flushed.
+    const FLUSHED_IS_YOUNG: bool = true;
+    /// Otherwise a quarantine counts from the start of the process.
+    const QUARANTINE_FROM_START: bool = true;
+    /// A marker from before a server's latest promotion does not admit it.
+    const LINEAGE: bool = true;
+    /// A client that has seen a master as a member never takes it for a new one.
+    const WITNESS: bool = true;
+    /// A marker is created only if a quorum has replied, and most other markers have its maximum TTL.
+    const AGREED_TTL: bool = true;
+    /// While the maximum TTL is being changed, the quarantine lasts for the longer of the two.
+    const QUARANTINE_COVERS_BOTH_TTLS: bool = true;
 }
 
 /// All rules, as used by the client.

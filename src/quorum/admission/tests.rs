@@ -247,15 +247,14 @@ fn where_it_is_forbidden_it_is_off_for_that_master_alone() {
 }
 
 #[test]
-fn a_marker_that_cannot_be_used_is_told_and_is_taken_for_a_members() {
+fn an_unusable_marker_is_reported_and_its_ttl_is_not_contradicted() {
     let other = Duration::from_secs(1);
     let theirs = Marker {
         longest_ttl: other,
         ..member("now", ServerTime::ZERO)
     };
     let mut fixture = Fixture::new(3, RestartPolicy::Usual, vec![Some(theirs), None, None]);
-    let expected = [(1, Write::Quarantine), (2, Write::Quarantine)];
-    assert_eq!(fixture.settle(NOW), expected);
+    assert_eq!(fixture.settle(NOW), []);
     assert_eq!(
         fixture.admission.verdict(0, NOW),
         Verdict::Spoilt(InvalidMarker::OtherTtl(other))
@@ -264,6 +263,10 @@ fn a_marker_that_cannot_be_used_is_told_and_is_taken_for_a_members() {
     fixture
         .admission
         .handle_spoilt(0, MarkerError::State.into());
+    assert_eq!(
+        fixture.settle(NOW),
+        [(1, Write::Quarantine), (2, Write::Quarantine)]
+    );
     assert_eq!(
         fixture.admission.verdict(0, NOW),
         Verdict::Spoilt(InvalidMarker::Text)

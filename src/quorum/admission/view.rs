@@ -4,14 +4,14 @@ use super::{AdmissionConfig, Marker, MarkerError, MarkerState, ServerFacts, Serv
 use crate::quorum::Moment;
 use std::time::Duration;
 
-/// One reply of the marker script.
+/// The result of one marker operation.
 ///
 /// Reads and writes both return one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reading {
     /// The server's identity, clock and uptime.
     pub server: ServerFacts,
-    /// The marker after the script ran.
+    /// The marker after the operation.
     pub marker: Option<Marker>,
     /// When the reply arrived on the client's clock, which is after the server read its own.
     pub at: Moment,

@@ -1,7 +1,4 @@
-//! A Rust model of the marker script, `marker.lua`.
-//!
-//! The client chooses the operation. The script computes the result from the stored marker and the
-//! server's clock. The model checker and the tests run this model in its place.
+//! The operations on a marker: each computes a new one from the stored one and the server's clock.
 //!
 //! Invariants:
 //! 1. A write for another process changes nothing.
@@ -30,7 +27,7 @@ pub struct ServerFacts {
 
 impl ServerFacts {
     /// The time since which this process has certainly lost no data.
-    fn intact_since<R: Rules>(&self) -> ServerTime {
+    pub(super) fn intact_since<R: Rules>(&self) -> ServerTime {
         if self.promoted && R::PROMOTED_IS_YOUNG {
             self.time
         } else {
@@ -60,7 +57,7 @@ pub enum Write {
 }
 
 impl Write {
-    /// The operation's name in the script.
+    /// The operation's name.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Look => "look",
@@ -73,7 +70,7 @@ impl Write {
     }
 }
 
-/// The arguments of one call of the marker script.
+/// One operation on a marker, with its arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Order {
     /// The operation.
@@ -109,7 +106,7 @@ impl Order {
         }
     }
 
-    /// The marker that results on this server, which is what the script returns.
+    /// The marker that results on this server.
     pub fn result(&self, current: Option<Marker>, server: &ServerFacts) -> Option<Marker> {
         self.result_under::<Full>(current, server)
     }

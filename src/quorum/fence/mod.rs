@@ -7,11 +7,13 @@
 //!    JavaScript and JSON.
 //! 2. No token is issued before a quorum of masters stores it.
 
+mod repair;
 mod restore;
 mod round;
 mod rules;
 mod stored;
 
+pub use repair::{CopyStage, RepairStep};
 pub use restore::{CounterReading, Restoration, RestoreStep};
 pub use round::FencedRound;
 pub use rules::{AllFenceRules, FenceRules};

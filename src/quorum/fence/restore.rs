@@ -6,8 +6,7 @@
 //! Every issued token was stored on a quorum. Any N − quorum + 1 intact masters intersect that
 //! quorum, so their maximum is at least that token.
 
-use super::super::quorum_of;
-use super::Fence;
+use super::{Fence, RepairStep};
 
 /// One master's counter for one resource, and whether it is intact.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,8 +73,7 @@ impl Restoration {
                 }
             }
         }
-        let quorum = quorum_of(masters);
-        let meets_every_quorum = (masters + 1).saturating_sub(quorum);
+        let meets_every_quorum = RepairStep::sources_needed(masters);
         if whole >= meets_every_quorum {
             RestoreStep::Raise(max_intact)
         } else if masters.saturating_sub(forgot) >= meets_every_quorum {
@@ -89,6 +87,7 @@ impl Restoration {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::quorum::quorum_of;
     use CounterReading::{Forgot, Whole};
     use RestoreStep::{MayRepeat, Raise, Wait};
 

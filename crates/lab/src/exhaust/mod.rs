@@ -53,6 +53,8 @@ mod machines;
 mod report;
 mod sizes;
 mod spec;
+#[cfg(test)]
+mod storage;
 mod symmetry;
 #[cfg(test)]
 mod tests;

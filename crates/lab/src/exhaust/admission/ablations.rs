@@ -19,6 +19,8 @@ macro_rules! without {
     )* };
 }
 
+pub(super) use without;
+
 without! {
     /// A *seen* marker counts only after it has been rewritten as *member*.
     WithoutAgedSeen: AGED_SEEN_COUNTS;
@@ -30,10 +32,11 @@ without! {
     WithoutPromotion: PROMOTED_IS_YOUNG;
 }
 
-/// [`ONE_RESTART`], limited to the given kinds of restart.
+/// [`ONE_RESTART`], limited to the given kinds of restart, and to clients that witness nothing.
 const fn with(restarts: &'static [Restart]) -> Bounds {
     Bounds {
         restarts,
+        clients: [super::Version::Released; 2],
         ..ONE_RESTART
     }
 }

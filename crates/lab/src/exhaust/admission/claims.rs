@@ -1,7 +1,7 @@
 //! The safety (S) and liveness (L) properties that are checked in every state.
 
 use super::model::Bounds;
-use super::world::{CLIENTS, Client, HERE, State, T};
+use super::world::{CLIENTS, HERE, LONGEST_TTL, Started, State, T};
 use quorumlock::quorum::{Known, Rules, Verdict, Write};
 
 /// S, S': no two holders.
@@ -15,7 +15,7 @@ pub(super) fn usable_at_once<R: Rules>(world: &State<R>, bounds: &Bounds) -> boo
         let mut present = world.clone();
         run_alone(&mut present, c, bounds.reachable);
         let mut new = world.clone();
-        new.clients[c] = Client::new(bounds.policy);
+        new.clients[c].reset();
         run_alone(&mut new, c, bounds.reachable);
         [present, new]
             .iter()
@@ -26,7 +26,7 @@ pub(super) fn usable_at_once<R: Rules>(world: &State<R>, bounds: &Bounds) -> boo
 /// L2: after T, every reachable master votes, whatever its history.
 pub(super) fn back_after_t<R: Rules>(world: &State<R>, bounds: &Bounds) -> bool {
     let mut later = world.clone();
-    later.clients[0] = Client::new(bounds.policy);
+    later.clients[0].reset();
     run_alone(&mut later, 0, bounds.reachable);
     for _ in 0..T {
         later.left[2] = u8::MAX;
@@ -43,6 +43,38 @@ pub(super) fn quarantine_respected<R: Rules>(world: &State<R>, bounds: &Bounds) 
             let verdict = world.clients[c].machine.verdict(m, HERE);
             verdict != Verdict::Counts || world.servers[m].barred.is_none()
         })
+    })
+}
+
+/// Whatever was lost, a client that knew a master before does not count it within T of the loss.
+pub(super) fn witness_waits<R: Rules>(world: &State<R>, bounds: &Bounds) -> bool {
+    (0..bounds.reachable).all(|m| {
+        world.servers[m].forgot.is_none()
+            || world.clients[0].machine.verdict(m, HERE) != Verdict::Counts
+    })
+}
+
+/// No marker has another maximum TTL than the deployment's.
+pub(super) fn not_poisoned<R: Rules>(world: &State<R>, _: &Bounds) -> bool {
+    world
+        .servers
+        .iter()
+        .filter_map(|server| server.marker)
+        .all(|marker| marker.longest_ttl == LONGEST_TTL)
+}
+
+/// The first client to meet a process that has run for T counts it at once.
+pub(super) fn votes_after_uptime<R: Rules>(world: &State<R>, bounds: &Bounds) -> bool {
+    let mut met = world.clone();
+    met.clients[0].reset();
+    run_alone(&mut met, 0, bounds.reachable);
+    world.servers.iter().enumerate().all(|(m, server)| {
+        let was_met = server
+            .marker
+            .is_some_and(|marker| marker.run_id == super::world::run_id(true));
+        was_met
+            || server.started != Started::Ago(T)
+            || met.clients[0].machine.verdict(m, HERE) == Verdict::Counts
     })
 }
 

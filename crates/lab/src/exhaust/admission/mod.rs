@@ -12,12 +12,15 @@
 mod ablations;
 mod claims;
 mod model;
+mod operations;
 mod pack;
+mod version;
 mod world;
 
 use claims::{back_after_t, one_holder, quarantine_respected, usable_at_once};
 use model::{Bounds, Found, Premise, UNLIMITED, search};
 use quorumlock::quorum::{Full, RestartPolicy, Write};
+use version::Version;
 use world::{Action, Restart};
 
 const ALL: &[Restart] = &[
@@ -31,6 +34,7 @@ const ALL: &[Restart] = &[
 /// A new deployment, one restart of any kind, no ticks: the smallest bounds that threaten S.
 const ONE_RESTART: Bounds = Bounds {
     policy: RestartPolicy::Usual,
+    clients: [Version::Current; 2],
     start: &[],
     left: [1, 0, 0],
     restarts: ALL,

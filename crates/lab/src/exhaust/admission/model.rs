@@ -1,7 +1,8 @@
 //! The transitions of the admission model, and their bounds.
 
 use super::super::engine::{self, Successor, World};
-use super::pack::key;
+use super::pack::{Key, key};
+use super::version::Version;
 use super::world::{Action, CLIENTS, Client, HERE, MASTERS, Restart, Server, State};
 use quorumlock::quorum::{Admission, Known, Members, RestartPolicy, Rules, Verdict, View, Write};
 use std::collections::BTreeMap;
@@ -11,6 +12,7 @@ use std::rc::Rc;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Bounds {
     pub(super) policy: RestartPolicy,
+    pub(super) clients: [Version; CLIENTS],
     /// Actions that lead to the initial state.
     pub(super) start: &'static [Action],
     /// Restarts, crashes and ticks; [`UNLIMITED`] for any number.
@@ -59,7 +61,8 @@ pub(super) struct Found {
     pub(super) sometimes: Sometimes,
 }
 
-type Invariant<R> = fn(&State<R>, &Bounds) -> bool;
+type Machines<R> = BTreeMap<(Version, [View; MASTERS]), Rc<Admission<R>>>;
+pub(super) type Invariant<R> = fn(&State<R>, &Bounds) -> bool;
 
 /// Checks the invariant in every state within the bounds, up to its first violation.
 pub(super) fn search<R: Rules>(bounds: &Bounds, invariant: Invariant<R>) -> Found {
@@ -81,12 +84,12 @@ struct Model<R: Rules> {
     bounds: Bounds,
     invariant: Invariant<R>,
     sometimes: Sometimes,
-    machines: BTreeMap<[View; MASTERS], Rc<Admission<R>>>,
+    machines: Machines<R>,
 }
 
 impl<R: Rules> World for Model<R> {
     type State = State<R>;
-    type Key = u128;
+    type Key = Key;
     type Step = Action;
     type Property = ();
 
@@ -115,7 +118,7 @@ impl<R: Rules> World for Model<R> {
         (!holds).then_some(())
     }
 
-    fn key(&mut self, state: &State<R>) -> u128 {
+    fn key(&mut self, state: &State<R>) -> Key {
         key(state, self.bounds.reachable)
     }
 
@@ -125,19 +128,16 @@ impl<R: Rules> World for Model<R> {
 }
 
 /// Interns equal state machines, because the search frontier dominates memory use.
-fn share<R: Rules>(
-    world: &mut State<R>,
-    machines: &mut BTreeMap<[View; MASTERS], Rc<Admission<R>>>,
-) {
+fn share<R: Rules>(world: &mut State<R>, machines: &mut Machines<R>) {
     for client in &mut world.clients {
         let views = [0, 1, 2].map(|m| client.machine.view(m));
-        let shared = machines.entry(views);
+        let shared = machines.entry((client.version, views));
         client.machine = Rc::clone(shared.or_insert_with(|| Rc::clone(&client.machine)));
     }
 }
 
 fn started<R: Rules>(bounds: &Bounds) -> State<R> {
-    let mut world = State::new(bounds.policy, [UNLIMITED; 3]);
+    let mut world = State::new(bounds.clients, bounds.policy, [UNLIMITED; 3]);
     for action in bounds.start {
         perform(&mut world, *action, bounds, &mut Sometimes::default());
     }
@@ -208,9 +208,9 @@ fn perform<R: Rules>(
         Action::Set(c, m) => {
             let other_holds = world.clients[1 - c].holds();
             sometimes.contended |= world.set(c, m) && other_holds;
-            world.give_up(bounds.policy);
+            world.give_up();
         }
-        Action::Crash(c) => world.crash(c, bounds.policy),
+        Action::Crash(c) => world.crash(c),
         Action::Restart(m, how) => {
             let held = |c: usize| {
                 let client = &world.clients[c];
@@ -218,7 +218,7 @@ fn perform<R: Rules>(
             };
             sometimes.forgot_while_held |= how != Restart::Whole && (held(0) || held(1));
             world.restart(m, how);
-            world.give_up(bounds.policy);
+            world.give_up();
         }
         Action::Tick => {
             let before = quarantined(world);

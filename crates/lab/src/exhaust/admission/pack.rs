@@ -1,24 +1,28 @@
-//! Packs a state into one integer, which is equal for symmetric states.
+//! Packs a state into a few integers, which are equal for symmetric states.
 //!
 //! The packing is exact: every field that can affect a transition has its own bits. It omits run
 //! IDs (a master has at most two), the `since` of markers where it is never read, and the copy of
 //! the marker that a client keeps for comparison.
 
-use super::world::{CLIENTS, MASTERS, NOW, Server, Started, State, T, TICK, run_id};
-use quorumlock::quorum::{Known, Marker, MarkerState, Moment, Rules, View, Write};
+use super::world::{CLIENTS, LONGEST_TTL, MASTERS, NOW, Server, Started, State, T, TICK, run_id};
+use quorumlock::quorum::{Known, Marker, MarkerState, Moment, Rules, ServerTime, View, Write};
 
-/// Bits of one master with both clients' knowledge of it.
-const MASTER_BITS: u32 = 13 + 2 * CLIENT_BITS;
-const CLIENT_BITS: u32 = 11;
+const CLIENT_BITS: u32 = 13;
+
+pub(super) type Key = [u64; MASTERS + 1];
 
 /// The smallest packing over all permutations of masters and clients.
 ///
 /// Reachable and unreachable masters are not interchangeable.
-pub(super) fn key<R: Rules>(world: &State<R>, reachable: usize) -> u128 {
-    named(world, reachable, [0, 1]).min(named(world, reachable, [1, 0]))
+pub(super) fn key<R: Rules>(world: &State<R>, reachable: usize) -> Key {
+    let plain = named(world, reachable, [0, 1]);
+    if world.clients[0].version != world.clients[1].version {
+        return plain;
+    }
+    plain.min(named(world, reachable, [1, 0]))
 }
 
-fn named<R: Rules>(world: &State<R>, reachable: usize, order: [usize; CLIENTS]) -> u128 {
+fn named<R: Rules>(world: &State<R>, reachable: usize, order: [usize; CLIENTS]) -> Key {
     let mut masters = [0_u64; MASTERS];
     for (m, packed) in masters.iter_mut().enumerate() {
         *packed = server(&world.servers[m]);
@@ -27,18 +31,15 @@ fn named<R: Rules>(world: &State<R>, reachable: usize, order: [usize; CLIENTS]) 
         }
     }
     masters[..reachable].sort_unstable();
-    let mut all = 0_u128;
-    for packed in masters {
-        all = all << MASTER_BITS | u128::from(packed);
-    }
+    let mut all = 0;
     for c in order {
         let age = world.clients[c].attempt.map_or(T, |attempt| attempt.age);
-        all = all << 2 | u128::from(age);
+        all = all << 2 | u64::from(age);
     }
     for left in world.left {
-        all = all << 3 | u128::from(left.min(7));
+        all = all << 3 | u64::from(left.min(7));
     }
-    all
+    [masters[0], masters[1], masters[2], all]
 }
 
 fn server(server: &Server) -> u64 {
@@ -48,6 +49,15 @@ fn server(server: &Server) -> u64 {
         Started::Promoted => 3,
     };
     let mut packed = marker(server.marker);
+    let is = |test: fn(Marker) -> bool| server.marker.is_some_and(test);
+    for flag in [
+        server.flushed,
+        server.lineage_changed,
+        is(|it| it.since == ServerTime::ZERO),
+        is(|it| it.longest_ttl == LONGEST_TTL),
+    ] {
+        packed = packed << 1 | u64::from(flag);
+    }
     for two_bits in [
         age(server.lock),
         started,
@@ -100,7 +110,8 @@ fn seen_by<R: Rules>(world: &State<R>, c: usize, m: usize) -> u64 {
         Known::Inherited => 4,
         Known::Seen(due) => 5 + ticks(due),
         Known::Member(from) => 8 + ticks(from),
-        Known::Unreadable | Known::Spoilt(_) => unreachable!("not modelled"),
+        Known::Spoilt(_) => 11,
+        Known::Unreadable => unreachable!("not modelled"),
     };
     let asked = asked.map_or(0, |asked| {
         let write = match asked.write {
@@ -118,7 +129,12 @@ fn seen_by<R: Rules>(world: &State<R>, c: usize, m: usize) -> u64 {
         (attempt.pending.contains(m), attempt.granted.contains(m))
     });
     let flags = u64::from(current) << 2 | u64::from(pending) << 1 | u64::from(granted);
-    (known << 4 | asked) << 3 | flags
+    let witnessed = match client.witnessed[m] {
+        None => 0,
+        Some(marker) if marker.since != ServerTime::ZERO => 1,
+        Some(marker) => 2 + u64::from(marker.run_id == run_id(true)),
+    };
+    ((known << 4 | asked) << 3 | flags) << 2 | witnessed
 }
 
 /// The number of ticks until `due`, at most two.

@@ -1,6 +1,6 @@
 //! The state of the admission model: three masters and two clients that want one resource.
 //!
-//! Clients run the library's state machine, and masters run its model of the marker script.
+//! Clients run the library's state machine, and its marker editor.
 //! Connecting, reading, sending a write, applying it and each SET are separate steps that
 //! interleave freely. A crash replaces a client with a new one. Not modelled: releases (clients
 //! crash instead), extensions (quarantine does not block them) and clock steps.
@@ -10,9 +10,10 @@
 //!    states that differ only in absolute time are equal.
 //! 2. Anything older than T, the maximum TTL, is discarded.
 
+use super::version::Version;
 use quorumlock::quorum::{
-    Admission, AdmissionTerms, Drift, Marker, MarkerState, Members, Moment, Order, Reading,
-    RestartPolicy, Rules, RunId, ServerFacts, ServerTime, Write,
+    Admission, AdmissionTerms, Drift, Marker, MarkerState, Members, Moment, Observation, Order,
+    Reading, RestartPolicy, Rules, RunId, ServerFacts, ServerTime, Write,
 };
 use std::fmt;
 use std::rc::Rc;
@@ -57,6 +58,10 @@ pub(super) enum Restart {
     Earlier,
     /// None, but with a long uptime: an empty replica was promoted.
     Promoted,
+    /// None, in the same process.
+    Flushed,
+    /// The marker but not the lock, in the same process: it was demoted and promoted again.
+    FailedBack,
 }
 
 /// How long a master's process has been running.
@@ -72,6 +77,9 @@ pub(super) struct Server {
     /// The age of the lock's key, whichever client owns it.
     pub(super) lock: Option<u8>,
     pub(super) started: Started,
+    pub(super) flushed: bool,
+    /// Its replication ID has not been recorded since its latest promotion.
+    pub(super) lineage_changed: bool,
     /// Ticks since it lost data, if fewer than T.
     pub(super) forgot: Option<u8>,
     /// How long ago it restarted while it could vote, if that is less than T.
@@ -123,15 +131,35 @@ pub(super) struct Client<R: Rules> {
     /// In-flight writes.
     pub(super) sent: [Option<Write>; MASTERS],
     pub(super) attempt: Option<Attempt>,
+    pub(super) version: Version,
+    policy: RestartPolicy,
+    pub(super) witnessed: [Option<Marker>; MASTERS],
 }
 
 impl<R: Rules> Client<R> {
-    pub(super) fn new(policy: RestartPolicy) -> Self {
+    /// Replaces the client with a new process.
+    pub(super) fn reset(&mut self) {
+        *self = Self::new(self.version, self.policy);
+    }
+
+    fn new(version: Version, policy: RestartPolicy) -> Self {
         Self {
-            machine: Rc::new(Admission::new(terms(policy))),
+            version,
+            policy,
+            witnessed: [None; MASTERS],
+            machine: Rc::new(version.machine(policy)),
             sent: [None; MASTERS],
             attempt: None,
         }
+    }
+
+    /// The request that applies `write` to the current process.
+    fn order(&self, write: Write) -> Order {
+        Order::new(
+            write,
+            Some(run_id(true)),
+            &self.version.editor::<R>(self.policy).config(),
+        )
     }
 
     pub(super) fn holds(&self) -> bool {
@@ -188,17 +216,19 @@ pub(super) struct State<R: Rules> {
 
 impl<R: Rules> State<R> {
     /// Empty masters that have just started, and disconnected clients.
-    pub(super) fn new(policy: RestartPolicy, left: [u8; 3]) -> Self {
+    pub(super) fn new(versions: [Version; CLIENTS], policy: RestartPolicy, left: [u8; 3]) -> Self {
         let server = Server {
             marker: None,
             lock: None,
             started: Started::Ago(0),
+            flushed: false,
+            lineage_changed: false,
             forgot: None,
             barred: None,
         };
         Self {
             servers: [server; MASTERS],
-            clients: [Client::new(policy), Client::new(policy)],
+            clients: versions.map(|version| Client::new(version, policy)),
             left,
         }
     }
@@ -223,14 +253,14 @@ impl<R: Rules> State<R> {
         let client = &mut self.clients[c];
         let order = Rc::make_mut(&mut client.machine).poll(m, HERE);
         let order = order.expect("a write");
-        assert_eq!(order, written(order.write));
+        assert_eq!(order, client.order(order.write));
         client.sent[m] = Some(order.write);
     }
 
     /// Applies the in-flight write. Returns whether it was a claim on an already claimed master.
     pub(super) fn apply(&mut self, c: usize, m: usize) -> bool {
         let write = self.clients[c].sent[m].take();
-        let order = written(write.expect("an in-flight write"));
+        let order = self.clients[c].order(write.expect("an in-flight write"));
         let raced = order.write == Write::Claim && !self.servers[m].is_missing();
         self.answer(c, m, &order);
         raced
@@ -238,10 +268,17 @@ impl<R: Rules> State<R> {
 
     fn answer(&mut self, c: usize, m: usize, order: &Order) {
         let server = &mut self.servers[m];
-        server.marker = order.result_under::<R>(server.marker, &server.facts());
+        let client = &mut self.clients[c];
+        let mut seen = Observation::new(server.facts(), server.marker);
+        (seen.never_deleted, seen.lineage_changed) = (!server.flushed, server.lineage_changed);
+        let marker =
+            client
+                .version
+                .apply::<R>(client.policy, m, *order, &mut seen, &mut client.witnessed);
+        (server.marker, server.lineage_changed) = (seen.marker, seen.lineage_changed);
         let reading = Reading {
             server: server.facts(),
-            marker: server.marker,
+            marker,
             at: HERE,
         };
         Rc::make_mut(&mut self.clients[c].machine).handle_answer(m, &reading);
@@ -265,7 +302,8 @@ impl<R: Rules> State<R> {
             granted: Members::NONE,
         });
         // Once a client starts locking, it takes no further admission steps.
-        client.machine = Rc::new(Admission::new(terms(RestartPolicy::Usual)));
+        client.machine = Rc::new(client.version.machine(client.policy));
+        client.witnessed = [None; MASTERS];
         client.sent = [None; MASTERS];
         attempt.pending.remove(m);
         let lock = &mut self.servers[m].lock;
@@ -278,17 +316,17 @@ impl<R: Rules> State<R> {
     }
 
     /// Replaces clients that can no longer reach a quorum; their SETs could only block others.
-    pub(super) fn give_up(&mut self, policy: RestartPolicy) {
+    pub(super) fn give_up(&mut self) {
         for client in &mut self.clients {
             let is_over = |a: Attempt| a.granted.len() + a.pending.len() < 2;
             if client.attempt.is_some_and(is_over) {
-                *client = Client::new(policy);
+                client.reset();
             }
         }
     }
 
-    pub(super) fn crash(&mut self, c: usize, policy: RestartPolicy) {
-        self.clients[c] = Client::new(policy);
+    pub(super) fn crash(&mut self, c: usize) {
+        self.clients[c].reset();
         self.left[1] -= 1;
     }
 
@@ -305,24 +343,32 @@ impl<R: Rules> State<R> {
         };
         let kept = server.marker.map(|marker| before(marker.state, marker));
         server.marker = match how {
-            Restart::Empty | Restart::Promoted => None,
+            Restart::Empty | Restart::Promoted | Restart::Flushed => None,
+            Restart::FailedBack => server.marker,
             Restart::Whole | Restart::WithoutLock => kept,
             Restart::Earlier => kept
                 .filter(|marker| marker.state == MarkerState::Member)
                 .map(|marker| before(MarkerState::Fresh, marker)),
         };
         server.started = match how {
-            Restart::Promoted => Started::Promoted,
+            Restart::Promoted | Restart::FailedBack => Started::Promoted,
+            Restart::Flushed => server.started,
             Restart::Empty | Restart::Whole | Restart::WithoutLock | Restart::Earlier => {
                 Started::Ago(0)
             }
         };
+        server.flushed = how == Restart::Flushed;
+        server.lineage_changed = server.started == Started::Promoted;
         if how != Restart::Whole {
             server.lock = None;
             server.forgot = Some(0);
         }
         for client in &mut self.clients {
             Rc::make_mut(&mut client.machine).handle_disconnected(m);
+            if !matches!(how, Restart::Flushed | Restart::FailedBack) {
+                client.witnessed[m] =
+                    client.witnessed[m].map(|marker| before(marker.state, marker));
+            }
             client.sent[m] = None;
             if let Some(attempt) = &mut client.attempt {
                 attempt.pending.remove(m);
@@ -340,7 +386,9 @@ impl<R: Rules> State<R> {
             if let Started::Ago(age) = &mut server.started {
                 *age = T.min(*age + 1);
             }
-            if let Some(marker) = &mut server.marker {
+            if let Some(marker) = &mut server.marker
+                && marker.since != ServerTime::ZERO
+            {
                 marker.since = since_long_ago(marker.since.minus(TICK));
             }
         }
@@ -355,15 +403,10 @@ impl<R: Rules> State<R> {
     }
 }
 
-/// The request that applies `write` to the current process.
-fn written(write: Write) -> Order {
-    Order::new(write, Some(run_id(true)), &terms(RestartPolicy::Usual))
-}
-
 /// Normalizes timestamps older than T, which all have the same effect.
 fn since_long_ago(since: ServerTime) -> ServerTime {
     if since <= NOW.minus(TICK * u32::from(T)) {
-        ServerTime::ZERO
+        ServerTime::LONG_AGO
     } else {
         since
     }

@@ -1,0 +1,103 @@
+//! Failovers, flushes, witnesses, mixed versions and changes of the maximum TTL.
+
+use super::ablations::without;
+use super::claims::{not_poisoned, one_holder, votes_after_uptime, witness_waits};
+use super::model::{Bounds, Invariant, Premise, search};
+use super::version::Version::{Changing, Current, Misconfigured, Released};
+use super::world::Restart;
+use super::{ALL, DEPLOYED, ONE_RESTART, TWO_RESTARTS, is_upheld};
+use quorumlock::quorum::{Full, Rules};
+
+without! {
+    NoLineage: LINEAGE;
+    NoWitness: WITNESS;
+    AnyTtl: AGREED_TTL;
+    TrustsUptime: FLUSHED_IS_YOUNG;
+    FromFirstContact: QUARANTINE_FROM_START;
+    ShortQuarantine: QUARANTINE_COVERS_BOTH_TTLS;
+}
+
+/// One restart of these kinds in an established deployment.
+const fn after(restarts: &'static [Restart]) -> Bounds {
+    Bounds {
+        left: [1, 0, 2],
+        restarts,
+        ..TWO_RESTARTS
+    }
+}
+
+/// Asserts that a property holds under all rules, and fails under `R`.
+fn is_needed<R: Rules>(bounds: &Bounds, full: Invariant<Full>, ablated: Invariant<R>) {
+    let name = std::any::type_name::<R>();
+    is_upheld(name, &search(bounds, full));
+    println!("{:?}", search(bounds, ablated).broken.expect(name));
+}
+
+#[test]
+fn lineage_exposes_a_failover_and_back() {
+    is_needed::<NoLineage>(&after(&[Restart::FailedBack]), one_holder, one_holder);
+}
+
+#[test]
+fn a_quarantine_counts_from_the_start_of_the_process() {
+    let bounds = Bounds {
+        locks: false,
+        ..after(&[Restart::Empty, Restart::Whole])
+    };
+    is_needed::<FromFirstContact>(&bounds, votes_after_uptime, votes_after_uptime);
+}
+
+#[test]
+fn a_flushed_master_is_younger_than_its_process() {
+    is_needed::<TrustsUptime>(&after(&[Restart::Flushed]), one_holder, one_holder);
+}
+
+#[test]
+fn a_witness_waits_even_if_all_masters_are_emptied() {
+    let bounds = Bounds {
+        // The first client stays connected.
+        start: &DEPLOYED[..DEPLOYED.len() - 1],
+        clients: [Current, Released],
+        left: [3, 0, 0],
+        locks: false,
+        premise: Premise::Anything,
+        ..after(&[Restart::Empty])
+    };
+    is_needed::<NoWitness>(&bounds, witness_waits, witness_waits);
+}
+
+#[test]
+fn a_misconfigured_client_writes_no_marker() {
+    let bounds = Bounds {
+        clients: [Current, Misconfigured],
+        locks: false,
+        premise: Premise::OneWithinTOrNoMember,
+        ..TWO_RESTARTS
+    };
+    is_needed::<AnyTtl>(&bounds, not_poisoned, not_poisoned);
+}
+
+#[test]
+fn the_quarantine_covers_both_ttls_during_a_change() {
+    let bounds = Bounds {
+        clients: [Released, Changing],
+        ..after(&[Restart::Empty])
+    };
+    is_needed::<ShortQuarantine>(&bounds, one_holder, one_holder);
+}
+
+/// Without `AGREED_TTL`, a released client is modelled exactly.
+#[test]
+fn released_and_current_clients_exclude_each_other() {
+    for bounds in [ONE_RESTART, after(ALL)] {
+        let found = search::<AnyTtl>(
+            &Bounds {
+                clients: [Current, Released],
+                ..bounds
+            },
+            one_holder,
+        );
+        is_upheld("mixed versions", &found);
+        assert!(found.sometimes.contended && found.sometimes.forgot_while_held);
+    }
+}

@@ -1,0 +1,60 @@
+//! The kinds of client that can share the masters.
+
+use super::world::{LONGEST_TTL, terms};
+use quorumlock::quorum::{
+    Admission, AdmissionConfig, Marker, MarkerEditor, Observation, Order, RestartPolicy, Rules,
+};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Version {
+    Current,
+    /// 0.1.0, which trusts the marker alone. It differs from that release in leaving a master
+    /// unmarked until it reaches a quorum, unless the rules disable `AGREED_TTL`.
+    Released,
+    /// A current client with half the deployment's maximum TTL.
+    Misconfigured,
+    /// A current client that is prepared for halving the maximum TTL.
+    Changing,
+}
+
+impl Version {
+    pub(super) fn editor<R: Rules>(self, policy: RestartPolicy) -> MarkerEditor<R> {
+        let (config, half) = (terms(policy), LONGEST_TTL / 2);
+        match self {
+            Self::Current | Self::Released => MarkerEditor::new(config, None),
+            Self::Misconfigured => MarkerEditor::new(
+                AdmissionConfig {
+                    longest_ttl: half,
+                    ..config
+                },
+                None,
+            ),
+            Self::Changing => MarkerEditor::new(config, Some(half)),
+        }
+    }
+
+    pub(super) fn machine<R: Rules>(self, policy: RestartPolicy) -> Admission<R> {
+        Admission::new(self.editor::<R>(policy).config())
+    }
+
+    /// Applies `order` to `seen`, and returns the marker that the client's machine is told.
+    pub(super) fn apply<R: Rules>(
+        self,
+        policy: RestartPolicy,
+        master: usize,
+        order: Order,
+        seen: &mut Observation,
+        witnessed: &mut [Option<Marker>],
+    ) -> Option<Marker> {
+        if self == Self::Released {
+            seen.marker = order.result_under::<R>(seen.marker, &seen.server);
+            return seen.marker;
+        }
+        let (editor, before) = (self.editor::<R>(policy), witnessed[master]);
+        if let Some(marker) = editor.edit(master, order, seen, witnessed) {
+            (seen.marker, seen.lineage_changed) = (Some(marker), false);
+        }
+        witnessed[master] = editor.membership(seen, before).or(before);
+        editor.interpret(seen, before)
+    }
+}

@@ -1,0 +1,177 @@
+//! Interprets a stored marker in the light of other evidence, and computes its replacement.
+//!
+//! A marker alone does not reveal every data loss. [`MarkerEditor`] hides one that the evidence
+//! contradicts, so that [`Admission`](super::Admission) sees an ordinary restart. The driver stores
+//! each result by compare-and-set.
+
+use super::{
+    AdmissionConfig, Full, Marker, MarkerState, Order, RestartPolicy, Rules, ServerFacts,
+    ServerTime, Write,
+};
+use std::marker::PhantomData;
+use std::time::Duration;
+
+/// What one connection reports about its server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Observation {
+    /// The server's identity, clock and uptime.
+    pub server: ServerFacts,
+    /// The stored marker.
+    pub marker: Option<Marker>,
+    /// The server's statistics show that this process has never deleted or evicted a key.
+    pub never_deleted: bool,
+    /// The server was promoted, and its replication ID is not the one recorded with the marker.
+    pub lineage_changed: bool,
+}
+
+impl Observation {
+    /// An observation without further evidence.
+    pub fn new(server: ServerFacts, marker: Option<Marker>) -> Self {
+        Self {
+            server,
+            marker,
+            never_deleted: false,
+            lineage_changed: false,
+        }
+    }
+}
+
+/// Translates between stored markers and the [`Admission`](super::Admission) machine.
+///
+/// The `witnessed` arguments hold the latest [membership](Self::membership) that this client has
+/// seen of a master, on any connection.
+#[derive(Clone, Copy, Debug)]
+pub struct MarkerEditor<R: Rules = Full> {
+    config: AdmissionConfig,
+    /// The current and the next maximum TTL.
+    accepted: [Duration; 2],
+    rules: PhantomData<R>,
+}
+
+impl<R: Rules> MarkerEditor<R> {
+    /// Creates an editor that also accepts markers with `next_max_ttl`.
+    pub fn new(mut config: AdmissionConfig, next_max_ttl: Option<Duration>) -> Self {
+        let (current, next) = (
+            config.longest_ttl,
+            next_max_ttl.unwrap_or(config.longest_ttl),
+        );
+        config.longest_ttl = if R::QUARANTINE_COVERS_BOTH_TTLS {
+            current.max(next)
+        } else {
+            next
+        };
+        Self {
+            config,
+            accepted: [current, next],
+            rules: PhantomData,
+        }
+    }
+
+    /// The settings for the machine, with the longer of the two maximum TTLs.
+    pub fn config(&self) -> AdmissionConfig {
+        self.config
+    }
+
+    /// The same editor under another policy.
+    #[must_use]
+    pub fn with_policy(mut self, policy: RestartPolicy) -> Self {
+        self.config.policy = policy;
+        self
+    }
+
+    /// Whether a marker with this maximum TTL is valid.
+    pub fn accepts(&self, max_ttl: Duration) -> bool {
+        self.accepted.contains(&max_ttl)
+    }
+
+    /// The marker to report to the machine.
+    pub fn interpret(&self, seen: &Observation, witnessed: Option<Marker>) -> Option<Marker> {
+        let mut marker = seen.marker?;
+        if !self.accepts(marker.longest_ttl) {
+            return Some(marker);
+        }
+        if R::WITNESS && witnessed.is_some_and(|before| !may_follow(&marker, &before)) {
+            return None;
+        }
+        if R::LINEAGE && seen.lineage_changed {
+            marker.run_id = "demoted".parse().ok()?;
+        }
+        marker.longest_ttl = self.config.longest_ttl;
+        Some(marker)
+    }
+
+    /// The stored marker, if it validly admits the running process.
+    pub fn membership(&self, seen: &Observation, witnessed: Option<Marker>) -> Option<Marker> {
+        let marker = self.interpret(seen, witnessed)?;
+        let admits = marker.state == MarkerState::Member
+            && marker.run_id == seen.server.run_id
+            && self.accepts(marker.longest_ttl);
+        seen.marker.filter(|_| admits)
+    }
+
+    /// The marker that `order` stores on `master`, or `None` if it changes nothing.
+    pub fn edit(
+        &self,
+        master: usize,
+        mut order: Order,
+        seen: &Observation,
+        witnessed: &[Option<Marker>],
+    ) -> Option<Marker> {
+        let before = witnessed
+            .get(master)
+            .copied()
+            .flatten()
+            .filter(|_| R::WITNESS);
+        if before.is_some() && matches!(order.write, Write::Claim | Write::Seen) {
+            order.write = Write::Quarantine;
+        }
+        // The uptime says nothing if the process may have been flushed, or may have been running
+        // while this client still used its predecessor.
+        let mut server = seen.server;
+        if before.is_some() || R::FLUSHED_IS_YOUNG && seen.marker.is_none() && !seen.never_deleted {
+            server.uptime = Duration::ZERO;
+        }
+        let current = self.interpret(seen, before);
+        let mut marker = order
+            .result_under::<R>(current, &server)
+            .filter(|new| Some(*new) != current)?;
+        if R::QUARANTINE_FROM_START
+            && order.write == Write::Quarantine
+            && self.config.policy != RestartPolicy::Strict
+            && current.is_none_or(|current| current.run_id != server.run_id)
+        {
+            marker.since = server.intact_since::<R>().max(ServerTime::LONG_AGO);
+        }
+        let stored = seen
+            .marker
+            .map(|stored| stored.longest_ttl)
+            .filter(|ttl| self.accepts(*ttl));
+        marker.longest_ttl = stored.unwrap_or_else(|| self.prevailing_ttl(witnessed));
+        Some(marker)
+    }
+
+    /// The maximum TTL for a new marker: the next one once most masters have it.
+    fn prevailing_ttl(&self, witnessed: &[Option<Marker>]) -> Duration {
+        let count = |ttl| {
+            witnessed
+                .iter()
+                .flatten()
+                .filter(|marker| marker.longest_ttl == ttl)
+                .count()
+        };
+        let [current, next] = self.accepted;
+        if count(next) > count(current) {
+            next
+        } else {
+            current
+        }
+    }
+}
+
+/// Whether a master that was admitted by `before` can rightly store `marker` later. Anything else
+/// was written by a client that mistook it for a new server.
+fn may_follow(marker: &Marker, before: &Marker) -> bool {
+    let unchanged = (marker.run_id, marker.since) == (before.run_id, before.since);
+    marker.state == MarkerState::Member && (unchanged || marker.since != ServerTime::ZERO)
+}
