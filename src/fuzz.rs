@@ -5,7 +5,8 @@
 
 use crate::guarded;
 use crate::master::{
-    Fault, Key, Keys, MasterAddress, info_field, parse, parse::Acquired, parse_push, read_marker,
+    Fault, Key, Keys, MasterAddress, ServerReport, info_field, parse, parse::Acquired, parse_push,
+    swapped,
 };
 use redis::{PushInfo, Value};
 
@@ -45,8 +46,9 @@ pub(crate) fn answer(bytes: &[u8]) {
     }
     if let Ok(value) = &answer {
         let _read = guarded::read(value.clone());
+        let _marker = swapped(value);
+        let _report = ServerReport::parse(value.as_sequence().unwrap_or_default());
     }
-    let _marker = read_marker(answer);
 }
 
 /// Only one exact reply is a grant. A fenced grant needs a counter for each key.

@@ -98,8 +98,8 @@ mod testing;
 pub use answer::{Answer, MasterAnswer};
 #[cfg(feature = "client")]
 pub use engine::{
-    Attempts, DisabledFeature, KeyState, Membership, PendingCleanup, PendingCleanup as Remaining,
-    WakeUps,
+    Attempts, Diagnosis, DisabledFeature, KeyState, Membership, PendingCleanup,
+    PendingCleanup as Remaining, WakeUps,
 };
 #[cfg(feature = "client")]
 pub use error::{Error, ErrorKind};

@@ -264,7 +264,7 @@ impl Engine {
     }
 
     /// Returns why `master` cannot vote now, if so.
-    fn check_voter(&self, master: usize, now: Moment) -> Result<(), Fault> {
+    pub(super) fn check_voter(&self, master: usize, now: Moment) -> Result<(), Fault> {
         self.connections[master].check(Replay::Never)?;
         self.admission.check(master, now)
     }
@@ -420,7 +420,8 @@ impl<'a> Run<'a> {
     }
 
     fn transmit(&mut self, now: Moment) {
-        let claim = self.claim;
+        let (claim, engine) = (self.claim, self.engine);
+        let floors = |master: usize| engine.connections[master].floors.get();
         while let Some(transmit) = self.attempt.poll_transmit(now) {
             match transmit {
                 Transmit::Set(masters) => {
@@ -429,13 +430,17 @@ impl<'a> Run<'a> {
                 Transmit::Raise(master, values) => {
                     self.send(
                         master,
-                        Command::One(raise(&claim.keys, &claim.token, &values)),
+                        Command::One(raise(&claim.keys, &claim.token, &values, floors(master))),
                         RAISE,
                     );
                 }
                 Transmit::Spread(master, values) => {
                     self.unanswered_spreads += 1;
-                    self.send(master, Command::One(spread(&claim.keys, &values)), SPREAD);
+                    self.send(
+                        master,
+                        Command::One(spread(&claim.keys, &values, floors(master))),
+                        SPREAD,
+                    );
                 }
             }
         }
@@ -449,7 +454,8 @@ impl<'a> Run<'a> {
         let command = Command::Acquire {
             claim: Arc::clone(self.claim),
             ttl_ms: self.request.lease.ttl_ms(),
-            marker: self.engine.admission.expected_marker(master),
+            check: self.engine.admission.grant_check(master).map(Box::new),
+            floored: self.request.fenced && self.engine.connections[master].floors.get(),
         };
         self.send(master, command, SET);
     }
@@ -510,6 +516,7 @@ impl<'a> Run<'a> {
             Err(fault) => {
                 if fault.kind() == FaultKind::NotAdmitted {
                     self.engine.recheck_admission(master);
+                    self.incomplete = true;
                 }
                 self.attempt.handle_vote(master, fault.vote(), now);
                 self.faults.push((master, fault));

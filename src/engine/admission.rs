@@ -3,17 +3,17 @@
 //! Invariant: a verdict is always about the current socket. A new socket resets it before any
 //! request is accepted, and requests that depend on it are never replayed.
 
-use super::batch::{Command, Replay};
 use super::connection::Connection;
-use super::replies::{Replies, Reply};
+use super::markers::Snapshot;
 use super::{Core, Engine, until};
-use crate::answer::Answer;
-use crate::master::{Fault, FaultKind, MarkerAnswer, marker, read_marker};
+use crate::master::{AdmissionCheck, Fault, FaultKind};
 use crate::quorum::{
-    Admission, AdmissionConfig, Known, Members, Moment, Order, RestartPolicy, ServerTime, Spoilt,
-    Verdict, Write,
+    Admission, InvalidMarker, Known, Marker, MarkerEditor, Moment, Order, Reading, RestartPolicy,
+    ServerTime, Verdict, Write,
 };
 use crate::sys::{clock, lock};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +30,7 @@ const INVALID_RETRY_AFTER: Duration = Duration::from_secs(2);
 pub enum Membership {
     /// Its grants count.
     Member,
-    /// Its grants count, but restarts go unnoticed: the check is forbidden there, or turned off.
+    /// Its grants count, but restarts or failovers go unnoticed: the check is forbidden there, or turned off.
     Unwatched,
     /// It restarted and may have lost locks, so its grants do not count yet.
     Quarantined {
@@ -74,33 +74,31 @@ pub(super) struct AdmissionDriver {
     wake: Notify,
 }
 
-struct State {
-    machine: Admission,
+/// The machine and what it has been told.
+pub(super) struct State {
+    pub(super) machine: Admission,
+    editor: MarkerEditor,
     masters: Vec<Master>,
-    /// The machine's verdicts at time zero, so that each quarantine shows its end.
+    /// Each master's latest membership. Unlike the rest, it outlives connections.
+    witnessed: Vec<Option<Marker>>,
+    /// The verdicts at time zero, so that each quarantine shows its end.
     verdicts: Vec<Verdict>,
 }
 
 #[derive(Clone, Default)]
 struct Master {
-    /// Tags requests. Incrementing it discards the replies to earlier ones.
+    /// Tags operations. Incrementing it cancels earlier ones.
     generation: u64,
-    unanswered: usize,
-    /// When unanswered requests time out, or else when to start over after a failure.
-    timer: Option<Moment>,
-    /// The error that the master returned instead of its marker.
-    fault: Option<Fault>,
+    /// When to start over after a failure.
+    retry: Option<Moment>,
+    /// The result of the latest operation.
+    latest: Option<Result<Snapshot, Fault>>,
 }
 
 impl AdmissionDriver {
     pub(super) fn new(core: &Arc<Core>) -> Self {
-        let terms = core.settings.admission;
         Self {
-            state: RefCell::new(State {
-                machine: Admission::new(terms),
-                masters: vec![Master::default(); terms.masters],
-                verdicts: lock(&core.verdicts).clone(),
-            }),
+            state: RefCell::new(State::new(core.settings.markers)),
             core: Arc::clone(core),
             idle: Cell::new(true),
             wake: Notify::new(),
@@ -121,7 +119,7 @@ impl AdmissionDriver {
     }
 
     pub(super) fn handle_disconnected(&self, master: usize) {
-        self.update(|state| state.give_up(master, None, None));
+        self.update(|state| state.give_up(master));
         self.wake.notify_one();
     }
 
@@ -136,65 +134,34 @@ impl AdmissionDriver {
 
     /// Returns why a grant of `master` would not count, if so.
     pub(super) fn check(&self, master: usize, now: Moment) -> Result<(), Fault> {
+        self.state.borrow().check(master, now)
+    }
+
+    /// The check that follows each grant: in watchful mode, and on a server that can fail over
+    /// without closing its connections.
+    pub(super) fn grant_check(&self, master: usize) -> Option<AdmissionCheck> {
+        let needed =
+            self.core.settings.watchful || self.state.borrow().snapshot(master)?.report.replicated;
+        needed.then(|| self.continuity_check(master))?
+    }
+
+    /// A check that the master still has its current admission.
+    pub(super) fn continuity_check(&self, master: usize) -> Option<AdmissionCheck> {
         let state = self.state.borrow();
-        let (kind, detail) = match state.verdicts[master] {
-            Verdict::QuarantinedUntil(end) if end > now => (
-                FaultKind::Quarantined,
-                format!("for another {:.1?}", now.until(end)),
-            ),
-            Verdict::Counts | Verdict::Unwatched | Verdict::QuarantinedUntil(_) => return Ok(()),
-            Verdict::Undecided { until: None } => return Err(Fault::new(FaultKind::NotAdmitted)),
-            Verdict::Undecided { until: Some(end) } => (
-                FaultKind::NotAdmitted,
-                format!(
-                    "it may have lost locks that stay valid for another {:.1?}",
-                    now.until(end)
-                ),
-            ),
-            Verdict::Away => {
-                let cause = state.masters[master]
-                    .fault
-                    .as_ref()
-                    .map(|fault| format!(": {fault}"));
-                (
-                    FaultKind::NotAdmitted,
-                    format!(
-                        "its restart status is unavailable{}",
-                        cause.unwrap_or_default()
-                    ),
-                )
-            }
-            Verdict::Spoilt(Spoilt::OtherTtl(other)) => {
-                let own = self.core.settings.admission.longest_ttl;
-                (
-                    FaultKind::BadMarker,
-                    format!(
-                        "it was admitted with a maximum TTL of {other:?}, but this client uses {own:?}"
-                    ),
-                )
-            }
-            Verdict::Spoilt(Spoilt::Text) => (
-                FaultKind::BadMarker,
-                "the key quorumlock:member holds an invalid value".to_owned(),
-            ),
-        };
-        Err(Fault::with_detail(kind, detail))
+        Some(AdmissionCheck {
+            marker: format!("member {} ", state.admission(master)?),
+            replication_id: state.snapshot(master)?.report.replication_id.clone(),
+        })
     }
 
-    /// The marker that must still be stored after each grant, if the handle verifies that.
-    pub(super) fn expected_marker(&self, master: usize) -> Option<Arc<str>> {
-        if !self.core.settings.watchful {
-            return None;
-        }
-        let marker = self.state.borrow().machine.admitted(master, Moment::MAX)?;
-        Some(marker.to_string().into())
+    /// Identifies the master's current admission.
+    pub(super) fn admission(&self, master: usize) -> Option<Arc<str>> {
+        self.state.borrow().admission(master)
     }
 
-    /// Identifies the master's current admission, if it may have lost counters before it.
+    /// The same, only if the master may have lost counters before it.
     pub(super) fn readmission(&self, master: usize) -> Option<Arc<str>> {
-        let marker = self.state.borrow().machine.admitted(master, Moment::MAX)?;
-        (marker.since > ServerTime::ZERO)
-            .then(|| format!("{} {}", marker.run_id, marker.since.as_millis()).into())
+        self.state.borrow().readmission(master)
     }
 
     /// When a quorum's grants will count, if they do not yet and only time is missing.
@@ -210,16 +177,118 @@ impl AdmissionDriver {
         }
         let state = &mut *self.state.borrow_mut();
         change(state);
-        for (master, verdict) in state.verdicts.iter_mut().enumerate() {
-            *verdict = state.machine.verdict(master, Moment::ZERO);
-        }
+        state.refresh_verdicts();
         lock(&self.core.verdicts).clone_from(&state.verdicts);
     }
 }
 
 impl State {
-    fn restart(&mut self, master: usize) {
-        self.machine.handle_connected(master);
+    pub(super) fn new(editor: MarkerEditor) -> Self {
+        let config = editor.config();
+        let mut state = Self {
+            machine: Admission::new(config),
+            editor,
+            masters: vec![Master::default(); config.masters],
+            witnessed: vec![None; config.masters],
+            verdicts: Vec::new(),
+        };
+        state.refresh_verdicts();
+        state
+    }
+
+    pub(super) fn refresh_verdicts(&mut self) {
+        let verdict = |master| match self.machine.verdict(master, Moment::ZERO) {
+            Verdict::Counts if self.fault(master).is_some() => Verdict::Unwatched,
+            verdict => verdict,
+        };
+        self.verdicts = (0..self.masters.len()).map(verdict).collect();
+    }
+
+    pub(super) fn membership(&self, master: usize, now: Moment) -> Membership {
+        Membership::of(self.verdicts[master], now)
+    }
+
+    pub(super) fn snapshot(&self, master: usize) -> Option<&Snapshot> {
+        self.masters[master].latest.as_ref()?.as_ref().ok()
+    }
+
+    /// What the master refused or failed to report.
+    pub(super) fn fault(&self, master: usize) -> Option<Fault> {
+        match self.masters[master].latest.as_ref()? {
+            Ok(snapshot) => snapshot.lineage_fault(),
+            Err(fault) => Some(fault.clone()),
+        }
+    }
+
+    fn admission(&self, master: usize) -> Option<Arc<str>> {
+        let marker = self.machine.admitted(master, Moment::MAX)?;
+        Some(format!("{} {}", marker.run_id, marker.since.as_millis()).into())
+    }
+
+    pub(super) fn readmission(&self, master: usize) -> Option<Arc<str>> {
+        let marker = self.machine.admitted(master, Moment::MAX)?;
+        (marker.since > ServerTime::ZERO).then(|| self.admission(master))?
+    }
+
+    pub(super) fn check(&self, master: usize, now: Moment) -> Result<(), Fault> {
+        let (kind, detail) = match self.verdicts[master] {
+            Verdict::QuarantinedUntil(end) if end > now => (
+                FaultKind::Quarantined,
+                format!("for another {:.1?}", now.until(end)),
+            ),
+            Verdict::Counts | Verdict::Unwatched | Verdict::QuarantinedUntil(_) => return Ok(()),
+            Verdict::Undecided { until: None } => return Err(Fault::new(FaultKind::NotAdmitted)),
+            Verdict::Undecided { until: Some(end) } => (
+                FaultKind::NotAdmitted,
+                format!(
+                    "it may have lost locks that stay valid for another {:.1?}",
+                    now.until(end)
+                ),
+            ),
+            Verdict::Away => {
+                let cause = self.fault(master).map(|fault| format!(": {fault}"));
+                (
+                    FaultKind::NotAdmitted,
+                    format!(
+                        "its restart status is unavailable{}",
+                        cause.unwrap_or_default()
+                    ),
+                )
+            }
+            Verdict::Spoilt(InvalidMarker::OtherTtl(other)) => {
+                let own = self.editor.config().longest_ttl;
+                (
+                    FaultKind::BadMarker,
+                    format!(
+                        "the masters record a maximum TTL of {other:?}, but this client uses {own:?}"
+                    ),
+                )
+            }
+            Verdict::Spoilt(InvalidMarker::Text) => (
+                FaultKind::BadMarker,
+                "the key quorumlock:member holds an invalid value".to_owned(),
+            ),
+        };
+        Err(Fault::with_detail(kind, detail))
+    }
+
+    /// The snapshot after `order`, if that changes the marker.
+    pub(super) fn edit(
+        &self,
+        master: usize,
+        order: Order,
+        snapshot: &Snapshot,
+    ) -> Option<Snapshot> {
+        if snapshot.is_invalid() && order.write != Write::AdmitByHand {
+            return None;
+        }
+        let marker = self
+            .editor
+            .edit(master, order, &snapshot.observation(), &self.witnessed)?;
+        Some(snapshot.with_marker(marker))
+    }
+
+    fn reset(&mut self, master: usize) {
         let generation = self.masters[master].generation + 1;
         self.masters[master] = Master {
             generation,
@@ -227,164 +296,145 @@ impl State {
         };
     }
 
-    /// Goes on without `master` until `retry`, or until it reconnects.
-    fn give_up(&mut self, master: usize, fault: Option<Fault>, retry: Option<Moment>) {
-        if self.machine.view(master).known != Known::Away {
-            self.machine.handle_disconnected(master);
+    pub(super) fn restart(&mut self, master: usize) {
+        self.machine.handle_connected(master);
+        self.reset(master);
+    }
+
+    fn give_up(&mut self, master: usize) {
+        self.machine.handle_disconnected(master);
+        self.reset(master);
+    }
+
+    /// Reports the result of an operation to the machine.
+    pub(super) fn handle_result(
+        &mut self,
+        master: usize,
+        result: Result<Snapshot, Fault>,
+        now: Moment,
+    ) {
+        match &result {
+            Ok(snapshot) if snapshot.is_invalid() => {
+                self.machine.handle_spoilt(master, InvalidMarker::Text)
+            }
+            Ok(snapshot) => {
+                let (seen, before) = (snapshot.observation(), self.witnessed[master]);
+                let marker = self.editor.interpret(&seen, before);
+                self.witnessed[master] = self.editor.membership(&seen, before).or(before);
+                self.machine.handle_answer(
+                    master,
+                    &Reading {
+                        server: seen.server,
+                        marker,
+                        at: now,
+                    },
+                );
+            }
+            Err(fault) if fault.kind() == FaultKind::WrongType => {
+                self.machine.handle_spoilt(master, InvalidMarker::Text)
+            }
+            Err(fault) if fault.is_unsupported() => self.machine.handle_unreadable(master),
+            Err(_) => self.give_up(master),
         }
-        let generation = self.masters[master].generation + 1;
-        self.masters[master] = Master {
-            generation,
-            unanswered: 0,
-            timer: retry,
-            fault,
+        self.masters[master].latest = Some(result);
+        self.masters[master].retry = match self.machine.view(master).known {
+            Known::Away => Some(now.plus(RETRY_AFTER)),
+            Known::Spoilt(_) => Some(now.plus(INVALID_RETRY_AFTER)),
+            _ => None,
         };
     }
 
-    fn handle_reply(
-        &mut self,
-        Reply {
-            master,
-            tag,
-            result,
-        }: Reply,
-        now: Moment,
-    ) {
-        let entry = &mut self.masters[master];
-        if tag != entry.generation {
-            return;
-        }
-        entry.unanswered -= 1;
-        if let Err(fault) = feed(&mut self.machine, master, read_marker(result), now) {
-            self.give_up(master, Some(fault), Some(now.plus(RETRY_AFTER)));
-        } else if entry.unanswered == 0 {
-            let invalid = matches!(self.machine.view(master).known, Known::Spoilt(_));
-            entry.timer = invalid.then(|| now.plus(INVALID_RETRY_AFTER));
-        }
-    }
-
     fn handle_time(&mut self, connection: &Connection, now: Moment) {
-        let entry = &self.masters[connection.index];
-        if entry.timer.is_none_or(|due| due > now) {
-            return;
-        }
-        if entry.unanswered == 0 && connection.is_responsive() {
-            self.restart(connection.index);
-        } else {
-            self.give_up(connection.index, None, Some(now.plus(RETRY_AFTER)));
+        let retry = &mut self.masters[connection.index].retry;
+        if retry.is_some_and(|due| due <= now) {
+            *retry = Some(now.plus(RETRY_AFTER));
+            if connection.is_responsive() {
+                self.restart(connection.index);
+            }
         }
     }
-}
-
-fn feed(
-    machine: &mut Admission,
-    master: usize,
-    answer: MarkerAnswer,
-    now: Moment,
-) -> Result<(), Fault> {
-    match answer {
-        MarkerAnswer::Read(parts) => machine.handle_answer(master, &parts.at(now)),
-        MarkerAnswer::Spoilt(why) => machine.handle_spoilt(master, why),
-        MarkerAnswer::Unreadable => machine.handle_unreadable(master),
-        MarkerAnswer::Failed(fault) => return Err(fault),
-    }
-    Ok(())
 }
 
 impl Engine {
     /// Reads and writes the masters' markers as the state machine asks. Never returns.
     pub(super) async fn run_admission(&self) {
-        let mut replies = Replies::new(self.core.settings.connect_timeout);
+        let mut running = FuturesUnordered::new();
+        let run = async |master, generation, order| {
+            let result = self.apply(master, generation, order).await;
+            self.admission.update(|state| {
+                if state.masters[master].generation == generation {
+                    state.handle_result(master, result, clock::now());
+                }
+            });
+        };
         loop {
             let mut due = Moment::MAX;
-            self.admission
-                .update(|state| due = self.send_marker_requests(state, &mut replies));
+            self.admission.update(|state| {
+                due = self.poll_orders(state, |master, generation, order| {
+                    running.push(run(master, generation, order))
+                });
+            });
             self.progress.notify_waiters();
+            self.repairs.wake();
             tokio::select! {
                 biased;
-                Some(reply) = replies.next(Moment::MAX) => {
-                    self.admission.update(|state| state.handle_reply(reply, clock::now()));
-                }
+                Some(()) = running.next() => {}
                 _ = until(due, self.admission.wake.notified()) => {}
             }
         }
     }
 
-    /// Sends what is due, and returns when to check again.
-    fn send_marker_requests(&self, state: &mut State, replies: &mut Replies) -> Moment {
+    /// Starts the operations that are due, and returns when to check again.
+    fn poll_orders(&self, state: &mut State, start: impl Fn(usize, u64, Order)) -> Moment {
         let now = clock::now();
         for connection in &self.connections {
             state.handle_time(connection, now);
         }
         let all_tried = self.masters_where(Connection::is_starting).is_empty();
-        for (master, entry) in state.masters.iter_mut().enumerate() {
+        let mut idle = all_tried;
+        for (master, entry) in state.masters.iter().enumerate() {
             // Judging a missing marker earlier would mistake a new deployment for one with masters down.
             let unmarked = matches!(
                 state.machine.view(master).known,
                 Known::Missing | Known::Seen(_) | Known::Fresh
             );
-            while (all_tried || !unmarked)
+            if (all_tried || !unmarked)
                 && let Some(order) = state.machine.poll(master, now)
             {
-                entry.unanswered += 1;
-                entry.timer = Some(self.connect_deadline());
-                self.connections[master].send(
-                    Command::One(marker(&order)),
-                    Replay::Never,
-                    replies.tagged(entry.generation),
-                );
+                start(master, entry.generation, order);
             }
+            idle &= state.machine.view(master).asked.is_none();
         }
-        self.admission
-            .idle
-            .set(all_tried && state.masters.iter().all(|entry| entry.unanswered == 0));
-        let timers = state.masters.iter().filter_map(|entry| entry.timer);
-        timers
+        self.admission.idle.set(idle);
+        let retries = state.masters.iter().filter_map(|entry| entry.retry);
+        retries
             .chain(state.machine.next_due(now))
             .min()
             .unwrap_or(Moment::MAX)
     }
 
-    /// Admits `masters` on the operator's word that they lost no lock that is still held.
-    ///
-    /// That says nothing about fencing counters, which are trusted only in a new deployment.
-    pub(crate) async fn admit(&self, masters: Members, timeout: Duration) -> Vec<Answer> {
-        let terms = AdmissionConfig {
-            policy: RestartPolicy::Usual,
-            ..self.core.settings.admission
+    /// Carries out one order, and returns the marker that results.
+    async fn apply(&self, master: usize, generation: u64, order: Order) -> Result<Snapshot, Fault> {
+        let state = &self.admission.state;
+        // The steps of a new deployment do not depend on the time, and so save a round trip.
+        let undated = matches!(order.write, Write::Claim | Write::Commit)
+            && state.borrow().witnessed[master].is_none();
+        let latest = state.borrow().snapshot(master).filter(|_| undated).cloned();
+        let old = match latest {
+            Some(snapshot) => snapshot,
+            None => self.read_marker(master, order.write != Write::Look).await?,
         };
-        let script = |write| marker(&Order::new(write, None, &terms));
-        let mut machine = Admission::new(terms);
-        (0..terms.masters).for_each(|master| machine.handle_connected(master));
-        let markers = self
-            .broadcast(&script(Write::Look), Replay::Never, timeout)
-            .await;
-        for (master, result) in markers.into_iter().enumerate() {
-            if feed(&mut machine, master, read_marker(result), clock::now()).is_err() {
-                machine.handle_disconnected(master);
-            }
-        }
-        let writes: &[Write] = match machine.is_new() {
-            true => &[Write::Claim, Write::Commit, Write::AdmitByHand],
-            false => &[Write::AdmitByHand],
+        let Some(new) = state.borrow().edit(master, order, &old) else {
+            return Ok(old);
         };
-        let commands = |_| writes.iter().copied().map(script).collect();
-        let results = self
-            .gather_many(masters, commands, Replay::Never, timeout)
-            .await;
-        let mut answers = vec![Answer::Unanswered; terms.masters];
-        for master in masters.iter() {
-            let result = results[master]
-                .clone()
-                .and_then(|values| super::batch::into_result(values.last()));
-            answers[master] = match (read_marker(result.clone()), result) {
-                (MarkerAnswer::Read(_), _) => Answer::Granted,
-                (MarkerAnswer::Failed(fault), _) | (_, Err(fault)) => Answer::Failed(fault),
-                (_, Ok(_)) => Answer::Failed(Fault::new(FaultKind::Protocol)),
-            };
-            self.recheck_admission(master);
+        let cancelled = state.borrow().masters[master].generation != generation;
+        if cancelled
+            || self.core.settings.admission.policy == RestartPolicy::ReadOnly
+            || self.write_marker(master, &old, &new).await?
+        {
+            return Ok(new);
         }
-        answers
+        self.read_marker(master, false).await
     }
 
     /// Reads the marker of `master` again, because it has changed.

@@ -6,7 +6,7 @@ use super::Claim;
 use super::replies::Responder;
 use crate::master::parse::Acquired;
 use crate::master::{
-    DeleteCommand, Fault, FaultKind, NotifyMode, Script, is_marker, look_at_marker,
+    AdmissionCheck, DeleteCommand, Fault, FaultKind, NotifyMode, Script, counters::acquire_floored,
 };
 use redis::{Cmd, Pipeline, Value};
 use std::cell::{Cell, RefCell};
@@ -21,11 +21,13 @@ const MAX_MERGED: usize = 256;
 
 /// What a master is asked to do.
 pub(super) enum Command {
-    /// With a `marker`, a grant counts only if the master still stores that restart marker (R25).
     Acquire {
         claim: Arc<Claim>,
         ttl_ms: u64,
-        marker: Option<Arc<str>>,
+        /// A grant counts only if this check succeeds after it (R25).
+        check: Option<Box<AdmissionCheck>>,
+        /// The attempt is fenced, and the connection may access floors.
+        floored: bool,
     },
     Repair {
         claim: Arc<Claim>,
@@ -118,11 +120,15 @@ impl Request {
             Command::Acquire {
                 claim,
                 ttl_ms,
-                marker,
+                check,
+                floored,
             } => {
-                out.add_command(claim.primitive.acquire(&claim.keys, &claim.token, *ttl_ms));
-                if marker.is_some() {
-                    out.add_command(look_at_marker());
+                out.add_command(match floored {
+                    true => acquire_floored(&claim.keys, &claim.token, *ttl_ms),
+                    false => claim.primitive.acquire(&claim.keys, &claim.token, *ttl_ms),
+                });
+                for cmd in check.iter().flat_map(|check| check.commands()) {
+                    out.add_command(cmd);
                 }
             }
             Command::Repair { claim, ttl_ms } => {
@@ -153,27 +159,25 @@ impl Request {
         if let Command::Many(_) = self.command {
             return Ok(Value::Array(values.collect()));
         }
-        let (result, last) = (into_result(values.next()), values.last());
+        let (result, mut rest) = (into_result(values.next()), values.collect::<Vec<_>>());
         // A native delete and its PUBLISH give the same result as the release script.
         if let (Command::Delete(..), Ok(Value::Int(1)), Some(Value::Int(subscribers @ 1..))) =
-            (&self.command, &result, &last)
+            (&self.command, &result, rest.last())
         {
             return Ok(Value::Int(subscribers.saturating_add(1)));
         }
         if let Command::Acquire {
             claim,
-            marker: Some(marker),
+            check: Some(check),
             ..
         } = &self.command
-            && !last.is_some_and(|found| is_marker(&found, marker))
             && result.is_ok()
             && !matches!(
                 claim.primitive.parse(&result, &claim.keys),
                 Ok(Acquired::Denied { .. })
             )
         {
-            let detail = "its restart marker changed while the client was connected";
-            return Err(Fault::with_detail(FaultKind::NotAdmitted, detail));
+            check.verify(&mut rest)?;
         }
         result
     }

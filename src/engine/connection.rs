@@ -37,6 +37,8 @@ pub(super) struct Connection {
     pub(super) endpoint: Endpoint,
     /// The server process that the latest handshake found.
     pub(super) run_id: RefCell<Option<String>>,
+    /// Whether the latest handshake found the floors of fencing counters accessible.
+    pub(super) floors: Cell<bool>,
     /// Wakes the supervisor.
     pub(super) wake: Notify,
     state: RefCell<State>,
@@ -80,6 +82,7 @@ impl Connection {
             index,
             endpoint,
             run_id: RefCell::default(),
+            floors: Cell::new(false),
             wake: Notify::new(),
             state: RefCell::new(State {
                 index,
@@ -256,7 +259,7 @@ impl Connection {
         sent.batch.decode(values, |request, result| {
             state.backlog -= request.weight();
             match (result, &request.command) {
-                (Some(Err(fault)), _) if may_retire && is_misdirected(&fault) => {
+                (Some(Err(fault)), _) if may_retire && is_misdirected(&request, &fault) => {
                     state.replay(request, &fault, false);
                     misdirected = Some(fault);
                 }
@@ -443,11 +446,15 @@ fn respond(responder: Option<Responder>, master: usize, result: Result<Value, Fa
 }
 
 /// Whether a new connection, with a fresh name lookup and login, might not get this error.
-fn is_misdirected(fault: &Fault) -> bool {
-    matches!(
-        fault.kind(),
-        FaultKind::ReadOnly | FaultKind::WrongPlace | FaultKind::Auth
-    ) || fault.has_code("MASTERDOWN")
+fn is_misdirected(request: &Request, fault: &Fault) -> bool {
+    // The ACL may have changed since the handshake found the floors accessible.
+    let floored = matches!(request.command, Command::Acquire { floored: true, .. });
+    floored && fault.kind() == FaultKind::NoPermission
+        || matches!(
+            fault.kind(),
+            FaultKind::ReadOnly | FaultKind::WrongPlace | FaultKind::Auth
+        )
+        || fault.has_code("MASTERDOWN")
 }
 
 #[cfg(test)]
@@ -483,7 +490,8 @@ mod tests {
         let set = Command::Acquire {
             claim: Arc::clone(&claim),
             ttl_ms: 9_000,
-            marker: None,
+            check: None,
+            floored: false,
         };
         connection.send(set, Replay::Never, replies.responder());
         (connection, claim, replies)

@@ -8,8 +8,8 @@ use crate::answer::{Answer, MasterAnswer};
 use crate::error::Error;
 use crate::master::{Key, Keys};
 use crate::quorum::{
-    AdmissionConfig, BadInput, Fence, Lease, Members, Moment, QuorumConfig, RestartPolicy, Retry,
-    Verdict, check_key, sort_keys,
+    AdmissionConfig, BadInput, Fence, Lease, MarkerEditor, Members, Moment, QuorumConfig,
+    RestartPolicy, Retry, Verdict, check_key, sort_keys,
 };
 use crate::sys::random::Tokens;
 use crate::sys::{clock, lock};
@@ -32,7 +32,9 @@ const DEFAULT_TTL: Duration = Duration::from_secs(30);
 /// A handle's validated settings.
 pub(crate) struct Settings {
     pub(crate) terms: QuorumConfig,
+    /// While the maximum TTL is being changed, this has the shorter one and `markers` the longer.
     pub(crate) admission: AdmissionConfig,
+    pub(crate) markers: MarkerEditor,
     /// Whether each grant is followed by a read of the restart marker.
     pub(crate) watchful: bool,
     pub(crate) connect_timeout: Duration,

@@ -237,12 +237,16 @@ impl Engine {
         timeout: Duration,
     ) -> Vec<Answer> {
         self.reachable().await;
+        let keys = Keys::One(key);
+        let raise = |master: usize| {
+            Command::One(spread(
+                &keys,
+                &[(0, value)],
+                self.connections[master].floors.get(),
+            ))
+        };
         let results = self
-            .broadcast(
-                &spread(&Keys::One(key), &[(0, value)]),
-                Replay::Always,
-                timeout,
-            )
+            .gather(self.core.all_masters(), raise, Replay::Always, timeout)
             .await;
         let answer =
             |result| parse::raised(result).map_or_else(Answer::Failed, |_| Answer::Granted);

@@ -19,13 +19,17 @@ mod claim;
 mod connection;
 mod core;
 mod extend;
+mod fence_storage;
 mod holder;
 mod inspect;
 mod lock_state;
 mod mailbox;
+mod maintenance;
+mod markers;
 mod period;
 mod queue;
 mod release;
+mod repair;
 mod replies;
 mod restore;
 mod subscriptions;
@@ -46,6 +50,8 @@ pub(crate) use inspect::Entry;
 pub use inspect::KeyState;
 pub(crate) use lock_state::LockState;
 pub(crate) use mailbox::{Mailbox, WaiterEvent};
+pub use maintenance::Diagnosis;
+pub(crate) use maintenance::Outcomes;
 pub(crate) use queue::{Ahead, QueueEntry};
 pub use release::PendingCleanup;
 pub(crate) use subscriptions::Subscription;
@@ -79,6 +85,7 @@ pub(crate) struct Engine {
     watchdog: watchdog::Watchdog,
     subscriptions: subscriptions::Subscriptions,
     restored: RefCell<restore::RestoredCounters>,
+    repairs: repair::Repairs,
     /// The moving average of an attempt's duration.
     rtt: RefCell<RttEstimator>,
     /// Background raises of fencing counters that are not finished, counted per master.
@@ -104,6 +111,7 @@ impl Engine {
             watchdog: watchdog::Watchdog::default(),
             subscriptions: subscriptions::Subscriptions::new(core.settings.terms.masters),
             restored: RefCell::default(),
+            repairs: repair::Repairs::default(),
             rtt: RefCell::default(),
             pending_raises: Cell::new(0),
             pending_advisory: Cell::new(0),
@@ -113,6 +121,7 @@ impl Engine {
         });
         engine.spawn(async |engine| engine.run_watchdog().await);
         engine.spawn(async |engine| engine.run_admission().await);
+        engine.spawn(async |engine| engine.run_repairs().await);
         for master in 0..engine.terms.masters {
             engine.spawn(async move |engine| engine.run_connection(master).await);
             engine.spawn(async move |engine| engine.run_subscriber(master).await);

@@ -26,7 +26,7 @@ impl Engine {
         let results = self
             .gather_many(self.core.all_masters(), commands, Replay::Never, timeout)
             .await;
-        let quarantine = self.core.settings.admission.quarantine();
+        let quarantine = self.core.settings.markers.config().quarantine();
         let replies = results
             .into_iter()
             .zip(memberships)

@@ -23,13 +23,17 @@ const EXPIRY_CHECK: Duration = Duration::from_millis(100);
 pub struct PendingCleanup {
     deletes: usize,
     raises: usize,
+    repairing: bool,
 }
 
 impl PendingCleanup {
     /// The unconfirmed releases of a PostgreSQL handle.
     #[cfg(feature = "postgres")]
     pub(crate) fn of_releases(deletes: usize) -> Self {
-        Self { deletes, raises: 0 }
+        Self {
+            deletes,
+            ..Self::default()
+        }
     }
 
     /// Whether all cleanup finished.
@@ -49,6 +53,13 @@ impl PendingCleanup {
     /// The fencing tokens are still valid, but survive the data loss of fewer masters.
     pub fn raises(&self) -> usize {
         self.raises
+    }
+
+    /// Whether a master's [repair](crate::Redlock::repair_masters) was still running.
+    ///
+    /// Another client continues it, so it does not affect [`is_empty`](Self::is_empty).
+    pub fn is_repairing(&self) -> bool {
+        self.repairing
     }
 }
 
@@ -152,8 +163,11 @@ impl Engine {
                     .map(|to| to.pending_cleanup(now))
                     .sum(),
                 raises: self.pending_raises.get(),
+                repairing: self.repairs.running.get(),
             };
-            if remaining.is_empty() && self.pending_advisory.get() == 0 || now >= deadline {
+            if remaining.is_empty() && !remaining.repairing && self.pending_advisory.get() == 0
+                || now >= deadline
+            {
                 return remaining;
             }
             super::until(

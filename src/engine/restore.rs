@@ -1,7 +1,7 @@
 //! Restores the fencing counters of restarted masters before their grants count again (R25).
 //!
-//! This happens per resource, when a fenced attempt first needs it. A restoration that is certain
-//! leaves a note on the master, so that other clients can trust the counter too.
+//! Until a master is [repaired](super::repair), this happens per resource, when a fenced attempt
+//! needs it. A restoration that is certain leaves a note on the master, so that other clients can trust the counter too.
 //!
 //! Invariants:
 //! 1. Only masters whose quarantine is over are restored, so every attempt from before the data
@@ -14,7 +14,7 @@ use self::found::{Found, Plan};
 use super::Engine;
 use super::batch::{Command, Replay};
 use super::replies::{Replies, Reply};
-use crate::master::{Key, Keys, ask, counter_of, is_marker, look_at_marker, note_of, parse};
+use crate::master::{Key, Keys, ask, counters::storage_of, note_of, parse};
 use crate::quorum::{Members, Moment};
 use crate::sys::clock;
 use redis::Value;
@@ -50,6 +50,7 @@ impl Engine {
         keys: &Keys,
         timeout: Duration,
     ) -> Counters {
+        self.repairs.enable();
         let counters = self.restore_with(keys, timeout, GRACE).await;
         // Otherwise a master that is always slower than the others would never be restored.
         let left_out = self.voters(clock::now()).without(counters.intact);
@@ -132,7 +133,7 @@ impl Run<'_> {
 
     /// Whether this master's tokens may repeat, or `None` if it still needs restoring.
     fn cached(&self, master: usize) -> Option<bool> {
-        let Some(admission) = &self.admissions[master] else {
+        let Some(admission) = &self.engine.unrepaired(master) else {
             return Some(false);
         };
         let cache = self.engine.restored.borrow();
@@ -163,40 +164,53 @@ impl Run<'_> {
     /// Reads the counters on all `voters`, and the notes on those that are not `trusted`.
     async fn read(&self, voters: Members, trusted: Members) -> Found {
         let engine = self.engine;
-        let markers: Vec<_> = (0..engine.terms.masters)
-            .map(|master| engine.admission.expected_marker(master))
+        let checks: Vec<_> = (0..engine.terms.masters)
+            .map(|master| engine.admission.grant_check(master))
             .collect();
         let mut replies = Replies::new(self.timeout);
         for master in voters.iter() {
-            let counters = self.keys.iter().map(|key| counter_of(key));
-            let notes = self
-                .keys
-                .iter()
-                .filter(|_| !trusted.contains(master))
-                .map(|key| note_of(key));
-            let reads = counters.chain(notes).map(|key| ask(&[b"GET", &key]));
-            let reads = reads.chain(markers[master].as_ref().map(|_| look_at_marker()));
+            let (locks, floors) = (
+                self.keys.iter().map(|key| &**key),
+                engine.connections[master].floors.get(),
+            );
+            let get = |key: Vec<u8>| ask(&[b"GET", &key]);
+            let mut reads: Vec<_> = storage_of(locks.clone(), floors).map(get).collect();
+            if !trusted.contains(master) {
+                reads.extend(locks.map(note_of).map(get).chain(engine.repair_reads()));
+            }
+            reads.extend(checks[master].iter().flat_map(|check| check.commands()));
             engine.connections[master].send(
-                Command::Many(reads.collect()),
+                Command::Many(reads),
                 Replay::Never,
                 replies.responder(),
             );
         }
-        let mut found = Found::new(engine.terms.masters, self.keys.len(), trusted);
+        let mut found = Found::new(engine.terms.masters, self.keys.len());
         let mut deadline = self.deadline;
         while let Some(Reply { master, result, .. }) = replies.next(deadline).await {
             let Ok(Value::Array(mut values)) = result else {
                 continue;
             };
-            if let Some(marker) = &markers[master]
-                && !values
-                    .pop()
-                    .is_some_and(|stored| is_marker(&stored, marker))
+            if checks[master]
+                .as_ref()
+                .is_some_and(|check| check.verify(&mut values).is_err())
             {
                 engine.recheck_admission(master);
                 continue;
             }
-            found.record(master, &values, self.admissions[master].as_ref());
+            let mut intact = vec![true; self.keys.len()];
+            if !trusted.contains(master)
+                && let Some(admission) = &self.admissions[master]
+            {
+                let records = values.split_off(values.len().saturating_sub(2));
+                let notes = values.split_off(values.len().saturating_sub(self.keys.len()));
+                let repaired = engine
+                    .repairs
+                    .learn(master, admission, &records)
+                    .contains(&true);
+                intact = found.record_notes(master, &notes, admission, repaired);
+            }
+            found.record(master, &values, &intact);
             if let Some(plan) = found.plan() {
                 // If tokens may repeat, the highest surviving counter is worth a longer wait.
                 let wait = if plan.may_repeat {

@@ -163,6 +163,7 @@ impl Engine {
         };
         let identity = &socket.connected.identity;
         connection.run_id.replace(identity.run_id.clone());
+        connection.floors.set(socket.connected.floors);
         if let Some(fault) = identity.objection() {
             return Err(fault);
         }

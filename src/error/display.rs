@@ -110,6 +110,11 @@ impl Error {
                 write!(f, "{} is already held by this handle", self.culprit())
             }
             ErrorKind::Held => write!(f, "{} is held by another client", self.culprit()),
+            ErrorKind::Unreachable
+                if self.0.resources.as_ref().is_some_and(|all| all.len() == 0) =>
+            {
+                f.write_str("the operation did not succeed on all masters")
+            }
             ErrorKind::Unreachable => {
                 write!(f, "no quorum for {name} (needs {quorum} of {all} masters)")
             }

@@ -7,7 +7,9 @@ use crate::config::{ConfigError, Credentials, CredentialsRequest, Tls};
 use crate::engine::{EngineHandle, Settings};
 use crate::error::Error;
 use crate::master::{Endpoint, MasterAddress};
-use crate::quorum::{AdmissionConfig, Drift, MAX_MASTERS, QuorumConfig, RESERVED_PREFIX, Retry};
+use crate::quorum::{
+    AdmissionConfig, Drift, MAX_MASTERS, MarkerEditor, QuorumConfig, RESERVED_PREFIX, Retry,
+};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,6 +38,7 @@ pub struct Builder {
     connect_timeout: Option<Duration>,
     connect_grace: Duration,
     max_ttl: Duration,
+    next_max_ttl: Option<Duration>,
     retry: (Duration, Duration),
     long_pause: Option<Duration>,
     wake_ups: bool,
@@ -58,6 +61,7 @@ impl Builder {
             connect_timeout: None,
             connect_grace: Duration::from_millis(100),
             max_ttl: DEFAULT_MAX_TTL,
+            next_max_ttl: None,
             retry: (Duration::from_millis(10), Duration::from_millis(250)),
             long_pause: None,
             wake_ups: true,
@@ -180,6 +184,15 @@ impl Builder {
         self
     }
 
+    /// Prepares this client for a change of the maximum TTL to `ttl`.
+    ///
+    /// It then accepts masters with either value, limits its TTLs to the shorter, and quarantines
+    /// for the longer. [`Redlock::set_max_ttl`] describes the procedure.
+    pub fn next_max_ttl(mut self, ttl: Duration) -> Self {
+        self.next_max_ttl = Some(ttl);
+        self
+    }
+
     /// Alias of [`max_ttl`](Self::max_ttl).
     pub fn longest_ttl(self, ttl: Duration) -> Self {
         self.max_ttl(ttl)
@@ -280,16 +293,20 @@ impl Builder {
             masters: masters.len(),
             timeout: self.attempt_timeout,
         };
-        let drift = Drift::from_ppm(self.drift_ppm);
-        let longest_ttl = whole_millis(self.max_ttl.min(crate::quorum::MAX_TTL));
+        let admission = AdmissionConfig {
+            masters: masters.len(),
+            longest_ttl: stored_max_ttl(self.max_ttl),
+            drift: Drift::from_ppm(self.drift_ppm),
+            policy: self.restarts.policy(),
+        };
+        let next = self.next_max_ttl.map(stored_max_ttl);
         let settings = Settings {
             terms,
             admission: AdmissionConfig {
-                masters: masters.len(),
-                longest_ttl,
-                drift,
-                policy: self.restarts.policy(),
+                longest_ttl: admission.longest_ttl.min(next.unwrap_or(Duration::MAX)),
+                ..admission
             },
+            markers: MarkerEditor::new(admission, next),
             watchful: self.restarts == Restarts::Watchful,
             connect_timeout,
             wake_ups: self.wake_ups,
@@ -353,7 +370,7 @@ impl Builder {
         if [self.attempt_timeout, self.connect_timeout].contains(&Some(Duration::ZERO)) {
             return refuse("a timeout must be greater than zero");
         }
-        if self.max_ttl < Duration::from_millis(1) {
+        if self.max_ttl.min(self.next_max_ttl.unwrap_or(Duration::MAX)) < Duration::from_millis(1) {
             return refuse("the maximum TTL must be at least one millisecond");
         }
         Ok(())
@@ -379,7 +396,9 @@ impl From<ConfigError> for Error {
     }
 }
 
-fn whole_millis(span: Duration) -> Duration {
+/// A maximum TTL as a marker stores it.
+pub(super) fn stored_max_ttl(span: Duration) -> Duration {
+    let span = span.min(crate::quorum::MAX_TTL);
     Duration::from_millis(u64::try_from(span.as_millis()).unwrap_or(u64::MAX))
 }
 

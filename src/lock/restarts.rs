@@ -1,13 +1,15 @@
-//! The restart policy, and manual admission of masters (R25).
+//! The restart policy, and the maintenance of masters (R25).
 //!
 //! [`Admission`](crate::quorum::Admission) makes the decisions; see `docs/restarts.md`.
 
-use super::handle::{NOMINAL_TTL, Redlock};
+use super::builder::stored_max_ttl;
+use super::handle::Redlock;
 use crate::answer::{Answer, MasterAnswer};
-use crate::engine::Membership;
+use crate::engine::{Diagnosis, Engine, Membership, Outcomes};
 use crate::error::{Error, ErrorKind};
 use crate::master::Keys;
 use crate::quorum::{Members, RestartPolicy};
+use std::time::Duration;
 
 /// How a handle treats masters that restarted and may have lost their locks.
 ///
@@ -16,7 +18,8 @@ use crate::quorum::{Members, RestartPolicy};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Restarts {
-    /// Quarantines a restarted master for the maximum TTL. This adds no command per lock.
+    /// Quarantines a restarted master for the maximum TTL. This adds no command per lock, except that
+    /// a master with replication is checked as in `Watchful`.
     ///
     /// A new deployment, in which no master was ever admitted, is usable at once if all masters are
     /// reachable.
@@ -28,10 +31,10 @@ pub enum Restarts {
     /// [`admit_masters`](Redlock::admit_masters). Use it if all masters can lose their data
     /// together.
     Strict,
-    /// As `Guarded`, and also checks the master's restart marker after each grant.
+    /// As `Guarded`, and also checks the master's restart marker and replication ID after each grant.
     ///
     /// This detects a master that was flushed or replaced while its connection stayed open. It adds
-    /// one pipelined command per acquisition.
+    /// two pipelined commands per acquisition.
     Watchful,
     /// Reads restart markers but never writes them; for a handle that only inspects.
     ///
@@ -89,26 +92,157 @@ impl Redlock {
         } else {
             named
         };
-        let (timeout, connect_timeout) = (
-            core.settings.terms.timeout_for(NOMINAL_TTL),
-            core.settings.connect_timeout,
-        );
-        let answers = core
+        let needed = named.len().max(1);
+        self.maintain(needed, async move |engine| engine.admit(asked).await)
+            .await
+    }
+
+    /// Reports how a client with the policy `restarts` would treat each master if it connected now.
+    ///
+    /// This runs the real admission on copies of the markers. Build the handle with
+    /// [`Restarts::ReadOnly`] to leave the masters unchanged.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Closed`]: called in a fork of the process that built the handle.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub async fn diagnose(&self, restarts: Restarts) -> Result<Vec<Diagnosis>, Error> {
+        self.when_settled(async move |engine| engine.diagnose(restarts.policy()).await)
+            .await
+    }
+
+    /// Waits for quarantines to end, then restores all fencing counters on the masters that restarted.
+    ///
+    /// A repaired master is as good as one that never restarted. A handle that acquires fenced
+    /// locks does this by itself. Both need the permission for `SCAN`, and enough intact masters:
+    /// two of three, or three of five. A user who may not read all counters repairs those of the
+    /// handle's prefix.
+    ///
+    /// # Errors
+    /// - [`ErrorKind::Unreachable`]: a master is down or could not be repaired; the others were.
+    /// - [`ErrorKind::BadConfiguration`]: the policy is `Off` or `ReadOnly`.
+    /// - [`ErrorKind::Closed`]: called in a fork of the process that built the handle.
+    ///
+    /// # Cancel safety
+    /// The repair goes on while the handle lives, and any client can resume it.
+    pub async fn repair_masters(&self) -> Result<Vec<MasterAnswer>, Error> {
+        self.repair(false).await
+    }
+
+    /// As [`repair_masters`](Self::repair_masters), when too few masters are intact.
+    ///
+    /// All masters must be up. The highest counters that remain are declared complete, so guards
+    /// stop reporting that their token [may repeat](crate::Guard::fence_may_repeat), although
+    /// one that was lost on all of its masters still can.
+    ///
+    /// # Errors
+    /// As for `repair_masters`.
+    ///
+    /// # Cancel safety
+    /// As for `repair_masters`.
+    pub async fn repair_masters_accepting_loss(&self) -> Result<Vec<MasterAnswer>, Error> {
+        self.repair(true).await
+    }
+
+    async fn repair(&self, accept_loss: bool) -> Result<Vec<MasterAnswer>, Error> {
+        let config = self.core().settings.admission;
+        if matches!(config.policy, RestartPolicy::Off | RestartPolicy::ReadOnly) {
+            return Err(Error::configuration(
+                "masters cannot be repaired while restart detection is off or read-only",
+            ));
+        }
+        self.maintain(config.masters, async move |engine| {
+            engine.repair_all(accept_loss).await
+        })
+        .await
+    }
+
+    /// Records `ttl` as the maximum TTL on all masters, without affecting locks or quarantines.
+    ///
+    /// 1. Give every client the new value as its [`next_max_ttl`](crate::Builder::next_max_ttl).
+    /// 2. Wait for the old maximum TTL, then call this until it succeeds.
+    /// 3. Give every client the new value alone.
+    ///
+    /// # Errors
+    /// - [`ErrorKind::Unreachable`]: a master could not be changed; the others were.
+    /// - [`ErrorKind::BadConfiguration`]: `ttl` is neither this handle's maximum TTL nor its next.
+    /// - [`ErrorKind::Closed`]: called in a fork of the process that built the handle.
+    ///
+    /// # Cancel safety
+    /// A dropped future may have changed some masters.
+    pub async fn set_max_ttl(&self, ttl: Duration) -> Result<Vec<MasterAnswer>, Error> {
+        let (settings, ttl) = (&self.core().settings, stored_max_ttl(ttl));
+        if !settings.markers.accepts(ttl) {
+            return Err(Error::configuration(format!(
+                "clients with these settings would refuse a maximum TTL of {ttl:?}; first give it to all of them, and to this one, as the next maximum TTL (--next-max-ttl)"
+            )));
+        }
+        self.maintain(settings.terms.masters, async move |engine| {
+            engine.set_max_ttl(ttl).await
+        })
+        .await
+    }
+
+    /// Migrates the masters to bounded storage of fencing counters. **There is no way back.**
+    ///
+    /// Afterwards counters expire, and unrelated names share 4,096 floors from which their tokens
+    /// continue. A fenced client of version 0.1.0, or one without the permission
+    /// `~quorumlock:floor:*`, would start again at 1, so none may remain. Other clients keep running.
+    ///
+    /// This applies to every prefix, but clears only the existing counters of this handle's.
+    ///
+    /// # Errors
+    /// - [`ErrorKind::Unreachable`]: a master is down or lacks a permission. Call it again.
+    /// - [`ErrorKind::Closed`]: called in a fork of the process that built the handle.
+    ///
+    /// # Cancel safety
+    /// A partial migration is safe, and another call completes it.
+    pub async fn bound_fence_storage(&self) -> Result<Vec<MasterAnswer>, Error> {
+        self.maintain(self.core().addresses.len(), async |engine| {
+            engine.bound_fences().await
+        })
+        .await
+    }
+
+    /// Runs `work` on the engine once every master has been tried.
+    async fn when_settled<T: Send + 'static>(
+        &self,
+        work: impl AsyncFnOnce(&Engine) -> T + Send + 'static,
+    ) -> Result<T, Error> {
+        // One timeout for connecting, and one for admission.
+        let limit = self.core().settings.connect_timeout.saturating_mul(2);
+        self.core()
             .call(async move |engine| {
-                engine.settled(connect_timeout).await;
-                engine.admit(asked, timeout).await
+                engine.settled(limit).await;
+                work(engine).await
             })
-            .await?;
-        let admitted = answers
-            .iter()
-            .filter(|answer| matches!(answer, Answer::Granted))
-            .count();
-        let answers = core.label(answers);
-        let wanted = if named.is_empty() { 1 } else { named.len() };
-        if admitted >= wanted {
+            .await
+    }
+
+    /// Runs `work`, which must succeed on `needed` masters.
+    async fn maintain(
+        &self,
+        needed: usize,
+        work: impl AsyncFnOnce(&Engine) -> Outcomes + Send + 'static,
+    ) -> Result<Vec<MasterAnswer>, Error> {
+        let outcomes = self.when_settled(work).await?;
+        let succeeded = outcomes.iter().flatten().flatten().count();
+        let answer = |outcome| match outcome {
+            Some(Ok(())) => Answer::Granted,
+            Some(Err(fault)) => Answer::Failed(fault),
+            None => Answer::Unanswered,
+        };
+        let answers = self
+            .core()
+            .label(outcomes.into_iter().map(answer).collect());
+        if succeeded >= needed {
             return Ok(answers);
         }
-        let of = Keys::of(Vec::new());
-        Err(Error::of_masters(ErrorKind::Unreachable, &of, answers))
+        Err(Error::of_masters(
+            ErrorKind::Unreachable,
+            &Keys::of(Vec::new()),
+            answers,
+        ))
     }
 }

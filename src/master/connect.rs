@@ -3,7 +3,8 @@
 //! It detects replicas, Sentinels, cluster nodes and old versions, and reads the `run_id` that
 //! exposes duplicates (R2). Checks that need a forbidden command (`INFO`, `HELLO`) are skipped.
 
-use super::{DeleteCommand, Endpoint, Fault, FaultKind, ask};
+use super::counters::floor_key;
+use super::{DeleteCommand, Endpoint, Fault, FaultKind, Script, ask};
 use crate::quorum::MARKER_KEY;
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, ConnectionAddr, PushInfo, PushKind, Value};
@@ -46,6 +47,8 @@ pub(crate) struct Connected {
     pub(crate) connection: MultiplexedConnection,
     pub(crate) delete_command: DeleteCommand,
     pub(crate) identity: Identity,
+    /// Whether scripts may access the floors of fencing counters.
+    pub(crate) floors: bool,
 }
 
 /// Connects, authenticates and identifies the server. `on_end` is called on disconnect.
@@ -61,14 +64,21 @@ pub(crate) async fn connect(
         let on_end = on_end.clone();
         async move {
             let mut connection = open(&endpoint, timeout, on_end).await?;
-            connection
-                .send_packed_command(&super::holder::set_client_name())
-                .await?;
-            let identity = identify(&endpoint, &mut connection).await?;
+            let (mut naming, name) = (connection.clone(), super::holder::set_client_name());
+            let floors = may_use_floors(connection.clone());
+            let (named, identity, floors) = futures_util::future::join3(
+                naming.send_packed_command(&name),
+                identify(&endpoint, &mut connection),
+                floors,
+            )
+            .await;
+            named?;
+            let identity = identity?;
             let delete_command = probe(&mut connection, &identity).await;
             Ok(Connected {
                 connection,
                 delete_command,
+                floors: identity.objection().is_none() && floors?,
                 identity,
             })
         }
@@ -246,6 +256,28 @@ async fn probe(connection: &mut MultiplexedConnection, identity: &Identity) -> D
         return DeleteCommand::DelEx;
     }
     DeleteCommand::Script
+}
+
+/// Asks the ACL, then declares two floors, which a sharded server refuses. Any doubt fails the
+/// handshake, because ignoring floors that exist would repeat fencing tokens.
+async fn may_use_floors(mut connection: MultiplexedConnection) -> Result<bool, Fault> {
+    for declared in [0, 2] {
+        let mut probe = Script::MaySet.eval((0..declared).map(floor_key));
+        let reply = connection
+            .send_packed_command(probe.arg(floor_key(0)))
+            .await;
+        match reply
+            .and_then(Value::extract_error)
+            .map_err(Fault::from_redis)
+        {
+            Ok(Value::Int(1)) => {}
+            Err(fault) if !fault.is_unsupported() && fault.kind() != FaultKind::WrongPlace => {
+                return Err(fault);
+            }
+            _ => return Ok(false),
+        }
+    }
+    Ok(true)
 }
 
 async fn send(connection: &mut MultiplexedConnection, words: &[&[u8]]) -> Result<Value, Fault> {

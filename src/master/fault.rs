@@ -235,8 +235,15 @@ impl Fault {
             .is_some_and(|error| error.code() == Some(code))
     }
 
+    /// Whether the server forbids or lacks the command, so that repeating it is pointless.
+    pub(crate) fn is_unsupported(&self) -> bool {
+        self.kind == FaultKind::NoPermission
+            || self.kind == FaultKind::Server && self.is_plain_error()
+            || self.has_code("CROSSSLOT")
+    }
+
     /// Whether this is an `ERR` caused by the command rather than by the server's state.
-    pub(crate) fn is_plain_error(&self) -> bool {
+    fn is_plain_error(&self) -> bool {
         let code = self.source.as_ref().and_then(|error| error.code());
         // Servers before 7.0 repeat the error of a command inside a script as text.
         let states = [

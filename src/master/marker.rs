@@ -1,232 +1,177 @@
-//! Builds calls of the restart marker script and parses its replies (R25).
+//! Commands and replies of restart detection (R25); `quorum::MarkerEditor` interprets them.
 //!
-//! `quorum::Order` models the script, and `quorum::Admission` decides when to call it.
-//!
-//! Invariant: a master is `Unreadable` only if a permission is missing or the script cannot work
-//! there. Transient errors (loading, busy, out of memory) are retried.
+//! The server's identity is read beside the marker and not inside a script, where some services
+//! refuse `INFO`. A write that reaches another process is harmless, because it names the `run_id`.
 
-use super::{Fault, FaultKind, Script, ask};
-use crate::quorum::{
-    InvalidMarker, MARKER_KEY, Marker, Moment, Order, Reading, RunId, ServerFacts, ServerTime,
-};
+use super::connect::field;
+use super::{Fault, FaultKind, Script, ask, parse};
+use crate::quorum::{MARKER_KEY, ServerFacts, ServerTime};
 use redis::{Cmd, Value};
 use std::time::Duration;
 
-/// The result of the marker script.
+/// Records the replication ID under which a promoted server was admitted.
+pub(crate) const LINEAGE_KEY: &str = "quorumlock:lineage";
+
+/// Commands that can remove the marker, or erase the evidence of that. Before Redis 7, subcommands
+/// are counted under their command.
+const DELETING: [&str; 14] = [
+    "del",
+    "unlink",
+    "getdel",
+    "flushall",
+    "flushdb",
+    "swapdb",
+    "move",
+    "migrate",
+    "rename",
+    "debug",
+    "replicaof",
+    "slaveof",
+    "config|resetstat",
+    "config",
+];
+
+/// A server's report about itself.
 #[derive(Clone, Debug)]
-pub(crate) enum MarkerAnswer {
-    Read(ReadingParts),
-    /// The marker is invalid, or has another maximum TTL.
-    Spoilt(InvalidMarker),
-    /// `INFO`, `TIME`, scripts or the key are forbidden there.
-    Unreadable,
-    /// The request failed and is retried.
-    Failed(Fault),
+pub(crate) struct ServerReport {
+    pub(crate) facts: ServerFacts,
+    pub(crate) replication_id: Option<String>,
+    /// It has a replica, or was one.
+    pub(crate) replicated: bool,
+    pub(crate) never_deleted: bool,
 }
 
-/// A reading without the moment at which it arrived.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ReadingParts {
-    server: ServerFacts,
-    marker: Option<Marker>,
-}
-
-impl ReadingParts {
-    pub(crate) fn at(self, at: Moment) -> Reading {
-        Reading {
-            server: self.server,
-            marker: self.marker,
-            at,
+impl ServerReport {
+    /// `TIME` follows the uptime, so that a delay between them makes the process look younger.
+    pub(crate) fn commands(statistics: bool) -> Vec<Cmd> {
+        let mut commands = vec![info("server"), info("replication"), ask(&[b"TIME"])];
+        if statistics {
+            commands.extend([info("stats"), info("commandstats")]);
         }
+        commands
+    }
+
+    /// Parses the replies to [`commands`](Self::commands). A server that omits what is needed is
+    /// reported like one that forbids it.
+    pub(crate) fn parse(replies: &[Value]) -> Result<Self, Fault> {
+        let reply = |index: usize| {
+            replies
+                .get(index)
+                .cloned()
+                .unwrap_or(Value::Nil)
+                .extract_error()
+                .map_err(Fault::from_redis)
+        };
+        let section = |index| {
+            Ok::<_, Fault>(
+                String::from_utf8_lossy(parse::bytes(&reply(index)?).unwrap_or_default())
+                    .into_owned(),
+            )
+        };
+        let optional = |index| match section(index) {
+            Err(fault) if fault.is_unsupported() => Ok(String::new()),
+            result => result,
+        };
+        let (server, replication, time) = (section(0)?, optional(1)?, reply(2)?);
+        let run_id = field(&server, "run_id").and_then(|id| id.parse().ok());
+        let offset = field(&replication, "second_repl_offset");
+        let promoted = offset.as_ref().is_some_and(|offset| offset != "-1");
+        // The uptime is a difference of whole seconds, so it can be one too high. It proves nothing
+        // about a server that does not say whether it was promoted.
+        let uptime = offset
+            .and(number(&server, "uptime_in_seconds"))
+            .unwrap_or(0)
+            .saturating_sub(1);
+        Ok(Self {
+            facts: ServerFacts {
+                run_id: run_id.ok_or_else(|| {
+                    Fault::with_detail(FaultKind::NoPermission, "INFO reports no run_id")
+                })?,
+                time: server_time(&time).ok_or_else(|| parse::unexpected("TIME", &time))?,
+                uptime: Duration::from_secs(uptime),
+                promoted,
+            },
+            replication_id: field(&replication, "master_replid"),
+            replicated: promoted || number(&replication, "connected_slaves") > Some(0),
+            never_deleted: never_deleted(&optional(3)?, &optional(4)?),
+        })
     }
 }
 
-/// One run of the script.
-pub(crate) fn marker(order: &Order) -> Cmd {
-    let mut cmd = Script::Marker.eval([MARKER_KEY].iter());
-    cmd.arg(order.write.as_str());
-    match &order.run_id {
-        Some(run_id) => cmd.arg(run_id.as_str()),
-        None => cmd.arg(""),
+fn never_deleted(stats: &str, commands: &str) -> bool {
+    let was_called = |name: &str| {
+        field(commands, &format!("cmdstat_{name}"))
+            .is_some_and(|line| !line.starts_with("calls=0,"))
     };
-    let millis = |span: Duration| u64::try_from(span.as_nanos().div_ceil(1_000_000));
-    cmd.arg(millis(order.longest_ttl).unwrap_or(u64::MAX))
-        .arg(millis(order.quarantine).unwrap_or(u64::MAX));
-    cmd
+    // INFO has just been called, so a server that does not count it keeps no usable statistics.
+    number(stats, "evicted_keys") == Some(0)
+        && was_called("info")
+        && !DELETING.into_iter().any(was_called)
 }
 
-/// Reads the stored marker without the script.
+fn info(section: &str) -> Cmd {
+    ask(&[b"INFO", section.as_bytes()])
+}
+
+fn number(section: &str, name: &str) -> Option<u64> {
+    field(section, name)?.parse().ok()
+}
+
+fn server_time(reply: &Value) -> Option<ServerTime> {
+    let (seconds, micros): (u64, u64) = redis::from_redis_value_ref(reply).ok()?;
+    Some(ServerTime::from_millis(
+        seconds.checked_mul(1_000)?.checked_add(micros / 1_000)?,
+    ))
+}
+
+/// What a master must still report for the commands before the check to count.
+#[derive(Debug)]
+pub(crate) struct AdmissionCheck {
+    /// The marker up to its maximum TTL, which may change.
+    pub(crate) marker: String,
+    pub(crate) replication_id: Option<String>,
+}
+
+impl AdmissionCheck {
+    pub(crate) fn commands(&self) -> impl Iterator<Item = Cmd> {
+        let identity = self.replication_id.as_ref().map(|_| info("replication"));
+        identity.into_iter().chain([look_at_marker()])
+    }
+
+    /// Removes the replies to [`commands`](Self::commands) from the end of `replies`, and verifies them.
+    pub(crate) fn verify(&self, replies: &mut Vec<Value>) -> Result<(), Fault> {
+        let mut pop = || Some(parse::text(&replies.pop()?)?.to_owned());
+        let same_marker = pop().is_some_and(|stored| stored.starts_with(&self.marker));
+        if same_marker
+            && (self.replication_id.is_none()
+                || pop().and_then(|info| field(&info, "master_replid")) == self.replication_id)
+        {
+            return Ok(());
+        }
+        let detail = "its restart marker or replication ID changed while the client was connected";
+        Err(Fault::with_detail(FaultKind::NotAdmitted, detail))
+    }
+}
+
+/// Reads the stored marker.
 pub(crate) fn look_at_marker() -> Cmd {
     ask(&[b"GET", MARKER_KEY.as_bytes()])
 }
 
-/// Whether a reply is exactly this text.
-pub(crate) fn is_marker(found: &Value, marker: &str) -> bool {
-    bytes(found) == Some(marker.as_bytes())
+/// A call of [`Script::Swap`].
+pub(crate) fn swap(keys: &[&[u8]], arguments: &[&[u8]]) -> Cmd {
+    let mut cmd = Script::Swap.eval(keys.iter());
+    cmd.arg(arguments);
+    cmd
 }
 
-/// Parses the reply to [`marker`].
-pub(crate) fn read_marker(answer: Result<Value, Fault>) -> MarkerAnswer {
-    let value = match answer {
-        Ok(value) => value,
-        Err(fault) => return of_fault(fault),
-    };
-    let Some((server, text)) = parts(&value) else {
-        let detail = "invalid reply from the restart marker script";
-        return MarkerAnswer::Failed(Fault::with_detail(FaultKind::Protocol, detail));
-    };
-    if text.is_empty() {
-        return MarkerAnswer::Read(ReadingParts {
-            server,
-            marker: None,
-        });
-    }
-    match Marker::parse(text) {
-        Err(error) => MarkerAnswer::Spoilt(error.into()),
-        Ok(marker) => MarkerAnswer::Read(ReadingParts {
-            server,
-            marker: Some(marker),
-        }),
-    }
-}
-
-fn of_fault(fault: Fault) -> MarkerAnswer {
-    match fault.kind() {
-        FaultKind::NoPermission => MarkerAnswer::Unreadable,
-        FaultKind::WrongType => MarkerAnswer::Spoilt(InvalidMarker::Text),
-        // A plain ERR concerns the command: unknown, forbidden in scripts, or an incomplete INFO.
-        // Other codes concern the server's state.
-        FaultKind::Server if fault.is_plain_error() => MarkerAnswer::Unreadable,
-        FaultKind::NotConnected
-        | FaultKind::Unreachable
-        | FaultKind::ConnectionLost
-        | FaultKind::Timeout
-        | FaultKind::Unresponsive
-        | FaultKind::Auth
-        | FaultKind::Loading
-        | FaultKind::ReadOnly
-        | FaultKind::OutOfMemory
-        | FaultKind::Misconfigured
-        | FaultKind::Busy
-        | FaultKind::Replica
-        | FaultKind::Duplicate
-        | FaultKind::TooOld
-        | FaultKind::WrongPlace
-        | FaultKind::Protocol
-        | FaultKind::BehindOwnUndo
-        | FaultKind::Quarantined
-        | FaultKind::NotAdmitted
-        | FaultKind::BadMarker
-        | FaultKind::BadCounter
-        | FaultKind::Terminated
-        | FaultKind::Pooled
-        | FaultKind::Untrusted
-        | FaultKind::RecordLost
-        | FaultKind::ClockSkew
-        | FaultKind::Credentials
-        | FaultKind::Server => MarkerAnswer::Failed(fault),
-    }
-}
-
-fn parts(value: &Value) -> Option<(ServerFacts, &[u8])> {
-    let Value::Array(parts) = value else {
-        return None;
-    };
-    let [run_id, time, uptime, promoted, marker] = parts.as_slice() else {
-        return None;
-    };
-    let run_id: RunId = text(run_id)?.parse().ok()?;
-    let server = ServerFacts {
-        run_id,
-        time: ServerTime::from_millis(text(time)?.parse().ok()?),
-        uptime: Duration::from_millis(text(uptime)?.parse().ok()?),
-        promoted: *promoted == Value::Int(1),
-    };
-    Some((server, bytes(marker)?))
-}
-
-fn text(value: &Value) -> Option<&str> {
-    std::str::from_utf8(bytes(value)?).ok()
-}
-
-fn bytes(value: &Value) -> Option<&[u8]> {
-    match value {
-        Value::BulkString(bytes) => Some(bytes),
-        Value::SimpleString(text) => Some(text.as_bytes()),
-        _ => None,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::quorum::{AdmissionConfig, Drift, MarkerState, RestartPolicy, Write};
-
-    const RUN: &str = "0123456789abcdef0123456789abcdef01234567";
-
-    fn order(write: Write) -> Order {
-        let terms = AdmissionConfig {
-            masters: 3,
-            longest_ttl: Duration::from_secs(60),
-            drift: Drift::default(),
-            policy: RestartPolicy::Usual,
-        };
-        Order::new(write, RUN.parse().ok(), &terms)
-    }
-
-    fn answer(marker: &str) -> Result<Value, Fault> {
-        let bulk = |text: &str| Value::BulkString(text.into());
-        let parts = [bulk(RUN), bulk("1764600000123"), bulk("9000")];
-        let rest = [Value::Int(1), bulk(marker)];
-        Ok(Value::Array(parts.into_iter().chain(rest).collect()))
-    }
-
-    #[test]
-    fn the_script_is_told_what_is_wished_of_whom() {
-        let cmd = marker(&order(Write::Quarantine));
-        let word = |arg| match arg {
-            redis::Arg::Simple(bytes) => String::from_utf8_lossy(bytes).into_owned(),
-            _ => "?".to_owned(),
-        };
-        let words: Vec<_> = cmd.args_iter().skip(2).map(word).collect();
-        let expected = ["1", MARKER_KEY, "quarantine", RUN, "60000", "60602"];
-        assert_eq!(words, expected);
-    }
-
-    #[test]
-    fn an_answer_is_a_marker_or_says_why_not() {
-        let MarkerAnswer::Read(parts) = read_marker(answer("")) else {
-            unreachable!("none is stored");
-        };
-        assert_eq!((parts.marker, parts.server.promoted), (None, true));
-        let member = format!("member {RUN} 5 60000");
-        let MarkerAnswer::Read(parts) = read_marker(answer(&member)) else {
-            unreachable!("a marker is stored");
-        };
-        let marker = parts.marker.unwrap();
-        assert_eq!(marker.state, MarkerState::Member);
-        assert_eq!(marker.since, ServerTime::from_millis(5));
-        let garbage = read_marker(answer("nonsense"));
-        assert!(matches!(garbage, MarkerAnswer::Spoilt(InvalidMarker::Text)));
-        let nothing = read_marker(Ok(Value::Okay));
-        assert!(matches!(nothing, MarkerAnswer::Failed(_)));
-    }
-
-    #[test]
-    fn what_is_forbidden_is_told_from_what_passes() {
-        let check = |kind, unreadable| {
-            let told = read_marker(Err(Fault::new(kind)));
-            assert_eq!(
-                matches!(told, MarkerAnswer::Unreadable),
-                unreadable,
-                "{kind:?}"
-            );
-        };
-        check(FaultKind::NoPermission, true);
-        for passing in [FaultKind::Busy, FaultKind::Loading, FaultKind::OutOfMemory] {
-            check(passing, false);
+/// Parses the reply to [`swap`]: whether it wrote, and the values of up to two keys.
+pub(crate) fn swapped(reply: &Value) -> Result<(bool, [Vec<u8>; 2]), Fault> {
+    let value = |value: Option<&Value>| value.and_then(parse::bytes).unwrap_or_default().to_vec();
+    match reply.as_sequence() {
+        Some([Value::Int(wrote), first, rest @ ..]) => {
+            Ok((*wrote == 1, [value(Some(first)), value(rest.first())]))
         }
-        let wrong = read_marker(Err(Fault::new(FaultKind::WrongType)));
-        assert!(matches!(wrong, MarkerAnswer::Spoilt(InvalidMarker::Text)));
+        _ => Err(parse::unexpected("a compare-and-set", reply)),
     }
 }

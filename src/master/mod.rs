@@ -4,7 +4,7 @@
 
 mod address;
 mod connect;
-mod counters;
+pub(crate) mod counters;
 mod endpoint;
 mod fault;
 pub(crate) mod holder;
@@ -29,7 +29,7 @@ pub(crate) use endpoint::Endpoint;
 pub use fault::{Fault, FaultKind};
 pub use holder::Holder;
 pub(crate) use keys::{Key, Keys};
-pub(crate) use marker::{MarkerAnswer, is_marker, look_at_marker, marker, read_marker};
+pub(crate) use marker::{AdmissionCheck, LINEAGE_KEY, ServerReport, look_at_marker, swap, swapped};
 #[cfg(feature = "testing")]
 pub(crate) use memory::Memory;
 pub(crate) use period::{period_record, was_recorded};

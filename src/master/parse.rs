@@ -96,11 +96,24 @@ pub(crate) fn extend(answer: &Result<Value, Fault>) -> Result<Extension, Fault> 
     }
 }
 
+/// The contents of a string reply.
+pub(crate) fn bytes(value: &Value) -> Option<&[u8]> {
+    match value {
+        Value::BulkString(bytes) => Some(bytes),
+        Value::SimpleString(text) | Value::VerbatimString { text, .. } => Some(text.as_bytes()),
+        _ => None,
+    }
+}
+
+pub(crate) fn text(value: &Value) -> Option<&str> {
+    str::from_utf8(bytes(value)?).ok()
+}
+
 fn counter_overflow() -> Fault {
     Fault::with_detail(FaultKind::BadCounter, "it has run out")
 }
 
-pub(super) fn unexpected(what: &str, answer: &Value) -> Fault {
+pub(crate) fn unexpected(what: &str, answer: &Value) -> Fault {
     let kind = match answer {
         Value::Int(number) => format!("the number {number}"),
         Value::SimpleString(_) | Value::BulkString(_) => "a string".to_owned(),

@@ -39,6 +39,9 @@ scripts! {
     /// KEYS: locks, then counters. ARGV: token, TTL. Returns the new counters, or the one-based
     /// index of a conflicting key.
     AcquireAllFenced = "acquire_all_fenced",
+    /// KEYS: locks, counters, then floors. Otherwise as `AcquireFenced` for one lock and
+    /// `AcquireAllFenced` for several. It needs no INCR, so that an ACL can forbid those two.
+    AcquireFloored = "acquire_floored",
     /// As `AcquireAll`, but a key that already holds the token is extended.
     RepairAll = "repair_all",
     /// KEYS: lock. ARGV: token, TTL. Returns 1 if extended, 0 if foreign, -1 if missing.
@@ -72,15 +75,23 @@ scripts! {
     /// KEYS: record. ARGV: the period's start, how far that may be ahead of the server's clock, and any
     /// third value to record it. Returns 1 if it was recorded before, 0 if not, -1 if it is too far ahead.
     Period = "period",
-    /// KEYS: locks, then counters. ARGV: token, then values. Returns 1 if all counters were raised,
-    /// 0 if a lock is not ours, -1 if a counter is not below its value.
+    /// KEYS: locks, counters, then optionally floors. ARGV: token, then values. Returns 1 if all
+    /// counters were raised, 0 if a lock is not ours, -1 if a counter is not below its value.
     Raise = "raise",
-    /// KEYS: counters. ARGV: values. Raises each lower counter. Returns 1 if all were, otherwise -1.
+    /// KEYS: counters, then optionally floors. ARGV: values. Raises each that is lower. Returns 1 if
+    /// all were, otherwise -1.
     Spread = "spread",
-    /// KEYS: counters, then notes. ARGV: values, then the admission that each note records.
+    /// KEYS: counters, then notes. ARGV: values, then the admission that each note records. With a
+    /// TTL for the notes after that, the first keys are floors, which are created even for zero.
     Restore = "restore",
-    /// Reads and updates the restart marker; see [`Order`](crate::quorum::Order).
-    Marker = "marker",
+    /// KEYS: counters, then floors. ARGV: TTL. Moves each valid counter into its floor, which it
+    /// creates. PEXPIRE comes first, because a full server then lets the script finish.
+    Bound = "bound",
+    /// ARGV: a key. Returns 0 if the ACL is known to forbid setting it, without an ACL log entry.
+    MaySet = "may_set",
+    /// ARGV: nothing, or the expected value of the first key and then new values. Returns 1 if they
+    /// were set, followed by the value of each key. A missing key reads as empty.
+    Swap = "swap",
 }
 
 impl Script {

@@ -8,7 +8,7 @@
 )]
 
 mod acquire;
-mod admission_script;
+
 mod any;
 mod api;
 mod blocking;

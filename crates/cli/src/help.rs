@@ -285,8 +285,7 @@ A restarted, flushed or added master is quarantined for the maximum TTL, because
 it may have lost locks that are still held. Admit only servers that have never
 been used, never one that has just restarted.
 
-To change the maximum TTL, stop all clients, wait out the old value, and admit
-all masters with the new --max-ttl.
+The masters record this --max-ttl.
 
 Admission does not vouch for fencing counters. Admit the masters of a new
 deployment together, or fencing tokens may be flagged as possible repeats.
@@ -297,6 +296,52 @@ pub(crate) const ADMIT_EXAMPLES: &str = "\
 Examples:
   quorumlock masters admit            all reachable masters
   quorumlock masters admit 4          the fourth in the list, which is new";
+
+pub(crate) const REPAIR: &str = "\
+Wait for quarantines to end, then restore the fencing counters of restarted masters.
+
+Run it after each restart: when it exits with 0, the next master may be restarted.
+It copies the counters from two of three masters, or three of five, which must be
+up and intact. It needs the permission +scan, and resumes where it was interrupted.
+A user who may not read all counters repairs those of its --prefix.
+
+With --json: {\"masters\": [{index, address, answer, detail}]}.";
+
+pub(crate) const REPAIR_EXAMPLES: &str = "\
+Examples:
+  quorumlock masters repair                  after restarting one master
+  quorumlock masters repair --accept-loss    after most masters restarted together";
+
+pub(crate) const SET_MAX_TTL: &str = "\
+Change the maximum TTL that the masters record, while clients keep running.
+
+  1. Give every client --max-ttl OLD --next-max-ttl NEW.
+  2. Wait for OLD, then run this with the same options until it exits with 0.
+  3. Give every client --max-ttl NEW alone.
+
+With the current value, it corrects masters that record a wrong one.
+
+With --json: {\"masters\": [{index, address, answer, detail}]}.";
+
+pub(crate) const SET_MAX_TTL_EXAMPLES: &str = "\
+Example:
+  quorumlock masters set-max-ttl 2m --max-ttl 1m --next-max-ttl 2m";
+
+pub(crate) const BOUND_FENCES: &str = "\
+Migrate to fencing counters that expire, so that their storage is bounded.
+
+Tokens then continue from 4,096 floors that all names share. This affects every
+prefix and cannot be undone. First grant all users ~quorumlock:floor:*, then
+upgrade or restart all fenced clients: any other would start again at 1.
+
+Clients keep running. It needs all masters and the permission +scan, and clears
+the existing counters under --prefix. If it is interrupted, run it again.
+
+With --json: {\"masters\": [{index, address, answer, detail}]}.";
+
+pub(crate) const BOUND_FENCES_EXAMPLES: &str = "\
+Example:
+  quorumlock masters bound-fences --no-old-clients";
 
 pub(crate) const STUDY: &str = "\
 Simulate, model-check and stress-test Redlock's guarantees.

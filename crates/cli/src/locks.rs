@@ -117,6 +117,10 @@ pub(crate) fn server(
 ) -> Result<quorumlock::postgres::Builder, Failure> {
     for (is_given, what) in [
         (
+            settings.max_ttls().1.is_some(),
+            "--next-max-ttl (QUORUMLOCK_NEXT_MAX_TTL)",
+        ),
+        (
             settings.timeout().is_some(),
             "--timeout (QUORUMLOCK_TIMEOUT)",
         ),

@@ -39,7 +39,7 @@ use std::process::ExitCode;
 use args::{Action, Cli, Masters};
 use exit::Exit;
 use failure::Failure;
-use quorumlock::Restarts;
+
 use settings::Settings;
 use waiting::Waiting;
 
@@ -127,19 +127,13 @@ fn answer(cli: Cli) -> Result<Exit, Failure> {
         })),
         Action::Bench(args) => runtime.block_on(session::run_with(
             &settings,
-            Restarts::Off,
+            quorumlock::Restarts::Off,
             None,
             async |redlock| bench::bench(redlock, &settings, &args).await,
         )),
-        // Disable automatic admission, so that only the requested markers are written.
         Action::Masters {
-            action: Masters::Admit { place },
-        } => runtime.block_on(session::run_with(
-            &settings,
-            Restarts::Off,
-            None,
-            async |redlock| commands::admit::admit(redlock, &place).await,
-        )),
+            action: Masters::Maintain(action),
+        } => runtime.block_on(commands::maintain::maintain(&settings, &action)),
         Action::Masters { action } => {
             render::answer(&commands::masters::masters(&action)?, settings.json())
         }

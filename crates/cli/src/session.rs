@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use quorumlock::any::Locks;
 use quorumlock::config::MasterList;
 use quorumlock::{Builder, Redlock, Restarts};
 
@@ -14,7 +15,9 @@ use crate::signals::Signals;
 use crate::waiting::Waiting;
 
 /// Time for in-flight rollbacks and releases before the process exits.
-pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_millis(100);
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(100);
+/// Further time for a master's repair. The next command continues a longer one.
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Connects, runs `work`, prints its result and closes.
 pub(crate) async fn run(
@@ -37,18 +40,22 @@ pub(crate) async fn run_read_only(
     settings: &Settings,
     work: impl AsyncFnOnce(&Redlock) -> Result<Answer, Failure>,
 ) -> Result<Exit, Failure> {
-    let restarts = match settings.restarts() {
-        Restarts::Off => Restarts::Off,
-        _ => Restarts::ReadOnly,
-    };
     run_on(
         Redlock::builder().identify(),
         settings,
-        restarts,
+        read_only(settings),
         None,
         work,
     )
     .await
+}
+
+/// The policy that reads what the configured one would, and writes nothing.
+pub(crate) fn read_only(settings: &Settings) -> Restarts {
+    match settings.restarts() {
+        Restarts::Off => Restarts::Off,
+        _ => Restarts::ReadOnly,
+    }
 }
 
 /// Like [`run`], with an explicit restart policy and without holder records.
@@ -158,8 +165,12 @@ pub(crate) async fn connect_to(
     if let Some(prefix) = settings.prefix() {
         builder = builder.prefix(prefix);
     }
-    if let Some(longest) = settings.max_ttl() {
-        builder = builder.longest_ttl(longest);
+    let (current, next) = settings.max_ttls();
+    if let Some(ttl) = current {
+        builder = builder.max_ttl(ttl);
+    }
+    if let Some(ttl) = next {
+        builder = builder.next_max_ttl(ttl);
     }
     if let Some(timeout) = settings.timeout() {
         builder = builder.attempt_timeout(timeout);
@@ -180,7 +191,14 @@ pub(crate) async fn connect_to(
 
 /// Waits briefly for pending cleanup. Any remaining keys expire with their TTL.
 pub(crate) async fn close(redlock: &Redlock) {
-    let _remaining = redlock.close(DRAIN_TIMEOUT).await;
+    close_any(&Locks::Redlock(redlock.clone())).await;
+}
+
+/// Like [`close`], for either backend.
+pub(crate) async fn close_any(locks: &Locks) {
+    if locks.close(DRAIN_TIMEOUT).await.is_repairing() {
+        let _remaining = locks.close(REPAIR_TIMEOUT).await;
+    }
 }
 
 /// Reads the file again at each connect, for credentials only: a lock's masters never change.

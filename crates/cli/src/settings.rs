@@ -19,6 +19,9 @@ use crate::{durations, names, render};
 /// The connect timeout, unless it or a longer `--timeout` is given.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The library's own default.
+pub(crate) const DEFAULT_MAX_TTL: Duration = Duration::from_secs(60);
+
 const NO_MASTERS: &str = "no masters were given: use --masters redis://HOST:PORT,… (QUORUMLOCK_MASTERS) or --masters-file \
     (QUORUMLOCK_MASTERS_FILE)\n  hint: for temporary local masters, run eval \"$(quorumlock masters start)\"";
 
@@ -198,8 +201,17 @@ impl Settings {
         self.globals.prefix.as_deref().map(OsStr::as_bytes)
     }
 
+    /// The limit for TTLs, which is the shorter value while the maximum TTL is being changed.
     pub(crate) fn max_ttl(&self) -> Option<Duration> {
-        self.globals.max_ttl
+        match self.max_ttls() {
+            (current, Some(next)) => Some(next.min(current.unwrap_or(DEFAULT_MAX_TTL))),
+            (current, None) => current,
+        }
+    }
+
+    /// The values of `--max-ttl` and `--next-max-ttl`.
+    pub(crate) fn max_ttls(&self) -> (Option<Duration>, Option<Duration>) {
+        (self.globals.max_ttl, self.globals.next_max_ttl)
     }
 
     pub(crate) fn restarts(&self) -> Restarts {
@@ -267,6 +279,7 @@ fn add_variables(globals: &mut Globals) -> Result<(), Failure> {
     fill(&mut globals.tls_key, "TLS_KEY", path)?;
     let duration = |value: &OsStr| durations::parse(&value.to_string_lossy());
     fill(&mut globals.max_ttl, "MAX_TTL", duration)?;
+    fill(&mut globals.next_max_ttl, "NEXT_MAX_TTL", duration)?;
     fill(&mut globals.timeout, "TIMEOUT", duration)?;
     fill(&mut globals.connect_timeout, "CONNECT_TIMEOUT", duration)?;
     fill(&mut globals.restarts, "RESTARTS", |value| {

@@ -2,17 +2,17 @@
 //!
 //! It does no I/O; `quorum::Restoration` decides the values.
 
-use crate::master::{Keys, is_marker, restore, spread};
+use crate::master::counters::{floor_of, parse_counter, raise_floors};
+use crate::master::{Keys, parse, restore, spread};
 use crate::quorum::{CounterReading, Fence, Members, Restoration, RestoreStep};
 use redis::{Cmd, Value};
-use std::sync::Arc;
 
 /// The counters read so far.
 pub(super) struct Found {
-    /// The masters known in advance to have intact counters.
-    intact: Members,
+    /// Whether any master has a floor for these keys.
+    bounded: bool,
     pub(super) answered: Members,
-    /// The other masters on which every counter has a restoration note.
+    /// The masters that lost data, but on which every counter has been restored.
     pub(super) noted: Members,
     /// The masters whose ACL lets us read the notes, and therefore write them.
     pub(super) may_note: Members,
@@ -24,14 +24,15 @@ pub(super) struct Found {
 pub(super) struct Plan {
     /// The new minimum of each key's counter.
     numbers: Vec<Option<Fence>>,
+    bounded: bool,
     /// Too many masters lost data, so a higher token may have been issued.
     pub(super) may_repeat: bool,
 }
 
 impl Found {
-    pub(super) fn new(masters: usize, keys: usize, intact: Members) -> Self {
+    pub(super) fn new(masters: usize, keys: usize) -> Self {
         Self {
-            intact,
+            bounded: false,
             answered: Members::NONE,
             noted: Members::NONE,
             may_note: Members::NONE,
@@ -39,40 +40,47 @@ impl Found {
         }
     }
 
-    /// Records one master's replies: its counters, then its notes if it may have lost data.
+    /// Records the notes of a master that lost data, and returns which of its counters are restored.
     ///
     /// A note is valid only if it names the master's current admission.
-    pub(super) fn record(
+    pub(super) fn record_notes(
         &mut self,
         master: usize,
-        answers: &[Value],
-        admission: Option<&Arc<str>>,
-    ) {
-        let Some((counters, notes)) = answers.split_at_checked(self.restorations.len()) else {
-            return;
-        };
-        let is_noted = |index: usize| {
-            let note = notes.get(index).zip(admission);
-            note.is_some_and(|(note, admission)| is_marker(note, admission))
-        };
-        self.answered.insert(master);
-        if !self.intact.contains(master) {
-            if (0..counters.len()).all(is_noted) {
-                self.noted.insert(master);
-            }
-            if !notes.iter().any(|of| matches!(of, Value::ServerError(_))) {
-                self.may_note.insert(master);
-            }
+        notes: &[Value],
+        admission: &str,
+        repaired: bool,
+    ) -> Vec<bool> {
+        let intact: Vec<_> = notes
+            .iter()
+            .map(|note| repaired || parse::text(note) == Some(admission))
+            .collect();
+        if !intact.contains(&false) {
+            self.noted.insert(master);
         }
-        for (index, counter) in counters.iter().enumerate() {
-            let reading = if self.intact.contains(master) || is_noted(index) {
+        if !notes
+            .iter()
+            .any(|note| matches!(note, Value::ServerError(_)))
+        {
+            self.may_note.insert(master);
+        }
+        intact
+    }
+
+    /// Records a master's counters, which may be followed by their floors.
+    pub(super) fn record(&mut self, master: usize, values: &[Value], intact: &[bool]) {
+        self.answered.insert(master);
+        let read = |index| values.get(index).map_or(Ok(None), parse_counter);
+        for (index, restoration) in self.restorations.iter_mut().enumerate() {
+            let (Ok(counter), Ok(floor)) = (read(index), read(intact.len() + index)) else {
+                continue;
+            };
+            self.bounded |= floor.is_some();
+            let reading = if intact.get(index) == Some(&true) {
                 CounterReading::Whole
             } else {
                 CounterReading::Forgot
             };
-            if let Some(counter) = counter_in(counter) {
-                self.restorations[index].handle_reading(master, reading(counter));
-            }
+            restoration.handle_reading(master, reading(counter.max(floor).and_then(Fence::new)));
         }
     }
 
@@ -80,6 +88,7 @@ impl Found {
     pub(super) fn plan(&self) -> Option<Plan> {
         let mut plan = Plan {
             numbers: Vec::new(),
+            bounded: self.bounded,
             may_repeat: false,
         };
         for restoration in &self.restorations {
@@ -103,27 +112,31 @@ impl Plan {
     /// If tokens may repeat, no note is written, so that no client trusts the counter as intact.
     pub(super) fn raise(&self, keys: &Keys, admission: Option<&str>) -> Cmd {
         match admission {
-            Some(admission) if !self.may_repeat => restore(keys, &self.numbers, admission),
+            Some(admission) if !self.may_repeat => {
+                restore(keys, &self.numbers, admission, self.bounded)
+            }
+            Some(_) | None if self.bounded => {
+                let values = self
+                    .numbers
+                    .iter()
+                    .map(|number| number.map_or(0, Fence::number));
+                raise_floors(
+                    &keys
+                        .iter()
+                        .map(|key| floor_of(key))
+                        .zip(values)
+                        .collect::<Vec<_>>(),
+                )
+            }
             Some(_) | None => {
                 let numbers = self.numbers.iter().enumerate();
                 let numbers: Vec<_> = numbers
                     .filter_map(|(index, number)| Some((index, (*number)?)))
                     .collect();
-                spread(keys, &numbers)
+                spread(keys, &numbers, false)
             }
         }
     }
-}
-
-/// Parses a counter: `Some(None)` if it is missing, `None` if it is invalid.
-fn counter_in(answer: &Value) -> Option<Option<Fence>> {
-    let text = match answer {
-        Value::Nil => return Some(None),
-        Value::BulkString(bytes) => std::str::from_utf8(bytes).ok()?,
-        Value::SimpleString(text) => text,
-        _ => return None,
-    };
-    text.parse().ok().and_then(Fence::new).map(Some)
 }
 
 #[cfg(test)]
@@ -134,14 +147,14 @@ mod tests {
     #[test]
     fn a_noted_counter_is_as_good_as_one_that_was_never_lost() {
         let text = |text: &str| Value::BulkString(text.into());
-        let admission: Arc<str> = "run 7".into();
+
         let check = |notes: [Value; 2], expected: Option<(u64, bool)>| {
-            let intact = [2].into_iter().collect();
-            let mut found = Found::new(3, 1, intact);
+            let mut found = Found::new(3, 1);
             for (master, note) in notes.iter().enumerate() {
-                found.record(master, &[text("5"), note.clone()], Some(&admission));
+                let intact = found.record_notes(master, std::slice::from_ref(note), "run 7", false);
+                found.record(master, &[text("5")], &intact);
             }
-            found.record(2, &[text("8")], None);
+            found.record(2, &[text("8")], &[true]);
             let plan = found.plan().unwrap();
             let number = plan.numbers[0].map(Fence::number);
             let told = number.map(|number| (number, plan.may_repeat));

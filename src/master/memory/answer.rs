@@ -4,7 +4,7 @@
 
 use super::super::Script;
 use super::super::channel;
-use super::marker::{Process, wall_clock};
+use super::process::{Process, wall_clock};
 use super::scripts::{Call, run};
 use super::store::{Answer, ErrorReply, Store, number_of};
 use crate::quorum::{Moment, ServerFacts};

@@ -8,7 +8,7 @@
 //! 3. It has no thread: each connection is served by the runtime that opened it.
 
 mod answer;
-mod marker;
+mod process;
 mod queue;
 mod readers;
 mod scripts;
@@ -19,7 +19,7 @@ mod tests;
 mod wire;
 
 use crate::quorum::Moment;
-use marker::Process;
+use process::Process;
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, ProtocolVersion, RedisConnectionInfo, RedisResult, Value};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,10 +1,9 @@
 //! Rust equivalents of the Lua scripts, for the in-memory master.
 //!
-//! Fencing reuses the model-checked [`Stored`]; the marker script is in `marker.rs`. Scripts are
+//! Fencing reuses the model-checked [`Stored`], without floors. Scripts are
 //! atomic because the store is locked while they run.
 
 use super::super::{Script, holder};
-use super::marker;
 use super::store::{Answer, ErrorReply, Store, number_of};
 use crate::quorum::{AllFenceRules, Fence, Raised, ServerFacts, Stored};
 use redis::Value;
@@ -96,7 +95,10 @@ pub(super) fn run(
         Script::Raise => raise(store, call),
         Script::Spread => spread(store, call),
         Script::Restore => restore(store, call),
-        Script::Marker => marker::change(store, call, server),
+        Script::Swap => swap(store, call),
+        Script::MaySet | Script::AcquireFloored | Script::Bound => {
+            Err(ErrorReply::new("ERR an in-memory master has no floors"))
+        }
     }
 }
 
@@ -317,6 +319,21 @@ fn restore(store: &mut Store, call: &Call<'_>) -> Answer {
         store.set(note, admission, None);
     }
     Ok(raise_reply(Raised::Raised))
+}
+
+fn swap(store: &mut Store, call: &Call<'_>) -> Answer {
+    let first = call.keys.first().map(Vec::as_slice).unwrap_or_default();
+    let matches = !call.args.is_empty() && store.get(first)?.unwrap_or_default() == call.token();
+    let mut reply = vec![Value::Int(i64::from(matches))];
+    for (index, key) in call.keys.iter().enumerate() {
+        if matches && let Some(value) = call.args.get(index + 1) {
+            store.set(key, value, None);
+        }
+        reply.push(Value::BulkString(
+            store.get(key)?.unwrap_or_default().to_vec(),
+        ));
+    }
+    Ok(Value::Array(reply))
 }
 
 fn raise_reply(raised: Raised) -> Value {

@@ -99,9 +99,11 @@ fn drawn(draw: &mut Draw) -> (Cmd, Cmd) {
         ),
         6 | 7 => same(primitive_for(&set, &token, false).extend(&set, &token, ttl)),
         8 | 9 => same(primitive_for(&set, &token, true).acquire(&set, &token, ttl)),
-        10 => same(raise(&set, &token, numbers)),
-        11 if restored[0] > restored[1] => same(restore(&set, &restored[..set.len()], "one 1")),
-        11 => same(spread(&set, numbers)),
+        10 => same(raise(&set, &token, numbers, false)),
+        11 if restored[0] > restored[1] => {
+            same(restore(&set, &restored[..set.len()], "one 1", false))
+        }
+        11 => same(spread(&set, numbers, false)),
         12 => same(match draw.below(4) {
             0 => ask(&[b"RPUSH", name, b"x"]),
             1 => ask(&[b"SET", name, b"x"]),

@@ -25,6 +25,7 @@ pub(crate) enum Imitation {
     Valkey9,
 }
 
+#[expect(clippy::large_enum_variant, reason = "one value per test")]
 enum Masters {
     Servers(Fleet),
     Scripted(Vec<ScriptedMaster>),

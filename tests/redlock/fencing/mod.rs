@@ -28,7 +28,7 @@ async fn connect(network: &Network) -> Redlock {
 
 /// Whether a request takes keys and counts them.
 fn counts(request: &Request) -> bool {
-    request.mentions("'INCR'")
+    request.mentions("'NX'")
 }
 
 /// Whether a request is a second round's.

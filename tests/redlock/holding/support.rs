@@ -2,7 +2,7 @@
 
 pub(crate) use crate::support::{late, ms};
 use quorumlock::{Guard, Redlock, Released};
-use quorumlock_masters::{Fleet, MARKER, Request, Server, Stopwatch, eventually};
+use quorumlock_masters::{Fleet, Request, Server, Stopwatch, eventually};
 use std::future::{Future, poll_fn};
 use std::ops::Deref;
 use std::pin::pin;
@@ -94,7 +94,7 @@ pub(crate) fn is_extension(request: &Request) -> bool {
 /// Whether a request compares and deletes.
 pub(crate) fn is_delete(request: &Request) -> bool {
     match request.name().as_str() {
-        "EVAL" | "EVALSHA" => !is_extension(request) && !request.mentions(MARKER),
+        "EVAL" | "EVALSHA" => request.mentions("'DEL'"),
         name => name.starts_with("DEL"),
     }
 }

@@ -8,6 +8,14 @@ use crate::support::await_admission;
 use quorumlock::{Answer, Error, Guard, Membership, Redlock, Restarts};
 use quorumlock_masters::{Close, Fleet, Network, Server, Stopwatch, eventually};
 
+/// Masters that cannot be repaired as a whole, so that counters are restored name by name.
+fn without_scan(count: usize) -> Fleet {
+    Fleet::with(count, |_| {
+        Server::builder().args(["--rename-command", "SCAN", ""])
+    })
+    .unwrap()
+}
+
 fn counter(server: &Server) -> u64 {
     let value = server.get("quorumlock:fence:a");
     let text = value.map(|value| String::from_utf8(value).unwrap());
@@ -72,7 +80,7 @@ fn first_fault(refused: &Error) -> String {
 /// cause.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r25_a_lost_counter_gives_no_number_twice() {
-    let fleet = Network::start(3);
+    let fleet = Network::around(without_scan(3));
     let redlock = connect(&fleet.relay_urls(), Restarts::Guarded, T).await;
     set_counter(&fleet[0], "5");
     set_counter(&fleet[1], "5");
@@ -82,7 +90,7 @@ async fn r25_a_lost_counter_gives_no_number_twice() {
     let refused = lock.clone().fenced().acquire().await.unwrap_err();
     assert!(first_fault(&refused).contains("counter"), "{refused}");
     // For an unfenced lock, the same two masters suffice.
-    let plain = lock.clone().acquire().await.unwrap();
+    let plain = lock.clone().wait(SOON).acquire().await.unwrap();
     drop(plain);
 
     // If a quorum is known to be impossible, no increment is sent.
@@ -95,7 +103,7 @@ async fn r25_a_lost_counter_gives_no_number_twice() {
     let refused = lock.fenced().try_acquire().await.unwrap_err();
     assert!(first_fault(&refused).contains("counter"), "{refused}");
     assert!(refused.is_unreachable(), "{refused}");
-    let counted = fleet.sent(|request| request.mentions("INCR"));
+    let counted = fleet.sent(|request| request.mentions("'NX'"));
     assert!(counted.is_empty(), "{counted:?}");
     fleet.heal();
     let guard = fenced(&redlock).await;
@@ -115,7 +123,7 @@ async fn r25_a_lost_counter_gives_no_number_twice() {
 /// may repeat.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r25_where_a_quorum_forgot_a_number_may_repeat_and_is_told_so() {
-    let fleet = Fleet::start(3);
+    let fleet = without_scan(3);
     let redlock = connect(&fleet.urls(), Restarts::Guarded, T).await;
     fleet.iter().for_each(|server| set_counter(server, "5"));
     let guard = fenced(&redlock).await;
@@ -140,7 +148,7 @@ async fn r25_where_a_quorum_forgot_a_number_may_repeat_and_is_told_so() {
 /// unreachable.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r25_who_is_let_in_during_a_restoration_counts_only_after_its_own() {
-    let fleet = Fleet::start(5);
+    let fleet = without_scan(5);
     let builder = Redlock::builder().masters(fleet.urls()).longest_ttl(T);
     let redlock = builder.attempt_timeout(ms(800)).connect().await.unwrap();
     for (server, number) in fleet.iter().zip(["7", "7", "7", "6", "6"]) {
@@ -163,7 +171,7 @@ async fn r25_who_is_let_in_during_a_restoration_counts_only_after_its_own() {
 /// permission to record that still restores it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r25_restarts_one_after_the_other_do_not_make_numbers_repeat() {
-    let fleet = Network::start(3);
+    let fleet = Network::around(without_scan(3));
     let mut last = None;
     for round in 0..3 {
         let redlock = connect(&fleet.relay_urls(), Restarts::Guarded, T).await;
@@ -194,7 +202,7 @@ async fn r25_restarts_one_after_the_other_do_not_make_numbers_repeat() {
 /// A master that restarted once and then hangs holds up no fenced lock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r25_a_hung_master_that_is_to_be_restored_is_not_waited_for() {
-    let fleet = Fleet::start(3);
+    let fleet = without_scan(3);
     let builder = Redlock::builder().masters(fleet.urls()).longest_ttl(T);
     let redlock = builder.attempt_timeout(SOON).connect().await.unwrap();
     fleet.iter().for_each(|server| set_counter(server, "5"));
@@ -210,7 +218,7 @@ async fn r25_a_hung_master_that_is_to_be_restored_is_not_waited_for() {
 /// token, which is reported. A new deployment is not flagged.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r25_who_is_admitted_by_hand_may_lack_counters() {
-    let fleet = Fleet::start(5);
+    let fleet = without_scan(5);
     let of = |masters: &[usize]| {
         masters
             .iter()
@@ -248,7 +256,7 @@ async fn r25_who_is_admitted_by_hand_may_lack_counters() {
 async fn a_thousand_numbers_grow_while_minorities_are_wiped() {
     const WIPES: usize = 6;
     const NUMBERS: usize = 1_000;
-    let fleet = Fleet::start(3);
+    let fleet = without_scan(3);
     let redlock = connect(&fleet.urls(), Restarts::Guarded, T).await;
     let mut last = None;
     let (mut given, mut seed) = (0, 20_261_201_u64);
@@ -290,7 +298,7 @@ async fn a_thousand_numbers_grow_while_minorities_are_wiped() {
 /// Counter 9 is on M1 and M2. M1 loses it, and M2 is unreachable.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r25_who_vouches_for_locks_a_second_time_does_not_vouch_for_counters() {
-    let fleet = Fleet::start(3);
+    let fleet = without_scan(3);
     let redlock = connect(&fleet.urls(), Restarts::Watchful, T).await;
     let operator = connect(&fleet.urls(), Restarts::Off, T).await;
     let empty_and_admit = async || {

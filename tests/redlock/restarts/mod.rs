@@ -1,13 +1,16 @@
 //! Restart detection, quarantine and counter restoration on real servers (R25, case 2).
 
+mod bounded;
+mod failover;
 mod fences;
 mod keeping_out;
 mod load;
 mod markers;
 mod meeting;
+mod repair;
 
 use crate::support::{ms, secs};
-use quorumlock::{Answer, Error, Fault, FaultKind, Membership, Redlock, Restarts};
+use quorumlock::{Answer, Error, Fault, FaultKind, Fence, Membership, Redlock, Restarts};
 use quorumlock_masters::{Fleet, Server, Stopwatch};
 use std::time::Duration;
 
@@ -61,4 +64,43 @@ pub(crate) fn hold(fleet: &Fleet, masters: &[usize], token: &str, left: Duration
             server.command(&["SET", "a", token, "PX", &left]).unwrap();
         }
     }
+}
+
+/// Runs a command whose arguments contain no spaces.
+fn command(server: &Server, line: &str) -> quorumlock_masters::Reply {
+    server
+        .command(&line.split(' ').collect::<Vec<_>>())
+        .unwrap()
+}
+
+/// Locks `name` briefly and returns its fencing token, which must not be flagged.
+async fn next_token(redlock: &Redlock, name: &str) -> Fence {
+    let guard = redlock
+        .lock(name)
+        .fenced()
+        .wait(SOON)
+        .acquire()
+        .await
+        .unwrap();
+    assert!(!guard.fence_may_repeat(), "{name}");
+    guard.fence().unwrap()
+}
+
+/// Connects with the short maximum TTL, and waits until every master has been judged.
+async fn client(fleet: &Fleet) -> Redlock {
+    let builder = Redlock::builder()
+        .masters(fleet.urls())
+        .max_ttl(T)
+        .attempt_timeout(SOON);
+    let redlock = builder.connect().await.unwrap();
+    redlock.diagnose(Restarts::Guarded).await.unwrap();
+    redlock
+}
+
+/// Stores counters for the names `1` to `count`, each with its name as its value.
+fn populate(server: &Server, count: u32) {
+    let script = "for i=1,ARGV[1] do redis.call('SET','quorumlock:fence:'..i,i) end";
+    server
+        .command(&["EVAL", script, "0", &count.to_string()])
+        .unwrap();
 }

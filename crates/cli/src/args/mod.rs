@@ -32,7 +32,7 @@ pub(crate) struct Cli {
     pub(crate) verb: Action,
 }
 
-/// Subcommands that accept the connection options but hide them. `masters admit` shows them again.
+/// Subcommands that accept the connection options but hide them. [`Maintenance`] shows them again.
 const WITHOUT_MASTERS: [&str; 3] = ["masters", "study", "completions"];
 
 /// Builds the clap command, hiding options where they have no effect.
@@ -50,7 +50,10 @@ pub(crate) fn definition() -> clap::Command {
         command.mut_subcommand(verb, |verb| verb.args(hidden()))
     });
     command.mut_subcommand("masters", |masters| {
-        masters.mut_subcommand("admit", |admit| admit.args(&shown))
+        masters.mut_subcommands(|verb| match Maintenance::has_subcommand(verb.get_name()) {
+            true => verb.args(&shown),
+            false => verb,
+        })
     })
 }
 
@@ -78,6 +81,9 @@ pub(crate) struct Globals {
     /// QUORUMLOCK_MAX_TTL]
     #[arg(long, global = true, value_name = "D", allow_hyphen_values = true, value_parser = durations::parse)]
     pub(crate) max_ttl: Option<Duration>,
+    /// Also accept this maximum TTL; see `masters set-max-ttl` [variable: QUORUMLOCK_NEXT_MAX_TTL]
+    #[arg(long, global = true, value_name = "D", allow_hyphen_values = true, value_parser = durations::parse)]
+    pub(crate) next_max_ttl: Option<Duration>,
     /// Restart policy: default, strict, off or watchful [variable: QUORUMLOCK_RESTARTS]
     ///
     /// default quarantines a restarted master for the maximum TTL, and uses a new deployment
@@ -141,7 +147,7 @@ pub(crate) enum Action {
     /// Measure lock latency on these masters
     #[command(long_about = help::BENCH, after_help = help::BENCH_EXAMPLES)]
     Bench(Bench),
-    /// Manage temporary local masters, or admit new ones
+    /// Start temporary local masters, or maintain your own
     #[command(long_about = help::MASTERS, after_help = help::MASTERS_EXAMPLES)]
     #[command(subcommand_required = true, disable_help_subcommand = true)]
     Masters {
@@ -384,6 +390,19 @@ pub(crate) enum Masters {
         #[arg(long, value_name = "DIR")]
         dir: Option<PathBuf>,
     },
+    #[command(flatten)]
+    Maintain(Maintenance),
+    /// Show the masters that `masters start` started
+    #[command(after_help = help::MASTERS_EXAMPLES)]
+    Status {
+        /// The directory given to `masters start`
+        #[arg(long, value_name = "DIR")]
+        dir: Option<PathBuf>,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Maintenance {
     /// Let new masters vote immediately, skipping quarantine
     #[command(long_about = help::ADMIT, after_help = help::ADMIT_EXAMPLES)]
     Admit {
@@ -391,12 +410,26 @@ pub(crate) enum Masters {
         #[arg(value_name = "N", value_parser = clap::value_parser!(u8).range(1..=64))]
         place: Vec<u8>,
     },
-    /// Show the masters that `masters start` started
-    #[command(after_help = help::MASTERS_EXAMPLES)]
-    Status {
-        /// The directory given to `masters start`
-        #[arg(long, value_name = "DIR")]
-        dir: Option<PathBuf>,
+    /// Wait for quarantines to end, then restore the fencing counters of restarted masters
+    #[command(long_about = help::REPAIR, after_help = help::REPAIR_EXAMPLES)]
+    Repair {
+        /// If too few masters are intact, declare the highest remaining counters complete
+        #[arg(long)]
+        accept_loss: bool,
+    },
+    /// Change the maximum TTL that the masters record, while clients keep running
+    #[command(long_about = help::SET_MAX_TTL, after_help = help::SET_MAX_TTL_EXAMPLES)]
+    SetMaxTtl {
+        /// The new maximum TTL
+        #[arg(value_name = "D", value_parser = durations::parse)]
+        ttl: Duration,
+    },
+    /// Migrate to fencing counters that expire, so that their storage is bounded
+    #[command(long_about = help::BOUND_FENCES, after_help = help::BOUND_FENCES_EXAMPLES)]
+    BoundFences {
+        /// Confirm that every fenced client is newer than 0.1.0 and may access quorumlock:floor:*
+        #[arg(long)]
+        no_old_clients: bool,
     },
 }
 

@@ -19,7 +19,7 @@ pub(crate) fn masters(action: &Masters) -> Result<Answer, Failure> {
         Masters::Start { count, dir } => start(*count, dir.as_deref()).map_err(Failure::evaluated),
         Masters::Stop { dir } => stop(dir.as_deref()),
         Masters::Status { dir } => status(dir.as_deref()),
-        Masters::Admit { .. } => Err(Failure::usage("`masters admit` needs masters to talk to")),
+        Masters::Maintain(_) => Err(Failure::usage("this subcommand needs masters to talk to")),
     }
 }
 

@@ -7,20 +7,20 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorumlock::redis::{ConnectionAddr, Value};
-use quorumlock::{FaultKind, quorum};
+use quorumlock::{Diagnosis, FaultKind, Membership, quorum};
 
-use super::permissions;
 use super::readings::{
     ClockReading, Deployment, Fsync, Info, Location, Master, Server, Stall, UnexpiringKeys,
 };
 use super::scratch::Scratch;
+use super::{client, permissions};
 use crate::clock::{self, Instant};
 use crate::direct::{
     self, Connection, Entry, KeyFilter, QueryError, QueryResult, bytes, escape_glob, number, text,
     timeout_error,
 };
 use crate::failure::Failure;
-use crate::settings::Settings;
+use crate::settings::{DEFAULT_MAX_TTL, Settings};
 
 /// Minimum reply timeout.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -40,6 +40,7 @@ const KEYS: usize = 10_000;
 /// Examines every configured master.
 pub(super) async fn collect(settings: &Settings, like: &[u8]) -> Result<Deployment, Failure> {
     let entries = direct::entries(settings)?;
+    let addresses = settings.addresses()?;
     let scratch = Scratch::new(settings.prefix().unwrap_or_default(), like);
     // Wait longer than a lock would, so that a slow master is reported as slow rather than down.
     let reply_timeout = settings
@@ -47,8 +48,22 @@ pub(super) async fn collect(settings: &Settings, like: &[u8]) -> Result<Deployme
         .unwrap_or(REPLY_TIMEOUT)
         .max(REPLY_TIMEOUT);
     let prefix = settings.prefix().unwrap_or_default();
+    let (diagnoses, refusal) = match client::diagnose(settings).await {
+        Ok(diagnoses) => (diagnoses, None),
+        Err(failure) => (
+            vec![Diagnosis::default(); entries.len()],
+            Some(failure.message),
+        ),
+    };
     let examined = entries.iter().enumerate().map(async |(index, entry)| {
-        let examining = examine(entry, &scratch, index, prefix, reply_timeout);
+        let examining = examine(
+            entry,
+            &diagnoses[index],
+            &scratch,
+            index,
+            prefix,
+            reply_timeout,
+        );
         let result = tokio::time::timeout(EXAMINE_TIMEOUT.max(reply_timeout), examining).await;
         result.unwrap_or_else(|_| Err(timeout_error()))
     });
@@ -64,8 +79,17 @@ pub(super) async fn collect(settings: &Settings, like: &[u8]) -> Result<Deployme
         server.shares_keys_with = scratch.seen_through(conn, index, all).await;
     })
     .await;
-    on_each(&mut examined, async |index, conn, _| {
+    on_each(&mut examined, async |index, conn, server| {
         scratch.remove(conn, index).await;
+        if may_delete(&server.diagnosis) {
+            let key = scratch.key(all + index);
+            server.lock_error = client::try_lock(
+                &addresses[index],
+                &key,
+                reply_timeout.max(settings.connect_timeout()),
+            )
+            .await;
+        }
     })
     .await;
     let locations = join_all(entries.iter().map(resolve)).await;
@@ -80,11 +104,23 @@ pub(super) async fn collect(settings: &Settings, like: &[u8]) -> Result<Deployme
             }
         };
     Ok(Deployment {
-        longest_ttl: settings.max_ttl().unwrap_or(LONGEST_TTL),
+        longest_ttl: settings.max_ttl().unwrap_or(DEFAULT_MAX_TTL),
+        refusal,
         timeout: settings.timeout(),
         restarts: settings.restarts(),
         masters: masters.map(master).collect(),
     })
+}
+
+/// A DEL on a server that restarted empty would erase the proof that it was not flushed, and so
+/// postpone its quarantine.
+fn may_delete(diagnosis: &Diagnosis) -> bool {
+    let undated = diagnosis.needs_repair
+        || !matches!(
+            diagnosis.membership,
+            Membership::Member | Membership::Unwatched
+        );
+    diagnosis.max_ttl.is_some() || !undated
 }
 
 /// Runs `work` concurrently on every reachable master.
@@ -96,9 +132,6 @@ async fn on_each(
     let reached = reached.filter_map(|(index, result)| Some((index, result.as_mut().ok()?)));
     join_all(reached.map(|(index, (conn, server))| work(index, conn, server))).await;
 }
-
-/// The library's own default.
-const LONGEST_TTL: Duration = Duration::from_secs(60);
 
 /// Resolves an entry's address.
 async fn resolve(entry: &Entry) -> Location {
@@ -135,6 +168,7 @@ async fn resolve(entry: &Entry) -> Location {
 
 async fn examine(
     entry: &Entry,
+    diagnosis: &Diagnosis,
     scratch: &Scratch,
     index: usize,
     prefix: &[u8],
@@ -157,14 +191,19 @@ async fn examine(
         .map_or_else(|_| clock::wall(), |[reading, _]| reading.server_time);
     let server = Server {
         fsync: fsync(conn).await,
-        marker: conn
-            .query(&[b"GET", quorum::MARKER_KEY.as_bytes()])
-            .await
-            .map(|answer| bytes(&answer).map(<[u8]>::to_vec)),
+        diagnosis: diagnosis.clone(),
+        lock_error: None,
         open: open(entry, reply_timeout).await,
         clock,
         latencies: Vec::new(),
-        permissions: permissions::try_all(entry, conn, &scratch.key(index), reply_timeout).await,
+        permissions: permissions::try_all(
+            entry,
+            conn,
+            &scratch.key(index),
+            may_delete(diagnosis),
+            reply_timeout,
+        )
+        .await,
         stalls: stalls(conn, info.as_ref().ok(), now).await,
         unexpiring: unexpiring(conn, prefix).await,
         watched: watched(conn, info.as_ref().ok()).await,

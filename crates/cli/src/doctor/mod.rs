@@ -4,6 +4,7 @@
 
 mod advice;
 mod checks;
+mod client;
 mod collect;
 mod findings;
 mod permissions;

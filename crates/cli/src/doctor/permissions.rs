@@ -5,14 +5,15 @@ use std::time::Duration;
 use quorumlock::quorum::MARKER_KEY;
 
 use super::readings::{Permission, Purpose};
-use super::scratch::LIFETIME;
-use crate::direct::{Connection, Entry, QueryResult};
+use super::scratch::{LIFETIME, remove};
+use crate::direct::{Connection, Entry};
 
 /// Returns the result of each probe. The caller must delete `key`.
 pub(super) async fn try_all(
     entry: &Entry,
     conn: &mut Connection,
     key: &[u8],
+    may_delete: bool,
     reply_timeout: Duration,
 ) -> Vec<Permission> {
     let mut tried = Vec::new();
@@ -22,7 +23,7 @@ pub(super) async fn try_all(
     let queue = [b"quorumlock:queue:", key].concat();
     let holder = [b"quorumlock:holder:", key].concat();
     let marker = MARKER_KEY.as_bytes();
-    let commands: [(&'static str, Purpose, &[&[u8]]); 17] = [
+    let commands: [(&'static str, Purpose, &[&[u8]]); 18] = [
         (
             "SET",
             Purpose::Locks,
@@ -49,6 +50,7 @@ pub(super) async fn try_all(
         ("INCR", Purpose::Fences, &[b"INCR", &counter]),
         // NX with XX is a syntax error, but ACLs are checked first, so this probes without writing.
         ("SET", Purpose::Notes, &[b"SET", &note, b"-", b"NX", b"XX"]),
+        ("SCAN", Purpose::Repairs, &[b"SCAN", b"0", b"COUNT", b"1"]),
         ("GET", Purpose::Restarts, &[b"GET", marker]),
         (
             "SET",
@@ -62,7 +64,7 @@ pub(super) async fn try_all(
     ];
     let mut counted = true;
     for (command, purpose, words) in commands {
-        if command == "INCR" && !counted {
+        if command == "INCR" && !counted || command == "DEL" && !may_delete {
             continue;
         }
         let answer = conn.query(words).await.map(drop);
@@ -73,9 +75,7 @@ pub(super) async fn try_all(
             answer,
         });
     }
-    // If the delete is denied, the key expires.
-    let removed: QueryResult<_> = conn.query(&[b"DEL", &counter]).await;
-    drop(removed);
+    remove(conn, &counter).await;
     let answer = entry.subscribe(&channel, reply_timeout).await;
     tried.push(Permission {
         command: "SUBSCRIBE",

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use quorumlock::quorum::quorum_of;
-use quorumlock::{FaultKind, Restarts};
+use quorumlock::{Diagnosis, FaultKind, Restarts};
 
 use crate::clock::Instant;
 use crate::direct::{QueryError, QueryResult};
@@ -17,6 +17,8 @@ pub(super) struct Deployment {
     /// The configured per-master timeout.
     pub(super) timeout: Option<Duration>,
     pub(super) restarts: Restarts,
+    /// Why the library refuses these settings, if it does.
+    pub(super) refusal: Option<String>,
     pub(super) masters: Vec<Master>,
 }
 
@@ -29,6 +31,14 @@ impl Deployment {
     pub(super) fn reached(&self) -> impl Iterator<Item = (usize, &Server)> {
         let masters = self.masters.iter().enumerate();
         masters.filter_map(|(index, master)| Some((index, master.server.as_ref().ok()?)))
+    }
+
+    /// The indices of the reachable masters whose diagnosis satisfies `test`.
+    pub(super) fn diagnosed(&self, test: impl Fn(&Diagnosis) -> bool) -> Vec<usize> {
+        self.reached()
+            .filter(|(_, server)| test(&server.diagnosis))
+            .map(|(index, _)| index)
+            .collect()
     }
 
     /// Returns a copy in which replicas, Sentinels and cluster nodes count as unreachable.
@@ -105,8 +115,10 @@ impl Location {
 pub(super) struct Server {
     pub(super) info: QueryResult<Info>,
     pub(super) fsync: QueryResult<Fsync>,
-    /// The restart marker.
-    pub(super) marker: QueryResult<Option<Vec<u8>>>,
+    /// The library's judgement.
+    pub(super) diagnosis: Diagnosis,
+    /// Why the library failed to acquire, extend or release a lock there.
+    pub(super) lock_error: Option<String>,
     /// Whether it accepts unauthenticated clients.
     pub(super) open: QueryResult<bool>,
     /// Two readings of its clock, some time apart.
@@ -195,6 +207,8 @@ pub(super) enum Purpose {
     Fences,
     /// Recording that a lost fencing counter was restored.
     Notes,
+    /// Restoring all counters at once.
+    Repairs,
     Restarts,
     WakeUps,
     FairWaiting,

@@ -49,7 +49,13 @@ impl Scratch {
     }
 
     pub(super) async fn remove(&self, conn: &mut Connection, index: usize) {
-        // If the delete is denied, the key expires.
-        drop(conn.query(&[b"DEL", &self.key(index)]).await);
+        remove(conn, &self.key(index)).await;
+    }
+}
+
+/// Removes a scratch key, if possible without DEL. If both ways are denied, it expires.
+pub(super) async fn remove(conn: &mut Connection, key: &[u8]) {
+    if conn.query(&[b"PEXPIRE", key, b"0"]).await.is_err() {
+        drop(conn.query(&[b"DEL", key]).await);
     }
 }

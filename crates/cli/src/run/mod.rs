@@ -220,7 +220,7 @@ async fn execute(settings: &Settings, plan: Plan) -> Result<Report, Failure> {
         },
         Err(failure) => Err(failure.with_conflict_exit(plan.args.conflict_exit)),
     };
-    let _remaining = locks.close(session::DRAIN_TIMEOUT).await;
+    session::close_any(&locks).await;
     if labelled && let Locks::Redlock(redlock) = &locks {
         crate::holder::warn_if_unrecorded(redlock);
     }

@@ -49,6 +49,9 @@ fn given(globals: &Globals) -> Vec<(&'static str, Option<String>)> {
             Some(format!("max-ttl={}ms", max_ttl.as_millis())),
         ));
     }
+    if globals.next_max_ttl.is_some() {
+        given.push(("--next-max-ttl", None));
+    }
     if let Some(restarts) = globals.restarts {
         given.push(match restarts {
             Restarts::Guarded => ("--restarts", Some("restarts=default".to_owned())),

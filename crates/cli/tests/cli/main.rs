@@ -11,6 +11,7 @@ mod documents;
 mod help;
 mod holders;
 mod kinds;
+mod maintenance;
 mod masters;
 mod messages;
 mod operating;

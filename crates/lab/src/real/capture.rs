@@ -114,7 +114,10 @@ fn read(request: &Request) -> Option<LockRequest> {
         "DELEX" => asked(Kind::Release, word(3), None),
         "EVAL" => {
             let arguments = 3 + word(2)?.parse::<usize>().ok()?;
-            let kind = script(&word(1)?)?;
+            let kind = match word(3)? == quorumlock::quorum::MARKER_KEY {
+                true => Kind::Admit,
+                false => script(&word(1)?)?,
+            };
             let token = (kind != Kind::Admit).then(|| word(arguments)).flatten();
             asked(kind, token, ttl(arguments + 1))
         }
@@ -127,8 +130,7 @@ fn script(text: &str) -> Option<Kind> {
     let text = text.to_ascii_uppercase();
     let has = |word: &str| text.contains(word);
     let kinds = [
-        (has("RUN_ID"), Kind::Admit),
-        (has("'INCR'"), Kind::Set),
+        (has("'INCR'") || has("THE FENCING COUNTER"), Kind::Set),
         (has("'PEXPIRE'"), Kind::Extend),
         (has("'DEL'"), Kind::Release),
         (has("~=ARGV[1]"), Kind::Raise),

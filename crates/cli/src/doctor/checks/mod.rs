@@ -1,6 +1,7 @@
 //! Pure functions from readings to findings, grouped by topic.
 
 mod development;
+mod fences;
 mod identity;
 mod memory;
 mod network;
@@ -26,7 +27,7 @@ const OF_ALL: [Check; 6] = [
 ];
 
 /// Checks that skip replicas, Sentinels and cluster nodes.
-const OF_MASTERS: [Check; 17] = [
+const OF_MASTERS: [Check; 20] = [
     identity::watched,
     network::count,
     network::hosts,
@@ -40,7 +41,10 @@ const OF_MASTERS: [Check; 17] = [
     memory::persistence,
     memory::unexpiring,
     restarts::members,
-    restarts::counters,
+    restarts::unwatched,
+    restarts::failover,
+    fences::counters,
+    fences::storage,
     time::clocks,
     time::stalls,
     time::limits,

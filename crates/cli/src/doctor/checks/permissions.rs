@@ -14,10 +14,18 @@ fn is_forbidden(right: &Permission) -> bool {
 
 pub(super) fn writes(deployment: &Deployment) -> Vec<Finding> {
     let refused = deployment.reached().filter_map(|(index, server)| {
+        let is_explained = server
+            .permissions
+            .iter()
+            .any(|right| right.purpose == Purpose::Locks && is_forbidden(right));
         let set = server.permissions.iter().find(|right| {
             right.command == "SET" && right.purpose == Purpose::Locks && !is_forbidden(right)
         })?;
-        Some((index, set.answer.as_ref().err()?.text.clone()))
+        let refused = set.answer.as_ref().err().map(|error| error.text.clone());
+        Some((
+            index,
+            refused.or_else(|| server.lock_error.clone().filter(|_| !is_explained))?,
+        ))
     });
     let finding = |(indices, why): (Vec<usize>, String)| {
         let what = format!("Writes fail {}: {why}.", on(deployment, &indices));
@@ -35,7 +43,9 @@ pub(super) fn permissions(deployment: &Deployment) -> Vec<Finding> {
             let lacking = server
                 .permissions
                 .iter()
-                .filter(|right| right.purpose == purpose && is_forbidden(right));
+                .filter(|right| right.purpose == purpose && is_forbidden(right))
+                // With access to floors, the client needs no INCR.
+                .filter(|right| right.command != "INCR" || server.diagnosis.bounded.is_none());
             let commands: Vec<String> = lacking.map(|right| right.command.to_owned()).collect();
             (!commands.is_empty()).then(|| (index, list(&commands)))
         };
@@ -46,6 +56,7 @@ pub(super) fn permissions(deployment: &Deployment) -> Vec<Finding> {
         Purpose::Locks,
         Purpose::Fences,
         Purpose::Notes,
+        Purpose::Repairs,
         Purpose::Restarts,
         Purpose::WakeUps,
         Purpose::FairWaiting,
@@ -89,6 +100,11 @@ fn finding(
             "After a restart, every client has to restore lost fencing counters again, and tokens are flagged as possible repeats sooner.",
             "+set +get ~quorumlock:fence:quorumlock:*",
         ),
+        Purpose::Repairs => (
+            "quorumlock:fence:*",
+            "This user cannot repair a restarted master, and restores its fencing counters name by name instead.",
+            "+scan, which reveals all key names; or run `quorumlock masters repair` as another user after each restart.",
+        ),
         Purpose::Restarts => (
             "quorumlock:member",
             "Restarts go undetected, so the master may grant a lock twice.",
@@ -119,7 +135,7 @@ fn finding(
     let fix = format!("ACL SETUSER … {fix}");
     let finding = match purpose {
         Purpose::Locks => Finding::danger("rights", indices, what),
-        Purpose::FairWaiting | Purpose::Holders | Purpose::Releases => {
+        Purpose::FairWaiting | Purpose::Holders | Purpose::Releases | Purpose::Repairs => {
             Finding::note("rights", what)
         }
         Purpose::Fences | Purpose::Notes | Purpose::Restarts | Purpose::WakeUps => {

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use quorumlock::{FaultKind, Restarts};
+use quorumlock::{Diagnosis, FaultKind, Membership, Restarts};
 
 use super::run_all;
 use crate::clock::Instant;
@@ -44,10 +44,17 @@ fn fsync(policy: &str, pauses: bool) -> Fsync {
 }
 
 fn master(index: usize) -> Master {
+    let mut diagnosis = Diagnosis::default();
+    (
+        diagnosis.membership,
+        diagnosis.was_admitted,
+        diagnosis.bounded,
+    ) = (Membership::Member, true, Some(false));
     let server = Server {
         info: Ok(Info::read(&info(index))),
         fsync: Ok(fsync("always", false)),
-        marker: Ok(Some(format!("member run{index} 0 60000").into_bytes())),
+        diagnosis,
+        lock_error: None,
         open: Ok(false),
         clock: Ok(clock(Duration::ZERO)),
         latencies: vec![Duration::from_micros(300); 20],
@@ -77,6 +84,7 @@ fn healthy(count: usize) -> Deployment {
     Deployment {
         longest_ttl: Duration::from_secs(60),
         timeout: None,
+        refusal: None,
         restarts: Restarts::Guarded,
         masters: (0..count).map(master).collect(),
     }
@@ -204,6 +212,7 @@ fn what_some_masters_do_not_tell_is_not_said_of_all() {
     let text = "NOPERM".to_owned();
     let kind = FaultKind::NoPermission;
     silent.info = Err(QueryError { kind, text });
+    silent.diagnosis.membership = Membership::Unwatched;
     silent.clock = Err(silent.info.clone().unwrap_err());
     let findings = run_all(&deployment);
     let fine = findings.iter().filter(|found| found.level == Level::Ok);
@@ -239,7 +248,9 @@ fn restarts_are_dangerous_once_a_quorum_is_kept_out() {
     let out = |indices: &'static [usize]| {
         move |d: &mut Deployment| {
             for index in indices {
-                server(d, *index).marker = Ok(Some(b"member another 0 60000".to_vec()));
+                server(d, *index).diagnosis.membership = Membership::Quarantined {
+                    left: Duration::from_secs(9),
+                };
             }
         }
     };
@@ -252,8 +263,6 @@ fn restarts_are_dangerous_once_a_quorum_is_kept_out() {
         .map(|found| (found.check, found.level))
         .collect();
     assert_eq!(found, [("restarts", Level::Danger)]);
-    let empty = |d: &mut Deployment| server(d, 1).marker = Ok(None);
-    check(empty, ("restarts", Level::Warning, &[1]));
 }
 
 /// A commit's hash looks like a token, and a single server is often used for more than locks.
@@ -283,9 +292,7 @@ fn what_looks_like_a_lock_on_one_master_alone_is_no_danger() {
 fn fencing_numbers_may_repeat_once_most_masters_restarted() {
     let after_restarts = |d: &mut Deployment| {
         for index in 0..5 {
-            let since = NOW.as_millis() - 100_000_000;
-            let marker = format!("member run{index} {since} 60000");
-            server(d, index).marker = Ok(Some(marker.into_bytes()));
+            server(d, index).diagnosis.needs_repair = true;
         }
     };
     let level = |deployment: &Deployment| {
@@ -392,9 +399,6 @@ fn settings_are_compared_with_what_the_network_allows() {
     let short = |d: &mut Deployment| {
         slow(d);
         d.longest_ttl = Duration::from_secs(1);
-        for index in 0..5 {
-            server(d, index).marker = Ok(None);
-        }
     };
     check(short, ("limits", Level::Warning, &[0, 1, 2, 3, 4]));
 }

@@ -217,11 +217,11 @@ fn lists_and_settings_that_do_not_fit_are_named() {
     visit.said.expect(1);
     visit.found("warning", "count", &[0, 1, 2, 3], "even");
     visit.found("warning", "database", &[0, 1, 2, 3], "different databases");
-    visit.found("danger", "restarts", &[1], "maximum TTL is 30.0s");
+    // That database of the first master has no marker, and gets none while the others disagree.
+    visit.found("danger", "restarts", &[0, 1], "maximum TTL of 30s");
     visit.found("danger", "restarts", &[3], "quorumlock:member");
     visit.found("warning", "limits", &[0, 1, 2, 3], "10ms");
-    // Another database of the first master has no marker, as if it had come back empty.
-    visit.found("danger", "restarts", &[0, 2], "Recently restarted");
+    visit.found("danger", "restarts", &[2], "Recently restarted");
 }
 
 /// With restricted ACLs, forbidden checks are unknown and missing lock permissions are named.

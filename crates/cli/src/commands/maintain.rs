@@ -1,0 +1,84 @@
+//! The `masters` subcommands that change the configured masters.
+
+use quorumlock::{Answer as Reply, MasterAnswer, Membership, Redlock, Restarts};
+use serde_json::json;
+
+use crate::args::Maintenance;
+use crate::exit::Exit;
+use crate::failure::{Failure, master};
+use crate::render::{self, Answer};
+use crate::sanitize::redact;
+use crate::settings::Settings;
+use crate::{durations, session};
+
+const UNCONFIRMED: &str = "this cannot be undone, and a fenced client of version 0.1.0, or one without the permission \
+    ~quorumlock:floor:*, would repeat tokens afterwards; confirm with --no-old-clients that none remains";
+
+pub(crate) async fn maintain(settings: &Settings, action: &Maintenance) -> Result<Exit, Failure> {
+    // Only a repair admits masters as a side effect.
+    let restarts = match action {
+        Maintenance::BoundFences {
+            no_old_clients: false,
+        } => return Err(Failure::usage(UNCONFIRMED)),
+        Maintenance::BoundFences { .. } => Restarts::ReadOnly,
+        Maintenance::Admit { .. } | Maintenance::SetMaxTtl { .. } => Restarts::Off,
+        Maintenance::Repair { .. } => settings.restarts(),
+    };
+    session::run_with(settings, restarts, None, async |redlock| {
+        perform(redlock, action).await
+    })
+    .await
+}
+
+async fn perform(redlock: &Redlock, action: &Maintenance) -> Result<Answer, Failure> {
+    let (answers, done) = match action {
+        Maintenance::Admit { place } => {
+            let indices: Vec<usize> = place.iter().map(|place| usize::from(*place) - 1).collect();
+            (redlock.admit_masters(&indices).await?, "admitted")
+        }
+        Maintenance::Repair { accept_loss } => (repair(redlock, *accept_loss).await?, "intact"),
+        Maintenance::SetMaxTtl { ttl } => (redlock.set_max_ttl(*ttl).await?, "updated"),
+        Maintenance::BoundFences { .. } => (redlock.bound_fence_storage().await?, "bounded"),
+    };
+    let lines: Vec<String> = answers
+        .iter()
+        .filter_map(|master| line(master, done))
+        .collect();
+    Ok(Answer {
+        text: lines.join("\n"),
+        json: Some(json!({"masters": answers.iter().map(master).collect::<Vec<_>>()})),
+        ..Answer::only(Exit::Done)
+    })
+}
+
+async fn repair(redlock: &Redlock, accept_loss: bool) -> Result<Vec<MasterAnswer>, Failure> {
+    for (number, membership) in (1..).zip(redlock.memberships()) {
+        if let Membership::Quarantined { left } = membership {
+            render::complain(&format!(
+                "waiting {} for the quarantine of master {number} to end",
+                durations::show(left)
+            ));
+        }
+    }
+    if accept_loss {
+        return Ok(redlock.repair_masters_accepting_loss().await?);
+    }
+    let hint = "\n  hint: `quorumlock doctor` shows what a repair needs";
+    redlock
+        .repair_masters()
+        .await
+        .map_err(|error| Failure::from(error).adding(hint))
+}
+
+fn line(master: &MasterAnswer, done: &str) -> Option<String> {
+    let outcome = match master.answer() {
+        Reply::Granted => done.to_owned(),
+        Reply::Failed(fault) => format!("not {done}: {}", redact(&fault.to_string())),
+        _ => return None,
+    };
+    Some(format!(
+        "  {}  {}  {outcome}",
+        master.index() + 1,
+        master.address()
+    ))
+}

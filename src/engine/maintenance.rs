@@ -1,0 +1,184 @@
+//! An operator's work on restart markers: diagnosis, manual admission and a new maximum TTL.
+
+use super::admission::State;
+use super::batch::Replay;
+use super::markers::Snapshot;
+use super::{Engine, Membership};
+use crate::master::{Fault, FaultKind};
+use crate::quorum::{MarkerState, Members, Order, RestartPolicy, Write};
+use crate::sys::clock;
+use futures_util::future::join_all;
+use std::time::Duration;
+
+/// Each master's result, or `None` if it was not asked.
+pub(crate) type Outcomes = Vec<Option<Result<(), Fault>>>;
+
+/// How a client that connects now would treat one master; see
+/// [`Redlock::diagnose`](crate::Redlock::diagnose).
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Diagnosis {
+    /// Whether it would vote.
+    pub membership: Membership,
+    /// Why it would not vote, or would be unwatched.
+    pub fault: Option<Fault>,
+    /// The maximum TTL in its marker; `None` without a valid one.
+    pub max_ttl: Option<Duration>,
+    /// Whether a client has admitted this server before.
+    pub was_admitted: bool,
+    /// Whether it has a replica or was one, and so may be subject to failovers.
+    pub replicated: bool,
+    /// Whether it may have lost fencing counters, and has not been repaired since.
+    pub needs_repair: bool,
+    /// Whether its fencing storage is bounded; `None` if this user cannot access the floors.
+    pub bounded: Option<bool>,
+}
+
+impl Default for Diagnosis {
+    /// A master of which nothing is known.
+    fn default() -> Self {
+        Self {
+            membership: Membership::Unknown,
+            fault: None,
+            max_ttl: None,
+            was_admitted: false,
+            replicated: false,
+            needs_repair: false,
+            bounded: None,
+        }
+    }
+}
+
+impl Engine {
+    /// Runs `work` on each of `masters` concurrently.
+    pub(super) async fn on_each(
+        &self,
+        masters: Members,
+        work: impl AsyncFn(usize) -> Result<(), Fault>,
+    ) -> Outcomes {
+        let one = async |master| match masters.contains(master) {
+            true => Some(work(master).await),
+            false => None,
+        };
+        join_all((0..self.terms.masters).map(one)).await
+    }
+
+    /// The state of a new client under `policy` that has read every marker.
+    async fn survey(&self, policy: RestartPolicy) -> State {
+        let masters = 0..self.terms.masters;
+        let results = join_all(masters.clone().map(|master| self.read_marker(master, true))).await;
+        let mut state = State::new(self.core.settings.markers.with_policy(policy));
+        masters.for_each(|master| state.restart(master));
+        for (master, result) in results.into_iter().enumerate() {
+            if self.connections[master].is_up() {
+                let look = Order::new(Write::Look, None, &self.core.settings.markers.config());
+                let result = result.map(|old| state.edit(master, look, &old).unwrap_or(old));
+                state.handle_result(master, result, clock::now());
+            } else {
+                state.machine.handle_disconnected(master);
+            }
+        }
+        state
+    }
+
+    /// Runs the admission under `policy`, writing only to copies of the markers.
+    pub(crate) async fn diagnose(&self, policy: RestartPolicy) -> Vec<Diagnosis> {
+        let mut state = self.survey(policy).await;
+        let (masters, now) = (0..self.terms.masters, clock::now());
+        let stored: Vec<_> = masters
+            .clone()
+            .map(|master| state.snapshot(master)?.observation().marker)
+            .collect();
+        while let Some((master, order)) = masters
+            .clone()
+            .find_map(|master| Some((master, state.machine.poll(master, now)?)))
+        {
+            if let Some(new) = state
+                .snapshot(master)
+                .and_then(|old| state.edit(master, order, old))
+            {
+                state.handle_result(master, Ok(new), now);
+            }
+        }
+        state.refresh_verdicts();
+        let diagnose = async |master: usize| {
+            if let Err(fault) = self.connections[master].check(Replay::Never) {
+                return Diagnosis {
+                    fault: Some(fault),
+                    ..Diagnosis::default()
+                };
+            }
+            Diagnosis {
+                membership: state.membership(master, now),
+                fault: state
+                    .check(master, now)
+                    .err()
+                    .or_else(|| state.fault(master)),
+                max_ttl: stored[master].map(|marker| marker.longest_ttl),
+                was_admitted: stored[master]
+                    .is_some_and(|marker| marker.state == MarkerState::Member),
+                replicated: state
+                    .snapshot(master)
+                    .is_some_and(|snapshot| snapshot.report.replicated),
+                needs_repair: match state.readmission(master) {
+                    Some(admission) => {
+                        !self.read_repaired(master, &admission).await.contains(&true)
+                    }
+                    None => false,
+                },
+                bounded: self.is_bounded(master).await,
+            }
+        };
+        join_all(masters.map(diagnose)).await
+    }
+
+    /// Admits `masters` on the operator's word that they lost no lock that is still held.
+    ///
+    /// That says nothing about fencing counters, which are trusted only in a new deployment.
+    pub(crate) async fn admit(&self, masters: Members) -> Outcomes {
+        let state = self.survey(RestartPolicy::Usual).await;
+        let writes: &[Write] = match state.machine.is_new() {
+            true => &[Write::Claim, Write::Commit, Write::AdmitByHand],
+            false => &[Write::AdmitByHand],
+        };
+        let config = self.core.settings.markers.config();
+        self.rewrite(masters, |master, old| {
+            let apply = |old, write: &Write| {
+                state
+                    .edit(master, Order::new(*write, None, &config), &old)
+                    .unwrap_or(old)
+            };
+            Ok(writes.iter().fold(old.clone(), apply))
+        })
+        .await
+    }
+
+    /// Changes the maximum TTL in every marker, and nothing else.
+    pub(crate) async fn set_max_ttl(&self, max_ttl: Duration) -> Outcomes {
+        self.rewrite(self.core.all_masters(), |_, old| match old.is_invalid() {
+            true => Err(Fault::new(FaultKind::BadMarker)),
+            false => Ok(old.with_max_ttl(max_ttl).unwrap_or_else(|| old.clone())),
+        })
+        .await
+    }
+
+    async fn rewrite(
+        &self,
+        masters: Members,
+        change: impl Fn(usize, &Snapshot) -> Result<Snapshot, Fault>,
+    ) -> Outcomes {
+        self.on_each(masters, async |master| {
+            loop {
+                let old = self.read_marker(master, false).await?;
+                let new = change(master, &old)?;
+                if new.observation() == old.observation()
+                    || self.write_marker(master, &old, &new).await?
+                {
+                    self.recheck_admission(master);
+                    return Ok(());
+                }
+            }
+        })
+        .await
+    }
+}

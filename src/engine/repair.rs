@@ -1,0 +1,374 @@
+//! Repairs a master that lost its fencing counters, by copying all of them from the others.
+//!
+//! A record on that master holds the progress, so any client can continue where another stopped.
+//! A user who may read only the counters of its own prefix repairs those, under a record of its own.
+//!
+//! Invariants:
+//! 1. A record names the target's admission and each source's, so a further data loss voids it.
+//! 2. A page is recorded only after it was written, and its source was seen to be still admitted.
+
+use super::batch::{Command, into_result};
+use super::maintenance::Outcomes;
+use super::{Engine, Membership, until};
+use crate::master::counters::{FLOORS, floor_key, parse_counter, raise_floors, record_keys};
+use crate::master::{Fault, FaultKind, Keys, ask, counter_of, parse, spread, swap, swapped};
+use crate::quorum::{CopyStage, Fence, Moment, RepairStep, RestartPolicy};
+use crate::sys::clock;
+use futures_util::future::join_all;
+use redis::{Cmd, Value};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Notify;
+
+pub(super) const REPAIR_KEY: &str = "quorumlock:repair";
+/// The backoff after a repair that failed or that another client is making.
+const MIN_PAUSE: Duration = Duration::from_millis(250);
+const MAX_PAUSE: Duration = Duration::from_secs(30);
+
+/// Which names a repair covers; an index into [`record_keys`].
+#[derive(Clone, Copy)]
+enum Scope {
+    All,
+    OwnPrefix,
+}
+
+/// A handle's knowledge of repairs.
+#[derive(Default)]
+pub(super) struct Repairs {
+    /// The admission for which each master is known to be repaired.
+    complete: RefCell<BTreeMap<usize, Arc<str>>>,
+    enabled: Cell<bool>,
+    pub(super) running: Cell<bool>,
+    wake: Notify,
+}
+
+impl Repairs {
+    /// Starts background repairs, which only a handle that uses fencing makes.
+    pub(super) fn enable(&self) {
+        if !self.enabled.replace(true) {
+            self.wake();
+        }
+    }
+
+    pub(super) fn wake(&self) {
+        self.wake.notify_one();
+    }
+
+    /// Takes the replies to [`Engine::repair_reads`], and returns which scopes are complete.
+    pub(super) fn learn(
+        &self,
+        master: usize,
+        admission: &Arc<str>,
+        records: &[Value],
+    ) -> [bool; 2] {
+        let complete = complete_record(admission);
+        let scopes =
+            [0, 1].map(|scope| records.get(scope).and_then(parse::text) == Some(&complete));
+        if scopes.contains(&true) {
+            self.complete
+                .borrow_mut()
+                .insert(master, Arc::clone(admission));
+        }
+        scopes
+    }
+}
+
+impl Engine {
+    /// The master's admission, if it may have lost counters before it and is not known to be repaired.
+    pub(super) fn unrepaired(&self, master: usize) -> Option<Arc<str>> {
+        let admission = self.admission.readmission(master)?;
+        (self.repairs.complete.borrow().get(&master) != Some(&admission)).then_some(admission)
+    }
+
+    pub(super) fn repair_reads(&self) -> [Cmd; 2] {
+        record_keys(REPAIR_KEY, &self.core.settings.prefix).map(|key| ask(&[b"GET", &key]))
+    }
+
+    pub(super) async fn read_repaired(&self, master: usize, admission: &Arc<str>) -> [bool; 2] {
+        let records = self.query_many(master, self.repair_reads().into()).await;
+        self.repairs
+            .learn(master, admission, &records.unwrap_or_default())
+    }
+
+    /// Repairs masters in the background as their quarantines end. Never returns.
+    pub(super) async fn run_repairs(&self) {
+        let (mut due, mut pause) = (Moment::MAX, MIN_PAUSE);
+        loop {
+            let woken = until(due, self.repairs.wake.notified()).await.is_some();
+            pause = if woken {
+                MIN_PAUSE
+            } else {
+                MAX_PAUSE.min(pause * 2)
+            };
+            due = Moment::MAX;
+            if !self.repairs.enabled.get()
+                || self.core.settings.admission.policy == RestartPolicy::ReadOnly
+            {
+                continue;
+            }
+            self.repairs.running.set(true);
+            for master in self.voters(clock::now()).iter() {
+                if !matches!(self.repair(master, false).await, Ok(true)) {
+                    due = clock::now().plus(pause);
+                }
+            }
+            self.repairs.running.set(false);
+            self.progress.notify_waiters();
+        }
+    }
+
+    /// Waits until no master is quarantined, and repairs all of them.
+    pub(crate) async fn repair_all(&self, accept_loss: bool) -> Outcomes {
+        let waits = |membership: &Membership| matches!(membership, Membership::Quarantined { .. });
+        // A restart that has not broken the connection yet must not be reported as repaired.
+        self.core
+            .all_masters()
+            .iter()
+            .for_each(|master| self.recheck_admission(master));
+        self.settled(self.core.settings.connect_timeout).await;
+        self.wait_until(Moment::MAX, || !self.core.memberships().iter().any(waits))
+            .await;
+        self.on_each(self.core.all_masters(), async |master| {
+            while !self.repair(master, accept_loss).await? {}
+            Ok(())
+        })
+        .await
+    }
+
+    /// Repairs `target` if it needs it. Returns `false` if another client has taken over.
+    async fn repair(&self, target: usize, accept_loss: bool) -> Result<bool, Fault> {
+        self.check_voter(target, clock::now())?;
+        let Some(admission) = self.unrepaired(target) else {
+            return Ok(true);
+        };
+        let sources = join_all((0..self.terms.masters).map(|master| self.source(master))).await;
+        if self.unrepaired(target).is_none() {
+            return self.check_voter(target, clock::now()).map(|()| true);
+        }
+        let copy = async |scope| {
+            let usable = |(master, source): (usize, &Option<Source>)| {
+                let source = source.as_ref().filter(|_| master != target)?;
+                (accept_loss || source.intact[..=scope as usize].contains(&true))
+                    .then(|| Arc::clone(&source.id))
+            };
+            let needed = match accept_loss {
+                true => self.terms.masters - 1,
+                false => RepairStep::sources_needed(self.terms.masters),
+            };
+            let sources = sources.iter().enumerate().map(usable).collect();
+            Transfer {
+                engine: self,
+                target,
+                admission: &admission,
+                scope,
+                sources,
+                needed,
+            }
+            .run()
+            .await
+        };
+        match copy(Scope::All).await {
+            Err(fault)
+                if matches!(
+                    fault.kind(),
+                    FaultKind::NoPermission | FaultKind::NotAdmitted
+                ) =>
+            {
+                copy(Scope::OwnPrefix).await
+            }
+            result => result,
+        }
+    }
+
+    async fn source(&self, master: usize) -> Option<Source> {
+        let id = self.source_id(master)?;
+        let intact = match self.admission.readmission(master) {
+            Some(admission) => self.read_repaired(master, &admission).await,
+            None => [true; 2],
+        };
+        Some(Source { id, intact })
+    }
+
+    /// Identifies a voting master's data. An unwatched master is assumed never to lose any.
+    fn source_id(&self, master: usize) -> Option<Arc<str>> {
+        let votes =
+            self.connections[master].is_responsive() && self.admission.admits(master, clock::now());
+        votes.then(|| {
+            self.admission
+                .admission(master)
+                .unwrap_or_else(|| Arc::clone(&self.core.addresses[master]))
+        })
+    }
+}
+
+struct Source {
+    id: Arc<str>,
+    /// Whether it has all counters, for each scope.
+    intact: [bool; 2],
+}
+
+/// A repair in progress.
+struct Transfer<'a> {
+    engine: &'a Engine,
+    target: usize,
+    admission: &'a Arc<str>,
+    scope: Scope,
+    /// The ID of each master that may be copied from.
+    sources: Vec<Option<Arc<str>>>,
+    needed: usize,
+}
+
+impl Transfer<'_> {
+    async fn run(&self) -> Result<bool, Fault> {
+        let complete = complete_record(self.admission);
+        let (_, mut record) = self.swap_record(&[]).await?;
+        let mut stages = self.decode(&String::from_utf8_lossy(&record));
+        while record != complete.as_bytes() {
+            let next = match RepairStep::next(&stages, self.needed) {
+                RepairStep::Copy(source, stage) => {
+                    stages[source] = Some(self.copy(source, stage).await?);
+                    self.encode(&stages)
+                }
+                RepairStep::Complete => complete.clone(),
+                RepairStep::Blocked => {
+                    let (needed, available) = (self.needed, stages.iter().flatten().count());
+                    let detail = format!(
+                        "its fencing counters must be copied from {needed} other masters, but only {available} are up and intact"
+                    );
+                    return Err(Fault::with_detail(FaultKind::NotAdmitted, detail));
+                }
+            };
+            let wrote;
+            (wrote, record) = self.swap_record(&[&record, next.as_bytes()]).await?;
+            if !wrote {
+                return Ok(false);
+            }
+        }
+        self.engine
+            .repairs
+            .complete
+            .borrow_mut()
+            .insert(self.target, Arc::clone(self.admission));
+        Ok(self.engine.admission.admission(self.target).as_ref() == Some(self.admission))
+    }
+
+    async fn swap_record(&self, arguments: &[&[u8]]) -> Result<(bool, Vec<u8>), Fault> {
+        let key = &record_keys(REPAIR_KEY, &self.engine.core.settings.prefix)[self.scope as usize];
+        let (wrote, [record, _]) = swapped(&self.write(swap(&[key], arguments)).await?)?;
+        Ok((wrote, record))
+    }
+
+    /// Copies one page, and returns the stage after it.
+    async fn copy(&self, source: usize, stage: CopyStage) -> Result<CopyStage, Fault> {
+        let CopyStage::Counters(cursor) = stage else {
+            self.copy_floors(source).await?;
+            return Ok(stage.next(0));
+        };
+        let prefix: &[u8] = match self.scope {
+            Scope::All => &[],
+            Scope::OwnPrefix => &self.engine.core.settings.prefix,
+        };
+        let page = self.engine.scan_fences(source, cursor, prefix).await?;
+        let reads = page
+            .locks
+            .iter()
+            .map(|key| counter_of(key))
+            .flat_map(|key| [ask(&[b"GET", &key]), ask(&[b"PTTL", &key])]);
+        let replies = self.read(source, reads.collect()).await?;
+        let mut values = Vec::new();
+        for (index, reply) in replies.chunks_exact(2).enumerate() {
+            let name = |fault: Fault| {
+                fault.explained(&format!(
+                    "{} on master {}",
+                    counter_of(&page.locks[index]).escape_ascii(),
+                    source + 1
+                ))
+            };
+            let value = parse_counter(&reply[0]).map_err(name)?.and_then(Fence::new);
+            // A counter that expires is covered by its floor.
+            if into_result(Some(reply[1].clone()))? == Value::Int(-1) {
+                values.extend(value.map(|value| (index, value)));
+            }
+        }
+        let floors = self.engine.connections[self.target].floors.get();
+        self.write(spread(&Keys::of(page.locks), &values, floors))
+            .await?;
+        Ok(stage.next(page.cursor))
+    }
+
+    async fn copy_floors(&self, source: usize) -> Result<(), Fault> {
+        // Without access to floors, the scan has failed if there are any.
+        if !self.engine.connections[source].floors.get() {
+            return Ok(());
+        }
+        let keys = || (0..FLOORS).map(floor_key);
+        let replies = self
+            .read(source, keys().map(|key| ask(&[b"GET", &key])).collect())
+            .await?;
+        let mut floors = Vec::new();
+        for (key, reply) in keys().zip(&replies) {
+            floors.extend(parse_counter(reply)?.map(|value| (key, value)));
+        }
+        self.write(raise_floors(&floors)).await.map(drop)
+    }
+
+    async fn read(&self, source: usize, mut commands: Vec<Cmd>) -> Result<Vec<Value>, Fault> {
+        let engine = self.engine;
+        let check = engine.admission.continuity_check(source);
+        commands.extend(check.iter().flat_map(|check| check.commands()));
+        let mut replies = engine.query_many(source, commands).await?;
+        if check.is_some_and(|check| check.verify(&mut replies).is_err()) {
+            engine.recheck_admission(source);
+        }
+        if engine.source_id(source) != self.sources[source] {
+            let detail = format!(
+                "master {} changed while it was being copied; try again",
+                source + 1
+            );
+            return Err(Fault::with_detail(FaultKind::ConnectionLost, detail));
+        }
+        Ok(replies)
+    }
+
+    async fn write(&self, cmd: Cmd) -> Result<Value, Fault> {
+        self.engine.query(self.target, Command::One(cmd)).await
+    }
+
+    fn encode(&self, stages: &[Option<CopyStage>]) -> String {
+        let entry = |(id, stage): (&Option<Arc<str>>, &Option<CopyStage>)| {
+            let stage = match (*stage)? {
+                CopyStage::Counters(cursor) => cursor.to_string(),
+                CopyStage::Floors => "floors".to_owned(),
+                CopyStage::Done => "done".to_owned(),
+            };
+            Some(format!(";{}={stage}", id.as_ref()?))
+        };
+        let entries: String = self.sources.iter().zip(stages).filter_map(entry).collect();
+        format!("{}{entries}", self.admission)
+    }
+
+    fn decode(&self, record: &str) -> Vec<Option<CopyStage>> {
+        let entries = record
+            .strip_prefix(&format!("{};", self.admission))
+            .unwrap_or_default();
+        let stage = |id: &str| match entries
+            .split(';')
+            .find_map(|entry| entry.strip_prefix(id)?.strip_prefix('='))
+        {
+            Some("done") => CopyStage::Done,
+            Some("floors") => CopyStage::Floors,
+            Some(cursor) => CopyStage::Counters(cursor.parse().unwrap_or(0)),
+            None => CopyStage::START,
+        };
+        self.sources
+            .iter()
+            .map(|id| id.as_deref().map(stage))
+            .collect()
+    }
+}
+
+fn complete_record(admission: &str) -> String {
+    format!("{admission};complete")
+}

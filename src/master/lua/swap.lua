@@ -1,0 +1,7 @@
+local result = {0}
+if (redis.call('GET',KEYS[1]) or '')==ARGV[1] then
+  for i=1,#ARGV-1 do redis.call('SET',KEYS[i],ARGV[1+i]) end
+  result[1] = 1
+end
+for i=1,#KEYS do result[1+i] = redis.call('GET',KEYS[i]) or '' end
+return result

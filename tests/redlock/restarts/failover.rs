@@ -1,0 +1,131 @@
+//! Data losses that the restart marker alone does not reveal.
+
+use super::{SOON, T, command, connect, faults, is_quarantined, secs, until};
+use crate::support::await_admission;
+use quorumlock::{FaultKind, Membership, Redlock, Restarts};
+use quorumlock_masters::{Fleet, Network, Reply, ScriptedMaster, Server, eventually};
+
+fn pair() -> Fleet {
+    Fleet::with(2, |_| {
+        Server::builder().args(["--repl-diskless-sync", "no"])
+    })
+    .unwrap()
+}
+
+fn follow(replica: &Server, primary: &Server) {
+    command(replica, &format!("REPLICAOF 127.0.0.1 {}", primary.port()));
+    assert!(eventually(SOON, || command(replica, "INFO replication")
+        .text()
+        .contains("link_status:up")));
+}
+
+async fn is_refused(redlock: &Redlock) {
+    let error = redlock.lock("a").fenced().try_acquire().await.unwrap_err();
+    assert!(error.is_unreachable(), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failover_and_back_is_quarantined() {
+    // A new client, with and without the key quorumlock:lineage, and two that stay connected.
+    let released_acl = "resetkeys ~a ~quorumlock:member ~quorumlock:fence:*";
+    for (connected, acl) in [
+        (None, "on"),
+        (None, released_acl),
+        (Some(Restarts::Watchful), "on"),
+        (Some(Restarts::Guarded), "on"),
+    ] {
+        let servers = pair();
+        let (primary, replica, urls) = (&servers[0], &servers[1], [servers[0].url()]);
+        command(primary, &format!("ACL SETUSER default {acl}"));
+        follow(replica, primary);
+        let first = connect(&urls, connected.unwrap_or_default(), secs(60)).await;
+        assert!(eventually(SOON, || super::marker(replica)[0] == "member"));
+        command(replica, "REPLICAOF NO ONE");
+        let _held = first
+            .lock("a")
+            .fenced()
+            .try_acquire()
+            .await
+            .unwrap()
+            .into_parts();
+        follow(primary, replica);
+        command(primary, "REPLICAOF NO ONE");
+        assert!(!primary.exists("a"));
+        let second = match connected {
+            Some(_) => first,
+            None => connect(&urls, Restarts::Guarded, secs(60)).await,
+        };
+        is_refused(&second).await;
+        until(&second, 0, is_quarantined).await;
+        // Later clients find the lineage recorded, and leave the quarantine as it is.
+        let marker = super::marker(primary);
+        is_refused(&connect(&urls, Restarts::Guarded, secs(60)).await).await;
+        assert_eq!(super::marker(primary), marker);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn attaching_a_replica_starts_no_quarantine() {
+    let servers = pair();
+    let redlock = connect(&[servers[0].url()], Restarts::Watchful, secs(60)).await;
+    follow(&servers[1], &servers[0]);
+    drop(redlock.lock("a").try_acquire().await.unwrap());
+}
+
+/// The documented limit: nothing tells the holder that its primary was replaced.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stale_primary_outlasts_the_quarantine() {
+    let servers = pair();
+    follow(&servers[1], &servers[0]);
+    let holder = connect(&[servers[0].url()], Restarts::Guarded, 3 * T).await;
+    assert!(eventually(SOON, || super::marker(&servers[1])[0] == "member"));
+    command(&servers[1], "REPLICAOF NO ONE");
+    let first = holder.lock("a").wait(SOON).acquire().await.unwrap();
+    let other = connect(&[servers[1].url()], Restarts::Guarded, 3 * T).await;
+    let second = other.lock("a").wait(SOON).acquire().await.unwrap();
+    assert!(first.is_held() && second.is_held());
+    assert!(other.diagnose(Restarts::Guarded).await.unwrap()[0].replicated);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn restarts_are_detected_where_scripts_may_not_call_info() {
+    let master = ScriptedMaster::start();
+    master.on_script(
+        |text| text.contains("INFO"),
+        |_, _| Reply::Error("ERR This Redis command is not allowed from script".into()),
+    );
+    let before = connect(&[master.url()], Restarts::Guarded, secs(60)).await;
+    assert_eq!(before.memberships(), [Membership::Member]);
+    master.set_info("run_id", "restarted");
+    master.set_info("uptime_in_seconds", "0");
+    let after = connect(&[master.url()], Restarts::Guarded, secs(60)).await;
+    let error = after.lock("a").try_acquire().await.unwrap_err();
+    assert_eq!(faults(&error), [Some(FaultKind::Quarantined)]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_handle_that_saw_all_masters_restart_empty_quarantines_them() {
+    for (count, claimed_by_another) in [(1, false), (3, false), (3, true)] {
+        let network = Network::start(count);
+        let witness = connect(&network.relay_urls(), Restarts::Guarded, secs(60)).await;
+        await_admission(&witness).await;
+        let _held = witness
+            .lock("a")
+            .fenced()
+            .try_acquire()
+            .await
+            .unwrap()
+            .into_parts();
+        network.relays.iter().for_each(|relay| relay.refuse(true));
+        network.iter().for_each(Server::restart);
+        if claimed_by_another {
+            await_admission(&connect(&network.urls(), Restarts::Guarded, secs(60)).await).await;
+        }
+        network.heal();
+        for master in 0..count {
+            until(&witness, master, is_quarantined).await;
+        }
+        is_refused(&witness).await;
+        is_refused(&connect(&network.urls(), Restarts::Guarded, secs(60)).await).await;
+    }
+}
