@@ -38,7 +38,7 @@ fn raises(request: &Request) -> bool {
 
 /// Whether a request raises in the background.
 fn spreads(request: &Request) -> bool {
-    request.mentions("local a=1")
+    request.mentions("result = -1")
 }
 
 fn counter(server: &Server, resource: &str) -> u64 {
