@@ -106,6 +106,11 @@ fn read(request: &Request) -> Option<LockRequest> {
     let ttl = |place: usize| Some(Duration::from_millis(word(place)?.parse().ok()?));
     let asked = |kind, token, ttl| Some(LockRequest { kind, token, ttl });
     match request.name().as_str() {
+        "EVAL"
+            if request.mentions("quorumlock:queue:") || request.mentions("quorumlock:holder:") =>
+        {
+            None
+        }
         "SET" => asked(Kind::Set, word(2), ttl(5)),
         "SETNX" => asked(Kind::Set, word(2), None),
         "PEXPIRE" => asked(Kind::Expire, None, ttl(2)),
@@ -191,6 +196,14 @@ mod tests {
         let fenced = "return redis.call('SET',KEYS[1],ARGV[1],'NX','PX',ARGV[2]) and redis.call('INCR',KEYS[2])";
         let fenced = ["EVAL", fenced, "2", "k", "c", "t", "900"];
         check(&fenced, Kind::Set, Some("t"), Some(900));
+        let queue = [
+            "EVAL",
+            "redis.call('DEL',KEYS[1])",
+            "1",
+            "quorumlock:queue:k",
+            "id",
+        ];
+        assert_eq!(read(&request(&queue)), None);
         assert_eq!(read(&request(&["HELLO", "3"])), None);
         assert_eq!(read(&request(&["SUBSCRIBE", "quorumlock:free:k"])), None);
     }
