@@ -24,7 +24,7 @@ const LAST_TRY_MARGIN: Duration = Duration::from_millis(10);
 const MAX_PROBE_RUN: Duration = Duration::from_millis(50);
 /// How often a waiter tries although others are ahead, in case they cannot acquire the lock.
 ///
-/// Longer than dead waiters stay in a queue, so that those do not upset the order.
+/// Such an attempt overtakes them if it finds the lock free, so it is rare.
 const MAX_DEFERRAL: Duration = Duration::from_secs(5);
 
 /// How long a caller waits for a lock.

@@ -26,9 +26,10 @@ pub(super) fn update(
     let id = &*String::from_utf8_lossy(id);
     let text = String::from_utf8_lossy(store.get(key)?.unwrap_or_default()).into_owned();
     let (mut line, mut place, mut older) = (Vec::new(), None, 0);
+    let mut since = None;
     for entry @ (other, arrived, renewed) in text.split(' ').filter_map(parse) {
         if other == id {
-            place = Some(line.len());
+            (place, since) = (Some(line.len()), Some(arrived));
         } else if now.abs_diff(renewed) < lease {
             line.push(entry);
             if line.len() == 1 || waited.is_some_and(|waited| arrived.saturating_add(waited) <= now)
@@ -39,7 +40,10 @@ pub(super) fn update(
     }
     let place = waited.map_or(line.len(), |_| place.unwrap_or(older));
     if let Some(waited) = waited {
-        line.insert(place, (id, now.saturating_sub(waited), now));
+        line.insert(
+            place,
+            (id, since.unwrap_or(now.saturating_sub(waited)), now),
+        );
     }
     line.truncate(usize::try_from(limit).unwrap_or(usize::MAX));
     let Some((first, ..)) = line.first() else {

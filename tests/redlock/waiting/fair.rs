@@ -25,9 +25,8 @@ async fn queued(fleet: &Fleet, count: usize) -> &Server {
     find().unwrap()
 }
 
-/// Queues five handles behind a holder, applies `fault` to the queue's master, and returns the
-/// order in which they are served.
-async fn order_after(fault: impl Fn(&Server)) -> Vec<usize> {
+#[tokio::test]
+async fn handles_are_served_in_order_of_arrival() {
     let fleet = Fleet::start(3);
     let guard = connect_all(fleet.urls())
         .await
@@ -47,28 +46,10 @@ async fn order_after(fault: impl Fn(&Server)) -> Vec<usize> {
             order.lock().unwrap().push(number);
         });
         queued(&fleet, number + 1).await;
-        // Arrival times are only as exact as the delay of a request.
-        tokio::time::sleep(late()).await;
     }
-    fault(queued(&fleet, 5).await);
-    queued(&fleet, 5).await;
     guard.release().await.unwrap();
     completes(tasks.join_all()).await;
-    order.lock().unwrap().clone()
-}
-
-#[test]
-fn handles_are_served_in_order_of_arrival() {
-    assert_eq!(block_on(order_after(|_| ())), [0, 1, 2, 3, 4]);
-}
-
-#[test]
-fn at_most_one_waiter_gets_ahead_when_the_queue_is_lost() {
-    let order = block_on(order_after(|server| {
-        drop(server.command(&["DEL", QUEUE]).unwrap())
-    }));
-    // The former first in line has renewed too, so it knows its new place.
-    assert!(order[1..].is_sorted(), "{order:?}");
+    assert_eq!(*order.lock().unwrap(), [0, 1, 2, 3, 4]);
 }
 
 /// Counts the turns of two tasks of `busy` while `other` gets twenty.

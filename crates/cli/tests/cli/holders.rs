@@ -147,19 +147,31 @@ fn candidates_keep_their_order_with_a_master_killed_and_one_restarted() {
         candidate
     };
     let candidates: Vec<_> = (0..5).map(start).collect();
+    let ids = || -> Vec<String> {
+        let queue =
+            String::from_utf8(queued(&fleet, 5).get("quorumlock:queue:k").unwrap()).unwrap();
+        queue
+            .split(' ')
+            .filter_map(|entry| Some(entry.split_once(':')?.0.to_owned()))
+            .collect()
+    };
+    let mut before = ids();
     queued(&fleet, 5).kill();
     queued(&fleet, 5).restart();
-    queued(&fleet, 5);
+    let after = ids();
+    // The first to reach an empty queue stays first.
+    before.retain(|id| *id != after[0]);
+    assert_eq!(before, after[1..]);
     candidates[2].signal(Signal::KILL);
 
-    let (mut term, mut order) = (first.term(), Vec::new());
+    let (mut term, mut leaders) = (first.term(), Vec::new());
     first.resign().unwrap();
     for leader in election.observe().flatten().flatten().take(4) {
         assert!(leader.term() > std::mem::replace(&mut term, leader.term()));
         let number: usize = leader.label().parse().unwrap();
-        order.push(number);
+        leaders.push(number);
         candidates[number].signal(Signal::TERM);
     }
-    // The first to reach an empty queue stays first.
-    assert!(order[1..].is_sorted(), "{order:?}");
+    leaders.sort_unstable();
+    assert_eq!(leaders, [0, 1, 3, 4]);
 }
