@@ -125,10 +125,10 @@ fn stuck_waiters_cost_three_seconds_in_all() {
     });
 }
 
-#[test]
-fn the_queue_is_left_and_no_longer_used_when_contention_ends() {
-    block_on(async {
-        let fleet = Fleet::start(1);
+#[tokio::test]
+async fn a_release_with_a_waiter_makes_only_the_next_acquisition_queue() {
+    for flavour in crate::support::flavours() {
+        let fleet = Fleet::with(1, |_| Server::builder().flavour(flavour.clone())).unwrap();
         let (holder, other) = (
             connect_all(fleet.urls()).await,
             connect_all(fleet.urls()).await,
@@ -136,6 +136,7 @@ fn the_queue_is_left_and_no_longer_used_when_contention_ends() {
         let guard = holder.lock("a").acquire().await.unwrap();
         let waiter = tokio::spawn(other.lock("a").acquire());
         queued(&fleet, 1).await;
+        listening(&other).await;
         guard.release().await.unwrap();
         drop(waiter.await.unwrap().unwrap());
         assert!(other.close(secs(10)).await.is_empty());
@@ -145,11 +146,12 @@ fn the_queue_is_left_and_no_longer_used_when_contention_ends() {
         for _ in 0..20 {
             holder.lock("a").run(async |_| ()).await.unwrap();
         }
-        assert!(
-            calls(&fleet[0], "time") - before <= 2,
-            "more than one join and leave"
+        assert_eq!(
+            calls(&fleet[0], "time") - before,
+            2,
+            "one join and one leave"
         );
-    });
+    }
 }
 
 /// Gives all waiters their turn at once, and replaces the queue with something random.
