@@ -132,7 +132,8 @@ impl Testbed {
             let masters = self.masters.iter().enumerate();
             let mut keys = masters.flat_map(|(master, server)| {
                 let keys = server.keys().into_iter();
-                let keys = keys.filter(|key| !key.starts_with(COUNTER));
+                let keys =
+                    keys.filter(|key| !key.starts_with(COUNTER) && key != b"quorumlock:repair");
                 keys.map(move |key| (master, key))
             });
             keys.next()
