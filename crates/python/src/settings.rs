@@ -16,6 +16,7 @@ pub(crate) struct Settings {
     credentials_file: Option<PathBuf>,
     prefix: Vec<u8>,
     max_ttl: Option<Duration>,
+    next_max_ttl: Option<Duration>,
     restarts: String,
     timeout: Option<Duration>,
     connect_timeout: Option<Duration>,
@@ -56,6 +57,7 @@ impl Settings {
                 _ => Restarts::Guarded,
             })
             .with(self.max_ttl, Builder::max_ttl)
+            .with(self.next_max_ttl, Builder::next_max_ttl)
             .with(self.timeout, Builder::attempt_timeout)
             .with(self.connect_timeout, Builder::connect_timeout)
             .with(self.credentials_file, |builder, file| {

@@ -9,17 +9,19 @@ from pathlib import Path
 import pytest
 
 import demo
+import servers
 
 PAGE = (Path(__file__).parents[3] / "docs/python.md").read_text()
 
 
-def test_snippets_run(program, fleet, monkeypatch):
-    monkeypatch.setenv("QUORUMLOCK_MASTERS", ",".join(fleet.urls))
+def test_snippets_run(program, monkeypatch):
     snippets = re.findall(r"tests run it -->\n```python\n(.*?)```", PAGE, re.DOTALL)
-    program("".join(snippets) + "pay(1); asyncio.run(transfer())").finish(
-        "charging with fencing token 1\nbacking up\nleading in term 1\n"
-        "cancelled if the lock is lost\n"
-    )
+    with servers.redis() as master:
+        monkeypatch.setenv("QUORUMLOCK_MASTERS", master.url)
+        program("".join(snippets) + "pay(1); asyncio.run(transfer())").finish(
+            "charging with fencing token 1\nbacking up\nleading in term 1\n"
+            "cancelled if the lock is lost\n"
+        )
 
 
 @pytest.mark.timeout(300)

@@ -14,6 +14,7 @@ import pytest
 
 import quorumlock
 from quorumlock import LockHeld, LockLost, NoQuorum, Redlock
+from quorumlock.testing import InMemory
 from servers import wait_until
 
 
@@ -91,7 +92,8 @@ def test_locks_left_to_expire_are_forgotten(memory):
     assert expired() is None
 
 
-def test_several_resources_have_their_own_fences(redlock, key):
+def test_several_resources_have_their_own_fences():
+    redlock, key = InMemory(1), "k"
     binary = b"\0\xff" + key.encode()
     with redlock.lock(key, fenced=True):
         pass

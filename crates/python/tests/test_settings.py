@@ -19,6 +19,12 @@ def test_variables_apply_unless_an_argument_is_given(fleet, key, monkeypatch):
         assert fleet.count(key) >= 2
 
 
+def test_next_max_ttl_limits_the_ttl(fleet, key, monkeypatch):
+    monkeypatch.setenv("QUORUMLOCK_NEXT_MAX_TTL", "10s")
+    with Redlock(fleet.urls) as redlock, redlock.lock(key) as held:
+        assert held.remaining < 10
+
+
 @pytest.mark.parametrize(
     ("variable", "value", "cause"),
     [

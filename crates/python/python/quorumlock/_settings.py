@@ -23,6 +23,7 @@ class Settings:
     credentials_file: str | None = None
     prefix: bytes = b""
     max_ttl: timedelta | None = None
+    next_max_ttl: timedelta | None = None
     restarts: str = "default"
     timeout: timedelta | None = None
     connect_timeout: timedelta | None = None
@@ -34,7 +35,7 @@ class Settings:
         if schemes & {"postgres", "postgresql"}:
             if len(self.urls) > 1:
                 raise ConfigurationError("a PostgreSQL URL must be the only entry in the list")
-            for setting in ("max_ttl", "restarts", "timeout"):
+            for setting in ("max_ttl", "next_max_ttl", "restarts", "timeout"):
                 if getattr(self, setting) != getattr(Settings, setting):
                     raise ConfigurationError(f"{_label(setting)} applies only to Redis masters")
         elif (self.authorities or self.identity) and not schemes & {"rediss", "valkeys"}:
