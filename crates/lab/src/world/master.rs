@@ -120,6 +120,7 @@ impl Master {
             self.memory = before;
             return (Reply::Full, Deed::Full);
         }
+        self.replicate(now);
         (reply, deed)
     }
 
@@ -137,7 +138,18 @@ impl Master {
             marker: self.memory.marker,
             is_full: now < self.full_until,
         };
-        kinds.execute(&mut self.memory.kinds, token, ask, server)
+        let reply = kinds.execute(&mut self.memory.kinds, token, ask, server);
+        self.replicate(now);
+        reply
+    }
+
+    /// Records a change for the replica, at the time of the write.
+    fn replicate(&mut self, now: Time) {
+        if let Some(past) = &mut self.past
+            && past.last().is_none_or(|(_, memory)| *memory != self.memory)
+        {
+            past.push((now, self.memory));
+        }
     }
 
     /// Whether the request needs a `SET` or `INCR`, which fail with OOM on a full server.
@@ -331,6 +343,7 @@ impl Master {
         self.promoted = false;
         self.has_script = false;
         self.listeners.clear();
+        self.replicate(now);
     }
 
     /// Promotes a replica that is `lag` behind, or the primary that was demoted this instant.
@@ -378,18 +391,13 @@ impl Master {
         self.clock.at(now) / 1_000_000
     }
 
-    /// Takes the snapshots for `appendfsync everysec` and for the replica.
+    /// Takes the snapshot for `appendfsync everysec`.
     fn save(&mut self, now: Time) {
         if self.persistence == Persistence::EverySecond {
             let second = self.wall_ms(now) / 1_000;
             if second > self.saved.1 {
                 self.saved = (self.memory, second);
             }
-        }
-        if let Some(past) = &mut self.past
-            && past.last().is_none_or(|(_, memory)| *memory != self.memory)
-        {
-            past.push((now, self.memory));
         }
     }
 }

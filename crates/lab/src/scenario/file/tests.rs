@@ -135,6 +135,7 @@ fn overrides_change_the_verdict() {
         ("payment-watchdog", "a.watchdog=off", Verdict::Broken),
         ("restart-with-quarantine", "restarts=off", Verdict::Broken),
         ("restart-without-quarantine", "masters=5", Verdict::Upheld),
+        ("payment-failover", "fault.1.after=50ms", Verdict::Upheld),
         ("clock-forward", "masters=8", Verdict::Broken),
     ] {
         let (file, warnings) = changed(name, changes);
