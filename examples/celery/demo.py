@@ -113,6 +113,7 @@ def main() -> None:
         os.environ["QUORUMLOCK_MASTERS"] = ",".join(master.url for master in masters)
         os.environ["PAYMENTS_DATABASE"] = database
         os.environ["PYTHONPATH"] = os.pathsep.join(sys.path)
+        os.environ["TMPDIR"] = folder  # Killed workers leave files there.
         db.execute("CREATE TABLE charges (payment text NOT NULL)")
         barriers.install(db)
         print("Charges for one payment, and how the first worker's task ended:")
