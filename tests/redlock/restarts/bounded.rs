@@ -7,7 +7,8 @@ use quorumlock_masters::{Fleet, Server};
 
 /// Waits until only the floors and the marker remain.
 async fn assert_bounded(server: &Server) {
-    let size = || command(server, "DBSIZE").as_int();
+    // DBSIZE would include expired keys that the server has not collected yet.
+    let size = || command(server, "EVAL return#redis.call('KEYS','*') 0").as_int();
     assert!(
         eventually(SOON, || size() == Some(4_096 + 1)).await,
         "{:?} keys",

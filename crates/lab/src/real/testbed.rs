@@ -138,6 +138,18 @@ impl Testbed {
         Ok(process)
     }
 
+    /// Restarts the clients that were killed.
+    pub(super) fn restart_killed_clients(&mut self) -> Result<(), Stuck> {
+        while let Some(client) = self.killed.first().copied() {
+            self.wait_for("a killed client to exit", |testbed| {
+                testbed.coordinator.is_gone(client)
+            })?;
+            self.clients[usize::from(client)] = self.start_client(client)?;
+            self.killed.remove(&client);
+        }
+        Ok(())
+    }
+
     fn log_of(&self, client: u8) -> std::path::PathBuf {
         self.folder.path().join(format!("client-{client}"))
     }

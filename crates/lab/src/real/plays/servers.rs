@@ -48,8 +48,17 @@ pub(super) const PLAYS: &[Script] = &[
         name: "restart-of-all",
         ttl: LONG,
         play: |testbed| {
-            together(testbed)?;
+            testbed.run_to(A, Step::Works)?;
+            // A handle that saw the restart would quarantine the masters, so b is a new process
+            // and a reconnects only after it.
+            testbed.relays_of(A).for_each(|relay| relay.refuse(true));
+            testbed.killed.insert(B);
+            testbed.clients[usize::from(B)].kill();
+            testbed.restart(&[0, 1, 2])?;
+            testbed.restart_killed_clients()?;
             testbed.run_to(B, Step::Works)?;
+            testbed.finish_one(B)?;
+            testbed.relays_of(A).for_each(|relay| relay.refuse(false));
             testbed.finish()
         },
     },

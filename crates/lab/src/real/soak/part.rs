@@ -149,18 +149,6 @@ impl Testbed {
         ))
     }
 
-    /// Restarts the clients that were killed.
-    fn restart_killed_clients(&mut self) -> Result<(), Stuck> {
-        while let Some(client) = self.killed.first().copied() {
-            self.wait_for("a killed client to exit", |testbed| {
-                testbed.coordinator.is_gone(client)
-            })?;
-            self.clients[usize::from(client)] = self.start_client(client)?;
-            self.killed.remove(&client);
-        }
-        Ok(())
-    }
-
     /// Waits until all clients are ready. A new client first waits out any quarantine.
     fn await_clients(&self) -> Result<(), Stuck> {
         self.client_ids().try_for_each(|client| {
