@@ -155,9 +155,18 @@ impl Engine {
 
     /// Changes the maximum TTL in every marker, and nothing else.
     pub(crate) async fn set_max_ttl(&self, max_ttl: Duration) -> Outcomes {
-        self.rewrite(self.core.all_masters(), |_, old| match old.is_invalid() {
-            true => Err(Fault::new(FaultKind::BadMarker)),
-            false => Ok(old.with_max_ttl(max_ttl).unwrap_or_else(|| old.clone())),
+        self.rewrite(self.core.all_masters(), |_, old| {
+            match old.observation().marker {
+                Some(marker) if !self.core.settings.markers.accepts(marker.longest_ttl) => {
+                    let detail = format!(
+                        "it records {:?}, which is neither this client's maximum TTL nor its next",
+                        marker.longest_ttl
+                    );
+                    Err(Fault::with_detail(FaultKind::BadMarker, detail))
+                }
+                None if old.is_invalid() => Err(Fault::new(FaultKind::BadMarker)),
+                _ => Ok(old.with_max_ttl(max_ttl).unwrap_or_else(|| old.clone())),
+            }
         })
         .await
     }

@@ -132,9 +132,29 @@ impl Engine {
             .await;
         self.on_each(self.core.all_masters(), async |master| {
             while !self.repair(master, accept_loss).await? {}
-            Ok(())
+            self.confirm_repair(master).await
         })
         .await
+    }
+
+    /// Fails for a master whose data losses go unnoticed. Otherwise records the repair under this
+    /// handle's prefix too, for users who can read only that record.
+    async fn confirm_repair(&self, master: usize) -> Result<(), Fault> {
+        if self.admission.admission(master).is_none() {
+            let detail = "it is unwatched, so a restart can be neither waited out nor detected";
+            return Err(Fault::with_detail(FaultKind::Unrepaired, detail));
+        }
+        let prefix = &self.core.settings.prefix;
+        let repaired = self.repairs.complete.borrow().get(&master).cloned();
+        if let Some(admission) = repaired.filter(|_| !prefix.is_empty()) {
+            let [_, key] = record_keys(REPAIR_KEY, prefix);
+            self.query(
+                master,
+                Command::One(ask(&[b"SET", &key, complete_record(&admission).as_bytes()])),
+            )
+            .await?;
+        }
+        Ok(())
     }
 
     /// Repairs `target` if it needs it. Returns `false` if another client has taken over.
@@ -173,7 +193,7 @@ impl Engine {
             Err(fault)
                 if matches!(
                     fault.kind(),
-                    FaultKind::NoPermission | FaultKind::NotAdmitted
+                    FaultKind::NoPermission | FaultKind::Unrepaired
                 ) =>
             {
                 copy(Scope::OwnPrefix).await
@@ -235,9 +255,9 @@ impl Transfer<'_> {
                 RepairStep::Blocked => {
                     let (needed, available) = (self.needed, stages.iter().flatten().count());
                     let detail = format!(
-                        "its fencing counters must be copied from {needed} other masters, but only {available} are up and intact"
+                        "other masters that are up and intact: {available} of the {needed} needed"
                     );
-                    return Err(Fault::with_detail(FaultKind::NotAdmitted, detail));
+                    return Err(Fault::with_detail(FaultKind::Unrepaired, detail));
                 }
             };
             let wrote;
@@ -281,7 +301,7 @@ impl Transfer<'_> {
         for (index, reply) in replies.chunks_exact(2).enumerate() {
             let name = |fault: Fault| {
                 fault.explained(&format!(
-                    "{} on master {}",
+                    "set or delete {} on master {}",
                     counter_of(&page.locks[index]).escape_ascii(),
                     source + 1
                 ))

@@ -73,6 +73,8 @@ pub enum FaultKind {
     RecordLost,
     /// The period starts too far ahead of the server's clock.
     ClockSkew,
+    /// Its fencing counters cannot be repaired now.
+    Unrepaired,
 }
 
 impl FaultKind {
@@ -105,6 +107,7 @@ impl FaultKind {
             | Self::BehindOwnUndo
             | Self::Quarantined
             | Self::NotAdmitted
+            | Self::Unrepaired
             | Self::Terminated
             | Self::RecordLost
             | Self::Credentials
@@ -134,6 +137,7 @@ impl FaultKind {
             Self::WrongPlace => "cannot be used as a master",
             Self::Protocol => "protocol error",
             Self::Quarantined => "quarantined after a restart",
+            Self::Unrepaired => "cannot be repaired",
             Self::NotAdmitted => "not admitted yet",
             Self::BadMarker => "incompatible restart marker",
             Self::BehindOwnUndo => "an earlier delete of this key is still pending",
@@ -296,6 +300,7 @@ impl Fault {
             | FaultKind::Protocol
             | FaultKind::Quarantined
             | FaultKind::NotAdmitted
+            | FaultKind::Unrepaired
             | FaultKind::BadMarker
             | FaultKind::BehindOwnUndo
             | FaultKind::Terminated

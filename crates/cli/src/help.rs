@@ -319,7 +319,8 @@ Change the maximum TTL that the masters record, while clients keep running.
   2. Wait for OLD, then run this with the same options until it exits with 0.
   3. Give every client --max-ttl NEW alone.
 
-With the current value, it corrects masters that record a wrong one.
+It changes only masters that record one of those two values. To correct a master
+that records a wrong one, give that as OLD.
 
 With --json: {\"masters\": [{index, address, answer, detail}]}.";
 

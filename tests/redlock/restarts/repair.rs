@@ -119,10 +119,7 @@ async fn a_lost_majority_is_repaired_only_if_the_loss_is_accepted() {
     fleet.iter().take(2).for_each(Server::restart);
     let redlock = client(&fleet).await;
     let error = redlock.repair_masters().await.unwrap_err();
-    assert!(
-        error.to_string().contains("from 2 other masters"),
-        "{error}"
-    );
+    assert!(error.to_string().contains("1 of the 2 needed"), "{error}");
     let flagged = redlock
         .lock("8")
         .fenced()

@@ -63,7 +63,8 @@ async fn repair(redlock: &Redlock, accept_loss: bool) -> Result<Vec<MasterAnswer
     if accept_loss {
         return Ok(redlock.repair_masters_accepting_loss().await?);
     }
-    let hint = "\n  hint: `quorumlock doctor` shows what a repair needs";
+    let hint =
+        "\n  hint: run `quorumlock doctor`; if most masters have restarted, see --accept-loss";
     redlock
         .repair_masters()
         .await

@@ -89,6 +89,7 @@ fn a_misconfigured_client_changes_nothing() {
         server.restart();
         let before = markers(&fleet);
         cli(&fleet, "run k --no-wait --max-ttl 9s -- true").expect(2);
+        cli(&fleet, "masters set-max-ttl 9s --max-ttl 9s").expect(69);
         assert_eq!(markers(&fleet), before);
     }
     cli(&fleet, "run k --wait 30s -- true").expect(0);
@@ -163,7 +164,12 @@ fn fenced_commands_repair_a_master() {
 }
 
 #[test]
-fn the_operator_repairs_for_services_under_the_released_acl() {
+fn services_under_the_released_acl_see_a_repair() {
+    repair_as("operator");
+    repair_as("default");
+}
+
+fn repair_as(user: &str) {
     let users = concat!(
         env!("CARGO_MANIFEST_DIR"),
         "/../../tests/compatibility/fixtures/users.conf"
@@ -203,7 +209,7 @@ fn the_operator_repairs_for_services_under_the_released_acl() {
         findings.contains("not been repaired") && findings.contains("name by name instead"),
         "{findings}"
     );
-    by("operator", "masters repair").expect(0);
+    by(user, "masters repair").expect(0);
     assert!(
         !by("quorumlock", "doctor --json")
             .out
@@ -248,6 +254,7 @@ fn doctor_and_status_agree_with_the_client_on_reduced_servers() {
         );
         if locks {
             cli(&fleet, "run k --fenced --no-wait -- true").expect(0);
+            cli(&fleet, "masters repair").expect(if unwatched { 69 } else { 0 });
             assert_eq!(
                 cli(&fleet, "status k").out.contains("unwatched"),
                 unwatched,
