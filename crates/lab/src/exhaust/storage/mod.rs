@@ -7,6 +7,8 @@
 #![expect(clippy::print_stdout, reason = "state counts, for `--nocapture`")]
 
 mod counter;
+#[cfg(feature = "real")]
+mod scripts;
 
 use super::engine::{Successor, World, search};
 use counter::Counter;
