@@ -341,7 +341,7 @@ async fn run_command(
         && ending.loss.is_none()
         && matches!(ending.end, Some(End::Status(0)))
     {
-        job.complete(guard).await;
+        job.complete(guard, ending.asked_to_stop).await;
     }
     Ok(ending)
 }

@@ -26,6 +26,10 @@ impl Job {
             return Ok(None);
         };
         let period = Period::current(length, args.offset.unwrap_or_default())?;
+        // Otherwise two periods could share a QUORUMLOCK_PERIOD_START.
+        if length.as_secs() == 0 {
+            return Err(Failure::bad_input("--once-per must be at least one second"));
+        }
         Ok(Some(Self {
             period: if args.at_most_once {
                 period.at_most_once()
@@ -60,7 +64,12 @@ impl Job {
     }
 
     /// Records the period. A failure does not change the exit status, because COMMAND has succeeded.
-    pub(super) async fn complete(&mut self, guard: &Guard) {
+    pub(super) async fn complete(&mut self, guard: &Guard, asked_to_stop: bool) {
+        if asked_to_stop && !self.at_most_once {
+            return render::complain(
+                "the period is not recorded, because COMMAND was asked to stop; it may run again",
+            );
+        }
         match guard.complete_period(self.period).await {
             Ok(()) => self.recorded = true,
             Err(error) => render::complain(&error.to_string()),

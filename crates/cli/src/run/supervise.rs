@@ -41,6 +41,8 @@ pub(super) struct Ending {
     pub(super) valid_until: Instant,
     /// A signal that arrived before COMMAND started.
     pub(super) interrupted: Option<i32>,
+    /// TERM, INT or QUIT was forwarded, so COMMAND may have stopped early whatever it returned.
+    pub(super) asked_to_stop: bool,
     pub(super) warden_died: bool,
     /// The keyboard signal that killed COMMAND while it had the terminal. This process group,
     /// including the calling script, has not received it.
@@ -260,6 +262,7 @@ impl Supervisor {
             }
         } else if self.ending.started {
             self.forwarded = Some(number);
+            self.ending.asked_to_stop |= is(Signal::TERM) || is(Signal::INT) || is(Signal::QUIT);
             self.warden.forward(number);
         } else if !is(Signal::WINCH) {
             self.ending.interrupted = Some(number);

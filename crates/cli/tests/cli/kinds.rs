@@ -248,3 +248,21 @@ fn bad_options_are_refused_before_connecting() {
         assert!(listener.accept().is_err(), "{options}");
     }
 }
+
+#[test]
+fn a_job_that_was_asked_to_stop_does_not_complete_its_period() {
+    let (fleet, folder) = (Fleet::start(3), tempfile::tempdir().unwrap());
+    let options = format!("job {}", daily(&fleet, 0).0);
+    let witness = Witness::new(folder.path(), "job");
+    let script = witness.script("trap 'exit 0' TERM; echo started; while :; do sleep 0.1; done");
+    let job = Running::start(on(&fleet), run(&options, &script));
+    witness.expect("started");
+    job.signal(Signal::TERM);
+    job.end().expect(0);
+    assert_eq!(shell(&fleet, &options, "echo again").out, "again\n");
+}
+
+#[test]
+fn a_period_below_one_second_is_refused() {
+    shell(&Fleet::start(1), "job --once-per 200ms", "true").expect(2);
+}
