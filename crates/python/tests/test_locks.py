@@ -1,5 +1,6 @@
 """The synchronous API."""
 
+import contextlib
 import ctypes
 import gc
 import inspect
@@ -263,3 +264,32 @@ def test_postgres_refuses_what_needs_redis(database, key):
         ):
             with pytest.raises(ValueError, match="PostgreSQL"):
                 call()
+
+
+def test_deferred_work_is_refused_and_completes_no_period(memory):
+    with pytest.raises(TypeError, match="generator"):
+        memory.lock("k")(contextlib.contextmanager(lambda: (yield)))
+    daily = memory.lock("k", once_per=86400)
+    with pytest.raises(TypeError, match="generator"):
+        daily(lambda: (step for step in [1]))()
+    assert daily(lambda: 1)() == 1
+
+
+def test_a_name_must_not_contain_an_address(memory):
+    with pytest.raises(TypeError, match="attributes"):
+        memory.locked("pay:{payment}")(lambda payment: None)(object())
+
+
+def test_a_successful_exit_does_not_hide_a_loss(memory):
+    def work():
+        memory.steal("k")
+        raise SystemExit(0)
+
+    with pytest.raises(quorumlock.LockLost), memory.lock("k"):
+        work()
+
+
+def test_one_caller_cannot_enter_a_semaphore_request_twice(memory):
+    lock = memory.lock("k", permits=2)
+    with lock, pytest.raises(RuntimeError, match="per block"), lock:
+        pass

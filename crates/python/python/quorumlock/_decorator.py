@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 P = ParamSpec("P")
 T = TypeVar("T")
 
+_GENERATOR = "a generator would run after the release; take the lock inside it"
 _current: ContextVar[Held] = ContextVar("quorumlock.current")
 
 
@@ -39,27 +40,42 @@ def _as_current(held: Held) -> Iterator[None]:
         _current.reset(token)
 
 
+def _finished(result: T) -> T:
+    """Rejects a result whose work has not run yet."""
+    if inspect.iscoroutine(result):
+        result.close()
+        raise TypeError("the coroutine would run after the release; decorate the `async def`")
+    if inspect.isgenerator(result) or inspect.isasyncgen(result):
+        raise TypeError(_GENERATOR)
+    return result
+
+
 def decorate(function: Callable[P, T], lock_for: Callable[..., "Lock"]) -> Callable[P, T]:
     if not callable(function):
         raise wrong_type("the decorated object", "a function", function)
-    if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
-        raise TypeError("a generator would run after the release; take the lock inside it")
+    for layer in (function, inspect.unwrap(function)):
+        if inspect.isgeneratorfunction(layer) or inspect.isasyncgenfunction(layer):
+            raise TypeError(_GENERATOR)
 
     async def call_async(*args: P.args, **kwargs: P.kwargs) -> Any:
         async with lock_for(*args, **kwargs) as held:
             with _as_current(held):
-                return await cast(Any, function(*args, **kwargs))
+                return _finished(await cast(Any, function(*args, **kwargs)))
 
     def call(*args: P.args, **kwargs: P.kwargs) -> Any:
         with lock_for(*args, **kwargs) as held, _as_current(held):
-            result = function(*args, **kwargs)
-        if inspect.iscoroutine(result):
-            result.close()
-            raise TypeError("the coroutine would run after the release; decorate the `async def`")
-        return result
+            return _finished(function(*args, **kwargs))
 
     wrapper = call_async if inspect.iscoroutinefunction(function) else call
     return cast(Callable[P, T], functools.wraps(function)(wrapper))
+
+
+class _NameFormatter(string.Formatter):
+    def convert_field(self, value: object, conversion: str | None) -> Any:
+        if str(value) == object.__repr__(value):
+            kind = type(value).__name__
+            raise TypeError(f"a {kind} has another name in each process; use one of its attributes")
+        return super().convert_field(value, conversion)
 
 
 def formatter(template: str, function: Callable[..., object]) -> Callable[..., str]:
@@ -72,6 +88,6 @@ def formatter(template: str, function: Callable[..., object]) -> Callable[..., s
     def fill(*args: object, **kwargs: object) -> str:
         call = signature.bind(*args, **kwargs)
         call.apply_defaults()
-        return template.format_map(call.arguments)
+        return _NameFormatter().vformat(template, (), call.arguments)
 
     return fill

@@ -60,12 +60,14 @@ class Lock:
         return decorate(function, lambda *args, **kwargs: Lock(self._connection, self._request))
 
     def __enter__(self) -> Held:
+        self._refuse_second_entry()
         held = self._acquire()
         self._blocks.append(_Block(_owner(), held))
         return held
 
     def __exit__(self, kind: object, raised: BaseException | None, traceback: object) -> None:
         held = self._leave().held
+        raised = _failure(raised)
         try:
             try:
                 if raised is None and (recording := held._guard.complete_period()):
@@ -81,6 +83,7 @@ class Lock:
         task = asyncio.current_task()
         if task is None:
             raise RuntimeError("`async with` on a lock needs an asyncio task")
+        self._refuse_second_entry()
         held = await self._acquire_async()
         self._blocks.append(_Block(task, held, Interrupt(task, held._guard.lost())))
         return held
@@ -89,6 +92,7 @@ class Lock:
         self, kind: object, raised: BaseException | None, traceback: object
     ) -> None:
         _, held, interrupt = self._leave()
+        raised = _failure(raised)
         cancelled = interrupt and interrupt.stop() and isinstance(raised, asyncio.CancelledError)
         try:
             try:
@@ -118,6 +122,12 @@ class Lock:
         if self._request.once_per is not None:
             raise InvalidArgument("once_per must see whether the work succeeds; use `with`")
 
+    def _refuse_second_entry(self) -> None:
+        """One caller's blocks can end in any order, so the wrong one might be released."""
+        overlaps = self._request.shared or self._request.permits is not None
+        if overlaps and any(block.owner == _owner() for block in self._blocks.copy()):
+            raise RuntimeError("this thread or task is inside the lock; call lock() per block")
+
     def _leave(self) -> _Block:
         """Removes the caller's block. Frameworks may leave a block on another thread or task."""
         blocks = self._blocks.copy()
@@ -128,6 +138,11 @@ class Lock:
             raise RuntimeError("this thread or task did not enter the lock; call lock() per block")
         self._blocks.remove(blocks[-1])
         return blocks[-1]
+
+
+def _failure(raised: BaseException | None) -> BaseException | None:
+    """Treats `sys.exit(0)` as success, so that it neither hides a loss nor repeats a job."""
+    return None if isinstance(raised, SystemExit) and raised.code in (0, None) else raised
 
 
 def _owner() -> object:
