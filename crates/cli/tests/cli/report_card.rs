@@ -64,6 +64,18 @@ fn each_check_catches_a_bug_in_the_example() {
             "> sum(r is not None for r in replies) // 2",
             "it acquired the lock with two",
         ),
+        (
+            "elapsed",
+            r#""PX", ttl"#,
+            r#""PX", ttl // 2"#,
+            "its keys expire before",
+        ),
+        (
+            "late-extension",
+            ">= self.quorum",
+            ">= (1 if EXTEND in command else self.quorum)",
+            "a extended",
+        ),
         ("elapsed", "ttl - elapsed", "ttl", "it relies on the lock"),
         (
             "elapsed",

@@ -3,7 +3,7 @@
 use super::driver::Driver;
 use super::stage::{ALL, Answer, Stage, TTL};
 use super::{Check, Grade};
-use quorumlock_masters::{Rule, eventually};
+use quorumlock_masters::{Rule, Stopwatch, eventually};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -98,6 +98,15 @@ fn exclusion(stage: &mut Stage<'_>) -> Result<(), Grade> {
     require(
         stage.can_acquire(&mut b)?,
         "the lock stays taken after its release",
+    )?;
+    stage.ask(&mut b, "release", TTL)?;
+    stage.use_resource("job2");
+    stage
+        .network
+        .answers(Rule::Delay(Duration::from_millis(30)));
+    require(
+        !stage.both_acquire(&mut a, &mut b)?,
+        "two simultaneous attempts both succeeded",
     )
 }
 
@@ -120,6 +129,19 @@ fn quorum(stage: &mut Stage<'_>) -> Result<(), Grade> {
 
 fn elapsed(stage: &mut Stage<'_>) -> Result<(), Grade> {
     let mut a = stage.client('a')?;
+    let watch = Stopwatch::start();
+    stage.acquire(&mut a)?;
+    let lifetime = stage
+        .network
+        .iter()
+        .filter_map(|server| server.pttl(stage.key()))
+        .max();
+    require(
+        lifetime.is_none_or(|left| left + watch.elapsed() >= TTL * 9 / 10),
+        "its keys expire before the TTL",
+    )?;
+    let reports_validity = stage.ask(&mut a, "validity", TTL)? != Answer::Unsupported;
+    stage.ask(&mut a, "release", TTL)?;
     // Each delay exceeds a drift allowance of 1%. The first fits into a timeout of 50 ms, and the
     // last exceeds the TTL.
     for (ttl, delay) in [(1_000, 30), (10_000, 300), (200, 300)] {
@@ -144,7 +166,9 @@ fn elapsed(stage: &mut Stage<'_>) -> Result<(), Grade> {
             stage.ask(&mut a, "release", ttl)?;
         }
     }
-    Ok(())
+    reports_validity
+        .then_some(())
+        .ok_or_else(|| Grade::Skip("it does not report its validity".to_owned()))
 }
 
 fn rollback(stage: &mut Stage<'_>) -> Result<(), Grade> {
@@ -197,10 +221,14 @@ fn late_extension(stage: &mut Stage<'_>) -> Result<(), Grade> {
             ));
         }
     };
-    for (resource, is_taken) in [("job2", true), ("job3", false)] {
+    for (resource, expired, is_taken) in [
+        ("job2", MAJORITY, true),
+        ("job3", MAJORITY, false),
+        ("job4", 0..1, false),
+    ] {
         stage.use_resource(resource);
         hold_narrowly(stage, &mut a)?;
-        stage.expire(MAJORITY)?;
+        stage.expire(expired)?;
         if is_taken {
             stage.acquire(&mut b)?;
         }

@@ -151,6 +151,17 @@ impl<'a> Stage<'a> {
         Ok(answer)
     }
 
+    /// Makes two attempts overlap, and returns whether both succeed.
+    pub(super) fn both_acquire(&mut self, a: &mut Driver, b: &mut Driver) -> Result<bool, Grade> {
+        self.note(format!("{} tries the lock at the same time", a.name));
+        a.send(&format!("try {} {}", self.name, TTL.as_millis()));
+        let second = self.ask(b, "try", TTL)?;
+        let first = self
+            .receive(a, "try", self.timeout)?
+            .ok_or_else(|| self.silent(a, "try"))?;
+        Ok(first == Answer::Yes && second == Answer::Yes)
+    }
+
     fn receive(
         &mut self,
         driver: &Driver,

@@ -84,9 +84,14 @@ impl ScenarioFile {
         changed.expected.clear();
         for change in changes {
             let (before, faults) = (changed.to_string(), changed.faults.len());
+            let (busy, limit) = (changed.busy_time(), changed.setting.ends);
             changed
                 .set(change)
                 .map_err(|message| change.error(&message))?;
+            // A run that is cut off in a longer pause or job would be judged before its outcome.
+            if changed.setting.ends == limit {
+                changed.extend_time_limit(changed.busy_time().saturating_sub(busy));
+            }
             let quoted = quote(&change.to_string());
             if changed.to_string() == before {
                 warnings.push(format!("{quoted} changes nothing in this scenario"));
@@ -119,6 +124,18 @@ impl ScenarioFile {
         }
         *self = changed;
         Ok(warnings)
+    }
+
+    /// The total length of all pauses and of one job per client.
+    fn busy_time(&self) -> Duration {
+        let pauses = self
+            .faults
+            .iter()
+            .filter(|fault| fault.kind.is_pause())
+            .map(|fault| fault.span);
+        pauses
+            .chain(self.clients.iter().map(|client| client.work))
+            .fold(Duration::ZERO, Duration::saturating_add)
     }
 
     fn validate_changes(&self) -> Result<(), FileError> {

@@ -191,3 +191,9 @@ fn extreme_values_are_rejected_or_run_and_render() {
     }
     assert!(accepted > 150, "{accepted}");
 }
+
+#[test]
+fn a_longer_pause_extends_the_time_limit() {
+    let (file, _) = changed("payment-paused-holder", "fault.1.for=30s");
+    assert_eq!(file.run().findings.verdict(Claim::Once), Verdict::Broken);
+}
