@@ -282,9 +282,14 @@ impl State {
         if snapshot.is_invalid() && order.write != Write::AdmitByHand {
             return None;
         }
-        let marker = self
-            .editor
-            .edit(master, order, &snapshot.observation(), &self.witnessed)?;
+        // An empty server may have taken over this address only now, whatever its uptime. A lock that
+        // its predecessor voted for would still have a key on another master.
+        let mut others = (0..self.masters.len())
+            .filter(|other| *other != master)
+            .filter_map(|other| self.snapshot(other));
+        let mut seen = snapshot.observation();
+        seen.never_deleted &= !others.any(|other| other.report.has_expiring_keys);
+        let marker = self.editor.edit(master, order, &seen, &self.witnessed)?;
         Some(snapshot.with_marker(marker))
     }
 

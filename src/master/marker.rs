@@ -14,7 +14,7 @@ pub(crate) const LINEAGE_KEY: &str = "quorumlock:lineage";
 
 /// Commands that can remove the marker, or erase the evidence of that. Before Redis 7, subcommands
 /// are counted under their command.
-const DELETING: [&str; 14] = [
+const DELETING: [&str; 12] = [
     "del",
     "unlink",
     "getdel",
@@ -25,8 +25,6 @@ const DELETING: [&str; 14] = [
     "migrate",
     "rename",
     "debug",
-    "replicaof",
-    "slaveof",
     "config|resetstat",
     "config",
 ];
@@ -39,12 +37,19 @@ pub(crate) struct ServerReport {
     /// It has a replica, or was one.
     pub(crate) replicated: bool,
     pub(crate) never_deleted: bool,
+    /// It has keys with an expiry, which may be locks.
+    pub(crate) has_expiring_keys: bool,
 }
 
 impl ServerReport {
     /// `TIME` follows the uptime, so that a delay between them makes the process look younger.
     pub(crate) fn commands(statistics: bool) -> Vec<Cmd> {
-        let mut commands = vec![info("server"), info("replication"), ask(&[b"TIME"])];
+        let mut commands = vec![
+            info("server"),
+            info("replication"),
+            ask(&[b"TIME"]),
+            info("keyspace"),
+        ];
         if statistics {
             commands.extend([info("stats"), info("commandstats")]);
         }
@@ -77,8 +82,10 @@ impl ServerReport {
         let offset = field(&replication, "second_repl_offset");
         let promoted = offset.as_ref().is_some_and(|offset| offset != "-1");
         // The uptime is a difference of whole seconds, so it can be one too high. It proves nothing
-        // about a server that does not say whether it was promoted.
+        // about a server that does not say whether it was promoted, or has forgotten it.
+        let commands = optional(5)?;
         let uptime = offset
+            .filter(|_| !was_called(&commands, "replicaof") && !was_called(&commands, "slaveof"))
             .and(number(&server, "uptime_in_seconds"))
             .unwrap_or(0)
             .saturating_sub(1);
@@ -93,16 +100,20 @@ impl ServerReport {
             },
             replication_id: field(&replication, "master_replid"),
             replicated: promoted || number(&replication, "connected_slaves") > Some(0),
-            never_deleted: never_deleted(&optional(3)?, &optional(4)?),
+            never_deleted: never_deleted(&optional(4)?, &commands),
+            has_expiring_keys: optional(3)?
+                .lines()
+                .any(|line| line.contains("expires=") && !line.contains("expires=0")),
         })
     }
 }
 
+fn was_called(commands: &str, name: &str) -> bool {
+    field(commands, &format!("cmdstat_{name}")).is_some_and(|line| !line.starts_with("calls=0,"))
+}
+
 fn never_deleted(stats: &str, commands: &str) -> bool {
-    let was_called = |name: &str| {
-        field(commands, &format!("cmdstat_{name}"))
-            .is_some_and(|line| !line.starts_with("calls=0,"))
-    };
+    let was_called = |name| was_called(commands, name);
     // INFO has just been called, so a server that does not count it keeps no usable statistics.
     number(stats, "evicted_keys") == Some(0)
         && was_called("info")

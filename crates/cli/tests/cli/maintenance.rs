@@ -274,3 +274,19 @@ fn doctor_states_the_limit_of_failovers() {
         .unwrap();
     assert!(eventually(PATIENCE, warns));
 }
+
+#[test]
+fn a_running_spare_is_quarantined_while_a_lock_is_held() {
+    let (fleet, spare) = (deployed(false), Server::start());
+    age(&spare);
+    fleet[1].command(&words("SET k holder PX 60000")).unwrap();
+    let urls = [spare.url(), fleet[1].url(), fleet[2].url()];
+    let said = output(
+        on_urls(&urls),
+        words("run k --no-wait --max-ttl 2s -- echo second"),
+    );
+    assert!(
+        said.out.is_empty() && said.err.contains("quarantined"),
+        "{said:?}"
+    );
+}

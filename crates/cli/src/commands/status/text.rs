@@ -228,7 +228,11 @@ fn quarantine_note(seen: &LockStatus) -> Option<String> {
     quarantined.sort_by_key(|left| left.unwrap_or(Duration::MAX));
     let how_long = match quarantined.get(missing)? {
         Some(left) => format!("for {}", show(*left)),
-        None => "yet".to_owned(),
+        None => {
+            return Some(format!(
+                "{count} masters restarted; `quorumlock doctor` shows when they can vote"
+            ));
+        }
     };
     let all = seen.masters().len();
     Some(format!(
