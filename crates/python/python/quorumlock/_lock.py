@@ -123,9 +123,9 @@ class Lock:
             raise InvalidArgument("once_per must see whether the work succeeds; use `with`")
 
     def _refuse_second_entry(self) -> None:
-        """One caller's blocks can end in any order, so the wrong one might be released."""
-        overlaps = self._request.shared or self._request.permits is not None
-        if overlaps and any(block.owner == _owner() for block in self._blocks.copy()):
+        """One caller's blocks can end in any order, so the wrong slot might be released."""
+        has_slots = self._request.permits is not None
+        if has_slots and any(block.owner == _owner() for block in self._blocks.copy()):
             raise RuntimeError("this thread or task is inside the lock; call lock() per block")
 
     def _leave(self) -> _Block:
