@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+import os
 import threading
 from collections.abc import Callable
 from typing import NamedTuple, ParamSpec, TypeVar
@@ -23,7 +24,13 @@ _log = logging.getLogger("quorumlock")
 class _Block(NamedTuple):
     owner: object
     held: Held
+    pid: int
     interrupt: Interrupt | None = None
+
+    def failure(self, raised: BaseException | None) -> BaseException | None:
+        """Treats the holder's `sys.exit(0)` as success, so it hides no loss and repeats no job."""
+        exits = isinstance(raised, SystemExit) and raised.code in (0, None)
+        return None if exits and self.pid == os.getpid() else raised
 
 
 class Lock:
@@ -62,12 +69,12 @@ class Lock:
     def __enter__(self) -> Held:
         self._refuse_second_entry()
         held = self._acquire()
-        self._blocks.append(_Block(_owner(), held))
+        self._blocks.append(_Block(_owner(), held, os.getpid()))
         return held
 
     def __exit__(self, kind: object, raised: BaseException | None, traceback: object) -> None:
-        held = self._leave().held
-        raised = _failure(raised)
+        block = self._leave()
+        held, raised = block.held, block.failure(raised)
         try:
             try:
                 if raised is None and (recording := held._guard.complete_period()):
@@ -85,14 +92,14 @@ class Lock:
             raise RuntimeError("`async with` on a lock needs an asyncio task")
         self._refuse_second_entry()
         held = await self._acquire_async()
-        self._blocks.append(_Block(task, held, Interrupt(task, held._guard.lost())))
+        self._blocks.append(_Block(task, held, os.getpid(), Interrupt(task, held._guard.lost())))
         return held
 
     async def __aexit__(
         self, kind: object, raised: BaseException | None, traceback: object
     ) -> None:
-        _, held, interrupt = self._leave()
-        raised = _failure(raised)
+        block = self._leave()
+        held, interrupt, raised = block.held, block.interrupt, block.failure(raised)
         cancelled = interrupt and interrupt.stop() and isinstance(raised, asyncio.CancelledError)
         try:
             try:
@@ -138,11 +145,6 @@ class Lock:
             raise RuntimeError("this thread or task did not enter the lock; call lock() per block")
         self._blocks.remove(blocks[-1])
         return blocks[-1]
-
-
-def _failure(raised: BaseException | None) -> BaseException | None:
-    """Treats `sys.exit(0)` as success, so that it neither hides a loss nor repeats a job."""
-    return None if isinstance(raised, SystemExit) and raised.code in (0, None) else raised
 
 
 def _owner() -> object:
