@@ -37,6 +37,16 @@ const IMPURE: [&str; 12] = [
     ".await",
 ];
 
+/// `parking_lot` lists waiting threads in a process-wide table. In a forked child the table still
+/// points into the parent's stacks, which new threads reuse, so a new runtime can hang.
+#[test]
+fn tokio_is_built_without_parking_lot() {
+    let lock = read("Cargo.lock");
+    let mut packages = lock.split("[[package]]");
+    let tokio = packages.find(|package| package.contains("name = \"tokio\""));
+    assert!(!tokio.unwrap().contains("parking_lot"));
+}
+
 #[test]
 fn imports_point_down() {
     let exports = exports(&read("src/lib.rs"));
