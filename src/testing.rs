@@ -5,6 +5,7 @@
 //!
 //! Invariant: a master lives as long as any handle or guard on it, or its [`InMemory`].
 
+use crate::answer::{Answer, MasterAnswer};
 use crate::error::Error;
 use crate::lock::{Builder, Guard, Redlock};
 use crate::master::{Key, MasterAddress, Memory};
@@ -146,14 +147,21 @@ impl InMemory {
             .resources()
             .map(|name| self.redlock.core().key_of(&name.into()));
         let keys: Vec<Key> = keys.collect::<Result<_, _>>()?;
-        for key in &keys {
-            for master in self.masters.iter() {
-                execute(master, &[b"DEL".as_slice(), key]);
+        let has_key = |master: &MasterAnswer| matches!(master.answer(), Answer::Granted);
+        loop {
+            for key in &keys {
+                for master in self.masters.iter() {
+                    execute(master, &[b"DEL".as_slice(), key]);
+                }
             }
-        }
-        match guard.extend_by(guard.state().lease()).await {
-            Err(error) if guard.loss().is_none() => Err(error),
-            Ok(_) | Err(_) => Ok(guard.lost().await),
+            match (guard.extend_by(guard.state().lease()).await, guard.loss()) {
+                (_, Some(loss)) => return Ok(loss),
+                (Err(error), None) if error.is_lost() || !error.masters().iter().any(has_key) => {
+                    return Err(error);
+                }
+                // A SET was still in flight, and arrived after the delete.
+                _ => {}
+            }
         }
     }
 

@@ -150,6 +150,7 @@ impl ExtendRound {
                 Standing::Won if now < self.deadline => Some(ExtendOutcome::Extended {
                     valid_until: self.valid_until,
                 }),
+                Standing::Lost if self.tally.may_be_denied() && now < self.deadline => None,
                 Standing::Won | Standing::Lost => Some(ExtendOutcome::Unsure),
                 Standing::Open => None,
             }
@@ -200,7 +201,15 @@ mod tests {
         check(&[Extended, Extended], extended);
         check(&[Missing, Extended, Extended], extended);
         check(&[FAILED, FAILED], Some(ExtendOutcome::Unsure));
-        check(&[FAILED, Missing], Some(ExtendOutcome::Unsure));
+        check(&[FAILED, Missing], None);
+        check(&[FAILED, Missing, Extended], Some(ExtendOutcome::Unsure));
+        check(
+            &[FAILED, Missing, Missing],
+            Some(ExtendOutcome::NotOurs {
+                missing: 2,
+                foreign: 0,
+            }),
+        );
         check(
             &[Missing, Foreign],
             Some(ExtendOutcome::NotOurs {

@@ -151,6 +151,11 @@ impl Tally {
         self.denied.len() > self.masters - self.quorum()
     }
 
+    /// Whether the missing replies could still make it [denied](Self::is_denied).
+    pub(super) fn may_be_denied(&self) -> bool {
+        self.denied.len() + self.open() > self.masters - self.quorum()
+    }
+
     /// Whether failures alone put a quorum out of reach, whoever holds the lock.
     pub fn is_unreachable(&self) -> bool {
         self.failed.len() > self.masters - self.quorum()

@@ -118,6 +118,9 @@ impl World {
         );
         let not_ours = !majority(masters - missing - foreign, masters);
         let possible = extended + masters - self.first.len();
+        // The missing replies can still prove an extension, or a loss.
+        let is_open =
+            majority(possible, masters) || !majority(self.first.len() - missing - foreign, masters);
         match outcome {
             Some(ExtendOutcome::Extended { valid_until }) => {
                 prop_assert!(
@@ -136,12 +139,10 @@ impl World {
             }
             Some(ExtendOutcome::Unsure) => {
                 prop_assert!(!not_ours);
-                prop_assert!(self.now >= deadline || !majority(possible, masters));
+                prop_assert!(self.now >= deadline || !is_open);
             }
             None => {
-                prop_assert!(
-                    !not_ours && !majority(extended, masters) && majority(possible, masters)
-                );
+                prop_assert!(!not_ours && !majority(extended, masters) && is_open);
                 let looked = matches!(event, Event::Time);
                 prop_assert!(!(looked && self.now >= deadline), "past its deadline");
             }

@@ -106,3 +106,13 @@ async fn a_lost_guard_is_told_so() {
         assert!(is_empty(&masters).await);
     }
 }
+
+#[tokio::test]
+async fn lose_also_deletes_a_key_that_was_still_in_flight() {
+    let masters = Redlock::in_memory(3).await.unwrap();
+    masters.hang(2);
+    let guard = masters.lock("a").acquire().await.unwrap();
+    masters.fail(0);
+    let (loss, ()) = tokio::join!(biased; masters.lose(&guard), async { masters.recover(2) });
+    assert!(matches!(loss, Ok(Loss::NotOurs { .. })), "{loss:?}");
+}
