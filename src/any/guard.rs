@@ -167,12 +167,12 @@ impl Held {
         }
     }
 
-    /// As [`Held::last_answers`](crate::Held::last_answers); always empty for PostgreSQL.
+    /// As [`Held::last_answers`](crate::Held::last_answers).
     pub fn last_answers(&self) -> Vec<crate::MasterAnswer> {
         match self {
             Self::Redlock(held) => held.last_answers(),
             #[cfg(feature = "postgres")]
-            Self::Postgres(_) => Vec::new(),
+            Self::Postgres(held) => held.last_answers(),
         }
     }
 

@@ -290,6 +290,7 @@ impl<'a> Acquisition<'a> {
             fence: None,
             lease,
             hold: Hold::begin(lease, lease.valid_until(sent), true, request.max_hold, now).into(),
+            extension_fault: None.into(),
             trace: HoldTrace::new(&self.pool.telemetry, self.resource.clone(), now),
             changes: Notify::new(),
             released: SetOnce::new(),

@@ -1,7 +1,7 @@
 //! A held lock in PostgreSQL, and its view for the work that runs under it.
 
 use super::state::LockState;
-use crate::answer::Answer;
+use crate::answer::{Answer, MasterAnswer};
 use crate::error::Error;
 use crate::guarded::Proof;
 use crate::lock::{Released, RunGuard};
@@ -56,6 +56,11 @@ impl Guard {
     /// Returns the reason if the lock is lost.
     pub fn loss(&self) -> Option<Loss> {
         self.state.loss()
+    }
+
+    /// As [`Held::loss_error`].
+    pub fn loss_error(&self) -> Option<Error> {
+        self.state.loss_error()
     }
 
     /// Waits until the lock is lost and returns the reason; see [`Held::lost`].
@@ -169,6 +174,16 @@ impl Held {
     /// Returns the reason if the lock is lost.
     pub fn loss(&self) -> Option<Loss> {
         self.state.loss()
+    }
+
+    /// Returns the loss as an error with the server's [last answer](Self::last_answers), if the lock is lost.
+    pub fn loss_error(&self) -> Option<Error> {
+        self.state.loss_error()
+    }
+
+    /// Returns the error that failed the latest extension or ended the session, if there was one.
+    pub fn last_answers(&self) -> Vec<MasterAnswer> {
+        self.state.last_answers()
     }
 
     /// Waits until the lock is lost and returns the reason.

@@ -38,7 +38,7 @@ pub(super) struct Session {
     /// The TTL that the server's TCP timeouts were set for, and whether it accepted them.
     tcp_timeouts: Mutex<(Duration, bool)>,
     /// Why the connection ended, once it has.
-    ended: watch::Sender<Option<FaultKind>>,
+    ended: watch::Sender<Option<Fault>>,
     task: JoinHandle<()>,
 }
 
@@ -91,11 +91,8 @@ impl Session {
             ended: ended.clone(),
             task: tokio::spawn(async move {
                 // Dropping the connection fails pending requests, so publish the cause first.
-                let cause = (&mut connection)
-                    .await
-                    .err()
-                    .map(|error| from_postgres(error).kind());
-                ended.send_replace(cause.or(Some(FaultKind::ConnectionLost)));
+                let cause = (&mut connection).await.err().map(from_postgres);
+                ended.send_replace(cause.or(Some(Fault::new(FaultKind::ConnectionLost))));
             }),
         }
     }
@@ -200,8 +197,8 @@ impl Session {
     }
 
     /// Why the connection ended, if it has.
-    pub(super) fn end_cause(&self) -> Option<FaultKind> {
-        *self.ended.borrow()
+    pub(super) fn end_cause(&self) -> Option<Fault> {
+        self.ended.borrow().clone()
     }
 
     pub(super) async fn ended(&self) {

@@ -9,8 +9,10 @@ use super::key::LockId;
 use super::locked;
 use super::pool::Pool;
 use super::session::{RESPONSE_TIMEOUT, Session};
+use crate::answer::{Answer, MasterAnswer};
+use crate::error::Error;
 use crate::lock::Released;
-use crate::master::{Fault, FaultKind};
+use crate::master::{Fault, FaultKind, Keys};
 use crate::quorum::{ExtendOutcome, Fence, Hold, HoldAction, Lease, Loss, ReleaseOutcome, Token};
 use crate::sys::clock;
 use crate::telemetry::{By, HoldTrace};
@@ -32,6 +34,8 @@ pub(super) struct LockState {
     pub(super) fence: Option<Fence>,
     pub(super) lease: Lease,
     pub(super) hold: Mutex<Hold>,
+    /// Why the latest extension failed, if it did.
+    pub(super) extension_fault: Mutex<Option<Fault>>,
     pub(super) trace: HoldTrace,
     pub(super) changes: Notify,
     pub(super) released: SetOnce<Result<Released, Fault>>,
@@ -74,6 +78,25 @@ impl LockState {
         self.current().loss()
     }
 
+    /// The error that failed the latest extension, or else the one that ended the session.
+    pub(super) fn last_answers(&self) -> Vec<MasterAnswer> {
+        let ended = match self.loss() {
+            Some(Loss::Forked) => return Vec::new(),
+            Some(Loss::SessionEnded) => self.session.end_cause(),
+            _ => None,
+        };
+        // A fatal error goes to the statement in flight; the connection then merely closes.
+        let fault = locked(&self.extension_fault).clone().or(ended);
+        Vec::from_iter(
+            fault.map(|fault| MasterAnswer::lone(&self.pool.address, Answer::Failed(fault))),
+        )
+    }
+
+    pub(super) fn loss_error(&self) -> Option<Error> {
+        let resource = Keys::One(Arc::clone(&self.resource));
+        Some(Error::lost(self.loss()?, &resource, self.last_answers()))
+    }
+
     pub(super) async fn lost(&self) -> Loss {
         loop {
             let changed = self.changes.notified();
@@ -107,7 +130,8 @@ impl LockState {
                 },
                 HoldAction::Lose(loss) => {
                     let hold = self.current().clone();
-                    self.trace.lost(loss, Some(hold.lose_at()), Vec::new());
+                    self.trace
+                        .lost(loss, Some(hold.lose_at()), self.last_answers());
                     self.changes.notify_waiters();
                     // The holder is notified early, and has the rest of the validity to stop.
                     let grace = clock::now().until(hold.valid_until());
@@ -121,10 +145,14 @@ impl LockState {
     /// Needs no timeout: the watchdog or the release closes an unresponsive session.
     async fn extend(self: Arc<Self>) {
         let valid_until = self.lease.valid_until(clock::now());
-        let outcome = match self.session.ping().await {
-            Ok(()) => ExtendOutcome::Extended { valid_until },
-            Err(_) => ExtendOutcome::Unsure,
+        let fault = self.session.ping().await.err();
+        let outcome = match fault {
+            None => ExtendOutcome::Extended { valid_until },
+            Some(_) => ExtendOutcome::Unsure,
         };
+        // A closed connection is the session's to report, and may be our own doing after a loss.
+        *locked(&self.extension_fault) =
+            fault.filter(|fault| fault.kind() != FaultKind::ConnectionLost);
         locked(&self.hold).handle_extension(outcome, clock::now());
         self.trace.extended(outcome, By::Watchdog, self.remaining());
         self.changes.notify_waiters();
@@ -156,7 +184,11 @@ impl LockState {
         };
         // A terminated backend lost the lock before it could run the statement.
         let terminated = |fault: &Fault| {
-            [Some(fault.kind()), session.end_cause()].contains(&Some(FaultKind::Terminated))
+            [
+                Some(fault.kind()),
+                session.end_cause().map(|cause| cause.kind()),
+            ]
+            .contains(&Some(FaultKind::Terminated))
         };
         let (outcome, result) = match unlocked {
             Ok(true) => (ReleaseOutcome::WasOurs, Ok(Released::WasOurs)),

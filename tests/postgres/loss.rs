@@ -178,3 +178,21 @@ async fn a_change_that_came_before_the_call_is_not_waited_for() {
     let changed = tokio::time::timeout(soon, guard.held().changed()).await;
     assert!(changed.is_ok(), "it is lost, and nobody says so");
 }
+
+#[tokio::test]
+async fn a_loss_carries_the_servers_error() {
+    let (database, locks) = locks().await;
+    let admin = client(database.url()).await;
+    let guard = locks.lock("job").acquire().await.unwrap();
+    let held = quorumlock::any::Held::Postgres(guard.held());
+    assert!(held.last_answers().is_empty());
+    let pid = locks.holders("job").await.unwrap()[0].pid();
+    let end = format!("SELECT pg_terminate_backend({pid})");
+    admin.batch_execute(&end).await.unwrap();
+    guard.lost().await;
+    guard.release().await.unwrap();
+    let answers = held.last_answers();
+    assert_eq!(answers.len(), 1);
+    let answer = answers[0].answer().to_string();
+    assert!(answer.contains("57P01"), "{answer}");
+}

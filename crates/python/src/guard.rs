@@ -113,6 +113,7 @@ impl Guard {
 fn check(guard: &any::Guard) -> Result<(), Failure> {
     let failure = match guard {
         any::Guard::Redlock(guard) => guard.loss_error().map(Failure::from),
+        any::Guard::Postgres(guard) => guard.loss_error().map(Failure::from),
         _ => guard.loss().map(|loss| lost(guard, &loss.to_string())),
     };
     failure.map_or(Ok(()), Err)

@@ -81,6 +81,7 @@ fn a_session_that_ends_ends_command() {
         said.expect(76).err.contains("the database session"),
         "{said:?}"
     );
+    assert!(said.err.contains("57P01"), "{said:?}");
 }
 
 /// The session ends with the last copy of its socket, which the warden has.
