@@ -39,6 +39,8 @@ pub(super) struct Connection {
     pub(super) run_id: RefCell<Option<String>>,
     /// Whether the latest handshake found the floors of fencing counters accessible.
     pub(super) floors: Cell<bool>,
+    /// The error with which the server refused to replace the socket, while that stays silent.
+    pub(super) reopen_fault: RefCell<Option<Fault>>,
     /// Wakes the supervisor.
     pub(super) wake: Notify,
     state: RefCell<State>,
@@ -83,6 +85,7 @@ impl Connection {
             endpoint,
             run_id: RefCell::default(),
             floors: Cell::new(false),
+            reopen_fault: RefCell::default(),
             wake: Notify::new(),
             state: RefCell::new(State {
                 index,
@@ -162,7 +165,7 @@ impl Connection {
         self.wake.notify_one();
     }
 
-    /// Queues a delete, which is repeated until it is acknowledged .
+    /// Queues a delete, which is repeated until it is acknowledged.
     pub(super) fn delete(
         &self,
         claim: &Arc<Claim>,
@@ -278,6 +281,9 @@ impl Connection {
 
     /// Records a change of the socket's state. Without a socket, requests fail or wait for the next.
     pub(super) fn set_status(&self, status: Status, now: Moment) {
+        if !matches!(status, Status::Stalled) {
+            self.reopen_fault.take();
+        }
         let was_up = self.is_up();
         let state = &mut *self.state.borrow_mut();
         state.status = status.clone();
@@ -455,6 +461,7 @@ fn is_misdirected(request: &Request, fault: &Fault) -> bool {
             FaultKind::ReadOnly | FaultKind::WrongPlace | FaultKind::Auth
         )
         || fault.has_code("MASTERDOWN")
+        || fault.has_code("NOREPLICAS")
 }
 
 #[cfg(test)]

@@ -100,6 +100,11 @@ impl Run {
             }
         };
         let now = clock::now();
+        // These explain a silence better than a timeout does.
+        let connections = engine.connections.iter();
+        self.faults.extend(
+            connections.filter_map(|to| Some((to.index, to.reopen_fault.borrow().clone()?))),
+        );
         self.record_answers();
         self.lock.handle_extension(outcome, by, now);
         engine.watchdog.schedule(&self.lock, now);

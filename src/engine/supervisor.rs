@@ -82,6 +82,7 @@ impl Engine {
             let opened = clock::now();
             self.admission.recheck(master);
             self.set_status(connection, Status::Up);
+            self.repair_locks_on(master);
             let (fault, next) = self.serve(connection, &socket, &mut retire_from).await;
             replacement = next;
             self.retire(connection, socket);
@@ -268,7 +269,13 @@ impl Engine {
                         sleep(patience / 2).await;
                         return socket;
                     }
-                    Err(fault) => sleep(backoff(u32::MAX, &fault)).await,
+                    Err(fault) => {
+                        let pause = backoff(u32::MAX, &fault);
+                        connection
+                            .reopen_fault
+                            .replace(Some(fault).filter(Fault::is_server_answer));
+                        sleep(pause).await;
+                    }
                 }
             }
         };

@@ -127,6 +127,22 @@ impl Engine {
         }
     }
 
+    /// Requests a repair of the locks that `master`, which has just connected, never granted.
+    pub(super) fn repair_locks_on(&self, master: usize) {
+        let lacks = |lock: &&Arc<LockState>| !lock.claim.granted.get().contains(master);
+        let locks = Vec::from_iter(
+            self.watchdog
+                .timetable
+                .borrow()
+                .values()
+                .filter(lacks)
+                .cloned(),
+        );
+        for lock in &locks {
+            self.request_repair(lock);
+        }
+    }
+
     /// Extends the watched locks on `key` now, so that a test need not wait for their loss.
     #[cfg(feature = "testing")]
     pub(crate) fn extend_now(self: &Rc<Self>, key: &crate::master::Key) {

@@ -11,10 +11,10 @@ use crate::engine::{
     Subscription, Ticket, WaiterEvent,
 };
 use crate::error::{Error, ErrorKind};
-use crate::master::{FaultKind, Key, Keys, writers_of};
+use crate::master::{Fault, FaultKind, Key, Keys, writers_of};
 use crate::quorum::{
-    AcquireOutcome, Fanout, Moment, Next, Occupancy, SplitAction, SplitRetry, WaitPolicy, Waiting,
-    expected_free, holder_of,
+    AcquireOutcome, Fanout, Members, Moment, Next, Occupancy, SplitAction, SplitRetry, WaitPolicy,
+    Waiting, expected_free, holder_of,
 };
 use crate::sys::{clock, lock, random};
 use crate::telemetry::{AcquireTrace, Votes};
@@ -76,13 +76,14 @@ impl Acquisition<'_> {
             return Err(self.error_behind(ahead));
         }
         let (mut split, mut retried) = (SplitRetry::default(), false);
+        let mut silent = Members::NONE;
         let error = loop {
             let refusal = match self.attempt().await? {
                 Ok(lock) => return Ok(lock),
                 Err(refusal) => refusal,
             };
             let found = match refusal.kind {
-                ErrorKind::Held => Some(self.occupancy(&refusal).await?),
+                ErrorKind::Held => Some(self.occupancy(&refusal, &mut silent).await?),
                 _ => None,
             };
             let unsettled = refusal.reconnected || refusal.incomplete;
@@ -101,7 +102,7 @@ impl Acquisition<'_> {
                 |found| split.handle_denial(found, timed_out, refusal.round_time, random::draw());
             let mut action = decide(found);
             while action == SplitAction::Recheck {
-                action = decide(self.occupancy(&refusal).await?);
+                action = decide(self.occupancy(&refusal, &mut silent).await?);
             }
             match action {
                 SplitAction::Recheck | SplitAction::ReportHeld => {
@@ -271,8 +272,16 @@ impl Acquisition<'_> {
     }
 
     /// Finds out whether any conflicting key has a holder. The masters that denied usually prove it.
-    async fn occupancy(&self, refusal: &Refusal) -> Result<Occupancy, Error> {
-        let masters = self.core.settings.terms.masters;
+    ///
+    /// `silent` collects the masters that have used up a full timeout, and are not waited for again.
+    async fn occupancy(&self, refusal: &Refusal, silent: &mut Members) -> Result<Occupancy, Error> {
+        let terms = self.core.settings.terms;
+        let masters = terms.masters;
+        for (master, answer) in refusal.answers.iter().enumerate() {
+            if matches!(answer, Answer::Failed(fault) if fault.kind() == FaultKind::Timeout) {
+                silent.insert(master);
+            }
+        }
         let denials = self.read_conflicts(refusal).await?;
         let mut strongest = Occupancy::Free;
         for key in conflicting_keys(refusal) {
@@ -281,25 +290,34 @@ impl Acquisition<'_> {
                 .iter()
                 .zip(&denials)
                 .filter(|((_, named), _)| *named == key);
-            let (read, mut found): (Vec<usize>, Vec<KeyState>) = known
-                .map(|((master, _), state)| (*master, state.clone()))
-                .unzip();
-            if occupancy_of(&found, masters) == Occupancy::Held {
-                return Ok(Occupancy::Held);
-            }
-            let mut others = Vec::new();
-            for (master, answer) in refusal.answers.iter().enumerate() {
-                match answer {
-                    _ if read.contains(&master) => {}
-                    // A master that timed out is not waited for again.
-                    Answer::Failed(fault) if fault.kind() == FaultKind::Timeout => {
-                        found.push(KeyState::Failed(fault.clone()))
-                    }
-                    _ => others.push((master, Arc::clone(&key))),
+            let mut found = vec![KeyState::Failed(Fault::new(FaultKind::Timeout)); masters];
+            for ((master, _), state) in known {
+                found[*master] = state.clone();
+                if is_unread(state) {
+                    silent.insert(*master);
                 }
             }
-            found.extend(self.read(others, refusal.round_time).await?);
+            // The full timeout applies only if the answer of a distant master is decisive.
+            let full = terms.timeout_for(self.request.lease.ttl());
+            for timeout in [refusal.round_time, full] {
+                let unread = (0..masters)
+                    .filter(|master| is_unread(&found[*master]) && !silent.contains(*master));
+                let targets = Vec::from_iter(unread.map(|master| (master, Arc::clone(&key))));
+                if targets.is_empty() || is_conclusive(&found) {
+                    break;
+                }
+                let states = self.read(targets.clone(), timeout).await?;
+                for ((master, _), state) in targets.into_iter().zip(states) {
+                    if timeout == full && is_unread(&state) {
+                        silent.insert(master);
+                    }
+                    found[master] = state;
+                }
+            }
             strongest = strongest.max(occupancy_of(&found, masters));
+            if strongest == Occupancy::Held {
+                break;
+            }
         }
         Ok(strongest)
     }
@@ -392,6 +410,19 @@ fn occupancy_of(found: &[KeyState], masters: usize) -> Occupancy {
         .iter()
         .filter(|state| matches!(state, KeyState::Failed(_)));
     Occupancy::of(&locks(found).0, unread.count(), masters)
+}
+
+fn is_unread(state: &KeyState) -> bool {
+    matches!(state, KeyState::Failed(fault) if fault.kind() == FaultKind::Timeout)
+}
+
+/// Whether the states of all masters prove or rule out a holder, whatever the unread ones have.
+fn is_conclusive(found: &[KeyState]) -> bool {
+    Occupancy::of(&locks(found).0, 0, found.len()) == Occupancy::Held
+        || matches!(
+            occupancy_of(found, found.len()),
+            Occupancy::Free | Occupancy::Split(_)
+        )
 }
 
 /// A request's places in the local and the shared queue, its subscription and its pauses.

@@ -236,3 +236,43 @@ async fn a_distant_master_gets_its_fencing_counter_restored() {
     assert!(eventually(secs(10), || network[2]
         .exists("quorumlock:fence:quorumlock:a")));
 }
+
+#[tokio::test]
+async fn reconnects_after_noreplicas_reply() {
+    let fleet = Fleet::start(2);
+    let balancer = Balancer::to(&fleet[0]).await;
+    let redlock = balancer.connect().await;
+    fleet[0]
+        .command(&["CONFIG", "SET", "min-replicas-to-write", "1"])
+        .unwrap();
+    *balancer.target.lock().unwrap() = fleet[1].address();
+    let _guard = redlock.lock("a").try_acquire().await.unwrap();
+    assert_eq!(fleet.holders("a"), [1]);
+}
+
+#[tokio::test]
+async fn a_loss_names_why_a_silent_connection_could_not_be_replaced() {
+    let server = Server::start();
+    let balancer = Balancer::to(&server).await;
+    let builder = Redlock::builder().master(balancer.url.as_str());
+    let redlock = builder.attempt_timeout(secs(1)).connect().await.unwrap();
+    let guard = redlock.lock("a").ttl(secs(5)).acquire().await.unwrap();
+    balancer.freeze.notify_waiters();
+    server
+        .command(&["CONFIG", "SET", "requirepass", "new"])
+        .unwrap();
+    assert_eq!(cause_of_loss(guard).await, FaultKind::Auth);
+}
+
+#[tokio::test]
+async fn an_extension_detects_a_loss_while_a_master_is_down() {
+    let fleet = Fleet::start(3);
+    let redlock = crate::support::connect_all(fleet.urls()).await;
+    fleet[0].kill();
+    let guard = redlock.lock("a").acquire().await.unwrap();
+    for server in &fleet[1..] {
+        server.command(&["SET", "a", "thief"]).unwrap();
+    }
+    let error = guard.extend(secs(30)).await.unwrap_err();
+    assert!(error.is_lost(), "{error}");
+}

@@ -125,3 +125,27 @@ async fn a_single_try_waits_for_a_connecting_master_that_can_decide_it() {
             .unwrap();
     }
 }
+
+#[tokio::test]
+async fn a_distant_master_does_not_make_a_split_look_held() {
+    let fleet = Fleet::start(3);
+    let distant = Relay::to(fleet[2].address());
+    let redlock = connect(vec![fleet[0].url(), fleet[1].url(), distant.url()]).await;
+    distant.answers(Rule::Delay(ms(150)));
+    occupy(&fleet, &["one", "two"]);
+    let error = redlock.lock("a").try_acquire().await.unwrap_err();
+    assert!(error.is_split(), "{error}");
+}
+
+/// The first regular extension is 200 s away.
+#[tokio::test]
+async fn a_holder_takes_a_master_that_reconnects() {
+    let network = quorumlock_masters::Network::start(3);
+    connect(network.urls()).await;
+    network.relays[2].refuse(true);
+    let redlock = connect(network.relay_urls()).await;
+    let guard = redlock.lock("a").ttl(secs(600)).acquire().await.unwrap();
+    assert_eq!(guard.grants(), 2);
+    network.relays[2].refuse(false);
+    assert!(eventually(secs(10), || guard.grants() == 3));
+}
