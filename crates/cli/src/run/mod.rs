@@ -255,7 +255,12 @@ async fn hold(
         job.begin(guard).await?;
     }
     let ending = run_command(guard, plan, job.as_mut(), signals).await;
-    let released = guard.release().await;
+    let was_held = guard.is_held();
+    let mut released = guard.release().await;
+    // Replacing a silent connection can outlast one timeout, and exiting would abandon the deletes.
+    if was_held && released.is_err() {
+        released = guard.release().await;
+    }
     let answered = Instant::now();
     let mut ending = ending.map_err(|error| Failure::system("cannot start COMMAND", &error))?;
     // Missing keys prove a loss only within the validity; afterwards they may simply have expired.

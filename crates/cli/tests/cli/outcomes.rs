@@ -1,7 +1,7 @@
 //! `run` names the true reason why it did not get a lock, or lost it.
 
-use crate::support::{Running, Witness, on, output, run};
-use quorumlock_masters::Fleet;
+use crate::support::{PATIENCE, Running, Witness, on, on_urls, output, run};
+use quorumlock_masters::{Fleet, Network, Rule, eventually};
 
 #[test]
 fn conflict_exit_does_not_hide_a_split_vote() {
@@ -39,4 +39,28 @@ fn the_report_of_a_loss_has_the_last_answers() {
     for field in ["lost", "masters"] {
         assert!(report[field].to_string().contains("NOPERM"), "{report}");
     }
+}
+
+#[test]
+fn a_release_that_timed_out_is_repeated_before_exit() {
+    let (network, folder) = (Network::start(1), tempfile::tempdir().unwrap());
+    let (relay, done) = (&network.relays[0], folder.path().join("done"));
+    let witness = Witness::new(folder.path(), "job");
+    let script = format!(
+        "echo ready; until [ -e '{}' ]; do sleep 0.01; done",
+        done.display()
+    );
+    let line = run("job --timeout 2s", &witness.script(&script));
+    let running = Running::start(on_urls(&network.relay_urls()), line);
+    witness.expect("ready");
+    relay.requests(Rule::Hold);
+    std::fs::write(done, "").unwrap();
+    assert!(eventually(PATIENCE, || {
+        let log = relay.log().into_iter();
+        let of_lock = log.filter(|request| !request.mentions("quorumlock:holder:"));
+        of_lock.filter(|request| request.mentions("DEL")).count() >= 2
+    }));
+    relay.heal();
+    assert_eq!(running.end().expect(0).err, "");
+    assert!(!network[0].exists("job"));
 }
