@@ -25,11 +25,11 @@ impl Job {
         let Some(length) = args.once_per else {
             return Ok(None);
         };
-        let period = Period::current(length, args.offset.unwrap_or_default())?;
         // Otherwise two periods could share a QUORUMLOCK_PERIOD_START.
         if length.as_secs() == 0 {
             return Err(Failure::bad_input("--once-per must be at least one second"));
         }
+        let period = Period::current(length, args.offset.unwrap_or_default())?;
         Ok(Some(Self {
             period: if args.at_most_once {
                 period.at_most_once()

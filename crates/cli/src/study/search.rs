@@ -63,13 +63,15 @@ pub(super) fn search(args: &SearchArgs, changes: &[Override]) -> Result<Answer, 
         counterexample = Some(as_scenario(&shrunk, claim, rule, &replay));
     }
     // A violation is the expected result if a rule is disabled or an assumption does not hold.
-    let must_break = rule.is_some() || !world.keeps_assumptions();
+    let may_break = rule.is_some() || !world.keeps_assumptions();
+    // A changed setting may be the cure.
+    let must_break = may_break && changes.is_empty();
     if found.first_break().is_none() {
         text += &nothing_found(args, rule, world, must_break);
     }
     line(&mut text, &format!("\nReplay: {replay}"));
     json["replay"] = json!(replay);
-    let as_expected = must_break == found.first_break().is_some();
+    let as_expected = found.first_break().map_or(!must_break, |_| may_break);
     json["as_expected"] = json!(as_expected);
     let answer = Answer {
         text,

@@ -224,7 +224,7 @@ fn bad_options_are_refused_before_connecting() {
     for (scheme, options, message) in [
         ("redis", "--permits 0", "1..=256"),
         ("redis", "--permits 257", "1..=256"),
-        ("redis", "--once-per 0", "at least one millisecond"),
+        ("redis", "--once-per 0", "at least one second"),
         ("redis", "--once-per 1h --offset 3h", "less than the period"),
         ("redis", "--at-most-once", "--once-per"),
         ("redis", "--at-most-once --shared", "cannot be used with"),

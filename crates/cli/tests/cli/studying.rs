@@ -67,6 +67,10 @@ fn a_search_succeeds_if_it_comes_out_as_it_must() {
         ("study search --set ttl=2m", 2),
         ("study search --seeds 10 --faults 12 --count", 0),
         ("study search --world careless --seeds 1", 1),
+        (
+            "study search --world careless --set fencing=on --seeds 1000",
+            0,
+        ),
         ("study search --world careless --seeds 1000", 0),
         ("study search --without fence-lock --seeds 1", 1),
         ("study ablate fence-lock", 0),
