@@ -1,8 +1,8 @@
 //! Ties and silent majorities are settled, at once or at the per-master timeout (case 22).
 
 use super::{SOON, block_on, late, ms};
-use crate::support::connect_all;
-use quorumlock::ErrorKind;
+use crate::support::{await_admission, connect_all};
+use quorumlock::{Builder, ErrorKind, Redlock};
 use quorumlock_masters::{Fleet, Stopwatch};
 use std::time::Duration;
 
@@ -12,8 +12,18 @@ const TIMEOUT: Duration = ms(1_000);
 
 /// A single try with `taken` masters held by another client and `silent` ones unresponsive.
 async fn one_try(masters: usize, taken: usize, silent: usize) -> (ErrorKind, Duration) {
+    try_with(Redlock::builder(), masters, taken, silent).await
+}
+
+async fn try_with(
+    builder: Builder,
+    masters: usize,
+    taken: usize,
+    silent: usize,
+) -> (ErrorKind, Duration) {
     let fleet = Fleet::start(masters);
-    let redlock = connect_all(fleet.urls()).await;
+    let redlock = builder.masters(fleet.urls()).connect().await.unwrap();
+    await_admission(&redlock).await;
     for server in &fleet[..taken] {
         let set = server.command(&["SET", "a", "other", "PX", "30000"]);
         set.unwrap();
@@ -41,9 +51,12 @@ async fn one_try(masters: usize, taken: usize, silent: usize) -> (ErrorKind, Dur
 fn case_22_a_tie_is_refused_at_once() {
     block_on(async {
         for (masters, taken) in [(1, 1), (2, 1), (3, 2), (4, 2)] {
-            let (kind, took) = one_try(masters, taken, 0).await;
+            // The pauses between retries grow with the round trip, so the timeout must dwarf it.
+            let timeout = TTL / 2;
+            let builder = Redlock::builder().attempt_timeout(timeout);
+            let (kind, took) = try_with(builder, masters, taken, 0).await;
             assert_eq!(kind, ErrorKind::Held, "{taken} of {masters}");
-            assert!(took < TIMEOUT, "{taken} of {masters} taken: {took:?}");
+            assert!(took < timeout, "{taken} of {masters} taken: {took:?}");
         }
     });
 }

@@ -56,7 +56,7 @@ async fn only_used_grants_are_raised() {
         .unwrap();
     assert_eq!(number(&guard), 5);
     assert_eq!(network.counts(raises), [0, 1, 1, 0, 0]);
-    assert_eq!(counters(&network, "a"), [5, 5, 5, 10, 10]);
+    assert!(soon(|| counters(&network, "a") == [5, 5, 5, 10, 10]).await);
     assert_eq!(guard.fence_durability(), Some(0));
     network
         .relays

@@ -57,6 +57,7 @@ async fn a_foreign_key_on_a_minority_is_not_touched() {
     let network = Network::start(3);
     let redlock = network.connect().await;
     let guard = redlock.lock("a").ttl(TTL).acquire().await.unwrap();
+    network.await_everywhere("a");
     let steal = ["SET", "a", "thief", "PX", "60000"];
     network[2].command(&steal).unwrap();
     let watch = Stopwatch::start();
@@ -93,6 +94,7 @@ async fn an_extension_never_brings_an_expiry_nearer() {
         let left = server.pttl("a").unwrap() + watch.elapsed();
         assert!(left > ms(19_500), "brought down to {left:?}");
     }
+    assert!(eventually(SOON, || network[2].pttl("a") > Some(ms(2_000))));
     let third = network[2].pttl("a").unwrap() + watch.elapsed();
     assert!(third >= ms(4_000) && third < ms(6_000), "left at {third:?}");
     let_go(&guard).await;

@@ -122,7 +122,7 @@ async fn a_release_that_nobody_answers_is_an_error_in_time() {
     assert_eq!(let_go(&guard).await, Released::WasOurs);
     network.assert_no_key("a", Duration::ZERO);
     assert!(
-        network.sent(is_delete).len() >= 6,
+        quorumlock_masters::eventually(SOON, || network.sent(is_delete).len() >= 6),
         "it was not sent a second time"
     );
 }

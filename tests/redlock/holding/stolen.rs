@@ -72,6 +72,8 @@ async fn case_03_an_extension_does_not_create_what_was_lost() {
         matches!(loss, Loss::NotOurs { missing, foreign: 0 } if missing >= 2),
         "{loss:?}"
     );
+    // Its replies come after the last extension has reached every master.
+    redlock.status("a").await.unwrap();
     network.clear_logs();
     let watch = Stopwatch::start();
     while watch.elapsed() < PERIOD * 4 {

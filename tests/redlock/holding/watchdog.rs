@@ -57,6 +57,7 @@ fn the_watchdog_goes_on_while_all_workers_are_blocked() {
         let redlock = network.connect().await;
         redlock.lock("a").ttl(TTL).acquire().await.unwrap()
     });
+    network.await_everywhere("a");
     let told = Dropped::default();
     let (held, tells) = (guard.held(), told.on_drop());
     runtime.spawn(async move {

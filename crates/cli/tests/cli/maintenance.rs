@@ -65,12 +65,11 @@ fn the_uptime_of_a_flushed_or_promoted_server_does_not_count() {
         "FLUSHDB,CONFIG RESETSTAT",
         "REPLICAOF 127.0.0.1 PORT,REPLICAOF NO ONE",
     ];
+    let silent_primary = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = silent_primary.local_addr().unwrap().port();
     for (fleet, commands) in cases.map(|commands| (deployed(false), commands)) {
         age(&fleet[0]);
-        for line in commands
-            .replace("PORT", &fleet[0].port().to_string())
-            .split(',')
-        {
+        for line in commands.replace("PORT", &port.to_string()).split(',') {
             fleet[0].command(&words(line)).unwrap();
         }
         fleet[1].kill();
