@@ -198,6 +198,7 @@ mod payment {
     use quorumlock_masters::eventually;
     use std::fs::{self, Permissions};
     use std::os::unix::fs::PermissionsExt;
+    use std::os::unix::process::CommandExt;
     use std::process::Stdio;
     use std::time::Duration;
 
@@ -280,14 +281,16 @@ mod payment {
         let mut shown = Command::new(example("payment"))
             .args(["--rounds", "1"])
             .env("TMPDIR", folder.path())
+            // As under a shell: Ctrl-C reaches the group, and its stopped workers resume when it is orphaned.
+            .process_group(0)
             .stdout(Stdio::null())
             .spawn()
             .expect("the example was built");
         // Servers, their watchers, and a good number of workers.
         let soon = Duration::from_secs(60);
-        assert!(eventually(soon, || processes_of(&name) > 30));
+        assert!(eventually(soon, || processes_of(&name) > 38));
         let interrupt = Command::new("kill")
-            .args(["-INT", &shown.id().to_string()])
+            .args(["-INT", "--", &format!("-{}", shown.id())])
             .status();
         assert!(interrupt.expect("kill runs").success());
         shown.wait().expect("it ends");
@@ -297,6 +300,7 @@ mod payment {
                 .next()
                 .is_none()
         };
-        assert!(eventually(soon, || processes_of(&name) == 0 && is_empty()));
+        assert!(eventually(soon, || processes_of(&name) == 0));
+        assert!(eventually(soon, is_empty));
     }
 }

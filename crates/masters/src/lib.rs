@@ -44,6 +44,7 @@ mod process;
 mod program;
 mod relay;
 mod resp;
+mod scratch;
 mod scripted;
 mod server;
 mod start;

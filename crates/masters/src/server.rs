@@ -11,13 +11,13 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use rustix::process::Signal;
-use tempfile::TempDir;
 
 use crate::clock::{pause, poll};
 use crate::monitor::Monitor;
 use crate::process::Process;
 use crate::relay::Relay;
 use crate::resp::Reply;
+use crate::scratch::ScratchDir;
 use crate::start::{LaunchConfig, ServerBuilder, StartError, tail};
 use crate::wallclock::Shift;
 use crate::wire::CommandError;
@@ -33,7 +33,7 @@ const CLOCK_REFRESH: Duration = Duration::from_millis(2);
 pub struct Server {
     config: LaunchConfig,
     process: Mutex<Process>,
-    folder: TempDir,
+    folder: ScratchDir,
     /// Stands between clients and a delayed server. The harness's own commands bypass it.
     pub(crate) delay: Option<AssertUnwindSafe<Relay>>,
 }
@@ -57,7 +57,7 @@ impl Server {
         ServerBuilder::default()
     }
 
-    pub(crate) fn new(config: LaunchConfig, process: Process, folder: TempDir) -> Self {
+    pub(crate) fn new(config: LaunchConfig, process: Process, folder: ScratchDir) -> Self {
         Self {
             config,
             process: Mutex::new(process),

@@ -15,6 +15,7 @@ use crate::clock::poll;
 use crate::ports::free_port;
 use crate::process::Process;
 use crate::program::Flavour;
+use crate::scratch::ScratchDir;
 use crate::server::Server;
 use crate::wallclock::WallClock;
 use crate::wire::{CommandError, Wire};
@@ -171,7 +172,7 @@ impl ServerBuilder {
         let flavour = self.flavour.clone().unwrap_or_else(Flavour::usual);
         let program = flavour.available();
         let program = program.ok_or(StartError::NoProgram(flavour))?;
-        let folder = tempfile::Builder::new().prefix("quorumlock-").tempdir()?;
+        let folder = ScratchDir::new()?;
         let mut taken = StartError::PortTaken(self.port.unwrap_or_default());
         for _ in 0..20 {
             let config = self.config(program.clone(), folder.path())?;
