@@ -134,7 +134,7 @@ def test_max_hold_ends_the_lock(memory):
 
 def test_terminated_postgres_session_is_a_loss(database, key):
     with Redlock(database) as client, psycopg.connect(database) as db:
-        with pytest.raises(LockLost, match="(?s)session.*57P01"), client.lock(key) as held:
+        with pytest.raises(LockLost, match=r"(?s)session.*57P01"), client.lock(key) as held:
             db.execute("SELECT pg_terminate_backend(pid) FROM pg_locks WHERE locktype = 'advisory'")
             wait_until(lambda: not held.is_held)
 
