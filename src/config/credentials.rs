@@ -84,7 +84,7 @@ impl CredentialsRequest {
         self.index
     }
 
-    /// The master's address: `host:port` or `unix:path`.
+    /// The master's address: `host:port`, `unix:path`, or `host:port/name` of the first Sentinel.
     pub fn address(&self) -> &str {
         &self.address
     }
@@ -147,8 +147,12 @@ struct State {
 
 impl CredentialsCache {
     /// Starts out with the credentials in the master's URL, if it has any.
-    pub(crate) fn new(provider: Provider, index: usize, info: &ConnectionInfo) -> Self {
-        let address = super::url::display(info.addr());
+    pub(crate) fn new(
+        provider: Provider,
+        index: usize,
+        address: String,
+        info: &ConnectionInfo,
+    ) -> Self {
         let latest = Some(Credentials::of(info)).filter(|given| given.password.is_some());
         Self::at(provider, index, address, latest)
     }

@@ -21,8 +21,8 @@ const SEVERAL_OR_ONE: &str = "this may be one URL or several; begin each master 
 /// A checked list of masters; pass it to [`Redlock::connect`](crate::Redlock::connect).
 ///
 /// Entries are URLs or `host:port`, optionally quoted, and separated by commas, semicolons, spaces or
-/// line breaks. A `#` at the start of a line or after a space begins a comment. A `postgres://` URL
-/// stays one entry even if it names several hosts, and is checked when it is used.
+/// line breaks. A `#` at the start of a line or after a space begins a comment. A Sentinel, Cluster or
+/// `postgres://` URL stays one entry even if it names several hosts. The last is checked when it is used.
 ///
 /// Only commas and semicolons reveal an empty entry. In a string, unlike a file, extra spaces get a
 /// [warning](Self::warnings), and a comment after an entry may not contain a URL or `host:port`.
@@ -40,6 +40,8 @@ struct Entry {
     bare: bool,
     /// `None` for PostgreSQL.
     info: Option<ConnectionInfo>,
+    /// Its name in errors.
+    address: String,
 }
 
 impl MasterList {
@@ -70,9 +72,8 @@ impl MasterList {
     /// The credentials of the master with this [address](super::CredentialsRequest::address), if it
     /// is in the list.
     pub fn credentials(&self, address: &str) -> Option<Credentials> {
-        let mut servers = self.entries.iter().filter_map(|entry| entry.info.as_ref());
-        let server = servers.find(|info| url::display(info.addr()) == address);
-        server.map(Credentials::of)
+        let entry = self.entries.iter().find(|entry| entry.address == address)?;
+        entry.info.as_ref().map(Credentials::of)
     }
 }
 
@@ -96,12 +97,8 @@ impl IntoIterator for MasterList {
 /// Shows addresses only.
 impl fmt::Debug for MasterList {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let address = |entry: &Entry| match &entry.info {
-            Some(info) => url::display(info.addr()),
-            None => "PostgreSQL".to_owned(),
-        };
         f.debug_list()
-            .entries(self.entries.iter().map(address))
+            .entries(self.entries.iter().map(|entry| &entry.address))
             .finish()
     }
 }
@@ -279,8 +276,8 @@ impl Parser {
             Some((scheme, rest)) => format!("{}://{rest}", scheme.to_ascii_lowercase()),
             None => format!("redis://{text}"),
         };
-        let info = if is_postgres {
-            None
+        let (address, info) = if is_postgres {
+            ("PostgreSQL".to_owned(), None)
         } else {
             let parsed = url::parse(text)?;
             let number = self.entries.len() + 1;
@@ -289,13 +286,15 @@ impl Parser {
                 .iter()
                 .map(|text| format!("master {number}: {text}"));
             self.warnings.extend(warnings);
-            Some(parsed.info)
+            let address = parsed.group.label(url::display(parsed.info.addr()));
+            (address, Some(parsed.info))
         };
         self.entries.push(Entry {
             url,
             line: self.line,
             bare,
             info,
+            address,
         });
         self.after_entry = true;
         Ok(())
@@ -337,7 +336,7 @@ fn split_quoted(text: &str) -> Result<Option<(&str, &str)>, ConfigError> {
 
 /// The length of the entry that the text starts with.
 ///
-/// A separator does not end a URL inside its password, a socket's path or PostgreSQL's host list.
+/// A separator does not end a URL inside its password, a socket's path or a list of hosts.
 fn entry_length(text: &str) -> Result<usize, ConfigError> {
     let Some((scheme, rest)) = split_scheme(text) else {
         return Ok(first_word(text).len());
@@ -354,15 +353,22 @@ fn entry_length(text: &str) -> Result<usize, ConfigError> {
             check_socket(&body[..end.unwrap_or(body.len())])?;
             end
         }
-        Scheme::Tcp | Scheme::Tls | Scheme::Unknown => {
+        Scheme::Tcp | Scheme::Tls | Scheme::Group(_) | Scheme::Unknown => {
             let host = body.rfind('@').unwrap_or(0);
             check_credentials(&body[..host])?;
+            let joins_hosts = |at: usize| {
+                matches!(scheme, Scheme::Group(_))
+                    && body[at..].starts_with(',')
+                    && !body[host..at].contains(['/', '?'])
+            };
             let joins_parameters = |at: usize, after| {
                 let name = first_word(after).split_once('=').map(|(name, _)| name);
                 body[at..].starts_with(';') && name.is_some_and(url::is_word)
             };
             separators(body)
-                .find(|(at, after)| *at >= host && !joins_parameters(*at, after))
+                .find(|(at, after)| {
+                    *at >= host && !joins_hosts(*at) && !joins_parameters(*at, after)
+                })
                 .map(|(at, _)| at)
         }
     };

@@ -26,6 +26,7 @@ mod duration;
 pub(crate) mod features;
 pub(crate) mod fingerprint;
 mod foreign;
+pub(crate) mod group;
 mod list;
 mod text;
 mod tls;
@@ -38,6 +39,7 @@ pub use credentials::{Credentials, CredentialsRequest};
 #[cfg(feature = "durations")]
 pub use duration::parse_duration;
 pub(crate) use fingerprint::Fingerprint;
+pub use group::Topology;
 pub use list::MasterList;
 pub use text::{MAX_FILE_BYTES, check_prefix, read_file, unquote};
 pub use tls::Tls;

@@ -1,6 +1,7 @@
 //! The URL of one master. redis-rs parses it; this module refuses what redis-rs would misread.
 
-use super::{ConfigError, Fingerprint, foreign, unquote};
+use super::group::GroupConfig;
+use super::{ConfigError, Fingerprint, Topology, foreign, unquote};
 use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo};
 
 pub(crate) const NO_TLS: &str =
@@ -20,6 +21,7 @@ pub(crate) struct Parsed {
     pub(crate) info: ConnectionInfo,
     /// The certificates that the server may present; empty if authorities decide.
     pub(crate) pins: Vec<Fingerprint>,
+    pub(crate) group: GroupConfig,
     /// The parts of the URL that have no effect.
     pub(crate) warnings: Vec<String>,
 }
@@ -30,6 +32,8 @@ pub(super) enum Scheme {
     Tcp,
     Tls,
     Unix,
+    /// Sentinels or cluster nodes, over TCP or TLS.
+    Group(Topology),
     Postgres,
     Unknown,
 }
@@ -43,11 +47,17 @@ pub(super) fn split_scheme(text: &str) -> Option<(Scheme, &str)> {
         "rediss" | "valkeys" => Scheme::Tls,
         "unix" | "redis+unix" | "valkey+unix" => Scheme::Unix,
         "postgres" | "postgresql" => Scheme::Postgres,
-        // SQLAlchemy appends its driver, as in `postgresql+psycopg`.
-        other if matches!(other.split_once('+'), Some(("postgres" | "postgresql", _))) => {
-            Scheme::Postgres
-        }
-        _ => Scheme::Unknown,
+        other => match other.split_once('+') {
+            // SQLAlchemy appends its driver, as in `postgresql+psycopg`.
+            Some(("postgres" | "postgresql", _)) => Scheme::Postgres,
+            Some(("redis" | "rediss" | "valkey" | "valkeys", "sentinel")) => {
+                Scheme::Group(Topology::Sentinel)
+            }
+            Some(("redis" | "rediss" | "valkey" | "valkeys", "cluster")) => {
+                Scheme::Group(Topology::Cluster)
+            }
+            _ => Scheme::Unknown,
+        },
     };
     Some((scheme, rest))
 }
@@ -69,7 +79,7 @@ pub(super) fn is_location(text: &str) -> bool {
     is_host(host) && port.is_none_or(is_port)
 }
 
-fn split_authority(text: &str) -> (&str, &str) {
+pub(super) fn split_authority(text: &str) -> (&str, &str) {
     text.split_at(text.find(['/', '?', '#']).unwrap_or(text.len()))
 }
 
@@ -120,6 +130,12 @@ pub(crate) fn parse(text: &str) -> Result<Parsed, ConfigError> {
     if is_host_and_port(&text) {
         text.insert_str(0, "redis://");
     }
+    let mut group = GroupConfig::default();
+    if let Some((Scheme::Group(topology), rest)) = split_scheme(&text) {
+        let plain;
+        (group, plain) = GroupConfig::split(topology, rest)?;
+        text = format!("{}://{plain}", text.split('+').next().unwrap_or_default());
+    }
     let Some((scheme, rest)) = split_scheme(&text) else {
         foreign::check(&text)?;
         return Err(ConfigError::new(if text.contains(char::is_control) {
@@ -137,9 +153,10 @@ pub(crate) fn parse(text: &str) -> Result<Parsed, ConfigError> {
         Scheme::Unix => {
             "a socket needs an absolute path, optionally with ?db=N&user=NAME&pass=WORD"
         }
-        Scheme::Postgres | Scheme::Unknown => {
+        Scheme::Group(_) | Scheme::Postgres | Scheme::Unknown => {
             return Err(malformed(
-                "the scheme must be redis://, rediss://, valkey://, valkeys:// or unix://",
+                "the scheme must be redis://, rediss://, valkey://, valkeys:// or unix://, or for \
+                 a replicated group redis+sentinel:// or redis+cluster://",
             ));
         }
     };
@@ -161,14 +178,19 @@ pub(crate) fn parse(text: &str) -> Result<Parsed, ConfigError> {
         database: settings.db(),
         after_password: false,
         pins: Vec::new(),
+        group,
         warnings,
     };
     for (name, value) in url.query_pairs() {
         query.check(&name, &value)?;
     }
     let Query {
-        pins, mut warnings, ..
+        pins,
+        group,
+        mut warnings,
+        ..
     } = query;
+    group.check()?;
     if url.fragment().is_some() && scheme != Scheme::Tls {
         warnings.push("the text after # is ignored".to_owned());
     }
@@ -179,6 +201,7 @@ pub(crate) fn parse(text: &str) -> Result<Parsed, ConfigError> {
     Ok(Parsed {
         info,
         pins,
+        group,
         warnings,
     })
 }
@@ -259,6 +282,7 @@ struct Query {
     /// What follows a password parameter may be the rest of a password that contains `&`.
     after_password: bool,
     pins: Vec<Fingerprint>,
+    group: GroupConfig,
     warnings: Vec<String>,
 }
 
@@ -266,6 +290,17 @@ impl Query {
     fn check(&mut self, name: &str, value: &str) -> Result<(), ConfigError> {
         if self.scheme == Scheme::Unix && matches!(name, "user" | "pass") {
             self.after_password |= name == "pass";
+            return Ok(());
+        }
+        let login = &mut self.group.sentinel_login;
+        let credential = match name {
+            "sentinel_username" => Some(&mut login.username),
+            "sentinel_password" => Some(&mut login.password),
+            _ => None,
+        };
+        if let (Some(credential), Topology::Sentinel) = (credential, self.group.topology) {
+            *credential = Some(value.to_owned());
+            self.after_password |= name == "sentinel_password";
             return Ok(());
         }
         // `?a=1;db=2` and `?a=1?db=2` are attempts at two parameters.
@@ -296,6 +331,14 @@ impl Query {
                 false
             }
             "tlsfingerprint" => return Err(ConfigError::new(PLAINTEXT)),
+            "replicas" => return self.group.set_replicas(value),
+            "sentinelusername" | "sentinelpassword"
+                if self.group.topology == Topology::Sentinel =>
+            {
+                return Err(ConfigError::new(
+                    "write the Sentinels' login as &sentinel_username=…&sentinel_password=…",
+                ));
+            }
             "protocol" => !value.ends_with('3'),
             _ => true,
         };
@@ -340,6 +383,8 @@ fn contains_url(text: &str) -> bool {
         "valkey://",
         "valkeys://",
         "unix://",
+        "+sentinel://",
+        "+cluster://",
     ];
     schemes.iter().any(|scheme| text.contains(scheme))
 }

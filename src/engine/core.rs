@@ -6,7 +6,7 @@ use super::ticket::Contended;
 use super::{Attempts, DisabledFeature, Membership, WakeUps};
 use crate::answer::{Answer, MasterAnswer};
 use crate::error::Error;
-use crate::master::{Key, Keys};
+use crate::master::{Group, Key, Keys};
 use crate::quorum::{
     AdmissionConfig, BadInput, Fence, Lease, MarkerEditor, Members, Moment, QuorumConfig,
     RestartPolicy, Retry, Verdict, check_key, sort_keys,
@@ -33,6 +33,8 @@ pub(crate) struct Settings {
     /// While the maximum TTL is being changed, this has the shorter one and `markers` the longer.
     pub(crate) admission: AdmissionConfig,
     pub(crate) markers: MarkerEditor,
+    /// How each master is replicated.
+    pub(crate) groups: Vec<Arc<Group>>,
     /// Whether each grant is followed by a read of the restart marker.
     pub(crate) watchful: bool,
     pub(crate) connect_timeout: Duration,

@@ -6,7 +6,7 @@ use crate::config::credentials::Provider;
 use crate::config::{ConfigError, Credentials, CredentialsRequest, Tls};
 use crate::engine::{EngineHandle, Settings};
 use crate::error::Error;
-use crate::master::{Endpoint, MasterAddress};
+use crate::master::{Endpoint, Group, MasterAddress};
 use crate::quorum::{
     AdmissionConfig, Drift, MAX_MASTERS, MarkerEditor, QuorumConfig, RESERVED_PREFIX, Retry,
 };
@@ -283,7 +283,8 @@ impl Builder {
     ///
     /// # Errors
     /// - [`ErrorKind::BadConfiguration`](crate::ErrorKind::BadConfiguration): no master or more
-    ///   than 64; an invalid or duplicate address; a prefix beginning with `quorumlock:`; a timeout
+    ///   than 64; an invalid or duplicate address; a prefix beginning with `quorumlock:`, or without
+    ///   a hash tag for a Cluster; a timeout
     ///   or maximum TTL of zero; a drift above half the TTL.
     /// - [`ErrorKind::System`](crate::ErrorKind::System): the background thread could not be
     ///   started.
@@ -314,6 +315,7 @@ impl Builder {
                 ..admission
             },
             markers: MarkerEditor::new(admission, next),
+            groups: self.groups()?,
             watchful: self.restarts == Restarts::Watchful,
             connect_timeout,
             wake_ups: self.wake_ups,
@@ -354,14 +356,24 @@ impl Builder {
             .map(|address| address.clone().with_tls(&self.tls));
         let mut masters = resolve(addresses.collect())?;
         let needs_marker = self.restarts != Restarts::Off;
-        for (index, (endpoint, _)) in masters.iter_mut().enumerate() {
-            *endpoint = endpoint.configured(index, self.credentials.clone(), needs_marker);
+        for (index, (endpoint, shown)) in masters.iter_mut().enumerate() {
+            *endpoint = endpoint.configured(index, shown, self.credentials.clone(), needs_marker);
             #[cfg(feature = "tracing")]
             for warning in self.masters[index].warnings() {
                 tracing::warn!(target: "quorumlock", "master {}: {warning}", index + 1);
             }
         }
         Ok(masters)
+    }
+
+    fn groups(&self) -> Result<Vec<Arc<Group>>, Error> {
+        let group = |(index, address): (usize, &MasterAddress)| {
+            let group = Group::new(address.group.clone(), &self.prefix);
+            group
+                .map(Arc::new)
+                .map_err(|reason| Error::configuration(format!("master {}: {reason}", index + 1)))
+        };
+        self.masters.iter().enumerate().map(group).collect()
     }
 
     fn check(&self) -> Result<(), Error> {
@@ -387,7 +399,8 @@ impl Builder {
 impl MasterAddress {
     /// Returns this master's connection settings, for opening your own connections.
     ///
-    /// They cannot express `tls_fingerprint`, and then trust no server: use
+    /// They cannot express `tls_fingerprint`, and then trust no server. For Sentinel and Cluster they
+    /// name the URL's first host, and not the primary. In these cases use
     /// [`open_connection`](Self::open_connection).
     ///
     /// # Errors
@@ -423,8 +436,9 @@ fn resolve(addresses: Vec<MasterAddress>) -> Result<Vec<(Endpoint, String)>, Err
         )));
     }
     let mut masters: Vec<(Endpoint, String)> = Vec::with_capacity(addresses.len());
-    for (index, address) in addresses.into_iter().enumerate() {
+    for (index, address) in addresses.iter().enumerate() {
         let (endpoint, shown) = address
+            .clone()
             .resolve()
             .map_err(|reason| Error::configuration(format!("master {}: {reason}", index + 1)))?;
         if let Some(obstacle) = endpoint.obstacle() {
@@ -433,10 +447,12 @@ fn resolve(addresses: Vec<MasterAddress>) -> Result<Vec<(Endpoint, String)>, Err
                 index + 1
             )));
         }
-        if let Some(twin) = masters
-            .iter()
-            .position(|(other, _)| other.is_same(&endpoint))
-        {
+        // Sentinels may monitor several groups.
+        let is_twin = |other: &usize| {
+            masters[*other].0.is_same(&endpoint)
+                && addresses[*other].group.name == address.group.name
+        };
+        if let Some(twin) = (0..index).find(is_twin) {
             return Err(duplicate((twin, &masters[twin].1), (index, &shown)));
         }
         masters.push((endpoint, shown));

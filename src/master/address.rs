@@ -1,9 +1,10 @@
 //! A master's address, and its display form without credentials (R29).
 
-use super::{Endpoint, Fault, FaultKind};
+use super::{Endpoint, Fault, FaultKind, Group};
 use crate::config::features::supports_insecure_tls;
+use crate::config::group::GroupConfig;
 use crate::config::url::{self, NO_TLS};
-use crate::config::{Credentials, Tls};
+use crate::config::{Credentials, Tls, Topology};
 use redis::aio::ConnectionLike;
 use redis::{ConnectionAddr, ConnectionInfo, ProtocolVersion};
 use std::fmt;
@@ -25,9 +26,16 @@ const INSECURE: &str = "#insecure is not supported, since anyone could then pose
 /// database where they are needed), from `host:port`, or from redis-rs's own
 /// [`redis::ConnectionInfo`]. An invalid or ambiguous URL is reported when the handle is built.
 /// [`MasterList`](crate::config::MasterList) parses several addresses in one string.
+///
+/// A replicated group is one master: `redis://host?replicas=2`,
+/// `redis+sentinel://s1,s2,s3/NAME?replicas=2` or `redis+cluster://n1,n2?replicas=2`.
+///
+/// It displays as in errors and reports, without credentials.
 #[derive(Clone)]
 pub struct MasterAddress {
     endpoint: Result<Endpoint, String>,
+    pub(crate) group: GroupConfig,
+    prefix: Vec<u8>,
     warnings: Vec<String>,
 }
 
@@ -35,6 +43,8 @@ impl MasterAddress {
     fn new(endpoint: Result<Endpoint, String>) -> Self {
         Self {
             endpoint,
+            group: GroupConfig::default(),
+            prefix: Vec::new(),
             warnings: Vec::new(),
         }
     }
@@ -72,11 +82,38 @@ impl MasterAddress {
         &self.warnings
     }
 
+    /// How its server is found.
+    pub fn topology(&self) -> Topology {
+        self.group.topology
+    }
+
+    /// The size of its group without the primary, if the URL has the parameter `replicas`.
+    pub fn replicas(&self) -> Option<usize> {
+        self.group.replicas.map(usize::from)
+    }
+
+    /// Says which slot of a Cluster [`open_connection`](Self::open_connection) and
+    /// [`marker_key`](Self::marker_key) refer to. A handle uses its own prefix instead.
+    #[must_use]
+    pub fn with_prefix(mut self, prefix: &[u8]) -> Self {
+        self.prefix = prefix.to_vec();
+        self
+    }
+
+    /// The key of its restart marker, which in a Cluster ends with the prefix's hash tag.
+    pub fn marker_key(&self) -> Vec<u8> {
+        self.to_group().unwrap_or_default().marker_key()
+    }
+
+    fn to_group(&self) -> Result<Group, String> {
+        Group::new(self.group.clone(), &self.prefix)
+    }
+
     /// Opens a connection for commands of your own, on the current Tokio runtime.
     ///
     /// Unlike one made from [`connection_info`](Self::connection_info), it honours
     /// `tls_fingerprint`. It speaks RESP3 if the server does, has no response timeout, and never
-    /// reconnects. `credentials` replace those of the address.
+    /// reconnects. `credentials` replace those of the address. In a group, it leads to the present primary.
     ///
     /// # Errors
     /// The address is invalid, or the server cannot be reached, trusted or logged in to within `timeout`.
@@ -96,6 +133,8 @@ impl MasterAddress {
         if let Some(credentials) = credentials {
             endpoint = endpoint.with_credentials(credentials);
         }
+        let group = self.to_group().map_err(|reason| unusable(&reason))?;
+        let endpoint = Box::pin(group.locate(&endpoint, timeout)).await?;
         let open =
             |endpoint: Endpoint| async move { super::open::open(&endpoint, timeout, || ()).await };
         endpoint.log_in(timeout, open).await
@@ -144,7 +183,7 @@ impl MasterAddress {
             #[cfg(feature = "testing")]
             Endpoint::Memory(route) => format!("{route:?}"),
         };
-        Ok((endpoint, shown))
+        Ok((endpoint, self.group.label(shown)))
     }
 }
 
@@ -191,6 +230,7 @@ impl From<&str> for MasterAddress {
     fn from(url: &str) -> Self {
         match url::parse(url) {
             Ok(parsed) => Self {
+                group: parsed.group,
                 warnings: parsed.warnings,
                 ..Self::from(parsed.info).pinned(parsed.pins)
             },
@@ -214,6 +254,15 @@ impl From<&String> for MasterAddress {
 impl From<ConnectionInfo> for MasterAddress {
     fn from(info: ConnectionInfo) -> Self {
         Self::new(Ok(Endpoint::new(settings(info))))
+    }
+}
+
+impl fmt::Display for MasterAddress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.clone().resolve() {
+            Ok((_, shown)) => f.write_str(&shown),
+            Err(_) => f.write_str("an invalid address"),
+        }
     }
 }
 

@@ -6,7 +6,7 @@
 use super::counters::floor_key;
 use super::open::open;
 use super::transport::Connection;
-use super::{DeleteCommand, Endpoint, Fault, FaultKind, Script, ask};
+use super::{Confirmation, DeleteCommand, Endpoint, Fault, FaultKind, Group, Script, ask, parse};
 use crate::quorum::MARKER_KEY;
 use redis::Value;
 use redis::aio::MultiplexedConnection;
@@ -59,6 +59,7 @@ pub(crate) struct Connected {
 /// Dropping the future closes what was opened.
 pub(crate) async fn connect(
     endpoint: &Endpoint,
+    group: &Group,
     timeout: Duration,
     on_end: impl Fn() + Clone + Send + Sync + 'static,
 ) -> Result<Connected, Fault> {
@@ -67,16 +68,19 @@ pub(crate) async fn connect(
         async move {
             let mut connection = open(&endpoint, timeout, on_end).await?;
             let (mut naming, name) = (connection.clone(), super::holder::set_client_name());
-            let floors = may_use_floors(connection.clone());
+            let floors = may_use_floors(connection.clone(), group);
             let (named, identity, floors) = futures_util::future::join3(
                 naming.send_packed_command(&name),
-                identify(&endpoint, &mut connection),
+                identify(&endpoint, group, &mut connection),
                 floors,
             )
             .await;
             named?;
             let identity = identity?;
-            let delete_command = probe(&mut connection, &identity).await;
+            if identity.objection().is_none() {
+                check_confirmation(&mut connection, group).await?;
+            }
+            let delete_command = probe(&mut connection, &identity, &group.marker_key()).await;
             Ok(Connected {
                 connection,
                 delete_command,
@@ -92,6 +96,7 @@ pub(crate) async fn connect(
 /// admitted. A cluster node that serves the keys itself works like any other server.
 async fn check_mode(
     endpoint: &Endpoint,
+    group: &Group,
     connection: &mut MultiplexedConnection,
     info: &str,
 ) -> Result<(), Fault> {
@@ -99,8 +104,10 @@ async fn check_mode(
     match mode.as_deref() {
         Some("sentinel") => Err(Fault::with_detail(
             FaultKind::WrongPlace,
-            "it is a Sentinel, which stores no keys; list independent servers by their own ports",
+            "it is a Sentinel, which stores no keys; list independent servers by their own ports, \
+             or use redis+sentinel://",
         )),
+        Some("cluster") if group.is_cluster() => Ok(()),
         Some("cluster") if endpoint.server().is_some_and(|server| server.needs_marker) => {
             match send(connection, &[b"GET", MARKER_KEY.as_bytes()]).await {
                 Err(fault) if fault.kind() == FaultKind::WrongPlace => Err(fault),
@@ -111,12 +118,36 @@ async fn check_mode(
     }
 }
 
+/// Refuses a server that could never confirm a write.
+async fn check_confirmation(
+    connection: &mut MultiplexedConnection,
+    group: &Group,
+) -> Result<(), Fault> {
+    let confirmation = group.confirmation(Duration::ZERO);
+    for (probe, meaning) in confirmation.iter().flat_map(Confirmation::probes) {
+        let reply = connection.send_packed_command(&probe).await?;
+        match parse::into_result(Some(reply)) {
+            Err(fault) if fault.kind() == FaultKind::NoPermission => {
+                return Err(fault.explained(&meaning));
+            }
+            // A primary that has just been demoted also answers WAIT with an ERR.
+            Err(fault) if fault.is_unsupported() && !fault.to_string().contains("replica inst") => {
+                let detail = format!("{meaning}: {fault}");
+                return Err(Fault::with_detail(FaultKind::WrongPlace, detail));
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
 async fn identify(
     endpoint: &Endpoint,
+    group: &Group,
     connection: &mut MultiplexedConnection,
 ) -> Result<Identity, Fault> {
     let server = info_section(connection, b"server").await?;
-    check_mode(endpoint, connection, &server).await?;
+    check_mode(endpoint, group, connection, &server).await?;
     let replication = info_section(connection, b"replication").await?;
     let mut identity = Identity {
         run_id: field(&server, "run_id"),
@@ -160,8 +191,11 @@ async fn info_section(
 ///
 /// The ACL must allow that key for restart detection anyway. Another key could cause a NOPERM,
 /// which the server would log at every connect.
-async fn probe(connection: &mut MultiplexedConnection, identity: &Identity) -> DeleteCommand {
-    let marker = MARKER_KEY.as_bytes();
+async fn probe(
+    connection: &mut MultiplexedConnection,
+    identity: &Identity,
+    marker: &[u8],
+) -> DeleteCommand {
     let version = identity.version.as_deref().unwrap_or_default();
     // Skip commands that the reported version lacks, to keep the server's error statistics clean.
     let hides = version.is_empty();
@@ -191,7 +225,10 @@ async fn probe(connection: &mut MultiplexedConnection, identity: &Identity) -> D
 
 /// Asks the ACL, then declares two floors, which a sharded server refuses. Any doubt fails the
 /// handshake, because ignoring floors that exist would repeat fencing tokens.
-async fn may_use_floors(mut connection: Connection) -> Result<bool, Fault> {
+async fn may_use_floors(mut connection: Connection, group: &Group) -> Result<bool, Fault> {
+    if group.is_cluster() {
+        return Ok(false);
+    }
     for declared in [0, 2] {
         let mut probe = Script::MaySet.eval((0..declared).map(floor_key));
         let reply = connection

@@ -109,12 +109,6 @@ pub(crate) fn floor_of(key: &[u8]) -> Vec<u8> {
     floor_key(key.iter().fold(0x811c_9dc5, step) % FLOORS)
 }
 
-/// The two places of a record about the whole master: its own key, and one among the notes of
-/// `prefix`, for a user whose ACL does not allow the first.
-pub(crate) fn record_keys(name: &str, prefix: &[u8]) -> [Vec<u8>; 2] {
-    [name.into(), note_of(&[prefix, name.as_bytes()].concat())]
-}
-
 pub(crate) fn counter_of(key: &[u8]) -> Vec<u8> {
     [RESERVED_PREFIX, b"fence:", key].concat()
 }

@@ -11,10 +11,11 @@ use super::transport::Connection;
 use super::{Fault, FaultKind, same_address};
 use crate::config::Credentials;
 use crate::config::credentials::{CredentialsCache, Provider};
+use crate::config::group::Node;
 use redis::aio::MultiplexedConnection;
 use redis::{
-    AsyncConnectionConfig, Client, ConnectionInfo, ProtocolVersion, RedisConnectionInfo,
-    RedisResult,
+    AsyncConnectionConfig, Client, ConnectionAddr, ConnectionInfo, ProtocolVersion,
+    RedisConnectionInfo, RedisResult,
 };
 use std::fmt;
 use std::sync::Arc;
@@ -61,11 +62,19 @@ impl Endpoint {
     pub(crate) fn configured(
         &self,
         index: usize,
+        address: &str,
         provider: Option<Provider>,
         needs_marker: bool,
     ) -> Self {
         self.modified(|server| {
-            let cache = |provider| Arc::new(CredentialsCache::new(provider, index, &server.info));
+            let cache = |provider| {
+                Arc::new(CredentialsCache::new(
+                    provider,
+                    index,
+                    address.to_owned(),
+                    &server.info,
+                ))
+            };
             server.credentials = provider.map(cache);
             server.needs_marker = needs_marker;
         })
@@ -106,6 +115,29 @@ impl Endpoint {
         }
     }
 
+    /// Another server of the same group, with the same settings.
+    pub(super) fn at(&self, node: &Node) -> Self {
+        #[cfg(feature = "testing")]
+        if let Self::Memory(route) = self {
+            return Self::Memory(route.at(node).unwrap_or_else(|| Arc::clone(route)));
+        }
+        self.modified(|Server { info, .. }| {
+            let mut addr = info.addr().clone();
+            if let ConnectionAddr::Tcp(host, port) | ConnectionAddr::TcpTls { host, port, .. } =
+                &mut addr
+            {
+                (*host, *port) = (node.host.clone(), node.port);
+            }
+            *info = info.clone().set_addr(addr);
+        })
+    }
+
+    /// The same endpoint for a Sentinel, which has no databases and never gets the servers' login.
+    pub(super) fn as_sentinel(&self, login: &Credentials) -> Self {
+        let fixed = self.modified(|server| server.credentials = None);
+        fixed.without_database().with_credentials(login)
+    }
+
     /// The same endpoint without `SELECT` in the handshake.
     pub(super) fn without_database(&self) -> Self {
         self.with_settings(|settings| settings.set_db(0))
@@ -119,9 +151,7 @@ impl Endpoint {
     pub(crate) fn obstacle(&self) -> Option<&'static str> {
         match self.server()?.info.addr() {
             #[cfg(feature = "tls")]
-            redis::ConnectionAddr::TcpTls { .. } => {
-                crate::config::features::crypto_provider().err()
-            }
+            ConnectionAddr::TcpTls { .. } => crate::config::features::crypto_provider().err(),
             _ => None,
         }
     }
@@ -144,7 +174,7 @@ impl Endpoint {
                     return pins.dial(&server.info, config.clone()).await;
                 }
                 let client = Client::open(server.info.clone())?;
-                if matches!(server.info.addr(), redis::ConnectionAddr::TcpTls { .. }) {
+                if matches!(server.info.addr(), ConnectionAddr::TcpTls { .. }) {
                     dial_off_thread(client, config.clone()).await
                 } else {
                     client

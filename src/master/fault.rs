@@ -78,6 +78,12 @@ pub enum FaultKind {
     ClockSkew,
     /// Its fencing counters cannot be repaired now.
     Unrepaired,
+    /// Too few replicas confirmed a write. The server may no longer be the primary of its group.
+    Unconfirmed,
+    /// No Sentinel or cluster node has named the primary of the group.
+    NoPrimary,
+    /// The group has another primary, or the Cluster is down or is moving the slot.
+    Redirected,
 }
 
 impl FaultKind {
@@ -117,6 +123,9 @@ impl FaultKind {
             | Self::Quarantined
             | Self::NotAdmitted
             | Self::Unrepaired
+            | Self::Unconfirmed
+            | Self::NoPrimary
+            | Self::Redirected
             | Self::Terminated
             | Self::RecordLost
             | Self::Credentials
@@ -147,6 +156,9 @@ impl FaultKind {
             Self::Protocol => "protocol error",
             Self::Quarantined => "quarantined after a restart",
             Self::Unrepaired => "cannot be repaired",
+            Self::Unconfirmed => "not confirmed by its replicas",
+            Self::NoPrimary => "no primary found",
+            Self::Redirected => "not serving the locks now",
             Self::NotAdmitted => "not admitted yet",
             Self::BadMarker => "incompatible restart marker",
             Self::BehindOwnUndo => "an earlier delete of this key is still pending",
@@ -285,6 +297,19 @@ impl Fault {
         self
     }
 
+    /// Reclassifies the fault of a master that is known to be a Cluster, where redirects pass.
+    pub(super) fn in_cluster(mut self) -> Self {
+        let Some(error) = &self.source else {
+            return self;
+        };
+        if let Some(code @ ("MOVED" | "ASK" | "TRYAGAIN" | "CLUSTERDOWN")) = error.code() {
+            let detail = one_line(error.detail().unwrap_or_default());
+            self.detail = Some(format!("{code} {detail}").into());
+            self.kind = FaultKind::Redirected;
+        }
+        self
+    }
+
     /// Whether a script may have written before failing. State errors precede the first write.
     pub(crate) fn may_follow_a_write(&self) -> bool {
         match self.kind {
@@ -294,6 +319,8 @@ impl Fault {
             | FaultKind::Misconfigured
             | FaultKind::Busy
             | FaultKind::Credentials
+            | FaultKind::NoPrimary
+            | FaultKind::Redirected
             | FaultKind::Auth => false,
             FaultKind::NotConnected
             | FaultKind::Unreachable
@@ -311,6 +338,7 @@ impl Fault {
             | FaultKind::Quarantined
             | FaultKind::NotAdmitted
             | FaultKind::Unrepaired
+            | FaultKind::Unconfirmed
             | FaultKind::BadMarker
             | FaultKind::BehindOwnUndo
             | FaultKind::Terminated
@@ -367,9 +395,9 @@ fn explain_wrong_place(answer: &str) -> &'static str {
     if answer.contains("DB index") {
         "it has no such database"
     } else if lacks_select(answer) {
-        "it has no databases, so it is a Sentinel or a proxy; list independent servers"
+        "it has no databases, so it is a Sentinel or a proxy; list independent servers, or use redis+sentinel://"
     } else {
-        "it is a node of a cluster; list independent servers without cluster mode"
+        "it is a node of a cluster; list independent servers without cluster mode, or use redis+cluster://"
     }
 }
 

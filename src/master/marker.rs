@@ -5,7 +5,7 @@
 
 use super::connect::field;
 use super::{Fault, FaultKind, Script, ask, parse};
-use crate::quorum::{MARKER_KEY, ServerFacts, ServerTime};
+use crate::quorum::{ServerFacts, ServerTime};
 use redis::{Cmd, Value};
 use std::time::Duration;
 
@@ -41,6 +41,8 @@ pub(crate) struct ServerReport {
     pub(crate) never_deleted: bool,
     /// It has keys with an expiry, which may be locks.
     pub(crate) has_expiring_keys: bool,
+    /// A replica has come to it with the history of another primary.
+    pub(crate) has_foreign_replica: bool,
 }
 
 impl ServerReport {
@@ -104,6 +106,7 @@ impl ServerReport {
             has_lineage,
             replicated: has_lineage || number(&replication, "connected_slaves") > Some(0),
             never_deleted: never_deleted(&stats, &commands),
+            has_foreign_replica: number(&stats, "sync_partial_err") != Some(0),
             has_expiring_keys: optional(3)?
                 .lines()
                 .any(|line| line.contains("expires=") && !line.contains("expires=0")),
@@ -158,8 +161,9 @@ fn server_time(reply: &Value) -> Option<ServerTime> {
 }
 
 /// What a master must still report for the commands before the check to count.
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq)]
 pub(crate) struct AdmissionCheck {
+    pub(crate) key: Vec<u8>,
     /// The marker up to its maximum TTL, which may change.
     pub(crate) marker: String,
     pub(crate) replication_id: Option<String>,
@@ -168,31 +172,34 @@ pub(crate) struct AdmissionCheck {
 impl AdmissionCheck {
     pub(crate) fn commands(&self) -> impl Iterator<Item = Cmd> {
         let identity = self.replication_id.as_ref().map(|_| info("replication"));
-        identity.into_iter().chain([look_at_marker()])
+        identity.into_iter().chain([ask(&[b"GET", &self.key])])
+    }
+
+    /// Whether both have the same commands.
+    pub(crate) fn encodes_like(&self, other: &Self) -> bool {
+        self.key == other.key && self.replication_id.is_some() == other.replication_id.is_some()
     }
 
     /// Removes the replies to [`commands`](Self::commands) from the end of `replies`, and verifies them.
     pub(crate) fn verify(&self, replies: &mut Vec<Value>) -> Result<(), Fault> {
         let mut pop = || Some(parse::text(&replies.pop()?)?.to_owned());
         let same_marker = pop().is_some_and(|stored| stored.starts_with(&self.marker));
-        if same_marker
-            && (self.replication_id.is_none()
-                || pop().and_then(|info| field(&info, "master_replid")) == self.replication_id)
+        let info = self.replication_id.as_ref().and_then(|_| pop());
+        if same_marker && info.and_then(|info| field(&info, "master_replid")) == self.replication_id
         {
             return Ok(());
         }
+        Err(Self::failure())
+    }
+
+    pub(crate) fn failure() -> Fault {
         let detail = "its restart marker or replication ID changed while the client was connected";
-        Err(Fault::with_detail(FaultKind::NotAdmitted, detail))
+        Fault::with_detail(FaultKind::NotAdmitted, detail)
     }
 }
 
-/// Reads the stored marker.
-pub(crate) fn look_at_marker() -> Cmd {
-    ask(&[b"GET", MARKER_KEY.as_bytes()])
-}
-
 /// A call of [`Script::Swap`].
-pub(crate) fn swap(keys: &[&[u8]], arguments: &[&[u8]]) -> Cmd {
+pub(crate) fn swap(keys: &[impl AsRef<[u8]>], arguments: &[&[u8]]) -> Cmd {
     let mut cmd = Script::Swap.eval(keys.iter());
     cmd.arg(arguments);
     cmd

@@ -7,6 +7,7 @@ mod connect;
 pub(crate) mod counters;
 mod endpoint;
 mod fault;
+mod group;
 pub(crate) mod holder;
 mod keys;
 mod marker;
@@ -32,9 +33,10 @@ pub(crate) use connect::{Connected, connect};
 pub(crate) use counters::{counter_of, note_of, raise, restore, spread};
 pub(crate) use endpoint::Endpoint;
 pub use fault::{Fault, FaultKind};
+pub(crate) use group::{Confirmation, Group};
 pub use holder::Holder;
 pub(crate) use keys::{Key, Keys};
-pub(crate) use marker::{AdmissionCheck, LINEAGE_KEY, ServerReport, look_at_marker, swap, swapped};
+pub(crate) use marker::{AdmissionCheck, LINEAGE_KEY, ServerReport, swap, swapped};
 #[cfg(feature = "testing")]
 pub(crate) use memory::{Memory, Route};
 #[cfg(all(test, feature = "testing"))]

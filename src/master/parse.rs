@@ -96,6 +96,18 @@ pub(crate) fn extend(answer: &Result<Value, Fault>) -> Result<Extension, Fault> 
     }
 }
 
+/// Turns an error reply, or a missing one, into a fault.
+pub(crate) fn into_result(value: Option<Value>) -> Result<Value, Fault> {
+    match value {
+        Some(value @ (Value::Okay | Value::Nil | Value::Int(_))) => Ok(value),
+        Some(value) => value.extract_error().map_err(Fault::from_redis),
+        None => Err(Fault::with_detail(
+            FaultKind::Protocol,
+            "a reply is missing",
+        )),
+    }
+}
+
 /// The contents of a string reply.
 pub(crate) fn bytes(value: &Value) -> Option<&[u8]> {
     match value {

@@ -62,13 +62,13 @@ pub(crate) mod waiter;
 mod waiting;
 
 pub use acquire::{AcquireOutcome, AcquireRound};
-#[cfg(feature = "client")]
-pub(crate) use admission::TtlEvidence;
 pub use admission::{
     Admission, AdmissionConfig, Asked, Full, InvalidMarker, Known, MARKER_KEY, Marker,
     MarkerEditor, MarkerError, MarkerState, Observation, Order, Reading, RestartPolicy, Rules,
     RunId, ServerFacts, ServerTime, Verdict, View, Write,
 };
+#[cfg(feature = "client")]
+pub(crate) use admission::{GroupEvidence, TtlEvidence};
 pub use attempt::{Attempt, Transmit};
 pub use cleanup::CleanupQueue;
 pub use extend::{ExtendOutcome, ExtendRound, Extension};

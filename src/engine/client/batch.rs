@@ -1,13 +1,16 @@
 //! Encodes queued requests as one pipeline, and splits its replies among them.
 //!
-//! Consecutive deletes, and consecutive extensions, of single-key locks share one script.
+//! Consecutive deletes, and consecutive extensions, of single-key locks share one script. What
+//! decides whether replies count comes once, at the end: a replicated master's confirmation (R31),
+//! and then the admission check of the grants (R25).
 
 use super::Claim;
 use super::operations::Id;
 use crate::engine::replies::Responder;
-use crate::master::parse::{self, Acquired};
+use crate::master::parse::{self, Acquired, into_result};
 use crate::master::{
-    AdmissionCheck, DeleteCommand, Fault, FaultKind, NotifyMode, Script, counters::acquire_floored,
+    AdmissionCheck, Confirmation, DeleteCommand, Fault, Group, NotifyMode, Script,
+    counters::acquire_floored,
 };
 use crate::quorum::{Deletion, Extension, Raised};
 use redis::{Cmd, Pipeline, Value};
@@ -36,6 +39,7 @@ pub(crate) enum Command {
     Extend {
         claim: Arc<Claim>,
         ttl_ms: u64,
+        check: Option<Arc<AdmissionCheck>>,
     },
     Delete {
         claim: Arc<Claim>,
@@ -143,24 +147,21 @@ impl Request {
     /// Whether both certainly encode to the same commands.
     pub(super) fn is_same(&self, other: &Self) -> bool {
         use Command::{Acquire, Delete, Extend, One, Recreate};
-        let shape = |check: &Option<Arc<AdmissionCheck>>| {
-            check.as_ref().map(|check| check.commands().count())
+        let same_check = match (self.check(), other.check()) {
+            (Some(check), Some(other)) => check.encodes_like(other),
+            (check, other) => check == other,
         };
         let same_arguments = match (&self.command, &other.command) {
             (
                 Acquire {
-                    ttl_ms,
-                    check,
-                    floored,
-                    ..
+                    ttl_ms, floored, ..
                 },
                 Acquire {
                     ttl_ms: other_ttl,
-                    check: other_check,
                     floored: other_floored,
                     ..
                 },
-            ) => (ttl_ms, floored, shape(check)) == (other_ttl, other_floored, shape(other_check)),
+            ) => (ttl_ms, floored) == (other_ttl, other_floored),
             (Recreate { ttl_ms, .. }, Recreate { ttl_ms: other, .. })
             | (Extend { ttl_ms, .. }, Extend { ttl_ms: other, .. }) => ttl_ms == other,
             (Delete { notify, .. }, Delete { notify: other, .. }) => notify == other,
@@ -168,8 +169,37 @@ impl Request {
             _ => false,
         };
         same_arguments
+            && same_check
+            && self.needs_confirmation() == other.needs_confirmation()
             && self.alone == other.alone
             && self.claim().map(Arc::as_ptr) == other.claim().map(Arc::as_ptr)
+    }
+
+    fn check(&self) -> Option<&Arc<AdmissionCheck>> {
+        match &self.command {
+            Command::Acquire { check, .. } | Command::Extend { check, .. } => check.as_ref(),
+            _ => None,
+        }
+    }
+
+    /// Whether a stale primary must not answer it. Deletes, recreations and hints decide nothing.
+    fn needs_confirmation(&self) -> bool {
+        match self.command {
+            Command::Acquire { .. }
+            | Command::Extend { .. }
+            | Command::Raise(_)
+            | Command::Spread(_) => true,
+            Command::One(_) | Command::Many(_) => matches!(self.reply_to, ReplyTo::Task(_)),
+            Command::Recreate { .. } | Command::Delete { .. } => false,
+        }
+    }
+
+    /// Whether `reply` is a denial, which needs no admission.
+    fn is_denied(&self, reply: &Result<Value, Fault>) -> bool {
+        matches!(
+            self.parse(reply.clone()),
+            Reply::Acquired(Ok(Acquired::Denied { .. }))
+        )
     }
 
     fn shared_script(&self) -> Option<Script> {
@@ -186,21 +216,18 @@ impl Request {
             Command::Acquire {
                 claim,
                 ttl_ms,
-                check,
                 floored,
+                ..
             } => {
                 out.add_command(match floored {
                     true => acquire_floored(&claim.keys, &claim.token, *ttl_ms),
                     false => claim.primitive.acquire(&claim.keys, &claim.token, *ttl_ms),
                 });
-                for cmd in check.iter().flat_map(|check| check.commands()) {
-                    out.add_command(cmd);
-                }
             }
             Command::Recreate { claim, ttl_ms } => {
                 out.add_command(claim.primitive.recreate(&claim.keys, &claim.token, *ttl_ms));
             }
-            Command::Extend { claim, ttl_ms } => {
+            Command::Extend { claim, ttl_ms, .. } => {
                 out.add_command(claim.primitive.extend(&claim.keys, &claim.token, *ttl_ms));
             }
             Command::Delete { claim, notify, .. } => {
@@ -225,19 +252,6 @@ impl Request {
             return Ok(Value::Array(values.collect()));
         }
         let result = into_result(values.next());
-        if let Command::Acquire {
-            claim,
-            check: Some(check),
-            ..
-        } = &self.command
-        {
-            let mut rest = values.collect();
-            let vote = || claim.primitive.parse(&result, &claim.keys);
-            if result.is_ok() && !matches!(vote(), Ok(Acquired::Denied { .. })) {
-                check.verify(&mut rest)?;
-            }
-            return result;
-        }
         // A native delete and its PUBLISH give the same result as the release script.
         match (&result, values.last()) {
             (Ok(Value::Int(1)), Some(Value::Int(subscribers @ 1..))) => {
@@ -252,6 +266,7 @@ impl Request {
 pub(crate) struct Encoded {
     pub(crate) pipeline: Pipeline,
     layout: Vec<Segment>,
+    pub(super) confirmation: Option<Confirmation>,
 }
 
 enum Segment {
@@ -262,7 +277,7 @@ enum Segment {
 }
 
 impl Encoded {
-    pub(super) fn new(requests: &[Request], server: DeleteCommand) -> Self {
+    pub(super) fn new(requests: &[Request], server: DeleteCommand, group: &Group) -> Self {
         let mut pipeline = Pipeline::with_capacity(requests.len());
         let mut layout = Vec::with_capacity(requests.len());
         let runs = requests.chunk_by(|a, b| a.shared_script() == b.shared_script());
@@ -278,7 +293,26 @@ impl Encoded {
                 layout.push(Segment::Single(pipeline.len() - before));
             }
         }
-        Self { pipeline, layout }
+        let confirmed = requests
+            .iter()
+            .filter(|request| request.needs_confirmation());
+        let timeout = group
+            .confirms()
+            .then(|| confirmed.filter_map(|request| request.timeout).max());
+        let confirmation = timeout
+            .flatten()
+            .and_then(|timeout| group.confirmation(timeout));
+        let check = requests.iter().rev().find_map(Request::check);
+        for cmd in (confirmation.iter().flat_map(Confirmation::commands))
+            .chain(check.iter().flat_map(|check| check.commands()))
+        {
+            pipeline.add_command(cmd);
+        }
+        Self {
+            pipeline,
+            layout,
+            confirmation,
+        }
     }
 
     /// Passes each request to `complete` with its result. The result is `None` if its shared script
@@ -286,9 +320,32 @@ impl Encoded {
     pub(super) fn decode(
         &self,
         requests: Vec<Request>,
-        values: Vec<Value>,
+        mut values: Vec<Value>,
         mut complete: impl FnMut(Request, Option<Result<Value, Fault>>),
     ) {
+        let check = requests.iter().rev().find_map(Request::check);
+        let passed = check
+            .filter(|check| check.verify(&mut values).is_ok())
+            .cloned();
+        let confirmation = self.confirmation.as_ref();
+        let unconfirmed =
+            confirmation.and_then(|confirmation| confirmation.verify(&mut values).err());
+        let mut complete = |request: Request, result: Option<Result<Value, Fault>>| {
+            let is_unchecked = || {
+                request
+                    .check()
+                    .is_some_and(|own| Some(own) != passed.as_ref())
+            };
+            let result = result.map(|result| match &unconfirmed {
+                _ if result.is_err() => result,
+                Some(fault) if request.needs_confirmation() => Err(fault.clone()),
+                _ if is_unchecked() && !request.is_denied(&result) => {
+                    Err(AdmissionCheck::failure())
+                }
+                _ => result,
+            });
+            complete(request, result);
+        };
         let (mut requests, mut values) = (requests.into_iter(), values.into_iter());
         for segment in &self.layout {
             match *segment {
@@ -323,7 +380,7 @@ fn merge(script: Script, requests: &[Request]) -> Cmd {
     let mut cmd = script.eval(claims.map(|claim| claim.keys.first()));
     let mut publish = String::with_capacity(requests.len());
     for request in requests {
-        if let Command::Extend { claim, ttl_ms } = &request.command {
+        if let Command::Extend { claim, ttl_ms, .. } = &request.command {
             cmd.arg(claim.token.as_str()).arg(ttl_ms);
         } else if let Command::Delete { claim, notify, .. } = &request.command {
             cmd.arg(claim.token.as_str());
@@ -338,16 +395,4 @@ fn merge(script: Script, requests: &[Request]) -> Cmd {
         cmd.arg(publish);
     }
     cmd
-}
-
-/// Turns an error reply, or a missing one, into a fault.
-pub(crate) fn into_result(value: Option<Value>) -> Result<Value, Fault> {
-    match value {
-        Some(value @ (Value::Okay | Value::Nil | Value::Int(_))) => Ok(value),
-        Some(value) => value.extract_error().map_err(Fault::from_redis),
-        None => Err(Fault::with_detail(
-            FaultKind::Protocol,
-            "a reply is missing",
-        )),
-    }
 }

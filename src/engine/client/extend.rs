@@ -2,11 +2,11 @@
 
 use super::batch::{Command, Replay, Reply};
 use super::operations::{Id, Operation, Requests};
-use super::{Context, LockState};
+use super::{Context, Event, LockState};
 use crate::answer::Answer;
 use crate::engine::replies::answers;
-use crate::master::Fault;
 use crate::master::parse::Acquired;
+use crate::master::{Fault, FaultKind};
 use crate::quorum::{ExtendOutcome, ExtendRound, Extension, Lease, Moment};
 use crate::telemetry::By;
 use std::sync::Arc;
@@ -33,6 +33,8 @@ pub(super) struct Run {
     round: ExtendRound,
     requests: Requests,
     faults: Vec<(usize, Fault)>,
+    /// The groups whose extension does not count, and why.
+    unadmitted: Vec<(usize, Fault)>,
     /// Another client's key is in the way on some master.
     contested: bool,
     reported: bool,
@@ -44,9 +46,21 @@ impl Run {
         let (claim, ttl_ms) = (&extend.lock.claim, extend.lease.ttl_ms());
         claim.record_ttl(ttl_ms);
         let mut requests = Requests::new(id, cx.terms.timeout_for(extend.lease.ttl()));
-        for link in cx.links.iter_mut() {
+        let mut unadmitted = Vec::new();
+        for master in 0..cx.terms.masters {
+            // A promoted replica may have our key although its group has just voted for another
+            // client, whose attempt the other masters can still complete (R31).
+            let is_checked = cx.terms.masters > 1 && cx.links[master].group.confirms();
+            let voter = is_checked.then(|| cx.links.voter(master));
+            unadmitted.extend(voter.and_then(|voter| Some((master, voter.check(now).err()?))));
+            let check = voter.and_then(|voter| voter.grant_check.clone());
             let claim = Arc::clone(claim);
-            requests.send(link, Command::Extend { claim, ttl_ms }, Replay::Always);
+            let command = Command::Extend {
+                claim,
+                ttl_ms,
+                check,
+            };
+            requests.send(&mut cx.links[master], command, Replay::Always);
         }
         cx.sync_record(claim);
         Self {
@@ -54,6 +68,7 @@ impl Run {
             extend,
             requests,
             faults: Vec::new(),
+            unadmitted,
             contested: false,
             reported: false,
             timed_out: false,
@@ -93,6 +108,10 @@ impl Run {
     }
 
     fn handle_answer(&mut self, master: usize, answer: Result<Extension, Fault>, now: Moment) {
+        let answer = match (answer, self.unadmitted.iter().find(|(at, _)| *at == master)) {
+            (Ok(Extension::Extended), Some((_, fault))) => Err(fault.clone()),
+            (answer, _) => answer,
+        };
         let answer = answer.unwrap_or_else(|fault| {
             let class = fault.kind().error_class();
             self.faults.push((master, fault));
@@ -124,8 +143,11 @@ impl Run {
 }
 
 impl Operation for Run {
-    fn handle_reply(&mut self, master: usize, reply: Reply, _: &mut Context, now: Moment) {
+    fn handle_reply(&mut self, master: usize, reply: Reply, cx: &mut Context, now: Moment) {
         self.requests.unanswered -= 1;
+        if matches!(&reply, Reply::Extended(Err(fault)) if fault.kind() == FaultKind::NotAdmitted) {
+            cx.events.push_back(Event::Recheck(master));
+        }
         match reply {
             Reply::Extended(answer) => self.handle_answer(master, answer, now),
             Reply::Acquired(Ok(Acquired::Denied { .. })) => self.contested = true,

@@ -14,7 +14,7 @@ use super::silence::Silence;
 use super::{Claim, HIGH_WATER_MARK};
 use crate::engine::ticket::Contended;
 use crate::master::parse::{self, Acquired};
-use crate::master::{DeleteCommand, Fault, FaultKind, NotifyMode};
+use crate::master::{DeleteCommand, Fault, FaultKind, Group, NotifyMode};
 use crate::quorum::waiter::Latency;
 use crate::quorum::{CleanupQueue, Deletion, Extension, Moment, RttEstimator};
 use redis::Value;
@@ -30,9 +30,13 @@ const MAX_BACKLOG: usize = 4 * HIGH_WATER_MARK;
 const MAX_STALLED_BACKLOG: usize = 64;
 /// Replies are delivered per batch, so a huge one would delay its first requests.
 const MAX_BATCH: usize = HIGH_WATER_MARK / 2;
+/// A server confirms one batch at a time. More than one behind it would each wait a further round
+/// trip to the replicas, which they share if they wait here.
+const MAX_CONFIRMING: usize = 2;
 
 pub(crate) struct Link {
     pub(crate) index: usize,
+    pub(super) group: Arc<Group>,
     /// The server process that the latest handshake found.
     pub(crate) run_id: Option<String>,
     /// Whether the latest handshake found the floors of fencing counters accessible.
@@ -94,9 +98,10 @@ struct Delete {
 }
 
 impl Link {
-    pub(super) fn new(index: usize, contended: Arc<Contended>) -> Self {
+    pub(super) fn new(index: usize, group: Arc<Group>, contended: Arc<Contended>) -> Self {
         Self {
             index,
+            group,
             run_id: None,
             floors: false,
             delete_command: DeleteCommand::Script,
@@ -231,7 +236,15 @@ impl Link {
     }
 
     pub(super) fn has_unwritten(&self) -> bool {
-        self.is_up() && self.queued.len() + self.cleanup.due() > 0
+        self.is_up() && self.queued.len() + self.cleanup.due() > 0 && !self.awaits_replicas()
+    }
+
+    fn awaits_replicas(&self) -> bool {
+        let confirming = self
+            .in_flight
+            .iter()
+            .filter(|sent| sent.encoded.confirmation.is_some());
+        self.group.confirms() && confirming.count() >= MAX_CONFIRMING
     }
 
     /// How many requests are written and unanswered.
@@ -246,7 +259,7 @@ impl Link {
 
     /// Takes the requests to write next, which must be passed to [`handle_written`](Self::handle_written).
     pub(super) fn take_batch(&mut self, is_running: impl Fn(Id) -> bool) -> Option<Vec<Request>> {
-        if self.is_up() && !self.flushing {
+        if self.is_up() && (!self.flushing || self.awaits_replicas()) {
             return None;
         }
         let mut requests =
@@ -262,14 +275,11 @@ impl Link {
         (!requests.is_empty()).then_some(requests)
     }
 
-    /// The pipeline for `requests`, if they are the same as this master's latest batch.
-    pub(super) fn encoded(
-        &self,
-        requests: &[Request],
-        server: DeleteCommand,
-    ) -> Option<Arc<Encoded>> {
+    /// The pipeline for `requests`, which `other` is to be sent, if this master's latest batch is the same.
+    pub(super) fn encoded(&self, requests: &[Request], other: &Self) -> Option<Arc<Encoded>> {
         let latest = self.in_flight.back()?;
-        let same = self.delete_command == server
+        let same = self.delete_command == other.delete_command
+            && self.group.encodes_like(&other.group)
             && latest.requests.len() == requests.len()
             && latest
                 .requests
@@ -320,9 +330,12 @@ impl Link {
         sent.encoded
             .decode(sent.requests, values, |request, result| {
                 self.backlog -= request.weight();
-                match (result, &request.command) {
+                match (
+                    result.map(|result| self.group.classify(result)),
+                    &request.command,
+                ) {
                     (Some(Err(fault)), _) if may_retire && is_misdirected(&request, &fault) => {
-                        self.replay(request, &fault, false);
+                        self.replay(request, &fault, fault.kind() == FaultKind::Unconfirmed);
                         misdirected = Some(fault);
                     }
                     (result, Command::Delete { id, .. }) => {
@@ -409,7 +422,9 @@ impl Link {
             .filter(|_| self.is_up())
             .map(|oldest| {
                 let timeouts = oldest.requests.iter().filter_map(|request| request.timeout);
-                Silence::begin(timeouts.min(), &self.rtt, now)
+                let confirmation = oldest.encoded.confirmation.as_ref();
+                let blocked = confirmation.map_or(Duration::ZERO, |wait| wait.timeout);
+                Silence::begin(timeouts.min(), &self.rtt, now.plus(blocked))
             });
     }
 
@@ -567,8 +582,10 @@ fn is_misdirected(request: &Request, fault: &Fault) -> bool {
     floored && fault.kind() == FaultKind::NoPermission
         || matches!(
             fault.kind(),
-            FaultKind::ReadOnly | FaultKind::WrongPlace | FaultKind::Auth
+            FaultKind::ReadOnly | FaultKind::WrongPlace | FaultKind::Auth | FaultKind::Unconfirmed
         )
+        || fault.has_code("MOVED")
+        || fault.has_code("CLUSTERDOWN")
         || fault.has_code("MASTERDOWN")
         || fault.has_code("NOREPLICAS")
 }

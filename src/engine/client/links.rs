@@ -30,9 +30,10 @@ pub(crate) struct Links {
 impl Links {
     pub(super) fn new(core: &Core) -> Self {
         let terms = core.settings.terms;
-        let link = |index| Link::new(index, Arc::clone(&core.contended));
+        let link =
+            |(index, group)| Link::new(index, Arc::clone(group), Arc::clone(&core.contended));
         Self {
-            links: (0..terms.masters).map(link).collect(),
+            links: core.settings.groups.iter().enumerate().map(link).collect(),
             voters: vec![Voter::UNKNOWN; terms.masters],
             admission_idle: true,
             quorum: terms.quorum(),
@@ -159,9 +160,10 @@ impl Links {
         now: Moment,
     ) -> Option<Arc<Encoded>> {
         let requests = self[master].take_batch(is_running)?;
-        let server = self[master].delete_command;
-        let same = self.iter().find_map(|link| link.encoded(&requests, server));
-        let encoded = same.unwrap_or_else(|| Arc::new(Encoded::new(&requests, server)));
+        let own = &self[master];
+        let same = self.iter().find_map(|link| link.encoded(&requests, own));
+        let encoded = same
+            .unwrap_or_else(|| Arc::new(Encoded::new(&requests, own.delete_command, &own.group)));
         self[master].handle_written(requests, Arc::clone(&encoded), now);
         Some(encoded)
     }

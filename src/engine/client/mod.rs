@@ -24,7 +24,7 @@ mod watchdog;
 
 pub(super) use acquire::Acquire;
 pub(super) use advisory::QueueUpdate;
-pub(super) use batch::{Command, Encoded, Replay, ReplyTo, into_result};
+pub(super) use batch::{Command, Encoded, Replay, ReplyTo};
 pub(super) use extend::{Extend, Extended};
 pub(super) use link::{Link, Status};
 pub(super) use links::Links;

@@ -38,6 +38,7 @@ impl Rig {
             },
             admission,
             markers: MarkerEditor::new(admission, None),
+            groups: vec![Arc::default(); masters],
             watchful: false,
             connect_timeout: CONNECT_TIMEOUT,
             wake_ups: false,

@@ -50,6 +50,12 @@ impl Voter {
                 ),
             ),
             Verdict::Away => {
+                let of_group = |fault: &&Fault| {
+                    matches!(fault.kind(), FaultKind::Unconfirmed | FaultKind::Redirected)
+                };
+                if let Some(fault) = self.fault.as_ref().filter(of_group) {
+                    return Err(fault.clone());
+                }
                 let cause = self.fault.as_ref().map(|fault| format!(": {fault}"));
                 (
                     FaultKind::NotAdmitted,

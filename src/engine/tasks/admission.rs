@@ -7,7 +7,7 @@ use super::markers::Snapshot;
 use crate::engine::client::Voter;
 use crate::engine::connection::Connection;
 use crate::engine::{Engine, until};
-use crate::master::{AdmissionCheck, Fault, FaultKind};
+use crate::master::{AdmissionCheck, Fault, FaultKind, Group};
 use crate::quorum::{
     Admission, InvalidMarker, Known, Marker, MarkerEditor, Moment, Order, Reading, RestartPolicy,
     ServerTime, Verdict, Write,
@@ -139,6 +139,7 @@ impl AdmissionDriver {
     /// without closing its connections.
     pub(super) fn grant_check(&self, master: usize) -> Option<AdmissionCheck> {
         let needed = self.engine.core.settings.watchful
+            || self.group(master).can_fail_over()
             || self.state.borrow().snapshot(master)?.report.replicated;
         needed.then(|| self.continuity_check(master))?
     }
@@ -147,9 +148,14 @@ impl AdmissionDriver {
     pub(super) fn continuity_check(&self, master: usize) -> Option<AdmissionCheck> {
         let state = self.state.borrow();
         Some(AdmissionCheck {
+            key: self.group(master).marker_key(),
             marker: format!("member {} ", state.admission(master)?),
             replication_id: state.snapshot(master)?.report.replication_id.clone(),
         })
+    }
+
+    pub(super) fn group(&self, master: usize) -> &Group {
+        &self.engine.core.settings.groups[master]
     }
 
     /// Identifies the master's current admission.
@@ -249,6 +255,7 @@ impl AdmissionDriver {
         let state = &self.state;
         // The steps of a new deployment do not depend on the time, and so save a round trip.
         let undated = matches!(order.write, Write::Claim | Write::Commit)
+            && !self.group(master).can_fail_over()
             && state.borrow().witnessed[master].is_none();
         let latest = state.borrow().snapshot(master).filter(|_| undated).cloned();
         let old = match latest {

@@ -5,8 +5,9 @@
 
 use super::maintenance::Outcomes;
 use super::repair::{REPAIR_KEY, Repairs};
-use crate::engine::client::{Command, Replay, into_result};
+use crate::engine::client::{Command, Replay};
 use crate::master::counters::{FLOORS, floor_key, parse_counter, storage_of};
+use crate::master::parse::into_result;
 use crate::master::{Fault, FaultKind, Key, LINEAGE_KEY, Script, ask, counter_of, note_of, parse};
 use crate::quorum::RESERVED_PREFIX;
 

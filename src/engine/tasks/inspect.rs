@@ -2,8 +2,9 @@
 
 use crate::answer::{Answer, MasterAnswer};
 use crate::engine::Engine;
-use crate::engine::client::{Command, Replay, into_result};
+use crate::engine::client::{Command, Replay};
 use crate::engine::replies::Replies;
+use crate::master::parse::into_result;
 use crate::master::{
     Fault, FaultKind, Holder, Key, Keys, Script, ask, channel, holder, parse, spread,
 };

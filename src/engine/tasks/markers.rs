@@ -2,9 +2,8 @@
 
 use super::admission::AdmissionDriver;
 use crate::engine::client::Command;
-use crate::master::counters::record_keys;
-use crate::master::{Fault, LINEAGE_KEY, ServerReport, swap, swapped};
-use crate::quorum::{MARKER_KEY, Marker, Observation};
+use crate::master::{Fault, FaultKind, LINEAGE_KEY, ServerReport, swap, swapped};
+use crate::quorum::{GroupEvidence, Marker, Observation};
 use futures_util::future::try_join;
 
 /// A master's marker and the evidence for judging it.
@@ -15,6 +14,8 @@ pub(super) struct Snapshot {
     stored: [Vec<u8>; 2],
     /// Where a promoted server records its replication ID, or why it cannot.
     lineage_key: Result<Option<Vec<u8>>, Fault>,
+    /// What the statistics of a replicated group show, if they were read.
+    group: Option<GroupEvidence>,
 }
 
 impl Snapshot {
@@ -24,6 +25,7 @@ impl Snapshot {
         seen.has_expiring_keys = self.report.has_expiring_keys;
         seen.lineage_changed =
             matches!(self.lineage_key, Ok(Some(_))) && self.stored[1] != self.replication_id();
+        seen.group = self.group;
         seen
     }
 
@@ -78,10 +80,41 @@ impl AdmissionDriver {
         master: usize,
         statistics: bool,
     ) -> Result<Snapshot, Fault> {
+        if !self.group(master).confirms() {
+            return self.read_with_lineage(master, statistics).await;
+        }
+        // A quarantine may start at the second reading's time, since the first one was confirmed
+        // before that, and a replication ID never comes back (R31).
+        let read = async {
+            let first = self.read_with_lineage(master, false).await?;
+            first.lineage_key.clone()?;
+            if !statistics {
+                return Ok(first);
+            }
+            let second = self.read_with_lineage(master, true).await?;
+            let same = first.report.replication_id == second.report.replication_id;
+            let detail = "its replication ID has just changed";
+            same.then_some(second)
+                .ok_or_else(|| Fault::with_detail(FaultKind::Unconfirmed, detail))
+        };
+        // Unlike an independent master, it must not vote unwatched.
+        read.await
+            .map_err(|fault: Fault| match fault.is_unsupported() {
+                true => Fault::with_detail(
+                    FaultKind::NotAdmitted,
+                    format!("failovers cannot be detected: {fault}"),
+                ),
+                false => fault,
+            })
+    }
+
+    async fn read_with_lineage(&self, master: usize, statistics: bool) -> Result<Snapshot, Fault> {
         let mut snapshot = self.read_with(master, None, statistics).await?;
-        // Other servers also change their replication ID, as when a backup tool attaches.
-        if snapshot.report.has_lineage {
-            for key in record_keys(LINEAGE_KEY, &self.engine.core.settings.prefix) {
+        // Other servers also change their replication ID, as when a backup tool attaches. In a group,
+        // a promoted replica that was never in sync forgets its promotion at that point.
+        if snapshot.report.has_lineage || self.group(master).confirms() {
+            let prefix = &self.engine.core.settings.prefix;
+            for key in self.group(master).record_keys(LINEAGE_KEY, prefix) {
                 match self.read_with(master, Some(key), statistics).await {
                     Err(fault) if fault.is_unsupported() => snapshot.lineage_key = Err(fault),
                     result => return result,
@@ -99,14 +132,20 @@ impl AdmissionDriver {
         statistics: bool,
     ) -> Result<Snapshot, Fault> {
         let (stored, report) = try_join(
-            self.engine
-                .query(master, Command::one(swap(&keys(lineage_key.as_ref()), &[]))),
+            self.engine.query(
+                master,
+                Command::one(swap(&self.keys(master, lineage_key.as_ref()), &[])),
+            ),
             self.engine
                 .query_many(master, ServerReport::commands(statistics)),
         )
         .await?;
+        let report = ServerReport::parse(&report)?;
         Ok(Snapshot {
-            report: ServerReport::parse(&report)?,
+            group: (statistics && self.group(master).can_fail_over()).then_some(GroupEvidence {
+                has_foreign_replica: report.has_foreign_replica,
+            }),
+            report,
             stored: swapped(&stored)?.1,
             lineage_key: Ok(lineage_key),
         })
@@ -119,7 +158,10 @@ impl AdmissionDriver {
         old: &Snapshot,
         new: &Snapshot,
     ) -> Result<bool, Fault> {
-        let keys = keys(old.lineage_key.as_ref().ok().and_then(Option::as_ref));
+        let keys = self.keys(
+            master,
+            old.lineage_key.as_ref().ok().and_then(Option::as_ref),
+        );
         let arguments = [&*old.stored[0], &new.stored[0], &new.stored[1]];
         let reply = self
             .engine
@@ -127,11 +169,9 @@ impl AdmissionDriver {
             .await?;
         Ok(swapped(&reply)?.0)
     }
-}
 
-fn keys(lineage_key: Option<&Vec<u8>>) -> Vec<&[u8]> {
-    [MARKER_KEY.as_bytes()]
-        .into_iter()
-        .chain(lineage_key.map(Vec::as_slice))
-        .collect()
+    fn keys(&self, master: usize, lineage_key: Option<&Vec<u8>>) -> Vec<Vec<u8>> {
+        let marker = self.group(master).marker_key();
+        [marker].into_iter().chain(lineage_key.cloned()).collect()
+    }
 }

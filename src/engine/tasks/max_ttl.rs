@@ -5,10 +5,9 @@
 
 use super::admission::AdmissionDriver;
 use super::markers::Snapshot;
-use super::repair::repair_reads;
+use super::repair::{repair_keys, repair_reads};
 use crate::engine::client::Command;
 use crate::engine::connection::Connection;
-use crate::master::counters::record_keys;
 use crate::master::{Fault, FaultKind, ask, parse};
 use crate::quorum::{Marker, TtlEvidence};
 use futures_util::future::{join, join_all};
@@ -65,7 +64,7 @@ impl AdmissionDriver {
         {
             return;
         }
-        for key in record_keys(super::repair::REPAIR_KEY, &self.engine.core.settings.prefix) {
+        for key in repair_keys(&self.engine.core, master) {
             let note = ask(&[b"SET", &key, unconfirmed(marker).as_bytes()]);
             if self.engine.query(master, Command::one(note)).await.is_ok() {
                 return;
@@ -84,7 +83,7 @@ impl AdmissionDriver {
         let read = async |master| {
             let records = self
                 .engine
-                .query_many(master, repair_reads(&self.engine.core).into());
+                .query_many(master, repair_reads(&self.engine.core, master).into());
             let (snapshot, records) = join(self.read_marker(master, false), records).await;
             let (seen, records) = (snapshot.ok()?.observation(), records.ok()?);
             let note = seen.marker.map(unconfirmed);

@@ -4,12 +4,11 @@
 //! responsive, because any one may have the last copy of a record.
 
 use super::inspect::Inspector;
-use crate::engine::client::{Command, Replay, into_result};
+use crate::engine::client::{Command, Replay};
 use crate::engine::replies::Replies;
 use crate::engine::{Connection, Membership};
-use crate::master::{
-    Fault, FaultKind, ask, look_at_marker, period_record, period_record_of, was_recorded,
-};
+use crate::master::parse::into_result;
+use crate::master::{Fault, FaultKind, ask, period_record, period_record_of, was_recorded};
 use crate::quorum::{MAX_TIMEOUT, Marker, PeriodCheck, PeriodReply, PeriodStep, ServerTime};
 use crate::sys::clock;
 use redis::Value;
@@ -55,7 +54,8 @@ impl Inspector {
         let mut replies = Replies::new(timeout.max(MAX_TIMEOUT));
         for connection in &self.engine.connections {
             // The marker is read second, so that it reveals a flush before the record was read.
-            let commands = vec![period_record(key, start, !reads), look_at_marker()];
+            let marker = self.engine.core.settings.groups[connection.index].marker_key();
+            let commands = vec![period_record(key, start, !reads), ask(&[b"GET", &marker])];
             connection.send(Command::Many(commands), replay, replies.responder());
         }
         let end = clock::now().plus(timeout);

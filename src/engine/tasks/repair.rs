@@ -14,7 +14,6 @@ use super::admission::AdmissionDriver;
 use super::maintenance::Outcomes;
 use crate::engine::client::Command;
 use crate::engine::{Core, Engine, Membership, until};
-use crate::master::counters::record_keys;
 use crate::master::{Fault, FaultKind, ask, parse, swap, swapped};
 use crate::quorum::{CopyStage, Members, Moment, RepairStep, RestartPolicy};
 use crate::sys::clock;
@@ -33,7 +32,7 @@ pub(super) const REPAIR_KEY: &str = "quorumlock:repair";
 const MIN_PAUSE: Duration = Duration::from_millis(250);
 const MAX_PAUSE: Duration = Duration::from_secs(30);
 
-/// Which names a repair covers; an index into [`record_keys`].
+/// Which names a repair covers; an index into [`repair_keys`].
 #[derive(Clone, Copy)]
 enum Scope {
     All,
@@ -97,7 +96,7 @@ impl Repairs {
     pub(super) async fn read_repaired(&self, master: usize, admission: &Arc<str>) -> [bool; 2] {
         let records = self
             .engine
-            .query_many(master, repair_reads(&self.engine.core).into())
+            .query_many(master, repair_reads(&self.engine.core, master).into())
             .await;
         self.learn(master, admission, &records.unwrap_or_default())
     }
@@ -162,7 +161,7 @@ impl Repairs {
         // After a change of the list, a token may be on fewer masters than a quorum. No record shows
         // that, and any quorum has it.
         let level = async |source| match source < self.engine.terms.quorum() {
-            true => match self.level(source, Scope::All).await {
+            true => match self.level(source, self.widest_scope()).await {
                 Err(fault) if fault.kind() == FaultKind::NoPermission => {
                     self.level(source, Scope::OwnPrefix).await
                 }
@@ -171,6 +170,15 @@ impl Repairs {
             false => Ok(()),
         };
         self.engine.on_each(all, level).await
+    }
+
+    /// A Cluster keeps the counters of other prefixes in other slots.
+    fn widest_scope(&self) -> Scope {
+        let mut groups = self.engine.core.settings.groups.iter();
+        match groups.any(|group| group.is_cluster()) {
+            true => Scope::OwnPrefix,
+            false => Scope::All,
+        }
     }
 
     /// Raises the counters of all other masters to those of `source`.
@@ -206,7 +214,7 @@ impl Repairs {
         let prefix = &self.engine.core.settings.prefix;
         let repaired = self.complete.borrow().get(&master).cloned();
         if let Some(admission) = repaired.filter(|_| !prefix.is_empty()) {
-            let [_, key] = record_keys(REPAIR_KEY, prefix);
+            let [_, key] = repair_keys(&self.engine.core, master);
             self.engine
                 .query(
                     master,
@@ -250,7 +258,7 @@ impl Repairs {
             .run()
             .await
         };
-        match copy(Scope::All).await {
+        match copy(self.widest_scope()).await {
             Err(fault)
                 if matches!(
                     fault.kind(),
@@ -342,8 +350,7 @@ impl Transfer<'_> {
     }
 
     async fn swap_record(&self, arguments: &[&[u8]]) -> Result<(bool, Vec<u8>), Fault> {
-        let key = &record_keys(REPAIR_KEY, &self.repairs.engine.core.settings.prefix)
-            [self.scope as usize];
+        let key = &repair_keys(&self.repairs.engine.core, self.target)[self.scope as usize];
         let (wrote, [record, _]) = swapped(&self.write(swap(&[key], arguments)).await?)?;
         Ok((wrote, record))
     }
@@ -393,6 +400,10 @@ fn complete_record(admission: &str) -> String {
 }
 
 /// Reads the records that say whether a master is repaired.
-pub(super) fn repair_reads(core: &Core) -> [Cmd; 2] {
-    record_keys(REPAIR_KEY, &core.settings.prefix).map(|key| ask(&[b"GET", &key]))
+pub(super) fn repair_reads(core: &Core, master: usize) -> [Cmd; 2] {
+    repair_keys(core, master).map(|key| ask(&[b"GET", &key]))
+}
+
+pub(super) fn repair_keys(core: &Core, master: usize) -> [Vec<u8>; 2] {
+    core.settings.groups[master].record_keys(REPAIR_KEY, &core.settings.prefix)
 }

@@ -199,7 +199,7 @@ impl Run<'_> {
                     locks
                         .map(note_of)
                         .map(get)
-                        .chain(repair_reads(&restorer.engine.core)),
+                        .chain(repair_reads(&restorer.engine.core, master)),
                 );
             }
             reads.extend(checks[master].iter().flat_map(|check| check.commands()));

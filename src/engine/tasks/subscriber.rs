@@ -171,8 +171,10 @@ impl Subscriptions {
             &self.engine.connections[master].endpoint,
             self.engine.core.settings.connect_timeout,
         );
+        let group = &self.engine.core.settings.groups[master];
+        let endpoint = group.recall(endpoint, limit).await?;
         let subscriber =
-            Subscriber::connect(endpoint, limit, move |push| drop(sender.send(push))).await?;
+            Subscriber::connect(&endpoint, limit, move |push| drop(sender.send(push))).await?;
         let deliver = async {
             loop {
                 match pushes.recv().await {

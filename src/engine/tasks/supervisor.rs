@@ -2,13 +2,15 @@
 //!
 //! A socket is replaced when it breaks, when a reply shows that it leads to the wrong server, and
 //! when it stays silent while a new one completes its handshake. That race distinguishes a dead path
-//! from a slow server, which would answer the old socket first. Every connect resolves the name anew.
+//! from a slow server, which would answer the old socket first. Every connect resolves the name, or
+//! finds the primary of a group, anew.
 
 use super::admission::AdmissionDriver;
+use crate::config::group::Node;
 use crate::engine::client::{Encoded, Link, Replay, Status};
 use crate::engine::connection::Connection;
 use crate::engine::{Engine, until};
-use crate::master::{Connected, Fault, FaultKind, NotifyMode, connect, look_at_marker};
+use crate::master::{Connected, Fault, FaultKind, NotifyMode, ask, connect};
 use crate::quorum::{ErrorClass, Moment, Retry};
 use crate::sys::{clock, random};
 use futures_util::StreamExt;
@@ -38,6 +40,8 @@ const FLAP_PAUSE: Duration = Duration::from_millis(20);
 struct Socket {
     connected: Connected,
     closed: Arc<Notify>,
+    /// Where discovery led, if the master has any.
+    primary: Option<Node>,
 }
 
 impl Socket {
@@ -119,7 +123,7 @@ impl Supervisor {
             return;
         };
         self.engine.spawn(async move |engine| {
-            let barrier = look_at_marker();
+            let barrier = ask(&[b"GET", &engine.core.settings.groups[master].marker_key()]);
             let arrived = socket.connected.connection.send_packed_command(&barrier);
             if let Some(Ok(_)) = until(clock::now().plus(ttl), arrived).await {
                 for claim in claims
@@ -139,8 +143,15 @@ impl Supervisor {
         let closed = Arc::new(Notify::new());
         let notify = Arc::clone(&closed);
         let timeout = self.engine.core.settings.connect_timeout;
-        let connected = connect(&connection.endpoint, timeout, move || notify.notify_one()).await?;
-        Ok(Socket { connected, closed })
+        let group = &self.engine.core.settings.groups[connection.index];
+        let endpoint = Box::pin(group.locate(&connection.endpoint, timeout)).await?;
+        let primary = group.primary();
+        let connected = connect(&endpoint, group, timeout, move || notify.notify_one()).await?;
+        Ok(Socket {
+            connected,
+            closed,
+            primary,
+        })
     }
 
     /// Opens a socket unless one is given, and checks that its server may vote.
@@ -203,6 +214,12 @@ impl Supervisor {
         // A batch's future is dropped only when the socket is retired.
         let mut in_flight = FuturesOrdered::new();
         let mut closed = pin!(socket.closed.notified());
+        let settings = &self.engine.core.settings;
+        let mut failed_over = Box::pin(settings.groups[connection.index].failed_over(
+            &connection.endpoint,
+            socket.primary.as_ref(),
+            settings.connect_timeout,
+        ));
         let mut replacement = None;
         loop {
             while let Some(batch) = self.poll_batch(connection.index) {
@@ -216,6 +233,7 @@ impl Supervisor {
                 biased;
                 replies = in_flight.next(), if !in_flight.is_empty() => replies,
                 () = &mut closed => return (Fault::new(FaultKind::ConnectionLost), None),
+                fault = &mut failed_over => return (fault, None),
                 Some(next) = OptionFuture::from(replacement.as_mut()), if connection.is_up() => {
                     return (Fault::new(FaultKind::Unresponsive), Some(next));
                 }

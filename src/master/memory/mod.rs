@@ -21,6 +21,7 @@ mod store;
 mod tests;
 mod wire;
 
+use crate::config::group::Node;
 use crate::quorum::Moment;
 use futures_util::future::BoxFuture;
 use process::Process;
@@ -53,6 +54,11 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Stream for S {}
 pub(crate) trait Route: fmt::Debug + Send + Sync + RefUnwindSafe {
     /// Opens a stream that the master has [accepted](Memory::accept).
     fn open(self: Arc<Self>) -> BoxFuture<'static, io::Result<Box<dyn Stream>>>;
+
+    /// The route to another server of the same group, if there is one.
+    fn at(&self, _: &Node) -> Option<Arc<dyn Route>> {
+        None
+    }
 }
 
 /// Connects through `route`, in the runtime that this is called in.

@@ -25,6 +25,15 @@ pub struct Observation {
     pub lineage_changed: bool,
     /// The server has keys with an expiry, which may be locks.
     pub has_expiring_keys: bool,
+    /// Set for the primary of a replicated group.
+    pub(crate) group: Option<GroupEvidence>,
+}
+
+/// What a primary's statistics show about its group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct GroupEvidence {
+    /// A replica has come to it with the history of another primary.
+    pub(crate) has_foreign_replica: bool,
 }
 
 impl Observation {
@@ -36,6 +45,7 @@ impl Observation {
             never_deleted: false,
             lineage_changed: false,
             has_expiring_keys: false,
+            group: None,
         }
     }
 }
@@ -140,13 +150,17 @@ impl<R: Rules> MarkerEditor<R> {
             .copied()
             .flatten()
             .filter(|_| R::WITNESS);
-        if before.is_some() && matches!(order.write, Write::Claim | Write::Seen) {
+        let had_members = before.is_some() || self.may_replace_a_primary(seen);
+        if had_members && matches!(order.write, Write::Claim | Write::Seen) {
             order.write = Write::Quarantine;
         }
         // The uptime says nothing if the process may have been flushed, or may have been running
-        // while this client still used its predecessor.
+        // while this client still used its predecessor, or while its group followed another primary.
         let mut server = seen.server;
-        if before.is_some() || R::FLUSHED_IS_YOUNG && seen.marker.is_none() && !seen.never_deleted {
+        if before.is_some()
+            || seen.group.is_some()
+            || R::FLUSHED_IS_YOUNG && seen.marker.is_none() && !seen.never_deleted
+        {
             server.uptime = Duration::ZERO;
         }
         let current = self.interpret(seen, before);
@@ -166,6 +180,13 @@ impl<R: Rules> MarkerEditor<R> {
             .filter(|ttl| self.accepts(*ttl));
         marker.longest_ttl = stored.unwrap_or_else(|| self.prevailing_ttl(witnessed));
         Some(marker)
+    }
+
+    /// Whether the only master is a group that may have lost its marker in a failover, or by copying
+    /// a primary that restarted empty. No other master can show that the deployment is not new (R31).
+    fn may_replace_a_primary(&self, seen: &Observation) -> bool {
+        let group = seen.group.filter(|_| self.config.masters == 1);
+        group.is_some_and(|group| seen.server.promoted || group.has_foreign_replica)
     }
 
     /// The maximum TTL for a new marker: the next one once any master was seen to have it.

@@ -42,6 +42,8 @@ mod tests;
 mod view;
 mod write;
 
+#[cfg(feature = "client")]
+pub(crate) use editor::GroupEvidence;
 pub use editor::{MarkerEditor, Observation};
 pub use marker::{MARKER_KEY, Marker, MarkerError, MarkerState, RunId, ServerTime};
 #[cfg(feature = "client")]

@@ -1,8 +1,9 @@
 //! Copies one master's fencing counters and floors to others, page by page. It only ever raises them.
 
 use super::{Repairs, Scope};
-use crate::engine::client::{Command, into_result};
+use crate::engine::client::Command;
 use crate::master::counters::{FLOORS, floor_key, parse_counter, raise_floors};
+use crate::master::parse::into_result;
 use crate::master::{Fault, FaultKind, Keys, ask, counter_of, spread};
 use crate::quorum::{CopyStage, Fence, Members};
 use futures_util::future::try_join_all;

@@ -1,0 +1,111 @@
+//! A replicated group that acts as one master (R31).
+//!
+//! Safety rests on [confirmed writes](confirm) and the quarantine alone. [Discovery](discovery) only
+//! finds an address, and a wrong one costs time.
+
+mod confirm;
+mod discovery;
+
+pub(crate) use confirm::Confirmation;
+
+use super::counters::note_of;
+use super::{Fault, FaultKind};
+use crate::config::Topology;
+use crate::config::group::GroupConfig;
+use crate::quorum::MARKER_KEY;
+use redis::Value;
+use std::sync::Mutex;
+
+/// How one master is replicated. The default is an independent server.
+#[derive(Default)]
+pub(crate) struct Group {
+    config: GroupConfig,
+    /// In a Cluster, the prefix's hash tag with its braces.
+    tag: Vec<u8>,
+    found: Mutex<discovery::Found>,
+}
+
+impl Group {
+    /// Fails for a Cluster if `prefix` has no hash tag.
+    pub(crate) fn new(config: GroupConfig, prefix: &[u8]) -> Result<Self, String> {
+        let tag = match config.topology {
+            Topology::Cluster => hash_tag(prefix).ok_or(
+                "in a Cluster all keys must share a slot, so the prefix needs a hash tag: a name \
+                 in braces, as in the prefix '{locks}:'",
+            )?,
+            Topology::Single | Topology::Sentinel => &[],
+        };
+        Ok(Self {
+            config,
+            tag: tag.to_vec(),
+            found: Mutex::default(),
+        })
+    }
+
+    /// Whether the URL has `replicas`, and so says that another server can take over.
+    pub(crate) fn can_fail_over(&self) -> bool {
+        self.config.replicas.is_some()
+    }
+
+    pub(crate) fn is_cluster(&self) -> bool {
+        self.config.topology == Topology::Cluster
+    }
+
+    /// Whether both are sent the same commands for the same requests.
+    pub(crate) fn encodes_like(&self, other: &Self) -> bool {
+        self.config.replicas == other.config.replicas && self.tag == other.tag
+    }
+
+    /// The key of a record about the whole master.
+    fn key(&self, name: &str) -> Vec<u8> {
+        [name.as_bytes(), &self.tag].concat()
+    }
+
+    pub(crate) fn marker_key(&self) -> Vec<u8> {
+        self.key(MARKER_KEY)
+    }
+
+    /// The two places of a record: its own key, and one among the notes of `prefix`, for a user
+    /// whose ACL does not allow the first.
+    pub(crate) fn record_keys(&self, name: &str, prefix: &[u8]) -> [Vec<u8>; 2] {
+        [self.key(name), note_of(&[prefix, name.as_bytes()].concat())]
+    }
+
+    /// In a Cluster, makes a redirect the transient failure of its whole request.
+    pub(crate) fn classify(&self, result: Result<Value, Fault>) -> Result<Value, Fault> {
+        if !self.is_cluster() {
+            return result;
+        }
+        let result = result.map_err(Fault::in_cluster)?;
+        for value in result.as_sequence().unwrap_or_default() {
+            if let Value::ServerError(error) = value {
+                let fault = Fault::from_redis(error.clone().into()).in_cluster();
+                if fault.kind() == FaultKind::Redirected {
+                    return Err(fault);
+                }
+            }
+        }
+        Ok(result)
+    }
+}
+
+/// The part of a key that decides its slot: from its first `{` to the next `}`, unless that is empty.
+fn hash_tag(prefix: &[u8]) -> Option<&[u8]> {
+    let tag = &prefix[prefix.iter().position(|byte| *byte == b'{')?..];
+    let end = tag.iter().position(|byte| *byte == b'}')?;
+    (end > 1).then_some(&tag[..=end])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_first_braces_are_a_hash_tag() {
+        assert_eq!(hash_tag(b"a}{b}{c}:"), Some(&b"{b}"[..]));
+        assert_eq!(hash_tag(b"{{b}}"), Some(&b"{{b}"[..]));
+        for untagged in ["", "locks:", "{}{b}", "{locks"] {
+            assert_eq!(hash_tag(untagged.as_bytes()), None, "{untagged}");
+        }
+    }
+}
