@@ -38,22 +38,7 @@ impl Fleet {
         count: usize,
         settings: impl Fn(usize) -> ServerBuilder,
     ) -> Result<Self, StartError> {
-        let builders: Vec<_> = (0..count).map(settings).collect();
-        let started: Vec<_> = thread::scope(|scope| {
-            let threads: Vec<_> = builders
-                .into_iter()
-                .map(|builder| scope.spawn(|| builder.start()))
-                .collect();
-            threads
-                .into_iter()
-                .map(|thread| {
-                    thread
-                        .join()
-                        .unwrap_or_else(|_| fail("a server's start-up thread panicked"))
-                })
-                .collect()
-        });
-        let mut servers: Vec<Server> = started.into_iter().collect::<Result<_, _>>()?;
+        let mut servers = start_all((0..count).map(settings))?;
         if let ([_, _, .., last], Some(delay)) = (&mut servers[..], configured_delay()?) {
             let relay = Relay::try_to(last.address())?;
             relay.replace_lag(delay);
@@ -160,6 +145,26 @@ impl Deref for Fleet {
     fn deref(&self) -> &[Server] {
         &self.servers
     }
+}
+
+/// Starts the servers in parallel. If one fails, the others are killed.
+pub(crate) fn start_all(
+    builders: impl IntoIterator<Item = ServerBuilder>,
+) -> Result<Vec<Server>, StartError> {
+    thread::scope(|scope| {
+        let threads: Vec<_> = builders
+            .into_iter()
+            .map(|builder| scope.spawn(|| builder.start()))
+            .collect();
+        threads
+            .into_iter()
+            .map(|thread| {
+                thread
+                    .join()
+                    .unwrap_or_else(|_| fail("a server's start-up thread panicked"))
+            })
+            .collect()
+    })
 }
 
 fn configured_delay() -> std::io::Result<Option<Duration>> {

@@ -5,6 +5,7 @@
 //!
 //! * [`Server`] and [`Fleet`]: server processes in temporary directories, removed on drop, with
 //!   optionally adjustable wall clocks ([`Shift`]);
+//! * [`Group`], [`SentinelGroup`] and [`Cluster`]: replicated servers that fail over on request;
 //! * [`ClientProcess`]: a client that can be paused and killed;
 //! * [`Relay`]: a TCP proxy that logs requests and can delay, hold or drop traffic;
 //! * [`ScriptedMaster`]: a real server behind a proxy that replaces chosen replies;
@@ -43,6 +44,7 @@ mod postgres;
 mod process;
 mod program;
 mod relay;
+mod replicated;
 mod resp;
 mod scratch;
 mod scripted;
@@ -62,6 +64,7 @@ pub use postgres::{Database, PgBouncer, Postgres, PostgresBuilder, SqlError};
 pub use process::Process;
 pub use program::Flavour;
 pub use relay::{Answer, Close, Connections, Exchange, Relay, Rule};
+pub use replicated::{Cluster, Group, Migration, SentinelGroup};
 pub use resp::{CommandParser, Reply};
 pub use scripted::{
     ConnectFault, Fault, FaultRule, RuleId, ScriptCall, ScriptedMaster, Store, WRONG_TYPE,

@@ -98,6 +98,15 @@ impl Server {
             .map(|port| format!("rediss://localhost:{port}"))
     }
 
+    /// The port for replicas and Sentinels, which use TLS if it is enabled.
+    pub(crate) fn peer_port(&self) -> u16 {
+        self.config.tls_port.unwrap_or(self.config.port)
+    }
+
+    pub(crate) fn password(&self) -> Option<&str> {
+        self.config.password.as_deref()
+    }
+
     /// The path of the Unix socket, if enabled.
     #[must_use]
     pub fn socket(&self) -> Option<&Path> {

@@ -90,7 +90,9 @@ pub struct ServerBuilder {
     port: Option<u16>,
     socket: bool,
     shifted_clock: bool,
-    tls: Option<TlsFiles>,
+    pub(crate) tls: Option<TlsFiles>,
+    /// The configuration file that makes it a Sentinel.
+    pub(crate) sentinel: Option<String>,
 }
 
 impl ServerBuilder {
@@ -193,6 +195,11 @@ impl ServerBuilder {
         let clock = self.shifted_clock.then(|| WallClock::set_up(folder));
         let clock = clock.transpose().map_err(StartError::NoClock)?;
         let mut args = base_args(port, folder);
+        if let Some(configuration) = &self.sentinel {
+            let file = folder.join("sentinel.conf");
+            fs::write(&file, configuration)?;
+            args.splice(..0, [file.into(), "--sentinel".into()]);
+        }
         if clock.is_some() {
             args.extend(["--jemalloc-bg-thread".into(), "no".into()]);
         }

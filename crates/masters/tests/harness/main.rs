@@ -9,6 +9,7 @@ mod client;
 mod local;
 mod postgres;
 mod relay;
+mod replicated;
 mod scripted;
 mod servers;
 mod wallclock;
