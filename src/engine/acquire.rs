@@ -10,6 +10,7 @@ use super::{Claim, Core, LockState};
 use crate::answer::Answer;
 use crate::error::{Error, ErrorKind};
 use crate::master::{Key, Keys, primitive_for};
+use crate::quorum::waiter::Refused;
 use crate::quorum::{AcquireOutcome, Fanout, Lease, Members, Moment, Tally, Vote};
 use crate::telemetry::Votes;
 use std::sync::Arc;
@@ -60,26 +61,24 @@ pub(crate) struct AcquireRequest {
     pub(crate) skips_slow: bool,
 }
 
+impl AcquireRequest {
+    /// The [`deadline`](Self::deadline), or a moment that never comes.
+    pub(crate) fn end(&self) -> Moment {
+        self.deadline.unwrap_or(Moment::MAX)
+    }
+}
+
 /// An attempt that did not yield a lock. Its rollback is queued.
 #[derive(Debug)]
 pub(crate) struct Refusal {
-    pub(crate) outcome: AcquireOutcome,
+    /// What a waiter decides by.
+    pub(crate) summary: Refused,
     pub(crate) kind: ErrorKind,
-    pub(crate) tally: Tally,
     pub(crate) answers: Vec<Answer>,
     /// The masters that denied, each with the conflicting key.
     pub(crate) conflicts: Vec<(usize, Key)>,
-    pub(crate) denied_by_probe: bool,
-    /// A socket was replaced during the attempt, so that another attempt may fare better.
-    pub(crate) reconnected: bool,
     /// The attempt went ahead without a master that was still connecting.
     pub(crate) incomplete: bool,
-    /// A generous estimate of an attempt's duration.
-    pub(crate) round_time: Duration,
-    /// The master that the next probe would ask.
-    pub(crate) probe: Option<usize>,
-    /// When enough quarantines end for a quorum to vote.
-    pub(crate) quorum_at: Option<Moment>,
 }
 
 pub(super) type AttemptResult = Result<(Arc<LockState>, Votes), Box<Refusal>>;
@@ -90,20 +89,13 @@ impl Core {
     /// # Cancel safety
     /// Dropping the future rolls the attempt back.
     pub(crate) async fn attempt(&self, request: &AcquireRequest) -> Result<AttemptResult, Error> {
-        let token = self.tokens.draw();
-        let token = if request.shared {
-            token.shared()
-        } else {
-            token
-        };
+        let mut token = self.tokens.draw();
+        if request.shared {
+            token = token.shared();
+        }
         let primitive = primitive_for(&request.keys, &token, request.fenced);
-        let claim = Claim::new(
-            primitive,
-            request.keys.clone(),
-            token,
-            request.lease.ttl_ms(),
-            Members::NONE,
-        );
+        let ttl_ms = request.lease.ttl_ms();
+        let claim = Claim::new(primitive, request.keys.clone(), token, ttl_ms);
         let mut rollback = RollbackOnDrop {
             core: self,
             claim: Some(Arc::clone(&claim)),
@@ -119,10 +111,8 @@ impl Core {
         if let Ok((lock, votes)) = &result
             && !lock.has_more_than(request.min_validity)
         {
-            return Ok(Err(Box::new(Refusal::too_slow(
-                self.addresses.len(),
-                votes.granted,
-            ))));
+            let refusal = Refusal::too_slow(self.addresses.len(), votes.granted);
+            return Ok(Err(Box::new(refusal)));
         }
         rollback.claim = None;
         Ok(result)
@@ -150,17 +140,20 @@ impl Refusal {
             tally.record(master, Vote::Granted);
         }
         Self {
-            outcome: AcquireOutcome::TooSlow,
+            summary: Refused {
+                outcome: AcquireOutcome::TooSlow,
+                held: false,
+                tally,
+                denied_by_probe: false,
+                reconnected: false,
+                round_time: Duration::ZERO,
+                probe: None,
+                quorum_at: None,
+            },
             kind: ErrorKind::TooSlow,
             answers: answers(&tally, &[], false),
-            tally,
             conflicts: Vec::new(),
-            denied_by_probe: false,
-            reconnected: false,
             incomplete: false,
-            round_time: Duration::ZERO,
-            probe: None,
-            quorum_at: None,
         }
     }
 }

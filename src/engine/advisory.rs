@@ -24,7 +24,9 @@ pub enum DisabledFeature {
 impl fmt::Display for DisabledFeature {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-Self::HolderIdentity => "holder identity is off: the ACL user needs ~quorumlock:holder:*",
+            Self::HolderIdentity => {
+                "holder identity is off: the ACL user needs ~quorumlock:holder:*"
+            }
             Self::FairWaiting => {
                 "fair waiting is off: the ACL user needs ~quorumlock:queue:*, with +time +publish &quorumlock:free:*"
             }
@@ -37,6 +39,10 @@ impl Core {
         let (mut disabled, now) = (lock(&self.disabled), clock::now());
         disabled.retain(|_, until| now < *until);
         disabled.keys().copied().collect()
+    }
+
+    pub(crate) fn is_disabled(&self, feature: DisabledFeature) -> bool {
+        self.disabled_features().contains(&feature)
     }
 
     /// Turns `feature` off for a while if `fault` is a missing permission.

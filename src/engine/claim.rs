@@ -1,7 +1,9 @@
 //! One token's presence on the masters, from its first SET to its last delete.
 
-use crate::master::{Keys, Primitive};
-use crate::quorum::{Members, Token};
+use super::Core;
+use crate::error::Error;
+use crate::master::{Keys, Primitive, primitive_for};
+use crate::quorum::{BadInput, Members, Token};
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
@@ -29,20 +31,38 @@ pub(crate) struct Claim {
     ended: AtomicBool,
 }
 
+impl Core {
+    /// The claim of a lock that was acquired elsewhere, and may be on any master for `ttl`.
+    pub(crate) fn foreign_claim(
+        &self,
+        keys: Keys,
+        token: &str,
+        ttl: Duration,
+    ) -> Result<Arc<Claim>, Error> {
+        if token.is_empty() {
+            return Err(Error::bad_input(BadInput::EmptyToken));
+        }
+        let token = Token::from_text(token);
+        let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
+        let claim = Claim::new(primitive_for(&keys, &token, false), keys, token, ttl_ms);
+        claim.written.0.store(self.all_masters().to_bits(), Relaxed);
+        Ok(claim)
+    }
+}
+
 impl Claim {
-    /// Creates a claim whose keys may already exist on `written`, for at most `ttl_ms`.
-    pub(crate) fn new(
+    /// Creates a claim whose keys will exist for at most `ttl_ms`, unless they are extended.
+    pub(super) fn new(
         primitive: &'static dyn Primitive,
         keys: Keys,
         token: Token,
         ttl_ms: u64,
-        written: Members,
     ) -> Arc<Self> {
         Arc::new(Self {
             keys,
             token,
             primitive,
-            written: AtomicMembers(AtomicU64::new(written.to_bits())),
+            written: AtomicMembers::default(),
             granted: AtomicMembers::default(),
             deleting: AtomicMembers::default(),
             deleted: AtomicMembers::default(),

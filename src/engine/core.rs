@@ -3,9 +3,9 @@
 use super::queue::WaitQueues;
 use super::request::Request;
 use super::ticket::Contended;
-use super::{Attempts, DisabledFeature, Membership, WakeUps};
+use super::{AcquireRequest, Attempts, DisabledFeature, Membership, WakeUps};
 use crate::answer::{Answer, MasterAnswer};
-use crate::error::Error;
+use crate::error::{Error, ErrorKind};
 use crate::master::{Group, Key, Keys};
 use crate::quorum::{
     AdmissionConfig, BadInput, Fence, Lease, MarkerEditor, Members, Moment, QuorumConfig,
@@ -26,6 +26,9 @@ use tokio::sync::mpsc::UnboundedSender;
 /// Long enough that a busy host's pauses do not lose the lock, short enough that a crashed
 /// holder's resource is free again within half a minute.
 const DEFAULT_TTL: Duration = Duration::from_secs(30);
+
+/// The TTL from which operations without a lease derive their timeout.
+pub(super) const NOMINAL_TTL: Duration = Duration::from_secs(10);
 
 /// A handle's validated settings.
 pub(crate) struct Settings {
@@ -150,16 +153,22 @@ impl Core {
         Ok(())
     }
 
+    /// The timeout of an operation without a lease.
+    pub(crate) fn timeout(&self) -> Duration {
+        self.settings.terms.timeout_for(NOMINAL_TTL)
+    }
+
+    pub(crate) fn quorum(&self) -> usize {
+        self.settings.terms.quorum()
+    }
+
     pub(crate) fn all_masters(&self) -> Members {
         (0..self.addresses.len()).collect()
     }
 
     pub(crate) fn memberships(&self) -> Vec<Membership> {
-        let now = clock::now();
-        lock(&self.verdicts)
-            .iter()
-            .map(|verdict| Membership::of(*verdict, now))
-            .collect()
+        let (verdicts, now) = (lock(&self.verdicts), clock::now());
+        Vec::from_iter(verdicts.iter().map(|verdict| Membership::of(*verdict, now)))
     }
 
     /// Attaches each master's index and address to its answer.
@@ -168,6 +177,11 @@ impl Core {
         answers
             .map(|(index, answer)| MasterAnswer::new(index, &self.addresses[index], answer))
             .collect()
+    }
+
+    /// The error that these `answers` led to.
+    pub(crate) fn error(&self, kind: ErrorKind, resources: &Keys, answers: Vec<Answer>) -> Error {
+        Error::of_masters(kind, resources, self.label(answers))
     }
 
     /// Validates a resource name and returns its key (R28).
@@ -203,25 +217,11 @@ impl Core {
     }
 
     /// Reorders fencing tokens from sorted key order to the caller's order.
-    pub(crate) fn in_caller_order(
-        &self,
-        resources: &Keys,
-        keys: &Keys,
-        of: &[Fence],
-    ) -> Box<[Fence]> {
-        let place = |name: &Key| {
-            let name = &**name;
-            let own = |key: &Key| {
-                key.get(self.settings.prefix.len()..)
-                    .unwrap_or_default()
-                    .cmp(name)
-            };
-            keys.as_slice().binary_search_by(own)
-        };
-        let numbers = resources
-            .iter()
-            .filter_map(|name| of.get(place(name).ok()?).copied());
-        numbers.collect()
+    pub(crate) fn in_caller_order(&self, request: &AcquireRequest, of: &[Fence]) -> Box<[Fence]> {
+        let (keys, prefix) = (request.keys.as_slice(), self.settings.prefix.len());
+        let place = |name: &Key| keys.binary_search_by(|key| key[prefix..].cmp(name)).ok();
+        let fence = |name| of.get(place(name)?).copied();
+        request.resources.iter().filter_map(fence).collect()
     }
 
     fn prefixed(&self, resource: &Key) -> Key {
@@ -239,12 +239,8 @@ impl Core {
 
     /// Validates a TTL (R28).
     pub(crate) fn lease(&self, ttl: Duration) -> Result<Lease, Error> {
-        Lease::new(
-            ttl,
-            self.settings.admission.drift,
-            self.settings.admission.longest_ttl,
-        )
-        .map_err(Error::bad_input)
+        let config = &self.settings.admission;
+        Lease::new(ttl, config.drift, config.longest_ttl).map_err(Error::bad_input)
     }
 }
 

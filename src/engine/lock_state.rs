@@ -3,7 +3,7 @@
 //! Readers compare the deadline with the clock themselves, so they are right even if the engine
 //! thread is stuck (R15). In a forked child they touch no mutex and report a loss (R30).
 
-use super::{AcquireRequest, Claim, Core};
+use super::{Claim, Core};
 use crate::answer::{Answer, MasterAnswer};
 use crate::error::Error;
 use crate::master::Keys;
@@ -43,27 +43,21 @@ struct Inner {
 impl LockState {
     pub(crate) fn new(
         core: &Arc<Core>,
-        request: &AcquireRequest,
+        resources: Keys,
         claim: Arc<Claim>,
-        valid_until: Moment,
+        hold: Hold,
         now: Moment,
     ) -> Self {
         Self {
             core: Arc::clone(core),
             claim,
-            resources: request.resources.clone(),
-            slot: request.slot,
+            trace: HoldTrace::new(&core.telemetry, resources.clone(), now),
+            resources,
+            slot: None,
             fences: Box::default(),
             fence_may_repeat: false,
-            trace: HoldTrace::new(&core.telemetry, request.resources.clone(), now),
             inner: Mutex::new(Inner {
-                hold: Hold::begin(
-                    request.lease,
-                    valid_until,
-                    request.watchdog,
-                    request.max_hold,
-                    now,
-                ),
+                hold,
                 active: false,
                 scheduled_at: None,
                 fence_durability: None,
@@ -82,10 +76,8 @@ impl LockState {
         }
         let mut inner = lock(&self.inner);
         inner.active = true;
-        let loss = inner
-            .hold
-            .loss()
-            .or(self.core.has_failed().then_some(Loss::WatchdogDied));
+        let failed = self.core.has_failed().then_some(Loss::WatchdogDied);
+        let loss = inner.hold.loss().or(failed);
         drop(inner);
         if let Some(loss) = loss {
             self.lose(loss);
@@ -170,33 +162,19 @@ impl LockState {
 
     /// The error for a lock that is no longer held.
     pub(crate) fn lost_error(&self) -> Error {
-        let loss = self.loss().unwrap_or_else(|| {
-            if self.is_ended() {
-                Loss::LetGo
-            } else {
-                Loss::Expired
-            }
+        let loss = self.loss().unwrap_or_else(|| match self.is_ended() {
+            true => Loss::LetGo,
+            false => Loss::Expired,
         });
         Error::lost(loss, &self.resources, self.last_answers())
     }
 
-    /// Waits until the lock is lost. Never returns if it is released first.
-    pub(crate) async fn lost(&self) -> Loss {
+    /// Waits until `poll` has a result, which only an extension, a loss or the release may bring about.
+    pub(crate) async fn wait_for<T>(&self, poll: impl Fn() -> Option<T>) -> T {
         loop {
             let changed = self.changed.notified();
-            if let Some(loss) = self.loss() {
-                return loss;
-            }
-            changed.await;
-        }
-    }
-
-    /// Waits until the validity has moved beyond `seen`, or the lock is lost or released.
-    pub(crate) async fn moved(&self, seen: Moment) {
-        loop {
-            let changed = self.changed.notified();
-            if self.loss().is_some() || self.valid_until() > seen || self.is_ended() {
-                return;
+            if let Some(result) = poll() {
+                return result;
             }
             changed.await;
         }

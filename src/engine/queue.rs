@@ -1,8 +1,8 @@
 //! First-come, first-served queues of one handle's waiters, one per key (R12).
 //!
-//! Only the head of a queue asks the masters, and those for whom it has left room. A waiter for several keys goes when no earlier waiter
-//! blocks any of them, and then blocks only the keys that it is asking or waiting for. Otherwise it
-//! could keep a free key from the very task whose lock it waits for.
+//! Only the head of a queue asks the masters, and those for whom it has left room. A waiter for
+//! several keys goes when no earlier waiter blocks any of them, and then blocks only the keys that it
+//! is asking or waiting for. Otherwise it could keep a free key from the task whose lock it waits for.
 //!
 //! Callers use the queues directly, so that any number of waiters costs the engine thread nothing.
 //!
@@ -82,16 +82,14 @@ impl WaitQueues {
             }
             Keys::Set(_) => !state.admit_or_park(id, &keys),
         };
-        state.waiters.insert(
-            id,
-            Waiter {
-                keys: keys.clone(),
-                kind,
-                mailbox: Arc::clone(&mailbox),
-                parked,
-                refusal: None,
-            },
-        );
+        let waiter = Waiter {
+            keys: keys.clone(),
+            kind,
+            mailbox: Arc::clone(&mailbox),
+            parked,
+            refusal: None,
+        };
+        state.waiters.insert(id, waiter);
         QueueEntry {
             queues: self,
             id,
@@ -125,9 +123,9 @@ impl WaitQueues {
             }
         }
         let heads: BTreeSet<u64> = keys.iter().filter_map(|key| state.first(key)).collect();
-        heads
-            .into_iter()
-            .for_each(|id| state.post(id, WaiterEvent::ReleasedLocally));
+        for id in heads {
+            state.post(id, WaiterEvent::ReleasedLocally);
+        }
     }
 
     /// Makes every waiter check whether the handle is still open.
@@ -141,20 +139,14 @@ impl WaitQueues {
 impl Line {
     /// The earliest waiter that blocks this key.
     fn first(&self) -> Option<u64> {
-        self.singles
-            .front()
-            .into_iter()
-            .chain(self.sets.first())
-            .min()
-            .copied()
+        let firsts = [self.singles.front(), self.sets.first()];
+        firsts.into_iter().flatten().min().copied()
     }
 
     /// The earliest parked waiter, if this key no longer blocks it.
     fn unblocked(&self) -> Option<u64> {
-        self.parked
-            .first()
-            .copied()
-            .filter(|id| self.first().is_none_or(|first| *id < first))
+        let id = *self.parked.first()?;
+        self.first().is_none_or(|first| id < first).then_some(id)
     }
 }
 
@@ -168,10 +160,8 @@ impl State {
     }
 
     fn held(&self, keys: &Keys) -> Vec<Key> {
-        keys.iter()
-            .filter(|key| self.holds.contains_key(*key))
-            .cloned()
-            .collect()
+        let is_held = |key: &&Key| self.holds.contains_key(*key);
+        keys.iter().filter(is_held).cloned().collect()
     }
 
     fn post(&self, id: u64, event: WaiterEvent) {
@@ -180,10 +170,8 @@ impl State {
 
     /// Gives a multi-key waiter its turn and returns true, or parks it on a key that is blocked.
     fn admit_or_park(&mut self, id: u64, keys: &Keys) -> bool {
-        if let Some(key) = keys
-            .iter()
-            .find(|key| self.first(key).is_some_and(|first| first < id))
-        {
+        let is_blocked = |key: &&Key| self.first(key).is_some_and(|first| first < id);
+        if let Some(key) = keys.iter().find(is_blocked) {
             self.line(key).parked.insert(id);
             return false;
         }
@@ -226,9 +214,8 @@ impl State {
         {
             self.line(key).parked.remove(&id);
             if self.admit_or_park(id, &self.waiters[&id].keys.clone()) {
-                self.waiters
-                    .entry(id)
-                    .and_modify(|waiter| waiter.parked = false);
+                let entry = self.waiters.entry(id);
+                entry.and_modify(|waiter| waiter.parked = false);
                 self.post(id, WaiterEvent::Recheck);
             }
         }
@@ -249,13 +236,10 @@ impl State {
             .map(|line| line.singles.partition_point(|other| *other < id))
             .sum();
         let sets: BTreeSet<_> = lines().flat_map(|line| line.sets.range(..id)).collect();
-        let first = lines()
-            .filter_map(Line::first)
-            .min()
-            .filter(|first| *first < id);
+        let first = lines().filter_map(Line::first).filter(|first| *first < id);
         Ahead {
             waiters: singles + sets.len(),
-            refusal: first.and_then(|first| self.waiters[&first].refusal.clone()),
+            refusal: first.min().and_then(|id| self.waiters[&id].refusal.clone()),
         }
     }
 }
@@ -291,16 +275,10 @@ impl QueueEntry<'_> {
     /// has any. Returns how many there were.
     pub(crate) fn share_room(&self, slots: Option<&[usize]>) -> usize {
         let state = lock(&self.queues.0);
-        let (line, kind) = (
-            &state.lines[self.keys.first()],
-            state.waiters[&self.id].kind,
-        );
-        let first_set = line
-            .sets
-            .first()
-            .into_iter()
-            .chain(line.parked.first())
-            .min();
+        let line = &state.lines[self.keys.first()];
+        let kind = state.waiters[&self.id].kind;
+        let sets = [line.sets.first(), line.parked.first()];
+        let first_set = sets.into_iter().flatten().min();
         let follows =
             |id: &&u64| state.waiters[*id].kind == kind && first_set.is_none_or(|set| *id < set);
         let behind = line.singles.iter().skip(1).take_while(follows);
@@ -318,11 +296,9 @@ impl QueueEntry<'_> {
 
     /// Shares this waiter's latest refusal with those behind it.
     pub(crate) fn share(&self, refusal: &Error) {
-        let mut state = lock(&self.queues.0);
-        state
-            .waiters
-            .entry(self.id)
-            .and_modify(|waiter| waiter.refusal = Some(refusal.clone()));
+        if let Some(waiter) = lock(&self.queues.0).waiters.get_mut(&self.id) {
+            waiter.refusal = Some(refusal.clone());
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! The caller's side of a release (R21, R22), and the cleanup that is left at shutdown.
 
 use super::client::Release;
+use super::core::NOMINAL_TTL;
 use super::request::Request;
 use super::{Claim, Core, LockState};
 use crate::answer::Answer;
@@ -8,7 +9,6 @@ use crate::error::Error;
 use crate::quorum::ReleaseOutcome;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 use tokio::sync::oneshot;
 
 /// The cleanup that [`close`](crate::Redlock::close) could not finish in time.
@@ -58,7 +58,7 @@ impl PendingCleanup {
 }
 
 /// A release's outcome and, if that is unconfirmed, each master's answer.
-type Report = (ReleaseOutcome, Vec<Answer>);
+pub(crate) type Report = (ReleaseOutcome, Vec<Answer>);
 
 impl LockState {
     /// Ends the hold and queues its deletes, whether or not the returned future is awaited.
@@ -88,19 +88,15 @@ impl LockState {
 }
 
 impl Core {
-    /// Releases a lock that this handle does not hold. `ttl` selects the timeout.
-    pub(crate) async fn release(&self, claim: Arc<Claim>, ttl: Duration) -> Result<Report, Error> {
-        self.ask(|caller| {
-            Request::Release(
-                Release {
-                    claim,
-                    ttl,
-                    patient: true,
-                    caller,
-                },
-                None,
-            )
-        })
-        .await
+    /// Releases a lock that this handle does not hold.
+    pub(crate) async fn release(&self, claim: Arc<Claim>) -> Result<Report, Error> {
+        let release = |caller| Release {
+            claim,
+            ttl: NOMINAL_TTL,
+            patient: true,
+            caller,
+        };
+        self.ask(|caller| Request::Release(release(caller), None))
+            .await
     }
 }

@@ -72,15 +72,15 @@ queries! {
     /// Reads all `keys` on the first quorum of masters to answer, or on fewer if `timeout` passes.
     ReadOnQuorum = read_on_quorum(keys: Keys, timeout: Duration) -> Vec<Vec<KeyState>>;
     /// Returns, per master, the indexes of the `keys` that exist.
-    FindExisting = find_existing(keys: Vec<Key>, masters: Members, timeout: Duration) -> Vec<Result<Vec<usize>, Fault>>;
+    FindExisting = find_existing(keys: Vec<Key>, masters: Members) -> Vec<Result<Vec<usize>, Fault>>;
     /// Looks up the holder of `key` within a few round trips, and by `deadline`.
     FindHolder = find_holder(key: Key, deadline: Moment) -> Lookup;
     /// The same, with a full timeout.
-    FindLeader = find_leader(key: Key, timeout: Duration) -> Lookup;
-    ForceRelease = force_release(key: Key, timeout: Duration) -> Vec<MasterAnswer>;
-    RaiseCounter = raise_counter(key: Key, value: Fence, timeout: Duration) -> Vec<Answer>;
-    PeriodRound = period_round(key: Key, start: ServerTime, check: PeriodCheck, timeout: Duration) -> Vec<Result<PeriodReply, Fault>>;
-    DeletePeriod = delete_period(key: Key, timeout: Duration) -> Vec<Result<Option<Vec<u8>>, Fault>>;
+    FindLeader = find_leader(key: Key) -> Lookup;
+    ForceRelease = force_release(key: Key) -> Vec<MasterAnswer>;
+    RaiseCounter = raise_counter(key: Key, value: Fence) -> Vec<Answer>;
+    PeriodRound = period_round(key: Key, start: ServerTime, check: PeriodCheck) -> Vec<Result<PeriodReply, Fault>>;
+    DeletePeriod = delete_period(key: Key) -> Vec<Result<Option<Vec<u8>>, Fault>>;
     Diagnose = diagnose(policy: RestartPolicy) -> Vec<Diagnosis>;
     Admit = admit(masters: Members) -> Outcomes;
     SetMaxTtl = set_max_ttl(ttl: Duration) -> Outcomes;

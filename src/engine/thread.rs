@@ -37,10 +37,8 @@ impl EngineHandle {
         #[cfg(test)]
         if crate::sys::simulated::is_active() {
             // The engine's tasks end with it, as they do with its thread.
-            let (tasks, engine) = (
-                tokio::task::LocalSet::new(),
-                serve(shared, endpoints, requests),
-            );
+            let tasks = tokio::task::LocalSet::new();
+            let engine = serve(shared, endpoints, requests);
             tokio::task::spawn_local(async move { tasks.run_until(engine).await });
             return Ok(Self {
                 core,

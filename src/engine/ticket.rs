@@ -67,9 +67,7 @@ impl<'a> Ticket<'a> {
     /// Returns `None` for a set of keys, which has no queue, and if fair waiting is off.
     pub(crate) fn new(core: &'a Core, keys: &Keys, kind: Kind, arrived: Moment) -> Option<Self> {
         let Keys::One(key) = keys else { return None };
-        let forbidden = core
-            .disabled_features()
-            .contains(&DisabledFeature::FairWaiting);
+        let forbidden = core.is_disabled(DisabledFeature::FairWaiting);
         (core.settings.fair && !forbidden).then(|| Self {
             core,
             entry: Arc::new(Entry {
@@ -111,11 +109,8 @@ impl<'a> Ticket<'a> {
                 _ => {}
             }
         }
-        if self
-            .announced
-            .iter()
-            .any(|master| self.is_behind_on(master))
-        {
+        let announced = self.announced;
+        if announced.iter().any(|master| self.is_behind_on(master)) {
             (self.announced, self.renew_at) = (Members::NONE, now);
         }
         if matches!(self.position, Position::Behind(_)) && self.turn.is_none() {

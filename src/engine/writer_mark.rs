@@ -5,7 +5,7 @@
 use super::request::Request;
 use super::{Claim, Core};
 use crate::master::{Key, Keys, Listed, NotifyMode};
-use crate::quorum::{Members, Moment};
+use crate::quorum::Moment;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,28 +22,21 @@ pub(crate) struct WriterMark<'a> {
 
 impl<'a> WriterMark<'a> {
     pub(crate) fn new(core: &'a Core, key: Key) -> Self {
-        let token = core.tokens.draw();
+        let (keys, token) = (Keys::One(key), core.tokens.draw());
         Self {
             core,
-            claim: Claim::new(
-                &Listed::WaitingWriter,
-                Keys::One(key),
-                token,
-                TTL_MS,
-                Members::NONE,
-            ),
+            claim: Claim::new(&Listed::WaitingWriter, keys, token, TTL_MS),
             renew_at: Moment::ZERO,
         }
     }
 
     /// Writes the mark in the background if that is due, and returns when it is due next.
     pub(crate) fn renew(&mut self, now: Moment) -> Moment {
-        if now < self.renew_at {
-            return self.renew_at;
+        if now >= self.renew_at {
+            self.renew_at = now.plus(RENEWAL);
+            self.core
+                .send(Request::Mark(Arc::clone(&self.claim), TTL_MS));
         }
-        self.renew_at = now.plus(RENEWAL);
-        self.core
-            .send(Request::Mark(Arc::clone(&self.claim), TTL_MS));
         self.renew_at
     }
 }

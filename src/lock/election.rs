@@ -1,6 +1,5 @@
 //! Leader election: a fenced lock with a holder record. The fencing token is the term.
 
-use super::handle::NOMINAL_TTL;
 use super::request::Lock;
 use super::{Guard, Redlock, Released};
 use crate::answer::Answer;
@@ -67,7 +66,7 @@ impl Election {
     /// Dropping the future withdraws the candidate.
     pub async fn campaign(&self, label: impl AsRef<str>) -> Result<Leadership, Error> {
         let mut lock = self.lock.clone().label(label);
-        lock.requirements()?;
+        lock.validate()?;
         // Without the permission, this candidate would lead unseen.
         let (began, limit) = (clock::now(), self.wait.unwrap_or(Duration::MAX));
         if let Ok(Err(error)) = tokio::time::timeout(limit / 2, self.leader()).await
@@ -120,18 +119,14 @@ impl Election {
         let (core, mailbox) = (self.redlock.core(), Arc::<Mailbox>::default());
         core.check_open()?;
         let changes = Keys::One(holder::changes_of(&core.key_of(&self.name)?));
-        let _subscription = core
-            .settings
-            .wake_ups
-            .then(|| Subscription::new(core, &changes, &mailbox));
+        let subscribe = || Subscription::new(core, &changes, &mailbox);
+        let _subscription = core.settings.wake_ups.then(subscribe);
         loop {
             let current = self.read(last.ok().and_then(Option::as_ref)).await;
             if current.as_ref().map_err(Error::kind) != last {
                 return current;
             }
-            tokio::time::timeout(POLL_EVERY, mailbox.posted())
-                .await
-                .unwrap_or(());
+            let _polled = tokio::time::timeout(POLL_EVERY, mailbox.posted()).await;
             drop(mailbox.take());
         }
     }
@@ -141,9 +136,8 @@ impl Election {
         let core = self.redlock.core();
         core.check_open()?;
         let key = core.key_of(&self.name)?;
-        let timeout = core.settings.terms.timeout_for(NOMINAL_TTL);
         core.reachable().await?;
-        match core.find_leader(key, timeout).await? {
+        match core.find_leader(key).await? {
             Lookup::Held(token, Some(holder)) => Ok(holder.fence().map(|term| Leader {
                 token,
                 term,
@@ -159,14 +153,11 @@ impl Election {
         let (core, feature) = (self.redlock.core(), DisabledFeature::HolderIdentity);
         let forbidden = |answer: &&Answer| matches!(answer, Answer::Failed(fault) if fault.kind() == FaultKind::NoPermission);
         let allowed = answers.len() - answers.iter().filter(forbidden).count();
-        if allowed < core.settings.terms.quorum() && core.disabled_features().contains(&feature) {
+        if allowed < core.quorum() && core.is_disabled(feature) {
             return Error::configuration(format!("elections are unavailable while {feature}"));
         }
-        Error::of_masters(
-            ErrorKind::Unreachable,
-            &Keys::One(self.name.clone()),
-            core.label(answers),
-        )
+        let name = Keys::One(self.name.clone());
+        core.error(ErrorKind::Unreachable, &name, answers)
     }
 }
 

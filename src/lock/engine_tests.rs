@@ -1,9 +1,10 @@
 //! Tests that need to stall or break the engine thread.
 
-use crate::{ErrorKind, Loss, Redlock, Released};
+use crate::sys::clock;
+use crate::{ErrorKind, Guard, Loss, Redlock, Released};
 use futures_util::future::join_all;
 use quorumlock_masters::{Fleet, Network, Server, eventually};
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 const fn secs(seconds: u64) -> Duration {
@@ -21,6 +22,24 @@ fn stall(redlock: &Redlock) -> mpsc::Sender<()> {
 async fn together<F: Future>(redlock: &Redlock, calls: impl Iterator<Item = F>) -> Vec<F::Output> {
     let stalled = stall(redlock);
     tokio::join!(biased; tokio::task::unconstrained(join_all(calls)), async { drop(stalled) }).0
+}
+
+async fn hold(redlock: &Redlock, name: impl ToString, ttl: u64) -> Guard {
+    let lock = redlock.lock(name.to_string()).ttl(secs(ttl));
+    lock.acquire().await.unwrap()
+}
+
+/// Makes the watchdog find the locks of all `guards` due at once, after the engine has stalled for `pause`.
+fn make_due(redlock: &Redlock, guards: &[Guard], pause: Duration) {
+    let locks = Vec::from_iter(guards.iter().map(|guard| Arc::clone(guard.state())));
+    redlock.core().submit(move |engine| {
+        for lock in &locks {
+            engine
+                .client
+                .update(|client| client.request_recreation(lock, clock::now()));
+        }
+        quorumlock_masters::pause(pause);
+    });
 }
 
 #[tokio::test]
@@ -59,12 +78,9 @@ async fn case_09_an_attempt_cancelled_before_it_is_written_sends_nothing() {
     assert!(futures_util::FutureExt::now_or_never(redlock.lock("a").acquire()).is_none());
     drop(stalled);
     redlock.status("a").await.unwrap();
-    assert!(
-        network
-            .relays
-            .iter()
-            .all(|relay| relay.log_of("SET").is_empty())
-    );
+    for relay in &network.relays {
+        assert!(relay.log_of("SET").is_empty());
+    }
 }
 
 /// More locks than a connection's backlog holds, as after a pause of the host.
@@ -76,31 +92,12 @@ async fn locks_that_are_all_due_at_once_are_extended_in_shared_scripts() {
         .masters(network.relay_urls())
         .attempt_timeout(secs(20));
     let redlock = builder.max_ttl(secs(600)).connect().await.unwrap();
-    let acquire = async |index: usize| {
-        redlock
-            .lock(index.to_string())
-            .ttl(secs(600))
-            .acquire()
-            .await
-            .unwrap()
-    };
-    let guards = join_all((0..LOCKS).map(acquire)).await;
-    let locks: Vec<_> = guards
-        .iter()
-        .map(|guard| std::sync::Arc::clone(guard.state()))
-        .collect();
-    let latest = locks.iter().map(|lock| lock.valid_until()).max().unwrap();
-    redlock.core().submit(move |engine| {
-        locks.iter().for_each(|lock| {
-            engine
-                .client
-                .update(|client| client.request_recreation(lock, crate::sys::clock::now()))
-        })
-    });
+    let guards = join_all((0..LOCKS).map(|index| hold(&redlock, index, 600))).await;
+    let validities = || guards.iter().map(|guard| guard.state().valid_until());
+    let latest = validities().max().unwrap();
+    make_due(&redlock, &guards, Duration::ZERO);
     // A failed extension would be retried only after 30 s.
-    assert!(eventually(secs(25), || guards
-        .iter()
-        .all(|guard| guard.state().valid_until() > latest)));
+    assert!(eventually(secs(25), || validities().all(|end| end > latest)));
     assert!(network.relays[0].log_of("EVAL").len() < LOCKS / 10);
 }
 
@@ -111,38 +108,22 @@ async fn one_bad_key_does_not_fail_its_neighbours() {
         .master(server.url())
         .attempt_timeout(secs(20));
     let redlock = builder.connect().await.unwrap();
+    let command = |words: &[&str]| server.command(words).unwrap();
+    let allow = |keys: &[&str]| command(&[&["ACL", "SETUSER", "default"], keys].concat());
     for kinds in [
         ["a:good", "a:list", "a:stolen"],
         ["b:good", "b:list", "forbidden"],
     ] {
-        server
-            .command(&["ACL", "SETUSER", "default", "allkeys"])
-            .unwrap();
+        allow(&["allkeys"]);
         let names: Vec<String> = (0..300)
             .map(|index| format!("{}{index}", kinds[index % 3]))
             .collect();
-        let guards = join_all(
-            names
-                .iter()
-                .map(async |name| redlock.lock(name).acquire().await.unwrap()),
-        )
-        .await;
+        let guards = join_all(names.iter().map(|name| hold(&redlock, name, 30))).await;
         for names in names.chunks(3) {
             let spoil = "redis.call('DEL',KEYS[1]) redis.call('LPUSH',KEYS[1],1) redis.call('SET',KEYS[2],1)";
-            server
-                .command(&["EVAL", spoil, "2", &names[1], &names[2]])
-                .unwrap();
+            command(&["EVAL", spoil, "2", &names[1], &names[2]]);
         }
-        server
-            .command(&[
-                "ACL",
-                "SETUSER",
-                "default",
-                "resetkeys",
-                "~?:*",
-                "~quorumlock:*",
-            ])
-            .unwrap();
+        allow(&["resetkeys", "~?:*", "~quorumlock:*"]);
         let extended = together(&redlock, guards.iter().map(|guard| guard.extend(secs(40)))).await;
         assert!(server.pttl(&names[297]).unwrap() > secs(30));
         let released = together(&redlock, guards.iter().map(|guard| guard.release())).await;
@@ -165,34 +146,13 @@ async fn one_bad_key_does_not_fail_its_neighbours() {
 async fn the_lock_that_expires_first_is_extended_first() {
     let network = Network::start(1);
     let redlock = Redlock::connect(network.relay_urls()).await.unwrap();
-    let acquire = async |ttl: u64| {
-        redlock
-            .lock(ttl.to_string())
-            .ttl(secs(ttl))
-            .acquire()
-            .await
-            .unwrap()
-    };
-    let guards = join_all([60, 40, 50].map(acquire)).await;
-    let locks: Vec<_> = guards
-        .iter()
-        .map(|guard| std::sync::Arc::clone(guard.state()))
-        .collect();
+    let guards = join_all([60, 40, 50].map(|ttl| hold(&redlock, ttl, ttl))).await;
     network.clear_logs();
-    redlock.core().submit(move |engine| {
-        locks.iter().for_each(|lock| {
-            engine
-                .client
-                .update(|client| client.request_recreation(lock, crate::sys::clock::now()))
-        });
-        quorumlock_masters::pause(Duration::from_millis(20));
-    });
+    make_due(&redlock, &guards, Duration::from_millis(20));
     let extensions = || network.relays[0].log_of("EVAL");
     assert!(eventually(secs(10), || extensions().len() == 3));
-    assert!(
-        extensions()
-            .iter()
-            .map(|request| &request.args[3])
-            .eq([b"40", b"50", b"60"])
-    );
+    let keys = extensions()
+        .into_iter()
+        .map(|request| request.args[3].clone());
+    assert!(keys.eq([b"40", b"50", b"60"]));
 }

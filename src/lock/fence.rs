@@ -1,26 +1,25 @@
 //! Fencing token accessors, and raising a fencing counter manually (R23, R24).
 
 use super::guard::Guard;
-use super::handle::{NOMINAL_TTL, Redlock};
+use super::handle::{Redlock, name};
 use super::held::Held;
 use crate::answer::Answer;
-use crate::engine::LockState;
 use crate::error::{Error, ErrorKind};
 use crate::guarded::Proof;
-use crate::master::{Key, Keys};
-use crate::quorum::{Fence, bounded_name};
+use crate::master::Keys;
+use crate::quorum::Fence;
 
 impl Guard {
     /// The fencing token of a [fenced](crate::Lock::fenced) lock; for a set, that of the first
     /// resource.
     pub fn fence(&self) -> Option<Fence> {
-        fence_of(self.state(), self.resource())
+        self.view.fence()
     }
 
     /// One fencing token for each of [`resources`](Self::resources); empty if the lock is not
     /// fenced.
     pub fn fences(&self) -> impl ExactSizeIterator<Item = Fence> {
-        fences(self.state(), self.names())
+        self.view.fences()
     }
 
     /// How many masters can lose their data while fencing tokens stay unique and increasing.
@@ -42,25 +41,32 @@ impl Guard {
     /// The first resource's name, fencing token and owner token, for a
     /// [guarded write](crate::guarded).
     pub fn proof(&self) -> Option<Proof> {
-        proof(self.state(), self.resource())
+        self.view.proof()
     }
 
     /// The [proof](Self::proof) for one resource of a set; `None` if the lock does not cover it or
     /// is not fenced.
     pub fn proof_of(&self, resource: impl AsRef<[u8]>) -> Option<Proof> {
-        proof(self.state(), resource.as_ref())
+        self.view.proof_of(resource)
     }
 }
 
 impl Held {
     /// As [`Guard::fence`].
     pub fn fence(&self) -> Option<Fence> {
-        fence_of(&self.state, self.resource())
+        self.fence_of(self.resource())
     }
 
     /// As [`Guard::fences`].
     pub fn fences(&self) -> impl ExactSizeIterator<Item = Fence> {
-        fences(&self.state, self.names())
+        let fences = match &self.names {
+            Some(names) => names
+                .iter()
+                .filter_map(|name| self.fence_of(name))
+                .collect(),
+            None => self.state.fences.to_vec(),
+        };
+        fences.into_iter()
     }
 
     /// As [`Guard::fence_durability`].
@@ -75,12 +81,18 @@ impl Held {
 
     /// As [`Guard::proof`].
     pub fn proof(&self) -> Option<Proof> {
-        proof(&self.state, self.resource())
+        self.proof_of(self.resource())
     }
 
     /// As [`Guard::proof_of`].
     pub fn proof_of(&self, resource: impl AsRef<[u8]>) -> Option<Proof> {
-        proof(&self.state, resource.as_ref())
+        let (resource, token) = (resource.as_ref(), self.state.claim.token.clone());
+        Some(Proof::new(resource, self.fence_of(resource)?, token))
+    }
+
+    fn fence_of(&self, resource: &[u8]) -> Option<Fence> {
+        let mut named = self.state.resources.iter().zip(&self.state.fences);
+        named.find_map(|(name, fence)| (**name == *resource).then_some(*fence))
     }
 }
 
@@ -99,42 +111,12 @@ impl Redlock {
     /// # Cancel safety
     /// If the future is dropped, the counter may be raised on only some masters, which is harmless.
     pub async fn raise_fence(&self, resource: impl AsRef<[u8]>, seen: Fence) -> Result<(), Error> {
-        let core = self.core();
-        let resource = Key::from(bounded_name(resource.as_ref()));
-        let key = core.key_of(&resource)?;
-        let timeout = core.settings.terms.timeout_for(NOMINAL_TTL);
-        let answers = core.raise_counter(key, seen, timeout).await?;
+        let (core, resource) = (self.core(), name(resource));
+        let answers = core.raise_counter(core.key_of(&resource)?, seen).await?;
         let granted = |answer: &&Answer| matches!(answer, Answer::Granted);
-        if answers.iter().filter(granted).count() >= core.settings.terms.quorum() {
+        if answers.iter().filter(granted).count() >= core.quorum() {
             return Ok(());
         }
-        let answers = core.label(answers);
-        Err(Error::of_masters(
-            ErrorKind::Unreachable,
-            &Keys::One(resource),
-            answers,
-        ))
+        Err(core.error(ErrorKind::Unreachable, &Keys::One(resource), answers))
     }
-}
-
-/// The fencing token of each of `names`, in that order.
-fn fences(state: &LockState, names: &Keys) -> impl ExactSizeIterator<Item = Fence> {
-    let of = |name: &Key| fence_of(state, name);
-    let fences = if *names == state.resources {
-        state.fences.to_vec()
-    } else {
-        names.iter().filter_map(of).collect()
-    };
-    fences.into_iter()
-}
-
-fn fence_of(state: &LockState, resource: &[u8]) -> Option<Fence> {
-    let named = state.resources.iter().zip(&state.fences);
-    let (_, fence) = { named }.find(|(name, _)| ***name == *resource)?;
-    Some(*fence)
-}
-
-fn proof(state: &LockState, resource: &[u8]) -> Option<Proof> {
-    let fence = fence_of(state, resource)?;
-    Some(Proof::new(resource, fence, state.claim.token.clone()))
 }

@@ -4,8 +4,7 @@ use super::held::Held;
 use super::nesting::{Left, Share};
 use super::options::Options;
 use super::parts::Parts;
-use crate::answer::MasterAnswer;
-use crate::engine::{EngineHandle, LockState};
+use crate::engine::{Core, EngineHandle, LockState, Report};
 use crate::error::{Error, ErrorKind};
 use crate::master::Keys;
 use crate::quorum::{BadInput, ExtendOutcome, Lease, Loss, ReleaseOutcome};
@@ -23,19 +22,14 @@ pub enum Released {
 }
 
 impl Released {
-    pub(super) fn of(
-        outcome: ReleaseOutcome,
-        resources: &Keys,
-        answers: Vec<MasterAnswer>,
-    ) -> Result<Self, Error> {
+    pub(super) fn of(report: Report, core: &Core, resources: &Keys) -> Result<Self, Error> {
+        let (outcome, answers) = report;
         match outcome {
             ReleaseOutcome::WasOurs => Ok(Self::WasOurs),
             ReleaseOutcome::NoLongerOurs => Ok(Self::NoLongerOurs),
-            ReleaseOutcome::Unconfirmed => Err(Error::of_masters(
-                ErrorKind::Unreachable,
-                resources,
-                answers,
-            )),
+            ReleaseOutcome::Unconfirmed => {
+                Err(core.error(ErrorKind::Unreachable, resources, answers))
+            }
         }
     }
 }
@@ -50,7 +44,7 @@ impl Released {
 /// TTL. [`lost`](Self::lost) resolves when ownership is no longer certain.
 #[must_use = "dropping the guard releases the lock immediately"]
 pub struct Guard {
-    state: Arc<LockState>,
+    pub(super) view: Held,
     /// Set by the first release that was confirmed.
     released: OnceLock<Released>,
     /// Serializes releases; a concurrent second one would find the key missing and report a loss.
@@ -58,25 +52,18 @@ pub struct Guard {
     /// Skips the release on drop, as after `into_parts`.
     detached: bool,
     /// Set if the lock is reentrant (R19). Boxed because most locks are not.
-    nested: Option<Box<Nested>>,
+    share: Option<Box<Share>>,
     engine: Arc<EngineHandle>,
-}
-
-/// A guard's share of a reentrant lock.
-struct Nested {
-    /// The resources that this guard asked for, if they differ from the outer lock's.
-    names: Option<Keys>,
-    share: Share,
 }
 
 impl Guard {
     pub(crate) fn new(engine: Arc<EngineHandle>, state: Arc<LockState>) -> Self {
         Self {
-            state,
+            view: Held { state, names: None },
             released: OnceLock::new(),
             releasing: tokio::sync::Mutex::new(()),
             detached: false,
-            nested: None,
+            share: None,
             engine,
         }
     }
@@ -89,55 +76,43 @@ impl Guard {
     ) -> Result<Self, Error> {
         let mut guard = Self::new(engine, state);
         guard.detached = true;
-        guard.extend_by(guard.state.lease()).await?;
+        guard.extend_by(guard.state().lease()).await?;
         guard.detached = false;
-        guard.state.activate();
+        guard.state().activate();
         Ok(guard)
     }
 
-    /// Creates another guard for a lock that an owner already holds.
-    pub(super) fn nested(
-        engine: &Arc<EngineHandle>,
-        state: Arc<LockState>,
-        names: &Keys,
-        share: Share,
-    ) -> Self {
-        let mut guard = Self::new(Arc::clone(engine), state);
-        let names = (guard.state.resources != *names).then(|| names.clone());
-        guard.nested = Some(Box::new(Nested { names, share }));
-        guard
-    }
-
-    /// Makes this the first guard of a reentrant lock.
-    pub(super) fn with_share(mut self, share: Share) -> Self {
-        self.nested = Some(Box::new(Nested { names: None, share }));
+    /// Makes this a guard of a reentrant lock, for which it asked by `names`.
+    pub(super) fn with_share(mut self, share: Share, names: &Keys) -> Self {
+        self.view.names = (self.state().resources != *names).then(|| names.clone());
+        self.share = Some(Box::new(share));
         self
     }
 
     pub(crate) fn state(&self) -> &Arc<LockState> {
-        &self.state
+        &self.view.state
     }
 
     /// The locked resource, without the handle's prefix; for a set, the first one.
     pub fn resource(&self) -> &[u8] {
-        self.names().first()
+        self.view.resource()
     }
 
     /// All locked resources, in the order given by the caller.
     ///
     /// A guard nested in an [owner](crate::Owner)'s set returns only those that it asked for.
     pub fn resources(&self) -> impl ExactSizeIterator<Item = &[u8]> {
-        self.names().iter().map(|name| &**name)
+        self.view.resources()
     }
 
     /// As [`Held::slot`].
     pub fn slot(&self) -> Option<usize> {
-        self.state.slot
+        self.view.slot()
     }
 
     /// The owner token: the random value that proves ownership.
     pub fn token(&self) -> &str {
-        self.state.claim.token.as_str()
+        self.view.token()
     }
 
     /// The remaining validity: how much longer the holder may rely on the lock.
@@ -147,37 +122,34 @@ impl Guard {
         if self.is_released() {
             return Duration::ZERO;
         }
-        self.state.remaining()
+        self.state().remaining()
     }
 
     /// Whether the lock is still valid. This reads the local clock and does no I/O.
     pub fn is_held(&self) -> bool {
-        !self.is_released() && self.state.is_held()
+        !self.is_released() && self.state().is_held()
     }
 
     /// How many masters are known to have granted, late grants included.
     pub fn grants(&self) -> usize {
-        self.state.grants()
+        self.state().grants()
     }
 
     /// Returns a read-only view to pass to the work that runs under the lock.
     ///
     /// For an [owner](crate::Owner)'s guards, the view reflects the lock that they share.
     pub fn held(&self) -> Held {
-        Held {
-            state: Arc::clone(&self.state),
-            names: self.own_names().cloned(),
-        }
+        self.view.clone()
     }
 
     /// Returns the reason if the lock is lost.
     pub fn loss(&self) -> Option<Loss> {
-        self.state.loss()
+        self.state().loss()
     }
 
     /// As [`Held::loss_error`].
     pub fn loss_error(&self) -> Option<Error> {
-        self.loss().map(|_| self.state.lost_error())
+        self.view.loss_error()
     }
 
     /// Waits until the lock is lost and returns the reason; see [`Held::lost`].
@@ -185,7 +157,7 @@ impl Guard {
     /// # Cancel safety
     /// Cancel safe: a later call still reports the loss.
     pub async fn lost(&self) -> Loss {
-        self.state.lost().await
+        self.view.lost().await
     }
 
     /// Extends the lock to at least `span` from now and returns the remaining validity.
@@ -203,39 +175,29 @@ impl Guard {
     /// # Cancel safety
     /// If the future is dropped, the lock may still be extended.
     pub async fn extend(&self, span: Duration) -> Result<Duration, Error> {
-        let core = &self.state.core;
-        if self.is_held() && !self.state.may_extend() {
+        let core = &self.state().core;
+        if self.is_held() && !self.state().may_extend() {
             return Err(Error::bad_input(BadInput::PastLongestHold));
         }
         core.lease(span)?;
         // Add the drift allowance and the timeout, up to the maximum TTL.
-        let terms = &core.settings.terms;
-        let ttl = terms.ttl_to_leave(
-            span,
-            core.settings.admission.drift,
-            core.settings.admission.longest_ttl,
-        );
+        let (terms, config) = (&core.settings.terms, &core.settings.admission);
+        let ttl = terms.ttl_to_leave(span, config.drift, config.longest_ttl);
         self.extend_by(core.lease(ttl)?).await
     }
 
     /// Extends the lock by a validated lease.
     pub(crate) async fn extend_by(&self, lease: Lease) -> Result<Duration, Error> {
+        let (state, core) = (self.state(), &self.state().core);
         if !self.is_held() {
-            return Err(self.state.lost_error());
+            return Err(state.lost_error());
         }
-        let core = &self.state.core;
-        match core
-            .extend(&self.state, lease)
-            .await?
-            .filter(|_| self.is_held())
-        {
+        match core.extend(state, lease).await?.filter(|_| self.is_held()) {
             Some((ExtendOutcome::Extended { .. }, _)) => Ok(self.remaining()),
-            Some((ExtendOutcome::Unsure, answers)) => Err(Error::of_masters(
-                ErrorKind::Unreachable,
-                &self.state.resources,
-                core.label(answers),
-            )),
-            Some((ExtendOutcome::NotOurs { .. }, _)) | None => Err(self.state.lost_error()),
+            Some((ExtendOutcome::Unsure, answers)) => {
+                Err(core.error(ErrorKind::Unreachable, &state.resources, answers))
+            }
+            Some((ExtendOutcome::NotOurs { .. }, _)) | None => Err(state.lost_error()),
         }
     }
 
@@ -262,29 +224,24 @@ impl Guard {
     }
 
     async fn release_inner(&self) -> Result<Released, Error> {
-        if self.state.core.is_forked() {
-            return Err(self.state.lost_error());
+        let state = self.state();
+        if state.core.is_forked() {
+            return Err(state.lost_error());
         }
         let _one_at_a_time = self.releasing.lock().await;
         if let Some(released) = self.released.get().copied() {
             return Ok(released);
         }
-        let counted = match self.leave() {
-            Left::Last => None,
+        let released = match self.leave() {
+            Left::Last => {
+                let report = state.release().await?;
+                state.trace.released(Some(report.0));
+                Released::of(report, &state.core, &state.resources)?
+            }
             // The other guards may have released it by now; only an earlier loss matters.
-            Left::Others if self.state.loss().is_none() => Some(Released::WasOurs),
-            Left::Others | Left::HandedOver => Some(Released::NoLongerOurs),
+            Left::Others if state.loss().is_none() => Released::WasOurs,
+            Left::Others | Left::HandedOver => Released::NoLongerOurs,
         };
-        if let Some(released) = counted {
-            return Ok(*self.released.get_or_init(|| released));
-        }
-        let (outcome, answers) = self.state.release().await?;
-        self.state.trace.released(Some(outcome));
-        let released = Released::of(
-            outcome,
-            &self.state.resources,
-            self.state.core.label(answers),
-        )?;
         Ok(*self.released.get_or_init(|| released))
     }
 
@@ -295,34 +252,26 @@ impl Guard {
     /// an [owner](crate::Owner), this hands over the whole lock: its other guards report it as
     /// [lost](Loss::LetGo) and release nothing.
     pub fn into_parts(mut self) -> Parts {
-        let parts = Parts::of(&self.state);
+        let parts = Parts::of(self.state());
         self.detached = true;
         // An already released guard must not take the lock from the owner's other guards.
-        if !self.state.core.is_forked() && !self.is_released() {
-            let nested = self.nested.as_ref();
-            if nested.is_some_and(|nested| nested.share.hand_over() == Left::Others) {
-                self.state.lose(Loss::LetGo);
-            }
+        if !self.state().core.is_forked()
+            && !self.is_released()
+            && self.share.as_deref().map(Share::hand_over) == Some(Left::Others)
+        {
+            self.state().lose(Loss::LetGo);
         }
         parts
     }
 
-    pub(super) fn names(&self) -> &Keys {
-        self.own_names().unwrap_or(&self.state.resources)
-    }
-
     pub(super) fn options(&self) -> Options {
         Options {
-            shared: self.state.claim.token.is_shared(),
-            permit: self.state.slot.is_some(),
-            set: self.state.resources.len() > 1,
-            reentrant: self.nested.is_some(),
+            shared: self.state().claim.token.is_shared(),
+            permit: self.state().slot.is_some(),
+            set: self.state().resources.len() > 1,
+            reentrant: self.share.is_some(),
             ..Options::default()
         }
-    }
-
-    fn own_names(&self) -> Option<&Keys> {
-        self.nested.as_ref()?.names.as_ref()
     }
 
     fn is_released(&self) -> bool {
@@ -331,8 +280,7 @@ impl Guard {
 
     /// Decrements the owner's guard count (R19). A guard without an owner is always the last.
     pub(super) fn leave(&self) -> Left {
-        let nested = self.nested.as_ref();
-        nested.map_or(Left::Last, |nested| nested.share.leave())
+        self.share.as_deref().map_or(Left::Last, Share::leave)
     }
 }
 
@@ -342,10 +290,10 @@ impl Drop for Guard {
             return;
         }
         if self.detached {
-            self.state.detach();
+            self.state().detach();
         } else if self.leave() == Left::Last {
-            drop(self.state.release());
-            self.state.trace.released(None);
+            drop(self.state().release());
+            self.state().trace.released(None);
         }
     }
 }

@@ -6,19 +6,14 @@ use super::parts::Parts;
 use super::request::Lock;
 use crate::PendingCleanup;
 use crate::answer::{Answer, MasterAnswer};
-use crate::engine::{
-    AcquireRequest, Attempts, Claim, Core, DisabledFeature, EngineHandle, LockState, WakeUps,
-};
+use crate::engine::{Attempts, Core, DisabledFeature, EngineHandle, LockState, WakeUps};
 use crate::error::{Error, ErrorKind};
-use crate::master::{FaultKind, Key, Keys, MasterAddress, primitive_for};
-use crate::quorum::{BadInput, Fanout, Token, bounded_name, bounded_set};
+use crate::master::{FaultKind, Key, Keys, MasterAddress};
+use crate::quorum::{Hold, bounded_name, bounded_set};
 use crate::sys::{clock, lock};
 use crate::telemetry::Stats;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// The TTL from which operations without a lease derive their timeout.
-pub(super) const NOMINAL_TTL: Duration = Duration::from_secs(10);
 
 /// A handle on N independent masters; cheap to clone.
 ///
@@ -68,8 +63,7 @@ impl Redlock {
     ///
     /// Nothing is sent until the request is [run](Lock::run) or [acquired](Lock::acquire).
     pub fn lock(&self, resource: impl AsRef<[u8]>) -> Lock {
-        let resource = Keys::One(Key::from(bounded_name(resource.as_ref())));
-        Lock::new(Arc::clone(&self.engine), resource)
+        Lock::new(Arc::clone(&self.engine), Keys::One(name(resource)))
     }
 
     /// Creates a request to lock a set of resources atomically: all of them or none.
@@ -105,33 +99,12 @@ impl Redlock {
         let keys = core.keys_of(&resources)?;
         let fences = parts.fences_checked()?;
         let lease = core.lease(core.ttl(parts.requested_ttl()))?;
-        let token = token_of(parts.token())?;
+        let claim = core.foreign_claim(keys, parts.token(), lease.ttl())?;
         core.reachable().await?;
-        let claim = Claim::new(
-            primitive_for(&keys, &token, false),
-            keys.clone(),
-            token,
-            lease.ttl_ms(),
-            core.all_masters(),
-        );
-        let request = AcquireRequest {
-            resources,
-            keys,
-            fenced: false,
-            shared: claim.token.is_shared(),
-            slot: None,
-            lease,
-            min_validity: Duration::ZERO,
-            watchdog: true,
-            max_hold: None,
-            label: None,
-            deadline: None,
-            approach: Fanout::All,
-            skips_slow: false,
-        };
         // This validity is assumed only until the first extension confirms it.
         let now = clock::now();
-        let mut state = LockState::new(core, &request, claim, lease.valid_until(now), now);
+        let hold = Hold::begin(lease, lease.valid_until(now), true, None, now);
+        let mut state = LockState::new(core, resources, claim, hold, now);
         state.fences = fences;
         Guard::adopt(Arc::clone(&self.engine), Arc::new(state)).await
     }
@@ -169,20 +142,9 @@ impl Redlock {
     }
 
     async fn release_by_token(&self, resources: Keys, token: &str) -> Result<Released, Error> {
-        let core = self.core();
-        let keys = core.keys_of(&resources)?;
-        let ttl_ms =
-            u64::try_from(core.settings.admission.longest_ttl.as_millis()).unwrap_or(u64::MAX);
-        let token = token_of(token)?;
-        let claim = Claim::new(
-            primitive_for(&keys, &token, false),
-            keys,
-            token,
-            ttl_ms,
-            core.all_masters(),
-        );
-        let (outcome, answers) = core.release(claim, NOMINAL_TTL).await?;
-        Released::of(outcome, &resources, core.label(answers))
+        let (core, max_ttl) = (self.core(), self.core().settings.admission.longest_ttl);
+        let claim = core.foreign_claim(core.keys_of(&resources)?, token, max_ttl)?;
+        Released::of(core.release(claim).await?, core, &resources)
     }
 
     /// Deletes a resource's key regardless of its holder, and returns each master's answer.
@@ -202,15 +164,10 @@ impl Redlock {
         &self,
         resource: impl AsRef<[u8]>,
     ) -> Result<Vec<MasterAnswer>, Error> {
-        let core = self.core();
-        let resource: Arc<[u8]> = Arc::from(bounded_name(resource.as_ref()));
+        let (core, resource) = (self.core(), name(resource));
         let key = core.key_of(&resource)?;
-        let (timeout, connect_timeout) = (
-            core.settings.terms.timeout_for(NOMINAL_TTL),
-            core.settings.connect_timeout,
-        );
-        core.settled(connect_timeout).await?;
-        let answers = core.force_release(key, timeout).await?;
+        core.voters().await?;
+        let answers = core.force_release(key).await?;
         let fault = |master: &MasterAnswer| match master.answer() {
             Answer::Failed(fault) => Some(fault.kind()),
             _ => None,
@@ -219,7 +176,7 @@ impl Redlock {
         let answered = answers.len() - faults.len();
         let kind = if faults.contains(&FaultKind::WrongType) {
             ErrorKind::NotALock
-        } else if answered < core.settings.terms.quorum() {
+        } else if answered < core.quorum() {
             ErrorKind::Unreachable
         } else {
             return Ok(answers);
@@ -273,14 +230,10 @@ impl Redlock {
     /// Waits until a quorum is connected and admitted; an error names two entries that reach one server.
     pub(crate) async fn connected(&self, grace: Duration) -> Result<(), Error> {
         let core = self.core();
-        match core
-            .connected(grace.min(core.settings.connect_timeout / 10))
-            .await?
-        {
-            Some((one, other)) => Err(duplicate(
-                (one, &core.addresses[one]),
-                (other, &core.addresses[other]),
-            )),
+        let grace = grace.min(core.settings.connect_timeout / 10);
+        let entry = |master: usize| (master, &*core.addresses[master]);
+        match core.connected(grace).await? {
+            Some((one, other)) => Err(duplicate(entry(one), entry(other))),
             None => Ok(()),
         }
     }
@@ -294,17 +247,10 @@ impl Redlock {
     }
 }
 
-pub(super) fn names<I>(resources: I) -> Keys
-where
-    I: IntoIterator,
-    I::Item: AsRef<[u8]>,
-{
-    Keys::of(bounded_set(resources))
+pub(super) fn name(resource: impl AsRef<[u8]>) -> Key {
+    bounded_name(resource.as_ref()).into()
 }
 
-fn token_of(text: &str) -> Result<Token, Error> {
-    if text.is_empty() {
-        return Err(Error::bad_input(BadInput::EmptyToken));
-    }
-    Ok(Token::from_text(text))
+pub(super) fn names(resources: impl IntoIterator<Item: AsRef<[u8]>>) -> Keys {
+    Keys::of(bounded_set(resources))
 }

@@ -82,7 +82,7 @@ impl Held {
     /// # Cancel safety
     /// Cancel safe: a later call still reports the loss.
     pub async fn lost(&self) -> Loss {
-        self.state.lost().await
+        self.state.wait_for(|| self.loss()).await
     }
 
     /// Waits until the lock is extended, lost or released.
@@ -93,21 +93,18 @@ impl Held {
     /// Cancel safe. An extension between two calls is not signalled, but shows in `remaining`.
     pub async fn changed(&self) {
         let seen = self.state.valid_until();
-        self.state.moved(seen).await;
+        let moved =
+            || self.loss().is_some() || self.state.valid_until() > seen || self.state.is_ended();
+        self.state.wait_for(|| moved().then_some(())).await;
     }
 
     /// Waits until the lock is lost (`Some`) or released (`None`).
     pub(crate) async fn over(&self) -> Option<Loss> {
-        loop {
-            let seen = self.state.valid_until();
-            if let loss @ Some(_) = self.state.loss() {
-                return loss;
-            }
-            if self.state.is_ended() {
-                return None;
-            }
-            self.state.moved(seen).await;
-        }
+        let over = || match self.loss() {
+            None => self.state.is_ended().then_some(None),
+            loss => Some(loss),
+        };
+        self.state.wait_for(over).await
     }
 
     pub(super) fn names(&self) -> &Keys {

@@ -5,7 +5,6 @@
 //! 2. Records are repaired and deleted only under the lock, so a deleted one is not copied back.
 
 use super::guard::Guard;
-use super::handle::NOMINAL_TTL;
 use super::held::Held;
 use super::period::{Period, PeriodState, recorded_start};
 use super::request::Lock;
@@ -15,7 +14,6 @@ use crate::engine::{Core, period_replies};
 use crate::error::{Error, ErrorKind};
 use crate::master::{Fault, FaultKind, Key, Keys};
 use crate::quorum::{PeriodCheck, PeriodReply, PeriodVerdict};
-use std::sync::Arc;
 use std::time::SystemTime;
 
 /// Whether to run a periodic job; returned by [`Lock::acquire_if_due`].
@@ -159,29 +157,25 @@ impl Lock {
         self.options().check_periodic()?;
         let guard = self.acquire().await?;
         let (core, key) = (&guard.state().core, guard.key());
-        let timeout = core.settings.terms.timeout_for(NOMINAL_TTL);
-        let results = core.delete_period(key, timeout).await?;
+        let results = core.delete_period(key).await?;
         drop(guard.release().await);
         if results.iter().all(Result::is_ok) {
             let records = results.into_iter().flatten().flatten();
             return Ok(records.filter_map(|record| recorded_start(&record)).max());
         }
-        let answers = results
-            .into_iter()
-            .map(|result| result.map_or_else(Answer::Failed, |_| Answer::Granted));
-        Err(failure(
-            core,
-            &Keys::of(Vec::new()),
-            answers.collect(),
-            "a remaining copy of the record still counts; repeat this when all masters answer",
-        ))
+        let answer = |result: Result<_, _>| result.map_or_else(Answer::Failed, |_| Answer::Granted);
+        let answers = results.into_iter().map(answer).collect();
+        let text =
+            "a remaining copy of the record still counts; repeat this when all masters answer";
+        Err(failure(core, &Keys::of(Vec::new()), answers, text))
     }
 
     /// Reads the record without the lock.
     async fn is_recorded(&self, period: Period) -> Result<bool, Error> {
         let core = self.engine().core();
         let key = core.key_of(&self.resources().first().into())?;
-        let results = round(core, key, period, PeriodCheck::begin(false)).await?;
+        let check = PeriodCheck::begin(false);
+        let results = core.period_round(key, period.start, check).await?;
         Ok(period_replies(&results).contains(&PeriodReply::Recorded))
     }
 }
@@ -255,10 +249,8 @@ impl Guard {
         if is_quorum(&results) {
             return Ok(());
         }
-        Err(self.period_error(
-            results,
-            "the period was not recorded, so the job may run again",
-        ))
+        let consequence = "the period was not recorded, so the job may run again";
+        Err(self.period_error(results, consequence))
     }
 
     /// Records the period of work that has succeeded, and releases.
@@ -282,7 +274,8 @@ impl Guard {
 
     async fn period_round(&self, period: Period, check: PeriodCheck) -> Result<Results, Error> {
         self.options().check_periodic()?;
-        round(&self.state().core, self.key(), period, check).await
+        let core = &self.state().core;
+        core.period_round(self.key(), period.start, check).await
     }
 
     fn period_error(&self, results: Results, consequence: &str) -> Error {
@@ -291,48 +284,31 @@ impl Guard {
             Ok(_) => Answer::Granted,
             Err(fault) => Answer::Failed(fault),
         });
-        failure(
-            &self.state().core,
-            self.names(),
-            answers.collect(),
-            consequence,
-        )
+        let core = &self.state().core;
+        failure(core, self.view.names(), answers.collect(), consequence)
     }
 }
 
 /// Each master's reply to one read or write of the record.
 type Results = Vec<Result<PeriodReply, Fault>>;
 
-async fn round(
-    core: &Arc<Core>,
-    key: Key,
-    period: Period,
-    check: PeriodCheck,
-) -> Result<Results, Error> {
-    let timeout = core.settings.terms.timeout_for(NOMINAL_TTL);
-    core.period_round(key, period.start, check, timeout).await
-}
-
 /// Names a misconfiguration if it rules out a quorum, and otherwise the `consequence`.
 fn failure(core: &Core, resources: &Keys, answers: Vec<Answer>, consequence: &str) -> Error {
     let prevents_quorum = |kind| {
         let has_kind =
             |answer: &&Answer| matches!(answer, Answer::Failed(fault) if fault.kind() == kind);
-        answers.iter().filter(has_kind).count() + core.settings.terms.quorum() > answers.len()
+        answers.iter().filter(has_kind).count() + core.quorum() > answers.len()
     };
-    let (kind, text) = if prevents_quorum(FaultKind::NoPermission) {
+    let error = |kind, text: &str| core.error(kind, resources, answers.clone()).because(text);
+    if prevents_quorum(FaultKind::NoPermission) {
         let prefix = core.settings.prefix.escape_ascii();
-        (
-            ErrorKind::BadConfiguration,
-            format!("once per period needs the permissions ~quorumlock:done:{prefix}* and +time"),
-        )
+        let text =
+            format!("once per period needs the permissions ~quorumlock:done:{prefix}* and +time");
+        error(ErrorKind::BadConfiguration, &text)
     } else if prevents_quorum(FaultKind::ClockSkew) {
-        (
-            ErrorKind::BadConfiguration,
-            "this host's clock is ahead of the masters' clocks".to_owned(),
-        )
+        let text = "this host's clock is ahead of the masters' clocks";
+        error(ErrorKind::BadConfiguration, text)
     } else {
-        (ErrorKind::Unreachable, consequence.to_owned())
-    };
-    Error::of_masters(kind, resources, core.label(answers)).because(&text)
+        error(ErrorKind::Unreachable, consequence)
+    }
 }

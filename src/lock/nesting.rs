@@ -8,13 +8,14 @@
 //! 2. A guard leaves once. Exactly one guard gets [`Left::Last`], unless the lock was handed over.
 //! 3. No request nests in a lost lock.
 
-use crate::engine::LockState;
+use crate::engine::{AcquireRequest, LockState};
 use crate::error::{Error, ErrorKind};
-use crate::master::{Key, Keys};
+use crate::master::Key;
 use crate::quorum::BadInput;
+use crate::sys::lock;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
@@ -30,26 +31,15 @@ pub(crate) struct Nesting {
 #[derive(Default)]
 struct State {
     closed: bool,
+    /// By the lock's number.
     outers: BTreeMap<u64, Outer>,
     by_key: BTreeMap<Key, u64>,
-    next: u64,
 }
 
 /// A lock that the owner holds, or has lost.
 struct Outer {
     lock: Arc<LockState>,
     guards: usize,
-}
-
-/// What a nested request requires of the outer lock.
-pub(crate) struct Requirements {
-    pub(crate) resources: Keys,
-    pub(crate) keys: Keys,
-    /// None if any TTL will do.
-    pub(crate) ttl: Option<Duration>,
-    pub(crate) min_validity: Duration,
-    pub(crate) fenced: bool,
-    pub(crate) shared: bool,
 }
 
 /// One guard's reference to an owner's lock.
@@ -75,35 +65,33 @@ impl Nesting {
     /// Nests in a lock that the owner holds; `None` if it holds none of these resources.
     ///
     /// # Errors
-    /// The owner is closed, or the outer lock is lost or does not satisfy the request.
+    /// The owner is closed, or the outer lock is lost or does not satisfy the request and its explicit `ttl`.
     pub(crate) fn enter(
         self: &Arc<Self>,
-        requirements: &Requirements,
-    ) -> Result<Option<Part>, Error> {
-        let mut state = self.lock();
+        request: &AcquireRequest,
+        ttl: Option<Duration>,
+    ) -> Result<Option<(Arc<LockState>, Share)>, Error> {
+        let mut state = lock(&self.state);
         if state.closed {
             return Err(Error::closed("the owner was closed"));
         }
         let State { outers, by_key, .. } = &mut *state;
         let known = |key| Some((key, *by_key.get(key)?));
-        let Some((key, number)) = requirements.keys.iter().find_map(known) else {
+        let Some((key, number)) = request.keys.iter().find_map(known) else {
             return Ok(None);
         };
         let Some(outer) = outers.get_mut(&number) else {
             unreachable!("a key is known only with its lock");
         };
         if let Some(loss) = outer.lock.loss() {
-            return Err(Error::lost_by_owner(loss, &requirements.resources));
+            return Err(Error::lost_by_owner(loss, &request.resources));
         }
-        if requirements
-            .keys
-            .iter()
-            .any(|key| by_key.get(key) != Some(&number))
-        {
+        let is_covered = |key| by_key.get(key) == Some(&number);
+        if !request.keys.iter().all(is_covered) {
             let key = key.to_vec();
             return Err(Error::bad_input(BadInput::NestedInPart { key }));
         }
-        requirements.check(&outer.lock)?;
+        check(request, ttl, &outer.lock)?;
         outer.guards = outer.guards.saturating_add(1);
         Ok(Some((Arc::clone(&outer.lock), self.share(number))))
     }
@@ -111,23 +99,15 @@ impl Nesting {
     /// Registers a newly acquired lock.
     ///
     /// `None` if the owner is closed, or another of its tasks registered one of the keys first.
-    pub(crate) fn register(self: &Arc<Self>, lock: &Arc<LockState>) -> Option<Share> {
-        let mut state = self.lock();
-        if state.closed
-            || lock
-                .claim
-                .keys
-                .iter()
-                .any(|key| state.by_key.contains_key(key))
-        {
+    pub(crate) fn register(self: &Arc<Self>, new: &Arc<LockState>) -> Option<Share> {
+        let (mut state, keys, number) = (lock(&self.state), &new.claim.keys, new.trace.number());
+        if state.closed || keys.iter().any(|key| state.by_key.contains_key(key)) {
             return None;
         }
-        let number = state.next;
-        state.next = number.wrapping_add(1);
-        for key in lock.claim.keys.iter() {
+        for key in keys.iter() {
             state.by_key.insert(Arc::clone(key), number);
         }
-        let lock = Arc::clone(lock);
+        let lock = Arc::clone(new);
         state.outers.insert(number, Outer { lock, guards: 1 });
         drop(state);
         self.changed.notify_waiters();
@@ -136,7 +116,7 @@ impl Nesting {
 
     /// Rejects all further requests, including those that are waiting.
     pub(crate) fn close(&self) {
-        self.lock().closed = true;
+        lock(&self.state).closed = true;
         self.changed.notify_waiters();
     }
 
@@ -154,7 +134,7 @@ impl Nesting {
     }
 
     fn leave(&self, number: u64) -> Left {
-        let mut state = self.lock();
+        let mut state = lock(&self.state);
         let Some(outer) = state.outers.get_mut(&number) else {
             return Left::HandedOver;
         };
@@ -165,14 +145,7 @@ impl Nesting {
         state.forget(number);
         Left::Last
     }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
-
-/// An outer lock and a nested guard's share of it.
-pub(crate) type Part = (Arc<LockState>, Share);
 
 impl State {
     fn forget(&mut self, number: u64) -> Option<Outer> {
@@ -184,38 +157,27 @@ impl State {
     }
 }
 
-impl Requirements {
-    /// Checks that the outer lock satisfies this request.
-    fn check(&self, outer: &LockState) -> Result<(), Error> {
-        if !self.shared && outer.claim.token.is_shared() {
-            return Err(Error::bad_input(BadInput::NestedUpgrade));
-        }
-        if self.fenced && outer.fences.is_empty() {
-            return Err(Error::bad_input(BadInput::NestedFence));
-        }
-        let outer_ttl = outer.lease().ttl();
-        let most = outer.lease().max_validity();
-        if self.min_validity >= most {
-            let least = self.min_validity;
-            return Err(Error::bad_input(BadInput::ValidityOutOfReach {
-                least,
-                most,
-            }));
-        }
-        match self.ttl {
-            Some(ttl) if ttl > outer_ttl => Err(Error::bad_input(BadInput::NestedTtl {
-                ttl,
-                outer: outer_ttl,
-            })),
-            Some(_) | None if outer.has_more_than(self.min_validity) => Ok(()),
-            // Too little validity is left until the next extension.
-            Some(_) | None => Err(Error::of_masters(
-                ErrorKind::TooSlow,
-                &self.resources,
-                Vec::new(),
-            )),
-        }
-    }
+/// Checks that the `outer` lock satisfies a request.
+fn check(request: &AcquireRequest, ttl: Option<Duration>, outer: &LockState) -> Result<(), Error> {
+    let (least, lease) = (request.min_validity, outer.lease());
+    let bad = if !request.shared && outer.claim.token.is_shared() {
+        BadInput::NestedUpgrade
+    } else if request.fenced && outer.fences.is_empty() {
+        BadInput::NestedFence
+    } else if least >= lease.max_validity() {
+        let most = lease.max_validity();
+        BadInput::ValidityOutOfReach { least, most }
+    } else if let Some(ttl) = ttl.filter(|ttl| *ttl > lease.ttl()) {
+        let outer = lease.ttl();
+        BadInput::NestedTtl { ttl, outer }
+    } else if outer.has_more_than(least) {
+        return Ok(());
+    } else {
+        // Too little validity is left until the next extension.
+        let (kind, resources) = (ErrorKind::TooSlow, &request.resources);
+        return Err(Error::of_masters(kind, resources, Vec::new()));
+    };
+    Err(Error::bad_input(bad))
 }
 
 impl Share {
@@ -226,7 +188,7 @@ impl Share {
 
     /// Unregisters the lock so that no guard releases it, and reports whether it had other guards.
     pub(crate) fn hand_over(&self) -> Left {
-        match self.nesting.lock().forget(self.outer) {
+        match lock(&self.nesting.state).forget(self.outer) {
             Some(outer) if outer.guards > 1 => Left::Others,
             Some(_) => Left::Last,
             None => Left::HandedOver,
@@ -236,7 +198,7 @@ impl Share {
 
 impl fmt::Debug for Nesting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let state = self.lock();
+        let state = lock(&self.state);
         f.debug_struct("Nesting")
             .field("closed", &state.closed)
             .field("locks", &state.outers.len())

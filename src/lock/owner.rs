@@ -3,13 +3,11 @@
 //! The first acquisition is an ordinary one. Nested ones are only counted, in `nesting.rs`.
 
 use super::guard::Guard;
-use super::handle::{Redlock, names};
-use super::nesting::{Nesting, Requirements};
+use super::handle::Redlock;
+use super::nesting::Nesting;
 use super::request::Lock;
-use crate::engine::EngineHandle;
 use crate::error::Error;
-use crate::master::{Key, Keys};
-use crate::quorum::{WaitPolicy, bounded_name};
+use crate::quorum::WaitPolicy;
 use std::pin::pin;
 use std::sync::Arc;
 
@@ -43,14 +41,14 @@ use std::sync::Arc;
 /// ```
 #[derive(Clone, Debug)]
 pub struct Owner {
-    engine: Arc<EngineHandle>,
+    redlock: Redlock,
     nesting: Arc<Nesting>,
 }
 
 impl Owner {
     /// As [`Redlock::lock`], but reentrant.
     pub fn lock(&self, resource: impl AsRef<[u8]>) -> Lock {
-        self.request(Keys::One(Key::from(bounded_name(resource.as_ref()))))
+        self.redlock.lock(resource).with_owner(&self.nesting)
     }
 
     /// As [`Redlock::lock_all`], but reentrant.
@@ -59,7 +57,7 @@ impl Owner {
         I: IntoIterator,
         I::Item: AsRef<[u8]>,
     {
-        self.request(names(resources))
+        self.redlock.lock_all(resources).with_owner(&self.nesting)
     }
 
     /// Rejects further acquisitions through this owner and its clones, including waiting ones.
@@ -68,17 +66,13 @@ impl Owner {
     pub fn close(&self) {
         self.nesting.close();
     }
-
-    fn request(&self, resources: Keys) -> Lock {
-        Lock::new(Arc::clone(&self.engine), resources).with_owner(Arc::clone(&self.nesting))
-    }
 }
 
 impl Redlock {
     /// Creates an owner, whose acquisitions are reentrant.
     pub fn owner(&self) -> Owner {
         Owner {
-            engine: Arc::clone(self.engine()),
+            redlock: self.clone(),
             nesting: Arc::default(),
         }
     }
@@ -93,49 +87,37 @@ impl Lock {
         nesting: &Arc<Nesting>,
         wait_policy: WaitPolicy,
     ) -> Result<Guard, Error> {
-        let requirements = self.requirements()?;
+        let request = self.validate()?;
+        let nest = || {
+            let guard = |(state, share)| {
+                Guard::new(Arc::clone(self.engine()), state).with_share(share, &request.resources)
+            };
+            nesting
+                .enter(&request, self.ttl)
+                .map(|part| part.map(guard))
+        };
         let mut plain = pin!(self.clone().acquire_plain(wait_policy));
-        loop {
+        let guard = loop {
             let mut changed = pin!(nesting.changed());
             changed.as_mut().enable();
-            if let Some(guard) = self.nested(nesting, &requirements)? {
-                return Ok(guard);
+            if let Some(nested) = nest()? {
+                return Ok(nested);
             }
             tokio::select! {
                 // Check the owner's locks first: a refusal may have been caused by one of them.
                 biased;
                 () = changed => {}
-                outcome = &mut plain => return self.register_or_nest(nesting, &requirements, outcome?),
+                outcome = &mut plain => break outcome?,
             }
-        }
-    }
-
-    /// Registers a new lock with the owner, or nests in one that was registered meanwhile.
-    fn register_or_nest(
-        &self,
-        nesting: &Arc<Nesting>,
-        requirements: &Requirements,
-        guard: Guard,
-    ) -> Result<Guard, Error> {
+        };
+        // Another task of this owner may have registered a lock meanwhile.
         loop {
             if let Some(share) = nesting.register(guard.state()) {
-                return Ok(guard.with_share(share));
+                return Ok(guard.with_share(share, &request.resources));
             }
-            if let Some(nested) = self.nested(nesting, requirements)? {
+            if let Some(nested) = nest()? {
                 return Ok(nested);
             }
         }
-    }
-
-    /// Returns a nested guard if the owner holds the resources.
-    fn nested(
-        &self,
-        nesting: &Arc<Nesting>,
-        requirements: &Requirements,
-    ) -> Result<Option<Guard>, Error> {
-        let part = nesting.enter(requirements)?;
-        let guard =
-            |(state, share)| Guard::nested(self.engine(), state, &requirements.resources, share);
-        Ok(part.map(guard))
     }
 }

@@ -1,17 +1,17 @@
 //! The builder for one lock request, and its acquire methods.
 
 use super::guard::Guard;
-use super::nesting::{Nesting, Requirements};
+use super::nesting::Nesting;
 use super::options::Options;
 use super::semaphore::Slots;
 use super::wait::{Acquisition, OnRefusal, Room};
-use crate::engine::{AcquireRequest, Core, EngineHandle};
+use crate::engine::{AcquireRequest, EngineHandle};
 use crate::error::Error;
 #[cfg(doc)]
 use crate::error::ErrorKind;
 use crate::master::Keys;
 use crate::quorum::waiter::Kind;
-use crate::quorum::{BadInput, Fanout, Lease, MAX_LABEL_BYTES, WaitPolicy};
+use crate::quorum::{BadInput, Fanout, MAX_LABEL_BYTES, WaitPolicy};
 use crate::telemetry::AcquireTrace;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +25,7 @@ pub struct Lock {
     engine: Arc<EngineHandle>,
     resources: Keys,
     /// `None` selects the default.
-    ttl: Option<Duration>,
+    pub(super) ttl: Option<Duration>,
     wait_policy: WaitPolicy,
     min_validity: Duration,
     watchdog: bool,
@@ -59,8 +59,8 @@ impl Lock {
     }
 
     /// Makes the request reentrant for `owner`.
-    pub(super) fn with_owner(mut self, owner: Arc<Nesting>) -> Self {
-        self.owner = Some(owner);
+    pub(super) fn with_owner(mut self, owner: &Arc<Nesting>) -> Self {
+        self.owner = Some(Arc::clone(owner));
         self
     }
 
@@ -217,17 +217,11 @@ impl Lock {
     /// Acquires without reentrancy.
     pub(super) async fn acquire_plain(self, wait_policy: WaitPolicy) -> Result<Guard, Error> {
         let core = self.engine.core();
-        let mut trace = AcquireTrace::begin(
-            &core.telemetry,
-            &self.resources,
-            core.ttl(self.ttl),
-            self.fenced,
-        );
+        let ttl = core.ttl(self.ttl);
+        let mut trace = AcquireTrace::begin(&core.telemetry, &self.resources, ttl, self.fenced);
         let acquired = self.acquire_traced(wait_policy, &mut trace).await;
         match acquired.as_ref().map(Guard::state) {
-            Ok(state) => {
-                trace.acquired(&state.trace, state.valid_until());
-            }
+            Ok(state) => trace.acquired(&state.trace, state.valid_until()),
             Err(error) => trace.failed(error.kind()),
         }
         acquired
@@ -241,24 +235,7 @@ impl Lock {
         let core = self.engine.core();
         core.check_open()?;
         self.options().check()?;
-        let mut request = AcquireRequest {
-            resources: self.resources.clone(),
-            keys: core.keys_of(&self.resources)?,
-            fenced: self.fenced,
-            shared: self.shared,
-            slot: None,
-            lease: self.checked_lease(core)?,
-            min_validity: self.min_validity,
-            watchdog: self.watchdog,
-            max_hold: self.max_hold,
-            label: self
-                .label
-                .clone()
-                .or_else(|| core.settings.identify.then(Arc::default)),
-            deadline: None,
-            approach: Fanout::All,
-            skips_slow: false,
-        };
+        let mut request = self.request()?;
         let slots = Slots::of(core, &mut request, self.permits)?;
         let acquisition = Acquisition {
             kind: match &slots {
@@ -278,21 +255,11 @@ impl Lock {
         Ok(Guard::new(Arc::clone(&self.engine), state))
     }
 
-    /// Validates this request and returns what it requires of an outer lock.
-    pub(super) fn requirements(&self) -> Result<Requirements, Error> {
-        let core = self.engine.core();
-        core.check_open()?;
-        let keys = core.keys_of(&self.resources)?;
-        self.checked_lease(core)?;
-        self.options().check()?;
-        Ok(Requirements {
-            resources: self.resources.clone(),
-            keys,
-            ttl: self.ttl,
-            min_validity: self.min_validity,
-            fenced: self.fenced,
-            shared: self.shared,
-        })
+    /// Reports what would make this request fail without sending anything.
+    pub(super) fn validate(&self) -> Result<AcquireRequest, Error> {
+        self.engine.core().check_open()?;
+        let request = self.request()?;
+        self.options().check().map(|()| request)
     }
 
     pub(super) fn options(&self) -> Options {
@@ -306,21 +273,36 @@ impl Lock {
         }
     }
 
-    fn checked_lease(&self, core: &Core) -> Result<Lease, Error> {
-        if self
-            .label
-            .as_ref()
-            .is_some_and(|label| label.len() > MAX_LABEL_BYTES)
-        {
+    /// The parameters of the first attempt.
+    fn request(&self) -> Result<AcquireRequest, Error> {
+        let core = self.engine.core();
+        let keys = core.keys_of(&self.resources)?;
+        if self.label.as_deref().map_or(0, str::len) > MAX_LABEL_BYTES {
             return Err(Error::bad_input(BadInput::LabelTooLong));
         }
         let lease = core.lease(core.ttl(self.ttl))?;
-        if self.min_validity >= lease.max_validity() {
+        let (least, most) = (self.min_validity, lease.max_validity());
+        if least >= most {
             return Err(Error::bad_input(BadInput::ValidityOutOfReach {
-                least: self.min_validity,
-                most: lease.max_validity(),
+                least,
+                most,
             }));
         }
-        Ok(lease)
+        let unlabelled = || core.settings.identify.then(Arc::default);
+        Ok(AcquireRequest {
+            resources: self.resources.clone(),
+            keys,
+            fenced: self.fenced,
+            shared: self.shared,
+            slot: None,
+            lease,
+            min_validity: self.min_validity,
+            watchdog: self.watchdog,
+            max_hold: self.max_hold,
+            label: self.label.clone().or_else(unlabelled),
+            deadline: None,
+            approach: Fanout::All,
+            skips_slow: false,
+        })
     }
 }

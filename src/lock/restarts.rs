@@ -223,16 +223,10 @@ impl Redlock {
             Some(Err(fault)) => Answer::Failed(fault),
             None => Answer::Unanswered,
         };
-        let answers = self
-            .core()
-            .label(outcomes.into_iter().map(answer).collect());
+        let (core, answers) = (self.core(), outcomes.into_iter().map(answer).collect());
         if succeeded >= needed {
-            return Ok(answers);
+            return Ok(core.label(answers));
         }
-        Err(Error::of_masters(
-            ErrorKind::Unreachable,
-            &Keys::of(Vec::new()),
-            answers,
-        ))
+        Err(core.error(ErrorKind::Unreachable, &Keys::of(Vec::new()), answers))
     }
 }

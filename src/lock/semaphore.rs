@@ -9,8 +9,7 @@ use crate::error::{Error, ErrorKind};
 use crate::master::{Key, Keys};
 use crate::quorum::waiter::Found;
 use crate::quorum::{
-    BadInput, Fanout, MAX_PERMITS, MAX_SET_BYTES, Moment, Occupancy, SlotSearch, SlotStep,
-    slot_name,
+    BadInput, Fanout, MAX_PERMITS, MAX_SET_BYTES, Occupancy, SlotSearch, SlotStep, slot_name,
 };
 use crate::sys::{clock, random};
 use std::sync::Arc;
@@ -132,7 +131,7 @@ impl Acquisition<'_> {
 
     async fn survey(&self, slots: &Slots, search: &mut SlotSearch) -> Result<(), Error> {
         let (terms, keys) = (self.core.settings.terms, slots.0.clone());
-        let left = clock::now().until(self.request.deadline.unwrap_or(Moment::MAX));
+        let left = clock::now().until(self.request.end());
         let timeout = self.timeout().min(left);
         let states = self.core.read_on_quorum(keys, timeout);
         let judge = |states: &Vec<KeyState>| {

@@ -1,13 +1,12 @@
 //! Reads what the masters store under a resource's name, per master and overall.
 
-use super::handle::{NOMINAL_TTL, Redlock, names};
+use super::handle::{Redlock, name, names};
 use super::period::recorded_start;
 use super::readers::live_readers;
 use crate::engine::{Entry, KeyState, Membership};
 use crate::error::Error;
 use crate::master::{Fault, Holder, Key, counter_of, holder, period_record_of, queue, writers_of};
-use crate::quorum::MAX_SET_BYTES;
-use crate::quorum::{Fence, MAX_PERMITS, Moment, bounded_name, slot_name};
+use crate::quorum::{Fence, MAX_PERMITS, MAX_SET_BYTES, Moment, slot_name};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -24,9 +23,7 @@ impl Redlock {
     /// # Cancel safety
     /// Cancel safe: it changes nothing.
     pub async fn status(&self, resource: impl AsRef<[u8]>) -> Result<Status, Error> {
-        let key = self
-            .core()
-            .key_of(&Arc::from(bounded_name(resource.as_ref())))?;
+        let key = self.core().key_of(&name(resource))?;
         let mut status = self.read_status(&[Arc::clone(&key)]).await?.remove(0);
         status.slots = self.read_slots(&key, &status).await?;
         Ok(status)
@@ -47,17 +44,14 @@ impl Redlock {
         I: IntoIterator,
         I::Item: AsRef<[u8]>,
     {
-        let names = names(resources);
-
-        self.core().keys_of(&names)?;
-        let keys: Result<Vec<Key>, Error> =
-            names.iter().map(|name| self.core().key_of(name)).collect();
+        let (core, names) = (self.core(), names(resources));
+        core.keys_of(&names)?;
+        let keys: Result<Vec<Key>, _> = names.iter().map(|name| core.key_of(name)).collect();
         self.read_status(&keys?).await
     }
 
     async fn read_status(&self, keys: &[Key]) -> Result<Vec<Status>, Error> {
-        let core = self.core();
-        let (terms, connect_timeout) = (core.settings.terms, core.settings.connect_timeout);
+        let (core, terms) = (self.core(), self.core().settings.terms);
         let mut targets = Vec::new();
         for key in keys {
             let keys = [
@@ -73,10 +67,8 @@ impl Redlock {
                 (0..terms.masters).flat_map(|master| keys.clone().map(|key| (master, key))),
             );
         }
-        core.settled(connect_timeout).await?;
-        let entries = core
-            .read(targets, terms.timeout_for(NOMINAL_TTL), Moment::MAX)
-            .await?;
+        core.voters().await?;
+        let entries = core.read(targets, core.timeout(), Moment::MAX).await?;
         let memberships = core.memberships();
         let master = |(index, entries): (usize, &[Entry; 7])| {
             let [lock, counter, record, writers, period, queues @ ..] = entries;
@@ -111,8 +103,7 @@ impl Redlock {
         // A master that has just failed would cost a second timeout.
         let answered = (status.masters.iter()).filter(|master| master.fault().is_none());
         let masters = answered.map(MasterStatus::index).collect();
-        let timeout = self.core().settings.terms.timeout_for(NOMINAL_TTL);
-        let results = self.core().find_existing(keys, masters, timeout).await?;
+        let results = self.core().find_existing(keys, masters).await?;
         let found = match merge(results.iter(), status.quorum) {
             Ok(found) if found.is_empty() => return Ok(Ok(Vec::new())),
             Ok(found) => found.into_iter().map(|index| index.saturating_add(1)),
@@ -303,10 +294,8 @@ impl Status {
 
     /// How many masters answered.
     pub fn answered(&self) -> usize {
-        self.masters
-            .iter()
-            .filter(|master| !matches!(master.state, KeyState::Failed(_)))
-            .count()
+        let answered = |master: &&MasterStatus| master.fault().is_none();
+        self.masters.iter().filter(answered).count()
     }
 
     /// The overall state of the resource across all masters.

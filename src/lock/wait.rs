@@ -12,8 +12,9 @@ use crate::engine::{AcquireRequest, Ahead, Core, KeyState, LockState, Lookup, Re
 use crate::error::{Blocker, Error, ErrorKind};
 use crate::master::{FaultKind, Key, Keys, writers_of};
 use crate::quorum::waiter::{Found, Kind};
-use crate::quorum::{AcquireOutcome, Moment, WaitPolicy, holder_of};
+use crate::quorum::{AcquireOutcome, WaitPolicy, holder_of};
 use crate::telemetry::{AcquireTrace, Votes};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -96,24 +97,20 @@ impl Acquisition<'_> {
     }
 
     pub(super) async fn attempt(&mut self) -> Attempted {
-        let slot = self
-            .slots
-            .map(|slots| Box::new(slots.narrow(self.core, &self.request)));
+        let narrow = |slots: &Slots| Box::new(slots.narrow(self.core, &self.request));
+        let slot = self.slots.map(narrow);
         let request = slot.as_deref().unwrap_or(&self.request);
         Ok(match self.core.attempt(request).await? {
             Ok((lock, votes)) => {
-                self.trace.attempt(
-                    AcquireOutcome::Granted {
-                        valid_until: lock.valid_until(),
-                    },
-                    || votes,
-                );
+                let valid_until = lock.valid_until();
+                let outcome = AcquireOutcome::Granted { valid_until };
+                self.trace.attempt(outcome, || votes);
                 lock.activate();
                 Ok(lock)
             }
             Err(refusal) => {
-                self.trace
-                    .attempt(refusal.outcome, || Votes::of(&refusal.answers));
+                let votes = || Votes::of(&refusal.answers);
+                self.trace.attempt(refusal.summary.outcome, votes);
                 Err(refusal)
             }
         })
@@ -125,14 +122,13 @@ impl Acquisition<'_> {
         mut targets: Vec<(usize, Key)>,
         timeout: Duration,
     ) -> Result<Vec<KeyState>, Error> {
-        let deadline = self.request.deadline.unwrap_or(Moment::MAX);
         if self.kind.yields_to_writers() {
             let both = |(master, key): &(usize, Key)| {
                 [(*master, Arc::clone(key)), (*master, writers_of(key))]
             };
             targets = targets.iter().flat_map(both).collect();
         }
-        let entries = self.core.read(targets, timeout, deadline);
+        let entries = self.core.read(targets, timeout, self.request.end());
         let found: Vec<_> = entries.await?.into_iter().map(KeyState::of).collect();
         Ok(match self.kind.yields_to_writers() {
             true => found.as_chunks().0.iter().map(obstacle).collect(),
@@ -143,29 +139,20 @@ impl Acquisition<'_> {
     /// Reads the conflicting key on each master that denied. Fails if it is not a lock.
     async fn read_conflicts(&mut self, refusal: &Refusal) -> Result<Vec<KeyState>, Error> {
         let terms = self.core.settings.terms;
-        let found = self.read(refusal.conflicts.clone(), self.timeout()).await?;
-        if found
-            .iter()
-            .filter(|state| matches!(state, KeyState::NotALock))
-            .count()
-            > terms.masters - terms.quorum()
-        {
+        let states = self.read(refusal.conflicts.clone(), self.timeout()).await?;
+        let count = |wanted| states.iter().filter(|state| found(state) == wanted).count();
+        if count(Found::NotALock) > terms.masters - terms.quorum() {
             return Err(self.error(refusal, ErrorKind::NotALock));
         }
-        if !found
-            .iter()
-            .all(|state| self::found(state) == Found::Unread)
-        {
-            self.blocker = blocker(&found, self.kind.yields_to_writers());
+        if count(Found::Unread) < states.len() {
+            self.blocker = blocker(&states, self.kind.yields_to_writers());
         }
-        Ok(found)
+        Ok(states)
     }
 
     pub(super) fn timeout(&self) -> Duration {
-        self.core
-            .settings
-            .terms
-            .timeout_for(self.request.lease.ttl())
+        let terms = self.core.settings.terms;
+        terms.timeout_for(self.request.lease.ttl())
     }
 
     fn error(&self, refusal: &Refusal, kind: ErrorKind) -> Error {
@@ -188,8 +175,7 @@ impl Acquisition<'_> {
     async fn explain(&self, mut error: Error, previous: Option<&Error>) -> Result<Error, Error> {
         if let (Some(_), Some(resource)) = (&self.request.label, error.conflicting_resource()) {
             let key = self.core.key_of(&resource.into())?;
-            let deadline = self.request.deadline.unwrap_or(Moment::MAX);
-            let lookup = self.core.find_holder(key, deadline);
+            let lookup = self.core.find_holder(key, self.request.end());
             error = error.held_by(match lookup.await? {
                 Lookup::Held(_, holder) => holder,
                 Lookup::Vacant => None,
@@ -200,43 +186,28 @@ impl Acquisition<'_> {
     }
 
     fn error_behind(&self, ahead: Ahead) -> Error {
-        self.attribute(Error::held_behind(
-            &self.request.resources,
-            ahead.waiters,
-            ahead.refusal,
-        ))
+        let error = Error::held_behind(&self.request.resources, ahead.waiters, ahead.refusal);
+        self.attribute(error)
     }
 
     /// Marks a conflict whose holder is this same handle.
     fn attribute(&self, error: Error) -> Error {
         // Masters may name different keys; only the one that the error reports counts. If no master
         // was asked, the conflict is with whatever this handle holds.
-        let conflicts = |key: &Key| {
-            error
-                .in_the_way()
-                .is_none_or(|name| *name == *self.core.resource_of(key))
-        };
+        let reported = error.conflicting_resource();
+        let conflicts =
+            |key: &Key| reported.is_none_or(|name| *name == *self.core.resource_of(key));
+        let held = || self.core.queue.held(&self.request.keys);
         let own = matches!(error.kind(), ErrorKind::Held | ErrorKind::GaveUp)
-            && self
-                .core
-                .queue
-                .held(&self.request.keys)
-                .iter()
-                .any(conflicts);
+            && held().iter().any(conflicts);
         if own { error.by_this_handle() } else { error }
     }
 }
 
 /// The distinct keys that masters denied, sorted.
 fn conflicting_keys(refusal: &Refusal) -> Vec<Key> {
-    let mut keys: Vec<Key> = refusal
-        .conflicts
-        .iter()
-        .map(|(_, key)| Arc::clone(key))
-        .collect();
-    keys.sort();
-    keys.dedup();
-    keys
+    let keys = refusal.conflicts.iter().map(|(_, key)| Arc::clone(key));
+    BTreeSet::from_iter(keys).into_iter().collect()
 }
 
 pub(super) fn found(state: &KeyState) -> Found {

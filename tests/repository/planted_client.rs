@@ -33,7 +33,7 @@ const BUGS: &[(&str, &str, &str)] = &[
     // A client that cannot win goes on setting keys.
     (
         "Progress",
-        "cx.links.is_lagging(self.timeout(cx), now)",
+        "cx.links.is_lagging(self.requests.timeout, now)",
         "false",
     ),
     // Readers and permits go one at a time.

@@ -14,10 +14,10 @@ use crate::engine::{AcquireRequest, Refusal};
 use crate::error::ErrorKind;
 use crate::master::parse::Acquired;
 use crate::master::{Fault, FaultKind, Holder, Key, ask, raise, spread};
-use crate::quorum::waiter::slow_masters;
+use crate::quorum::waiter::{Refused, slow_masters};
 use crate::quorum::{
-    AcquireOutcome, AcquireRound, Attempt, Fanout, FencedRound, MIN_TIMEOUT, Moment, Standing,
-    Transmit, Vote,
+    AcquireOutcome, AcquireRound, Attempt, Fanout, FencedRound, Hold, MIN_TIMEOUT, Moment,
+    Standing, Transmit, Vote,
 };
 use crate::sys::{clock, lock};
 use crate::telemetry::Votes;
@@ -63,21 +63,17 @@ enum Phase {
 impl Run {
     pub(super) fn begin(
         id: Id,
-        Acquire {
-            request,
-            claim,
-            caller,
-        }: Acquire,
+        acquire: Acquire,
         counters: Option<Counters>,
         cx: &Context,
         now: Moment,
     ) -> Self {
-        let timeout = cx.terms.timeout_for(request.lease.ttl());
+        let timeout = cx.terms.timeout_for(acquire.request.lease.ttl());
         Self {
-            attempt: new_attempt(&request, counters, cx, now),
-            request,
-            claim,
-            caller: Some(caller),
+            attempt: new_attempt(&acquire.request, counters, cx, now),
+            request: acquire.request,
+            claim: acquire.claim,
+            caller: Some(acquire.caller),
             lock: None,
             counters,
             began: now,
@@ -90,13 +86,9 @@ impl Run {
         }
     }
 
-    fn timeout(&self, cx: &Context) -> Duration {
-        cx.terms.timeout_for(self.request.lease.ttl())
-    }
-
     /// Starts the roll call if one is needed, and the vote when it is over.
     fn prepare(&mut self, cx: &mut Context, now: Moment) {
-        match (self.phase, cx.links.is_lagging(self.timeout(cx), now)) {
+        match (self.phase, cx.links.is_lagging(self.requests.timeout, now)) {
             (Phase::New, true) => {
                 self.phase = Phase::RollCall;
                 for master in cx.links.voters(now).iter() {
@@ -109,9 +101,7 @@ impl Run {
             (Phase::RollCall, false) => {
                 // What was known of a master's counters does not outlast its socket.
                 if let Some(counters) = &mut self.counters {
-                    let replaced = cx
-                        .links
-                        .matching(|link| link.disconnected_since(self.began));
+                    let replaced = cx.links.matching(|to| to.disconnected_since(self.began));
                     counters.intact = counters.intact.without(replaced);
                     self.incomplete |= !replaced.is_empty();
                 }
@@ -139,32 +129,32 @@ impl Run {
         if self.request.approach == Fanout::ProbeFirst
             && let Some(master) = cx.links.probe_target(self.claim.keys.first(), now)
         {
-            self.attempt
-                .probe_first(master, now.plus(cx.rtt.probe_timeout(self.timeout(cx))));
+            let patience = cx.rtt.probe_timeout(self.requests.timeout);
+            self.attempt.probe_first(master, now.plus(patience));
         }
     }
 
     /// Whether the vote is split, and the caller would rather try again than wait for slow masters.
     fn is_left_to_slow(&self, cx: &Context) -> bool {
         let tally = self.attempt.tally();
-        self.request.skips_slow
-            && !self.conflicts.is_empty()
-            && tally.standing() == Standing::Open
-            && {
-                let slow = slow_masters(
-                    cx.links.matching(Link::is_responsive),
-                    &cx.links.latencies(),
-                );
-                (0..tally.masters()).all(|master| tally.has_voted(master) || slow.contains(master))
-            }
+        if !self.request.skips_slow
+            || self.conflicts.is_empty()
+            || tally.standing() != Standing::Open
+        {
+            return false;
+        }
+        let responsive = cx.links.matching(Link::is_responsive);
+        let slow = slow_masters(responsive, &cx.links.latencies());
+        (0..tally.masters()).all(|master| tally.has_voted(master) || slow.contains(master))
     }
 
     /// The answers to a roll call that failed.
     fn blame_absentees(&self, answers: &mut [Answer], cx: &Context, now: Moment) {
+        let timeout = self.requests.timeout;
         for (master, answer) in answers.iter_mut().enumerate() {
             *answer = match cx.links.check_voter(master, now) {
                 Err(fault) => Answer::Failed(fault),
-                Ok(()) if cx.links[master].is_timely(self.timeout(cx), now) => Answer::Unanswered,
+                Ok(()) if cx.links[master].is_timely(timeout, now) => Answer::Unanswered,
                 Ok(()) => Answer::Failed(Fault::new(FaultKind::Timeout)),
             };
         }
@@ -281,12 +271,14 @@ impl Run {
 
     fn grant(&mut self, valid_until: Moment, cx: &mut Context, now: Moment) -> AttemptResult {
         let (request, claim) = (&self.request, &self.claim);
-        let mut lock = LockState::new(&cx.core, request, Arc::clone(claim), valid_until, now);
+        let (lease, watched) = (request.lease, request.watchdog);
+        let hold = Hold::begin(lease, valid_until, watched, request.max_hold, now);
+        let resources = request.resources.clone();
+        let mut lock = LockState::new(&cx.core, resources, Arc::clone(claim), hold, now);
+        lock.slot = request.slot;
         if let Some(round) = self.attempt.fencing() {
             let fences = round.fences().unwrap_or_default();
-            lock.fences = cx
-                .core
-                .in_caller_order(&request.resources, &request.keys, fences);
+            lock.fences = cx.core.in_caller_order(request, fences);
             lock.fence_may_repeat = self.counters.is_some_and(|counters| counters.may_repeat);
             lock.set_fence_durability(round.durability());
         }
@@ -351,48 +343,46 @@ impl Run {
             self.blame_absentees(&mut answers, cx, now);
         }
         if let Some(round) = self.attempt.fencing() {
-            round
-                .raise_refused()
-                .iter()
-                .for_each(|master| answers[master] = Answer::Denied);
-            round
-                .raise_failed()
-                .iter()
-                .for_each(|master| answers[master] = failure(master, &self.faults, true));
+            for master in round.raise_refused().iter() {
+                answers[master] = Answer::Denied;
+            }
+            for master in round.raise_failed().iter() {
+                answers[master] = failure(master, &self.faults, true);
+            }
         }
         let prevents_quorum = |kind| {
             let failed = self.faults.iter().filter(|(_, fault)| fault.kind() == kind);
             failed.count() > tally.masters() - tally.quorum()
         };
         let unreachable = tally.is_unreachable() || timed_out && tally.is_unreachable_at_timeout();
+        let is_denial = |answer: &Answer| matches!(answer, Answer::Denied);
         let kind = if outcome == AcquireOutcome::TooSlow {
             ErrorKind::TooSlow
         } else if prevents_quorum(FaultKind::BadMarker) {
             ErrorKind::BadConfiguration
         } else if prevents_quorum(FaultKind::WrongType) {
             ErrorKind::NotALock
-        } else if unreachable
-            || !answers
-                .iter()
-                .any(|answer| matches!(answer, Answer::Denied))
-        {
+        } else if unreachable || !answers.iter().any(is_denial) {
             ErrorKind::Unreachable
         } else {
             ErrorKind::Held
         };
-        let timeout = self.timeout(cx);
-        Err(Box::new(Refusal {
+        let summary = Refused {
             outcome,
-            kind,
+            held: kind == ErrorKind::Held,
             tally,
+            denied_by_probe: self.attempt.denied_by_probe(),
+            reconnected: cx.links.iter().any(|to| to.disconnected_since(self.began)),
+            round_time: cx.rtt.patience(self.requests.timeout),
+            probe: cx.links.probe_target(self.claim.keys.first(), now),
+            quorum_at: cx.links.quorum_at(now),
+        };
+        Err(Box::new(Refusal {
+            summary,
+            kind,
             answers,
             conflicts: std::mem::take(&mut self.conflicts),
             incomplete: self.incomplete,
-            denied_by_probe: self.attempt.denied_by_probe(),
-            reconnected: cx.links.iter().any(|to| to.disconnected_since(self.began)),
-            round_time: cx.rtt.patience(timeout),
-            probe: cx.links.probe_target(self.claim.keys.first(), now),
-            quorum_at: cx.links.quorum_at(now),
         }))
     }
 }
@@ -408,9 +398,8 @@ fn new_attempt(
     match counters {
         Some(Counters { intact, .. }) => {
             let keys = request.keys.len();
-            Attempt::fenced(FencedRound::begin(
-                terms, lease, validity, deadline, keys, intact, now,
-            ))
+            let round = FencedRound::begin(terms, lease, validity, deadline, keys, intact, now);
+            Attempt::fenced(round)
         }
         None => Attempt::plain(AcquireRound::begin(terms, lease, validity, deadline, now)),
     }

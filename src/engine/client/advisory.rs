@@ -46,11 +46,8 @@ pub(super) struct Run {
 impl Run {
     /// Makes the claim's holder records follow its keys.
     pub(super) fn sync_record(id: Id, claim: &Claim, cx: &mut Context, now: Moment) -> Self {
-        let mut run = Self::new(
-            id,
-            DisabledFeature::HolderIdentity,
-            cx.advisory_deadline(now),
-        );
+        let feature = DisabledFeature::HolderIdentity;
+        let mut run = Self::new(id, feature, cx.advisory_deadline(now));
         let record = claim.record.get().map(|record| &**record);
         let cmd = holder::sync(&claim.keys, &claim.token, record);
         for link in cx.links.iter_mut().filter(|link| link.is_responsive()) {
@@ -67,8 +64,7 @@ impl Run {
             .links
             .matching(|to| to.is_responsive() || to.is_starting());
         let chosen = QueueMasters::choose(&entry.key, usable, &cx.links.latencies());
-        let Some(chosen) = chosen.filter(|_| !cx.core.disabled_features().contains(&feature))
-        else {
+        let Some(chosen) = chosen.filter(|_| !cx.core.is_disabled(feature)) else {
             update.mailbox.post(WaiterEvent::Queued(Position::Unknown));
             return run;
         };
@@ -84,10 +80,8 @@ impl Run {
             if let Change::Stay(_) = change {
                 run.staying.insert(master);
             }
-            run.send(
-                &mut cx.links[master],
-                queue::update(&entry.key, &entry.id, change),
-            );
+            let cmd = queue::update(&entry.key, &entry.id, change);
+            run.send(&mut cx.links[master], cmd);
         }
         run.queue = Some((update, chosen));
         run
@@ -133,14 +127,9 @@ impl Run {
 impl Operation for Run {
     fn handle_reply(&mut self, master: usize, reply: Reply, cx: &mut Context, _: Moment) {
         self.unanswered.remove(master);
-        if let Reply::Number(Err(fault)) = &reply {
-            cx.core.disable_if_forbidden(self.feature, fault);
-        }
-        let ahead = match reply {
-            Reply::Number(Ok(ahead)) => ahead,
-            _ => None,
-        };
-        self.post(master, ahead, cx);
+        let Reply::Number(ahead) = reply else { return };
+        let ahead = ahead.map_err(|fault| cx.core.disable_if_forbidden(self.feature, &fault));
+        self.post(master, ahead.ok().flatten(), cx);
     }
 
     fn handle_time(&mut self, _: Moment) {

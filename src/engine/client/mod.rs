@@ -119,7 +119,7 @@ impl Client {
 
     /// Makes one attempt, once a quorum is connected and has capacity.
     pub(super) fn acquire(&mut self, acquire: Acquire, now: Moment) {
-        let deadline = acquire.request.deadline.unwrap_or(Moment::MAX);
+        let deadline = acquire.request.end();
         self.enter(Work::Acquire(acquire), deadline, now);
     }
 

@@ -61,7 +61,7 @@ impl Running {
 /// The requests of one operation.
 pub(super) struct Requests {
     id: Id,
-    timeout: Duration,
+    pub(super) timeout: Duration,
     pub(super) unanswered: usize,
 }
 

@@ -3,7 +3,7 @@
 use super::batch::{Replay, Reply};
 use super::operations::{Id, Operation};
 use super::{Claim, Context};
-use crate::answer::Answer;
+use crate::engine::Report;
 use crate::engine::replies::answers;
 use crate::master::{Fault, NotifyMode};
 use crate::quorum::{Deletion, Moment, ReleaseOutcome, ReleaseRound};
@@ -17,8 +17,7 @@ pub(crate) struct Release {
     pub(crate) ttl: Duration,
     /// Whether the timeout starts only when a quorum is connected, as a new handle needs.
     pub(crate) patient: bool,
-    /// Receives the outcome and, if that is unconfirmed, each master's answer.
-    pub(crate) caller: oneshot::Sender<(ReleaseOutcome, Vec<Answer>)>,
+    pub(crate) caller: oneshot::Sender<Report>,
 }
 
 pub(super) struct Run {
@@ -29,7 +28,7 @@ pub(super) struct Run {
     deadline: Moment,
     /// Set while the timeout has not started.
     connect_by: Option<Moment>,
-    caller: Option<oneshot::Sender<(ReleaseOutcome, Vec<Answer>)>>,
+    caller: Option<oneshot::Sender<Report>>,
 }
 
 impl Run {
@@ -46,17 +45,13 @@ impl Run {
             caller: Some(release.caller).filter(|caller| !caller.is_closed()),
         };
         cx.links.lead_with(run.claim.keys.first());
+        let waiter = Some((id, run.timeout));
         for link in cx.links.iter_mut() {
             match link.check(Replay::Never) {
                 Err(fault) if !run.claim.written.get().contains(link.index) => {
                     run.record(link.index, Err(fault))
                 }
-                _ => link.delete(
-                    &run.claim,
-                    NotifyMode::Publish,
-                    Some((id, run.timeout)),
-                    now,
-                ),
+                _ => link.delete(&run.claim, NotifyMode::Publish, waiter, now),
             }
         }
         cx.sync_record(&run.claim);

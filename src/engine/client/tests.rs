@@ -78,10 +78,8 @@ impl Rig {
         name: &str,
         deadline: Option<Moment>,
     ) -> (Arc<Claim>, Receiver<AttemptResult>) {
-        let (keys, token) = (
-            Keys::One(Key::from(name.as_bytes())),
-            self.core.tokens.draw(),
-        );
+        let keys = Keys::One(Key::from(name.as_bytes()));
+        let token = self.core.tokens.draw();
         let request = AcquireRequest {
             resources: keys.clone(),
             keys: keys.clone(),
@@ -98,7 +96,7 @@ impl Rig {
             skips_slow: false,
         };
         let primitive = primitive_for(&keys, &token, false);
-        let claim = Claim::new(primitive, keys, token, 30_000, Members::NONE);
+        let claim = Claim::new(primitive, keys, token, 30_000);
         let (caller, result) = oneshot::channel();
         let acquire = Acquire {
             request,
@@ -148,6 +146,10 @@ impl Rig {
     }
 }
 
+fn refusal(result: &mut Receiver<AttemptResult>) -> AcquireOutcome {
+    result.try_recv().unwrap().err().unwrap().summary.outcome
+}
+
 #[test]
 fn a_cycle_is_decided_at_the_quorum_and_leaves_nothing() {
     let mut rig = Rig::new(3);
@@ -172,13 +174,8 @@ fn a_cycle_is_decided_at_the_quorum_and_leaves_nothing() {
     assert_eq!(report.try_recv().unwrap().0, ReleaseOutcome::WasOurs);
     rig.exchange(2, &Value::Int(1));
     assert_eq!(rig.client.poll_timeout(rig.now), Moment::MAX);
-    assert_eq!(
-        (
-            rig.client.operations.iter().count(),
-            Arc::strong_count(&lock)
-        ),
-        (0, 1)
-    );
+    assert_eq!(rig.client.operations.iter().count(), 0);
+    assert_eq!(Arc::strong_count(&lock), 1);
     assert!(rig.client.links().iter().all(|link| link.backlog() == 0));
 }
 
@@ -201,10 +198,7 @@ fn a_late_reply_does_not_count_for_the_next_operation_in_its_slot() {
     let (_, mut first) = rig.acquire("a");
     assert_eq!(rig.written(0), 1);
     rig.wait(TIMEOUT);
-    assert_eq!(
-        first.try_recv().unwrap().err().unwrap().outcome,
-        AcquireOutcome::TimedOut
-    );
+    assert_eq!(refusal(&mut first), AcquireOutcome::TimedOut);
     let (_, mut second) = rig.acquire("b");
     rig.reply(0, vec![Value::Okay]);
     assert!(second.try_recv().is_err());
@@ -219,10 +213,7 @@ fn a_burst_waits_for_capacity_but_not_beyond_its_deadline() {
     let (_, mut hurried) = rig.acquire_by("a", Some(rig.now.plus(TIMEOUT / 10)));
     assert_eq!(rig.client.links()[0].backlog(), HIGH_WATER_MARK);
     rig.wait(TIMEOUT / 10);
-    assert_eq!(
-        hurried.try_recv().unwrap().err().unwrap().outcome,
-        AcquireOutcome::CutShort
-    );
+    assert_eq!(refusal(&mut hurried), AcquireOutcome::CutShort);
     rig.exchange(0, &Value::Okay);
     rig.exchange(0, &Value::Okay);
     assert_eq!(rig.written(0), 9);

@@ -109,7 +109,7 @@ impl Tasks {
         let tasks = Rc::clone(self);
         let mut restore = Box::pin(async move {
             let (engine, request) = (&tasks.engine, &acquire.request);
-            let left = now.until(request.deadline.unwrap_or(Moment::MAX));
+            let left = now.until(request.end());
             let timeout = engine.terms.timeout_for(request.lease.ttl()).min(left);
             let counters = tasks
                 .restorer
@@ -140,13 +140,13 @@ impl Tasks {
             Drain(limit) => tasks.drain(limit),
             Read(targets, timeout, deadline) => tasks.inspector.read(&targets, timeout, deadline),
             ReadOnQuorum(keys, timeout) => tasks.inspector.read_on_quorum(&keys, timeout),
-            FindExisting(keys, masters, timeout) => tasks.inspector.find_existing(&keys, masters, timeout),
+            FindExisting(keys, masters) => tasks.inspector.find_existing(&keys, masters, tasks.engine.core.timeout()),
             FindHolder(key, deadline) => tasks.inspector.find_holder(&key, deadline.min(tasks.engine.advisory_deadline())),
-            FindLeader(key, timeout) => tasks.inspector.find_holder(&key, clock::now().plus(timeout)),
-            ForceRelease(key, timeout) => tasks.inspector.force_release(&key, timeout),
-            RaiseCounter(key, value, timeout) => tasks.inspector.raise_counter(key, value, timeout),
-            PeriodRound(key, start, check, timeout) => tasks.inspector.period_round(&key, start, check, timeout),
-            DeletePeriod(key, timeout) => tasks.inspector.delete_period(&key, timeout),
+            FindLeader(key) => tasks.inspector.find_holder(&key, clock::now().plus(tasks.engine.core.timeout())),
+            ForceRelease(key) => tasks.inspector.force_release(&key, tasks.engine.core.timeout()),
+            RaiseCounter(key, value) => tasks.inspector.raise_counter(key, value, tasks.engine.core.timeout()),
+            PeriodRound(key, start, check) => tasks.inspector.period_round(&key, start, check, tasks.engine.core.timeout()),
+            DeletePeriod(key) => tasks.inspector.delete_period(&key, tasks.engine.core.timeout()),
             Diagnose(policy) => tasks.maintenance.diagnose(policy),
             Admit(masters) => tasks.maintenance.admit(masters),
             SetMaxTtl(ttl) => tasks.maintenance.set_max_ttl(ttl),

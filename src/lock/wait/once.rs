@@ -29,11 +29,12 @@ impl Acquisition<'_> {
         let (mut split, mut retried) = (SplitRetry::default(), false);
         let mut census = Census::new(self.core.settings.terms.masters);
         let error = loop {
+            let summary = refusal.summary;
             let found = match refusal.kind {
                 ErrorKind::Held => Some(self.occupancy(&refusal, &mut census).await?),
                 _ => None,
             };
-            let has_new_voter = (refusal.reconnected || refusal.incomplete)
+            let has_new_voter = (summary.reconnected || refusal.incomplete)
                 && found != Some(Occupancy::Held)
                 && !std::mem::replace(&mut retried, true)
                 && self.gains_a_voter(&refusal).await?;
@@ -41,9 +42,9 @@ impl Acquisition<'_> {
                 let Some(found) = found else {
                     break self.error(&refusal, refusal.kind);
                 };
-                let timed_out = refusal.outcome == AcquireOutcome::TimedOut;
+                let timed_out = summary.outcome == AcquireOutcome::TimedOut;
                 let mut decide = |found| {
-                    split.handle_denial(found, timed_out, refusal.round_time, random::draw())
+                    split.handle_denial(found, timed_out, summary.round_time, random::draw())
                 };
                 let mut action = decide(found);
                 while action == SplitAction::Recheck {
@@ -92,24 +93,18 @@ impl Acquisition<'_> {
         let mut strongest = Occupancy::Free;
         for key in conflicting_keys(refusal) {
             census.begin();
-            for ((master, _), state) in refusal
-                .conflicts
-                .iter()
-                .zip(&denials)
-                .filter(|((_, named), _)| *named == key)
-            {
+            let conflicts = refusal.conflicts.iter().zip(&denials);
+            for ((master, _), state) in conflicts.filter(|((_, named), _)| *named == key) {
                 census.handle_found(*master, found(state));
             }
             while let Some((masters, timeout)) = census.poll() {
                 let targets = masters.iter().map(|master| (master, Arc::clone(&key)));
                 let timeout = match timeout {
-                    ReadTimeout::Brief => refusal.round_time,
+                    ReadTimeout::Brief => refusal.summary.round_time,
                     ReadTimeout::Full => self.timeout(),
                 };
-                for (master, state) in masters
-                    .iter()
-                    .zip(self.read(targets.collect(), timeout).await?)
-                {
+                let states = self.read(targets.collect(), timeout).await?;
+                for (master, state) in masters.iter().zip(states) {
                     census.handle_found(master, found(&state));
                 }
             }

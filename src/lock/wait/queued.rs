@@ -3,8 +3,8 @@
 use super::super::readers::WriterMarks;
 use super::{Acquisition, conflicting_keys, found};
 use crate::engine::{LockState, QueueEntry, Refusal, Subscription, Ticket};
-use crate::error::{Error, ErrorKind};
-use crate::quorum::waiter::{Position, Refused, Review, Step, Waiter, WaiterEvent};
+use crate::error::Error;
+use crate::quorum::waiter::{Position, Review, Step, Waiter, WaiterEvent};
 use crate::quorum::{Moment, WaitPolicy};
 use crate::sys::{clock, lock, random};
 use futures_util::future::OptionFuture;
@@ -29,12 +29,8 @@ struct Queued<'a, 'b> {
 impl Acquisition<'_> {
     pub(super) async fn wait(&mut self, policy: WaitPolicy) -> Result<Arc<LockState>, Error> {
         let (core, began) = (self.core, clock::now());
-        let waiter = Waiter::begin(
-            core.settings.retry,
-            policy,
-            core.settings.terms.masters,
-            began,
-        );
+        let (retry, masters) = (core.settings.retry, core.settings.terms.masters);
+        let waiter = Waiter::begin(retry, policy, masters, began);
         self.request.deadline = Some(waiter.deadline()).filter(|end| *end != Moment::MAX);
         let mut last_error = None;
         if self.kind.tries_before_queueing() {
@@ -74,23 +70,15 @@ impl Queued<'_, '_> {
                 return Ok(Some(lock));
             }
         }
-        if self.entry.waits_for_own()
-            && !self
-                .waiter
-                .handle_local_holder(clock::now(), random::draw())
-        {
+        let waiter = &mut self.waiter;
+        if self.entry.waits_for_own() && !waiter.handle_local_holder(clock::now(), random::draw()) {
             return Ok(None);
         }
         while self.pause().await? {
-            let attempted = match self.acquisition.slots {
-                Some(slots) => {
-                    Box::pin(
-                        self.acquisition
-                            .attempt_any_slot(slots, self.ticket.is_none()),
-                    )
-                    .await
-                }
-                None => self.acquisition.attempt().await,
+            let (acquisition, may_guess) = (&mut *self.acquisition, self.ticket.is_none());
+            let attempted = match acquisition.slots {
+                Some(slots) => Box::pin(acquisition.attempt_any_slot(slots, may_guess)).await,
+                None => acquisition.attempt().await,
             };
             match attempted? {
                 Ok(lock) => {
@@ -106,18 +94,13 @@ impl Queued<'_, '_> {
 
     /// Makes one attempt out of turn, if the head of the queue has left room for it.
     async fn use_room(&mut self) -> Result<Option<Arc<LockState>>, Error> {
-        let slot = self
-            .entry
-            .mailbox
-            .take()
-            .into_iter()
-            .find_map(|event| match event {
-                WaiterEvent::Room(slot) => Some(slot),
-                _ => None,
-            });
-        let Some(slot) = slot else { return Ok(None) };
-        self.acquisition.request.slot = slot;
-        Ok(self.acquisition.attempt().await?.ok())
+        for event in self.entry.mailbox.take() {
+            if let WaiterEvent::Room(slot) = event {
+                self.acquisition.request.slot = slot;
+                return Ok(self.acquisition.attempt().await?.ok());
+            }
+        }
+        Ok(None)
     }
 
     /// Lets in as many of the waiters behind this one as may hold the lock beside it.
@@ -133,17 +116,15 @@ impl Queued<'_, '_> {
 
     /// Returns whether there will be another attempt.
     async fn handle_refusal(&mut self, refusal: &Refusal) -> Result<bool, Error> {
-        let (acquisition, refused) = (&mut *self.acquisition, summary(refusal));
+        let (acquisition, refused) = (&mut *self.acquisition, refusal.summary);
         self.entry.block(&conflicting_keys(refusal));
         let mut states = Vec::new();
         match self.waiter.handle_refusal(&refused, clock::now()) {
             Review::Fail => return Err(acquisition.error(refusal, refusal.kind)),
             Review::ReadConflicts => {
                 states = acquisition.read_conflicts(refusal).await?;
-                let (found, one_key) = (
-                    Vec::from_iter(states.iter().map(found)),
-                    acquisition.watched().len() == 1,
-                );
+                let found = Vec::from_iter(states.iter().map(found));
+                let one_key = acquisition.watched().len() == 1;
                 self.waiter.handle_conflicts(
                     &refused,
                     &found,
@@ -205,17 +186,11 @@ impl Queued<'_, '_> {
         if !self.waiter.wants_place() {
             self.ticket = None;
         } else if self.ticket.is_none() {
-            self.ticket = Ticket::new(
-                core,
-                &acquisition.request.keys,
-                acquisition.kind,
-                self.began,
-            );
+            let keys = &acquisition.request.keys;
+            self.ticket = Ticket::new(core, keys, acquisition.kind, self.began);
         }
-        let position = self
-            .ticket
-            .as_mut()
-            .map_or(Position::Unknown, |ticket| ticket.poll(now));
+        let ticket = self.ticket.as_mut();
+        let position = ticket.map_or(Position::Unknown, |ticket| ticket.poll(now));
         self.waiter.handle_position(position, now);
         if !self.waiter.is_next() {
             self.stop_listening();
@@ -224,11 +199,8 @@ impl Queued<'_, '_> {
             && self.subscription.is_none()
         {
             self.waiter.handle_subscribing();
-            self.subscription = Some(Subscription::new(
-                core,
-                acquisition.watched(),
-                &self.entry.mailbox,
-            ));
+            let (keys, mailbox) = (acquisition.watched(), &self.entry.mailbox);
+            self.subscription = Some(Subscription::new(core, keys, mailbox));
         }
     }
 
@@ -240,10 +212,8 @@ impl Queued<'_, '_> {
 
     /// Sleeps until `due` or the next event. Fails if the handle was closed.
     async fn sleep_until(&mut self, due: Moment) -> Result<(), Error> {
-        let (core, limit) = (
-            self.acquisition.core,
-            clock::now().until(due.min(self.warn_at)),
-        );
+        let core = self.acquisition.core;
+        let limit = clock::now().until(due.min(self.warn_at));
         let queue = OptionFuture::from(self.ticket.as_ref().map(Ticket::changed));
         tokio::select! {
             biased;
@@ -275,18 +245,5 @@ impl Drop for Queued<'_, '_> {
         if self.ticket.is_some() {
             self.stop_listening();
         }
-    }
-}
-
-fn summary(refusal: &Refusal) -> Refused {
-    Refused {
-        outcome: refusal.outcome,
-        held: refusal.kind == ErrorKind::Held,
-        tally: refusal.tally,
-        denied_by_probe: refusal.denied_by_probe,
-        reconnected: refusal.reconnected,
-        round_time: refusal.round_time,
-        probe: refusal.probe,
-        quorum_at: refusal.quorum_at,
     }
 }
