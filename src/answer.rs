@@ -1,6 +1,7 @@
 //! What each master answered, as errors and releases report it.
 
-use crate::master::{Fault, Holder};
+use crate::master::{Fault, FaultKind, Holder};
+use crate::quorum::Tally;
 use std::fmt;
 use std::sync::Arc;
 
@@ -85,6 +86,24 @@ pub enum Answer {
     Unanswered,
 }
 
+impl Answer {
+    /// The answer to a request that cannot be denied.
+    pub(crate) fn of<T>(result: Result<T, Fault>) -> Self {
+        result.map_or_else(Self::Failed, |_| Self::Granted)
+    }
+
+    pub(crate) fn is_granted(&self) -> bool {
+        matches!(self, Self::Granted)
+    }
+
+    pub(crate) fn fault_kind(&self) -> Option<FaultKind> {
+        match self {
+            Self::Failed(fault) => Some(fault.kind()),
+            Self::Granted | Self::Denied | Self::Unanswered => None,
+        }
+    }
+}
+
 impl fmt::Display for Answer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -93,5 +112,28 @@ impl fmt::Display for Answer {
             Self::Failed(fault) => write!(f, "failed: {fault}"),
             Self::Unanswered => f.write_str("no reply yet"),
         }
+    }
+}
+
+/// Each master's answer to a round, for reports. Silence is a failure only if the round `timed_out`.
+pub(crate) fn answers(tally: &Tally, faults: &[(usize, Fault)], timed_out: bool) -> Vec<Answer> {
+    let answer = |master| {
+        if tally.granted().contains(master) {
+            Answer::Granted
+        } else if tally.denied().contains(master) {
+            Answer::Denied
+        } else {
+            failure(master, faults, timed_out)
+        }
+    };
+    (0..tally.masters()).map(answer).collect()
+}
+
+/// The answer of a master that did not vote.
+pub(crate) fn failure(master: usize, faults: &[(usize, Fault)], timed_out: bool) -> Answer {
+    match faults.iter().find(|(index, _)| *index == master) {
+        Some((_, fault)) => Answer::Failed(fault.clone()),
+        None if timed_out => Answer::Failed(Fault::new(FaultKind::Timeout)),
+        None => Answer::Unanswered,
     }
 }

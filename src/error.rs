@@ -4,6 +4,7 @@ mod display;
 pub(crate) mod names;
 
 use crate::answer::{Answer, MasterAnswer};
+use crate::config::ConfigError;
 use crate::master::{Holder, Keys};
 use crate::quorum::{BadInput, Loss};
 use std::collections::BTreeMap;
@@ -398,6 +399,12 @@ impl fmt::Debug for Error {
             .field("cause", &self.0.cause)
             .field("masters", &self.0.masters)
             .finish_non_exhaustive()
+    }
+}
+
+impl From<ConfigError> for Error {
+    fn from(error: ConfigError) -> Self {
+        Self::configuration(error.to_string())
     }
 }
 

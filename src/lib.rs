@@ -92,9 +92,7 @@ mod testing;
 #[cfg(feature = "client")]
 pub use answer::{Answer, MasterAnswer};
 #[cfg(feature = "client")]
-pub use engine::{
-    Attempts, Diagnosis, DisabledFeature, KeyState, Membership, PendingCleanup, WakeUps,
-};
+pub use engine::{Attempts, Diagnosis, DisabledFeature, Membership, PendingCleanup, WakeUps};
 #[cfg(feature = "client")]
 pub use error::{Error, ErrorKind};
 #[cfg(feature = "calendar")]
@@ -106,7 +104,7 @@ pub use lock::{
     Verdict,
 };
 #[cfg(feature = "client")]
-pub use master::{Fault, FaultKind, Holder, MasterAddress};
+pub use master::{Fault, FaultKind, Holder, KeyState, MasterAddress};
 #[cfg(feature = "client")]
 pub use quorum::{BadInput, Fence, Loss, Stale};
 #[cfg(feature = "testing")]

@@ -4,10 +4,9 @@
 //! that after a refusal, and [`RollbackOnDrop`] when the caller's future is dropped.
 
 use super::client::Acquire;
-use super::replies::answers;
 use super::request::Request;
 use super::{Claim, Core, LockState};
-use crate::answer::Answer;
+use crate::answer::{Answer, answers};
 use crate::error::{Error, ErrorKind};
 use crate::master::{Key, Keys, primitive_for};
 use crate::quorum::waiter::Refused;

@@ -1,7 +1,7 @@
 //! The part of a handle that callers and the engine thread share.
 
 use super::queue::WaitQueues;
-use super::request::Request;
+use super::request::Message;
 use super::ticket::Contended;
 use super::{AcquireRequest, Attempts, DisabledFeature, Membership, WakeUps};
 use crate::answer::{Answer, MasterAnswer};
@@ -66,7 +66,7 @@ pub(crate) struct Core {
     pub(crate) wake_ups: Mutex<Vec<WakeUps>>,
     pub(super) verdicts: Mutex<Vec<Verdict>>,
     pub(super) tokens: Tokens,
-    pub(super) requests: UnboundedSender<Request>,
+    pub(super) requests: UnboundedSender<Message>,
     /// The process that built the handle. A forked child has no engine thread (R30).
     process: u32,
     closed: AtomicBool,
@@ -77,7 +77,7 @@ impl Core {
     pub(super) fn new(
         settings: Settings,
         addresses: Vec<String>,
-        requests: UnboundedSender<Request>,
+        requests: UnboundedSender<Message>,
     ) -> Self {
         let addresses: Vec<Arc<str>> = addresses.into_iter().map(Arc::from).collect();
         let wake_ups = if settings.wake_ups {

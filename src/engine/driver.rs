@@ -4,7 +4,7 @@
 //! before any socket writes, which keeps the masters in step.
 
 use super::client::{Client, Event};
-use super::request::Request;
+use super::request::Message;
 use super::tasks::Tasks;
 use super::{Core, Engine};
 use crate::master::Endpoint;
@@ -30,7 +30,7 @@ const REQUESTS_PER_TURN: usize = 512;
 pub(super) async fn serve(
     core: Arc<Core>,
     endpoints: Vec<Endpoint>,
-    requests: UnboundedReceiver<Request>,
+    requests: UnboundedReceiver<Message>,
 ) -> Option<mpsc::Sender<()>> {
     let engine = Engine::new(core, endpoints);
     let tasks = Tasks::start(&engine);
@@ -55,18 +55,18 @@ struct Driver {
 }
 
 impl Driver {
-    async fn run(mut self, mut channel: UnboundedReceiver<Request>) {
+    async fn run(mut self, mut channel: UnboundedReceiver<Message>) {
         let engine = Rc::clone(&self.engine);
         let mut requests = Vec::new();
         // The timer is only ever brought forward. One that fires early costs just an idle turn.
         let (mut timer, mut armed) = (pin!(sleep(Duration::ZERO)), Moment::MAX);
         loop {
             let now = clock::now();
-            let due = engine.client.read().poll_timeout(now);
+            let due = engine.client.borrow().poll_timeout(now);
             if due <= now {
                 // After a stall of this thread, the replies may be waiting in the sockets.
                 yield_now().await;
-                engine.client.wake_driver();
+                engine.changed.notify_one();
             } else if due < armed {
                 timer.set(sleep(now.until(due)));
                 armed = due;
@@ -75,7 +75,7 @@ impl Driver {
                 biased;
                 () = &mut timer, if armed != Moment::MAX => armed = Moment::MAX,
                 1.. = channel.recv_many(&mut requests, REQUESTS_PER_TURN) => {}
-                () = engine.client.driver_woken() => {}
+                () = engine.changed.notified() => {}
             }
             let busy = requests.len() > 1;
             self.turn(&mut requests, (due <= now).then_some(now));
@@ -86,7 +86,7 @@ impl Driver {
     }
 
     /// Handles `requests`, the replies that have arrived, and the deadlines up to `expired`.
-    fn turn(&mut self, requests: &mut Vec<Request>, expired: Option<Moment>) {
+    fn turn(&mut self, requests: &mut Vec<Message>, expired: Option<Moment>) {
         let (engine, now) = (Rc::clone(&self.engine), clock::now());
         let guarded = |step: &mut dyn FnMut()| {
             if catch_unwind(AssertUnwindSafe(step)).is_err() {
@@ -96,9 +96,9 @@ impl Driver {
         let mut requests = requests.drain(..);
         while requests.len() > 0 {
             guarded(&mut || {
-                requests
-                    .by_ref()
-                    .for_each(|request| self.handle(request, now))
+                for request in &mut requests {
+                    self.handle(request, now);
+                }
             });
         }
         guarded(&mut || {
@@ -109,42 +109,33 @@ impl Driver {
             }
             while let Some(event) = { self.client().poll_event() } {
                 match event {
-                    Event::Recheck(master) => self.tasks.recheck_admission(master),
+                    Event::Recheck(master) => self.tasks.admission.recheck_admission(master),
                     Event::Restore(acquire) => self.tasks.restore(acquire, now),
                 }
             }
         });
-        engine.client.wake_sockets();
+        while let Some(master) = { self.client().poll_wake() } {
+            engine.sockets[master].notify_one();
+        }
         engine.progress.notify_waiters();
     }
 
-    fn handle(&mut self, request: Request, now: Moment) {
-        match request {
-            Request::Acquire(acquire) => self.client().acquire(acquire, now),
-            Request::RollBack(claim) => self.client().roll_back(&claim, now),
-            Request::Extend(extend) => self.client().extend(extend, now),
-            Request::Release(release, lock) => {
-                lock.inspect(|lock| self.client().forget(lock));
-                self.client().release(release, now);
+    fn handle(&mut self, message: Message, now: Moment) {
+        let subscriptions = &self.tasks.subscriptions;
+        match message {
+            Message::Client(request) => self.client().handle_request(request, now),
+            Message::Subscribe(keys, mailbox) => subscriptions.add(&keys, &mailbox),
+            Message::Unsubscribe(keys, mailbox, linger) => {
+                subscriptions.unsubscribe(keys, &mailbox, linger)
             }
-            Request::Detach(lock) => self.client().forget(&lock),
-            Request::Mark(claim, ttl_ms) => self.client().mark(&claim, ttl_ms),
-            Request::Unmark(claim, notify) => self.client().unmark(&claim, notify, now),
-            #[cfg(feature = "testing")]
-            Request::ExtendNow(key) => self.client().extend_now(&key),
-            Request::Queue(update) => self.client().update_queue(update, now),
-            Request::Subscribe(keys, mailbox) => self.tasks.subscribe(&keys, &mailbox),
-            Request::Unsubscribe(keys, mailbox, linger) => {
-                self.tasks.unsubscribe(keys, &mailbox, linger)
-            }
-            Request::Query(query) => self.tasks.answer(query),
+            Message::Query(query) => self.tasks.answer(query),
             #[cfg(test)]
-            Request::Run(job) => job(&self.engine),
-            Request::Stop(stopped) => drop(self.stop.take().map(|stop| stop.send(stopped))),
+            Message::Run(job) => job(&self.engine),
+            Message::Stop(stopped) => drop(self.stop.take().map(|stop| stop.send(stopped))),
         }
     }
 
     fn client(&self) -> std::cell::RefMut<'_, Client> {
-        self.engine.client.drive()
+        self.engine.client.borrow_mut()
     }
 }

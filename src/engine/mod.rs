@@ -5,7 +5,7 @@
 //! | `client/` | the engine thread | its own state: no I/O, no waiting |
 //! | `driver.rs` | the engine thread | the client, and the entry points of the tasks |
 //! | `tasks/` | the engine thread | its own state, and the masters through [`Engine`] |
-//! | `connection.rs`, `replies.rs` | the engine thread | the client, on behalf of tasks |
+//! | this file, `replies.rs` | the engine thread | the client, on behalf of tasks |
 //! | the rest | any thread | [`Core`], through which callers send a [`Request`](request::Request) |
 //!
 //! Invariants:
@@ -19,7 +19,6 @@ mod acquire;
 mod advisory;
 mod claim;
 mod client;
-mod connection;
 mod core;
 mod driver;
 mod lock_state;
@@ -38,7 +37,6 @@ pub(crate) use self::core::{Core, Settings};
 pub use acquire::Attempts;
 pub(crate) use acquire::{AcquireRequest, Refusal};
 pub use advisory::DisabledFeature;
-use claim::Claim;
 pub(crate) use lock_state::LockState;
 pub(crate) use mailbox::Mailbox;
 pub(crate) use queue::{Ahead, QueueEntry};
@@ -46,21 +44,23 @@ pub use release::PendingCleanup;
 pub(crate) use release::Report;
 pub(crate) use subscriptions::Subscription;
 pub use subscriptions::WakeUps;
-pub use tasks::{Diagnosis, KeyState, Membership};
-pub(crate) use tasks::{Entry, Lookup, Outcomes, period_replies};
+pub use tasks::{Diagnosis, Membership};
+pub(crate) use tasks::{Lookup, period_replies};
 pub(crate) use thread::EngineHandle;
 pub(crate) use ticket::Ticket;
 pub(crate) use writer_mark::WriterMark;
 
-use crate::master::{Endpoint, Fault, FaultKind};
+use crate::answer::Answer;
+use crate::master::{Endpoint, Fault, FaultKind, Group};
 use crate::quorum::{Members, Moment, QuorumConfig};
 use crate::sys::clock;
-use client::{Command, Replay};
-use connection::{Connection, SharedClient};
+use claim::Claim;
+use client::{Client, Command, Link, Links, Replay, ReplyTo};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use redis::{Cmd, Value};
 use replies::Replies;
+use std::cell::{Ref, RefCell};
 use std::panic::AssertUnwindSafe;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -71,23 +71,25 @@ use tokio::sync::Notify;
 pub(crate) struct Engine {
     core: Arc<Core>,
     terms: QuorumConfig,
-    pub(crate) client: Rc<SharedClient>,
-    connections: Vec<Connection>,
+    endpoints: Vec<Endpoint>,
+    client: RefCell<Client>,
+    /// Wakes the driver.
+    changed: Notify,
+    /// Wakes each master's supervisor.
+    sockets: Vec<Notify>,
     /// Notified after each turn of the driver.
     progress: Notify,
 }
 
 impl Engine {
     fn new(core: Arc<Core>, endpoints: Vec<Endpoint>) -> Rc<Self> {
-        let connections = endpoints.into_iter().enumerate();
-        let client = SharedClient::new(&core);
         Rc::new(Self {
             terms: core.settings.terms,
-            connections: connections
-                .map(|(index, to)| Connection::new(index, to, &client))
-                .collect(),
+            client: RefCell::new(Client::new(&core)),
+            changed: Notify::new(),
+            sockets: endpoints.iter().map(|_| Notify::new()).collect(),
             progress: Notify::new(),
-            client,
+            endpoints,
             core,
         })
     }
@@ -96,11 +98,8 @@ impl Engine {
     pub(crate) fn spawn(self: &Rc<Self>, task: impl AsyncFnOnce(&Rc<Self>) + 'static) {
         let engine = Rc::clone(self);
         tokio::task::spawn_local(async move {
-            if AssertUnwindSafe(task(&engine))
-                .catch_unwind()
-                .await
-                .is_err()
-            {
+            let task = AssertUnwindSafe(task(&engine)).catch_unwind();
+            if task.await.is_err() {
                 engine.handle_panic();
             }
         });
@@ -108,21 +107,21 @@ impl Engine {
 
     fn handle_panic(&self) {
         self.core.mark_failed();
-        self.client.update(client::Client::handle_panic);
+        self.update(Client::handle_panic);
     }
 
-    /// The masters whose connection satisfies `test`.
-    fn masters_where(&self, test: impl Fn(&Connection) -> bool) -> Members {
-        let matching = self
-            .connections
-            .iter()
-            .filter(|connection| test(connection));
-        matching.map(|connection| connection.index).collect()
+    /// Changes the client, and has the driver act on that.
+    pub(crate) fn update<T>(&self, change: impl FnOnce(&mut Client) -> T) -> T {
+        self.changed.notify_one();
+        change(&mut self.client.borrow_mut())
     }
 
-    /// Whether no master is still on its first try to connect or to be admitted.
-    fn is_settled(&self) -> bool {
-        self.client.read().links().is_settled()
+    fn update_link<T>(&self, master: usize, change: impl FnOnce(&mut Link) -> T) -> T {
+        self.update(|client| change(client.link_mut(master)))
+    }
+
+    fn links(&self) -> Ref<'_, Links> {
+        Ref::map(self.client.borrow(), Client::links)
     }
 
     /// Waits until `done` holds, at most until `deadline`.
@@ -134,59 +133,76 @@ impl Engine {
 
     /// When to stop waiting for an advisory request that is sent now.
     fn advisory_deadline(&self) -> Moment {
-        self.client.read().advisory_deadline(clock::now())
+        self.client.borrow().advisory_deadline(clock::now())
+    }
+
+    /// How `master` is replicated.
+    fn group(&self, master: usize) -> &Group {
+        &self.core.settings.groups[master]
     }
 
     fn connect_deadline(&self) -> Moment {
         clock::now().plus(self.core.settings.connect_timeout)
     }
 
-    /// Waits until every master has been tried, at most for `limit`.
-    async fn settled(&self, limit: Duration) {
-        self.wait_until(clock::now().plus(limit), || self.is_settled())
-            .await;
+    /// Waits until every master has been tried, at most for `limit`. Returns those that may vote.
+    async fn settled(&self, limit: Duration) -> Members {
+        let done = || self.links().is_settled();
+        self.wait_until(clock::now().plus(limit), done).await;
+        self.voters()
     }
 
     /// Waits until a quorum is connected, or all masters have been tried.
     async fn reachable(&self) {
-        let done = || self.client.read().links().is_reachable();
+        let done = || self.links().is_reachable();
         self.wait_until(self.connect_deadline(), done).await;
     }
 
     /// The masters that are connected and admitted.
-    fn voters(&self, now: Moment) -> Members {
-        self.client.read().links().voters(now)
-    }
-
-    /// Returns why `master` cannot vote now, if so.
-    fn check_voter(&self, master: usize, now: Moment) -> Result<(), Fault> {
-        self.client.read().links().check_voter(master, now)
-    }
-
-    /// As [`settled`](Self::settled), and returns the masters that may vote then.
-    async fn settled_voters(&self, limit: Duration) -> Members {
-        self.settled(limit).await;
-        self.voters(clock::now())
+    fn voters(&self) -> Members {
+        self.links().voters(clock::now())
     }
 
     /// Waits until a quorum may vote, and up to `grace` for the other masters. Returns two entries
     /// that reach one server, if there are any.
     async fn connected(&self, grace: Duration) -> Option<(usize, usize)> {
         let deadline = self.connect_deadline();
-        self.wait_until(deadline, || {
-            self.client.read().links().is_ready(clock::now())
-        })
-        .await;
+        let done = || self.links().is_ready(clock::now());
+        self.wait_until(deadline, done).await;
         self.settled(grace.min(clock::now().until(deadline))).await;
-        (0..self.terms.masters).find_map(|master| Some((master, self.duplicate_of(master)?)))
+        let links = self.links();
+        (0..links.len()).find_map(|master| Some((master, links.duplicate_of(master)?)))
+    }
+
+    /// Queues a request for each of `masters`. A socket that is silent for a good part of `timeout` is suspect.
+    fn send(
+        &self,
+        masters: Members,
+        replay: Replay,
+        timeout: Duration,
+        command: impl Fn(usize) -> Command,
+    ) -> Replies {
+        let (responder, replies) = Replies::channel();
+        for master in masters.iter() {
+            let (command, to) = (command(master), ReplyTo::Task(responder.clone()));
+            self.update_link(master, |link| link.send(command, replay, to, Some(timeout)));
+        }
+        replies
     }
 
     /// Sends one request on the master's current socket, and waits up to the connect timeout.
-    async fn query(&self, master: usize, command: Command) -> Result<Value, Fault> {
-        let mut replies = Replies::new(self.core.settings.connect_timeout);
-        self.connections[master].send(command, Replay::Never, replies.responder());
+    async fn request(&self, master: usize, command: Command) -> Result<Value, Fault> {
+        let (responder, mut replies) = Replies::channel();
+        let (to, timeout) = (ReplyTo::Task(responder), self.core.settings.connect_timeout);
+        let send = |link: &mut Link| link.send(command, Replay::Never, to, Some(timeout));
+        self.update_link(master, send);
         let reply = replies.next(self.connect_deadline()).await;
-        reply.map_or_else(|| Err(Fault::new(FaultKind::Timeout)), |reply| reply.result)
+        reply.ok_or_else(|| Fault::new(FaultKind::Timeout))?.1
+    }
+
+    /// A [`request`](Self::request) of one command.
+    async fn query(&self, master: usize, cmd: Cmd) -> Result<Value, Fault> {
+        self.request(master, Command::one(cmd)).await
     }
 
     /// As [`query`](Self::query), for a pipeline. An error reply takes its command's position.
@@ -194,11 +210,8 @@ impl Engine {
         if commands.is_empty() {
             return Ok(Vec::new());
         }
-        Ok(self
-            .query(master, Command::Many(commands))
-            .await?
-            .into_sequence()
-            .unwrap_or_default())
+        let replies = self.request(master, Command::Many(commands)).await?;
+        Ok(replies.into_sequence().unwrap_or_default())
     }
 
     /// Runs `work` on each of `masters` concurrently.
@@ -206,22 +219,17 @@ impl Engine {
         &self,
         masters: Members,
         work: impl AsyncFn(usize) -> Result<(), Fault>,
-    ) -> Outcomes {
+    ) -> Vec<Answer> {
         let one = async |master| match masters.contains(master) {
-            true => Some(work(master).await),
-            false => None,
+            true => Answer::of(work(master).await),
+            false => Answer::Unanswered,
         };
         join_all((0..self.terms.masters).map(one)).await
     }
 
-    /// Another entry of the master list that leads to the same server process (R2).
-    fn duplicate_of(&self, master: usize) -> Option<usize> {
-        self.client.read().links().duplicate_of(master)
-    }
-
     /// Applies backpressure, so that a burst waits here instead of timing out on the connections.
     async fn capacity(&self, deadline: Moment) {
-        if let Some(turn) = self.client.update(|client| client.reserve(deadline)) {
+        if let Some(turn) = self.update(|client| client.reserve(deadline)) {
             turn.await.unwrap_or_default();
         }
     }
@@ -232,7 +240,6 @@ async fn until<F: Future>(deadline: Moment, future: F) -> Option<F::Output> {
     if deadline == Moment::MAX {
         return Some(future.await);
     }
-    tokio::time::timeout(clock::now().until(deadline), future)
-        .await
-        .ok()
+    let limit = clock::now().until(deadline);
+    tokio::time::timeout(limit, future).await.ok()
 }

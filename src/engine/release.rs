@@ -2,7 +2,7 @@
 
 use super::client::Release;
 use super::core::NOMINAL_TTL;
-use super::request::Request;
+use super::request::{Message, Request};
 use super::{Claim, Core, LockState};
 use crate::answer::Answer;
 use crate::error::Error;
@@ -96,7 +96,7 @@ impl Core {
             patient: true,
             caller,
         };
-        self.ask(|caller| Request::Release(release(caller), None))
+        self.ask(|caller| Message::Client(Request::Release(release(caller), None)))
             .await
     }
 }

@@ -1,12 +1,10 @@
 //! Everything that callers ask of the engine thread. Requests are handled in the order of sending.
 
 use super::client::{Acquire, Extend, Extended, QueueUpdate, Release};
-use super::{
-    Claim, Core, Diagnosis, Entry, KeyState, LockState, Lookup, Mailbox, Outcomes, PendingCleanup,
-};
+use super::{Claim, Core, Diagnosis, LockState, Lookup, Mailbox, PendingCleanup};
 use crate::answer::{Answer, MasterAnswer};
 use crate::error::Error;
-use crate::master::{Fault, Key, Keys, NotifyMode};
+use crate::master::{Entry, Fault, Key, KeyState, Keys, NotifyMode};
 use crate::quorum::{
     Fence, Lease, Members, Moment, PeriodCheck, PeriodReply, RestartPolicy, ServerTime,
 };
@@ -17,12 +15,13 @@ use tokio::sync::oneshot;
 #[cfg(test)]
 type Job = Box<dyn FnOnce(&std::rc::Rc<super::Engine>) + Send>;
 
+/// What the [client](super::client) is asked to do.
 pub(super) enum Request {
     Acquire(Acquire),
     /// The caller of this attempt is gone.
     RollBack(Arc<Claim>),
     Extend(Extend),
-    /// With the lock, if this handle holds it.
+    /// Queue the deletes, whether or not the caller waits. With the lock, if this handle holds it.
     Release(Release, Option<Arc<LockState>>),
     /// Stop extending a lock that was handed over.
     Detach(Arc<LockState>),
@@ -31,7 +30,13 @@ pub(super) enum Request {
     Unmark(Arc<Claim>, NotifyMode),
     #[cfg(feature = "testing")]
     ExtendNow(Key),
+    /// Join, renew or leave the fair queue.
     Queue(QueueUpdate),
+}
+
+/// What the driver receives.
+pub(super) enum Message {
+    Client(Request),
     Subscribe(Keys, Arc<Mailbox>),
     /// The subscription lingers for this long.
     Unsubscribe(Keys, Arc<Mailbox>, Duration),
@@ -52,7 +57,7 @@ macro_rules! queries {
 
         impl Core {
             $($(#[$doc])* pub(crate) async fn $method(&self, $($name: $type),*) -> Result<$result, Error> {
-                self.ask(|caller| Request::Query(Query::$variant($($name,)* caller))).await
+                self.ask(|caller| Message::Query(Query::$variant($($name,)* caller))).await
             })*
         }
     };
@@ -82,10 +87,10 @@ queries! {
     PeriodRound = period_round(key: Key, start: ServerTime, check: PeriodCheck) -> Vec<Result<PeriodReply, Fault>>;
     DeletePeriod = delete_period(key: Key) -> Vec<Result<Option<Vec<u8>>, Fault>>;
     Diagnose = diagnose(policy: RestartPolicy) -> Vec<Diagnosis>;
-    Admit = admit(masters: Members) -> Outcomes;
-    SetMaxTtl = set_max_ttl(ttl: Duration) -> Outcomes;
-    RepairAll = repair_all(accept_loss: bool) -> Outcomes;
-    BoundFences = bound_fences() -> Outcomes;
+    Admit = admit(masters: Members) -> Vec<Answer>;
+    SetMaxTtl = set_max_ttl(ttl: Duration) -> Vec<Answer>;
+    RepairAll = repair_all(accept_loss: bool) -> Vec<Answer>;
+    BoundFences = bound_fences() -> Vec<Answer>;
 }
 
 impl Core {
@@ -100,15 +105,13 @@ impl Core {
         lock: &Arc<LockState>,
         lease: Lease,
     ) -> Result<Extended, Error> {
-        let lock = Arc::clone(lock);
-        self.ask(|caller| {
-            Request::Extend(Extend {
-                lock,
-                lease,
-                caller: Some(caller),
-            })
-        })
-        .await
+        let extend = |caller| Extend {
+            lock: Arc::clone(lock),
+            lease,
+            caller: Some(caller),
+        };
+        self.ask(|caller| Message::Client(Request::Extend(extend(caller))))
+            .await
     }
 
     /// Extends the watched locks on `key` now, so that a test need not wait for their loss.
@@ -120,12 +123,16 @@ impl Core {
     /// Runs `job` on the engine thread, to stall or break it.
     #[cfg(test)]
     pub(crate) fn submit(&self, job: impl FnOnce(&std::rc::Rc<super::Engine>) + Send + 'static) {
-        self.send(Request::Run(Box::new(job)));
+        self.post(Message::Run(Box::new(job)));
     }
 
     pub(super) fn send(&self, request: Request) {
-        // If the engine is gone, dropping the request closes its reply channel.
-        drop(self.requests.send(request));
+        self.post(Message::Client(request));
+    }
+
+    pub(super) fn post(&self, message: Message) {
+        // If the engine is gone, dropping the message closes its reply channel.
+        drop(self.requests.send(message));
     }
 
     /// Sends a request and waits for its result.
@@ -134,11 +141,11 @@ impl Core {
     /// Once the future has been polled, the request is carried out.
     pub(super) async fn ask<T>(
         &self,
-        request: impl FnOnce(oneshot::Sender<T>) -> Request,
+        request: impl FnOnce(oneshot::Sender<T>) -> Message,
     ) -> Result<T, Error> {
         self.check_process()?;
         let (caller, result) = oneshot::channel();
-        self.send(request(caller));
+        self.post(request(caller));
         result.await.map_err(|_| Self::failed())
     }
 }

@@ -2,7 +2,7 @@
 
 use super::Core;
 use super::mailbox::Mailbox;
-use super::request::Request;
+use super::request::Message;
 use crate::master::{Fault, Keys};
 use std::fmt;
 use std::sync::Arc;
@@ -51,7 +51,7 @@ pub(crate) struct Subscription<'a> {
 
 impl<'a> Subscription<'a> {
     pub(crate) fn new(core: &'a Core, keys: &Keys, mailbox: &Arc<Mailbox>) -> Self {
-        core.send(Request::Subscribe(keys.clone(), Arc::clone(mailbox)));
+        core.post(Message::Subscribe(keys.clone(), Arc::clone(mailbox)));
         Self {
             core,
             keys: keys.clone(),
@@ -70,7 +70,7 @@ impl Drop for Subscription<'_> {
     fn drop(&mut self) {
         let (keys, mailbox, linger) = (self.keys.clone(), Arc::clone(&self.mailbox), self.linger);
         if !self.core.is_forked() {
-            self.core.send(Request::Unsubscribe(keys, mailbox, linger));
+            self.core.post(Message::Unsubscribe(keys, mailbox, linger));
         }
     }
 }

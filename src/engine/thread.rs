@@ -1,7 +1,7 @@
 //! Starts the engine thread, and stops it when the last handle or guard is dropped.
 
 use super::driver::serve;
-use super::request::Request;
+use super::request::Message;
 use super::{Core, Settings};
 use crate::error::Error;
 use crate::master::Endpoint;
@@ -86,7 +86,7 @@ impl Drop for EngineHandle {
         let (stopped, wait) = mpsc::channel();
         // A forked child has no engine thread, and the engine thread cannot wait for itself.
         if !self.core.is_forked()
-            && self.core.requests.send(Request::Stop(stopped)).is_ok()
+            && self.core.requests.send(Message::Stop(stopped)).is_ok()
             && thread::current().id() != self.thread
         {
             wait.recv_timeout(DROP_TIMEOUT).unwrap_or_default();

@@ -3,7 +3,7 @@
 use super::handle::Redlock;
 use super::restarts::Restarts;
 use crate::config::credentials::Provider;
-use crate::config::{ConfigError, Credentials, CredentialsRequest, Tls};
+use crate::config::{Credentials, CredentialsRequest, Tls};
 use crate::engine::{EngineHandle, Settings};
 use crate::error::Error;
 use crate::master::{Endpoint, Group, MasterAddress};
@@ -350,11 +350,8 @@ impl Builder {
     }
 
     fn endpoints(&self) -> Result<Vec<(Endpoint, String)>, Error> {
-        let addresses = self
-            .masters
-            .iter()
-            .map(|address| address.clone().with_tls(&self.tls));
-        let mut masters = resolve(addresses.collect())?;
+        let with_tls = |address: &MasterAddress| address.clone().with_tls(&self.tls);
+        let mut masters = resolve(self.masters.iter().map(with_tls).collect())?;
         let needs_marker = self.restarts != Restarts::Off;
         for (index, (endpoint, shown)) in masters.iter_mut().enumerate() {
             *endpoint = endpoint.configured(index, shown, self.credentials.clone(), needs_marker);
@@ -413,12 +410,6 @@ impl MasterAddress {
     }
 }
 
-impl From<ConfigError> for Error {
-    fn from(error: ConfigError) -> Self {
-        Self::configuration(error.to_string())
-    }
-}
-
 /// A maximum TTL as a marker stores it.
 pub(super) fn stored_max_ttl(span: Duration) -> Duration {
     let span = span.min(crate::quorum::MAX_TTL);
@@ -437,15 +428,10 @@ fn resolve(addresses: Vec<MasterAddress>) -> Result<Vec<(Endpoint, String)>, Err
     }
     let mut masters: Vec<(Endpoint, String)> = Vec::with_capacity(addresses.len());
     for (index, address) in addresses.iter().enumerate() {
-        let (endpoint, shown) = address
-            .clone()
-            .resolve()
-            .map_err(|reason| Error::configuration(format!("master {}: {reason}", index + 1)))?;
+        let invalid = |reason| Error::configuration(format!("master {}: {reason}", index + 1));
+        let (endpoint, shown) = address.clone().resolve().map_err(invalid)?;
         if let Some(obstacle) = endpoint.obstacle() {
-            return Err(Error::configuration(format!(
-                "master {}: {obstacle}",
-                index + 1
-            )));
+            return Err(invalid(obstacle.to_string()));
         }
         // Sentinels may monitor several groups.
         let is_twin = |other: &usize| {

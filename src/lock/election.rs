@@ -151,7 +151,7 @@ impl Election {
 
     fn error(&self, answers: Vec<Answer>) -> Error {
         let (core, feature) = (self.redlock.core(), DisabledFeature::HolderIdentity);
-        let forbidden = |answer: &&Answer| matches!(answer, Answer::Failed(fault) if fault.kind() == FaultKind::NoPermission);
+        let forbidden = |answer: &&Answer| answer.fault_kind() == Some(FaultKind::NoPermission);
         let allowed = answers.len() - answers.iter().filter(forbidden).count();
         if allowed < core.quorum() && core.is_disabled(feature) {
             return Error::configuration(format!("elections are unavailable while {feature}"));

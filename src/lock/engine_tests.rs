@@ -34,9 +34,7 @@ fn make_due(redlock: &Redlock, guards: &[Guard], pause: Duration) {
     let locks = Vec::from_iter(guards.iter().map(|guard| Arc::clone(guard.state())));
     redlock.core().submit(move |engine| {
         for lock in &locks {
-            engine
-                .client
-                .update(|client| client.request_recreation(lock, clock::now()));
+            engine.update(|client| client.request_recreation(lock, clock::now()));
         }
         quorumlock_masters::pause(pause);
     });

@@ -3,10 +3,9 @@
 use super::guard::Guard;
 use super::handle::{Redlock, name};
 use super::held::Held;
-use crate::answer::Answer;
 use crate::error::{Error, ErrorKind};
 use crate::guarded::Proof;
-use crate::master::Keys;
+use crate::master::{Key, Keys};
 use crate::quorum::Fence;
 
 impl Guard {
@@ -59,11 +58,9 @@ impl Held {
 
     /// As [`Guard::fences`].
     pub fn fences(&self) -> impl ExactSizeIterator<Item = Fence> {
+        let of = |name: &Key| self.fence_of(name);
         let fences = match &self.names {
-            Some(names) => names
-                .iter()
-                .filter_map(|name| self.fence_of(name))
-                .collect(),
+            Some(names) => names.iter().filter_map(of).collect(),
             None => self.state.fences.to_vec(),
         };
         fences.into_iter()
@@ -113,8 +110,7 @@ impl Redlock {
     pub async fn raise_fence(&self, resource: impl AsRef<[u8]>, seen: Fence) -> Result<(), Error> {
         let (core, resource) = (self.core(), name(resource));
         let answers = core.raise_counter(core.key_of(&resource)?, seen).await?;
-        let granted = |answer: &&Answer| matches!(answer, Answer::Granted);
-        if answers.iter().filter(granted).count() >= core.quorum() {
+        if answers.iter().filter(|answer| answer.is_granted()).count() >= core.quorum() {
             return Ok(());
         }
         Err(core.error(ErrorKind::Unreachable, &Keys::One(resource), answers))

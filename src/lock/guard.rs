@@ -2,12 +2,11 @@
 
 use super::held::Held;
 use super::nesting::{Left, Share};
-use super::options::Options;
 use super::parts::Parts;
 use crate::engine::{Core, EngineHandle, LockState, Report};
 use crate::error::{Error, ErrorKind};
 use crate::master::Keys;
-use crate::quorum::{BadInput, ExtendOutcome, Lease, Loss, ReleaseOutcome};
+use crate::quorum::{BadInput, ExtendOutcome, Lease, Loss, Options, ReleaseOutcome};
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;

@@ -5,7 +5,7 @@ use super::guard::{Guard, Released};
 use super::parts::Parts;
 use super::request::Lock;
 use crate::PendingCleanup;
-use crate::answer::{Answer, MasterAnswer};
+use crate::answer::MasterAnswer;
 use crate::engine::{Attempts, Core, DisabledFeature, EngineHandle, LockState, WakeUps};
 use crate::error::{Error, ErrorKind};
 use crate::master::{FaultKind, Key, Keys, MasterAddress};
@@ -168,10 +168,7 @@ impl Redlock {
         let key = core.key_of(&resource)?;
         core.voters().await?;
         let answers = core.force_release(key).await?;
-        let fault = |master: &MasterAnswer| match master.answer() {
-            Answer::Failed(fault) => Some(fault.kind()),
-            _ => None,
-        };
+        let fault = |master: &MasterAnswer| master.answer().fault_kind();
         let faults: Vec<FaultKind> = answers.iter().filter_map(fault).collect();
         let answered = answers.len() - faults.len();
         let kind = if faults.contains(&FaultKind::WrongType) {

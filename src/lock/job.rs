@@ -119,7 +119,7 @@ impl Lock {
     /// # Cancel safety
     /// Dropping the future releases in the background. An at-most-once period may still be recorded.
     pub async fn acquire_if_due(self, period: Period) -> Result<Job, Error> {
-        self.options().check_periodic()?;
+        self.options().check_periodic().map_err(Error::bad_input)?;
         let guard = match self.clone().acquire().await {
             Ok(guard) => guard,
             Err(error) if error.is_held() && self.is_recorded(period).await? => {
@@ -154,7 +154,7 @@ impl Lock {
     /// # Cancel safety
     /// If the future is dropped, the record may still be deleted.
     pub async fn forget_period(self) -> Result<Option<SystemTime>, Error> {
-        self.options().check_periodic()?;
+        self.options().check_periodic().map_err(Error::bad_input)?;
         let guard = self.acquire().await?;
         let (core, key) = (&guard.state().core, guard.key());
         let results = core.delete_period(key).await?;
@@ -163,8 +163,7 @@ impl Lock {
             let records = results.into_iter().flatten().flatten();
             return Ok(records.filter_map(|record| recorded_start(&record)).max());
         }
-        let answer = |result: Result<_, _>| result.map_or_else(Answer::Failed, |_| Answer::Granted);
-        let answers = results.into_iter().map(answer).collect();
+        let answers = results.into_iter().map(Answer::of).collect();
         let text =
             "a remaining copy of the record still counts; repeat this when all masters answer";
         Err(failure(core, &Keys::of(Vec::new()), answers, text))
@@ -273,7 +272,7 @@ impl Guard {
     }
 
     async fn period_round(&self, period: Period, check: PeriodCheck) -> Result<Results, Error> {
-        self.options().check_periodic()?;
+        self.options().check_periodic().map_err(Error::bad_input)?;
         let core = &self.state().core;
         core.period_round(self.key(), period.start, check).await
     }
@@ -295,8 +294,7 @@ type Results = Vec<Result<PeriodReply, Fault>>;
 /// Names a misconfiguration if it rules out a quorum, and otherwise the `consequence`.
 fn failure(core: &Core, resources: &Keys, answers: Vec<Answer>, consequence: &str) -> Error {
     let prevents_quorum = |kind| {
-        let has_kind =
-            |answer: &&Answer| matches!(answer, Answer::Failed(fault) if fault.kind() == kind);
+        let has_kind = |answer: &&Answer| answer.fault_kind() == Some(kind);
         answers.iter().filter(has_kind).count() + core.quorum() > answers.len()
     };
     let error = |kind, text: &str| core.error(kind, resources, answers.clone()).because(text);

@@ -10,7 +10,6 @@ mod handle;
 mod held;
 mod job;
 mod nesting;
-mod options;
 mod owner;
 mod parts;
 mod period;

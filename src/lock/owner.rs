@@ -89,12 +89,11 @@ impl Lock {
     ) -> Result<Guard, Error> {
         let request = self.validate()?;
         let nest = || {
-            let guard = |(state, share)| {
-                Guard::new(Arc::clone(self.engine()), state).with_share(share, &request.resources)
+            let Some((state, share)) = nesting.enter(&request, self.ttl)? else {
+                return Ok(None);
             };
-            nesting
-                .enter(&request, self.ttl)
-                .map(|part| part.map(guard))
+            let guard = Guard::new(Arc::clone(self.engine()), state);
+            Ok::<_, Error>(Some(guard.with_share(share, &request.resources)))
         };
         let mut plain = pin!(self.clone().acquire_plain(wait_policy));
         let guard = loop {

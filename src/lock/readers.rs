@@ -1,10 +1,10 @@
 //! Waiting between readers and writers: a writer marks the keys on which it finds readers, and a
 //! refused reader waits for that mark as it would for a holder.
 
-use crate::engine::{Core, KeyState, WriterMark};
+use crate::engine::{Core, WriterMark};
 use crate::error::Blocker;
-use crate::master::Key;
-use crate::quorum::{Moment, Readers};
+use crate::master::{Key, KeyState};
+use crate::quorum::Moment;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ impl<'a> WriterMarks<'a> {
             self.0.retain(|key, _| key <= last);
         }
         for ((_, key), state) in conflicts.iter().zip(found) {
-            if readers_in(state).is_some() {
+            if state.readers().is_some() {
                 self.0.entry(Arc::clone(key)).or_default();
             }
         }
@@ -41,27 +41,10 @@ impl<'a> WriterMarks<'a> {
     }
 }
 
-pub(super) fn readers_in(state: &KeyState) -> Option<Readers<&str>> {
-    match state {
-        KeyState::Held { token, .. } => Readers::parse(token),
-        KeyState::Free | KeyState::NotALock | KeyState::Failed(_) => None,
-    }
-}
-
-/// The unexpired entries of a list of readers or waiting writers.
-pub(super) fn live_readers(state: &KeyState) -> Option<Readers<&str>> {
-    let (mut readers, KeyState::Held { ttl_left, .. }) = (readers_in(state)?, state) else {
-        return None;
-    };
-    // The key expires with its last reader, which gives the master's time.
-    readers.expire(readers.expiry()?.minus(*ttl_left));
-    Some(readers)
-}
-
 /// Names the cause of a refusal, if most of the locks `found` in its way are lists.
 pub(super) fn blocker(found: &[KeyState], is_reader: bool) -> Option<Blocker> {
     let is_lock = |state: &&KeyState| matches!(state, KeyState::Held { .. });
-    let lists = || found.iter().filter_map(live_readers);
+    let lists = || found.iter().filter_map(KeyState::live_readers);
     if 2 * lists().count() <= found.iter().filter(is_lock).count() {
         return None;
     }
@@ -75,9 +58,9 @@ pub(super) fn blocker(found: &[KeyState], is_reader: bool) -> Option<Blocker> {
 
 /// What keeps a reader out of one master, given the lock's key and that of its waiting writers.
 pub(super) fn obstacle([lock, writers]: &[KeyState; 2]) -> KeyState {
-    let has_room = matches!(lock, KeyState::Free)
-        || readers_in(lock).is_some_and(|readers| !readers.is_full());
-    match readers_in(writers) {
+    let has_room =
+        matches!(lock, KeyState::Free) || lock.readers().is_some_and(|readers| !readers.is_full());
+    match writers.readers() {
         _ if !has_room => lock.clone(),
         Some(_) => writers.clone(),
         None => KeyState::Free,

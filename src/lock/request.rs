@@ -2,7 +2,6 @@
 
 use super::guard::Guard;
 use super::nesting::Nesting;
-use super::options::Options;
 use super::semaphore::Slots;
 use super::wait::{Acquisition, OnRefusal, Room};
 use crate::engine::{AcquireRequest, EngineHandle};
@@ -11,7 +10,7 @@ use crate::error::Error;
 use crate::error::ErrorKind;
 use crate::master::Keys;
 use crate::quorum::waiter::Kind;
-use crate::quorum::{BadInput, Fanout, MAX_LABEL_BYTES, WaitPolicy};
+use crate::quorum::{BadInput, Fanout, MAX_LABEL_BYTES, Options, WaitPolicy};
 use crate::telemetry::AcquireTrace;
 use std::sync::Arc;
 use std::time::Duration;
@@ -234,7 +233,7 @@ impl Lock {
     ) -> Result<Guard, Error> {
         let core = self.engine.core();
         core.check_open()?;
-        self.options().check()?;
+        self.options().check().map_err(Error::bad_input)?;
         let mut request = self.request()?;
         let slots = Slots::of(core, &mut request, self.permits)?;
         let acquisition = Acquisition {
@@ -259,7 +258,8 @@ impl Lock {
     pub(super) fn validate(&self) -> Result<AcquireRequest, Error> {
         self.engine.core().check_open()?;
         let request = self.request()?;
-        self.options().check().map(|()| request)
+        self.options().check().map_err(Error::bad_input)?;
+        Ok(request)
     }
 
     pub(super) fn options(&self) -> Options {

@@ -5,7 +5,7 @@
 use super::builder::stored_max_ttl;
 use super::handle::Redlock;
 use crate::answer::{Answer, MasterAnswer};
-use crate::engine::{Diagnosis, Membership, Outcomes};
+use crate::engine::{Diagnosis, Membership};
 use crate::error::{Error, ErrorKind};
 use crate::master::Keys;
 use crate::quorum::{Members, RestartPolicy};
@@ -214,17 +214,10 @@ impl Redlock {
     async fn maintain(
         &self,
         needed: usize,
-        work: impl Future<Output = Result<Outcomes, Error>>,
+        work: impl Future<Output = Result<Vec<Answer>, Error>>,
     ) -> Result<Vec<MasterAnswer>, Error> {
-        let outcomes = self.when_settled(work).await?;
-        let succeeded = outcomes.iter().flatten().flatten().count();
-        let answer = |outcome| match outcome {
-            Some(Ok(())) => Answer::Granted,
-            Some(Err(fault)) => Answer::Failed(fault),
-            None => Answer::Unanswered,
-        };
-        let (core, answers) = (self.core(), outcomes.into_iter().map(answer).collect());
-        if succeeded >= needed {
+        let (core, answers) = (self.core(), self.when_settled(work).await?);
+        if answers.iter().filter(|answer| answer.is_granted()).count() >= needed {
             return Ok(core.label(answers));
         }
         Err(core.error(ErrorKind::Unreachable, &Keys::of(Vec::new()), answers))

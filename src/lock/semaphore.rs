@@ -3,10 +3,10 @@
 //! The request queues under one key for the whole semaphore, which is never locked. Each attempt is an
 //! ordinary one on a slot's key.
 
-use super::wait::{Acquisition, Attempted, Room, found};
-use crate::engine::{AcquireRequest, Core, KeyState, LockState};
+use super::wait::{Acquisition, Attempted, Room};
+use crate::engine::{AcquireRequest, Core, LockState};
 use crate::error::{Error, ErrorKind};
-use crate::master::{Key, Keys};
+use crate::master::{Key, KeyState, Keys};
 use crate::quorum::waiter::Found;
 use crate::quorum::{
     BadInput, Fanout, MAX_PERMITS, MAX_SET_BYTES, Occupancy, SlotSearch, SlotStep, slot_name,
@@ -135,7 +135,7 @@ impl Acquisition<'_> {
         let timeout = self.timeout().min(left);
         let states = self.core.read_on_quorum(keys, timeout);
         let judge = |states: &Vec<KeyState>| {
-            let (tokens, ttls) = Found::locks(&Vec::from_iter(states.iter().map(found)));
+            let (tokens, ttls) = Found::locks(&Vec::from_iter(states.iter().map(KeyState::found)));
             let occupancy = Occupancy::of(&tokens, terms.masters - states.len(), terms.masters);
             (occupancy, ttls.into_iter().max().unwrap_or_default())
         };

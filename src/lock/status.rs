@@ -2,10 +2,11 @@
 
 use super::handle::{Redlock, name, names};
 use super::period::recorded_start;
-use super::readers::live_readers;
-use crate::engine::{Entry, KeyState, Membership};
+use crate::engine::Membership;
 use crate::error::Error;
-use crate::master::{Fault, Holder, Key, counter_of, holder, period_record_of, queue, writers_of};
+use crate::master::{
+    Entry, Fault, Holder, Key, KeyState, counter_of, holder, period_record_of, queue, writers_of,
+};
 use crate::quorum::{Fence, MAX_PERMITS, MAX_SET_BYTES, Moment, slot_name};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -278,7 +279,7 @@ impl Status {
 
     fn readers(&self) -> Vec<String> {
         let mut listed: BTreeMap<&str, usize> = BTreeMap::new();
-        for readers in (self.masters.iter()).filter_map(|master| live_readers(&master.state)) {
+        for readers in (self.masters.iter()).filter_map(|master| master.state.live_readers()) {
             readers
                 .tokens()
                 .for_each(|token| *listed.entry(token).or_default() += 1);
@@ -379,7 +380,7 @@ fn writers_in(entry: &Entry) -> Result<Vec<String>, Fault> {
     if let KeyState::Failed(fault) = state {
         return Err(fault);
     }
-    let writers = live_readers(&state).unwrap_or_default();
+    let writers = state.live_readers().unwrap_or_default();
     Ok(writers.tokens().map(ToString::to_string).collect())
 }
 

@@ -8,11 +8,11 @@ mod queued;
 
 use super::readers::{blocker, obstacle};
 use super::semaphore::Slots;
-use crate::engine::{AcquireRequest, Ahead, Core, KeyState, LockState, Lookup, Refusal};
+use crate::engine::{AcquireRequest, Ahead, Core, LockState, Lookup, Refusal};
 use crate::error::{Blocker, Error, ErrorKind};
-use crate::master::{FaultKind, Key, Keys, writers_of};
+use crate::master::{Key, KeyState, Keys, writers_of};
 use crate::quorum::waiter::{Found, Kind};
-use crate::quorum::{AcquireOutcome, WaitPolicy, holder_of};
+use crate::quorum::{AcquireOutcome, WaitPolicy};
 use crate::telemetry::{AcquireTrace, Votes};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -140,7 +140,12 @@ impl Acquisition<'_> {
     async fn read_conflicts(&mut self, refusal: &Refusal) -> Result<Vec<KeyState>, Error> {
         let terms = self.core.settings.terms;
         let states = self.read(refusal.conflicts.clone(), self.timeout()).await?;
-        let count = |wanted| states.iter().filter(|state| found(state) == wanted).count();
+        let count = |wanted| {
+            states
+                .iter()
+                .filter(|state| state.found() == wanted)
+                .count()
+        };
         if count(Found::NotALock) > terms.masters - terms.quorum() {
             return Err(self.error(refusal, ErrorKind::NotALock));
         }
@@ -208,14 +213,4 @@ impl Acquisition<'_> {
 fn conflicting_keys(refusal: &Refusal) -> Vec<Key> {
     let keys = refusal.conflicts.iter().map(|(_, key)| Arc::clone(key));
     BTreeSet::from_iter(keys).into_iter().collect()
-}
-
-pub(super) fn found(state: &KeyState) -> Found {
-    match state {
-        KeyState::Free => Found::Free,
-        KeyState::Held { token, ttl_left } => Found::Lock(holder_of(token), *ttl_left),
-        KeyState::NotALock => Found::NotALock,
-        KeyState::Failed(fault) if fault.kind() == FaultKind::Timeout => Found::Unread,
-        KeyState::Failed(_) => Found::Failed,
-    }
 }

@@ -108,6 +108,11 @@ pub(crate) fn into_result(value: Option<Value>) -> Result<Value, Fault> {
     }
 }
 
+/// The elements of a list reply.
+pub(crate) fn values(list: Value) -> std::vec::IntoIter<Value> {
+    list.into_sequence().unwrap_or_default().into_iter()
+}
+
 /// The contents of a string reply.
 pub(crate) fn bytes(value: &Value) -> Option<&[u8]> {
     match value {

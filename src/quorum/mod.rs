@@ -48,11 +48,15 @@ mod loss;
 mod members;
 mod moment;
 mod notifications;
+#[cfg(feature = "client")]
+mod options;
 mod period;
 mod readers;
 mod release;
 mod retry;
 mod rtt;
+#[cfg(feature = "client")]
+mod silence;
 mod slots;
 mod split;
 mod tally;
@@ -88,6 +92,8 @@ pub use loss::Loss;
 pub use members::{MAX_MASTERS, Members};
 pub use moment::Moment;
 pub use notifications::ReleaseTracker;
+#[cfg(feature = "client")]
+pub(crate) use options::Options;
 #[cfg(feature = "calendar")]
 pub(crate) use period::EARLY_START;
 #[cfg(feature = "client")]
@@ -99,6 +105,8 @@ pub use readers::{MAX_READERS, Readers};
 pub use release::{Deletion, ReleaseOutcome, ReleaseRound};
 pub use retry::Retry;
 pub use rtt::RttEstimator;
+#[cfg(feature = "client")]
+pub(crate) use silence::Silence;
 pub use slots::{MAX_PERMITS, SlotSearch, SlotStep, slot_name};
 pub use split::{Occupancy, SplitAction, SplitRetry};
 pub use tally::{ErrorClass, Standing, Tally, Vote, quorum_of};

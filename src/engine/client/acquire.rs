@@ -7,9 +7,8 @@
 use super::batch::{Command, Replay, Reply};
 use super::operations::{Id, Operation, Requests};
 use super::{Claim, Context, Counters, Event, Link, LockState};
-use crate::answer::Answer;
+use crate::answer::{Answer, answers, failure};
 use crate::engine::acquire::AttemptResult;
-use crate::engine::replies::{answers, failure};
 use crate::engine::{AcquireRequest, Refusal};
 use crate::error::ErrorKind;
 use crate::master::parse::Acquired;

@@ -120,6 +120,10 @@ impl Request {
         self.claim().filter(|_| creates)
     }
 
+    pub(super) fn is_floored(&self) -> bool {
+        matches!(self.command, Command::Acquire { floored: true, .. })
+    }
+
     /// Its share of a connection's backlog: one, and one more per kilobyte of keys.
     pub(super) fn weight(&self) -> usize {
         1 + self.claim().map_or(0, |claim| claim.keys.bytes() / 1_024)
@@ -152,17 +156,8 @@ impl Request {
             (check, other) => check == other,
         };
         let same_arguments = match (&self.command, &other.command) {
-            (
-                Acquire {
-                    ttl_ms, floored, ..
-                },
-                Acquire {
-                    ttl_ms: other_ttl,
-                    floored: other_floored,
-                    ..
-                },
-            ) => (ttl_ms, floored) == (other_ttl, other_floored),
-            (Recreate { ttl_ms, .. }, Recreate { ttl_ms: other, .. })
+            (Acquire { ttl_ms, .. }, Acquire { ttl_ms: other, .. })
+            | (Recreate { ttl_ms, .. }, Recreate { ttl_ms: other, .. })
             | (Extend { ttl_ms, .. }, Extend { ttl_ms: other, .. }) => ttl_ms == other,
             (Delete { notify, .. }, Delete { notify: other, .. }) => notify == other,
             (One(cmd), One(other)) => cmd.args_iter().eq(other.args_iter()),
@@ -171,6 +166,7 @@ impl Request {
         same_arguments
             && same_check
             && self.needs_confirmation() == other.needs_confirmation()
+            && self.is_floored() == other.is_floored()
             && self.alone == other.alone
             && self.claim().map(Arc::as_ptr) == other.claim().map(Arc::as_ptr)
     }
@@ -213,13 +209,8 @@ impl Request {
 
     fn encode(&self, server: DeleteCommand, out: &mut Pipeline) {
         match &self.command {
-            Command::Acquire {
-                claim,
-                ttl_ms,
-                floored,
-                ..
-            } => {
-                out.add_command(match floored {
+            Command::Acquire { claim, ttl_ms, .. } => {
+                out.add_command(match self.is_floored() {
                     true => acquire_floored(&claim.keys, &claim.token, *ttl_ms),
                     false => claim.primitive.acquire(&claim.keys, &claim.token, *ttl_ms),
                 });
@@ -364,10 +355,8 @@ impl Encoded {
                         _ => None,
                     };
                     for request in requests.by_ref().take(count) {
-                        complete(
-                            request,
-                            results.as_mut().map(|results| into_result(results.next())),
-                        );
+                        let result = results.as_mut().map(|results| into_result(results.next()));
+                        complete(request, result);
                     }
                 }
             }
@@ -384,11 +373,8 @@ fn merge(script: Script, requests: &[Request]) -> Cmd {
             cmd.arg(claim.token.as_str()).arg(ttl_ms);
         } else if let Command::Delete { claim, notify, .. } = &request.command {
             cmd.arg(claim.token.as_str());
-            publish.push(if *notify == NotifyMode::Silent {
-                '0'
-            } else {
-                '1'
-            });
+            let is_silent = *notify == NotifyMode::Silent;
+            publish.push(if is_silent { '0' } else { '1' });
         }
     }
     if script == Script::DeleteBatch {

@@ -3,8 +3,7 @@
 use super::batch::{Command, Replay, Reply};
 use super::operations::{Id, Operation, Requests};
 use super::{Context, Event, LockState};
-use crate::answer::Answer;
-use crate::engine::replies::answers;
+use crate::answer::{Answer, answers};
 use crate::master::parse::Acquired;
 use crate::master::{Fault, FaultKind};
 use crate::quorum::{ExtendOutcome, ExtendRound, Extension, Lease, Moment};
@@ -20,12 +19,6 @@ pub(crate) struct Extend {
     pub(crate) lease: Lease,
     /// `None` for the watchdog.
     pub(crate) caller: Option<oneshot::Sender<Extended>>,
-}
-
-impl Extend {
-    pub(super) fn refuse(self) {
-        drop(self.caller.map(|caller| caller.send(None)));
-    }
 }
 
 pub(super) struct Run {

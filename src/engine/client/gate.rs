@@ -36,20 +36,9 @@ impl Gate {
         links.has_capacity(HIGH_WATER_MARK.saturating_sub(self.reserved))
     }
 
-    /// Returns `work` if it may pass at once, and queues it otherwise.
-    pub(super) fn enter(
-        &mut self,
-        work: Work,
-        connect_by: Moment,
-        deadline: Moment,
-        links: &Links,
-        now: Moment,
-    ) -> Option<Work> {
-        if self.waiting.is_empty() && links.is_ready(now) && self.has_capacity(links) {
-            return Some(work);
-        }
-        self.push(work, connect_by, deadline);
-        None
+    /// Whether new work may pass without queueing.
+    pub(super) fn is_open(&self, links: &Links, now: Moment) -> bool {
+        self.waiting.is_empty() && links.is_ready(now) && self.has_capacity(links)
     }
 
     pub(super) fn push(&mut self, work: Work, connect_by: Moment, deadline: Moment) {

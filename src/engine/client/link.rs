@@ -10,15 +10,15 @@
 
 use super::batch::{Command, Encoded, Replay, Reply, ReplyTo, Request};
 use super::operations::Id;
-use super::silence::Silence;
 use super::{Claim, HIGH_WATER_MARK};
 use crate::engine::ticket::Contended;
 use crate::master::parse::{self, Acquired};
 use crate::master::{DeleteCommand, Fault, FaultKind, Group, NotifyMode};
 use crate::quorum::waiter::Latency;
-use crate::quorum::{CleanupQueue, Deletion, Extension, Moment, RttEstimator};
+use crate::quorum::{CleanupQueue, Deletion, Extension, Moment, RttEstimator, Silence};
 use redis::Value;
 use std::collections::VecDeque;
+use std::iter::zip;
 use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -281,11 +281,7 @@ impl Link {
         let same = self.delete_command == other.delete_command
             && self.group.encodes_like(&other.group)
             && latest.requests.len() == requests.len()
-            && latest
-                .requests
-                .iter()
-                .zip(requests)
-                .all(|(own, other)| own.is_same(other));
+            && zip(&latest.requests, requests).all(|(own, other)| own.is_same(other));
         same.then(|| Arc::clone(&latest.encoded))
     }
 
@@ -330,10 +326,8 @@ impl Link {
         sent.encoded
             .decode(sent.requests, values, |request, result| {
                 self.backlog -= request.weight();
-                match (
-                    result.map(|result| self.group.classify(result)),
-                    &request.command,
-                ) {
+                let result = result.map(|result| self.group.classify(result));
+                match (result, &request.command) {
                     (Some(Err(fault)), _) if may_retire && is_misdirected(&request, &fault) => {
                         self.replay(request, &fault, fault.kind() == FaultKind::Unconfirmed);
                         misdirected = Some(fault);
@@ -416,16 +410,13 @@ impl Link {
     }
 
     fn expect_replies(&mut self, now: Moment) {
-        self.silence = self
-            .in_flight
-            .front()
-            .filter(|_| self.is_up())
-            .map(|oldest| {
-                let timeouts = oldest.requests.iter().filter_map(|request| request.timeout);
-                let confirmation = oldest.encoded.confirmation.as_ref();
-                let blocked = confirmation.map_or(Duration::ZERO, |wait| wait.timeout);
-                Silence::begin(timeouts.min(), &self.rtt, now.plus(blocked))
-            });
+        let oldest = self.in_flight.front().filter(|_| self.is_up());
+        self.silence = oldest.map(|oldest| {
+            let timeouts = oldest.requests.iter().filter_map(|request| request.timeout);
+            let confirmation = oldest.encoded.confirmation.as_ref();
+            let blocked = confirmation.map_or(Duration::ZERO, |wait| wait.timeout);
+            Silence::begin(timeouts.min(), &self.rtt, now.plus(blocked))
+        });
     }
 
     fn enqueue(&mut self, request: Request) {
@@ -454,12 +445,12 @@ impl Link {
             let wanted = match &request.reply_to {
                 ReplyTo::Nobody => true,
                 ReplyTo::Operation(id) => is_running(*id),
-                ReplyTo::Task(responder) => !responder.is_abandoned(),
+                ReplyTo::Task(responder) => !responder.is_closed(),
             };
             if wanted && !request.claim().is_some_and(|claim| claim.is_ended()) {
-                request
-                    .creates()
-                    .inspect(|claim| claim.written.insert(self.index));
+                if let Some(claim) = request.creates() {
+                    claim.written.insert(self.index);
+                }
                 return Some(request);
             }
             self.backlog -= request.weight();
@@ -491,7 +482,8 @@ impl Link {
 
     fn complete(&mut self, request: Request, result: Result<Value, Fault>) {
         if let ReplyTo::Task(responder) = request.reply_to {
-            return responder.respond(self.index, result);
+            // The task may have finished without this reply.
+            return drop(responder.unbounded_send((self.index, result)));
         }
         let mut reply = request.parse(result);
         match (&reply, request.claim()) {
@@ -539,10 +531,8 @@ impl Link {
             }
             Ok(deletion) => {
                 // A transmission whose reply was lost may be why nothing was found.
-                let reply = delete
-                    .fault
-                    .take()
-                    .map_or(Ok(deletion), |fault| parse::delete(&Err(*fault)));
+                let lost = delete.fault.take();
+                let reply = lost.map_or(Ok(deletion), |fault| parse::delete(&Err(*fault)));
                 report(&mut self.replies, release, reply);
                 let expected = claim.granted.get().without(claim.deleted.get());
                 if expected.contains(self.index)
@@ -578,8 +568,7 @@ fn report(
 /// Whether a new connection, with a fresh name lookup and login, might not get this error.
 fn is_misdirected(request: &Request, fault: &Fault) -> bool {
     // The ACL may have changed since the handshake found the floors accessible.
-    let floored = matches!(request.command, Command::Acquire { floored: true, .. });
-    floored && fault.kind() == FaultKind::NoPermission
+    request.is_floored() && fault.kind() == FaultKind::NoPermission
         || matches!(
             fault.kind(),
             FaultKind::ReadOnly | FaultKind::WrongPlace | FaultKind::Auth | FaultKind::Unconfirmed

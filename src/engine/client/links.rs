@@ -4,7 +4,7 @@ use super::batch::{Encoded, Replay};
 use super::operations::Id;
 use super::{Core, Link, Voter};
 use crate::master::Fault;
-use crate::quorum::{Members, Moment, Verdict, probe_master, quorum_of};
+use crate::quorum::{Members, Moment, Verdict, probe_master};
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,6 +53,11 @@ impl Links {
         self.matching(|link| link.is_up() && self.voters[link.index].is_admitted(now))
     }
 
+    /// Those of them that are not stalled.
+    pub(crate) fn usable(&self, now: Moment) -> Members {
+        self.matching(|link| link.is_responsive() && self.voters[link.index].is_admitted(now))
+    }
+
     /// Whether no master is still on its first try to connect or to be admitted.
     pub(crate) fn is_settled(&self) -> bool {
         self.admission_idle && !self.iter().any(Link::is_connecting)
@@ -89,10 +94,9 @@ impl Links {
     /// Whether a quorum may vote, but too few of them have lately answered within `timeout`.
     pub(super) fn is_lagging(&self, timeout: Duration, now: Moment) -> bool {
         let late = self.matching(|link| !link.is_timely(timeout, now));
-        let quorum = quorum_of(self.len());
         !late.is_empty() && {
             let voters = self.voters(now);
-            voters.len() >= quorum && voters.without(late).len() < quorum
+            voters.len() >= self.quorum && voters.without(late).len() < self.quorum
         }
     }
 
@@ -109,8 +113,7 @@ impl Links {
 
     /// The usable master that all clients of `key` probe first (R13).
     pub(super) fn probe_target(&self, key: &[u8], now: Moment) -> Option<usize> {
-        let usable = |link: &Link| link.is_responsive() && self.voters[link.index].is_admitted(now);
-        probe_master(key, self.matching(usable), self.len())
+        probe_master(key, self.usable(now), self.len())
     }
 
     /// When a quorum's grants will count, if they do not yet and only time is missing.

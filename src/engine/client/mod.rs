@@ -1,8 +1,8 @@
 //! The locks in progress, the queue of each master and all timers. Nothing here does I/O or waits.
 //!
-//! Calling order: pass on requests with the commands, and what sockets do through [`Client::link_mut`].
-//! Then call [`Client::advance`], and drain [`Client::poll_event`] and [`Client::poll_wake`]. Call
-//! [`Client::handle_time`] at [`Client::poll_timeout`].
+//! Calling order: pass requests to [`Client::handle_request`], and what sockets do to
+//! [`Client::link_mut`]. Then call [`Client::advance`], and drain [`Client::poll_event`] and
+//! [`Client::poll_wake`]. Call [`Client::handle_time`] at [`Client::poll_timeout`].
 //!
 //! Invariants:
 //! 1. Replies reach operations only in `advance`, so a change of a link is complete before any
@@ -18,7 +18,6 @@ mod link;
 mod links;
 mod operations;
 mod release;
-mod silence;
 mod voter;
 mod watchdog;
 
@@ -31,6 +30,7 @@ pub(super) use links::Links;
 pub(super) use release::Release;
 pub(super) use voter::Voter;
 
+use super::request::Request;
 use super::tasks::Counters;
 use super::{Claim, Core, LockState};
 use crate::master::NotifyMode;
@@ -117,16 +117,44 @@ impl Client {
         operations.any(|operation| matches!(operation, Running::Advisory(_)))
     }
 
-    /// Makes one attempt, once a quorum is connected and has capacity.
-    pub(super) fn acquire(&mut self, acquire: Acquire, now: Moment) {
-        let deadline = acquire.request.end();
-        self.enter(Work::Acquire(acquire), deadline, now);
-    }
-
-    /// Extends a lock for its holder, once a quorum is connected and has capacity.
-    pub(super) fn extend(&mut self, extend: Extend, now: Moment) {
-        let deadline = extend.lock.valid_until();
-        self.enter(Work::Extend(extend), deadline, now);
+    /// Attempts and manual extensions start once a quorum is connected and has capacity.
+    pub(super) fn handle_request(&mut self, request: Request, now: Moment) {
+        match request {
+            Request::Acquire(acquire) => {
+                self.enter(acquire.request.end(), Work::Acquire(acquire), now)
+            }
+            Request::Extend(extend) => {
+                self.enter(extend.lock.valid_until(), Work::Extend(extend), now)
+            }
+            Request::RollBack(claim) => {
+                self.cx.roll_back(&claim, self.cx.core.all_masters(), now);
+                self.sync_records(now);
+            }
+            Request::Release(release, lock) => {
+                lock.inspect(|lock| self.cx.watchdog.remove(lock));
+                self.start(now, |id, cx| {
+                    Running::Release(release::Run::begin(id, release, cx, now))
+                });
+            }
+            Request::Detach(lock) => self.cx.watchdog.remove(&lock),
+            Request::Mark(claim, ttl_ms) => {
+                for link in self.cx.links.iter_mut() {
+                    let claim = Arc::clone(&claim);
+                    let command = Command::Recreate { claim, ttl_ms };
+                    link.send(command, Replay::Never, ReplyTo::Nobody, None);
+                }
+            }
+            Request::Unmark(claim, notify) => {
+                for master in claim.written.take().iter() {
+                    self.cx.links[master].delete(&claim, notify, None, now);
+                }
+            }
+            #[cfg(feature = "testing")]
+            Request::ExtendNow(key) => self.cx.watchdog.expedite(&key),
+            Request::Queue(update) => self.start(now, |id, cx| {
+                Running::Advisory(advisory::Run::update_queue(id, update, cx, now))
+            }),
+        }
     }
 
     /// Returns `None` if there is capacity for a task's queries. Otherwise the result resolves in
@@ -152,56 +180,10 @@ impl Client {
         });
     }
 
-    /// Deletes the keys of an attempt whose caller is gone.
-    pub(super) fn roll_back(&mut self, claim: &Arc<Claim>, now: Moment) {
-        self.cx.roll_back(claim, self.cx.core.all_masters(), now);
-        self.sync_records(now);
-    }
-
-    /// Queues the deletes of a lock, whether or not its caller awaits the result.
-    pub(super) fn release(&mut self, release: Release, now: Moment) {
-        self.start(now, |id, cx| {
-            Running::Release(release::Run::begin(id, release, cx, now))
-        });
-    }
-
-    /// Joins, renews or leaves the fair queue.
-    pub(super) fn update_queue(&mut self, update: QueueUpdate, now: Moment) {
-        self.start(now, |id, cx| {
-            Running::Advisory(advisory::Run::update_queue(id, update, cx, now))
-        });
-    }
-
-    /// Stops extending a lock.
-    pub(super) fn forget(&mut self, lock: &LockState) {
-        self.cx.watchdog.remove(lock);
-    }
-
-    /// Writes or renews an entry that no one waits for, and that [`unmark`](Self::unmark) deletes.
-    pub(super) fn mark(&mut self, claim: &Arc<Claim>, ttl_ms: u64) {
-        for link in self.cx.links.iter_mut() {
-            let claim = Arc::clone(claim);
-            let command = Command::Recreate { claim, ttl_ms };
-            link.send(command, Replay::Never, ReplyTo::Nobody, None);
-        }
-    }
-
-    pub(super) fn unmark(&mut self, claim: &Arc<Claim>, notify: NotifyMode, now: Moment) {
-        for master in claim.written.take().iter() {
-            self.cx.links[master].delete(claim, notify, None, now);
-        }
-    }
-
     /// Brings the next extension forward, because a master lacks the key and may take it soon.
     #[cfg(test)]
     pub(crate) fn request_recreation(&mut self, lock: &Arc<LockState>, now: Moment) {
         self.cx.watchdog.request_recreation(lock, now);
-    }
-
-    /// Extends the watched locks on `key` now, so that a test need not wait for their loss.
-    #[cfg(feature = "testing")]
-    pub(super) fn extend_now(&mut self, key: &crate::master::Key) {
-        self.cx.watchdog.expedite(key);
     }
 
     /// Takes admission's verdicts. It is `idle` if only time can change them.
@@ -230,16 +212,12 @@ impl Client {
             && self.cx.links.has_capacity(WATCHDOG_MARK)
             && let Some(lock) = self.cx.watchdog.poll_due()
         {
-            let lease = lock.lease();
-            let caller = None;
-            self.begin(
-                Work::Extend(Extend {
-                    lock,
-                    lease,
-                    caller,
-                }),
-                now,
-            );
+            let extend = Extend {
+                lease: lock.lease(),
+                lock,
+                caller: None,
+            };
+            self.begin(Work::Extend(extend), now);
         }
         while let Some(work) = self.gate.poll(&self.cx.links, now) {
             self.begin(work, now);
@@ -284,14 +262,12 @@ impl Client {
             .min(self.cx.links.poll_timeout())
     }
 
-    fn enter(&mut self, work: Work, deadline: Moment, now: Moment) {
-        let connect_by = now.plus(self.cx.core.settings.connect_timeout);
-        if let Some(work) = self
-            .gate
-            .enter(work, connect_by, deadline, &self.cx.links, now)
-        {
-            self.begin(work, now);
+    fn enter(&mut self, deadline: Moment, work: Work, now: Moment) {
+        if self.gate.is_open(&self.cx.links, now) {
+            return self.begin(work, now);
         }
+        let connect_by = now.plus(self.cx.core.settings.connect_timeout);
+        self.gate.push(work, connect_by, deadline);
     }
 
     fn begin(&mut self, work: Work, now: Moment) {
@@ -305,7 +281,7 @@ impl Client {
             Work::Extend(extend) if extend.lock.is_held_at(now) => self.start(now, |id, cx| {
                 Running::Extend(extend::Run::begin(id, extend, cx, now))
             }),
-            Work::Extend(extend) => extend.refuse(),
+            Work::Extend(extend) => drop(extend.caller.map(|caller| caller.send(None))),
             Work::Query(task) => {
                 self.gate.reserve();
                 task.send(()).unwrap_or_default();

@@ -3,8 +3,8 @@
 use super::batch::{Replay, Reply};
 use super::operations::{Id, Operation};
 use super::{Claim, Context};
+use crate::answer::answers;
 use crate::engine::Report;
-use crate::engine::replies::answers;
 use crate::master::{Fault, NotifyMode};
 use crate::quorum::{Deletion, Moment, ReleaseOutcome, ReleaseRound};
 use std::sync::Arc;

@@ -68,6 +68,10 @@ impl Rig {
         rig
     }
 
+    fn send(&mut self, request: Request) {
+        self.client.handle_request(request, self.now);
+    }
+
     fn connect(&mut self, master: usize) {
         self.client.handle_connected(master, self.now);
         self.client.advance(self.now);
@@ -103,7 +107,7 @@ impl Rig {
             claim: Arc::clone(&claim),
             caller,
         };
-        self.client.acquire(acquire, self.now);
+        self.send(Request::Acquire(acquire));
         (claim, result)
     }
 
@@ -168,8 +172,7 @@ fn a_cycle_is_decided_at_the_quorum_and_leaves_nothing() {
         patient: false,
         caller,
     };
-    rig.client.forget(&lock);
-    rig.client.release(release, rig.now);
+    rig.send(Request::Release(release, Some(Arc::clone(&lock))));
     (0..2).for_each(|master| rig.exchange(master, &Value::Int(1)));
     assert_eq!(report.try_recv().unwrap().0, ReleaseOutcome::WasOurs);
     rig.exchange(2, &Value::Int(1));
@@ -294,7 +297,7 @@ fn a_delete_that_overtook_its_set_is_sent_again() {
         let mut rig = Rig::new(1);
         let (claim, _result) = rig.acquire("a");
         assert_eq!(rig.written(0), 1);
-        rig.client.roll_back(&claim, rig.now);
+        rig.send(Request::RollBack(claim));
         assert_eq!(rig.written(0), 1);
         rig.reply(0, vec![Value::Okay]);
         rig.reply(0, vec![Value::Int(deleted)]);

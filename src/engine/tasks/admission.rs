@@ -3,11 +3,10 @@
 //! Invariant: a verdict is always about the current socket. A new socket resets it before any
 //! request is accepted, and requests that depend on it are never replayed.
 
-use super::markers::Snapshot;
-use crate::engine::client::Voter;
-use crate::engine::connection::Connection;
+use crate::engine::client::{Link, Voter};
 use crate::engine::{Engine, until};
-use crate::master::{AdmissionCheck, Fault, FaultKind, Group};
+use crate::master::snapshot::Snapshot;
+use crate::master::{AdmissionCheck, Fault, FaultKind};
 use crate::quorum::{
     Admission, InvalidMarker, Known, Marker, MarkerEditor, Moment, Order, Reading, RestartPolicy,
     ServerTime, Verdict, Write,
@@ -68,7 +67,7 @@ impl Membership {
     }
 }
 
-pub(super) struct AdmissionDriver {
+pub(crate) struct AdmissionDriver {
     pub(super) engine: Rc<Engine>,
     /// Notified when a verdict may have changed.
     pub(super) changed: Notify,
@@ -85,8 +84,6 @@ pub(super) struct State {
     masters: Vec<Master>,
     /// Each master's latest membership. Unlike the rest, it outlives connections.
     witnessed: Vec<Option<Marker>>,
-    /// The verdicts at time zero, so that each quarantine shows its end.
-    verdicts: Vec<Verdict>,
 }
 
 #[derive(Clone, Default)]
@@ -126,20 +123,11 @@ impl AdmissionDriver {
         self.wake.notify_one();
     }
 
-    /// Whether a grant of `master` counts.
-    pub(super) fn admits(&self, master: usize, now: Moment) -> bool {
-        let verdict = self.state.borrow().verdicts[master];
-        matches!(
-            Membership::of(verdict, now),
-            Membership::Member | Membership::Unwatched
-        )
-    }
-
     /// The check that follows each grant: in watchful mode, and on a server that can fail over
     /// without closing its connections.
     pub(super) fn grant_check(&self, master: usize) -> Option<AdmissionCheck> {
         let needed = self.engine.core.settings.watchful
-            || self.group(master).can_fail_over()
+            || self.engine.group(master).can_fail_over()
             || self.state.borrow().snapshot(master)?.report.replicated;
         needed.then(|| self.continuity_check(master))?
     }
@@ -148,14 +136,10 @@ impl AdmissionDriver {
     pub(super) fn continuity_check(&self, master: usize) -> Option<AdmissionCheck> {
         let state = self.state.borrow();
         Some(AdmissionCheck {
-            key: self.group(master).marker_key(),
+            key: self.engine.group(master).marker_key(),
             marker: format!("member {} ", state.admission(master)?),
             replication_id: state.snapshot(master)?.report.replication_id.clone(),
         })
-    }
-
-    pub(super) fn group(&self, master: usize) -> &Group {
-        &self.engine.core.settings.groups[master]
     }
 
     /// Identifies the master's current admission.
@@ -174,7 +158,6 @@ impl AdmissionDriver {
             return;
         }
         change(&mut self.state.borrow_mut());
-        self.state.borrow_mut().refresh_verdicts();
         self.publish();
     }
 
@@ -184,11 +167,10 @@ impl AdmissionDriver {
             grant_check: self.grant_check(master).map(Arc::new),
             ..state.voter(master)
         };
-        let voters = (0..state.masters.len()).map(voter).collect();
+        let voters = Vec::from_iter((0..state.masters.len()).map(voter));
+        *lock(&self.engine.core.verdicts) = voters.iter().map(|voter| voter.verdict).collect();
         self.engine
-            .client
             .update(|client| client.handle_verdicts(voters, self.idle.get()));
-        lock(&self.engine.core.verdicts).clone_from(&state.verdicts);
     }
 
     /// Reads and writes the masters' markers as the state machine asks. Never returns.
@@ -221,13 +203,9 @@ impl AdmissionDriver {
     /// Starts the operations that are due, and returns when to check again.
     fn poll_orders(&self, state: &mut State, start: impl Fn(usize, u64, Order)) -> Moment {
         let now = clock::now();
-        for connection in &self.engine.connections {
-            state.handle_time(connection, now);
-        }
-        let all_tried = self
-            .engine
-            .masters_where(Connection::is_starting)
-            .is_empty();
+        let links = self.engine.links();
+        links.iter().for_each(|link| state.handle_time(link, now));
+        let all_tried = !links.iter().any(Link::is_starting);
         let mut idle = all_tried;
         for (master, entry) in state.masters.iter().enumerate() {
             // Judging a missing marker earlier would mistake a new deployment for one with masters down.
@@ -244,10 +222,8 @@ impl AdmissionDriver {
         }
         self.idle.set(idle);
         let retries = state.masters.iter().filter_map(|entry| entry.retry);
-        retries
-            .chain(state.machine.next_due(now))
-            .min()
-            .unwrap_or(Moment::MAX)
+        let due = retries.chain(state.machine.next_due(now)).min();
+        due.unwrap_or(Moment::MAX)
     }
 
     /// Carries out one order, and returns the marker that results.
@@ -255,7 +231,7 @@ impl AdmissionDriver {
         let state = &self.state;
         // The steps of a new deployment do not depend on the time, and so save a round trip.
         let undated = matches!(order.write, Write::Claim | Write::Commit)
-            && !self.group(master).can_fail_over()
+            && !self.engine.group(master).can_fail_over()
             && state.borrow().witnessed[master].is_none();
         let latest = state.borrow().snapshot(master).filter(|_| undated).cloned();
         let old = match latest {
@@ -264,11 +240,8 @@ impl AdmissionDriver {
         };
         let (editor, seen) = (self.engine.core.settings.markers, old.observation());
         let may_write = editor.config().policy != RestartPolicy::ReadOnly;
-        if may_write
-            && seen
-                .marker
-                .is_some_and(|marker| !editor.accepts(marker.longest_ttl))
-        {
+        let is_disputed = |marker: Marker| !editor.accepts(marker.longest_ttl);
+        if may_write && seen.marker.is_some_and(is_disputed) {
             return self.settle_dispute(master, old).await;
         }
         let Some(mut new) = state.borrow().edit(master, order, &old) else {
@@ -294,8 +267,8 @@ impl AdmissionDriver {
     }
 
     /// Reads the marker of `master` again, because it has changed.
-    pub(super) fn recheck_admission(&self, master: usize) {
-        if self.engine.connections[master].is_up() {
+    pub(crate) fn recheck_admission(&self, master: usize) {
+        if self.engine.links()[master].is_up() {
             self.recheck(master);
         }
     }
@@ -304,27 +277,12 @@ impl AdmissionDriver {
 impl State {
     pub(super) fn new(editor: MarkerEditor) -> Self {
         let config = editor.config();
-        let mut state = Self {
+        Self {
             machine: Admission::new(config),
             editor,
             masters: vec![Master::default(); config.masters],
             witnessed: vec![None; config.masters],
-            verdicts: Vec::new(),
-        };
-        state.refresh_verdicts();
-        state
-    }
-
-    pub(super) fn refresh_verdicts(&mut self) {
-        let verdict = |master| match self.machine.verdict(master, Moment::ZERO) {
-            Verdict::Counts if self.fault(master).is_some() => Verdict::Unwatched,
-            verdict => verdict,
-        };
-        self.verdicts = (0..self.masters.len()).map(verdict).collect();
-    }
-
-    pub(super) fn membership(&self, master: usize, now: Moment) -> Membership {
-        Membership::of(self.verdicts[master], now)
+        }
     }
 
     pub(super) fn snapshot(&self, master: usize) -> Option<&Snapshot> {
@@ -332,7 +290,7 @@ impl State {
     }
 
     /// What the master refused or failed to report.
-    pub(super) fn fault(&self, master: usize) -> Option<Fault> {
+    fn fault(&self, master: usize) -> Option<Fault> {
         match self.masters[master].latest.as_ref()? {
             Ok(snapshot) => snapshot.lineage_fault(),
             Err(fault) => Some(fault.clone()),
@@ -349,14 +307,15 @@ impl State {
         (marker.since > ServerTime::ZERO).then(|| self.admission(master))?
     }
 
-    pub(super) fn check(&self, master: usize, now: Moment) -> Result<(), Fault> {
-        self.voter(master).check(now)
-    }
-
-    fn voter(&self, master: usize) -> Voter {
+    pub(super) fn voter(&self, master: usize) -> Voter {
+        let fault = self.fault(master);
         Voter {
-            verdict: self.verdicts[master],
-            fault: self.fault(master),
+            // As of time zero, so that a quarantine shows its end.
+            verdict: match self.machine.verdict(master, Moment::ZERO) {
+                Verdict::Counts if fault.is_some() => Verdict::Unwatched,
+                verdict => verdict,
+            },
+            fault,
             max_ttl: self.editor.config().longest_ttl,
             grant_check: None,
         }
@@ -404,27 +363,19 @@ impl State {
         result: Result<Snapshot, Fault>,
         now: Moment,
     ) {
+        let (machine, invalid) = (&mut self.machine, InvalidMarker::Text);
         match &result {
-            Ok(snapshot) if snapshot.is_invalid() => self
-                .machine
-                .handle_invalid_marker(master, InvalidMarker::Text),
+            Ok(snapshot) if snapshot.is_invalid() => machine.handle_invalid_marker(master, invalid),
             Ok(snapshot) => {
                 let (seen, before) = (snapshot.observation(), self.witnessed[master]);
-                let marker = self.editor.interpret(&seen, before);
+                let (server, marker, at) = (seen.server, self.editor.interpret(&seen, before), now);
                 self.witnessed[master] = self.editor.membership(&seen, before).or(before);
-                self.machine.handle_answer(
-                    master,
-                    &Reading {
-                        server: seen.server,
-                        marker,
-                        at: now,
-                    },
-                );
+                machine.handle_answer(master, &Reading { server, marker, at });
             }
-            Err(fault) if fault.kind() == FaultKind::WrongType => self
-                .machine
-                .handle_invalid_marker(master, InvalidMarker::Text),
-            Err(fault) if fault.is_unsupported() => self.machine.handle_unreadable(master),
+            Err(fault) if fault.kind() == FaultKind::WrongType => {
+                machine.handle_invalid_marker(master, invalid)
+            }
+            Err(fault) if fault.is_unsupported() => machine.handle_unreadable(master),
             Err(_) => self.give_up(master),
         }
         self.masters[master].latest = Some(result);
@@ -435,12 +386,12 @@ impl State {
         };
     }
 
-    fn handle_time(&mut self, connection: &Connection, now: Moment) {
-        let retry = &mut self.masters[connection.index].retry;
+    fn handle_time(&mut self, link: &Link, now: Moment) {
+        let retry = &mut self.masters[link.index].retry;
         if retry.is_some_and(|due| due <= now) {
             *retry = Some(now.plus(RETRY_AFTER));
-            if connection.is_responsive() {
-                self.restart(connection.index);
+            if link.is_responsive() {
+                self.restart(link.index);
             }
         }
     }

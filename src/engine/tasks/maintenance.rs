@@ -1,19 +1,17 @@
 //! An operator's work on restart markers: diagnosis, manual admission and a new maximum TTL.
 
 use super::admission::{AdmissionDriver, State};
-use super::markers::Snapshot;
 use super::repair::Repairs;
+use crate::answer::Answer;
 use crate::engine::client::Replay;
 use crate::engine::{Engine, Membership};
+use crate::master::snapshot::Snapshot;
 use crate::master::{Fault, FaultKind};
 use crate::quorum::{MarkerState, Members, Order, RestartPolicy, Write};
 use crate::sys::clock;
 use futures_util::future::join_all;
 use std::rc::Rc;
 use std::time::Duration;
-
-/// Each master's result, or `None` if it was not asked.
-pub(crate) type Outcomes = Vec<Option<Result<(), Fault>>>;
 
 /// How a client that connects now would treat one master; see
 /// [`Redlock::diagnose`](crate::Redlock::diagnose).
@@ -61,21 +59,14 @@ impl Maintenance {
     /// The state of a new client under `policy` that has read every marker.
     async fn survey(&self, policy: RestartPolicy) -> State {
         let masters = 0..self.engine.terms.masters;
-        let results = join_all(
-            masters
-                .clone()
-                .map(|master| self.admission.read_marker(master, true)),
-        )
-        .await;
-        let mut state = State::new(self.engine.core.settings.markers.with_policy(policy));
+        let editor = self.engine.core.settings.markers;
+        let read = |master| self.admission.read_marker(master, true);
+        let results = join_all(masters.clone().map(read)).await;
+        let mut state = State::new(editor.with_policy(policy));
         masters.for_each(|master| state.restart(master));
         for (master, result) in results.into_iter().enumerate() {
-            if self.engine.connections[master].is_up() {
-                let look = Order::new(
-                    Write::Look,
-                    None,
-                    &self.engine.core.settings.markers.config(),
-                );
+            if self.engine.links()[master].is_up() {
+                let look = Order::new(Write::Look, None, &editor.config());
                 let result = result.map(|old| state.edit(master, look, &old).unwrap_or(old));
                 state.handle_result(master, result, clock::now());
             } else {
@@ -89,47 +80,34 @@ impl Maintenance {
     pub(crate) async fn diagnose(&self, policy: RestartPolicy) -> Vec<Diagnosis> {
         let mut state = self.survey(policy).await;
         let (masters, now) = (0..self.engine.terms.masters, clock::now());
-        let stored: Vec<_> = masters
-            .clone()
-            .map(|master| state.snapshot(master)?.observation().marker)
-            .collect();
+        let marker = |master| state.snapshot(master)?.observation().marker;
+        let stored = Vec::from_iter(masters.clone().map(marker));
         while let Some((master, order)) = masters
             .clone()
             .find_map(|master| Some((master, state.machine.poll(master, now)?)))
         {
-            if let Some(new) = state
-                .snapshot(master)
-                .and_then(|old| state.edit(master, order, old))
-            {
+            let old = state.snapshot(master);
+            if let Some(new) = old.and_then(|old| state.edit(master, order, old)) {
                 state.handle_result(master, Ok(new), now);
             }
         }
-        state.refresh_verdicts();
         let diagnose = async |master: usize| {
-            if let Err(fault) = self.engine.connections[master].check(Replay::Never) {
+            if let Err(fault) = self.engine.links()[master].check(Replay::Never) {
                 return Diagnosis {
                     fault: Some(fault),
                     ..Diagnosis::default()
                 };
             }
+            let (voter, stored) = (state.voter(master), stored[master]);
+            let snapshot = state.snapshot(master);
             Diagnosis {
-                membership: state.membership(master, now),
-                fault: state
-                    .check(master, now)
-                    .err()
-                    .or_else(|| state.fault(master)),
-                max_ttl: stored[master].map(|marker| marker.longest_ttl),
-                was_admitted: stored[master]
-                    .is_some_and(|marker| marker.state == MarkerState::Member),
-                replicated: state
-                    .snapshot(master)
-                    .is_some_and(|snapshot| snapshot.report.replicated),
+                membership: Membership::of(voter.verdict, now),
+                fault: voter.check(now).err().or(voter.fault),
+                max_ttl: stored.map(|marker| marker.longest_ttl),
+                was_admitted: stored.is_some_and(|marker| marker.state == MarkerState::Member),
+                replicated: snapshot.is_some_and(|snapshot| snapshot.report.replicated),
                 needs_repair: match state.readmission(master) {
-                    Some(admission) => !self
-                        .repairs
-                        .read_repaired(master, &admission)
-                        .await
-                        .contains(&true),
+                    Some(admission) => !self.repairs.is_repaired(master, &admission).await,
                     None => false,
                 },
                 bounded: self.repairs.is_bounded(master).await,
@@ -141,39 +119,29 @@ impl Maintenance {
     /// Admits `masters` on the operator's word that they lost no lock that is still held.
     ///
     /// That says nothing about fencing counters, which are trusted only in a new deployment.
-    pub(crate) async fn admit(&self, masters: Members) -> Outcomes {
+    pub(crate) async fn admit(&self, masters: Members) -> Vec<Answer> {
         let state = self.survey(RestartPolicy::Usual).await;
         let writes: &[Write] = match state.machine.is_new() {
             true => &[Write::Claim, Write::Commit, Write::AdmitByHand],
             false => &[Write::AdmitByHand],
         };
         let config = self.engine.core.settings.markers.config();
-        self.rewrite(masters, |master, old| {
-            let apply = |old, write: &Write| {
-                state
-                    .edit(master, Order::new(*write, None, &config), &old)
-                    .unwrap_or(old)
-            };
-            Ok(writes.iter().fold(old.clone(), apply))
-        })
-        .await
+        let change = |master, old: &Snapshot| {
+            let orders = writes.iter().map(|write| Order::new(*write, None, &config));
+            let apply = |old, order| state.edit(master, order, &old).unwrap_or(old);
+            Ok(orders.fold(old.clone(), apply))
+        };
+        self.rewrite(masters, change).await
     }
 
     /// Changes the maximum TTL in every marker, and nothing else.
-    pub(crate) async fn set_max_ttl(&self, max_ttl: Duration) -> Outcomes {
+    pub(crate) async fn set_max_ttl(&self, max_ttl: Duration) -> Vec<Answer> {
         let all = self.engine.core.all_masters();
-        let change = |_, old: &Snapshot| match old.observation().marker {
-            Some(marker)
-                if !self
-                    .engine
-                    .core
-                    .settings
-                    .markers
-                    .accepts(marker.longest_ttl) =>
-            {
+        let editor = self.engine.core.settings.markers;
+        let change = |_, old: &Snapshot| match old.max_ttl() {
+            Some(recorded) if !editor.accepts(recorded) => {
                 let detail = format!(
-                    "it records {:?}, which is neither this client's maximum TTL nor its next",
-                    marker.longest_ttl
+                    "it records {recorded:?}, which is neither this client's maximum TTL nor its next"
                 );
                 Err(Fault::with_detail(FaultKind::BadMarker, detail))
             }
@@ -181,22 +149,16 @@ impl Maintenance {
             _ => Ok(old.with_max_ttl(max_ttl).unwrap_or_else(|| old.clone())),
         };
         let changed = self.rewrite(all, change).await;
-        if changed.iter().flatten().any(Result::is_err) {
+        if !changed.iter().all(Answer::is_granted) {
             return changed;
         }
         // A master that restarted meanwhile can still get the old value from one that was not changed yet.
         let confirm = async |master| {
-            let marker = self
-                .admission
-                .read_marker(master, false)
-                .await?
-                .observation()
-                .marker;
+            if self.admission.read_marker(master, false).await?.max_ttl() == Some(max_ttl) {
+                return Ok(());
+            }
             let detail = "it has no marker with the new maximum TTL yet; try again";
-            let has_changed = marker.is_some_and(|marker| marker.longest_ttl == max_ttl);
-            has_changed
-                .then_some(())
-                .ok_or_else(|| Fault::with_detail(FaultKind::NotAdmitted, detail))
+            Err(Fault::with_detail(FaultKind::NotAdmitted, detail))
         };
         self.engine.on_each(all, confirm).await
     }
@@ -205,20 +167,17 @@ impl Maintenance {
         &self,
         masters: Members,
         change: impl Fn(usize, &Snapshot) -> Result<Snapshot, Fault>,
-    ) -> Outcomes {
-        self.engine
-            .on_each(masters, async |master| {
-                loop {
-                    let old = self.admission.read_marker(master, false).await?;
-                    let new = change(master, &old)?;
-                    if new.observation() == old.observation()
-                        || self.admission.write_marker(master, &old, &new).await?
-                    {
-                        self.admission.recheck_admission(master);
-                        return Ok(());
-                    }
-                }
-            })
-            .await
+    ) -> Vec<Answer> {
+        let rewrite = async |master| loop {
+            let old = self.admission.read_marker(master, false).await?;
+            let new = change(master, &old)?;
+            if new.observation() == old.observation()
+                || self.admission.write_marker(master, &old, &new).await?
+            {
+                self.admission.recheck_admission(master);
+                return Ok(());
+            }
+        };
+        self.engine.on_each(masters, rewrite).await
     }
 }

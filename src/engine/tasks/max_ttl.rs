@@ -4,10 +4,9 @@
 //! and earlier releases read as a repair that has not begun.
 
 use super::admission::AdmissionDriver;
-use super::markers::Snapshot;
 use super::repair::{repair_keys, repair_reads};
-use crate::engine::client::Command;
-use crate::engine::connection::Connection;
+use crate::engine::client::Link;
+use crate::master::snapshot::Snapshot;
 use crate::master::{Fault, FaultKind, ask, parse};
 use crate::quorum::{Marker, TtlEvidence};
 use futures_util::future::{join, join_all};
@@ -42,12 +41,8 @@ impl AdmissionDriver {
     ) -> Result<Snapshot, Fault> {
         self.all_tried().await;
         let answered = Vec::from_iter(self.gather_evidence().await.into_iter().map(|(_, of)| of));
-        let agreed = self
-            .engine
-            .core
-            .settings
-            .markers
-            .agreed_max_ttl(&answered, witnessed);
+        let editor = self.engine.core.settings.markers;
+        let agreed = editor.agreed_max_ttl(&answered, witnessed);
         agreed.and_then(|ttl| new.with_max_ttl(ttl)).ok_or_else(|| {
             let detail = "only a master that does not answer can tell whether the maximum TTL has been changed";
             Fault::with_detail(FaultKind::NotAdmitted, detail)
@@ -57,16 +52,14 @@ impl AdmissionDriver {
     /// Notes that `marker` is unconfirmed, unless some master confirms it. Without the note it merely
     /// cannot be corrected.
     pub(super) async fn note_if_unconfirmed(&self, master: usize, marker: Marker) {
-        let answered = self.gather_evidence().await;
-        if answered
-            .iter()
-            .any(|(_, of)| of.confirmed_max_ttl() == Some(marker.longest_ttl))
-        {
+        let confirms =
+            |(_, of): &(_, TtlEvidence)| of.confirmed_max_ttl() == Some(marker.longest_ttl);
+        if self.gather_evidence().await.iter().any(confirms) {
             return;
         }
         for key in repair_keys(&self.engine.core, master) {
             let note = ask(&[b"SET", &key, unconfirmed(marker).as_bytes()]);
-            if self.engine.query(master, Command::one(note)).await.is_ok() {
+            if self.engine.query(master, note).await.is_ok() {
                 return;
             }
         }
@@ -74,32 +67,25 @@ impl AdmissionDriver {
 
     async fn all_tried(&self) {
         let engine = &self.engine;
-        let done = || engine.masters_where(Connection::is_starting).is_empty();
+        let done = || !engine.links().iter().any(Link::is_starting);
         engine.wait_until(engine.connect_deadline(), done).await;
     }
 
     /// Reads every master that answers.
     async fn gather_evidence(&self) -> Vec<(usize, TtlEvidence)> {
         let read = async |master| {
-            let records = self
-                .engine
-                .query_many(master, repair_reads(&self.engine.core, master).into());
+            let reads = repair_reads(&self.engine.core, master);
+            let records = self.engine.query_many(master, reads.into());
             let (snapshot, records) = join(self.read_marker(master, false), records).await;
             let (seen, records) = (snapshot.ok()?.observation(), records.ok()?);
+            let mut records = records.iter().filter_map(parse::text);
             let note = seen.marker.map(unconfirmed);
-            let unconfirmed = note.is_some_and(|note| {
-                records
-                    .iter()
-                    .any(|record| parse::text(record) == Some(&note))
-            });
+            let unconfirmed = note.is_some_and(|note| records.any(|record| record == note));
             Some((master, TtlEvidence { seen, unconfirmed }))
         };
-        let masters = self.engine.masters_where(Connection::is_responsive);
-        join_all(masters.iter().map(read))
-            .await
-            .into_iter()
-            .flatten()
-            .collect()
+        let masters = self.engine.links().matching(Link::is_responsive);
+        let answered = join_all(masters.iter().map(read)).await;
+        answered.into_iter().flatten().collect()
     }
 }
 

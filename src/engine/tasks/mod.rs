@@ -1,7 +1,7 @@
 //! The tasks of the engine thread, which do what takes several round trips.
 //!
-//! Each owns its state, and reaches the masters through the [`Engine`]. Its fields name the other
-//! tasks that it depends on.
+//! Each owns its state, if it has any, and reaches the masters through the [`Engine`]. Its fields
+//! name the other tasks that it depends on.
 
 mod admission;
 mod fence_storage;
@@ -18,27 +18,21 @@ mod supervisor;
 
 pub use admission::Membership;
 pub(crate) use holder::Lookup;
-pub(crate) use inspect::Entry;
-pub use inspect::KeyState;
 pub use maintenance::Diagnosis;
-pub(crate) use maintenance::Outcomes;
 pub(crate) use period::period_replies;
 pub(super) use restore::Counters;
 
-use super::client::{Acquire, Client};
+use super::client::{Acquire, Link};
 use super::request::Query;
-use super::{Engine, Mailbox, PendingCleanup, until};
-use crate::master::Keys;
+use super::{Engine, PendingCleanup, until};
 use crate::quorum::Moment;
 use crate::sys::clock;
 use admission::AdmissionDriver;
 use futures_util::FutureExt;
-use inspect::Inspector;
 use maintenance::Maintenance;
 use repair::Repairs;
 use restore::Restorer;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 use subscriber::Subscriptions;
 use supervisor::Supervisor;
@@ -50,11 +44,10 @@ const EXPIRY_CHECK: Duration = Duration::from_millis(100);
 /// Routes the driver's requests to the tasks.
 pub(super) struct Tasks {
     engine: Rc<Engine>,
-    admission: Rc<AdmissionDriver>,
+    pub(super) admission: Rc<AdmissionDriver>,
     repairs: Rc<Repairs>,
     restorer: Rc<Restorer>,
-    subscriptions: Rc<Subscriptions>,
-    inspector: Inspector,
+    pub(super) subscriptions: Rc<Subscriptions>,
     maintenance: Maintenance,
 }
 
@@ -67,9 +60,6 @@ impl Tasks {
             engine: Rc::clone(engine),
             restorer: Rc::new(Restorer::new(&repairs)),
             subscriptions: Rc::new(Subscriptions::new(engine)),
-            inspector: Inspector {
-                engine: Rc::clone(engine),
-            },
             maintenance: Maintenance {
                 engine: Rc::clone(engine),
                 admission: Rc::clone(&admission),
@@ -84,24 +74,12 @@ impl Tasks {
             let supervisor = Supervisor {
                 engine: Rc::clone(engine),
                 admission: Rc::clone(&tasks.admission),
+                master,
             };
-            engine.spawn(async move |_| supervisor.run_connection(master).await);
+            engine.spawn(async move |_| supervisor.run_connection().await);
             tasks.spawn(async move |tasks| tasks.subscriptions.run_subscriber(master).await);
         }
         tasks
-    }
-
-    pub(super) fn subscribe(&self, keys: &Keys, mailbox: &Arc<Mailbox>) {
-        keys.iter()
-            .for_each(|key| self.subscriptions.add(key, mailbox));
-    }
-
-    pub(super) fn unsubscribe(&self, keys: Keys, mailbox: &Arc<Mailbox>, linger: Duration) {
-        self.subscriptions.unsubscribe(keys, mailbox, linger);
-    }
-
-    pub(super) fn recheck_admission(&self, master: usize) {
-        self.admission.recheck_admission(master);
     }
 
     /// Begins a fenced attempt once its counters are restored. Usually they are, and it needs no task.
@@ -111,13 +89,9 @@ impl Tasks {
             let (engine, request) = (&tasks.engine, &acquire.request);
             let left = now.until(request.end());
             let timeout = engine.terms.timeout_for(request.lease.ttl()).min(left);
-            let counters = tasks
-                .restorer
-                .restore_counters(&request.keys, timeout)
-                .await;
-            let begin =
-                |client: &mut Client| client.begin_attempt(acquire, Some(counters), clock::now());
-            engine.client.update(begin);
+            let restored = tasks.restorer.restore_counters(&request.keys, timeout);
+            let counters = Some(restored.await);
+            engine.update(|client| client.begin_attempt(acquire, counters, clock::now()));
         });
         if restore.as_mut().now_or_never().is_none() {
             self.engine.spawn(async |_| restore.await);
@@ -134,19 +108,19 @@ impl Tasks {
             };
         }
         route! { tasks;
-            Settled(limit) => tasks.engine.settled_voters(limit),
+            Settled(limit) => tasks.engine.settled(limit),
             Reachable() => tasks.engine.reachable(),
             Connected(grace) => tasks.engine.connected(grace),
             Drain(limit) => tasks.drain(limit),
-            Read(targets, timeout, deadline) => tasks.inspector.read(&targets, timeout, deadline),
-            ReadOnQuorum(keys, timeout) => tasks.inspector.read_on_quorum(&keys, timeout),
-            FindExisting(keys, masters) => tasks.inspector.find_existing(&keys, masters, tasks.engine.core.timeout()),
-            FindHolder(key, deadline) => tasks.inspector.find_holder(&key, deadline.min(tasks.engine.advisory_deadline())),
-            FindLeader(key) => tasks.inspector.find_holder(&key, clock::now().plus(tasks.engine.core.timeout())),
-            ForceRelease(key) => tasks.inspector.force_release(&key, tasks.engine.core.timeout()),
-            RaiseCounter(key, value) => tasks.inspector.raise_counter(key, value, tasks.engine.core.timeout()),
-            PeriodRound(key, start, check) => tasks.inspector.period_round(&key, start, check, tasks.engine.core.timeout()),
-            DeletePeriod(key) => tasks.inspector.delete_period(&key, tasks.engine.core.timeout()),
+            Read(targets, timeout, deadline) => inspect::read(&tasks.engine, &targets, timeout, deadline),
+            ReadOnQuorum(keys, timeout) => inspect::read_on_quorum(&tasks.engine, &keys, timeout),
+            FindExisting(keys, masters) => inspect::find_existing(&tasks.engine, &keys, masters),
+            FindHolder(key, deadline) => holder::find_holder(&tasks.engine, &key, deadline.min(tasks.engine.advisory_deadline())),
+            FindLeader(key) => holder::find_holder(&tasks.engine, &key, clock::now().plus(tasks.engine.core.timeout())),
+            ForceRelease(key) => inspect::force_release(&tasks.engine, &key),
+            RaiseCounter(key, value) => inspect::raise_counter(&tasks.engine, key, value),
+            PeriodRound(key, start, check) => period::period_round(&tasks.engine, &key, start, check),
+            DeletePeriod(key) => period::delete_period(&tasks.engine, &key),
             Diagnose(policy) => tasks.maintenance.diagnose(policy),
             Admit(masters) => tasks.maintenance.admit(masters),
             SetMaxTtl(ttl) => tasks.maintenance.set_max_ttl(ttl),
@@ -157,32 +131,23 @@ impl Tasks {
 
     /// Waits until no cleanup is pending, at most for `limit`, and returns what is left.
     pub(super) async fn drain(&self, limit: Duration) -> PendingCleanup {
-        let deadline = clock::now().plus(limit);
+        let (engine, deadline) = (&self.engine, clock::now().plus(limit));
         // Tasks that earlier jobs spawned get to queue their deletes.
         tokio::task::yield_now().await;
         loop {
             let now = clock::now();
-            let (remaining, advising) = {
-                let client = self.engine.client.read();
-                let remaining = PendingCleanup {
-                    deletes: client
-                        .links()
-                        .iter()
-                        .map(|link| link.pending_cleanup(now))
-                        .sum(),
-                    raises: client.pending_raises(),
-                    repairing: self.repairs.running.get(),
-                };
-                (remaining, client.has_pending_advisory())
+            let deletes = |link: &Link| link.pending_cleanup(now);
+            let remaining = PendingCleanup {
+                deletes: engine.links().iter().map(deletes).sum(),
+                raises: engine.client.borrow().pending_raises(),
+                repairing: self.repairs.running.get(),
             };
+            let advising = engine.client.borrow().has_pending_advisory();
             if remaining.is_empty() && !remaining.repairing && !advising || now >= deadline {
                 return remaining;
             }
-            until(
-                deadline.min(now.plus(EXPIRY_CHECK)),
-                self.engine.progress.notified(),
-            )
-            .await;
+            let due = deadline.min(now.plus(EXPIRY_CHECK));
+            until(due, engine.progress.notified()).await;
         }
     }
 

@@ -11,9 +11,9 @@ mod copy;
 
 use self::copy::Copier;
 use super::admission::AdmissionDriver;
-use super::maintenance::Outcomes;
-use crate::engine::client::Command;
+use crate::answer::Answer;
 use crate::engine::{Core, Engine, Membership, until};
+use crate::master::repair::{self, REPAIR_KEY};
 use crate::master::{Fault, FaultKind, ask, parse, swap, swapped};
 use crate::quorum::{CopyStage, Members, Moment, RepairStep, RestartPolicy};
 use crate::sys::clock;
@@ -27,7 +27,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 
-pub(super) const REPAIR_KEY: &str = "quorumlock:repair";
 /// The backoff after a repair that failed or that another client is making.
 const MIN_PAUSE: Duration = Duration::from_millis(250);
 const MAX_PAUSE: Duration = Duration::from_secs(30);
@@ -76,15 +75,18 @@ impl Repairs {
         admission: &Arc<str>,
         records: &[Value],
     ) -> [bool; 2] {
-        let complete = complete_record(admission);
+        let complete = repair::complete_record(admission);
         let scopes =
             [0, 1].map(|scope| records.get(scope).and_then(parse::text) == Some(&complete));
         if scopes.contains(&true) {
-            self.complete
-                .borrow_mut()
-                .insert(master, Arc::clone(admission));
+            self.set_complete(master, admission);
         }
         scopes
+    }
+
+    fn set_complete(&self, master: usize, admission: &Arc<str>) {
+        let mut complete = self.complete.borrow_mut();
+        complete.insert(master, Arc::clone(admission));
     }
 
     /// The master's admission, if it may have lost counters before it and is not known to be repaired.
@@ -93,27 +95,26 @@ impl Repairs {
         (self.complete.borrow().get(&master) != Some(&admission)).then_some(admission)
     }
 
-    pub(super) async fn read_repaired(&self, master: usize, admission: &Arc<str>) -> [bool; 2] {
-        let records = self
-            .engine
-            .query_many(master, repair_reads(&self.engine.core, master).into())
-            .await;
+    async fn read_repaired(&self, master: usize, admission: &Arc<str>) -> [bool; 2] {
+        let reads = repair_reads(&self.engine.core, master);
+        let records = self.engine.query_many(master, reads.into()).await;
         self.learn(master, admission, &records.unwrap_or_default())
+    }
+
+    pub(super) async fn is_repaired(&self, master: usize, admission: &Arc<str>) -> bool {
+        self.read_repaired(master, admission).await.contains(&true)
     }
 
     /// Repairs masters in the background as their quarantines end. Never returns.
     pub(super) async fn run_repairs(&self) {
         let (mut due, mut pause) = (Moment::MAX, MIN_PAUSE);
         loop {
-            let (wake, changed) = (
-                pin!(self.wake.notified()),
-                pin!(self.admission.changed.notified()),
-            );
+            let wake = pin!(self.wake.notified());
+            let changed = pin!(self.admission.changed.notified());
             let woken = until(due, select(wake, changed)).await.is_some();
-            pause = if woken {
-                MIN_PAUSE
-            } else {
-                MAX_PAUSE.min(pause * 2)
+            pause = match woken {
+                true => MIN_PAUSE,
+                false => MAX_PAUSE.min(pause * 2),
             };
             due = Moment::MAX;
             if !self.enabled.get()
@@ -122,7 +123,7 @@ impl Repairs {
                 continue;
             }
             self.running.set(true);
-            for master in self.engine.voters(clock::now()).iter() {
+            for master in self.engine.voters().iter() {
                 if !matches!(self.repair(master, false).await, Ok(true)) {
                     due = clock::now().plus(pause);
                 }
@@ -133,29 +134,22 @@ impl Repairs {
     }
 
     /// Waits until no master is quarantined, repairs all of them, and gives each the highest counters.
-    pub(crate) async fn repair_all(&self, accept_loss: bool) -> Outcomes {
+    pub(crate) async fn repair_all(&self, accept_loss: bool) -> Vec<Answer> {
+        let (engine, all) = (&self.engine, self.engine.core.all_masters());
         let waits = |membership: &Membership| matches!(membership, Membership::Quarantined { .. });
         // A restart that has not broken the connection yet must not be reported as repaired.
-        self.engine
-            .core
-            .all_masters()
-            .iter()
-            .for_each(|master| self.admission.recheck_admission(master));
-        self.engine
-            .settled(self.engine.core.settings.connect_timeout)
-            .await;
-        self.engine
-            .wait_until(Moment::MAX, || {
-                !self.engine.core.memberships().iter().any(waits)
-            })
-            .await;
-        let all = self.engine.core.all_masters();
+        for master in all.iter() {
+            self.admission.recheck_admission(master);
+        }
+        engine.settled(engine.core.settings.connect_timeout).await;
+        let done = || !engine.core.memberships().iter().any(waits);
+        engine.wait_until(Moment::MAX, done).await;
         let repair = async |master| {
             while !self.repair(master, accept_loss).await? {}
             self.confirm_repair(master).await
         };
         let repaired = self.engine.on_each(all, repair).await;
-        if all.len() == 1 || repaired.iter().flatten().any(Result::is_err) {
+        if all.len() == 1 || !repaired.iter().all(Answer::is_granted) {
             return repaired;
         }
         // After a change of the list, a token may be on fewer masters than a quorum. No record shows
@@ -215,26 +209,23 @@ impl Repairs {
         let repaired = self.complete.borrow().get(&master).cloned();
         if let Some(admission) = repaired.filter(|_| !prefix.is_empty()) {
             let [_, key] = repair_keys(&self.engine.core, master);
-            self.engine
-                .query(
-                    master,
-                    Command::one(ask(&[b"SET", &key, complete_record(&admission).as_bytes()])),
-                )
-                .await?;
+            let set = ask(&[b"SET", &key, repair::complete_record(&admission).as_bytes()]);
+            self.engine.query(master, set).await?;
         }
         Ok(())
     }
 
     /// Repairs `target` if it needs it. Returns `false` if another client has taken over.
     async fn repair(&self, target: usize, accept_loss: bool) -> Result<bool, Fault> {
-        self.engine.check_voter(target, clock::now())?;
+        let masters = self.engine.terms.masters;
+        let check_voter = || self.engine.links().check_voter(target, clock::now());
+        check_voter()?;
         let Some(admission) = self.unrepaired(target) else {
             return Ok(true);
         };
-        let sources =
-            join_all((0..self.engine.terms.masters).map(|master| self.source(master))).await;
+        let sources = join_all((0..masters).map(|master| self.source(master))).await;
         if self.unrepaired(target).is_none() {
-            return self.engine.check_voter(target, clock::now()).map(|()| true);
+            return check_voter().map(|()| true);
         }
         let copy = async |scope| {
             let usable = |(master, source): (usize, &Option<Source>)| {
@@ -243,8 +234,8 @@ impl Repairs {
                     .then(|| Arc::clone(&source.id))
             };
             let needed = match accept_loss {
-                true => self.engine.terms.masters - 1,
-                false => RepairStep::sources_needed(self.engine.terms.masters),
+                true => masters - 1,
+                false => RepairStep::sources_needed(masters),
             };
             let sources = sources.iter().enumerate().map(usable).collect();
             Transfer {
@@ -258,16 +249,10 @@ impl Repairs {
             .run()
             .await
         };
-        match copy(self.widest_scope()).await {
-            Err(fault)
-                if matches!(
-                    fault.kind(),
-                    FaultKind::NoPermission | FaultKind::Unrepaired
-                ) =>
-            {
-                copy(Scope::OwnPrefix).await
-            }
-            result => result,
+        let result = copy(self.widest_scope()).await;
+        match result.as_ref().map_err(Fault::kind) {
+            Err(FaultKind::NoPermission | FaultKind::Unrepaired) => copy(Scope::OwnPrefix).await,
+            _ => result,
         }
     }
 
@@ -282,13 +267,9 @@ impl Repairs {
 
     /// Identifies a voting master's data. An unwatched master is assumed never to lose any.
     fn source_id(&self, master: usize) -> Option<Arc<str>> {
-        let votes = self.engine.connections[master].is_responsive()
-            && self.admission.admits(master, clock::now());
-        votes.then(|| {
-            self.admission
-                .admission(master)
-                .unwrap_or_else(|| Arc::clone(&self.engine.core.addresses[master]))
-        })
+        let votes = self.engine.links().usable(clock::now()).contains(master);
+        let address = || Arc::clone(&self.engine.core.addresses[master]);
+        votes.then(|| self.admission.admission(master).unwrap_or_else(address))
     }
 }
 
@@ -311,9 +292,9 @@ struct Transfer<'a> {
 
 impl Transfer<'_> {
     async fn run(&self) -> Result<bool, Fault> {
-        let complete = complete_record(self.admission);
+        let complete = repair::complete_record(self.admission);
         let (_, mut record) = self.swap_record(&[]).await?;
-        let mut stages = self.decode(&String::from_utf8_lossy(&record));
+        let mut stages = repair::decode(&record, self.admission, &self.sources);
         while record != complete.as_bytes() {
             let next = match RepairStep::next(&stages, self.needed) {
                 RepairStep::Copy(source, stage) => {
@@ -325,7 +306,7 @@ impl Transfer<'_> {
                         targets: Members::from_iter([self.target]),
                     };
                     stages[source] = Some(copier.copy(stage).await?);
-                    self.encode(&stages)
+                    repair::encode(self.admission, &self.sources, &stages)
                 }
                 RepairStep::Complete => complete.clone(),
                 RepairStep::Blocked => {
@@ -342,61 +323,17 @@ impl Transfer<'_> {
                 return Ok(false);
             }
         }
-        self.repairs
-            .complete
-            .borrow_mut()
-            .insert(self.target, Arc::clone(self.admission));
+        self.repairs.set_complete(self.target, self.admission);
         Ok(self.repairs.admission.admission(self.target).as_ref() == Some(self.admission))
     }
 
     async fn swap_record(&self, arguments: &[&[u8]]) -> Result<(bool, Vec<u8>), Fault> {
-        let key = &repair_keys(&self.repairs.engine.core, self.target)[self.scope as usize];
-        let (wrote, [record, _]) = swapped(&self.write(swap(&[key], arguments)).await?)?;
+        let engine = &self.repairs.engine;
+        let key = &repair_keys(&engine.core, self.target)[self.scope as usize];
+        let reply = engine.query(self.target, swap(&[key], arguments)).await?;
+        let (wrote, [record, _]) = swapped(&reply)?;
         Ok((wrote, record))
     }
-
-    async fn write(&self, cmd: Cmd) -> Result<Value, Fault> {
-        self.repairs
-            .engine
-            .query(self.target, Command::one(cmd))
-            .await
-    }
-
-    fn encode(&self, stages: &[Option<CopyStage>]) -> String {
-        let entry = |(id, stage): (&Option<Arc<str>>, &Option<CopyStage>)| {
-            let stage = match (*stage)? {
-                CopyStage::Counters(cursor) => cursor.to_string(),
-                CopyStage::Floors => "floors".to_owned(),
-                CopyStage::Done => "done".to_owned(),
-            };
-            Some(format!(";{}={stage}", id.as_ref()?))
-        };
-        let entries: String = self.sources.iter().zip(stages).filter_map(entry).collect();
-        format!("{}{entries}", self.admission)
-    }
-
-    fn decode(&self, record: &str) -> Vec<Option<CopyStage>> {
-        let entries = record
-            .strip_prefix(&format!("{};", self.admission))
-            .unwrap_or_default();
-        let stage = |id: &str| match entries
-            .split(';')
-            .find_map(|entry| entry.strip_prefix(id)?.strip_prefix('='))
-        {
-            Some("done") => CopyStage::Done,
-            Some("floors") => CopyStage::Floors,
-            Some(cursor) => CopyStage::Counters(cursor.parse().unwrap_or(0)),
-            None => CopyStage::START,
-        };
-        self.sources
-            .iter()
-            .map(|id| id.as_deref().map(stage))
-            .collect()
-    }
-}
-
-fn complete_record(admission: &str) -> String {
-    format!("{admission};complete")
 }
 
 /// Reads the records that say whether a master is repaired.

@@ -15,7 +15,6 @@ use super::admission::AdmissionDriver;
 use super::repair::{Repairs, repair_reads};
 use crate::engine::Engine;
 use crate::engine::client::{Command, Replay};
-use crate::engine::replies::{Replies, Reply};
 use crate::master::{Key, Keys, ask, counters::storage_of, note_of, parse};
 use crate::quorum::{Members, Moment};
 use crate::sys::clock;
@@ -72,11 +71,8 @@ impl Restorer {
         self.repairs.enable();
         let counters = self.restore_with(keys, timeout, GRACE).await;
         // Otherwise a master that is always slower than the others would never be restored.
-        let left_out = self.engine.voters(clock::now()).without(counters.intact);
-        if left_out
-            .iter()
-            .any(|master| self.engine.connections[master].is_responsive())
-        {
+        let usable = self.engine.links().usable(clock::now());
+        if !usable.without(counters.intact).is_empty() {
             let (restorer, keys) = (Rc::clone(self), keys.clone());
             self.engine.spawn(async move |_| {
                 restorer.restore_with(&keys, timeout, timeout).await;
@@ -86,11 +82,9 @@ impl Restorer {
     }
 
     async fn restore_with(&self, keys: &Keys, timeout: Duration, grace: Duration) -> Counters {
-        let now = clock::now();
-        let voters = self.engine.voters(now);
-        let admissions = (0..self.engine.terms.masters)
-            .map(|master| self.admission.readmission(master))
-            .collect();
+        let (now, voters) = (clock::now(), self.engine.voters());
+        let readmission = |master| self.admission.readmission(master);
+        let admissions = (0..self.engine.terms.masters).map(readmission).collect();
         let run = Run {
             restorer: self,
             keys,
@@ -125,11 +119,8 @@ impl Restorer {
                 run.accept(master, plan.may_repeat, &mut counters);
             }
         }
-        counters.intact = counters
-            .intact
-            .iter()
-            .filter(|master| run.is_unchanged(*master))
-            .collect();
+        let intact = counters.intact.iter();
+        counters.intact = intact.filter(|master| run.is_unchanged(*master)).collect();
         counters
     }
 }
@@ -170,54 +161,38 @@ impl Run<'_> {
             cache.clear();
         }
         if let Some(admission) = &self.admissions[master] {
-            let entry = |key| {
-                (
-                    (master, Arc::clone(key)),
-                    (Arc::clone(admission), may_repeat),
-                )
-            };
-            cache.extend(self.keys.iter().map(entry));
+            for key in self.keys.iter() {
+                let restored = (Arc::clone(admission), may_repeat);
+                cache.insert((master, Arc::clone(key)), restored);
+            }
         }
     }
 
     /// Reads the counters on all `voters`, and the notes on those that are not `trusted`.
     async fn read(&self, voters: Members, trusted: Members) -> Found {
-        let restorer = self.restorer;
-        let checks: Vec<_> = (0..restorer.engine.terms.masters)
-            .map(|master| restorer.admission.grant_check(master))
-            .collect();
-        let mut replies = Replies::new(self.timeout);
-        for master in voters.iter() {
-            let (locks, floors) = (
-                self.keys.iter().map(|key| &**key),
-                restorer.engine.connections[master].floors(),
-            );
+        let (restorer, engine) = (self.restorer, &self.restorer.engine);
+        let check = |master| restorer.admission.grant_check(master);
+        let checks = Vec::from_iter((0..engine.terms.masters).map(check));
+        let mut replies = engine.send(voters, Replay::Never, self.timeout, |master| {
+            let locks = self.keys.iter().map(|key| &**key);
+            let floors = engine.links()[master].floors;
             let get = |key: Vec<u8>| ask(&[b"GET", &key]);
             let mut reads: Vec<_> = storage_of(locks.clone(), floors).map(get).collect();
             if !trusted.contains(master) {
-                reads.extend(
-                    locks
-                        .map(note_of)
-                        .map(get)
-                        .chain(repair_reads(&restorer.engine.core, master)),
-                );
+                reads.extend(locks.map(note_of).map(get));
+                reads.extend(repair_reads(&engine.core, master));
             }
             reads.extend(checks[master].iter().flat_map(|check| check.commands()));
-            restorer.engine.connections[master].send(
-                Command::Many(reads),
-                Replay::Never,
-                replies.responder(),
-            );
-        }
-        let mut found = Found::new(restorer.engine.terms.masters, self.keys.len());
+            Command::Many(reads)
+        });
+        let mut found = Found::new(engine.terms.masters, self.keys.len());
         let mut deadline = self.deadline;
-        while let Some(Reply { master, result, .. }) = replies.next(deadline).await {
+        while let Some((master, result)) = replies.next(deadline).await {
             let Ok(Value::Array(mut values)) = result else {
                 continue;
             };
-            if checks[master]
-                .as_ref()
-                .is_some_and(|check| check.verify(&mut values).is_err())
+            if let Some(check) = &checks[master]
+                && check.verify(&mut values).is_err()
             {
                 restorer.admission.recheck_admission(master);
                 continue;
@@ -228,19 +203,15 @@ impl Run<'_> {
             {
                 let records = values.split_off(values.len().saturating_sub(2));
                 let notes = values.split_off(values.len().saturating_sub(self.keys.len()));
-                let repaired = restorer
-                    .repairs
-                    .learn(master, admission, &records)
-                    .contains(&true);
-                intact = found.record_notes(master, &notes, admission, repaired);
+                let scopes = restorer.repairs.learn(master, admission, &records);
+                intact = found.record_notes(master, &notes, admission, scopes.contains(&true));
             }
             found.record(master, &values, &intact);
             if let Some(plan) = found.plan() {
                 // If tokens may repeat, the highest surviving counter is worth a longer wait.
-                let wait = if plan.may_repeat {
-                    self.timeout / 2
-                } else {
-                    self.grace
+                let wait = match plan.may_repeat {
+                    true => self.timeout / 2,
+                    false => self.grace,
                 };
                 deadline = deadline.min(clock::now().plus(wait));
             }
@@ -250,27 +221,19 @@ impl Run<'_> {
 
     /// Raises the counters on the `lost` masters, and returns those that confirmed it.
     async fn raise(&self, plan: &Plan, lost: Members, found: &Found) -> Members {
-        let mut replies = Replies::new(self.timeout);
-        for master in lost.iter().filter(|master| self.is_unchanged(*master)) {
-            let note = self.admissions[master]
-                .as_deref()
-                .filter(|_| found.may_note.contains(master));
-            let command = Command::one(plan.raise(self.keys, note));
-            self.restorer.engine.connections[master].send(
-                command,
-                Replay::Never,
-                replies.responder(),
-            );
-        }
+        let engine = &self.restorer.engine;
+        let targets = lost.iter().filter(|master| self.is_unchanged(*master));
+        let mut replies = engine.send(targets.collect(), Replay::Never, self.timeout, |master| {
+            let note = self.admissions[master].as_deref();
+            Command::one(plan.raise(self.keys, note.filter(|_| found.may_note.contains(master))))
+        });
         let (mut raised, mut deadline) = (Members::NONE, self.deadline);
         loop {
-            if found.answered.without(lost).len() + raised.len()
-                >= self.restorer.engine.terms.quorum()
-            {
+            if found.answered.without(lost).len() + raised.len() >= engine.terms.quorum() {
                 deadline = deadline.min(clock::now().plus(self.grace));
             }
             match replies.next(deadline).await {
-                Some(reply) if parse::raised(&reply.result).is_ok() => raised.insert(reply.master),
+                Some((master, result)) if parse::raised(&result).is_ok() => raised.insert(master),
                 Some(_) => {}
                 None => return raised,
             }

@@ -27,7 +27,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(1);
 /// The pause after a server has refused to subscribe.
 const REFUSED_BACKOFF: Duration = Duration::from_secs(60);
 
-pub(super) struct Subscriptions {
+pub(crate) struct Subscriptions {
     engine: Rc<Engine>,
     channels: RefCell<BTreeMap<Key, Channel>>,
     feeds: Vec<Feed>,
@@ -39,6 +39,14 @@ struct Channel {
     confirmed: Members,
     /// When it is dropped if it has no listeners.
     expires: Option<Moment>,
+}
+
+impl Channel {
+    fn post(&self, event: WaiterEvent) {
+        for mailbox in &self.listeners {
+            mailbox.post(event);
+        }
+    }
 }
 
 /// The work of one master's subscriber.
@@ -58,17 +66,18 @@ impl Subscriptions {
         }
     }
 
-    pub(super) fn add(&self, key: &Key, mailbox: &Arc<Mailbox>) {
+    pub(crate) fn add(&self, keys: &Keys, mailbox: &Arc<Mailbox>) {
         let mut channels = self.channels.borrow_mut();
-        let channel = channels.entry(Arc::clone(key)).or_insert_with(|| {
-            self.mark_changed(key);
-            Channel::default()
-        });
-        channel.listeners.push(Arc::clone(mailbox));
-        channel
-            .confirmed
-            .iter()
-            .for_each(|master| mailbox.post(WaiterEvent::Subscribed(master)));
+        for key in keys.iter() {
+            let channel = channels.entry(Arc::clone(key)).or_insert_with(|| {
+                self.mark_changed(key);
+                Channel::default()
+            });
+            channel.listeners.push(Arc::clone(mailbox));
+            for master in channel.confirmed.iter() {
+                mailbox.post(WaiterEvent::Subscribed(master));
+            }
+        }
     }
 
     fn mark_changed(&self, key: &Key) {
@@ -85,10 +94,7 @@ impl Subscriptions {
             if let WaiterEvent::Subscribed(master) = event {
                 channel.confirmed.insert(master);
             }
-            channel
-                .listeners
-                .iter()
-                .for_each(|mailbox| mailbox.post(event));
+            channel.post(event);
         }
     }
 
@@ -97,15 +103,12 @@ impl Subscriptions {
         for channel in self.channels.borrow_mut().values_mut() {
             if channel.confirmed.contains(master) {
                 channel.confirmed.remove(master);
-                channel
-                    .listeners
-                    .iter()
-                    .for_each(|mailbox| mailbox.post(WaiterEvent::Unsubscribed(master)));
+                channel.post(WaiterEvent::Unsubscribed(master));
             }
         }
     }
 
-    pub(super) fn unsubscribe(
+    pub(crate) fn unsubscribe(
         self: &Rc<Self>,
         keys: Keys,
         mailbox: &Arc<Mailbox>,
@@ -114,9 +117,8 @@ impl Subscriptions {
         let expires = Some(clock::now().plus(linger));
         for key in keys.iter() {
             if let Some(channel) = self.channels.borrow_mut().get_mut(key) {
-                channel
-                    .listeners
-                    .retain(|listener| !Arc::ptr_eq(listener, mailbox));
+                let listeners = &mut channel.listeners;
+                listeners.retain(|listener| !Arc::ptr_eq(listener, mailbox));
                 channel.expires = expires;
             }
         }
@@ -124,10 +126,10 @@ impl Subscriptions {
         self.engine.spawn(async move |_| {
             sleep(linger).await;
             let mut channels = subscriptions.channels.borrow_mut();
+            let is_unused =
+                |channel: &Channel| channel.listeners.is_empty() && channel.expires == expires;
             for key in keys.iter() {
-                if channels.get(key).is_some_and(|channel| {
-                    channel.listeners.is_empty() && channel.expires == expires
-                }) {
+                if channels.get(key).is_some_and(is_unused) {
                     channels.remove(key);
                     subscriptions.mark_changed(key);
                 }
@@ -167,11 +169,9 @@ impl Subscriptions {
     /// Runs one pub/sub connection until it fails or is no longer needed.
     async fn listen(&self, master: usize, failures: &mut u32) -> Result<(), Fault> {
         let (sender, mut pushes) = unbounded_channel();
-        let (endpoint, limit) = (
-            &self.engine.connections[master].endpoint,
-            self.engine.core.settings.connect_timeout,
-        );
-        let group = &self.engine.core.settings.groups[master];
+        let endpoint = &self.engine.endpoints[master];
+        let limit = self.engine.core.settings.connect_timeout;
+        let group = self.engine.group(master);
         let endpoint = group.recall(endpoint, limit).await?;
         let subscriber =
             Subscriber::connect(&endpoint, limit, move |push| drop(sender.send(push))).await?;
@@ -204,18 +204,15 @@ impl Subscriptions {
         feed.changed
             .replace(Some(channels.borrow().keys().cloned().collect()));
         // Whatever made the command connection useless probably affects this one too.
-        while !self.engine.connections[master].disconnected_since(opened) {
-            let changed: Vec<Key> = feed
-                .changed
-                .replace(Some(BTreeSet::new()))
-                .into_iter()
-                .flatten()
-                .collect();
+        while !self.engine.links()[master].disconnected_since(opened) {
+            let changed = feed.changed.replace(Some(BTreeSet::new()));
+            let changed = Vec::from_iter(changed.unwrap_or_default());
             for keys in changed.chunks(CHANGES_PER_ROUND) {
-                try_join_all(keys.iter().map(|key| {
-                    subscriber.set_subscribed(key, channels.borrow().contains_key(key))
-                }))
-                .await?;
+                let is_wanted = |key: &Key| channels.borrow().contains_key(key);
+                let changes = keys
+                    .iter()
+                    .map(|key| subscriber.set_subscribed(key, is_wanted(key)));
+                try_join_all(changes).await?;
                 *failures = 0;
             }
             self.set_wake_ups(master, WakeUps::On);

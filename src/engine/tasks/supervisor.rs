@@ -7,8 +7,7 @@
 
 use super::admission::AdmissionDriver;
 use crate::config::group::Node;
-use crate::engine::client::{Encoded, Link, Replay, Status};
-use crate::engine::connection::Connection;
+use crate::engine::client::{Encoded, Replay, Status};
 use crate::engine::{Engine, until};
 use crate::master::{Connected, Fault, FaultKind, NotifyMode, ask, connect};
 use crate::quorum::{ErrorClass, Moment, Retry};
@@ -56,45 +55,41 @@ impl Socket {
 pub(super) struct Supervisor {
     pub(super) engine: Rc<Engine>,
     pub(super) admission: Rc<AdmissionDriver>,
+    pub(super) master: usize,
 }
 
 impl Supervisor {
-    /// Keeps `master` connected. Never returns.
-    pub(super) async fn run_connection(&self, master: usize) {
-        let connection = &self.engine.connections[master];
+    /// Keeps the master connected. Never returns.
+    pub(super) async fn run_connection(&self) {
+        let (engine, master) = (&self.engine, self.master);
         let (mut failures, mut flaps) = (0_u32, 0_u32);
         let mut replacement = None;
         let mut retire_from = Moment::ZERO;
         loop {
-            let socket = match self.establish(connection, replacement.take()).await {
+            let socket = match self.establish(replacement.take()).await {
                 Ok(socket) => socket,
                 Err(fault) => {
                     failures = failures.saturating_add(1);
                     let pause = backoff(failures, &fault);
-                    self.set_status(connection, Status::Down(fault));
-                    let duplicate = self.engine.duplicate_of(master);
-                    self.engine
-                        .wait_until(clock::now().plus(pause), || {
-                            duplicate.is_some() && self.engine.duplicate_of(master).is_none()
-                        })
-                        .await;
+                    self.set_status(master, Status::Down(fault));
+                    let has_twin = || engine.links().duplicate_of(master).is_some();
+                    let had_twin = has_twin();
+                    let done = || had_twin && !has_twin();
+                    engine.wait_until(clock::now().plus(pause), done).await;
                     continue;
                 }
             };
             failures = 0;
             let opened = clock::now();
             self.admission.recheck(master);
-            self.engine
-                .client
-                .update(|client| client.handle_connected(master, opened));
-            let (fault, next) = self.serve(connection, &socket, &mut retire_from).await;
+            engine.update(|client| client.handle_connected(master, opened));
+            let (fault, next) = self.serve(&socket, &mut retire_from).await;
             replacement = next;
-            self.retire(connection, socket);
-            self.set_status(connection, Status::Reconnecting(fault));
-            flaps = if clock::now().since(opened) < STABLE_AFTER {
-                flaps.saturating_add(1)
-            } else {
-                0
+            self.retire(socket);
+            self.set_status(master, Status::Reconnecting(fault));
+            flaps = match clock::now().since(opened) < STABLE_AFTER {
+                true => flaps.saturating_add(1),
+                false => 0,
             };
             if flaps > MAX_FLAPS {
                 sleep(Retry::new(FLAP_PAUSE, FLAP_PAUSE).pause(1, random::draw())).await;
@@ -102,49 +97,46 @@ impl Supervisor {
         }
     }
 
-    /// Records that `connection` has no socket.
-    fn set_status(&self, connection: &Connection, status: Status) {
-        connection.update(|link| link.set_status(status, clock::now()));
-        self.admission.handle_disconnected(connection.index);
+    /// Records that `master` has no socket.
+    fn set_status(&self, master: usize, status: Status) {
+        self.engine
+            .update_link(master, |link| link.set_status(status, clock::now()));
+        self.admission.handle_disconnected(master);
     }
 
-    fn poll_batch(&self, master: usize) -> Option<Arc<Encoded>> {
-        self.engine
-            .client
-            .update(|client| client.poll_batch(master, clock::now()))
+    fn poll_batch(&self) -> Option<Arc<Encoded>> {
+        let (master, now) = (self.master, clock::now());
+        self.engine.update(|client| client.poll_batch(master, now))
     }
 
     /// Closes a replaced socket once its SETs have arrived. A retransmitted SET can arrive after its
     /// delete, which used the new socket, so that delete is then repeated.
-    fn retire(&self, connection: &Connection, mut socket: Socket) {
-        let master = connection.index;
-        let claims = Vec::from_iter(connection.link().unanswered_sets().cloned());
+    fn retire(&self, mut socket: Socket) {
+        let master = self.master;
+        let claims = Vec::from_iter(self.engine.links()[master].unanswered_sets().cloned());
         let Some(ttl) = claims.iter().map(|claim| claim.max_ttl()).max() else {
             return;
         };
         self.engine.spawn(async move |engine| {
-            let barrier = ask(&[b"GET", &engine.core.settings.groups[master].marker_key()]);
+            let barrier = ask(&[b"GET", &engine.group(master).marker_key()]);
             let arrived = socket.connected.connection.send_packed_command(&barrier);
             if let Some(Ok(_)) = until(clock::now().plus(ttl), arrived).await {
-                for claim in claims
-                    .iter()
-                    .filter(|claim| claim.deleting.get().contains(master))
-                {
-                    let delete = |link: &mut Link| {
-                        link.delete(claim, NotifyMode::Publish, None, clock::now())
-                    };
-                    engine.connections[master].update(delete);
+                for claim in claims {
+                    if claim.deleting.get().contains(master) {
+                        let (notify, now) = (NotifyMode::Publish, clock::now());
+                        engine.update_link(master, |link| link.delete(&claim, notify, None, now));
+                    }
                 }
             }
         });
     }
 
-    async fn open(&self, connection: &Connection) -> Result<Socket, Fault> {
+    async fn open(&self) -> Result<Socket, Fault> {
         let closed = Arc::new(Notify::new());
         let notify = Arc::clone(&closed);
         let timeout = self.engine.core.settings.connect_timeout;
-        let group = &self.engine.core.settings.groups[connection.index];
-        let endpoint = Box::pin(group.locate(&connection.endpoint, timeout)).await?;
+        let group = self.engine.group(self.master);
+        let endpoint = Box::pin(group.locate(&self.engine.endpoints[self.master], timeout)).await?;
         let primary = group.primary();
         let connected = connect(&endpoint, group, timeout, move || notify.notify_one()).await?;
         Ok(Socket {
@@ -155,20 +147,15 @@ impl Supervisor {
     }
 
     /// Opens a socket unless one is given, and checks that its server may vote.
-    async fn establish(
-        &self,
-        connection: &Connection,
-        opened: Option<Socket>,
-    ) -> Result<Socket, Fault> {
+    async fn establish(&self, opened: Option<Socket>) -> Result<Socket, Fault> {
+        let (engine, master) = (&self.engine, self.master);
+        let forget = |_: &Fault| engine.update_link(master, |link| link.run_id = None);
         let socket = match opened {
             Some(socket) => socket,
-            None => self
-                .open(connection)
-                .await
-                .inspect_err(|_| connection.update(|link| link.run_id = None))?,
+            None => self.open().await.inspect_err(forget)?,
         };
         let identity = &socket.connected.identity;
-        connection.update(|link| {
+        engine.update_link(master, |link| {
             link.run_id.clone_from(&identity.run_id);
             link.floors = socket.connected.floors;
             link.delete_command = socket.connected.delete_command;
@@ -176,72 +163,60 @@ impl Supervisor {
         if let Some(fault) = identity.objection() {
             return Err(fault);
         }
-        let Some(twin) = self.engine.duplicate_of(connection.index) else {
+        let Some(twin) = engine.links().duplicate_of(master) else {
             return Ok(socket);
         };
         let same_as = |master: usize| {
-            let detail = format!(
-                "master {}, {}",
-                master + 1,
-                self.engine.core.addresses[master]
-            );
+            let detail = format!("master {}, {}", master + 1, engine.core.addresses[master]);
             Fault::with_detail(FaultKind::Duplicate, detail)
         };
-        if self.engine.connections[twin].is_up() {
-            self.set_status(
-                &self.engine.connections[twin],
-                Status::Down(same_as(connection.index)),
-            );
+        if engine.links()[twin].is_up() {
+            self.set_status(twin, Status::Down(same_as(master)));
         }
         // This fails everything but deletes, which may never get another socket.
-        self.set_status(connection, Status::Down(same_as(twin)));
-        while let Some(deletes) = self.poll_batch(connection.index)
-            && let Some(Ok(values)) =
-                until(self.engine.connect_deadline(), socket.write(deletes)).await
+        self.set_status(master, Status::Down(same_as(twin)));
+        while let Some(deletes) = self.poll_batch()
+            && let Some(Ok(values)) = until(engine.connect_deadline(), socket.write(deletes)).await
         {
-            connection.update(|link| link.handle_replies(values, false, clock::now()));
+            engine.update_link(master, |link| {
+                link.handle_replies(values, false, clock::now())
+            });
         }
         Err(same_as(twin))
     }
 
     /// Uses `socket` for as long as it works. Returns why it ended, and a replacement if one is open.
-    async fn serve(
-        &self,
-        connection: &Connection,
-        socket: &Socket,
-        retire_from: &mut Moment,
-    ) -> (Fault, Option<Socket>) {
+    async fn serve(&self, socket: &Socket, retire_from: &mut Moment) -> (Fault, Option<Socket>) {
+        let (engine, master) = (&self.engine, self.master);
         // A batch's future is dropped only when the socket is retired.
         let mut in_flight = FuturesOrdered::new();
         let mut closed = pin!(socket.closed.notified());
-        let settings = &self.engine.core.settings;
-        let mut failed_over = Box::pin(settings.groups[connection.index].failed_over(
-            &connection.endpoint,
-            socket.primary.as_ref(),
-            settings.connect_timeout,
-        ));
+        let (group, endpoint) = (engine.group(master), &engine.endpoints[master]);
+        let timeout = engine.core.settings.connect_timeout;
+        let mut failed_over =
+            Box::pin(group.failed_over(endpoint, socket.primary.as_ref(), timeout));
         let mut replacement = None;
         loop {
-            while let Some(batch) = self.poll_batch(connection.index) {
+            while let Some(batch) = self.poll_batch() {
                 in_flight.push_back(socket.write(batch));
             }
             if replacement.is_none() {
-                let suspicion = connection.link().suspicion();
-                replacement = suspicion.map(|patience| Box::pin(self.reopen(connection, patience)));
+                let suspicion = engine.links()[master].suspicion();
+                replacement = suspicion.map(|patience| Box::pin(self.reopen(patience)));
             }
             let replies = tokio::select! {
                 biased;
                 replies = in_flight.next(), if !in_flight.is_empty() => replies,
                 () = &mut closed => return (Fault::new(FaultKind::ConnectionLost), None),
                 fault = &mut failed_over => return (fault, None),
-                Some(next) = OptionFuture::from(replacement.as_mut()), if connection.is_up() => {
+                Some(next) = OptionFuture::from(replacement.as_mut()), if engine.links()[master].is_up() => {
                     return (Fault::new(FaultKind::Unresponsive), Some(next));
                 }
-                () = self.engine.client.socket_woken(connection.index) => None,
+                () = engine.sockets[master].notified() => None,
             };
             // Another supervisor takes this connection down when it finds the same server.
-            if !connection.is_up()
-                && let Err(fault) = connection.check(Replay::Never)
+            if !engine.links()[master].is_up()
+                && let Err(fault) = engine.links()[master].check(Replay::Never)
             {
                 return (fault, None);
             }
@@ -253,7 +228,7 @@ impl Supervisor {
             let now = clock::now();
             let may_retire = now >= *retire_from;
             if let Some(fault) =
-                connection.update(|link| link.handle_replies(values, may_retire, now))
+                engine.update_link(master, |link| link.handle_replies(values, may_retire, now))
             {
                 *retire_from = now.plus(STABLE_AFTER);
                 return (fault, None);
@@ -263,9 +238,9 @@ impl Supervisor {
     }
 
     /// Returns a new socket on which the master answers, while the old one has been silent for `patience`.
-    async fn reopen(&self, connection: &Connection, patience: Duration) -> Socket {
+    async fn reopen(&self, patience: Duration) -> Socket {
         loop {
-            match self.open(connection).await {
+            match self.open().await {
                 Ok(socket) => {
                     // A server that has just resumed serves both sockets in any order.
                     sleep(patience / 2).await;
@@ -274,7 +249,8 @@ impl Supervisor {
                 Err(fault) => {
                     let pause = backoff(u32::MAX, &fault);
                     let refusal = Some(fault).filter(Fault::is_server_answer);
-                    connection.update(|link| link.reopen_fault = refusal);
+                    self.engine
+                        .update_link(self.master, |link| link.reopen_fault = refusal);
                     sleep(pause).await;
                 }
             }

@@ -1,7 +1,6 @@
 //! A single try, which does not wait for a holder.
 
-use super::{Acquisition, conflicting_keys, found};
-use crate::answer::Answer;
+use super::{Acquisition, conflicting_keys};
 use crate::engine::{LockState, Refusal};
 use crate::error::{Error, ErrorKind};
 use crate::master::FaultKind;
@@ -74,7 +73,7 @@ impl Acquisition<'_> {
 
     /// Waits for the masters that are connecting, and returns whether a failed one can now vote.
     async fn gains_a_voter(&self, refusal: &Refusal) -> Result<bool, Error> {
-        let has_failed = |master: usize| matches!(refusal.answers[master], Answer::Failed(_));
+        let has_failed = |master: usize| refusal.answers[master].fault_kind().is_some();
         Ok(self.core.voters().await?.iter().any(has_failed))
     }
 
@@ -85,7 +84,7 @@ impl Acquisition<'_> {
         census: &mut Census,
     ) -> Result<Occupancy, Error> {
         for (master, answer) in refusal.answers.iter().enumerate() {
-            if matches!(answer, Answer::Failed(fault) if fault.kind() == FaultKind::Timeout) {
+            if answer.fault_kind() == Some(FaultKind::Timeout) {
                 census.handle_timeout(master);
             }
         }
@@ -95,7 +94,7 @@ impl Acquisition<'_> {
             census.begin();
             let conflicts = refusal.conflicts.iter().zip(&denials);
             for ((master, _), state) in conflicts.filter(|((_, named), _)| *named == key) {
-                census.handle_found(*master, found(state));
+                census.handle_found(*master, state.found());
             }
             while let Some((masters, timeout)) = census.poll() {
                 let targets = masters.iter().map(|master| (master, Arc::clone(&key)));
@@ -105,7 +104,7 @@ impl Acquisition<'_> {
                 };
                 let states = self.read(targets.collect(), timeout).await?;
                 for (master, state) in masters.iter().zip(states) {
-                    census.handle_found(master, found(&state));
+                    census.handle_found(master, state.found());
                 }
             }
             strongest = strongest.max(census.occupancy());

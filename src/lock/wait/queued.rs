@@ -1,9 +1,10 @@
 //! A request that waits: it carries out the decisions of a [`Waiter`], and owns what that holds.
 
 use super::super::readers::WriterMarks;
-use super::{Acquisition, conflicting_keys, found};
+use super::{Acquisition, conflicting_keys};
 use crate::engine::{LockState, QueueEntry, Refusal, Subscription, Ticket};
 use crate::error::Error;
+use crate::master::KeyState;
 use crate::quorum::waiter::{Position, Review, Step, Waiter, WaiterEvent};
 use crate::quorum::{Moment, WaitPolicy};
 use crate::sys::{clock, lock, random};
@@ -123,7 +124,7 @@ impl Queued<'_, '_> {
             Review::Fail => return Err(acquisition.error(refusal, refusal.kind)),
             Review::ReadConflicts => {
                 states = acquisition.read_conflicts(refusal).await?;
-                let found = Vec::from_iter(states.iter().map(found));
+                let found = Vec::from_iter(states.iter().map(KeyState::found));
                 let one_key = acquisition.watched().len() == 1;
                 self.waiter.handle_conflicts(
                     &refused,

@@ -1,10 +1,9 @@
 //! Copies one master's fencing counters and floors to others, page by page. It only ever raises them.
 
 use super::{Repairs, Scope};
-use crate::engine::client::Command;
 use crate::master::counters::{FLOORS, floor_key, parse_counter, raise_floors};
 use crate::master::parse::into_result;
-use crate::master::{Fault, FaultKind, Keys, ask, counter_of, spread};
+use crate::master::{Fault, FaultKind, Keys, ask, counter_of, entry, spread};
 use crate::quorum::{CopyStage, Fence, Members};
 use futures_util::future::try_join_all;
 use redis::{Cmd, Value};
@@ -22,30 +21,25 @@ pub(super) struct Copier<'a> {
 impl Copier<'_> {
     /// Copies one page, and returns the stage after it.
     pub(super) async fn copy(&self, stage: CopyStage) -> Result<CopyStage, Fault> {
-        let source = self.source;
+        let (engine, source) = (&self.repairs.engine, self.source);
         let CopyStage::Counters(cursor) = stage else {
             self.copy_floors().await?;
             return Ok(stage.next(0));
         };
         let prefix: &[u8] = match self.scope {
             Scope::All => &[],
-            Scope::OwnPrefix => &self.repairs.engine.core.settings.prefix,
+            Scope::OwnPrefix => &engine.core.settings.prefix,
         };
         let page = self.repairs.scan_fences(source, cursor, prefix).await?;
-        let reads = page
-            .locks
-            .iter()
-            .map(|key| counter_of(key))
-            .flat_map(|key| [ask(&[b"GET", &key]), ask(&[b"PTTL", &key])]);
+        let counters = page.locks.iter().map(|key| counter_of(key));
+        let reads = counters.flat_map(|key| entry::read(&key));
         let replies = self.read(reads.collect()).await?;
         let mut values = Vec::new();
         for (index, reply) in replies.chunks_exact(2).enumerate() {
             let name = |fault: Fault| {
-                fault.explained(&format!(
-                    "set or delete {} on master {}",
-                    counter_of(&page.locks[index]).escape_ascii(),
-                    source + 1
-                ))
+                let (key, master) = (counter_of(&page.locks[index]), source + 1);
+                let key = key.escape_ascii();
+                fault.explained(&format!("set or delete {key} on master {master}"))
             };
             let value = parse_counter(&reply[0]).map_err(name)?.and_then(Fence::new);
             // A counter that expires is covered by its floor.
@@ -54,26 +48,19 @@ impl Copier<'_> {
             }
         }
         let locks = Keys::of(page.locks);
-        self.write(|target| {
-            spread(
-                &locks,
-                &values,
-                self.repairs.engine.connections[target].floors(),
-            )
-        })
-        .await?;
+        let raise = |target: usize| spread(&locks, &values, engine.links()[target].floors);
+        self.write(raise).await?;
         Ok(stage.next(page.cursor))
     }
 
     async fn copy_floors(&self) -> Result<(), Fault> {
         // Without access to floors, the scan has failed if there are any.
-        if !self.repairs.engine.connections[self.source].floors() {
+        if !self.repairs.engine.links()[self.source].floors {
             return Ok(());
         }
         let keys = || (0..FLOORS).map(floor_key);
-        let replies = self
-            .read(keys().map(|key| ask(&[b"GET", &key])).collect())
-            .await?;
+        let reads = keys().map(|key| ask(&[b"GET", &key]));
+        let replies = self.read(reads.collect()).await?;
         let mut floors = Vec::new();
         for (key, reply) in keys().zip(&replies) {
             floors.extend(parse_counter(reply)?.map(|value| (key, value)));
@@ -90,10 +77,8 @@ impl Copier<'_> {
             repairs.admission.recheck_admission(source);
         }
         if repairs.source_id(source) != self.id {
-            let detail = format!(
-                "master {} changed while it was being copied; try again",
-                source + 1
-            );
+            let master = source + 1;
+            let detail = format!("master {master} changed while it was being copied; try again");
             return Err(Fault::with_detail(FaultKind::ConnectionLost, detail));
         }
         Ok(replies)
@@ -101,11 +86,7 @@ impl Copier<'_> {
 
     async fn write(&self, cmd: impl Fn(usize) -> Cmd) -> Result<(), Fault> {
         let write = async |target: usize| {
-            let written = self
-                .repairs
-                .engine
-                .query(target, Command::one(cmd(target)))
-                .await;
+            let written = self.repairs.engine.query(target, cmd(target)).await;
             written.map_err(|fault| match self.targets.len() {
                 1 => fault,
                 _ => fault.explained(&format!("while copying to master {}", target + 1)),

@@ -50,17 +50,13 @@ impl Found {
         admission: &str,
         repaired: bool,
     ) -> Vec<bool> {
-        let intact: Vec<_> = notes
-            .iter()
-            .map(|note| repaired || parse::text(note) == Some(admission))
-            .collect();
+        let is_intact = |note| repaired || parse::text(note) == Some(admission);
+        let intact = Vec::from_iter(notes.iter().map(is_intact));
         if !intact.contains(&false) {
             self.noted.insert(master);
         }
-        if !notes
-            .iter()
-            .any(|note| matches!(note, Value::ServerError(_)))
-        {
+        let is_error = |note: &Value| matches!(note, Value::ServerError(_));
+        if !notes.iter().any(is_error) {
             self.may_note.insert(master);
         }
         intact
@@ -116,24 +112,15 @@ impl Plan {
                 restore(keys, &self.numbers, admission, self.bounded)
             }
             Some(_) | None if self.bounded => {
-                let values = self
-                    .numbers
-                    .iter()
-                    .map(|number| number.map_or(0, Fence::number));
-                raise_floors(
-                    &keys
-                        .iter()
-                        .map(|key| floor_of(key))
-                        .zip(values)
-                        .collect::<Vec<_>>(),
-                )
+                let numbers = self.numbers.iter();
+                let values = numbers.map(|number| number.map_or(0, Fence::number));
+                let floors = keys.iter().map(|key| floor_of(key));
+                raise_floors(&Vec::from_iter(floors.zip(values)))
             }
             Some(_) | None => {
                 let numbers = self.numbers.iter().enumerate();
-                let numbers: Vec<_> = numbers
-                    .filter_map(|(index, number)| Some((index, (*number)?)))
-                    .collect();
-                spread(keys, &numbers, false)
+                let known = numbers.filter_map(|(index, number)| Some((index, (*number)?)));
+                spread(keys, &Vec::from_iter(known), false)
             }
         }
     }

@@ -1,6 +1,6 @@
 //! Decides when a socket that owes replies is suspect, and when its master counts as stalled.
 
-use crate::quorum::{MAX_TIMEOUT, Moment, RttEstimator};
+use super::{MAX_TIMEOUT, Moment, RttEstimator};
 use std::time::Duration;
 
 /// The silence after which a second socket is tried: just over Linux's minimum retransmission
@@ -10,16 +10,16 @@ const SUSPECT_AFTER: Duration = Duration::from_millis(250);
 const STALLED_AFTER: Duration = Duration::from_millis(500);
 
 /// The wait for the replies to the oldest batch.
-pub(super) struct Silence {
+pub(crate) struct Silence {
     patience: Duration,
     timeout: Duration,
     suspect: bool,
-    pub(super) deadline: Moment,
+    pub(crate) deadline: Moment,
 }
 
 impl Silence {
     /// Starts waiting for a batch whose senders wait for `timeout`.
-    pub(super) fn begin(timeout: Option<Duration>, rtt: &RttEstimator, now: Moment) -> Self {
+    pub(crate) fn begin(timeout: Option<Duration>, rtt: &RttEstimator, now: Moment) -> Self {
         let timeout = timeout.unwrap_or(MAX_TIMEOUT);
         let patience = SUSPECT_AFTER
             .min(timeout / 2)
@@ -33,12 +33,12 @@ impl Silence {
     }
 
     /// How long a reply was waited for, once the socket is suspect.
-    pub(super) fn suspicion(&self) -> Option<Duration> {
+    pub(crate) fn suspicion(&self) -> Option<Duration> {
         self.suspect.then_some(self.patience)
     }
 
     /// The deadline has passed. Returns whether the master has stalled.
-    pub(super) fn handle_deadline(&mut self, now: Moment) -> bool {
+    pub(crate) fn handle_deadline(&mut self, now: Moment) -> bool {
         let stalled = std::mem::replace(&mut self.suspect, true);
         // The second wait starts only now, so that one pause of this process cannot use up both.
         self.deadline = match stalled {

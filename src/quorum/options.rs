@@ -1,17 +1,16 @@
 //! Which kinds of lock can be combined.
 
-use crate::error::Error;
-use crate::quorum::BadInput;
+use super::BadInput;
 
 /// The options of a request or a guard that select its kind.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Options {
-    pub(super) shared: bool,
-    pub(super) permit: bool,
-    pub(super) set: bool,
-    pub(super) reentrant: bool,
-    pub(super) labelled: bool,
-    pub(super) fenced: bool,
+pub(crate) struct Options {
+    pub(crate) shared: bool,
+    pub(crate) permit: bool,
+    pub(crate) set: bool,
+    pub(crate) reentrant: bool,
+    pub(crate) labelled: bool,
+    pub(crate) fenced: bool,
 }
 
 const SHARED: &str = "a shared lock";
@@ -20,9 +19,9 @@ const SET: &str = "a set of resources";
 const REENTRANT: &str = "a reentrant owner";
 
 impl Options {
-    pub(super) fn check(self) -> Result<(), Error> {
+    pub(crate) fn check(self) -> Result<(), BadInput> {
         if self.shared && self.fenced {
-            Err(Error::bad_input(BadInput::SharedFence))
+            Err(BadInput::SharedFence)
         } else if self.shared {
             exclude(
                 SHARED,
@@ -40,7 +39,7 @@ impl Options {
     }
 
     /// A periodic job needs one resource with one holder.
-    pub(super) fn check_periodic(self) -> Result<(), Error> {
+    pub(crate) fn check_periodic(self) -> Result<(), BadInput> {
         let others = [
             (self.shared, SHARED),
             (self.permit, PERMIT),
@@ -51,9 +50,9 @@ impl Options {
     }
 }
 
-fn exclude(one: &'static str, others: &[(bool, &'static str)]) -> Result<(), Error> {
+fn exclude(one: &'static str, others: &[(bool, &'static str)]) -> Result<(), BadInput> {
     match others.iter().find(|(is_set, _)| *is_set) {
-        Some((_, other)) => Err(Error::bad_input(BadInput::Incompatible { one, other })),
+        Some((_, other)) => Err(BadInput::Incompatible { one, other }),
         None => Ok(()),
     }
 }

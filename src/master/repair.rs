@@ -1,0 +1,50 @@
+//! The record in which a master that lost its fencing counters keeps the progress of its repair.
+//!
+//! It is `ADMISSION;complete`, or the admission followed by `;SOURCE=STAGE` for each source.
+
+use crate::quorum::CopyStage;
+use std::sync::Arc;
+
+pub(crate) const REPAIR_KEY: &str = "quorumlock:repair";
+
+pub(crate) fn complete_record(admission: &str) -> String {
+    format!("{admission};complete")
+}
+
+/// The record of a repair in progress. `sources` has the ID of each master that may be copied from.
+pub(crate) fn encode(
+    admission: &str,
+    sources: &[Option<Arc<str>>],
+    stages: &[Option<CopyStage>],
+) -> String {
+    let entry = |(id, stage): (&Option<Arc<str>>, &Option<CopyStage>)| {
+        let stage = match (*stage)? {
+            CopyStage::Counters(cursor) => cursor.to_string(),
+            CopyStage::Floors => "floors".to_owned(),
+            CopyStage::Done => "done".to_owned(),
+        };
+        Some(format!(";{}={stage}", id.as_ref()?))
+    };
+    let entries: String = sources.iter().zip(stages).filter_map(entry).collect();
+    format!("{admission}{entries}")
+}
+
+/// The stage of each of `sources`. A record for another admission counts for nothing.
+pub(crate) fn decode(
+    record: &[u8],
+    admission: &str,
+    sources: &[Option<Arc<str>>],
+) -> Vec<Option<CopyStage>> {
+    let record = String::from_utf8_lossy(record);
+    let entries = record.strip_prefix(&format!("{admission};"));
+    let stage = |id: &str| {
+        let mut entries = entries.unwrap_or_default().split(';');
+        match entries.find_map(|entry| entry.strip_prefix(id)?.strip_prefix('=')) {
+            Some("done") => CopyStage::Done,
+            Some("floors") => CopyStage::Floors,
+            Some(cursor) => CopyStage::Counters(cursor.parse().unwrap_or(0)),
+            None => CopyStage::START,
+        }
+    };
+    sources.iter().map(|id| id.as_deref().map(stage)).collect()
+}
