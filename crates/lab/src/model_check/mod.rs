@@ -5,6 +5,9 @@
 //! counterexample. As with [claims](crate::claims), a property that was never threatened is unknown
 //! rather than upheld.
 //!
+//! The checks named `group…` have a model of their own, of replication with discrete time. The rest
+//! of this page describes the others.
+//!
 //! # Time
 //! Time is abstracted. A client's clock takes only a few values, and *the end of a validity is a
 //! transition* that can happen at any point, whether or not the client notices. The only assumption
@@ -48,6 +51,7 @@
 mod admission;
 mod engine;
 mod fence;
+mod group;
 mod lock;
 mod machines;
 mod report;
@@ -68,12 +72,14 @@ pub use self::{CheckSpec as Wish, CoverageEvent as Sometimes, Property as Promis
 
 /// All regular checks, starting with those that remove nothing.
 pub fn all() -> impl Iterator<Item = &'static CheckSpec> {
-    spec::ALL.iter()
+    let all = || spec::ALL.iter().chain(&group::checks::ALL);
+    let whole = all().filter(|check| check.without.is_none());
+    whole.chain(all().filter(|check| check.without.is_some()))
 }
 
 /// Checks of the full rules with wider bounds. Each needs minutes and up to 2 GB.
 pub fn long() -> impl Iterator<Item = &'static CheckSpec> {
-    spec::LONG.iter()
+    spec::LONG.iter().chain(&group::checks::LONG)
 }
 
 /// Looks a check up by name in [`all`] and [`long`].

@@ -4,6 +4,7 @@
 
 use super::engine::{Found, search};
 use super::fence::Fences;
+use super::group::Groups;
 use super::lock::Locks;
 use super::report::Property;
 use super::symmetry::MASTERS;
@@ -34,6 +35,8 @@ pub(super) enum Space {
     Lock(LockBounds, Run<LockBounds>),
     /// The fencing model, which has no time.
     Fences(FenceBounds, Run<FenceBounds>),
+    /// The model of a replicated group, with discrete time.
+    Groups(Groups),
 }
 
 /// Runs a model under one rule set until the given properties are violated.
@@ -96,6 +99,7 @@ impl CheckSpec {
                     (0, ""),
                 ],
             ),
+            Space::Groups(groups) => return groups.bounds(),
         };
         let parts = parts.into_iter().filter(|(count, _)| *count > 0);
         let parts = parts.map(|(count, what)| format!("; {what}: {count}"));
@@ -112,6 +116,7 @@ impl CheckSpec {
         match self.space {
             Space::Lock(bounds, run) => run(bounds, &until, progress),
             Space::Fences(bounds, run) => run(bounds, &until, progress),
+            Space::Groups(mut groups) => search(&mut groups, &until, progress),
         }
     }
 
@@ -120,6 +125,7 @@ impl CheckSpec {
         match self.space {
             Space::Lock(..) => &[ONE_HOLDER, OWN_KEYS, KEPT, Property::LostIsFinal],
             Space::Fences(..) => &[GROW, Property::LockOrder],
+            Space::Groups(_) => &[ONE_HOLDER],
         }
     }
 }
@@ -140,12 +146,13 @@ fn fences<R: Rules, const N: usize>(
     search(&mut Fences::<R, N>::new(bounds), until, progress)
 }
 
-const ONE_HOLDER: Property = Property::Of(Claim::OneHolder);
+pub(super) const ONE_HOLDER: Property = Property::Of(Claim::OneHolder);
 const OWN_KEYS: Property = Property::Of(Claim::OwnKeysOnly);
 const KEPT: Property = Property::Of(Claim::Kept);
 const GROW: Property = Property::Of(Claim::FencesGrow);
 
-const CLOCKS: &str = "no key expires before the validity that depends on it has ended (A3, A4, A5)";
+pub(super) const CLOCKS: &str =
+    "no key expires before the validity that depends on it has ended (A3, A4, A5)";
 const RESTARTS: &str = "at most one master restarts and loses its data within the maximum TTL (A2)";
 const COUNTERS: &str = "masters keep their counters (A2); no timing assumptions";
 

@@ -4,6 +4,7 @@
     reason = "state counts and traces, for `--nocapture`"
 )]
 
+use super::group::Groups;
 use super::report::{Property, Report};
 use super::spec::{EVEN, FenceBounds, LockBounds, Space};
 use super::{CheckSpec, CoverageEvent, all, exhaust, find};
@@ -51,6 +52,10 @@ fn smaller(wish: &CheckSpec) -> Option<CheckSpec> {
             run,
         ),
         Space::Fences(..) => return None,
+        Space::Groups(groups) => Space::Groups(Groups {
+            faults: groups.faults - 1,
+            ..groups
+        }),
     };
     Some(CheckSpec { space, ..*wish })
 }
@@ -197,6 +202,8 @@ fn one_search_gives_one_report() {
 #[test]
 fn rules_are_called_as_in_the_ablations() {
     let rules = all().filter(|wish| wish.without.is_some_and(|rule| rule.starts_with('R')));
+    // The simulator cannot disable the rules of a replicated group.
+    let rules = rules.filter(|wish| !matches!(wish.space, Space::Groups(_)));
     let mut count = 0;
     for wish in rules {
         let ablation = ABLATIONS.iter().find(|ablation| ablation.name == wish.name);
