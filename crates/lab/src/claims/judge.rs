@@ -427,6 +427,7 @@ impl Judge {
             let mut faults = faults();
             client.list.places(*master).next().is_some()
                 && hold.stored_by >> master & 1 == 1
+                && !self.may_be_stale(*master)
                 && !faults.any(|fault| fault.makes_unusable(token.client, *master))
         };
         hold.until.since(hold.since) <= plan.setting.ttl * 4 / 5
@@ -434,6 +435,18 @@ impl Judge {
                 fault.stops(token.client) && fault.strike.lasts() * 4 >= plan.setting.ttl
             })
             || masters(plan).filter(helps).count() < quorum_of(client.list.len())
+    }
+
+    /// Whether the master is a node of a replicated group whose majority may have moved.
+    fn may_be_stale(&self, master: u8) -> bool {
+        let group = self
+            .model
+            .group
+            .filter(|group| group.nodes.contains(&master));
+        group.is_some_and(|group| {
+            let mut faults = self.faults.since(Time::ZERO);
+            faults.any(|fault| group.nodes.iter().any(|node| fault.loses_data(*node)))
+        })
     }
 
     fn do_job(&mut self, findings: &mut Findings, at: usize, job: u8) {

@@ -253,8 +253,9 @@ pub(super) fn describe_quorum(plan: &Plan) -> Option<String> {
         let s = if clients.len() == 1 { "s" } else { "" };
         let clients = list(clients.iter().copied().map(client));
         let votes = votes(masters.len());
+        let noun = if masters.len() == 1 { "vote" } else { "votes" };
         let masters = list((0..masters.len()).map(|index| master(masters.master(index))));
-        format!("{clients} need{s} {votes} votes from {masters}")
+        format!("{clients} need{s} {votes} {noun} from {masters}")
     });
     let needs: Vec<String> = needs.collect();
     Some(format!("It is granted {lasts}: {}", needs.join("; ")))

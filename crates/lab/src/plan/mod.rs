@@ -6,7 +6,7 @@ mod model;
 
 pub use client::{ClientPlan, Expiry, Jobs, List, LockStrategy};
 pub use fault::{Direction, Fault, FaultKind, Trigger};
-pub(crate) use model::{Flaw, LockModel, MAX_PERMITS, Period};
+pub(crate) use model::{Flaw, Group, LockModel, MAX_PERMITS, Period};
 
 use crate::time::Time;
 use quorumlock::quorum::RestartPolicy;

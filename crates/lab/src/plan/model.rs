@@ -20,6 +20,17 @@ pub(crate) struct LockModel {
     pub(crate) flaw: Option<Flaw>,
     /// How many milliseconds each client's wall clock is ahead.
     pub(crate) clocks_ahead: [i64; 8],
+    pub(crate) group: Option<Group>,
+}
+
+/// Two masters that are nodes of a replicated group of three, with confirmed writes.
+///
+/// The third node is not simulated. It follows the first, and then whichever was promoted last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Group {
+    pub(crate) nodes: [u8; 2],
+    /// From then on, the third node follows the first again.
+    pub(crate) replica_returns: Option<Duration>,
 }
 
 /// The schedule of a periodic job. A history starts at a boundary.

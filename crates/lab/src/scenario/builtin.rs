@@ -78,6 +78,8 @@ embed! {
         "failover-and-back-detected",
         "stale-primary",
         "stale-primary-stopped",
+        "stale-primary-confirmed",
+        "replica-returns",
     ]
     Clocks: [
         "clock-forward",

@@ -120,7 +120,11 @@ impl Scenario {
     pub fn run(&self, seed: Option<u64>) -> Outcome {
         let mut plan = (self.plan)();
         plan.seed = seed.unwrap_or(plan.seed);
-        Outcome::of(plan, LockModel::default(), self.run)
+        let model = LockModel {
+            group: file(self.name).and_then(|file| file.model().group),
+            ..LockModel::default()
+        };
+        Outcome::of(plan, model, self.run)
     }
 
     /// Whether every verdict is the one expected.

@@ -74,11 +74,7 @@ impl<R: Rules> World<'_, R> {
                 self.sever_all(master);
                 self.note_key(master, None);
             }
-            FaultKind::Failover(master, lag) => {
-                self.masters[usize::from(master)].fail_over(lag, now);
-                self.sever_all(master);
-                self.note_key(master, self.masters[usize::from(master)].memory.key);
-            }
+            FaultKind::Failover(master, lag) => self.fail_over(master, lag),
             FaultKind::SetClock(master, by_ms) => {
                 let clock = &mut self.masters[usize::from(master)];
                 clock.clock.step(now, by_ms);
@@ -118,6 +114,16 @@ impl<R: Rules> World<'_, R> {
         if until > now {
             self.env.at(until, Scheduled::FaultEnd(fault));
         }
+    }
+
+    fn fail_over(&mut self, master: u8, lag: Duration) {
+        self.masters[usize::from(master)].fail_over(lag, self.env.now);
+        let group = self.env.model.group;
+        if group.is_some_and(|group| group.nodes.contains(&master)) {
+            self.promoted = Some(master);
+        }
+        self.sever_all(master);
+        self.note_key(master, self.masters[usize::from(master)].memory.key);
     }
 
     /// Ends a fault. Only a restart needs action; other faults expire by themselves.

@@ -67,6 +67,8 @@ struct World<'p, R: Rules> {
     expected: Vec<u8>,
     /// The number of events already checked against those triggers.
     events_checked: usize,
+    /// The node of the replicated group that was promoted last.
+    promoted: Option<u8>,
 }
 
 impl<'p, R: Rules> World<'p, R> {
@@ -90,6 +92,7 @@ impl<'p, R: Rules> World<'p, R> {
             resource: Resource::for_plan(plan),
             expected: Vec::new(),
             events_checked: 0,
+            promoted: None,
         };
         world.expect_faults();
         clients.for_each(|me| world.begin(me));
@@ -210,8 +213,11 @@ impl<'p, R: Rules> World<'p, R> {
         let index = self.plan.clients[usize::from(line.client)]
             .list
             .master(line.slot.into());
+        let is_confirmed = self.is_confirmed(index, ask);
         let master = &mut self.masters[usize::from(index)];
-        if !master.is_up || master.process != process {
+        // A quarantine starts only after a successful WAIT.
+        let is_held_back = !is_confirmed && matches!(ask, Command::Admit(_));
+        if !master.is_up || master.process != process || is_held_back {
             return;
         }
         let before = master.memory.key;
@@ -227,7 +233,13 @@ impl<'p, R: Rules> World<'p, R> {
         };
         let after = master.memory.key;
         let slow_by = master.slow_by;
-        self.env.answer(line, call, reply, (index, deed), slow_by);
+        if is_confirmed {
+            self.env.answer(line, call, reply, (index, deed), slow_by);
+        } else {
+            // The write takes effect, but its WAIT blocks until the client times out.
+            self.env
+                .record(EventKind::Done(environment::message(index, &call), deed));
+        }
         if let Command::Listen = ask {
             master.listeners.retain(|other| other.client != line.client);
             master.listeners.push(line);
@@ -252,6 +264,30 @@ impl<'p, R: Rules> World<'p, R> {
                 }
             }
         }
+    }
+
+    /// Whether the request needs no replica's confirmation, or gets it.
+    fn is_confirmed(&self, master: u8, ask: &Command) -> bool {
+        let Some(group) = self
+            .env
+            .model
+            .group
+            .filter(|group| group.nodes.contains(&master))
+        else {
+            return true;
+        };
+        let has_returned = group
+            .replica_returns
+            .is_some_and(|at| self.env.now >= Time::ZERO.plus(at));
+        let followed = self
+            .promoted
+            .filter(|_| !has_returned)
+            .unwrap_or(group.nodes[0]);
+        master == followed
+            || matches!(
+                ask,
+                Command::Delete { .. } | Command::DeleteByHash | Command::Listen
+            )
     }
 
     fn note_key(&mut self, index: u8, key: Option<Key>) {

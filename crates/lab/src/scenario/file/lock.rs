@@ -2,8 +2,8 @@
 
 use super::ScenarioFile;
 use super::keys::{Key, key};
-use super::values::{Choice, Codec, Flag, HOUR, Integer, Span};
-use crate::plan::{ClientPlan, Expiry, Flaw, LockModel, LockStrategy, MAX_PERMITS, Period};
+use super::values::{Choice, Codec, Flag, HOUR, Integer, MasterName, SPAN, Several, Span};
+use crate::plan::{ClientPlan, Expiry, Flaw, Group, LockModel, LockStrategy, MAX_PERMITS, Period};
 use std::time::Duration;
 
 /// A `[[client]]` table.
@@ -62,6 +62,8 @@ pub(super) struct KindSpec {
     period: Option<Duration>,
     at_most_once: bool,
     flaw: Option<Flaw>,
+    group: Option<[u8; 2]>,
+    replica_returns: Option<Duration>,
 }
 
 /// A job's ID is a `u8`, which numbers the periods of an hour.
@@ -98,6 +100,30 @@ pub(super) const KIND: &[Key<KindSpec>] = &[
     },
     key!("at-most-once", at_most_once, Flag),
     key!("flaw", flaw, FLAWS),
+    Key {
+        name: "group",
+        read: |kind, value, size| {
+            kind.group = match *Several(MasterName).read(value, size)? {
+                [] => None,
+                [first, second] if first != second => Some([first, second]),
+                _ => {
+                    return Err(
+                        "expected a primary and its replica, such as [\"M3\", \"M4\"]".to_owned(),
+                    );
+                }
+            };
+            Ok(())
+        },
+        write: |kind, size| Some(Several(MasterName).write(&kind.group?.to_vec(), size)),
+    },
+    Key {
+        name: "replica-returns",
+        read: |kind, value, size| {
+            SPAN.read(value, size)
+                .map(|at| kind.replica_returns = Some(at))
+        },
+        write: |kind, size| Some(SPAN.write(&kind.replica_returns?, size)),
+    },
 ];
 
 impl ScenarioFile {
@@ -108,6 +134,8 @@ impl ScenarioFile {
             period,
             at_most_once,
             flaw,
+            group,
+            replica_returns,
         } = self.kind;
         let period = period.map(|length| Period {
             length,
@@ -117,6 +145,10 @@ impl ScenarioFile {
             permits,
             period,
             flaw,
+            group: group.map(|nodes| Group {
+                nodes,
+                replica_returns,
+            }),
             ..LockModel::default()
         };
         for (index, client) in self
@@ -173,6 +205,21 @@ impl ScenarioFile {
                     key,
                     "permits, once-per and shared are simulated only with lock = \"quorumlock\" and without fencing",
                 ));
+            }
+            _ => {}
+        }
+        match self.kind.group {
+            Some(nodes) if nodes.iter().any(|node| *node >= self.size().masters) => {
+                return Err((
+                    "group",
+                    "names a master that does not exist; remove it with group = []",
+                ));
+            }
+            Some(_) if !model.is_ordinary() => {
+                return Err(("group", "is not simulated with permits, once-per or shared"));
+            }
+            None if self.kind.replica_returns.is_some() => {
+                return Err(("replica-returns", "needs group"));
             }
             _ => {}
         }

@@ -107,7 +107,7 @@ impl ScenarioFile {
 
     /// The simulator's input.
     ///
-    /// A plan cannot express `lock = "redlock"`, permits, read locks or periods: only
+    /// A plan cannot express `lock = "redlock"`, permits, read locks, periods or a group: only
     /// [`run`](Self::run) simulates those.
     pub fn plan(&self) -> Plan {
         Plan {

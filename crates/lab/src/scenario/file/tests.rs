@@ -125,6 +125,44 @@ fn errors_name_the_line_the_key_and_the_nearest_name() {
 }
 
 #[test]
+fn an_invalid_group_is_rejected() {
+    check("group = 'M1'", "line 2: group: expected a primary and");
+    check(
+        "group = [1, 2]\npermits = 2",
+        "line 2: group: is not simulated",
+    );
+    check(
+        "replica-returns = '1s'",
+        "line 2: replica-returns: needs group",
+    );
+}
+
+#[test]
+fn the_verdicts_of_a_group_depend_on_its_replica() {
+    let verdict = |name, changes| {
+        let (file, result) = changed(name, changes);
+        result.map(|_| file.run().findings.verdict(Claim::OneHolder))
+    };
+    assert_eq!(
+        verdict("stale-primary-confirmed", "group=[]"),
+        Ok(Verdict::Broken)
+    );
+    assert_eq!(
+        verdict("stale-primary", "group=[3,4] a.try-once=on"),
+        Ok(Verdict::Upheld)
+    );
+    assert_eq!(
+        verdict("replica-returns", "replica-returns=5s"),
+        Ok(Verdict::Upheld)
+    );
+    let error = verdict("stale-primary-confirmed", "masters=3").unwrap_err();
+    assert!(
+        error.to_string().starts_with("group: names a master"),
+        "{error}"
+    );
+}
+
+#[test]
 fn files_saved_on_windows_are_read() {
     let original = file("payment-fenced").unwrap().to_string();
     let windows = format!("\u{feff}{}", original.replace('\n', "\r\n"));
