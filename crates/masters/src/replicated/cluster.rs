@@ -3,9 +3,13 @@
 use std::ops::{Deref, Range};
 use std::sync::Arc;
 use std::thread;
+use std::time::Duration;
 
 use super::bus::{BusProxy, Isolated};
-use super::{accept_peers, base_url, data_node, follows, refuse_peers, run, started, wait_until};
+use super::{
+    accept_peers, base_url, data_node, follows, refuse_peers, replication, run, started, wait_until,
+};
+use crate::clock::pause;
 use crate::ports::{free_listener, free_port};
 use crate::resp::Reply;
 use crate::server::Server;
@@ -14,7 +18,10 @@ use crate::{fail, lock};
 
 /// The slots of the two shards and of the last node, which votes only if it has one.
 const SLOTS: [Range<u16>; 3] = [0..8192, 8192..16_383, 16_383..16_384];
-const NODE_TIMEOUT_MS: &str = "2000";
+/// Redis's default, which a busy host does not reach.
+const NODE_TIMEOUT_MS: u32 = 15_000;
+/// Applies only while a failover is awaited.
+const SHORT_TIMEOUT_MS: u32 = 1000;
 
 /// The nodes of a cluster, used as a slice of [`Server`]: two shards of R + 1 nodes, then a primary
 /// without replicas, which must keep running.
@@ -72,11 +79,8 @@ impl Cluster {
             let slots: Vec<String> = slots.map(|slot| slot.to_string()).collect();
             run(node, &format!("CLUSTER ADDSLOTS {}", slots.join(" ")));
         }
-        for (index, node) in self.iter().enumerate() {
-            for (other, proxy) in self.iter().zip(&self.proxies).take(index) {
-                let (port, bus) = (other.peer_port(), proxy.port);
-                run(node, &format!("CLUSTER MEET 127.0.0.1 {port} {bus}"));
-            }
+        for index in 1..self.len() {
+            (0..index).for_each(|other| self.meet(index, other));
         }
         for index in (0..self.len()).filter(|index| index % size != 0) {
             let replicate = ["CLUSTER", "REPLICATE", &self.ids[index - index % size]];
@@ -85,6 +89,22 @@ impl Cluster {
             });
         }
         self.await_replicas();
+    }
+
+    /// Also makes a node that is already known report its role, which gossip takes seconds to do.
+    fn meet(&self, index: usize, other: usize) {
+        let (port, bus) = (self[other].peer_port(), self.proxies[other].port);
+        run(
+            &self[index],
+            &format!("CLUSTER MEET 127.0.0.1 {port} {bus}"),
+        );
+    }
+
+    fn set_node_timeout(&self, index: usize, millis: u32) {
+        run(
+            &self[index],
+            &format!("CONFIG SET cluster-node-timeout {millis}"),
+        );
     }
 
     /// `redis+cluster://HOSTS?replicas=R` with all nodes, and the password if there is one.
@@ -115,7 +135,7 @@ impl Cluster {
     /// Cuts a primary off from all other nodes. Clients still reach it, and it keeps serving them.
     #[track_caller]
     pub fn isolate(&self, index: usize) {
-        run(&self[index], "CONFIG SET cluster-node-timeout 600000");
+        self.set_node_timeout(index, 600_000);
         lock(&self.isolated).push(self.ids[index].clone());
         refuse_peers(&self[index]);
     }
@@ -125,8 +145,7 @@ impl Cluster {
     pub fn heal(&self, index: usize) {
         accept_peers(&self[index]);
         lock(&self.isolated).retain(|id| *id != self.ids[index]);
-        let restore = format!("CONFIG SET cluster-node-timeout {NODE_TIMEOUT_MS}");
-        run(&self[index], &restore);
+        self.set_node_timeout(index, NODE_TIMEOUT_MS);
     }
 
     /// Lets the first other running node of the shard replace a killed, paused or isolated primary.
@@ -134,9 +153,17 @@ impl Cluster {
     #[track_caller]
     pub fn await_failover(&self, key: &str) -> usize {
         let new = self.successor(key);
+        let voters = [self.other_primary(new), self.len() - 1];
+        let set_timeouts = |millis| {
+            for index in voters.into_iter().chain([new]) {
+                self.set_node_timeout(index, millis);
+            }
+        };
+        set_timeouts(SHORT_TIMEOUT_MS);
         run(&self[new], "CONFIG SET cluster-replica-no-failover no");
         wait_until("the replica is elected", || self.primary(key) == new);
         run(&self[new], "CONFIG SET cluster-replica-no-failover yes");
+        set_timeouts(NODE_TIMEOUT_MS);
         new
     }
 
@@ -153,22 +180,45 @@ impl Cluster {
     /// Waits until all running nodes agree on the roles, and every replica is in sync.
     #[track_caller]
     pub fn await_replicas(&self) {
-        let running = || (0..self.len()).filter(|index| self[*index].is_running());
-        wait_until("the cluster has settled", || {
-            let agreed = roles(self.last_node());
-            let is_primary = |index: &usize| agreed.contains(&format!("{} -", self.ids[*index]));
-            running().all(|index| {
-                let node = &self[index];
-                let mut primaries = self.shard(index).filter(is_primary);
-                roles(node) == agreed
-                    && run(node, "CLUSTER INFO").text().contains("state:ok")
-                    && primaries.all(|primary| {
-                        primary == index
-                            || !self[primary].is_running()
-                            || follows(node, &self[primary])
-                    })
-            })
+        let running = Vec::from_iter((0..self.len()).filter(|index| self[*index].is_running()));
+        wait_until("all nodes agree on the roles", || {
+            let views = Vec::from_iter(running.iter().map(|index| self.roles(*index)));
+            let mut agreed = true;
+            for (&subject, own) in running.iter().zip(&views) {
+                for (&observer, view) in running.iter().zip(&views) {
+                    if view[subject] != own[subject] {
+                        self.meet(subject, observer);
+                        agreed = false;
+                    }
+                }
+            }
+            if !agreed {
+                // Nodes connect in a timer that runs ten times a second.
+                pause(Duration::from_millis(100));
+            }
+            agreed
         });
+        for &index in &running {
+            let node = &self[index];
+            wait_until("a node is in sync and serves requests", || {
+                let is_primary = |other: &usize| {
+                    *other != index && replication(&self[*other]).contains("role:master")
+                };
+                let mut primaries = self.shard(index).filter(is_primary);
+                run(node, "CLUSTER INFO").text().contains("state:ok")
+                    && primaries.all(|primary| follows(node, &self[primary]))
+            });
+        }
+    }
+
+    /// For each node that `observer` knows, the ID of its primary, or `-`.
+    fn roles(&self, observer: usize) -> Vec<Option<String>> {
+        let known = run(&self[observer], "CLUSTER NODES").text();
+        let role = |id: &String| {
+            let line = known.lines().find(|line| line.starts_with(id))?;
+            Some(line.split(' ').nth(3)?.to_owned())
+        };
+        self.ids.iter().map(role).collect()
     }
 
     /// Starts moving the key's slot to the other shard.
@@ -176,9 +226,7 @@ impl Cluster {
     #[track_caller]
     pub fn migrate(&self, key: &str) -> Migration<'_> {
         let (slot, source) = (self.slot(key), self.primary(key));
-        let other = &SLOTS[usize::from(source < self.shard_size())];
-        let target = self.owner(self.last_node(), other.start.into());
-        let target = target.unwrap_or_else(|| fail("the other shard has no primary"));
+        let target = self.other_primary(source);
         for (node, role, peer) in [(target, "IMPORTING", source), (source, "MIGRATING", target)] {
             let peer = &self.ids[peer];
             run(
@@ -192,6 +240,14 @@ impl Cluster {
             source,
             target,
         }
+    }
+
+    /// The primary of the shard that this node is not in.
+    #[track_caller]
+    fn other_primary(&self, index: usize) -> usize {
+        let slots = &SLOTS[usize::from(index < self.shard_size())];
+        self.owner(self.last_node(), slots.start.into())
+            .unwrap_or_else(|| fail("the other shard has no primary"))
     }
 
     #[track_caller]
@@ -241,18 +297,6 @@ impl Deref for Cluster {
     }
 }
 
-/// Each known node's ID and that of its primary (or `-`), sorted.
-fn roles(node: &Server) -> Vec<String> {
-    let role = |line: &str| {
-        let mut fields = line.split(' ');
-        Some(format!("{} {}", fields.next()?, fields.nth(2)?))
-    };
-    let nodes = run(node, "CLUSTER NODES").text();
-    let mut roles: Vec<String> = nodes.lines().filter_map(role).collect();
-    roles.sort();
-    roles
-}
-
 fn start_node(
     settings: &ServerBuilder,
     isolated: &Isolated,
@@ -260,7 +304,6 @@ fn start_node(
     let (listener, announced) = free_listener().ok_or(StartError::PortTaken(0))?;
     let mut node = data_node(settings)
         .args(["--cluster-enabled", "yes"])
-        .args(["--cluster-node-timeout", NODE_TIMEOUT_MS])
         .args(["--cluster-announce-bus-port", &announced.to_string()])
         .args(["--cluster-replica-no-failover", "yes"])
         .args(["--cluster-replica-validity-factor", "0"])
