@@ -297,6 +297,7 @@ pub(crate) const MASTERS_EXAMPLES: &str = "\
 Examples:
   eval \"$(quorumlock masters start)\"
   quorumlock masters start --count 3 --dir ./masters
+  quorumlock masters start --sentinel --dir ./group
   quorumlock masters status
   quorumlock masters stop";
 

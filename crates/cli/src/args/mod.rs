@@ -397,6 +397,9 @@ pub(crate) enum Masters {
         /// Number of masters (default: 5)
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=99))]
         count: Option<u16>,
+        /// Start one Sentinel group instead: a primary, two replicas and three Sentinels
+        #[arg(long, conflicts_with = "count")]
+        sentinel: bool,
         /// Data directory (default: a per-user directory in the runtime or temporary directory)
         #[arg(long, value_name = "DIR")]
         dir: Option<PathBuf>,

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use quorumlock_masters::local::{self, LocalError, LocalMaster, Started};
+use quorumlock_masters::local::{self, LocalError, LocalMaster, Role, Started};
 use serde_json::{Value, json};
 
 use crate::args::Masters;
@@ -14,9 +14,16 @@ use crate::{names, settings};
 /// Default number of masters; tolerates two failures.
 const COUNT: usize = 5;
 
+/// The servers of a Sentinel group; empty for independent masters.
+type Servers = [(Role, LocalMaster)];
+
 pub(crate) fn masters(action: &Masters) -> Result<Answer, Failure> {
     match action {
-        Masters::Start { count, dir } => start(*count, dir.as_deref()).map_err(Failure::evaluated),
+        Masters::Start {
+            count,
+            sentinel,
+            dir,
+        } => start(*count, *sentinel, dir.as_deref()).map_err(Failure::evaluated),
         Masters::Stop { dir } => stop(dir.as_deref()),
         Masters::Status { dir } => status(dir.as_deref()),
         Masters::Maintain(_) => Err(Failure::usage("this subcommand needs masters to talk to")),
@@ -24,78 +31,96 @@ pub(crate) fn masters(action: &Masters) -> Result<Answer, Failure> {
 }
 
 /// Standard output carries only the shell code for `eval`.
-fn start(count: Option<u16>, dir: Option<&Path>) -> Result<Answer, Failure> {
+fn start(count: Option<u16>, sentinel: bool, dir: Option<&Path>) -> Result<Answer, Failure> {
     let wanted = count.map(usize::from);
-    let started = local::start(wanted.unwrap_or(COUNT), dir).map_err(local_failure)?;
-    let head = head(&started, wanted);
+    let started = if sentinel {
+        local::start_sentinel(dir)
+    } else {
+        local::start(wanted.unwrap_or(COUNT), dir)
+    };
+    let started = started.map_err(local_failure)?;
+    let servers = local::group_servers(dir).map_err(local_failure)?;
+    let mut head = head(&started, &servers);
+    let ignored = match wanted {
+        Some(wanted) if wanted != started.masters.len() || !servers.is_empty() => {
+            Some(format!("--count {wanted}"))
+        }
+        _ => (sentinel && servers.is_empty()).then(|| "--sentinel".to_owned()),
+    };
+    if let Some(option) = ignored {
+        head.push_str(&format!(
+            "; {option} is ignored while they run: use `quorumlock masters stop` first, or another --dir"
+        ));
+    }
     Ok(Answer {
         text: format!("{}{}", export(&started.masters), unset_file()),
-        note: format!("{head}\n{}", table(&started.masters)),
-        json: Some(to_json(&started.masters, started.dir)),
+        note: format!("{head}\n{}", table(&started.masters, &servers)),
+        json: Some(to_json(&started.masters, &servers, started.dir)),
         ..Answer::only(Exit::Done)
     })
 }
 
-fn head(started: &Started, wanted: Option<usize>) -> String {
-    let (count, dir) = (started.masters.len(), names::show_path(&started.dir));
-    if started.fresh {
-        return format!("{} started in {dir}", masters_of(count));
-    }
-    let mut head = match started.revived.len() {
-        0 => format!(
-            "{} already running in {dir}; nothing was started",
-            masters_of(count)
-        ),
-        revived => format!(
-            "{} in {dir}: {revived} had died and {} restarted empty; \
-             clients quarantine {} for 60s, or until `quorumlock masters admit`",
-            masters_of(count),
-            if revived == 1 { "was" } else { "were" },
-            if revived == 1 { "it" } else { "them" }
-        ),
+fn head(started: &Started, servers: &Servers) -> String {
+    let what = describe(&started.masters, servers);
+    let dir = names::show_path(&started.dir);
+    let revived = started.revived.len();
+    let (was, it) = if revived == 1 {
+        ("was", "it")
+    } else {
+        ("were", "them")
     };
-    if let Some(wanted) = wanted.filter(|wanted| *wanted != count) {
-        let more = format!(
-            "; --count {wanted} is ignored while they run: use `quorumlock masters stop` first, or another --dir"
-        );
-        head.push_str(&more);
+    match revived {
+        _ if started.fresh => format!("{what} started in {dir}"),
+        0 => format!("{what} already running in {dir}; nothing was started"),
+        _ if !servers.is_empty() => {
+            format!("{what} in {dir}: {revived} had died and {was} restarted")
+        }
+        _ => format!(
+            "{what} in {dir}: {revived} had died and {was} restarted empty; \
+             clients quarantine {it} for 60s, or until `quorumlock masters admit`"
+        ),
     }
-    head
 }
 
-fn masters_of(count: usize) -> String {
-    format!("{count} {}", if count == 1 { "master" } else { "masters" })
+fn describe(masters: &[LocalMaster], servers: &Servers) -> String {
+    match (masters.len(), servers.len()) {
+        (1, 0) => "1 master".to_owned(),
+        (count, 0) => format!("{count} masters"),
+        (_, count) => format!("a Sentinel group of {count} servers"),
+    }
 }
 
 fn stop(dir: Option<&Path>) -> Result<Answer, Failure> {
+    let servers = local::group_servers(dir).map_err(local_failure)?;
     let stopped = local::stop(dir).map_err(local_failure)?;
     let text = match stopped.len() {
         0 => "no masters were running".to_owned(),
-        count => format!("{} stopped", masters_of(count)),
+        _ => format!("{} stopped", describe(&stopped, &servers)),
     };
     // Keep standard output empty, in case it is passed to `eval`.
     Ok(Answer {
         text: String::new(),
         note: text,
-        json: Some(to_json(&stopped, folder_or_default(dir))),
+        json: Some(to_json(&stopped, &servers, folder_or_default(dir))),
         ..Answer::only(Exit::Done)
     })
 }
 
 fn status(dir: Option<&Path>) -> Result<Answer, Failure> {
     let masters = local::status(dir).map_err(local_failure)?;
+    let servers = local::group_servers(dir).map_err(local_failure)?;
     let text = if masters.is_empty() {
         format!(
             "no masters were started in {}",
             names::show_path(&folder_or_default(dir))
         )
     } else {
-        format!("{}\n{}", table(&masters), export(&masters))
+        format!("{}\n{}", table(&masters, &servers), export(&masters))
     };
     Ok(Answer {
         text,
         note: String::new(),
-        json: Some(to_json(&masters, folder_or_default(dir))),
+        json: Some(to_json(&masters, &servers, folder_or_default(dir))),
         ..Answer::only(Exit::Done)
     })
 }
@@ -111,7 +136,10 @@ fn folder_or_default(dir: Option<&Path>) -> PathBuf {
 /// Includes dead masters, because a shorter list would change the quorum.
 fn export(masters: &[LocalMaster]) -> String {
     let urls: Vec<&str> = masters.iter().map(|master| master.url.as_str()).collect();
-    format!("export QUORUMLOCK_MASTERS={}", urls.join(","))
+    let urls = urls.join(",");
+    // An unquoted `?` is a pattern to the shell.
+    let quote = if urls.contains('?') { "'" } else { "" };
+    format!("export QUORUMLOCK_MASTERS={quote}{urls}{quote}")
 }
 
 /// Setting both master variables is an error.
@@ -122,23 +150,34 @@ fn unset_file() -> &'static str {
     }
 }
 
-fn table(masters: &[LocalMaster]) -> String {
-    let line = |(index, master): (usize, &LocalMaster)| {
-        let state = state(master);
+fn table(masters: &[LocalMaster], servers: &Servers) -> String {
+    let line = |name: String, server: &LocalMaster| {
         format!(
-            "  {}  {}  {}  pid {}",
-            index + 1,
-            master.url,
-            state,
-            master.pid
+            "  {name}  {}  {}  pid {}",
+            server.url,
+            state(server),
+            server.pid
         )
     };
-    masters
-        .iter()
-        .enumerate()
-        .map(line)
-        .collect::<Vec<_>>()
-        .join("\n")
+    let lines: Vec<String> = if servers.is_empty() {
+        let numbered = (1_usize..).zip(masters);
+        numbered
+            .map(|(number, master)| line(number.to_string(), master))
+            .collect()
+    } else {
+        let named = |(role, server): &(Role, _)| line(format!("{:8}", role_name(*role)), server);
+        servers.iter().map(named).collect()
+    };
+    lines.join("\n")
+}
+
+fn role_name(role: Role) -> &'static str {
+    match role {
+        Role::Primary => "primary",
+        Role::Replica => "replica",
+        Role::Sentinel => "sentinel",
+        _ => "unknown",
+    }
 }
 
 fn state(master: &LocalMaster) -> &'static str {
@@ -149,8 +188,16 @@ fn state(master: &LocalMaster) -> &'static str {
     }
 }
 
-fn to_json(masters: &[LocalMaster], dir: PathBuf) -> Value {
-    let master = |(index, master): (usize, &LocalMaster)| json!({"index": index, "url": master.url, "pid": master.pid, "state": state(master)});
+fn to_json(masters: &[LocalMaster], servers: &Servers, dir: PathBuf) -> Value {
+    let server = |(role, server): &(Role, LocalMaster)| json!({"role": role_name(*role), "url": server.url, "pid": server.pid, "state": state(server)});
+    let master = |(index, master): (usize, &LocalMaster)| {
+        let mut entry =
+            json!({"index": index, "url": master.url, "pid": master.pid, "state": state(master)});
+        if !servers.is_empty() {
+            entry["servers"] = servers.iter().map(server).collect();
+        }
+        entry
+    };
     json!({
         "masters": masters.iter().enumerate().map(master).collect::<Vec<_>>(),
         "dir": dir.to_string_lossy(),

@@ -1,10 +1,10 @@
 //! `quorumlock masters`: what it prints for `eval`, and that nothing is left.
 
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use crate::support::{Said, bare, on_urls, output, run};
-use quorumlock_masters::{Wire, eventually};
+use quorumlock_masters::{Wire, eventually, pause};
 
 /// A folder of masters; stopped when the test ends, also when it fails.
 struct Local(tempfile::TempDir);
@@ -61,6 +61,12 @@ fn masters_are_started_once_used_and_stopped() {
     );
     assert!(again.err.contains("3 masters already running"), "{again:?}");
     assert!(again.err.contains("--count 5 is ignored"), "{again:?}");
+    let as_group = local.ask("start --sentinel");
+    assert_eq!(as_group.expect(0).out, said.out);
+    assert!(
+        as_group.err.contains("--sentinel is ignored"),
+        "{as_group:?}"
+    );
     assert!(!local.ask("start").expect(0).err.contains("--count"));
 
     output(on_urls(&[urls]), run("k", &["true"])).expect(0);
@@ -114,6 +120,51 @@ fn who_died_is_started_again_by_the_next_start() {
     );
     assert!(TcpStream::connect(address).is_ok());
     assert!(!again.err.contains("dead"), "{again:?}");
+}
+
+#[test]
+fn a_sentinel_group_is_usable_at_once_and_survives_its_primary() {
+    let local = Local(tempfile::tempdir().unwrap());
+    local.ask("start --sentinel --count 3").expect(2);
+    let said = local.ask("start --sentinel");
+    let master = || local.ask("status --json").expect(0).json()["masters"][0].clone();
+    let servers = || master()["servers"].as_array().unwrap().clone();
+    let roles = || Vec::from_iter(servers().iter().map(|one| one["role"].to_string()));
+    let count = |role: &str| roles().iter().filter(|one| one.contains(role)).count();
+    let url = master()["url"].as_str().unwrap().to_owned();
+    let export = format!("export QUORUMLOCK_MASTERS='{url}'\n");
+    assert_eq!(said.expect(0).out, export);
+    assert_eq!(["primary", "replica", "sentinel"].map(count), [1, 2, 3]);
+    output(on_urls(std::slice::from_ref(&url)), run("k", &["true"])).expect(0);
+
+    let address = |server: &serde_json::Value| -> SocketAddr {
+        let url = server["url"].as_str().unwrap();
+        url.strip_prefix("redis://").unwrap().parse().unwrap()
+    };
+    let addresses: Vec<SocketAddr> = servers().iter().map(address).collect();
+    for dying in [addresses[0], addresses[3]] {
+        let mut wire = Wire::connect(dying, Duration::from_secs(10)).unwrap();
+        drop(wire.call(&["SHUTDOWN", "NOSAVE"]));
+    }
+    let replaced = || {
+        pause(Duration::from_millis(200));
+        master()["state"] == "running"
+    };
+    assert!(eventually(Duration::from_secs(60), replaced));
+    let again = local.ask("start --count 1");
+    assert_eq!(again.expect(0).out, export);
+    assert!(again.err.contains("2 had died"), "{again:?}");
+    assert!(again.err.contains("--count 1 is ignored"), "{again:?}");
+    assert_eq!(servers()[0]["role"], "replica");
+    assert!(servers().iter().all(|server| server["state"] == "running"));
+
+    let stopped = local.ask("stop");
+    assert!(
+        stopped.expect(0).err.contains("Sentinel group"),
+        "{stopped:?}"
+    );
+    assert!(addresses.iter().all(|one| TcpStream::connect(one).is_err()));
+    assert!(!std::path::Path::new(&local.dir()).exists());
 }
 
 #[test]

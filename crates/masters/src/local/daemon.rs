@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use super::LocalMaster;
 use super::error::LocalError;
+use super::group;
 use super::state::{Identity, Record, State};
 use crate::clock::{eventually, poll};
 use crate::ports::free_port;
@@ -46,10 +47,12 @@ pub(super) fn refuse_old(program: &Path) -> Result<(), LocalError> {
 }
 
 /// Starts `count` servers, saving the state before and after each. Rolls back on error.
-pub(super) fn start(dir: &Path, program: PathBuf, count: usize) -> Result<State, LocalError> {
-    let mut state = State::new(program);
+pub(super) fn start(dir: &Path, mut state: State, count: usize) -> Result<State, LocalError> {
     state.write(dir)?;
-    let started = (0..count).try_for_each(|_| start_one(dir, &mut state));
+    let mut started = (0..count).try_for_each(|_| start_one(dir, &mut state));
+    if state.is_group() {
+        started = started.and_then(|()| group::await_replicas(&state));
+    }
     if let Err(error) = started {
         end(dir, &state)?;
         state.remove(dir)?;
@@ -72,7 +75,7 @@ fn start_one(dir: &Path, state: &mut State) -> Result<(), LocalError> {
         fs::create_dir_all(&home).map_err(LocalError::io(&home))?;
         state.masters.push(record);
         state.write(dir)?;
-        let log = match launch(&state.program, port, &home)? {
+        let log = match launch(state, state.masters.len() - 1, &home)? {
             Ok(process) => {
                 if let Some(record) = state.masters.last_mut() {
                     record.process = Some(process);
@@ -107,7 +110,7 @@ pub(super) fn revive(dir: &Path, state: &mut State, ports: &[u16]) -> Result<(),
         // Truncate the log, so that old errors are not attributed to this start.
         let log = home.join("log");
         fs::write(&log, "").map_err(LocalError::io(&log))?;
-        let process = launch(&state.program, port, &home)?.map_err(|log| LocalError::NotReady {
+        let process = launch(state, index, &home)?.map_err(|log| LocalError::NotReady {
             port,
             log: tail(&log),
         })?;
@@ -118,7 +121,12 @@ pub(super) fn revive(dir: &Path, state: &mut State, ports: &[u16]) -> Result<(),
 }
 
 /// Starts one server as a daemon. The inner error is its log.
-fn launch(program: &Path, port: u16, home: &Path) -> Result<Result<Identity, String>, LocalError> {
+fn launch(
+    state: &State,
+    index: usize,
+    home: &Path,
+) -> Result<Result<Identity, String>, LocalError> {
+    let (program, port) = (&state.program, state.masters[index].port);
     let log = home.join("log");
     let mut args: Vec<OsString> = [
         "--daemonize",
@@ -142,6 +150,9 @@ fn launch(program: &Path, port: u16, home: &Path) -> Result<Result<Identity, Str
     ]);
     args.extend(["--pidfile".into(), home.join("pid").into()]);
     let mut command = Command::new(program);
+    if state.is_group() {
+        command.args(group::arguments(state, index, home)?);
+    }
     command
         .args(args)
         .stdin(Stdio::null())
@@ -166,23 +177,30 @@ fn launch(program: &Path, port: u16, home: &Path) -> Result<Result<Identity, Str
 /// Identifies the server on `port`, provided that its working directory is `home`.
 fn recognise(port: u16, home: &Path) -> Option<Identity> {
     let mut wire = Wire::connect(address(port), PROBE_TIMEOUT).ok()?;
-    let Reply::Array(dir) = wire.call(&["CONFIG", "GET", "dir"]).ok()? else {
-        return None;
+    let info = wire.call(&["INFO", "server"]).ok()?.text();
+    let field = |name| info.lines().find_map(|line| line.strip_prefix(name));
+    let is_ours = match wire.call(&["CONFIG", "GET", "dir"]) {
+        Ok(Reply::Array(dir)) => Path::new(&dir.get(1)?.text()) == home,
+        // A Sentinel has no CONFIG.
+        _ => Path::new(field("config_file:")?).parent() == Some(home),
     };
-    if Path::new(&dir.get(1)?.text()) != home {
+    if !is_ours {
         return None;
     }
-    let info = wire.call(&["INFO", "server"]).ok()?.text();
-    let pid: u32 = info
-        .lines()
-        .find_map(|line| line.trim_end().strip_prefix("process_id:")?.parse().ok())?;
+    let pid: u32 = field("process_id:")?.parse().ok()?;
     Some(Identity {
         pid,
         started: start_time(pid)?,
     })
 }
 
-/// The current status of every recorded master.
+/// A server's reply as text, or `None` if it does not answer or reports an error.
+pub(super) fn ask(port: u16, command: &[&str]) -> Option<String> {
+    let mut wire = Wire::connect(address(port), PROBE_TIMEOUT).ok()?;
+    Some(wire.call(command).ok()?.text())
+}
+
+/// The current status of every recorded server.
 pub(super) fn statuses(dir: &Path, state: &State) -> Vec<LocalMaster> {
     state
         .masters
@@ -197,9 +215,7 @@ fn status_of(dir: &Path, state: &State, record: &Record) -> LocalMaster {
         .clone()
         .or_else(|| recognise(record.port, &record.home(dir)));
     let alive = process.as_ref().is_some_and(is_alive);
-    let answering = alive
-        && Wire::connect(address(record.port), PROBE_TIMEOUT)
-            .is_ok_and(|mut wire| wire.call(&["PING"]).is_ok());
+    let answering = alive && ask(record.port, &["PING"]).is_some();
     LocalMaster {
         port: record.port,
         pid: process.map(|process| process.pid).unwrap_or_default(),

@@ -13,6 +13,7 @@
 mod daemon;
 mod error;
 mod folder;
+mod group;
 mod state;
 
 use std::path::{Path, PathBuf};
@@ -22,6 +23,7 @@ use serde::Serialize;
 pub use self::error::LocalError;
 use self::folder::Folder;
 pub use self::folder::default_dir;
+pub use self::group::Role;
 use self::state::State;
 use crate::program::Flavour;
 
@@ -29,6 +31,8 @@ use crate::program::Flavour;
 const COUNT_MAX: usize = 99;
 
 /// The current status of a local master.
+///
+/// A Sentinel group is one master, with the URL of the group and the port and process of its primary.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct LocalMaster {
     /// Its port on 127.0.0.1.
@@ -50,7 +54,7 @@ pub struct LocalMaster {
 pub struct Started {
     /// `false` if masters were already running, in which case the requested count was ignored.
     pub fresh: bool,
-    /// The ports of dead masters that were restarted, with no data.
+    /// The ports of dead servers that were restarted, with no data.
     pub revived: Vec<u16>,
     /// The state directory.
     pub dir: PathBuf,
@@ -68,12 +72,22 @@ pub struct Started {
 /// * a server fails to start, in which case the other new servers are stopped;
 /// * a file operation fails.
 pub fn start(count: usize, dir: Option<&Path>) -> Result<Started, LocalError> {
-    start_program(Flavour::Redis.available(), count, dir)
+    start_program(Flavour::Redis.available(), count, false, dir)
+}
+
+/// Starts a primary, two replicas and three Sentinels, and waits until the replicas are in sync.
+/// If some servers are already running, only restarts the dead ones.
+///
+/// # Errors
+/// As [`start`].
+pub fn start_sentinel(dir: Option<&Path>) -> Result<Started, LocalError> {
+    start_program(Flavour::Redis.available(), group::SERVERS, true, dir)
 }
 
 fn start_program(
     program: Option<PathBuf>,
     count: usize,
+    group: bool,
     dir: Option<&Path>,
 ) -> Result<Started, LocalError> {
     if !(1..=COUNT_MAX).contains(&count) {
@@ -86,14 +100,16 @@ fn start_program(
         Folder::lock(&chosen(dir), true)?.ok_or_else(|| LocalError::Missing(chosen(dir)))?;
     let dir = folder.path().to_owned();
     if let Some(mut state) = State::read(&dir)? {
-        let masters = daemon::statuses(&dir, &state);
-        if masters.iter().any(|master| master.alive) {
-            let dead = masters.iter().filter(|master| !master.alive);
-            let revived: Vec<u16> = dead.map(|master| master.port).collect();
+        let servers = daemon::statuses(&dir, &state);
+        // An interrupted start leaves a group that cannot be used.
+        let is_whole = !state.is_group() || servers.len() == group::SERVERS;
+        if is_whole && servers.iter().any(|server| server.alive) {
+            let dead = servers.iter().filter(|server| !server.alive);
+            let revived: Vec<u16> = dead.map(|server| server.port).collect();
             daemon::revive(&dir, &mut state, &revived)?;
             return Ok(Started {
                 fresh: false,
-                masters: daemon::statuses(&dir, &state),
+                masters: masters(&dir, &state),
                 revived,
                 dir,
             });
@@ -104,12 +120,12 @@ fn start_program(
     let state = program
         .ok_or(LocalError::NoProgram)
         .and_then(|program| daemon::refuse_old(&program).map(|()| program))
-        .and_then(|program| daemon::start(&dir, program, count));
+        .and_then(|program| daemon::start(&dir, State::new(program, group), count));
     match state {
         Ok(state) => Ok(Started {
             fresh: true,
             revived: Vec::new(),
-            masters: daemon::statuses(&dir, &state),
+            masters: masters(&dir, &state),
             dir,
         }),
         Err(error) => {
@@ -132,7 +148,7 @@ pub fn stop(dir: Option<&Path>) -> Result<Vec<LocalMaster>, LocalError> {
     let Some(state) = State::read(folder.path())? else {
         return Ok(Vec::new());
     };
-    let mut masters = daemon::statuses(folder.path(), &state);
+    let mut masters = masters(folder.path(), &state);
     masters.retain(|master| master.alive);
     daemon::end(folder.path(), &state)?;
     state.remove(folder.path())?;
@@ -151,8 +167,37 @@ pub fn status(dir: Option<&Path>) -> Result<Vec<LocalMaster>, LocalError> {
         return Ok(Vec::new());
     }
     Ok(State::read(&path)?
-        .map(|state| daemon::statuses(&path, &state))
+        .map(|state| masters(&path, &state))
         .unwrap_or_default())
+}
+
+/// Each server of the recorded Sentinel group; empty if there is no such group.
+///
+/// # Errors
+/// As [`status`].
+pub fn group_servers(dir: Option<&Path>) -> Result<Vec<(Role, LocalMaster)>, LocalError> {
+    let path = chosen(dir);
+    if !folder::is_ours(&path)? {
+        return Ok(Vec::new());
+    }
+    let group = State::read(&path)?.filter(State::is_group);
+    let servers = group.map(|state| daemon::statuses(&path, &state));
+    let with_role = |(index, server)| (group::role(index, &server), server);
+    Ok(servers
+        .into_iter()
+        .flatten()
+        .enumerate()
+        .map(with_role)
+        .collect())
+}
+
+fn masters(dir: &Path, state: &State) -> Vec<LocalMaster> {
+    let servers = daemon::statuses(dir, state);
+    if state.is_group() {
+        Vec::from_iter(group::as_master(state, &servers))
+    } else {
+        servers
+    }
 }
 
 fn chosen(dir: Option<&Path>) -> PathBuf {
@@ -167,7 +212,7 @@ mod tests {
     fn without_a_program_the_error_says_how_to_get_one() {
         let parent = tempfile::tempdir().unwrap();
         let dir = parent.path().join("masters");
-        let error = start_program(None, 3, Some(&dir)).unwrap_err();
+        let error = start_program(None, 3, false, Some(&dir)).unwrap_err();
         assert!(matches!(error, LocalError::NoProgram));
         assert!(error.to_string().contains("install"), "{error}");
         assert!(!dir.exists());
@@ -181,7 +226,7 @@ mod tests {
         let printed = "Redis server v=5.0.14 sha=00000000:0 malloc=jemalloc-5.2.1 bits=64";
         std::fs::write(&program, format!("#!/bin/sh\necho '{printed}'\n")).unwrap();
         std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).unwrap();
-        let error = start_program(Some(program), 3, Some(&dir)).unwrap_err();
+        let error = start_program(Some(program), 3, false, Some(&dir)).unwrap_err();
         assert!(error.to_string().contains("Redis 5.0.14"), "{error}");
         assert!(!dir.exists());
     }
@@ -190,7 +235,7 @@ mod tests {
     fn a_program_that_does_not_come_up_leaves_nothing() {
         let parent = tempfile::tempdir().unwrap();
         let dir = parent.path().join("masters");
-        let error = start_program(Some("/bin/false".into()), 3, Some(&dir)).unwrap_err();
+        let error = start_program(Some("/bin/false".into()), 3, false, Some(&dir)).unwrap_err();
         assert!(matches!(error, LocalError::NotReady { .. }), "{error}");
         assert!(!dir.exists());
     }

@@ -11,7 +11,9 @@ use super::folder::owned;
 
 pub(super) const STATE: &str = "masters.json";
 const STATE_NEW: &str = "masters.json.new";
-const VERSION: u32 = 1;
+const INDEPENDENT: u32 = 1;
+/// A version of its own, so that earlier releases reject it instead of listing six masters.
+const SENTINEL_GROUP: u32 = 2;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Record {
@@ -36,12 +38,17 @@ pub(super) struct State {
 }
 
 impl State {
-    pub(super) fn new(program: PathBuf) -> Self {
+    pub(super) fn new(program: PathBuf, group: bool) -> Self {
         Self {
-            version: VERSION,
+            version: if group { SENTINEL_GROUP } else { INDEPENDENT },
             program,
             masters: Vec::new(),
         }
+    }
+
+    /// Whether the records are the servers of one [Sentinel group](super::group).
+    pub(super) fn is_group(&self) -> bool {
+        self.version == SENTINEL_GROUP
     }
 
     pub(super) fn read(dir: &Path) -> Result<Option<Self>, LocalError> {
@@ -62,7 +69,7 @@ impl State {
         }
         let bytes = fs::read(&file).map_err(LocalError::io(&file))?;
         let state: Self = serde_json::from_slice(&bytes).map_err(|error| bad(error.to_string()))?;
-        if state.version == VERSION {
+        if [INDEPENDENT, SENTINEL_GROUP].contains(&state.version) {
             Ok(Some(state))
         } else {
             Err(bad(format!("unsupported version {}", state.version)))

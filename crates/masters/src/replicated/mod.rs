@@ -12,6 +12,7 @@ use std::time::Duration;
 pub use self::cluster::{Cluster, Migration};
 pub use self::group::Group;
 pub use self::sentinel::SentinelGroup;
+pub(crate) use self::sentinel::{NAME as SENTINEL_NAME, configuration as sentinel_configuration};
 use crate::clock::pause;
 use crate::resp::Reply;
 use crate::server::Server;
@@ -23,7 +24,7 @@ const PEER: &str = "peer";
 /// Generous, because Sentinel 6 polls only every 10 s.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Each poll opens connections to several servers, so it is slower than the crate's usual one.
-const POLL_PERIOD: Duration = Duration::from_millis(25);
+const POLL_PERIOD: Duration = Duration::from_millis(50);
 
 /// Adds what every data node needs.
 fn data_node(settings: &ServerBuilder) -> ServerBuilder {

@@ -9,7 +9,7 @@ use crate::resp::Reply;
 use crate::server::Server;
 use crate::start::ServerBuilder;
 
-const NAME: &str = "locks";
+pub(crate) const NAME: &str = "locks";
 /// Longer than any test, so that only [`SentinelGroup::await_failover`] starts a failover.
 const NEVER_DOWN_MS: u32 = 600_000;
 /// It applies to the replicas too, which must not seem down on a busy host.

@@ -1,0 +1,132 @@
+//! The servers of a local Sentinel group: one primary, two replicas and three Sentinels.
+//!
+//! Together they are one master. Data nodes are recorded before Sentinels, the first primary first.
+
+use std::ffi::OsString;
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use serde::Serialize;
+
+use super::LocalMaster;
+use super::daemon::ask;
+use super::error::LocalError;
+use super::state::{Record, State};
+use crate::clock::eventually;
+use crate::replicated::{SENTINEL_NAME, sentinel_configuration};
+
+const REPLICAS: usize = 2;
+const NODES: usize = 1 + REPLICAS;
+pub(super) const SERVERS: usize = NODES + 3;
+/// Short, so that a failover is quick to try. Sentinel's default is 30 s.
+const DOWN_AFTER_MS: u32 = 2000;
+const SYNC_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// What a server of a Sentinel group is at the moment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub enum Role {
+    /// A data node that reports being a primary.
+    Primary,
+    /// A data node that reports being a replica.
+    Replica,
+    /// A data node that does not answer.
+    Unknown,
+    /// A Sentinel.
+    Sentinel,
+}
+
+/// The first arguments for the server at `index`. Writes a new Sentinel's configuration.
+pub(super) fn arguments(
+    state: &State,
+    index: usize,
+    home: &Path,
+) -> Result<Vec<OsString>, LocalError> {
+    let ports = ports(&state.masters);
+    if index >= NODES {
+        let file = home.join("sentinel.conf");
+        if !file.exists() {
+            let text = sentinel_configuration(ports[0], &ports[1..NODES], DOWN_AFTER_MS);
+            fs::write(&file, text).map_err(LocalError::io(&file))?;
+        }
+        return Ok(vec![file.into(), "--sentinel".into()]);
+    }
+    let mut args = vec!["--repl-diskless-sync-delay".into(), "0".into()];
+    let primary = named_primary(state).or_else(|| acting_primary(state));
+    let primary = primary.unwrap_or(ports[0]);
+    // Unlike the command REPLICAOF, this leaves no sign of an earlier history, which clients would quarantine.
+    if primary != ports[index] {
+        args.extend(["--replicaof", "127.0.0.1", &primary.to_string()].map(Into::into));
+    }
+    Ok(args)
+}
+
+/// Waits until a new group can confirm writes.
+pub(super) fn await_replicas(state: &State) -> Result<(), LocalError> {
+    let ports = ports(&state.masters);
+    for &port in &ports[1..NODES] {
+        let in_sync = || {
+            replication(port).contains("master_link_status:up")
+                && replication(ports[0]).contains(&format!("port={port},state=online"))
+        };
+        if !eventually(SYNC_TIMEOUT, in_sync) {
+            let log = "it did not synchronize with the primary".to_owned();
+            return Err(LocalError::NotReady { port, log });
+        }
+    }
+    Ok(())
+}
+
+/// The group as one master, with the port and process of its primary.
+pub(super) fn as_master(state: &State, servers: &[LocalMaster]) -> Option<LocalMaster> {
+    let named = named_primary(state);
+    let primary = servers.iter().find(|server| Some(server.port) == named);
+    let host = |sentinel: &LocalMaster| format!("127.0.0.1:{}", sentinel.port);
+    let hosts: Vec<String> = servers.iter().skip(NODES).map(host).collect();
+    let hosts = hosts.join(",");
+    Some(LocalMaster {
+        url: format!("redis+sentinel://{hosts}/{SENTINEL_NAME}?replicas={REPLICAS}"),
+        alive: servers.iter().any(|server| server.alive),
+        answering: primary.is_some_and(|primary| primary.answering),
+        ..primary.or(servers.first())?.clone()
+    })
+}
+
+pub(super) fn role(index: usize, server: &LocalMaster) -> Role {
+    if index >= NODES {
+        return Role::Sentinel;
+    }
+    let info = server.answering.then(|| replication(server.port));
+    match info.unwrap_or_default() {
+        info if info.contains("role:master") => Role::Primary,
+        info if info.contains("role:slave") => Role::Replica,
+        _ => Role::Unknown,
+    }
+}
+
+/// The primary's port according to the first Sentinel that answers.
+fn named_primary(state: &State) -> Option<u16> {
+    let question = ["SENTINEL", "GET-MASTER-ADDR-BY-NAME", SENTINEL_NAME];
+    let mut sentinels = state.masters.iter().skip(NODES);
+    sentinels.find_map(|sentinel| {
+        ask(sentinel.port, &question)?
+            .rsplit(' ')
+            .next()?
+            .parse()
+            .ok()
+    })
+}
+
+fn acting_primary(state: &State) -> Option<u16> {
+    let mut nodes = ports(&state.masters).into_iter().take(NODES);
+    nodes.find(|port| replication(*port).contains("role:master"))
+}
+
+fn replication(port: u16) -> String {
+    ask(port, &["INFO", "replication"]).unwrap_or_default()
+}
+
+fn ports(records: &[Record]) -> Vec<u16> {
+    records.iter().map(|record| record.port).collect()
+}
