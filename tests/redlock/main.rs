@@ -27,6 +27,7 @@ mod kinds;
 mod lifecycle;
 mod owner;
 mod recovery;
+mod replicated;
 mod restarts;
 mod split_votes;
 

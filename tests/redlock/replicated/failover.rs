@@ -1,0 +1,232 @@
+//! Each kind of failover, on Sentinel and on a cluster: one holder at a time, and progress afterwards.
+
+use super::contention::Contention;
+use super::{KEY, SOON, T, acquire, admit, admitted, builder, connect, has_key};
+use crate::restarts::faults;
+use crate::support::{block_on, eventually, secs};
+use quorumlock::{FaultKind, Released};
+use quorumlock_masters::{Cluster, Relay, Rule, SentinelGroup, Server, Stopwatch};
+
+/// What the scenarios need of a group with two replicas.
+trait Deployment {
+    fn start() -> Self;
+    fn url(&self) -> String;
+    /// The first primary.
+    fn first(&self) -> &Server {
+        &self.nodes()[0]
+    }
+    /// The nodes of the group, the first primary first.
+    fn nodes(&self) -> &[Server];
+    /// A URL that leads to the first primary whatever the rest of the deployment says.
+    fn pinned_url(&self) -> String;
+    /// A URL for a client on the first primary's side, and the relays that a partition silences.
+    fn near_url(&self) -> (String, Vec<Relay>);
+    fn isolate_first(&self);
+    fn heal_first(&self);
+    fn await_failover(&self);
+    fn force_failover(&self) -> &Server;
+    fn await_replicas(&self);
+}
+
+impl Deployment for SentinelGroup {
+    fn start() -> Self {
+        Self::start(2)
+    }
+    fn url(&self) -> String {
+        self.url()
+    }
+    fn nodes(&self) -> &[Server] {
+        self
+    }
+    fn pinned_url(&self) -> String {
+        (**self).url(0)
+    }
+    fn near_url(&self) -> (String, Vec<Relay>) {
+        let relays = Vec::from_iter(self.sentinels().iter().map(|one| Relay::to(one.address())));
+        let hosts = Vec::from_iter(relays.iter().map(|relay| relay.address().to_string()));
+        let url = format!("redis+sentinel://{}/locks?replicas=2", hosts.join(","));
+        (url, relays)
+    }
+    fn isolate_first(&self) {
+        self.isolate(0);
+    }
+    fn heal_first(&self) {
+        self.heal(0);
+    }
+    fn await_failover(&self) {
+        self.await_failover();
+    }
+    fn force_failover(&self) -> &Server {
+        &self[self.force_failover()]
+    }
+    fn await_replicas(&self) {
+        self.await_replicas();
+    }
+}
+
+/// The prefix's slot is in the first shard.
+impl Deployment for Cluster {
+    fn start() -> Self {
+        let cluster = Self::start(2);
+        assert_eq!(cluster.primary(KEY), 0);
+        cluster
+    }
+    fn url(&self) -> String {
+        self.url()
+    }
+    fn nodes(&self) -> &[Server] {
+        &self[..3]
+    }
+    fn pinned_url(&self) -> String {
+        format!("redis+cluster://{}?replicas=2", self[0].address())
+    }
+    fn near_url(&self) -> (String, Vec<Relay>) {
+        (self.pinned_url(), Vec::new())
+    }
+    fn isolate_first(&self) {
+        self.isolate(0);
+    }
+    fn heal_first(&self) {
+        self.heal(0);
+    }
+    fn await_failover(&self) {
+        self.await_failover(KEY);
+    }
+    fn force_failover(&self) -> &Server {
+        &self[self.force_failover(KEY)]
+    }
+    fn await_replicas(&self) {
+        self.await_replicas();
+    }
+}
+
+async fn contended<D: Deployment>() -> (D, Contention) {
+    let site = D::start();
+    admit(builder(&site.url(), T)).await;
+    let contention = Contention::start(&site.url(), &site.pinned_url()).await;
+    (site, contention)
+}
+
+async fn killed_primary<D: Deployment>() {
+    let (site, mut contention) = contended::<D>().await;
+    let guard = contention.hold(&site.url()).await;
+    site.first().kill();
+    site.await_failover();
+    contention.outlast(&guard).await;
+    site.first().restart();
+    contention.verify().await;
+}
+
+async fn forced_failover<D: Deployment>() {
+    let (site, mut contention) = contended::<D>().await;
+    let guard = contention.hold(&site.pinned_url()).await;
+    site.force_failover();
+    contention.outlast(&guard).await;
+    contention.verify().await;
+}
+
+async fn paused_primary<D: Deployment>() {
+    let (site, mut contention) = contended::<D>().await;
+    let guard = contention.hold(&site.url()).await;
+    site.first().pause();
+    site.await_failover();
+    contention.outlast(&guard).await;
+    // It wakes as a primary, with grants to make, while the new one is in use.
+    site.first().resume();
+    contention.verify().await;
+}
+
+async fn holder_left_with_the_old_primary<D: Deployment>() {
+    let (site, mut contention) = contended::<D>().await;
+    let (near, relays) = site.near_url();
+    let guard = contention.hold(&near).await;
+    relays.iter().for_each(|relay| relay.both(Rule::Hold));
+    site.isolate_first();
+    site.await_failover();
+    let survived = contention.outlast(&guard).await;
+    site.first()
+        .command(&["SET", "{locks}:stale", "1"])
+        .unwrap();
+    site.heal_first();
+    contention.verify().await;
+    // A cluster client also asks the replicas that it has learned of, and may get away in time.
+    assert!(!survived || relays.is_empty());
+}
+
+async fn failover_and_back<D: Deployment>() {
+    let (site, mut contention) = contended::<D>().await;
+    let guard = contention.hold(&site.pinned_url()).await;
+    site.force_failover();
+    site.await_replicas();
+    assert_eq!(site.force_failover().port(), site.first().port());
+    contention.outlast(&guard).await;
+    contention.verify().await;
+}
+
+async fn holder_survives_a_short_failover<D: Deployment>() {
+    let (site, ttl) = (D::start(), secs(15));
+    let guard = acquire(&admitted(&site.url(), ttl).await, "a").await;
+    let watch = Stopwatch::start();
+    let everywhere = || site.nodes().iter().all(|node| has_key(node, KEY));
+    assert!(eventually(SOON, everywhere).await);
+    site.first().kill();
+    site.await_failover();
+
+    let extended = || watch.elapsed() + guard.remaining() > ttl + secs(1);
+    assert!(
+        eventually(ttl, extended).await && guard.is_held(),
+        "{guard:?}"
+    );
+    let other = connect(&site.url(), ttl).await;
+    let refused = other.lock("b").try_acquire().await.unwrap_err();
+    assert_eq!(faults(&refused), [Some(FaultKind::Quarantined)]);
+    assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
+}
+
+macro_rules! on_both {
+    ($($scenario:ident),*) => {$(
+        mod $scenario {
+            #[test]
+            fn sentinel() {
+                super::block_on(super::$scenario::<super::SentinelGroup>());
+            }
+
+            #[test]
+            fn cluster() {
+                super::block_on(super::$scenario::<super::Cluster>());
+            }
+        }
+    )*};
+}
+
+on_both!(
+    killed_primary,
+    forced_failover,
+    paused_primary,
+    holder_left_with_the_old_primary,
+    failover_and_back,
+    holder_survives_a_short_failover
+);
+
+#[test]
+fn slot_migration() {
+    block_on(async {
+        let (cluster, mut contention) = contended::<Cluster>().await;
+        for marker_first in [false, true] {
+            let guard = contention.hold(&cluster.url()).await;
+            let migration = cluster.migrate(KEY);
+            if marker_first {
+                let keys = cluster[cluster.primary(KEY)].keys();
+                let is_marker = |key: &&Vec<u8>| String::from_utf8_lossy(key).contains(":member");
+                migration.move_key(keys.iter().find(is_marker).unwrap());
+            } else {
+                migration.move_key(KEY);
+            }
+            // Every handle retries several times while the keys are on two nodes.
+            tokio::time::sleep(T / 2).await;
+            migration.finish();
+            contention.outlast(&guard).await;
+        }
+        contention.verify().await;
+    });
+}

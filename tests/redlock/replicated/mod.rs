@@ -1,0 +1,63 @@
+//! A replicated group as one master, on real replicas, Sentinels and clusters.
+//!
+//! The harness blocks while it fails over, so tests use `block_on`, whose tasks run on other threads.
+
+mod cluster;
+mod confirmation;
+mod contention;
+mod discovery;
+mod failover;
+#[cfg(feature = "tls")]
+mod tls;
+
+use crate::support::secs;
+use quorumlock::{Builder, Guard, Redlock, Restarts};
+use quorumlock_masters::Server;
+use std::time::Duration;
+
+/// A maximum TTL short enough for a test to wait out.
+const T: Duration = secs(2);
+/// Within this time, on a loaded machine, what is not timed has happened.
+const SOON: Duration = secs(30);
+const PREFIX: &str = "{locks}:";
+/// The key of the resource `a`.
+const KEY: &str = "{locks}:a";
+
+fn builder(url: &str, max_ttl: Duration) -> Builder {
+    Redlock::builder()
+        .master(url)
+        .prefix(PREFIX)
+        .max_ttl(max_ttl)
+        .attempt_timeout(max_ttl / 4)
+        .connect_timeout(secs(5))
+}
+
+async fn connect(url: &str, max_ttl: Duration) -> Redlock {
+    builder(url, max_ttl).connect().await.unwrap()
+}
+
+/// Spares a new cluster its quarantine, as `masters admit` does: before any client has judged it.
+async fn admit(client: Builder) {
+    let redlock = client.restarts(Restarts::Off).connect().await.unwrap();
+    redlock.admit_masters(&[0]).await.unwrap();
+}
+
+async fn admitted(url: &str, max_ttl: Duration) -> Redlock {
+    admit(builder(url, max_ttl)).await;
+    connect(url, max_ttl).await
+}
+
+async fn acquire(redlock: &Redlock, resource: &str) -> Guard {
+    redlock.lock(resource).wait(SOON).acquire().await.unwrap()
+}
+
+/// Also works on a cluster's replicas, which redirect commands that name a key.
+fn has_key(server: &Server, key: &str) -> bool {
+    server.keys().iter().any(|found| found == key.as_bytes())
+}
+
+/// Runs a command whose arguments contain no spaces.
+fn command(server: &Server, line: &str) -> String {
+    let args: Vec<&str> = line.split(' ').collect();
+    server.command(&args).unwrap().text()
+}
