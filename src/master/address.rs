@@ -125,6 +125,33 @@ impl MasterAddress {
         credentials: Option<&Credentials>,
         timeout: Duration,
     ) -> Result<impl ConnectionLike + Clone + Send + use<>, Fault> {
+        let endpoint = self.locate(credentials, timeout).await?;
+        let open =
+            |endpoint: Endpoint| async move { super::open::open(&endpoint, timeout, || ()).await };
+        endpoint.log_in(timeout, open).await
+    }
+
+    /// The plain address of the present primary, for `quorumlock doctor`.
+    ///
+    /// # Errors
+    /// The address is invalid, or nobody names a primary.
+    ///
+    /// # Cancel safety
+    /// Dropping the future closes what was opened.
+    #[doc(hidden)]
+    pub async fn primary(
+        &self,
+        credentials: Option<&Credentials>,
+        timeout: Duration,
+    ) -> Result<Self, Fault> {
+        Ok(Self::new(Ok(self.locate(credentials, timeout).await?)))
+    }
+
+    async fn locate(
+        &self,
+        credentials: Option<&Credentials>,
+        timeout: Duration,
+    ) -> Result<Endpoint, Fault> {
         let unusable = |reason: &str| Fault::with_detail(FaultKind::WrongPlace, reason);
         let (mut endpoint, _) = self.clone().resolve().map_err(|reason| unusable(&reason))?;
         if let Some(obstacle) = endpoint.obstacle() {
@@ -134,10 +161,7 @@ impl MasterAddress {
             endpoint = endpoint.with_credentials(credentials);
         }
         let group = self.to_group().map_err(|reason| unusable(&reason))?;
-        let endpoint = Box::pin(group.locate(&endpoint, timeout)).await?;
-        let open =
-            |endpoint: Endpoint| async move { super::open::open(&endpoint, timeout, || ()).await };
-        endpoint.log_in(timeout, open).await
+        Box::pin(group.locate(&endpoint, timeout)).await
     }
 
     /// Trusts only these certificates, unless there are none.

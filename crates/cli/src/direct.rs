@@ -21,7 +21,9 @@ use crate::settings::Settings;
 pub(crate) struct Entry {
     /// The address as it is shown, without user or password.
     pub(crate) address: String,
-    master: MasterAddress,
+    pub(crate) master: MasterAddress,
+    /// Where connections go: `master`, or the primary that [`Entry::locate`] has found for it.
+    server: MasterAddress,
     /// Those of the masters file, which may be newer than the address's.
     credentials: Option<Credentials>,
     info: ConnectionInfo,
@@ -53,7 +55,7 @@ pub(crate) fn entries(settings: &Settings) -> Result<Vec<Entry>, Failure> {
         })?;
         let address = match info.addr() {
             ConnectionAddr::Unix(path) => format!("unix:{}", names::show_path(path)),
-            addr => addr.to_string(),
+            _ => master.to_string(),
         };
         let credentials = current.as_ref().and_then(|list| list.credentials(&address));
         let info = match &credentials {
@@ -63,6 +65,7 @@ pub(crate) fn entries(settings: &Settings) -> Result<Vec<Entry>, Failure> {
         Ok(Entry {
             address,
             master: master.clone(),
+            server: master.clone(),
             credentials,
             info,
             connect_timeout: settings.connect_timeout(),
@@ -72,6 +75,22 @@ pub(crate) fn entries(settings: &Settings) -> Result<Vec<Entry>, Failure> {
 }
 
 impl Entry {
+    /// The same entry, fixed to its present primary so that all readings are of one server.
+    pub(crate) async fn locate(&self) -> QueryResult<Self> {
+        let found = self
+            .master
+            .primary(self.credentials.as_ref(), self.connect_timeout)
+            .await;
+        let server = found.map_err(|fault| query_error(&fault, self.password().unwrap_or("")))?;
+        let located = server.connection_info().map_err(|_| unreadable())?;
+        Ok(Self {
+            info: self.info.clone().set_addr(located.addr().clone()),
+            server,
+            ..self.clone()
+        })
+    }
+
+    /// For Sentinel and Cluster, the URL's first host unless the entry was located.
     pub(crate) fn addr(&self) -> &ConnectionAddr {
         self.info.addr()
     }
@@ -111,7 +130,7 @@ impl Entry {
     ) -> QueryResult<Connection> {
         let secret = self.password().unwrap_or_default().to_owned();
         match self
-            .master
+            .server
             .open_connection(credentials, self.connect_timeout)
             .await
         {

@@ -248,9 +248,11 @@ scratch key, and measures latency. Each finding has a level:
   ok       the check passed
 
 Exits with 1 if there is a danger, 69 if no quorum answers, and 0 otherwise. It
-writes only scratch keys, which are deleted on exit or expire after 10s.
+writes only scratch keys, which are deleted on exit or expire after 10s, and in
+a replicated group quorumlock:confirm. One sentence says what is guaranteed.
 
-With --json: {worst, quorum, masters: [{index, address, reached, version}],
+With --json: {worst, guarantee: {kind, text}, quorum, masters: [{index, address,
+reached, version, primary, replicas: {configured, connected, confirming}}],
 findings: [{check, level, masters, what, why, mend}], numbers: {acquire_us,
 acquire_worst_us, timeout_ms, least_ttl_ms}}. In a finding, check is a stable
 identifier, masters are counted from 0, and mend is the suggested fix.";

@@ -46,12 +46,14 @@ pub(crate) fn json(value: &Value) -> String {
 
 /// Splits after the first `scheme://` that a master can have.
 fn split_master_url(value: &str) -> Option<(&str, &str)> {
-    const SCHEMES: [&str; 7] = [
+    const SCHEMES: [&str; 9] = [
         "redis",
         "rediss",
         "valkey",
         "valkeys",
         "unix",
+        "+sentinel",
+        "+cluster",
         "postgres",
         "postgresql",
     ];
@@ -153,6 +155,11 @@ mod tests {
             ("redis://:s3cret@a,redis://:s3cret@b", "redis://***@b"),
             ("redis://u:p@ss/w?rd@host", "redis://***@host"),
             ("unix:///a?pass=s3&cret and", "unix:///a?pass=*** and"),
+            (
+                "redis+sentinel://a,b/m?replicas=2&sentinel_password=s3cret and",
+                "redis+sentinel://a,b/m?replicas=2&sentinel_password=*** and",
+            ),
+            ("rediss+cluster://:s3/cret@a,b", "rediss+cluster://***@a,b"),
             ("postgres://a?password=s3@cret", "postgres://***"),
             ("https://u:s3cret@x/@bob", "https://***@x/@bob"),
             ("https://x,REDISS://:s3/cret@a", "https://x,REDISS://***@a"),

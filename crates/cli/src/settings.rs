@@ -110,7 +110,7 @@ impl Settings {
         self.masters_file().filter(|file| file.is_file())
     }
 
-    /// The Redis masters with their certificates; a PostgreSQL server is refused.
+    /// The Redis masters with their certificates and the prefix; a PostgreSQL server is refused.
     pub(crate) fn addresses(&self) -> Result<Vec<MasterAddress>, Failure> {
         self.addresses.get_or_init(|| self.read_addresses()).clone()
     }
@@ -124,7 +124,8 @@ impl Settings {
             authorities,
             identity,
         } = self.certificates()?;
-        let is_tls = |url: &String| url.starts_with("rediss:") || url.starts_with("valkeys:");
+        let is_tls =
+            |url: &String| matches!(url.split([':', '+']).next(), Some("rediss" | "valkeys"));
         if (authorities.is_some() || identity.is_some()) && !urls.iter().any(is_tls) {
             render::warn(
                 "certificates are given, but connections are plaintext: no URL begins with rediss://",
@@ -137,9 +138,10 @@ impl Settings {
         if let Some((certificate, key)) = identity {
             tls = tls.identity(certificate, key);
         }
+        let prefix = self.prefix().unwrap_or_default();
         Ok(urls
             .iter()
-            .map(|url| MasterAddress::from(url).with_tls(&tls))
+            .map(|url| MasterAddress::from(url).with_tls(&tls).with_prefix(prefix))
             .collect())
     }
 

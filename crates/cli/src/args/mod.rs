@@ -67,6 +67,10 @@ pub(crate) struct Globals {
     /// `redis://`, `rediss://` (TLS), `valkey://` or `unix://` URLs, HOST:PORT, or one `postgres://` URL, for `run`
     /// and `status`. An empty entry is refused. Prefer the variable or --masters-file for URLs with passwords: a
     /// command line can be read by others on the host.
+    ///
+    /// A primary with R replicas is one master: `redis://HOST:PORT?replicas=R`,
+    /// `redis+sentinel://HOST:PORT,HOST:PORT/NAME?replicas=R` or `redis+cluster://HOST:PORT,HOST:PORT?replicas=R`.
+    /// A Cluster needs a --prefix with a hash tag, such as `{locks}:`.
     #[arg(long, global = true, value_name = "URL,URL")]
     pub(crate) masters: Option<OsString>,
     /// File with one master URL per line [variable: QUORUMLOCK_MASTERS_FILE]

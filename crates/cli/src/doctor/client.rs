@@ -18,18 +18,22 @@ pub(super) async fn diagnose(settings: &Settings) -> Result<Vec<Diagnosis>, Fail
     Ok(redlock.diagnose(settings.restarts()).await?)
 }
 
-/// Acquires, extends and releases `key` on one master, and returns the error if that fails.
+/// Acquires, extends and releases `key`, which starts with `prefix`, on one master. Returns the error
+/// if that fails.
 pub(super) async fn try_lock(
     master: &MasterAddress,
+    prefix: &[u8],
     key: &[u8],
     timeout: Duration,
 ) -> Option<String> {
     let cycle = async {
         let builder = Redlock::builder()
             .master(master.clone())
+            .prefix(prefix)
             .restarts(Restarts::Off);
         let redlock = builder.attempt_timeout(timeout).connect().await?;
-        let guard = redlock.lock(key).ttl(TTL).try_acquire().await?;
+        let resource = key.strip_prefix(prefix).unwrap_or(key);
+        let guard = redlock.lock(resource).ttl(TTL).try_acquire().await?;
         guard.extend(TTL).await?;
         guard.release().await
     };

@@ -1,16 +1,19 @@
 //! Collects readings from all masters concurrently.
 //!
-//! Writes only scratch keys, which expire if the process is killed before deleting them.
+//! Writes only scratch keys, which expire if the process is killed before deleting them. In a
+//! replicated group, the library also writes the key that it confirms reads with.
 
 use std::net::IpAddr;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use quorumlock::config::Topology;
 use quorumlock::redis::{ConnectionAddr, Value};
 use quorumlock::{Diagnosis, FaultKind, Membership, quorum};
 
 use super::readings::{
     ClockReading, Deployment, Fsync, Info, Location, Master, Server, Stall, UnexpiringKeys,
+    needed_of,
 };
 use super::scratch::Scratch;
 use super::{client, permissions};
@@ -34,13 +37,14 @@ const SAMPLING_LIMIT: Duration = Duration::from_secs(2);
 const STALL: Duration = quorum::MIN_TIMEOUT;
 /// Overall time limit for examining one master.
 const EXAMINE_TIMEOUT: Duration = Duration::from_secs(20);
+/// The longest wait for replicas, well within the lifetime of a scratch key.
+const WAIT_LIMIT: Duration = Duration::from_secs(5);
 /// Number of keys scanned for locks without an expiry.
 const KEYS: usize = 10_000;
 
 /// Examines every configured master.
 pub(super) async fn collect(settings: &Settings, like: &[u8]) -> Result<Deployment, Failure> {
     let entries = direct::entries(settings)?;
-    let addresses = settings.addresses()?;
     let scratch = Scratch::new(settings.prefix().unwrap_or_default(), like);
     // Wait longer than a lock would, so that a slow master is reported as slow rather than down.
     let reply_timeout = settings
@@ -55,9 +59,10 @@ pub(super) async fn collect(settings: &Settings, like: &[u8]) -> Result<Deployme
             Some(failure.message),
         ),
     };
-    let examined = entries.iter().enumerate().map(async |(index, entry)| {
+    let located = join_all(entries.iter().map(Entry::locate)).await;
+    let examined = located.iter().enumerate().map(async |(index, entry)| {
         let examining = examine(
-            entry,
+            entry.as_ref().map_err(QueryError::clone)?,
             &diagnoses[index],
             &scratch,
             index,
@@ -72,7 +77,15 @@ pub(super) async fn collect(settings: &Settings, like: &[u8]) -> Result<Deployme
     // Finish each phase on all masters first, so that sampling is undisturbed and every scratch key
     // exists before duplicates are probed.
     on_each(&mut examined, async |index, conn, server| {
-        measure(conn, server, &scratch, index).await;
+        let replicas = entries[index].master.replicas().unwrap_or(0);
+        let wait = (reply_timeout / 4 * 3).min(WAIT_LIMIT);
+        if replicas > 0 {
+            // Waiting for one that is not connected would only use up the timeout.
+            let connected = server.info.as_ref().ok().and_then(Info::replicas);
+            let expected = connected.unwrap_or(replicas).min(replicas);
+            server.confirmations = scratch.confirm(conn, index, expected, wait).await;
+        }
+        measure(conn, server, &scratch, index, needed_of(replicas), wait).await;
     })
     .await;
     on_each(&mut examined, async |index, conn, server| {
@@ -84,7 +97,8 @@ pub(super) async fn collect(settings: &Settings, like: &[u8]) -> Result<Deployme
         if may_delete(&server.diagnosis) {
             let key = scratch.key(all + index);
             server.lock_error = client::try_lock(
-                &addresses[index],
+                &entries[index].master,
+                prefix,
                 &key,
                 reply_timeout.max(settings.connect_timeout()),
             )
@@ -92,24 +106,38 @@ pub(super) async fn collect(settings: &Settings, like: &[u8]) -> Result<Deployme
         }
     })
     .await;
-    let locations = join_all(entries.iter().map(resolve)).await;
-    let masters = entries.into_iter().zip(locations).zip(examined);
-    let master =
-        |((entry, location), result): ((Entry, Location), QueryResult<(Connection, Server)>)| {
-            Master {
-                address: entry.address.clone(),
-                location,
-                database: entry.database(),
-                server: result.map(|(_, server)| server),
-            }
-        };
+    let masters = entries.iter().zip(&located).zip(examined);
+    let masters = masters.map(|((entry, located), result)| {
+        describe(
+            entry,
+            located.as_ref().ok(),
+            result.map(|(_, server)| server),
+        )
+    });
     Ok(Deployment {
         longest_ttl: settings.max_ttl().unwrap_or(DEFAULT_MAX_TTL),
         refusal,
         timeout: settings.timeout(),
         restarts: settings.restarts(),
-        masters: masters.map(master).collect(),
+        masters: join_all(masters).await,
     })
+}
+
+async fn describe(entry: &Entry, located: Option<&Entry>, server: QueryResult<Server>) -> Master {
+    let topology = entry.master.topology();
+    let named = located.filter(|_| topology != Topology::Single);
+    Master {
+        address: entry.address.clone(),
+        topology,
+        replicas: entry.master.replicas(),
+        primary: named.map(|primary| primary.addr().to_string()),
+        location: match located {
+            Some(located) => resolve(located).await,
+            None => Location::default(),
+        },
+        database: entry.database(),
+        server,
+    }
 }
 
 /// A DEL on a server that restarted empty would erase the proof that it was not flushed, and so
@@ -195,6 +223,7 @@ async fn examine(
         lock_error: None,
         open: open(entry, reply_timeout).await,
         clock,
+        confirmations: None,
         latencies: Vec::new(),
         permissions: permissions::try_all(
             entry,
@@ -394,12 +423,26 @@ fn is_token(value: &[u8]) -> bool {
     matches!((digits, rest), (32 | 40, 0)) || (digits, rest) == (32, 4) && value[8] == b'-'
 }
 
-/// Samples write latency, then reads the server's clock again.
-async fn measure(conn: &mut Connection, server: &mut Server, scratch: &Scratch, index: usize) {
+/// Samples the latency of writes that `replicas` confirm, then reads the server's clock again.
+async fn measure(
+    conn: &mut Connection,
+    server: &mut Server,
+    scratch: &Scratch,
+    index: usize,
+    replicas: usize,
+    wait: Duration,
+) {
     let began = Instant::now();
     for _ in 0..SAMPLES {
         let sent = Instant::now();
-        if !scratch.write(conn, index).await {
+        let written = match replicas {
+            0 => scratch.write(conn, index).await,
+            _ => matches!(
+                scratch.confirm(conn, index, replicas, wait).await,
+                Some(Ok(count)) if count >= replicas
+            ),
+        };
+        if !written {
             break;
         }
         server.latencies.push(Instant::now().since(sent));

@@ -7,6 +7,7 @@ mod checks;
 mod client;
 mod collect;
 mod findings;
+mod guarantee;
 mod permissions;
 mod readings;
 mod scratch;
@@ -31,6 +32,7 @@ pub(crate) async fn doctor(settings: &Settings, args: &Doctor) -> Result<Answer,
     let deployment = collect::collect(settings, like).await?;
     let findings = checks::run_all(&deployment);
     let advice = advice::advise(&deployment);
+    let guarantee = guarantee::of(&deployment, &findings);
     let exit = if deployment.reached().count() < deployment.quorum() {
         Exit::Unavailable
     } else if findings
@@ -41,9 +43,10 @@ pub(crate) async fn doctor(settings: &Settings, args: &Doctor) -> Result<Answer,
     } else {
         Exit::Done
     };
+    let (advice, width) = (advice.as_ref(), layout::width());
     Ok(Answer {
-        text: show::text(&deployment, &findings, advice.as_ref(), layout::width()),
-        json: Some(show::to_json(&deployment, &findings, advice.as_ref())),
+        text: show::text(&deployment, &findings, &guarantee, advice, width),
+        json: Some(show::to_json(&deployment, &findings, &guarantee, advice)),
         ..Answer::only(exit)
     })
 }

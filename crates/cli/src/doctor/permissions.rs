@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use quorumlock::quorum::MARKER_KEY;
-
 use super::readings::{Permission, Purpose};
 use super::scratch::{LIFETIME, remove};
 use crate::direct::{Connection, Entry};
@@ -22,7 +20,7 @@ pub(super) async fn try_all(
     let channel = [b"quorumlock:free:", key].concat();
     let queue = [b"quorumlock:queue:", key].concat();
     let holder = [b"quorumlock:holder:", key].concat();
-    let marker = MARKER_KEY.as_bytes();
+    let marker = &entry.master.marker_key();
     let commands: [(&'static str, Purpose, &[&[u8]]); 18] = [
         (
             "SET",

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use quorumlock::config::Topology;
 use quorumlock::quorum::quorum_of;
 use quorumlock::{Diagnosis, FaultKind, Restarts};
 
@@ -41,22 +42,23 @@ impl Deployment {
             .collect()
     }
 
-    /// Returns a copy in which replicas, Sentinels and cluster nodes count as unreachable.
+    /// Returns a copy in which replicas, Sentinels and stray cluster nodes count as unreachable.
     pub(super) fn masters_only(&self) -> Self {
+        self.without(|master| {
+            let server = master.server.as_ref().ok();
+            let info = server.and_then(|server| server.info.as_ref().ok());
+            info.is_some_and(|info| info.is_replica() || master.wrong_mode(info).is_some())
+        })
+    }
+
+    /// Returns a copy in which these masters count as unreachable, so that a check skips them.
+    pub(super) fn without(&self, is_skipped: impl Fn(&Master) -> bool) -> Self {
         let mut same = self.clone();
-        for master in &mut same.masters {
-            let info = master
-                .server
-                .as_ref()
-                .ok()
-                .and_then(|server| server.info.as_ref().ok());
-            if info.is_some_and(|info| info.is_replica() || info.unsupported_mode().is_some()) {
-                let text = "not a master".to_owned();
-                master.server = Err(QueryError {
-                    kind: FaultKind::Replica,
-                    text,
-                });
-            }
+        for master in same.masters.iter_mut().filter(|master| is_skipped(master)) {
+            master.server = Err(QueryError {
+                kind: FaultKind::WrongPlace,
+                text: "skipped".to_owned(),
+            });
         }
         same
     }
@@ -77,9 +79,45 @@ impl Deployment {
 #[derive(Clone, Debug)]
 pub(super) struct Master {
     pub(super) address: String,
+    pub(super) topology: Topology,
+    /// The URL's parameter `replicas`.
+    pub(super) replicas: Option<usize>,
+    /// The server that the Sentinels or cluster nodes have named.
+    pub(super) primary: Option<String>,
+    /// That of the server, which in a group is the present primary.
     pub(super) location: Location,
     pub(super) database: i64,
     pub(super) server: QueryResult<Server>,
+}
+
+impl Master {
+    /// How many replicas must confirm a lock.
+    pub(super) fn needed_replicas(&self) -> usize {
+        needed_of(self.replicas.unwrap_or(0))
+    }
+
+    /// The replicas that `INFO` counts, including those that lag or are still synchronizing.
+    pub(super) fn connected_replicas(&self) -> Option<usize> {
+        self.server.as_ref().ok()?.info.as_ref().ok()?.replicas()
+    }
+
+    /// The replicas that have confirmed a write.
+    pub(super) fn confirming_replicas(&self) -> Option<usize> {
+        self.server.as_ref().ok()?.confirmations.clone()?.ok()
+    }
+
+    /// The server mode, unless it is standalone or what the URL asks for.
+    pub(super) fn wrong_mode<'a>(&self, info: &'a Info) -> Option<&'a str> {
+        info.mode().filter(|mode| match *mode {
+            "cluster" => self.topology != Topology::Cluster,
+            mode => mode != "standalone",
+        })
+    }
+}
+
+/// How many of these replicas make a majority of the group together with the primary.
+pub(super) fn needed_of(replicas: usize) -> usize {
+    quorum_of(replicas + 1) - 1
 }
 
 /// A resolved address.
@@ -123,7 +161,9 @@ pub(super) struct Server {
     pub(super) open: QueryResult<bool>,
     /// Two readings of its clock, some time apart.
     pub(super) clock: QueryResult<[ClockReading; 2]>,
-    /// Latencies of consecutive writes.
+    /// The reply to `WAIT` after a write; `None` if the URL needs no replica, or the write failed.
+    pub(super) confirmations: Option<QueryResult<usize>>,
+    /// Latencies of consecutive writes, with their confirmation if the URL asks for one.
     pub(super) latencies: Vec<Duration>,
     pub(super) permissions: Vec<Permission>,
     pub(super) stalls: QueryResult<Vec<Stall>>,
@@ -182,9 +222,8 @@ impl Info {
         self.get("role") == Some("slave")
     }
 
-    /// The server mode, unless it is standalone.
-    pub(super) fn unsupported_mode(&self) -> Option<&str> {
-        self.mode().filter(|mode| *mode != "standalone")
+    pub(super) fn replicas(&self) -> Option<usize> {
+        self.number("connected_slaves")?.try_into().ok()
     }
 
     pub(super) fn mode(&self) -> Option<&str> {

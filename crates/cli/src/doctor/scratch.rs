@@ -1,9 +1,11 @@
 //! Short-lived scratch keys with random names, one per master.
 
+use std::time::Duration;
+
 use quorumlock::redis::Value;
 use uuid::Uuid;
 
-use crate::direct::Connection;
+use crate::direct::{Connection, QueryResult, number, unreadable};
 
 /// TTL in milliseconds, in case the process is killed before cleanup.
 pub(super) const LIFETIME: &[u8] = b"10000";
@@ -30,6 +32,30 @@ impl Scratch {
     pub(super) async fn write(&self, conn: &mut Connection, index: usize) -> bool {
         let words: [&[u8]; 5] = [b"SET", &self.key(index), b"-", b"PX", LIFETIME];
         conn.query(&words).await.is_ok()
+    }
+
+    /// Writes this master's key, waits for `replicas`, and returns how many have confirmed it.
+    /// Returns `None` if the server refuses the write.
+    pub(super) async fn confirm(
+        &self,
+        conn: &mut Connection,
+        index: usize,
+        replicas: usize,
+        timeout: Duration,
+    ) -> Option<QueryResult<usize>> {
+        let key = self.key(index);
+        let (replicas, timeout) = (replicas.to_string(), timeout.as_millis().to_string());
+        let commands: [Vec<&[u8]>; 2] = [
+            vec![b"SET", &key, b"-", b"PX", LIFETIME],
+            vec![b"WAIT", replicas.as_bytes(), timeout.as_bytes()],
+        ];
+        let count = |reply: Value| number(&reply)?.try_into().ok();
+        let waited = match conn.pipeline(&commands).await.as_deref() {
+            Ok([Ok(_), waited]) => waited.clone(),
+            Ok(_) => return None,
+            Err(error) => Err(error.clone()),
+        };
+        Some(waited.and_then(|reply| count(reply).ok_or_else(unreadable)))
     }
 
     /// Returns the other entries whose keys are visible on this connection.

@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 
 use super::advice::Advice;
 use super::findings::{Finding, Level};
+use super::guarantee::Guarantee;
 use super::readings::Deployment;
 use crate::durations::{show, show_finely};
 use crate::layout;
@@ -15,6 +16,7 @@ const INDENT: usize = 9;
 pub(super) fn text(
     deployment: &Deployment,
     findings: &[Finding],
+    guarantee: &Guarantee,
     advice: Option<&Advice>,
     width: usize,
 ) -> String {
@@ -31,6 +33,8 @@ pub(super) fn text(
         .map(|finding| paragraph(finding, width))
         .collect();
     parts.extend((!good.is_empty()).then(|| good.join("\n")));
+    let head = "Guarantee: ";
+    parts.push(layout::hang(head, head.len(), &guarantee.text, width));
     parts.extend(advice.map(|advice| numbers(advice, width)));
     parts.join("\n\n")
 }
@@ -132,6 +136,7 @@ fn numbers(advice: &Advice, width: usize) -> String {
 pub(super) fn to_json(
     deployment: &Deployment,
     findings: &[Finding],
+    guarantee: &Guarantee,
     advice: Option<&Advice>,
 ) -> Value {
     let finding = |finding: &Finding| {
@@ -151,11 +156,20 @@ pub(super) fn to_json(
             .ok()
             .and_then(|server| server.info.as_ref().ok());
         let version = info.and_then(|info| info.version());
+        let replicas = master.replicas.map(|configured| {
+            json!({
+                "configured": configured,
+                "connected": master.connected_replicas(),
+                "confirming": master.confirming_replicas(),
+            })
+        });
         json!({
             "index": index,
             "address": master.address,
             "reached": master.server.is_ok(),
             "version": version.map(|(product, version)| format!("{product} {version}")),
+            "primary": master.primary,
+            "replicas": replicas,
         })
     };
     let worst = findings
@@ -173,6 +187,7 @@ pub(super) fn to_json(
     });
     json!({
         "worst": worst.word(),
+        "guarantee": {"kind": guarantee.kind, "text": guarantee.text},
         "quorum": deployment.quorum(),
         "masters": deployment.masters.iter().enumerate().map(master).collect::<Vec<_>>(),
         "findings": findings.iter().map(finding).collect::<Vec<_>>(),

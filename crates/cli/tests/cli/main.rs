@@ -9,6 +9,7 @@ mod acquire_release;
 mod compatibility;
 mod config;
 mod documents;
+mod groups;
 mod help;
 mod holders;
 mod kill_deadline;

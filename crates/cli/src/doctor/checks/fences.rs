@@ -1,6 +1,7 @@
 //! Checks that fencing counters are intact, and how they are stored.
 
 use quorumlock::Restarts;
+use quorumlock::config::Topology;
 use quorumlock::quorum::RepairStep;
 
 use crate::doctor::findings::{Finding, on};
@@ -31,7 +32,10 @@ pub(super) fn counters(deployment: &Deployment) -> Vec<Finding> {
 }
 
 pub(super) fn storage(deployment: &Deployment) -> Vec<Finding> {
-    let denied = deployment.diagnosed(|it| it.bounded.is_none() && it.fault.is_none());
+    // A Cluster has no floors.
+    let denied = deployment
+        .without(|master| master.topology == Topology::Cluster)
+        .diagnosed(|it| it.bounded.is_none() && it.fault.is_none());
     if !denied.is_empty() && deployment.refusal.is_none() {
         let what = format!(
             "The user cannot access quorumlock:floor:* {}.",

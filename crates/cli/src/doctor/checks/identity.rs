@@ -37,12 +37,21 @@ pub(super) fn reachable(deployment: &Deployment) -> Vec<Finding> {
             FaultKind::Auth if error.text.contains("client certificate") => {
                 "Give a certificate that the server accepts, with --tls-cert and --tls-key."
             }
+            FaultKind::Auth if error.text.contains("sentinel_password") => {
+                "Put the Sentinels' credentials in the URL: &sentinel_username=USER&sentinel_password=PASSWORD."
+            }
+            FaultKind::WrongPlace if error.text.contains("hash tag") => {
+                "Give every client the same prefix with a hash tag: --prefix '{locks}:'."
+            }
+            FaultKind::NoPrimary => {
+                "Start the Sentinels or cluster nodes that the URL lists, or check the network path to them."
+            }
             FaultKind::Auth => "Put valid credentials in the URL: redis://USER:PASSWORD@HOST:PORT.",
             FaultKind::NoPermission => {
                 "Check the user's ACL permissions and the database number in the URL."
             }
             FaultKind::WrongPlace | FaultKind::Protocol => {
-                "Correct the URL: its scheme, port or database number."
+                "Correct the URL: its scheme, port, group name or database number."
             }
             FaultKind::Untrusted => {
                 "Trust the certificate's authority with --tls-ca, or pin it with ?tls_fingerprint= in the URL."
@@ -196,7 +205,7 @@ pub(super) fn replica(deployment: &Deployment) -> Vec<Finding> {
 fn replica_finding(masters: &[usize], what: String) -> Finding {
     Finding::danger("replica", masters, what).with_advice(
         "Replication is asynchronous, so a replica cannot vote. It still counts towards the quorum size.",
-        "List an independent master instead.",
+        "List an independent master instead, or the whole group as one master: its primary with ?replicas=R, or a redis+sentinel:// URL.",
     )
 }
 
@@ -234,24 +243,28 @@ fn entry_of(
 }
 
 pub(super) fn mode(deployment: &Deployment) -> Vec<Finding> {
-    let odd =
-        |(index, _, info): (usize, _, &Info)| Some((index, info.unsupported_mode()?.to_owned()));
+    let odd = |(index, _, info): (usize, _, &Info)| {
+        let mode = deployment.masters[index].wrong_mode(info)?;
+        Some((index, mode.to_owned()))
+    };
     let finding = |(indices, mode): (Vec<usize>, String)| {
         let who = named(deployment, &indices);
-        let (what, why) = if mode == "sentinel" {
+        let (what, why, group) = if mode == "sentinel" {
             (
                 format!("A Sentinel, which stores no keys: {who}."),
-                "Sentinel fails servers over to replicas that may lack the latest locks.",
+                "A plain URL does not ask it for the primary.",
+                "redis+sentinel://HOST:PORT,HOST:PORT/NAME?replicas=R",
             )
         } else {
             (
                 format!("Part of a cluster: {who}."),
                 "A cluster stores each key on one shard, migrates it, and fails over to replicas that may lack the latest locks.",
+                "redis+cluster://HOST:PORT,HOST:PORT?replicas=R",
             )
         };
         Finding::danger("mode", &indices, what).with_advice(
             why,
-            "List independent standalone masters by their own addresses.",
+            &format!("List independent standalone masters by their own addresses, or write {group} as one master."),
         )
     };
     let (what, fix) = ("whether cluster mode is off", "Make sure that it is.");
@@ -263,8 +276,9 @@ pub(super) fn mode(deployment: &Deployment) -> Vec<Finding> {
     findings
 }
 
-/// Warns of masters that a Sentinel may fail over to a replica.
+/// Warns of masters that a Sentinel may fail over to a replica, unless their URL expects that.
 pub(super) fn watched(deployment: &Deployment) -> Vec<Finding> {
+    let deployment = &deployment.without(|master| master.replicas.is_some());
     let what = "whether Sentinel failover is enabled";
     let fix = "Allow PUBSUB NUMSUB (+pubsub|numsub).";
     let mut findings = unknown("sentinel", deployment, what, fix, |server| {
@@ -281,7 +295,7 @@ pub(super) fn watched(deployment: &Deployment) -> Vec<Finding> {
         );
         findings.push(Finding::warning("sentinel", &indices, what).with_advice(
             "The replica may lack the latest locks, so another client could acquire them.",
-            "Stop monitoring it (SENTINEL REMOVE): the quorum already provides fault tolerance.",
+            "Write redis+sentinel://HOST:PORT,HOST:PORT/NAME?replicas=R instead. Or, if the quorum already provides fault tolerance, stop monitoring it (SENTINEL REMOVE).",
         ));
     }
     findings

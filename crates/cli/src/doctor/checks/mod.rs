@@ -6,6 +6,7 @@ mod identity;
 mod memory;
 mod network;
 mod permissions;
+mod replicas;
 mod restarts;
 #[cfg(test)]
 mod tests;
@@ -26,8 +27,8 @@ const OF_ALL: [Check; 6] = [
     identity::version,
 ];
 
-/// Checks that skip replicas, Sentinels and cluster nodes.
-const OF_MASTERS: [Check; 20] = [
+/// Checks that skip replicas, Sentinels and stray cluster nodes.
+const OF_MASTERS: [Check; 21] = [
     identity::watched,
     network::count,
     network::hosts,
@@ -40,6 +41,7 @@ const OF_MASTERS: [Check; 20] = [
     memory::head_room,
     memory::persistence,
     memory::unexpiring,
+    replicas::confirmations,
     restarts::members,
     restarts::unwatched,
     restarts::failover,

@@ -2,12 +2,19 @@
 
 use crate::doctor::findings::{Finding, group_equal, on, unknown};
 use crate::doctor::readings::{Deployment, Master};
+use crate::durations::show;
 
 pub(super) fn count(deployment: &Deployment) -> Vec<Finding> {
     let (all, quorum) = (deployment.masters.len(), deployment.quorum());
     let may_fail = all - quorum;
     let masters: Vec<usize> = (0..all).collect();
-    vec![if all == 1 {
+    vec![if all == 1 && deployment.masters[0].replicas.is_some() {
+        let pause = show(deployment.longest_ttl);
+        Finding::note("count", "The only master is a replicated group.".to_owned()).with_advice(
+            &format!("After a failover it grants no lock for the maximum TTL, {pause}."),
+            "A shorter --max-ttl on all clients shortens that pause.",
+        )
+    } else if all == 1 {
         Finding::warning("count", &masters, "There is only one master.".to_owned()).with_advice(
             "No lock can be acquired while it is down, and data loss in a restart cannot be detected.",
             "Use three masters to tolerate one failure, or five to tolerate two.",

@@ -14,10 +14,14 @@ fn is_forbidden(right: &Permission) -> bool {
 
 pub(super) fn writes(deployment: &Deployment) -> Vec<Finding> {
     let refused = deployment.reached().filter_map(|(index, server)| {
-        let is_explained = server
-            .permissions
-            .iter()
-            .any(|right| right.purpose == Purpose::Locks && is_forbidden(right));
+        let master = &deployment.masters[index];
+        let is_unconfirmed = server.confirmations.is_some()
+            && master.confirming_replicas() < Some(master.needed_replicas());
+        let is_explained = is_unconfirmed
+            || server
+                .permissions
+                .iter()
+                .any(|right| right.purpose == Purpose::Locks && is_forbidden(right));
         let set = server.permissions.iter().find(|right| {
             right.command == "SET" && right.purpose == Purpose::Locks && !is_forbidden(right)
         })?;

@@ -93,8 +93,13 @@ fn waiting(deployment: &Deployment) -> Option<Finding> {
         .diagnosed(|it| matches!(it.membership, Membership::Quarantined { .. }))
         .is_empty()
     {
+        let is_group = |index: &usize| deployment.masters[*index].replicas.is_some();
+        let cause = match indices.iter().any(is_group) {
+            true => "restarted, promoted or added",
+            false => "restarted or added",
+        };
         (
-            format!("Recently restarted or added: {who}. Quarantined for another {longest}."),
+            format!("Recently {cause}: {who}. Quarantined for another {longest}."),
             "It may have lost locks that are still held.",
         )
     } else {
@@ -137,7 +142,9 @@ pub(super) fn unwatched(deployment: &Deployment) -> Vec<Finding> {
         .collect()
 }
 
+/// Warns of replication that confirms no lock.
 pub(super) fn failover(deployment: &Deployment) -> Vec<Finding> {
+    let deployment = &deployment.without(|master| master.needed_replicas() > 0);
     let indices = deployment.diagnosed(|it| it.replicated);
     let (what, fix) = (
         "whether replication is in use",
@@ -152,7 +159,7 @@ pub(super) fn failover(deployment: &Deployment) -> Vec<Finding> {
     let what = format!("Replication is or was in use {}.", on(deployment, &indices));
     findings.push(Finding::warning("failover", &indices, what).with_advice(
         "The quarantine covers a failover only if the old primary has stopped serving. A holder can keep extending on a stale primary while another client locks on the promoted replica; one such master is enough for two holders.",
-        "Use masters without automatic failover, or make sure that the old primary is stopped or demoted before clients reach the new one.",
+        "Put ?replicas=R in the URL, with the number of replicas, so that they confirm each lock. Or make sure that the old primary is stopped or demoted before clients reach the new one.",
     ));
     findings
 }

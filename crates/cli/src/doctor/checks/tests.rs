@@ -4,12 +4,14 @@
 
 use std::time::Duration;
 
+use quorumlock::config::Topology;
 use quorumlock::{Diagnosis, FaultKind, Membership, Restarts};
 
 use super::run_all;
 use crate::clock::Instant;
 use crate::direct::{QueryError, timeout_error};
 use crate::doctor::findings::{Finding, Level};
+use crate::doctor::guarantee;
 use crate::doctor::readings::{
     ClockReading, Deployment, Fsync, Info, Location, Master, Permission, Purpose, Server, Stall,
     UnexpiringKeys,
@@ -58,6 +60,7 @@ fn master(index: usize) -> Master {
         lock_error: None,
         open: Ok(false),
         clock: Ok(clock(Duration::ZERO)),
+        confirmations: None,
         latencies: vec![Duration::from_micros(300); 20],
         permissions: Vec::new(),
         stalls: Ok(Vec::new()),
@@ -71,6 +74,9 @@ fn master(index: usize) -> Master {
     let host = format!("10.0.0.{}", index + 1);
     Master {
         address: format!("{host}:6379"),
+        topology: Topology::Single,
+        replicas: None,
+        primary: None,
         location: Location {
             hosts: vec![host.parse().unwrap()],
             port: 6379,
@@ -483,4 +489,83 @@ fn settings_are_compared_with_what_the_network_allows() {
         d.longest_ttl = Duration::from_secs(1);
     };
     check(short, ("limits", Level::Warning, &[0, 1, 2, 3, 4]));
+}
+
+/// One master behind Sentinels, with the replicas that are configured, connected and confirming.
+fn group(configured: Option<usize>, connected: usize, confirming: usize) -> Deployment {
+    let mut deployment = healthy(1);
+    deployment.masters[0].replicas = configured;
+    say(&mut deployment, 0, &format!("connected_slaves:{connected}"));
+    let server = server(&mut deployment, 0);
+    (server.watched, server.diagnosis.replicated) = (Ok(true), true);
+    server.confirmations = (configured > Some(0)).then_some(Ok(confirming));
+    deployment
+}
+
+#[test]
+fn the_replicas_are_compared_with_the_url() {
+    for (configured, connected, confirming, level, words) in [
+        (
+            2,
+            2,
+            2,
+            Level::Ok,
+            "2 of 2 replicas, and a lock needs 1: 1 more",
+        ),
+        (1, 1, 1, Level::Warning, "needs 1: no more may fail"),
+        (2, 2, 1, Level::Warning, "needs 1: no more may fail"),
+        (4, 3, 3, Level::Warning, "needs 2: 1 more may fail"),
+        (
+            3,
+            3,
+            1,
+            Level::Danger,
+            "1 of 3 replicas, and a lock needs 2.",
+        ),
+        (2, 3, 2, Level::Danger, "3 replicas are connected"),
+    ] {
+        let mut findings = run_all(&group(Some(configured), connected, confirming));
+        findings.retain(|found| found.check == "replicas" || found.level > Level::Note);
+        let [found] = &findings[..] else {
+            panic!("{words}: {findings:#?}");
+        };
+        assert!(
+            found.level == level && found.what.contains(words),
+            "{found:?}"
+        );
+    }
+}
+
+#[test]
+fn the_guarantee_needs_evidence() {
+    let check = |deployment: &Deployment, kind: &str, words: &str| {
+        let said = guarantee::of(deployment, &run_all(deployment));
+        assert!(said.kind == kind && said.text.contains(words), "{said:?}");
+    };
+    check(&healthy(3), "independent", "one holder");
+    check(&group(Some(2), 2, 1), "confirmed", "during a failover");
+    check(&group(Some(0), 2, 0), "unconfirmed", "replicas=0");
+    check(&group(None, 2, 0), "unconfirmed", "add ?replicas=2");
+    check(&group(Some(2), 3, 2), "unknown", "dangers");
+    let spoiled = |spoil: fn(&mut Deployment), kind: &str, words: &str| {
+        let mut deployment = group(Some(2), 2, 2);
+        spoil(&mut deployment);
+        check(&deployment, kind, words);
+    };
+    spoiled(
+        |d| d.restarts = Restarts::Off,
+        "unwatched",
+        "--restarts off",
+    );
+    spoiled(|d| say(d, 0, "connected_slaves:"), "unknown", "checked");
+    spoiled(
+        |d| server(d, 0).confirmations = Some(Err(timeout_error())),
+        "unknown",
+        "checked",
+    );
+    spoiled(
+        |d| server(d, 0).diagnosis.membership = Membership::BadMarker,
+        "unknown",
+        "checked",
+    );
 }

@@ -11,12 +11,12 @@ use serde_json::Value;
 use crate::support::{PATIENCE, Said, on, on_urls, output, run, sentinel, words};
 
 /// The result of one `doctor` run.
-struct Visit {
-    said: Said,
+pub(crate) struct Visit {
+    pub(crate) said: Said,
     findings: Vec<Value>,
 }
 
-fn visit(urls: &[String], options: &str) -> Visit {
+pub(crate) fn visit(urls: &[String], options: &str) -> Visit {
     let said = output(on_urls(urls), words(&format!("doctor --json {options}")));
     let findings = said.json()["findings"].as_array().unwrap().clone();
     Visit { said, findings }
@@ -25,7 +25,7 @@ fn visit(urls: &[String], options: &str) -> Visit {
 impl Visit {
     /// Asserts a finding for exactly these masters, with this text, a reason and a fix.
     #[track_caller]
-    fn found(&self, level: &str, check: &str, masters: &[usize], words: &str) {
+    pub(crate) fn found(&self, level: &str, check: &str, masters: &[usize], words: &str) {
         let found = self.findings.iter().any(|finding| {
             let text = |field: &str| finding[field].as_str().unwrap();
             finding["masters"] == serde_json::json!(masters)
@@ -42,7 +42,7 @@ impl Visit {
     }
 
     #[track_caller]
-    fn nothing(&self, level: &str) {
+    pub(crate) fn nothing(&self, level: &str) {
         let found: Vec<_> = self
             .findings
             .iter()
@@ -75,6 +75,7 @@ fn masters_for_trying_things_are_one_calm_note() {
         .for_each(|level| visit.nothing(level));
     let json = visit.said.json();
     assert_eq!(json["worst"], "note");
+    assert_eq!(json["guarantee"]["kind"], "independent");
     assert!(
         json["numbers"]["least_ttl_ms"].as_u64().unwrap() >= 500,
         "{json}"

@@ -1,6 +1,6 @@
 //! The operator's subcommands (`doctor`, `bench`, `status`) and their documentation.
 
 mod bench;
-mod doctor;
+pub(crate) mod doctor;
 mod page;
 mod status;
