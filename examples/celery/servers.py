@@ -57,15 +57,25 @@ class Redis(NamedTuple):
 
 
 @contextlib.contextmanager
-def redis(*options: str, tls: bool = False) -> Iterator[Redis]:
-    with socket.socket() as reserved, tempfile.TemporaryDirectory() as folder:
+def reserved_port() -> Iterator[int]:
+    with socket.socket() as reserved:
         # Bound but not listening: the server can bind it too, and nobody else is given the port.
         reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         reserved.bind(("127.0.0.1", 0))
-        port = reserved.getsockname()[1]
+        yield reserved.getsockname()[1]
+
+
+@contextlib.contextmanager
+def redis(*options: str, tls: bool = False, sentinel: str | None = None) -> Iterator[Redis]:
+    """With `sentinel`, the text of its configuration file, the server is a Sentinel."""
+    with reserved_port() as port, tempfile.TemporaryDirectory() as folder:
         listen = ["--port", "0", "--tls-port", str(port)] if tls else ["--port", str(port)]
-        command = ["redis-server", "--bind", "127.0.0.1", "--save", "", *listen, *options]
-        with process(command, "eady to accept connections", cwd=folder) as server:
+        role, ready = ["--save", ""], "eady to accept connections"
+        if sentinel is not None:
+            Path(folder, "sentinel.conf").write_text(sentinel)
+            role, ready = ["sentinel.conf", "--sentinel"], "+monitor"
+        command = ["redis-server", *role, "--bind", "127.0.0.1", *listen, *options]
+        with process(command, ready, cwd=folder) as server:
             yield Redis(server.pid, port)
 
 

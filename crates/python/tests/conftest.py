@@ -50,6 +50,19 @@ def database():
         yield url
 
 
+@pytest.fixture(scope="session")
+def certificate(tmp_path_factory):
+    """The files of a self-signed certificate for 127.0.0.1, and of its key."""
+    folder = tmp_path_factory.mktemp("certificate")
+    cert, private = str(folder / "crt"), str(folder / "key")
+    create = (
+        "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=redis "
+        "-addext basicConstraints=critical,CA:FALSE -addext subjectAltName=IP:127.0.0.1"
+    )
+    subprocess.run([*create.split(), "-out", cert, "-keyout", private], check=True)
+    return cert, private
+
+
 @pytest.fixture(params=["redis", "postgres"])
 def urls(request, fleet, database):
     return fleet.urls if request.param == "redis" else [database]

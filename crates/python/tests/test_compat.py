@@ -86,7 +86,7 @@ def make(locks_of, client, key):
 def test_same_parameters(method):
     def parameters(kind):
         found = inspect.signature(getattr(kind, method)).parameters.values()
-        return [(parameter.name, parameter.default) for parameter in found]
+        return [(each.name, each.default) for each in found if each.name != "replicas"]
 
     assert parameters(compat.Lock) == parameters(redis.lock.Lock)
     assert parameters(compat.AsyncLock) == parameters(redis.asyncio.lock.Lock)
@@ -366,7 +366,8 @@ def test_client_that_only_redis_py_can_use(client, key, logged):
     logged("credential_provider", "no watchdog")
 
 
-def test_sentinel(tmp_path):
+def test_sentinel_without_replicas(tmp_path, logged):
+    compat._mirror.warn_of_fallback.cache_clear()  # It warns once in a process.
     path, config = str(tmp_path / "s"), tmp_path / "sentinel.conf"
     with servers.redis() as master:
         config.write_text(
@@ -379,6 +380,9 @@ def test_sentinel(tmp_path):
                 with compat.Lock(client, "k", timeout=600) as lock:
                     assert lock.extend(600) and client.ttl("k") > 600
                 assert not lock.locked()
+                with pytest.raises(ValueError, match="Sentinels without a host"):
+                    compat.Lock(client, "k", replicas=2)
+    logged("unless the lock is given replicas=R")
 
 
 def test_wrong_kind_of_client(client):

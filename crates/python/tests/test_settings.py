@@ -1,5 +1,3 @@
-import subprocess
-
 import pytest
 import redis
 
@@ -79,13 +77,8 @@ def test_password_is_read_again_from_the_file_and_never_shown(tmp_path):
     assert "secret" not in repr((raised.value, raised.value.masters))
 
 
-def test_tls_with_a_client_certificate(tmp_path):
-    cert, private = str(tmp_path / "crt"), str(tmp_path / "key")
-    create = (
-        "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=redis "
-        "-addext basicConstraints=critical,CA:FALSE -addext subjectAltName=IP:127.0.0.1"
-    )
-    subprocess.run([*create.split(), "-out", cert, "-keyout", private], check=True)
+def test_tls_with_a_client_certificate(certificate):
+    cert, private = certificate
     files = ["--tls-cert-file", cert, "--tls-key-file", private, "--tls-ca-cert-file", cert]
     with servers.redis(*files, tls=True) as master:
         url = master.url.replace("redis:", "rediss:")

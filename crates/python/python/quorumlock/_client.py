@@ -46,9 +46,12 @@ class Redlock:
     or `QUORUMLOCK_MAX_TTL`. Durations are seconds or `timedelta`.
 
     Args:
-        masters: A list of URLs, or one string with commas.
+        masters: A list of URLs, or one string with commas. A primary with R replicas is one master:
+            `redis://host?replicas=R`, `redis+sentinel://s1,s2,s3/NAME?replicas=R` or
+            `redis+cluster://n1,n2?replicas=R`.
         masters_file: A file of URLs, which is read again for new passwords.
-        prefix: Prepended to each resource name; empty by default.
+        prefix: Prepended to each resource name; empty by default. A Cluster needs one with a hash
+            tag, such as `{locks}:`.
         max_ttl: The longest TTL, and a restarted master's quarantine; 60 s by default. All clients
             of the same masters must agree on it.
         next_max_ttl: The new value while `max_ttl` is being changed.

@@ -32,7 +32,7 @@ class Settings:
     identity: tuple[str, str] | None = None
 
     def __post_init__(self) -> None:
-        schemes = {url.partition(":")[0].lower() for url in self.urls}
+        schemes = {url.partition(":")[0].partition("+")[0].lower() for url in self.urls}
         if schemes & {"postgres", "postgresql"}:
             if len(self.urls) > 1:
                 raise ConfigurationError("a PostgreSQL URL must be the only entry in the list")

@@ -1,6 +1,7 @@
 """Locks with the interface and the exceptions of `redis.lock.Lock` and its asyncio twin."""
 
 import asyncio
+import functools
 import time
 from collections.abc import Coroutine
 from typing import Any, Literal, Self, TypeVar, cast
@@ -27,6 +28,10 @@ class Lock(BaseLock, redis.lock.Lock):
     With a `timeout` the lock expires unless you extend it. With `None`, it is extended until its
     release, and expires after a crash. A release wakes the waiters, so `sleep` applies only while
     the holder's key has no expiry.
+
+    `replicas` is the number of replicas behind a Sentinel, Cluster or plain client. A majority of
+    the group then confirms each acquisition and extension, and the lock behaves as on a `Redlock`.
+    On a Cluster the name needs a hash tag, as in `{locks}:name`.
     """
 
     _replaced = redis.lock.Lock
@@ -162,9 +167,14 @@ class AsyncLock(BaseLock, redis.asyncio.lock.Lock):
 
 
 class Redis(redis.Redis):
-    """A client whose `lock` returns our `Lock`, for libraries that take a client or its class."""
+    """A client whose `lock` returns our `Lock`, for libraries that take a client or its class.
+
+    Set `replicas` on the client or in a subclass to pass it to each lock.
+    """
+
+    replicas: int | None = None
 
     def lock(self, *args: Any, **kwargs: Any) -> Any:
         if len(args) < 6 and kwargs.get("lock_class") is None:  # It is the sixth parameter.
-            kwargs["lock_class"] = Lock
+            kwargs["lock_class"] = functools.partial(Lock, replicas=self.replicas)
         return super().lock(*args, **kwargs)

@@ -5,6 +5,9 @@ The logic is written once, as coroutines. In the synchronous class they block an
 Given a redis-py client, the library acquires the key, which brings the quarantine and fair waiting.
 A lock with a timeout is then left to redis-py's own scripts and connection, so that it expires and
 extends exactly as theirs. Only a lock without one stays with the library, for its watchdog.
+
+With `replicas`, the client only supplies the settings of a `Redlock`, which then does everything:
+an extension through redis-py would not be confirmed, and so could succeed on a stale primary.
 """
 
 import contextlib
@@ -85,6 +88,8 @@ class BaseLock:
         blocking_timeout: float | None = None,
         thread_local: bool = True,
         raise_on_release_error: bool = True,
+        *,
+        replicas: int | None = None,
     ) -> None:
         self.redis = redis
         self.name = name
@@ -97,18 +102,31 @@ class BaseLock:
         self.local: Any = _ThreadState() if thread_local else SimpleNamespace(token=None, held=None)
         self._redlock = redis if isinstance(redis, Redlock) else None
         if self._redlock:
+            if replicas is not None:
+                raise InvalidArgument("a Redlock takes replicas in its URLs, as ?replicas=R")
             _arguments.name("name", name)
             self._connection: Connection | None = self._redlock._connection
             return
         if isinstance(redis, self._wrong_clients) or not hasattr(redis, "register_script"):
             expected = "a Redlock or a client, of redis for Lock and of redis.asyncio for AsyncLock"
             raise _arguments.wrong_type("redis", expected, redis)
+        if replicas is not None:
+            _arguments.integer("replicas", replicas, 0, 255)
+            self._redlock = _mirror.group_for(redis, self._encode(name), replicas)
+            self._connection = self._redlock._connection
+            return
         self._connection = _mirror.connection_for(redis)
         self._replaced.register_scripts(self)
 
     @property
     def _key(self) -> bytes:
-        return _arguments.name("name", self.name) if self._redlock else self._encode(self.name)
+        if isinstance(self.redis, Redlock):
+            return _arguments.name("name", self.name)
+        key = self._encode(self.name)
+        prefix = self._connection.settings.prefix if self._connection else b""
+        if not key.startswith(prefix):
+            raise InvalidArgument("the hash tag in a lock's name cannot be changed")
+        return key.removeprefix(prefix)
 
     async def _wait(self, operation: Operation[T]) -> T:
         raise NotImplementedError
@@ -152,7 +170,7 @@ class BaseLock:
         elif limit == float("inf"):
             limit = None
         if self._redlock:
-            return await self._acquire_on_masters(self._redlock._connection, limit, token)
+            return await self._acquire_on_masters(self._redlock._connection, sleep, limit, token)
         if self._connection:
             with self._redis_errors():
                 acquired = await self._acquire_on_server(self._connection, sleep, limit, token)
@@ -164,17 +182,38 @@ class BaseLock:
         )
         return bool(await self._reply(call))
 
-    async def _acquire_on_masters(self, via: Connection, limit: float | None, token: Any) -> bool:
+    async def _acquire_on_masters(
+        self, via: Connection, sleep: float | None, limit: float | None, token: Any
+    ) -> bool:
         if token is not None:
-            raise InvalidArgument("on a Redlock each attempt needs a new token; read local.token")
+            raise InvalidArgument(
+                "on a Redlock or with replicas, each attempt needs a new token; read local.token"
+            )
         ttl = _seconds(self.timeout or None)
-        request = Request(self._key, LockOptions(ttl=ttl, wait=limit, watchdog=not ttl))
-        try:
-            with self._redis_errors():
-                await self._hold(via, via.client.acquire(request), request)
-        except Unavailable:
-            return False
+        began, wait = time.monotonic(), limit
+        while True:
+            request = Request(self._key, LockOptions(ttl=ttl, wait=wait, watchdog=not ttl))
+            try:
+                with self._redis_errors():
+                    await self._hold(via, via.client.acquire(request), request)
+                break
+            except Unavailable:
+                return False
+            except LockError as error:
+                if isinstance(self.redis, Redlock) or not isinstance(error.__cause__, NotALock):
+                    raise
+            if not await self._poll(sleep, None if limit is None else began + limit):
+                return False
+            wait = limit and max(0, began + limit - time.monotonic())
         self.local.expires = time.monotonic() + (ttl or 0)
+        return True
+
+    async def _poll(self, sleep: float | None, deadline: float | None) -> bool:
+        """Pauses for a holder without expiry. Returns `False` if there is no time for that."""
+        pause = self.sleep if sleep is None else sleep
+        if deadline is not None and time.monotonic() + pause > deadline:
+            return False
+        await self._pause(pause)
         return True
 
     async def _acquire_on_server(
@@ -199,11 +238,9 @@ class BaseLock:
                 if failures > _RECONNECTS:
                     raise
                 await self._pause(_RECONNECT_SECONDS)
-            except NotALock:  # A holder without expiry, who can only be polled.
-                pause = self.sleep if sleep is None else sleep
-                if limit is not None and time.monotonic() + pause > deadline:
+            except NotALock:
+                if not await self._poll(sleep, None if limit is None else deadline):
                     return False
-                await self._pause(pause)
             except Unavailable:
                 return False
 
@@ -301,7 +338,7 @@ class BaseLock:
             await self._reply(self._replaced.extend(self, additional_time, replace_ttl))
             return
         if "lua_extend" in vars(self):
-            raise self._error(LockError, "lua_extend cannot be replaced in a lock on a Redlock")
+            raise self._error(LockError, "lua_extend is fixed on a Redlock and with replicas")
         held = self.local.held
         if held is None or not self.timeout:
             cause = "it has no timeout" if held else "it was not acquired here"

@@ -1,7 +1,9 @@
-"""Finds the native client for the server and database of a redis-py client."""
+"""Finds the native client for the servers and the database of a redis-py client."""
 
 import dataclasses
 import functools
+import re
+from collections.abc import Iterable
 from datetime import timedelta
 from typing import Any
 from urllib.parse import quote, urlencode
@@ -11,42 +13,75 @@ import redis.asyncio
 
 from .._client import Redlock
 from .._connection import Connection
+from .._errors import ConfigurationError, InvalidArgument
 from .._monitor import log
+
+Options = dict[str, Any]
 
 # A longer silence would use up a third of the watchdog's TTL. The client itself is asked after it.
 _MAX_TIMEOUT = 10
 # redis-py's default. Its holders, and those that delete the key, wake nobody.
 _MAX_PAUSE = timedelta(seconds=0.1)
+# All of them are asked at each connect, and any one can name the primary.
+_MAX_CLUSTER_NODES = 9
+# Each hash tag has a client with a thread, so a tag per lock must not keep them all.
+_MAX_GROUPS = 32
 
-_TLS = (redis.SSLConnection, redis.asyncio.SSLConnection)
+_CLUSTERS = (redis.RedisCluster, redis.asyncio.RedisCluster)
+_MANAGED = (redis.SentinelManagedConnection, redis.asyncio.SentinelManagedConnection)
+_TLS = (
+    redis.SSLConnection,
+    redis.SentinelManagedSSLConnection,
+    redis.asyncio.SSLConnection,
+    redis.asyncio.SentinelManagedSSLConnection,
+)
 _PLAIN = (
     redis.Connection,
+    redis.SentinelManagedConnection,
     redis.UnixDomainSocketConnection,
     redis.asyncio.Connection,
+    redis.asyncio.SentinelManagedConnection,
     redis.asyncio.UnixDomainSocketConnection,
 )
 _UNSUPPORTED = {"credential_provider", "ssl_ca_data", "ssl_ca_path", "ssl_password"}
+_FILES = {"tls_ca": "ssl_ca_certs", "tls_cert": "ssl_certfile", "tls_key": "ssl_keyfile"}
+
+
+class _UnsupportedError(Exception):
+    """Names a setting that only redis-py can honour."""
 
 
 def connection_for(client: Any) -> Connection | None:
     """Returns `None` if only redis-py can reach that server."""
-    if not isinstance(client, redis.Redis | redis.asyncio.Redis):
-        warn_of_fallback(type(client).__name__)
-        return None
-    kind: type = client.connection_pool.connection_class
-    options = {key: value for key, value in client.get_connection_kwargs().items() if value}
-    if (unsupported := options.keys() & _UNSUPPORTED) or kind not in _PLAIN + _TLS:
-        warn_of_fallback(", ".join(sorted(unsupported)) or kind.__name__)
+    try:
+        if isinstance(client, _CLUSTERS) or _has_sentinels(client):
+            raise _UnsupportedError("Sentinel or Cluster, unless the lock is given replicas=R")
+        options = _options(client)
+    except _UnsupportedError as cause:
+        warn_of_fallback(str(cause))
         return None
     timeout = min(options.get("socket_timeout", _MAX_TIMEOUT), _MAX_TIMEOUT)
-    return _shared_connection(
-        _url("rediss" if kind in _TLS else "redis", options),
-        timeout=timeout,
-        connect_timeout=min(options.get("socket_connect_timeout", timeout), _MAX_TIMEOUT),
-        tls_ca=options.get("ssl_ca_certs"),
-        tls_cert=options.get("ssl_certfile"),
-        tls_key=options.get("ssl_keyfile"),
-    )
+    url = _server_url(options, {})
+    # No prefix, because the key must be the one that redis-py would use.
+    return _shared_server(url, prefix=b"", timeout=timeout, **_settings(options))._connection
+
+
+def group_for(client: Any, key: bytes, replicas: int) -> Redlock:
+    """Returns a client with confirmed writes, whose prefix is the start of `key`."""
+    query, prefix = {"replicas": replicas}, b""
+    try:
+        options = _options(client)
+        if isinstance(client, _CLUSTERS):
+            url, prefix = _cluster_url(client.nodes_manager, options, query), _tagged_prefix(key)
+        elif _has_sentinels(client):
+            url, options = _sentinel_url(client.connection_pool, options, query)
+        else:
+            url = _server_url(options, query)
+    except _UnsupportedError as cause:
+        raise ConfigurationError(
+            f"replicas cannot be used with {cause}; give the lock a Redlock instead of the client"
+        ) from None
+    return _shared_group(url, prefix=prefix, **_settings(options))
 
 
 @functools.cache
@@ -54,20 +89,104 @@ def warn_of_fallback(cause: str) -> None:
     log.warning("with %s, locks work as redis-py's: no watchdog and no quarantine", cause)
 
 
-@functools.cache
-def _shared_connection(url: str, **settings: Any) -> Connection:
-    # No prefix, because the key must be the one that redis-py would use.
-    resolved = Redlock(url, prefix="", **settings)._connection.settings
-    return Connection(dataclasses.replace(resolved, max_pause=_MAX_PAUSE))
+def _redlock(url: str, **settings: Any) -> Redlock:
+    redlock = Redlock(url, **settings)
+    resolved = dataclasses.replace(redlock._connection.settings, max_pause=_MAX_PAUSE)
+    redlock._connection = Connection(resolved)
+    return redlock
 
 
-def _url(scheme: str, options: dict[str, Any]) -> str:
-    user, password = options.get("username", ""), options.get("password", "")
+_shared_server = functools.cache(_redlock)
+_shared_group = functools.lru_cache(_MAX_GROUPS)(_redlock)
+
+
+def _has_sentinels(client: Any) -> bool:
+    kind = getattr(getattr(client, "connection_pool", None), "connection_class", None)
+    return isinstance(kind, type) and issubclass(kind, _MANAGED)
+
+
+def _options(client: Any) -> Options:
+    """Returns the client's options that are set, and `ssl`."""
+    if not isinstance(client, (redis.Redis, redis.asyncio.Redis, *_CLUSTERS)):
+        raise _UnsupportedError(type(client).__name__)
+    options = {key: value for key, value in client.get_connection_kwargs().items() if value}
+    if isinstance(client, _CLUSTERS):
+        kind = options.get("connection_class", _TLS[0] if "ssl" in options else _PLAIN[0])
+    else:
+        kind = client.connection_pool.connection_class
+    if (unsupported := options.keys() & _UNSUPPORTED) or kind not in _PLAIN + _TLS:
+        raise _UnsupportedError(", ".join(sorted(unsupported)) or kind.__name__)
+    return options | {"ssl": kind in _TLS}
+
+
+def _settings(options: Options) -> Options:
+    timeout = options.get("socket_connect_timeout") or options.get("socket_timeout") or _MAX_TIMEOUT
+    files = {ours: options.get(theirs) for ours, theirs in _FILES.items()}
+    return {"connect_timeout": min(timeout, _MAX_TIMEOUT), **files}
+
+
+def _server_url(options: Options, query: Options) -> str:
     db = options.get("db", 0)
     if "path" in options:
-        query = [pair for pair in [("user", user), ("pass", password)] if pair[1]]
-        return f"unix://{quote(options['path'])}?{urlencode([('db', db), *query])}"
+        login = _renamed(options, username="user", password="pass")
+        return f"unix://{quote(options['path'])}?{urlencode({'db': db, **login, **query})}"
+    return _url("", options, [_address(options)], f"/{db}", query)
+
+
+def _sentinel_url(pool: Any, options: Options, query: Options) -> tuple[str, Options]:
+    """Also returns the options, with any certificates that only the Sentinels were given."""
+    if not isinstance(pool, redis.SentinelConnectionPool | redis.asyncio.SentinelConnectionPool):
+        raise _UnsupportedError(type(pool).__name__)
+    manager = pool.sentinel_manager
+    if not pool.is_master:
+        raise _UnsupportedError("a client from slave_for")
+    if getattr(manager, "_force_master_ip", None):
+        raise _UnsupportedError("force_master_ip")
+    sentinels = [_options(sentinel) for sentinel in manager.sentinels]
+    if not sentinels or any("path" in sentinel for sentinel in sentinels):
+        raise _UnsupportedError("Sentinels without a host and a port")
+    # A URL has one set of TLS settings.
+    for name in ("ssl", *_FILES.values()):
+        if values := {each[name] for each in (options, *sentinels) if name in each}:
+            if len(values) > 1:
+                raise _UnsupportedError(f"Sentinels whose {name} differs from the primary's")
+            options = options | {name: values.pop()}
+    login = _renamed(sentinels[0], username="sentinel_username", password="sentinel_password")
+    path = f"/{quote(pool.service_name, safe=':')}/{options.get('db', 0)}"
+    return _url("+sentinel", options, map(_address, sentinels), path, query | login), options
+
+
+def _cluster_url(manager: Any, options: Options, query: Options) -> str:
+    if manager.address_remap:
+        raise _UnsupportedError("address_remap")
+    nodes = list(manager.startup_nodes.values())  # Another thread may refresh them.
+    hosts = sorted(_address({"host": node.host, "port": node.port}) for node in nodes)
+    return _url("+cluster", options, hosts[:_MAX_CLUSTER_NODES], "", query)
+
+
+def _tagged_prefix(key: bytes) -> bytes:
+    """Returns the key up to the end of its hash tag, with any colon that follows."""
+    if found := re.match(rb"[^{]*\{[^}]+\}:?(?=.)", key, re.DOTALL):
+        return found[0]
+    raise InvalidArgument(
+        f"on a Cluster, the name {key!r:.200} needs a hash tag with text after it, as in"
+        " '{locks}:name', because the keys that protect a lock must share its slot"
+    )
+
+
+def _url(topology: str, options: Options, hosts: Iterable[str], path: str, query: Options) -> str:
+    scheme = "rediss" if options["ssl"] else "redis"
+    user, password = options.get("username", ""), options.get("password", "")
     login = f"{quote(user, safe='')}:{quote(password, safe='')}@" if user or password else ""
+    url = f"{scheme}{topology}://{login}{','.join(dict.fromkeys(hosts))}{path}"
+    return f"{url}?{urlencode(query)}" if query else url
+
+
+def _address(options: Options) -> str:
     host = options.get("host", "localhost")
     host = f"[{host}]" if ":" in host else host
-    return f"{scheme}://{login}{host}:{options.get('port', 6379)}/{db}"
+    return f"{host}:{options.get('port', 6379)}"
+
+
+def _renamed(options: Options, **names: str) -> Options:
+    return {new: options[old] for old, new in names.items() if old in options}
