@@ -78,14 +78,7 @@ pub(super) async fn collect(settings: &Settings, like: &[u8]) -> Result<Deployme
     // exists before duplicates are probed.
     on_each(&mut examined, async |index, conn, server| {
         let replicas = entries[index].master.replicas().unwrap_or(0);
-        let wait = (reply_timeout / 4 * 3).min(WAIT_LIMIT);
-        if replicas > 0 {
-            // Waiting for one that is not connected would only use up the timeout.
-            let connected = server.info.as_ref().ok().and_then(Info::replicas);
-            let expected = connected.unwrap_or(replicas).min(replicas);
-            server.confirmations = scratch.confirm(conn, index, expected, wait).await;
-        }
-        measure(conn, server, &scratch, index, needed_of(replicas), wait).await;
+        measure(conn, server, &scratch, index, replicas, reply_timeout).await;
     })
     .await;
     on_each(&mut examined, async |index, conn, server| {
@@ -423,23 +416,31 @@ fn is_token(value: &[u8]) -> bool {
     matches!((digits, rest), (32 | 40, 0)) || (digits, rest) == (32, 4) && value[8] == b'-'
 }
 
-/// Samples the latency of writes that `replicas` confirm, then reads the server's clock again.
+/// Counts which of the `replicas` confirm a write, samples write latency, then reads the server's clock again.
 async fn measure(
     conn: &mut Connection,
     server: &mut Server,
     scratch: &Scratch,
     index: usize,
     replicas: usize,
-    wait: Duration,
+    reply_timeout: Duration,
 ) {
+    let wait = (reply_timeout / 4 * 3).min(WAIT_LIMIT);
+    if replicas > 0 {
+        // Waiting for one that is not connected would only use up the timeout.
+        let connected = server.info.as_ref().ok().and_then(Info::replicas);
+        let expected = connected.unwrap_or(replicas).min(replicas);
+        server.confirmations = scratch.confirm(conn, index, expected, wait).await;
+    }
+    let needed = needed_of(replicas);
     let began = Instant::now();
     for _ in 0..SAMPLES {
         let sent = Instant::now();
-        let written = match replicas {
+        let written = match needed {
             0 => scratch.write(conn, index).await,
             _ => matches!(
-                scratch.confirm(conn, index, replicas, wait).await,
-                Some(Ok(count)) if count >= replicas
+                scratch.confirm(conn, index, needed, wait).await,
+                Some(Ok(count)) if count >= needed
             ),
         };
         if !written {
