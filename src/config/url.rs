@@ -130,14 +130,18 @@ pub(crate) fn parse(text: &str) -> Result<Parsed, ConfigError> {
     if is_host_and_port(&text) {
         text.insert_str(0, "redis://");
     }
-    let mut group = GroupConfig::default();
-    if let Some((Scheme::Group(topology), rest)) = split_scheme(&text) {
-        let plain;
-        (group, plain) = GroupConfig::split(topology, rest)?;
-        text = format!("{}://{plain}", text.split('+').next().unwrap_or_default());
-    }
-    let Some((scheme, rest)) = split_scheme(&text) else {
-        foreign::check(&text)?;
+    let Some((Scheme::Group(topology), rest)) = split_scheme(&text) else {
+        return parse_plain(&text, GroupConfig::default());
+    };
+    let (group, plain) = GroupConfig::split(topology, rest)?;
+    let scheme = text.split('+').next().unwrap_or_default();
+    parse_plain(&format!("{scheme}://{plain}"), group)
+}
+
+/// Parses the URL of one host. Its parameters complete `group`.
+fn parse_plain(text: &str, group: GroupConfig) -> Result<Parsed, ConfigError> {
+    let Some((scheme, rest)) = split_scheme(text) else {
+        foreign::check(text)?;
         return Err(ConfigError::new(if text.contains(char::is_control) {
             "this has control characters, such as a terminal's colour codes; remove them"
         } else {
@@ -160,7 +164,7 @@ pub(crate) fn parse(text: &str) -> Result<Parsed, ConfigError> {
             ));
         }
     };
-    let url = redis::parse_redis_url(&text).ok_or_else(|| malformed(unreadable))?;
+    let url = redis::parse_redis_url(text).ok_or_else(|| malformed(unreadable))?;
     // The error of redis-rs is dropped: it can quote the URL.
     let info = url
         .clone()

@@ -11,11 +11,12 @@ use crate::master::open::open;
 use crate::master::transport::Connection;
 use crate::master::{Endpoint, Fault, FaultKind, parse};
 use crate::quorum::ErrorClass;
-use crate::sys::lock;
+use futures_util::future::OptionFuture;
 use futures_util::{Stream, StreamExt, stream};
 use redis::Value;
+use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::sleep;
 
 /// How often the Sentinels are asked while connected. They tell each other every two seconds.
 const WATCH_EVERY: Duration = Duration::from_millis(500);
@@ -47,25 +48,25 @@ impl Group {
         if self.config.topology == Topology::Single {
             return Ok(endpoint.clone());
         }
-        let (informants, patient) = (self.informants(), lock(&self.found).guessed);
+        let (informants, patient) = (self.informants(), self.found().guessed);
         let mut answers = Answers(vec![None; informants.len()]);
         let mut replies = self.ask_all(endpoint, &informants, timeout);
-        let mut deadline = None;
+        let mut grace = None;
         while answers.majority().is_none() && answers.0.iter().any(Option::is_none) {
-            let reply = match deadline {
-                Some(deadline) => timeout_at(deadline, replies.next()).await.ok().flatten(),
-                None => replies.next().await,
+            let (index, answer) = tokio::select! {
+                biased;
+                Some(reply) = replies.next() => reply,
+                Some(()) = OptionFuture::from(grace.as_mut()) => break,
             };
-            let Some((index, answer)) = reply else { break };
             if answer.is_ok() && !patient {
-                deadline.get_or_insert_with(|| Instant::now() + GRACE);
+                grace.get_or_insert_with(|| Box::pin(sleep(GRACE)));
             }
             answers.0[index] = Some(answer);
         }
         let Some((_, nodes)) = answers.most_named() else {
             return Err(answers.failure(&informants));
         };
-        *lock(&self.found) = Found {
+        *self.found() = Found {
             nodes: nodes.to_vec(),
             guessed: answers.majority().is_none(),
         };
@@ -86,7 +87,7 @@ impl Group {
 
     /// The primary that the latest search found.
     pub(crate) fn primary(&self) -> Option<Node> {
-        lock(&self.found).nodes.first().cloned()
+        self.found().nodes.first().cloned()
     }
 
     /// Resolves when a majority of the Sentinels names another primary than `current`.
@@ -113,9 +114,13 @@ impl Group {
         std::future::pending().await
     }
 
+    fn found(&self) -> MutexGuard<'_, Found> {
+        self.found.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// The URL's hosts, and the nodes that serve the slot, which outlive those of the URL.
     fn informants(&self) -> Vec<Node> {
-        let (seeds, found) = (&self.config.seeds, lock(&self.found));
+        let (seeds, found) = (&self.config.seeds, self.found());
         let learned = found.nodes.iter().filter(|node| !seeds.contains(node));
         let learned = learned.filter(|_| self.is_cluster());
         seeds.iter().chain(learned).cloned().collect()
