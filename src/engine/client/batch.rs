@@ -307,13 +307,14 @@ impl Encoded {
     }
 
     /// Passes each request to `complete` with its result. The result is `None` if its shared script
-    /// failed as a whole, as it does when an ACL forbids any one of its keys.
+    /// failed as a whole, as it does when an ACL forbids any one of its keys. Returns the
+    /// fault of a confirmation that failed.
     pub(super) fn decode(
         &self,
         requests: Vec<Request>,
         mut values: Vec<Value>,
         mut complete: impl FnMut(Request, Option<Result<Value, Fault>>),
-    ) {
+    ) -> Option<Fault> {
         let check = requests.iter().rev().find_map(Request::check);
         let passed = check
             .filter(|check| check.verify(&mut values).is_ok())
@@ -327,7 +328,7 @@ impl Encoded {
                     .check()
                     .is_some_and(|own| Some(own) != passed.as_ref())
             };
-            let result = result.map(|result| match &unconfirmed {
+            let result = result.map(|result| match unconfirmed.as_ref() {
                 _ if result.is_err() => result,
                 Some(fault) if request.needs_confirmation() => Err(fault.clone()),
                 _ if is_unchecked() && !request.is_denied(&result) => {
@@ -342,7 +343,7 @@ impl Encoded {
             match *segment {
                 Segment::Single(commands) => {
                     let Some(request) = requests.next() else {
-                        return;
+                        break;
                     };
                     let result = request.decode(values.by_ref().take(commands));
                     complete(request, Some(result));
@@ -361,6 +362,7 @@ impl Encoded {
                 }
             }
         }
+        unconfirmed
     }
 }
 

@@ -72,8 +72,15 @@ impl Run {
     fn report(&mut self, outcome: ExtendOutcome, cx: &mut Context, now: Moment) {
         // These explain a silence better than a timeout does.
         let links = cx.links.iter();
-        self.faults
-            .extend(links.filter_map(|link| Some((link.index, link.reopen_fault.clone()?))));
+        self.faults.extend(links.filter_map(|link| {
+            Some((
+                link.index,
+                link.reopen_fault
+                    .as_ref()
+                    .or(link.unconfirmed.as_ref())?
+                    .clone(),
+            ))
+        }));
         self.record_answers(now);
         let caller = self.extend.caller.take();
         let by = caller.as_ref().map_or(By::Watchdog, |_| By::Hand);

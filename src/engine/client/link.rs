@@ -44,6 +44,8 @@ pub(crate) struct Link {
     pub(crate) delete_command: DeleteCommand,
     /// The error with which the server refused to replace the socket, while that stays silent.
     pub(crate) reopen_fault: Option<Fault>,
+    /// Why the latest confirmation failed. The requests behind one that fails often time out.
+    pub(super) unconfirmed: Option<Fault>,
     status: Status,
     queued: VecDeque<Request>,
     in_flight: VecDeque<InFlight>,
@@ -106,6 +108,7 @@ impl Link {
             floors: false,
             delete_command: DeleteCommand::Script,
             reopen_fault: None,
+            unconfirmed: None,
             status: Status::Starting,
             queued: VecDeque::new(),
             in_flight: VecDeque::new(),
@@ -323,7 +326,8 @@ impl Link {
         self.reopen_fault = None;
         self.expect_replies(now);
         let mut misdirected = None;
-        sent.encoded
+        let unconfirmed = sent
+            .encoded
             .decode(sent.requests, values, |request, result| {
                 self.backlog -= request.weight();
                 let result = result.map(|result| self.group.classify(result));
@@ -342,6 +346,9 @@ impl Link {
                     }),
                 }
             });
+        if sent.encoded.confirmation.is_some() {
+            self.unconfirmed = unconfirmed;
+        }
         misdirected
     }
 

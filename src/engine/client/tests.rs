@@ -1,12 +1,14 @@
 //! Steps the client by hand, without sockets or a runtime.
 
 use super::*;
+use crate::answer::Answer;
+use crate::config::group::GroupConfig;
 use crate::engine::acquire::AttemptResult;
 use crate::engine::{AcquireRequest, Settings};
-use crate::master::{DeleteCommand, Fault, FaultKind, Key, Keys, primitive_for};
+use crate::master::{DeleteCommand, Fault, FaultKind, Group, Key, Keys, primitive_for};
 use crate::quorum::{
-    AcquireOutcome, AdmissionConfig, Drift, Fanout, MarkerEditor, ReleaseOutcome, RestartPolicy,
-    Retry, Verdict,
+    AcquireOutcome, AdmissionConfig, Drift, ExtendOutcome, Fanout, MarkerEditor, ReleaseOutcome,
+    RestartPolicy, Retry, Verdict,
 };
 use crate::sys::clock;
 use redis::Value;
@@ -25,6 +27,11 @@ struct Rig {
 impl Rig {
     /// A client whose admitted masters are still connecting.
     fn starting(masters: usize) -> Self {
+        Self::of_groups(vec![Arc::default(); masters])
+    }
+
+    fn of_groups(groups: Vec<Arc<Group>>) -> Self {
+        let masters = groups.len();
         let admission = AdmissionConfig {
             masters,
             longest_ttl: TTL,
@@ -38,7 +45,7 @@ impl Rig {
             },
             admission,
             markers: MarkerEditor::new(admission, None),
-            groups: vec![Arc::default(); masters],
+            groups,
             watchful: false,
             connect_timeout: CONNECT_TIMEOUT,
             wake_ups: false,
@@ -302,5 +309,60 @@ fn a_delete_that_overtook_its_set_is_sent_again() {
         rig.reply(0, vec![Value::Okay]);
         rig.reply(0, vec![Value::Int(deleted)]);
         assert_eq!(rig.written(0), repeats);
+    }
+}
+
+/// Extends a lock on groups that are all in quarantine, and answers the extension, the write before
+/// WAIT and the WAIT with `replies`. The error is the first master's.
+fn extends_on_quarantined_groups(masters: usize, replies: &[Value; 3]) -> Result<(), FaultKind> {
+    let config = GroupConfig {
+        replicas: Some(2),
+        ..GroupConfig::default()
+    };
+    let mut rig = Rig::of_groups(vec![Arc::new(Group::new(config, b"").unwrap()); masters]);
+    (0..masters).for_each(|master| rig.connect(master));
+    let exchange = |rig: &mut Rig, replies: &[Value]| {
+        for master in 0..masters {
+            assert_eq!(rig.written(master), replies.len());
+            rig.reply(master, replies.to_vec());
+        }
+    };
+    let (_claim, mut granted) = rig.acquire("a");
+    exchange(&mut rig, &[Value::Okay, Value::Okay, Value::Int(1)]);
+    let (lock, _) = granted.try_recv().unwrap().unwrap();
+    let quarantined = Voter {
+        verdict: Verdict::QuarantinedUntil(Moment::MAX),
+        ..Voter::UNKNOWN
+    };
+    rig.client.handle_verdicts(vec![quarantined; masters], true);
+    let ((caller, mut result), lease) = (oneshot::channel(), lock.lease());
+    let caller = Some(caller);
+    rig.send(Request::Extend(Extend {
+        lock,
+        lease,
+        caller,
+    }));
+    exchange(&mut rig, replies);
+    rig.wait(TIMEOUT);
+    match result.try_recv().unwrap().unwrap() {
+        (ExtendOutcome::Extended { .. }, _) => Ok(()),
+        (_, answers) => match &answers[0] {
+            Answer::Failed(fault) => Err(fault.kind()),
+            other => unreachable!("{other:?}"),
+        },
+    }
+}
+
+#[test]
+fn a_group_extends_only_with_a_confirmed_write_and_in_quarantine_only_alone() {
+    let (one, ok) = (|| Value::Int(1), || Value::Okay);
+    let refused = redis::parse_redis_value(b"-OOM no room\r\n").unwrap();
+    for (masters, replies, expected) in [
+        (1, [one(), ok(), one()], Ok(())),
+        (1, [one(), ok(), Value::Int(0)], Err(FaultKind::Unconfirmed)),
+        (1, [one(), refused, one()], Err(FaultKind::Unconfirmed)),
+        (3, [one(), ok(), one()], Err(FaultKind::Quarantined)),
+    ] {
+        assert_eq!(extends_on_quarantined_groups(masters, &replies), expected);
     }
 }
