@@ -43,10 +43,10 @@ pub(crate) use group::{Confirmation, Group};
 pub use holder::Holder;
 pub(crate) use keys::{Key, Keys};
 pub(crate) use marker::{AdmissionCheck, LINEAGE_KEY, ServerReport, swap, swapped};
+#[cfg(all(test, feature = "testing"))]
+pub(crate) use memory::{Front, Snapshot, Stream, script_name, wall_clock};
 #[cfg(feature = "testing")]
 pub(crate) use memory::{Memory, Route};
-#[cfg(all(test, feature = "testing"))]
-pub(crate) use memory::{Snapshot, Stream, script_name, wall_clock};
 pub(crate) use period::{period_record, period_record_of, was_recorded};
 pub(crate) use primitive::{DeleteCommand, NotifyMode, Primitive, primitive_for};
 pub(crate) use quoted::Quoted;

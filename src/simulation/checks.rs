@@ -106,7 +106,7 @@ pub(super) async fn watch_masters(world: &World<'_>) {
                 );
             }
         }
-        for master in 0..world.servers.len() {
+        for (master, _) in world.masters() {
             if let Some((marker, changed)) = world.marker(master).zip(history.changed_max_ttl)
                 && marker.longest_ttl != span(changed)
             {
@@ -126,10 +126,10 @@ fn stray_keys(
     before: &BTreeMap<(usize, String), Millis>,
 ) -> BTreeMap<(usize, String), Millis> {
     let (history, mut strays) = (world.history.borrow(), BTreeMap::new());
-    for (master, server) in world.servers.iter().enumerate() {
+    for (master, server) in world.masters() {
         for (key, value) in server.locks() {
             // These are held at times that the history does not show.
-            if key.starts_with(b"job:") || key.ends_with(b"#writers") {
+            if key[world.tag().len()..].starts_with(b"job:") || key.ends_with(b"#writers") {
                 continue;
             }
             let text = String::from_utf8_lossy(&value);

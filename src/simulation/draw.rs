@@ -1,8 +1,11 @@
 //! Draws a random plan from a seed.
 
+use super::group::{NODES, OTHERS};
 use super::plan::{
-    Client, Data, Direction, FOREVER, Fault, Job, Kind, Link, Millis, Plan, Procedure, TIMEOUT,
+    Client, Data, Direction, FOREVER, Fault, Job, Kind, Link, Millis, Plan, Procedure, Replicated,
+    TIMEOUT, TTL,
 };
+use crate::config::Topology;
 use crate::sys::simulated::splitmix;
 
 const DURATION: Millis = 20_000;
@@ -25,6 +28,7 @@ pub(super) fn plan(seed: u64) -> Plan {
     let mut plan = Plan {
         seed,
         masters: dice.pick(&[3, 3, 5]),
+        group: None,
         floors: dice.chance(10),
         names: 1,
         duration: DURATION,
@@ -33,6 +37,7 @@ pub(super) fn plan(seed: u64) -> Plan {
         faults: Vec::new(),
     };
     match dice.below(100) {
+        _ if seed % 4 == 3 => dice.fill_replicated(&mut plan),
         0..8 => dice.fill_steady(&mut plan),
         8..60 => dice.fill_faulty(&mut plan),
         _ => {
@@ -131,6 +136,74 @@ impl Dice {
             plan.faults.truncate(self.index(4));
             let from = self.below(6_000);
             self.isolate(plan, plan.masters / 2 + 1, from);
+        }
+    }
+
+    /// A group, alone or as one of three masters, whose primary changes.
+    fn fill_replicated(&mut self, plan: &mut Plan) {
+        let topologies = [Topology::Single, Topology::Sentinel, Topology::Cluster];
+        let topology = topologies[usize::try_from(plan.seed / 4 % 3).unwrap()];
+        plan.group = Some(Replicated {
+            topology,
+            replicas: 2,
+        });
+        (plan.masters, plan.floors) = (self.pick(&[1, 1, 3]), false);
+        plan.procedure = self.chance(15).then_some(Procedure::Repair);
+        let jobs = [self.pick(&JOBS), Job::Fenced, Job::Exclusive];
+        for _ in 0..2 + self.below(2) {
+            let job = self.pick(&jobs);
+            let hold = self.pick(&[20, 200, 3_000, 9_000]);
+            plan.clients.push(Client {
+                hold,
+                ..self.client(job)
+            });
+        }
+        for _ in 0..self.below(4) {
+            let fault = self.fault(plan);
+            plan.faults.push(fault);
+        }
+        for _ in 0..=self.below(3) {
+            self.add_group_fault(plan, topology);
+        }
+    }
+
+    fn add_group_fault(&mut self, plan: &mut Plan, topology: Topology) {
+        let (node, from) = (
+            NODES.start + self.index(NODES.len()),
+            self.below(DURATION / 2),
+        );
+        let until = from.saturating_add(self.pick(&[20, 300, 3_000, 7_000, FOREVER]));
+        let kind = match self.below(10) {
+            0 => Kind::Lag(node),
+            1 => Kind::Restart(node, self.data()),
+            2 if topology != Topology::Single => {
+                Kind::Mislead(OTHERS.start + self.index(OTHERS.len()))
+            }
+            3..6 if topology == Topology::Cluster && until != FOREVER => Kind::Migration,
+            _ => Kind::Failover(node, self.pick(&[0, 100, 3 * TTL])),
+        };
+        plan.faults.push(Fault(kind, from, until));
+        if !matches!(kind, Kind::Failover(..)) {
+            return;
+        }
+        // The promoted replica lacks the latest writes, or all of them.
+        if self.chance(60) {
+            let since = from.saturating_sub(self.pick(&[50, TTL, FOREVER]));
+            plan.faults.push(Fault(Kind::Lag(node), since, from + 1));
+        }
+        // A client that does not hear of the failover stays with the old primary.
+        if self.chance(50) {
+            let cut = |server| Kind::Cut(Link(Some(0), Some(server)), Direction::Both);
+            plan.faults.extend(
+                OTHERS
+                    .chain([node])
+                    .map(|server| Fault(cut(server), from, until)),
+            );
+        }
+        // Another one has never seen the old primary.
+        if self.chance(30) {
+            let cut = Kind::Cut(Link(Some(1), None), Direction::Both);
+            plan.faults.push(Fault(cut, 0, from));
         }
     }
 

@@ -1,7 +1,9 @@
 //! Decides from the faults whether a client could be expected to work in some interval.
 
+use super::group::NODES;
 use super::history::{History, Request};
-use super::plan::{Fault, Kind, Millis, NEXT_MAX_TTL, Plan, Procedure, TIMEOUT};
+use super::plan::{Fault, Kind, Millis, NEXT_MAX_TTL, Plan, Procedure, Replicated, TIMEOUT, TTL};
+use crate::config::Topology;
 use crate::quorum::quorum_of;
 
 /// The time that a client gets to reconnect after a fault.
@@ -24,13 +26,73 @@ impl Health<'_> {
             self.plan.faults.iter().filter(|fault| {
                 (self.from.saturating_sub(RECOVERY)..=self.until).contains(&fault.1)
             });
+        let server = self.server_of(master);
         self.of_route(client, master)
             && !faults
-                .any(|fault| matches!(fault.0, Kind::Reset(link) if link.covers(client, master)))
+                .any(|fault| matches!(fault.0, Kind::Reset(link) if link.covers(client, server)))
     }
 
     /// The same, except that sockets may have been reset, after which a client reconnects at once.
     pub(super) fn of_route(self, client: usize, master: usize) -> bool {
+        let group = self.plan.group.filter(|_| master == 0);
+        self.of_server(client, master) && group.is_none_or(|group| self.of_group(client, group))
+    }
+
+    /// The primary of a group at the end of the interval, or else the master itself.
+    fn server_of(self, master: usize) -> usize {
+        let earlier = self
+            .history
+            .primaries
+            .iter()
+            .rfind(|(at, _)| *at <= self.until);
+        match self.plan.group {
+            Some(_) if master == 0 => earlier.map_or(NODES.start, |(_, primary)| *primary),
+            _ => master,
+        }
+    }
+
+    /// Whether `client` could find and reach the primary, and a replica could confirm. A quarantine
+    /// starts only then.
+    fn of_group(self, client: usize, group: Replicated) -> bool {
+        let primary = self.server_of(0);
+        let health = Self {
+            from: self.from.saturating_sub(TTL),
+            ..self
+        };
+        let is_spared = |kind| {
+            let mut faults = self.plan.faults.iter().filter(|fault| fault.0 == kind);
+            faults.all(|fault| {
+                fault.1 > health.until || fault.2.saturating_add(RECOVERY) < health.from
+            })
+        };
+        let follows = |node: usize| {
+            let mut followers = self.history.followers.iter();
+            let moved =
+                followers.rfind(|(at, other, _)| *other == node && at + RECOVERY < health.from);
+            node != primary && moved.map_or(group.shard_of(node).start, |moved| moved.2) == primary
+        };
+        // No client has this index, so a fault of one client's links does not count.
+        let confirms = |node| {
+            follows(node) && is_spared(Kind::Lag(node)) && health.of_server(usize::MAX, node)
+        };
+        let informs = |node: &&usize| {
+            let knows =
+                !group.shard_of(primary).contains(*node) || **node == primary || follows(**node);
+            knows && is_spared(Kind::Mislead(**node)) && health.of_server(client, **node)
+        };
+        let (seeds, needed) = (
+            group.seeds(),
+            match group.topology {
+                Topology::Single => 0,
+                Topology::Sentinel | Topology::Cluster => 2,
+            },
+        );
+        health.of_server(client, primary)
+            && group.shard_of(primary).any(confirms)
+            && seeds.iter().filter(informs).count() >= needed
+    }
+
+    fn of_server(self, client: usize, master: usize) -> bool {
         let overlaps = |from: Millis, until: Millis, after: Millis| {
             from <= self.until && until.saturating_add(after) >= self.from
         };

@@ -12,6 +12,10 @@ pub(super) struct History {
     pub(super) holds: Vec<Hold>,
     pub(super) demands: Vec<Demand>,
     pub(super) outages: Vec<Outage>,
+    /// When each later primary of the group took over.
+    pub(super) primaries: Vec<(Millis, usize)>,
+    /// When which node began to follow which primary.
+    pub(super) followers: Vec<(Millis, usize, usize)>,
     /// When `masters repair` began, for each run that succeeded.
     pub(super) repairs: Vec<Millis>,
     /// The maximum TTL, once `set-max-ttl` has succeeded.

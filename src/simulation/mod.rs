@@ -7,6 +7,8 @@
 
 mod checks;
 mod draw;
+mod failovers;
+mod group;
 mod health;
 mod history;
 mod network;

@@ -2,8 +2,10 @@
 //!
 //! As in TCP, bytes arrive in order or the socket breaks, and closing it does not recall them.
 
+use super::group::Group;
 use super::plan::{Direction, FOREVER, Fault, Kind, Millis};
 use super::time::{now, sleep_until, span};
+use crate::config::group::Node;
 use crate::master::{Memory, Route, Stream};
 use crate::sys::{lock, random};
 use futures_util::future::BoxFuture;
@@ -40,6 +42,7 @@ pub(super) struct Path {
     pub(super) client: usize,
     pub(super) master: usize,
     pub(super) server: Arc<Memory>,
+    pub(super) group: Option<Arc<Group>>,
 }
 
 impl Network {
@@ -64,6 +67,16 @@ impl Network {
 }
 
 impl Path {
+    fn to(&self, group: &Arc<Group>, master: usize) -> Arc<Self> {
+        Arc::new(Self {
+            network: Arc::clone(&self.network),
+            client: self.client,
+            master,
+            server: Arc::clone(&group.servers[master]),
+            group: Some(Arc::clone(group)),
+        })
+    }
+
     /// When bytes that are sent now arrive, on a socket that was `opened` then.
     fn arrival(&self, direction: Direction, opened: Millis) -> Millis {
         let sent = now();
@@ -106,7 +119,15 @@ impl Path {
 }
 
 impl Route for Path {
+    fn at(&self, node: &Node) -> Option<Arc<dyn Route>> {
+        Some(self.to(self.group.as_ref()?, node.port.into()))
+    }
+
     fn open(self: Arc<Self>) -> BoxFuture<'static, io::Result<Box<dyn Stream>>> {
+        // The first master's name resolves to the group's primary.
+        if let (0, Some(group)) = (self.master, &self.group) {
+            return self.to(group, group.primary()).open();
+        }
         Box::pin(async move {
             let opened = now();
             let connection = Arc::new(Mutex::new(Connection {

@@ -1,5 +1,8 @@
 //! The plan of one history: its clients, the operator's procedure and the faults.
 
+use super::group::OTHERS;
+use crate::config::Topology;
+
 /// Virtual time since the start of the history, or a span of it.
 pub(super) type Millis = u64;
 pub(super) const FOREVER: Millis = Millis::MAX;
@@ -17,6 +20,8 @@ pub(super) struct Plan {
     pub(super) seed: u64,
     /// The length of the first list of masters.
     pub(super) masters: usize,
+    /// What the first master is, unless it is one server.
+    pub(super) group: Option<Replicated>,
     /// Whether the masters' ACL allows the floors of fencing counters.
     pub(super) floors: bool,
     /// How many resources the locks choose from.
@@ -26,6 +31,14 @@ pub(super) struct Plan {
     pub(super) clients: Vec<Client>,
     pub(super) procedure: Option<Procedure>,
     pub(super) faults: Vec<Fault>,
+}
+
+/// A primary with two replicas.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) struct Replicated {
+    pub(super) topology: Topology,
+    /// What the URL says.
+    pub(super) replicas: u8,
 }
 
 /// A process with one handle.
@@ -107,6 +120,15 @@ pub(super) enum Kind {
     Death(usize),
     /// A client with this wrong maximum TTL is connected.
     Misconfigured(Millis),
+    /// The replica receives nothing.
+    Lag(usize),
+    /// The replica is promoted, and the other one follows it after this time. The old primary is
+    /// demoted at the fault's end.
+    Failover(usize, Millis),
+    /// The Sentinel, or node of the other shard, names a wrong primary.
+    Mislead(usize),
+    /// The slot moves to the other shard.
+    Migration,
 }
 
 /// A client and a master; `None` stands for all. The operator comes after the clients.
@@ -124,6 +146,7 @@ impl Plan {
     /// The number of servers, including those that are added later.
     pub(super) fn servers(&self) -> usize {
         match &self.procedure {
+            _ if self.group.is_some() => OTHERS.end,
             Some(Procedure::ChangeList(steps)) => steps
                 .iter()
                 .map(|master| master + 1)

@@ -6,7 +6,7 @@ use super::plan::{
 };
 use super::world;
 
-fn passes(plan: &Plan) {
+pub(super) fn passes(plan: &Plan) {
     for seed in plan.seed..plan.seed + 2 {
         let report = world::run(
             &Plan {
@@ -25,10 +25,11 @@ fn passes(plan: &Plan) {
     }
 }
 
-fn plan(clients: Vec<Client>, faults: Vec<Fault>) -> Plan {
+pub(super) fn plan(clients: Vec<Client>, faults: Vec<Fault>) -> Plan {
     Plan {
         seed: 0,
         masters: 3,
+        group: None,
         floors: false,
         names: 1,
         duration: 14_000,
@@ -38,7 +39,7 @@ fn plan(clients: Vec<Client>, faults: Vec<Fault>) -> Plan {
     }
 }
 
-fn client(job: Job, hold: Millis, pause: Millis) -> Client {
+pub(super) fn client(job: Job, hold: Millis, pause: Millis) -> Client {
     Client {
         job,
         tasks: 1,
@@ -51,7 +52,7 @@ fn client(job: Job, hold: Millis, pause: Millis) -> Client {
     }
 }
 
-fn cut(client: Option<usize>, master: usize, from: Millis, until: Millis) -> Fault {
+pub(super) fn cut(client: Option<usize>, master: usize, from: Millis, until: Millis) -> Fault {
     Fault(Cut(Link(client, Some(master)), Both), from, until)
 }
 

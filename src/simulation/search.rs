@@ -60,14 +60,21 @@ fn random_histories_pass_every_check() {
             .iter()
             .filter(|_| report.history.procedure_done);
         let jobs = holds.map(|hold| format!("{:?}", hold.request.job));
-        for name in jobs.chain(done.map(|procedure| format!("{procedure:?}"))) {
+        let moved = report.history.primaries.first().map(|(at, _)| *at);
+        let holds_later = |at| report.history.holds.iter().any(|hold| hold.from > at);
+        let group = plan.group.filter(|_| moved.is_some_and(holds_later));
+        let group = group.map(|group| format!("{:?}", group.topology));
+        for name in jobs
+            .chain(done.map(|procedure| format!("{procedure:?}")))
+            .chain(group)
+        {
             *covered
                 .entry(name.split('(').next().unwrap().to_owned())
                 .or_default() += 1;
         }
     }
     println!(
-        "seeds {:?}; holds and completed procedures: {covered:?}",
+        "seeds {:?}; holds, completed procedures and survived failovers: {covered:?}",
         seeds()
     );
     if std::env::var_os("QUORUMLOCK_NO_SHRINK").is_none() {
@@ -82,7 +89,11 @@ fn random_histories_pass_every_check() {
     }
     assert!(failures.is_empty(), "failing seeds: {failures:?}");
     if seeds().count() >= DEFAULT_SEEDS.count() {
-        assert_eq!(covered.len(), 9 + 5, "every job and procedure must run");
+        assert_eq!(
+            covered.len(),
+            9 + 5 + 3,
+            "every job and procedure must run, and every kind of group must fail over"
+        );
     }
 }
 

@@ -1,17 +1,19 @@
 //! Runs one history: the masters, their faults, the clients and the operator.
 
 use super::checks::{self, Violation};
+use super::group::{Group, TAG};
 use super::history::{History, Outage};
 use super::network::{Network, Path, Segment};
 use super::plan::{Data, Fault, Kind, Millis, Plan, Procedure, TTL};
 use super::time::{now, sleep, sleep_until, span, unless};
 use super::{operator, workload};
+use crate::config::Topology;
 use crate::lock::{Builder, Redlock};
 use crate::master::{MasterAddress, Memory, Snapshot};
 use crate::quorum::{MARKER_KEY, Marker, MarkerState};
 use crate::sys::clock;
 use crate::sys::simulated::Simulated;
-use futures_util::future::{join, join_all};
+use futures_util::future::{OptionFuture, join, join_all, join3};
 use std::cell::RefCell;
 use std::sync::Arc;
 use tokio::runtime::{self, LocalOptions};
@@ -36,6 +38,7 @@ pub(super) struct World<'a> {
     pub(super) plan: &'a Plan,
     pub(super) network: Arc<Network>,
     pub(super) servers: Vec<Arc<Memory>>,
+    group: Option<Arc<Group>>,
     pub(super) history: RefCell<History>,
     /// Each handle keeps a receiver for as long as it uses these settings.
     pub(super) settings: RefCell<watch::Sender<Settings>>,
@@ -81,6 +84,9 @@ impl<'a> World<'a> {
         Self {
             plan,
             network: Network::new(plan.faults.clone()),
+            group: plan
+                .group
+                .map(|group| Group::new(group, &plan.faults, &servers)),
             servers,
             history: RefCell::default(),
             settings: RefCell::new(watch::Sender::new(Settings {
@@ -104,7 +110,9 @@ impl<'a> World<'a> {
                     .collect(),
             );
         };
-        let background = join(
+        let replication = OptionFuture::from(self.group.as_ref().map(|group| group.replicate()));
+        let background = join3(
+            replication,
             join(join_all(clients), join_all(faults)),
             join(backup, checks::watch_masters(self)),
         );
@@ -122,15 +130,21 @@ impl<'a> World<'a> {
     /// A builder for the handle of `client`.
     pub(super) fn builder(&self, client: usize, settings: &Settings) -> Builder {
         let address = |master: &usize| {
-            MasterAddress::in_memory(Arc::new(Path {
+            let group = self.group.clone().filter(|_| *master == 0);
+            let config = group.as_ref().map(|group| group.config());
+            let mut address = MasterAddress::in_memory(Arc::new(Path {
                 network: Arc::clone(&self.network),
                 client,
                 master: *master,
                 server: Arc::clone(&self.servers[*master]),
-            }))
+                group,
+            }));
+            address.group = config.unwrap_or_default();
+            address
         };
         let builder = Redlock::builder()
             .masters(settings.list.iter().map(address))
+            .prefix(self.tag())
             .max_ttl(span(settings.max_ttl));
         match settings.next_max_ttl {
             Some(next) => builder.next_max_ttl(span(next)),
@@ -142,18 +156,46 @@ impl<'a> World<'a> {
         self.settings.borrow().borrow().clone()
     }
 
+    /// The prefix of all keys.
+    pub(super) fn tag(&self) -> &'static str {
+        match self.plan.group.map(|group| group.topology) {
+            Some(Topology::Cluster) => TAG,
+            _ => "",
+        }
+    }
+
+    /// Each master that is or will be in the list, with its server. That of a group is its primary.
+    pub(super) fn masters(&self) -> impl Iterator<Item = (usize, &Memory)> {
+        let count = self
+            .plan
+            .group
+            .map_or(self.servers.len(), |_| self.plan.masters);
+        (0..count).map(|master| (master, self.server_of(master)))
+    }
+
+    fn server_of(&self, master: usize) -> &Memory {
+        let group = self.group.as_ref().filter(|_| master == 0);
+        &self.servers[group.map_or(master, |group| group.primary())]
+    }
+
     /// The marker that admits `master`'s running process.
     pub(super) fn marker(&self, master: usize) -> Option<Marker> {
-        let reply = self.servers[master].call(&[b"GET".into(), MARKER_KEY.into()]);
+        let (server, tag) = (
+            self.server_of(master),
+            if master == 0 { self.tag() } else { "" },
+        );
+        let reply = server.call(&[b"GET".into(), format!("{MARKER_KEY}{tag}").into()]);
         let text: Option<Vec<u8>> = redis::from_redis_value(reply.unwrap()).unwrap();
         Marker::parse(&text?).ok().filter(|marker| {
-            marker.state == MarkerState::Member && marker.run_id == self.servers[master].run_id()
+            marker.state == MarkerState::Member && marker.run_id == server.run_id()
         })
     }
 
     async fn inject(&self, Fault(kind, from, until): &Fault) {
         sleep_until(*from).await;
         match *kind {
+            Kind::Failover(node, delay) => self.group().fail_over(self, node, delay, *until).await,
+            Kind::Migration => self.group().migrate(self, *until).await,
             Kind::Restart(master, data) => self.restart(master, data, *until).await,
             Kind::Hang(master) if self.begin_outage(master, *until, false) => {
                 self.servers[master].hang();
@@ -175,6 +217,10 @@ impl<'a> World<'a> {
         }
     }
 
+    fn group(&self) -> &Group {
+        self.group.as_ref().expect("a plan with a group")
+    }
+
     /// Restarts a master, unless that would leave the documented assumptions: three masters without
     /// a marker can look like a new deployment, and a change of the list needs all data.
     pub(super) async fn restart(&self, master: usize, data: Data, until: Millis) {
@@ -182,15 +228,32 @@ impl<'a> World<'a> {
         let unmarked = |other: &usize| *other != master && self.marker(*other).is_none();
         let changes_list = matches!(self.plan.procedure, Some(Procedure::ChangeList(_)))
             && !self.history.borrow().procedure_done;
-        let needs_data = changes_list || (0..self.servers.len()).filter(unmarked).count() > 1;
+        let needs_data = changes_list
+            || self
+                .masters()
+                .map(|(other, _)| other)
+                .filter(unmarked)
+                .count()
+                > 1
+            || self
+                .group
+                .as_ref()
+                .is_some_and(|group| !group.may_lose_data(master));
         if data != Data::Kept && needs_data || !self.begin_outage(master, until, true) {
             return;
         }
-        server.crash(match data {
+        let snapshot = match data {
             Data::Empty => None,
             Data::Kept => Some(server.snapshot()),
             Data::Backup => self.backups.borrow().get(master).cloned(),
-        });
+        };
+        if let Some(group) = &self.group {
+            group.handle_crash(master, snapshot.as_ref());
+            if group.primary() == master {
+                Group::record_outage(self, until);
+            }
+        }
+        server.crash(snapshot);
         sleep_until(until).await;
         server.start();
     }

@@ -1,4 +1,4 @@
-//! Every check of the client simulation catches a bug that is planted in `src/engine` or `src/lock`.
+//! Every check of the client simulation catches a bug that is planted in the client.
 //!
 //! By default, checks that each bug can be planted. With `--ignored`, plants all of them in one copy,
 //! each behind a switch, so that it is compiled only once.
@@ -54,11 +54,40 @@ const BUGS: &[(&str, &str, &str)] = &[
         "self.confirm_repair(master).await",
         "Err(Fault::new(FaultKind::Timeout))",
     ),
+    // A group's grant counts without a confirmation.
+    (
+        "Holders",
+        "unconfirmed.as_ref()",
+        "unconfirmed.as_ref().filter(|_| request.creates().is_none())",
+    ),
+    // So does its extension.
+    (
+        "Holders",
+        "unconfirmed.as_ref()",
+        "unconfirmed.as_ref().filter(|_| !matches!(request.command, Command::Extend { .. }))",
+    ),
+    // A quarantine starts while the old primary still has a majority.
+    (
+        "Holders",
+        "matches!(self.reply_to, ReplyTo::Task(_))",
+        "false",
+    ),
+    // A failover and back goes unnoticed on an open connection.
+    ("Holders", "request.is_denied(&result)", "true"),
+    // A promoted replica without a marker is taken for a new deployment.
+    ("Holders", "self.may_replace_a_primary(seen)", "false"),
+    // The first Sentinel that answers decides.
+    ("Progress", "2 * count > self.0.len()", "true"),
 ];
 
 /// The file that has `expression`, if it occurs exactly once.
 fn file_of(expression: &str) -> Option<String> {
-    let files = sources(&["src/engine", "src/lock"]);
+    let files = sources(&[
+        "src/engine",
+        "src/lock",
+        "src/master/group",
+        "src/quorum/admission",
+    ]);
     let mut places = files
         .iter()
         .flat_map(|file| file.text.matches(expression).map(|_| file.path.clone()));

@@ -1,17 +1,79 @@
 //! What the simulation does to an in-memory master, and reads from it.
 
 use super::super::Script;
-use super::Memory;
 use super::store::Store;
+use super::{Memory, Mode, Next, wire};
 use crate::quorum::{RESERVED_PREFIX, RunId};
+use crate::sys::random;
+use std::sync::Arc;
 
 /// A master's data at some moment.
 #[derive(Clone)]
 pub(crate) struct Snapshot(Store);
 
+impl Snapshot {
+    pub(crate) fn has(&self, key: &[u8]) -> bool {
+        self.0.has(key)
+    }
+}
+
+impl PartialEq for Snapshot {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.has_same_data(&other.0)
+    }
+}
+
+/// Sees every command of a master that is part of a replicated group.
+pub(crate) trait Front: Send + Sync {
+    /// The encoded reply, which `run` gets from the master. `None` blocks the connection until
+    /// [`Memory::retry_blocked`].
+    fn answer(&self, session: u64, words: &[Vec<u8>], run: &dyn Fn() -> Vec<u8>)
+    -> Option<Vec<u8>>;
+}
+
 impl Memory {
     pub(crate) fn snapshot(&self) -> Snapshot {
-        Snapshot(self.lock().store.clone())
+        let store = &mut self.lock().store;
+        store.advance((self.clock)());
+        Snapshot(store.clone())
+    }
+
+    /// Replaces the data of a running process, as replication does.
+    pub(crate) fn restore(&self, snapshot: Snapshot) {
+        self.lock().store = snapshot.0;
+    }
+
+    /// Moves a random key to `target`, and returns how many are left; `None` if there was none.
+    pub(crate) fn move_a_key(&self, target: &Self) -> Option<usize> {
+        let keys = Vec::from_iter(self.snapshot().0.keys().map(<[u8]>::to_vec));
+        let index = random::draw().checked_rem(keys.len() as u64)?;
+        let key = &keys[usize::try_from(index).ok()?];
+        self.lock().store.move_to(key, &mut target.lock().store);
+        Some(keys.len() - 1)
+    }
+
+    pub(crate) fn is_up(&self) -> bool {
+        self.lock().mode == Mode::Up
+    }
+
+    pub(crate) fn put_behind(&self, front: Arc<dyn Front>) {
+        self.lock().front = Some(front);
+    }
+
+    pub(crate) fn retry_blocked(&self) {
+        if self.is_up() {
+            self.recover();
+        }
+    }
+
+    pub(super) fn handle_behind_front(&self, session: u64, words: &[Vec<u8>]) -> Next {
+        let front = self.lock().front.clone();
+        let run = || wire::encode(&self.lock().execute(self, words));
+        let Some(reply) = front.and_then(|front| front.answer(session, words, &run)) else {
+            return Next::Wait;
+        };
+        self.lock().send(session, reply);
+        Next::Read
     }
 
     /// Ends the process, and leaves it a snapshot or nothing to start from.

@@ -38,7 +38,7 @@ use tokio::sync::Notify;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 #[cfg(test)]
 pub(crate) use {
-    control::{Snapshot, script_name},
+    control::{Front, Snapshot, script_name},
     process::wall_clock,
 };
 
@@ -87,6 +87,8 @@ struct State {
     mode: Mode,
     sessions: BTreeMap<u64, Peer>,
     last_session: u64,
+    #[cfg(test)]
+    front: Option<Arc<dyn Front>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -126,6 +128,8 @@ impl Memory {
                 mode: Mode::Up,
                 sessions: BTreeMap::new(),
                 last_session: 0,
+                #[cfg(test)]
+                front: None,
             }),
         })
     }
@@ -178,6 +182,11 @@ impl Memory {
         }
         let bytes = match state.subscribe(session, words) {
             Some(bytes) => bytes,
+            #[cfg(test)]
+            None if state.front.is_some() => {
+                drop(state);
+                return self.handle_behind_front(session, words);
+            }
             None => wire::encode(&state.execute(self, words)),
         };
         state.send(session, bytes);

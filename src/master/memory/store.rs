@@ -32,14 +32,14 @@ impl ErrorReply {
     }
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 enum Data {
     Text(Vec<u8>),
     /// A list's length. Lists exist only to provoke WRONGTYPE.
     List(i64),
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 struct Entry {
     data: Data,
     /// The last moment before it expires, if it has a TTL.
@@ -166,6 +166,18 @@ impl Store {
 
     pub(super) fn keys(&self) -> impl Iterator<Item = &[u8]> {
         self.entries.keys().map(Vec::as_slice)
+    }
+
+    #[cfg(test)]
+    pub(super) fn has_same_data(&self, other: &Self) -> bool {
+        self.entries == other.entries
+    }
+
+    /// Moves a key with its expiry, as `MIGRATE` does.
+    #[cfg(test)]
+    pub(super) fn move_to(&mut self, key: &[u8], other: &mut Self) {
+        other.entries.extend(self.entries.remove_entry(key));
+        other.next_expiry = other.next_expiry.min(self.next_expiry);
     }
 
     /// The end of a TTL that is about to be set.

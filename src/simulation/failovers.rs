@@ -1,0 +1,80 @@
+//! Plans that show what the manual promises for a replicated group, and where that ends.
+
+use super::checks::Check;
+use super::group::{NODES, OTHERS};
+use super::plan::{Client, FOREVER, Fault, Job::*, Kind::*, Plan, Replicated, TTL};
+use super::regressions::{client, cut, passes, plan};
+use super::world;
+use crate::config::Topology;
+
+const TOPOLOGIES: [Topology; 3] = [Topology::Single, Topology::Sentinel, Topology::Cluster];
+const PROMOTED: usize = NODES.start + 1;
+
+/// One client holds the lock for as long as it can, and another wants it.
+fn contended(topology: Topology, replicas: u8, faults: Vec<Fault>) -> Plan {
+    let holder = client(Fenced, FOREVER, 1);
+    let rival = Client {
+        aligned: true,
+        ..client(Fenced, 20, 500)
+    };
+    Plan {
+        masters: 1,
+        group: Some(Replicated { topology, replicas }),
+        duration: 7_000,
+        ..plan(vec![holder, rival], faults)
+    }
+}
+
+#[test]
+fn a_stale_primary_gives_two_holders_only_without_confirmed_writes() {
+    for topology in TOPOLOGIES {
+        let mut faults = vec![Fault(Failover(PROMOTED, 0), 1_000, FOREVER)];
+        let hidden = OTHERS.chain(NODES.skip(1));
+        faults.extend(hidden.map(|server| cut(Some(0), server, 1_000, FOREVER)));
+        faults.push(cut(Some(1), NODES.start, 1_000, FOREVER));
+
+        let unconfirmed = world::run(&contended(topology, 0, faults.clone()), false);
+        let checks = Vec::from_iter(unconfirmed.violations.iter().map(|found| found.check));
+        assert!(checks.contains(&Check::Holders), "{topology:?}: {checks:?}");
+
+        let confirmed = world::run(&contended(topology, 2, faults), false);
+        assert!(
+            confirmed.violations.is_empty(),
+            "{:?}",
+            confirmed.violations
+        );
+        let holds = &confirmed.history.holds;
+        assert!(holds[0].until <= 1_000 + TTL, "{topology:?}: {holds:?}");
+        assert_eq!(holds[1].request.client, 1, "{topology:?}");
+    }
+}
+
+#[test]
+fn a_holder_survives_a_short_failover_or_migration() {
+    let failovers = TOPOLOGIES.map(|topology| (topology, Failover(PROMOTED, 100)));
+    for (topology, kind) in failovers
+        .into_iter()
+        .chain([(Topology::Cluster, Migration)])
+    {
+        let plan = contended(topology, 2, vec![Fault(kind, 1_000, 1_300)]);
+        let history = world::run(&plan, false).history;
+        assert_eq!(history.primaries.len(), 1, "{topology:?}");
+        assert_eq!(history.holds.len(), 1, "{topology:?}: {:?}", history.holds);
+        assert!(history.holds[0].until >= plan.duration, "{topology:?}");
+    }
+}
+
+#[test]
+fn a_minority_of_sentinels_may_be_wrong_or_hung() {
+    for kind in [Mislead(OTHERS.start), Hang(OTHERS.start)] {
+        let faults = vec![
+            Fault(kind, 0, FOREVER),
+            Fault(Failover(PROMOTED, 0), 1_000, FOREVER),
+        ];
+        passes(&Plan {
+            clients: vec![client(Exclusive, 20, 1_000)],
+            duration: 15_000,
+            ..contended(Topology::Sentinel, 2, faults)
+        });
+    }
+}

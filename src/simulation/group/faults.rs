@@ -1,0 +1,103 @@
+//! Failovers and slot migrations, within the assumptions A7 and A8.
+
+use super::super::history::Outage;
+use super::super::plan::{Fault, Kind, Millis, TTL};
+use super::super::time::{now, sleep, sleep_until};
+use super::super::world::World;
+use super::{Group, NODES, OTHERS};
+use crate::sys::lock;
+use futures_util::future::join;
+
+impl Group {
+    /// Promotes `node`, whatever it has received. The other replica follows it after `delay`, and
+    /// the old primary is demoted at `until`. Nothing happens during another failover.
+    pub(in crate::simulation) async fn fail_over(
+        &self,
+        world: &World<'_>,
+        node: usize,
+        delay: Millis,
+        until: Millis,
+    ) {
+        let old = self.primary();
+        let shard = self.plan.shard_of(old);
+        let follows_old =
+            |other: usize| other == old || lock(&self.state).node(other).upstream == Some(old);
+        if node == old
+            || !shard.contains(&node)
+            || !self.servers[node].is_up()
+            || !shard.clone().all(follows_old)
+        {
+            return;
+        }
+        {
+            let state = &mut *lock(&self.state);
+            let previous = state.node(node).id;
+            state.begin_history(node, Some(previous));
+        }
+        let settled = until.min(now().saturating_add(delay));
+        self.move_to(world, node, settled);
+        let follow = async |other: usize, at: Millis| {
+            sleep_until(at).await;
+            let state = &mut *lock(&self.state);
+            state.node(other).upstream = Some(node);
+            world
+                .history
+                .borrow_mut()
+                .followers
+                .push((now(), other, node));
+        };
+        let replica = shard
+            .clone()
+            .find(|other| ![old, node].contains(other))
+            .unwrap();
+        join(follow(replica, settled), follow(old, until)).await;
+    }
+
+    /// Moves the slot to the other shard, key by key until `until`. Nothing happens in a history
+    /// whose primaries may change at about that time.
+    pub(in crate::simulation) async fn migrate(&self, world: &World<'_>, until: Millis) {
+        let interferes = |Fault(kind, from, end): &Fault| {
+            matches!(kind, Kind::Failover(..) | Kind::Restart(..))
+                && *from <= until
+                && end.saturating_add(2 * TTL) >= now()
+        };
+        if self.faults.iter().any(interferes) || lock(&self.state).migrating_to.is_some() {
+            return;
+        }
+        let source = self.primary();
+        let mut shard = if NODES.contains(&source) {
+            OTHERS
+        } else {
+            NODES
+        };
+        let target = shard
+            .find(|node| lock(&self.state).node(*node).upstream.is_none())
+            .unwrap();
+        lock(&self.state).migrating_to = Some(target);
+        Self::record_outage(world, until);
+        while let Some(left) = self.servers[source].move_a_key(&self.servers[target]) {
+            for node in [source, target] {
+                lock(&self.state).node(node).offset += 1;
+            }
+            sleep(until.saturating_sub(now()) / (left as u64 + 1)).await;
+        }
+        lock(&self.state).migrating_to = None;
+        self.move_to(world, target, now());
+    }
+
+    fn move_to(&self, world: &World<'_>, primary: usize, settled: Millis) {
+        lock(&self.state).primary = primary;
+        world.history.borrow_mut().primaries.push((now(), primary));
+        Self::record_outage(world, settled);
+    }
+
+    /// Records that the first master cannot vote until `until`, and is quarantined then.
+    pub(in crate::simulation) fn record_outage(world: &World<'_>, until: Millis) {
+        world.history.borrow_mut().outages.push(Outage {
+            master: 0,
+            from: now(),
+            until,
+            restarts: true,
+        });
+    }
+}

@@ -1,0 +1,210 @@
+//! A replicated group in the place of the first master: its nodes, Sentinels or second shard.
+//!
+//! Replication is asynchronous, and a promotion stops nobody: the old primary serves until it is
+//! demoted. `server.rs` has the nodes' replies, and `faults.rs` the failovers and migrations.
+
+mod faults;
+mod server;
+
+use super::plan::{Fault, Kind, Millis, Replicated};
+use super::time::{now, sleep};
+use crate::config::Topology;
+use crate::config::group::{self, GroupConfig};
+use crate::master::{Memory, Snapshot};
+use crate::sys::lock;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::{Arc, Mutex};
+
+/// The servers of the group. The first starts as its primary.
+pub(super) const NODES: Range<usize> = 3..6;
+/// The Sentinels, or the second shard of a Cluster.
+pub(super) const OTHERS: Range<usize> = 6..9;
+/// A Cluster's prefix.
+pub(super) const TAG: &str = "{l}";
+/// How often replicas catch up.
+const SYNC_EVERY: Millis = 3;
+
+pub(super) struct Group {
+    plan: Replicated,
+    faults: Vec<Fault>,
+    pub(super) servers: Vec<Arc<Memory>>,
+    state: Mutex<State>,
+}
+
+struct State {
+    nodes: BTreeMap<usize, Node>,
+    /// The primary that serves the locks, as the address and the informants have it.
+    primary: usize,
+    /// The primary that the slot is being moved to.
+    migrating_to: Option<usize>,
+    last_id: u64,
+}
+
+#[derive(Default)]
+struct Node {
+    /// `None` for a primary.
+    upstream: Option<usize>,
+    /// Its replication ID; zero for a replica without data.
+    id: u64,
+    /// The ID before its promotion.
+    previous_id: Option<u64>,
+    /// How many writes its data has had.
+    offset: u64,
+    /// How far each replica has acknowledged. As in Redis, a dead link keeps its last offset.
+    acknowledged: BTreeMap<usize, u64>,
+    /// How many replicas have come with another history.
+    foreign_replicas: u64,
+    /// The offset of each connection's latest write.
+    written: BTreeMap<u64, u64>,
+    /// When the WAIT of each blocked connection ends.
+    blocked: BTreeMap<u64, Millis>,
+}
+
+impl Group {
+    pub(super) fn new(plan: Replicated, faults: &[Fault], servers: &[Arc<Memory>]) -> Arc<Self> {
+        let mut state = State {
+            nodes: BTreeMap::new(),
+            primary: NODES.start,
+            migrating_to: None,
+            last_id: 0,
+        };
+        for shard in plan.shards() {
+            state.begin_history(shard.start, None);
+            for replica in shard.clone().skip(1) {
+                state.node(replica).upstream = Some(shard.start);
+            }
+        }
+        let group = Arc::new(Self {
+            plan,
+            faults: faults.to_vec(),
+            servers: servers.to_vec(),
+            state: Mutex::new(state),
+        });
+        for index in NODES.chain(OTHERS) {
+            servers[index].put_behind(server::Server::new(&group, index));
+        }
+        group
+    }
+
+    /// What the URL says. A server's port is its index.
+    pub(super) fn config(&self) -> GroupConfig {
+        let node = |index: usize| group::Node {
+            host: "host".to_owned(),
+            port: index.try_into().unwrap(),
+        };
+        GroupConfig {
+            topology: self.plan.topology,
+            replicas: Some(self.plan.replicas),
+            seeds: self.plan.seeds().into_iter().map(node).collect(),
+            ..GroupConfig::default()
+        }
+    }
+
+    pub(super) fn primary(&self) -> usize {
+        lock(&self.state).primary
+    }
+
+    /// Copies the data of primaries to their replicas. Never returns.
+    pub(super) async fn replicate(&self) {
+        let nodes = NODES.start..self.plan.shards().last().unwrap().end;
+        loop {
+            for index in nodes.clone() {
+                let state = &mut *lock(&self.state);
+                self.catch_up(state, index);
+                if !state.node(index).blocked.is_empty() {
+                    self.servers[index].retry_blocked();
+                }
+            }
+            sleep(SYNC_EVERY).await;
+        }
+    }
+
+    fn catch_up(&self, state: &mut State, index: usize) {
+        let replica = state.node(index);
+        let (Some(upstream), id) = (replica.upstream, replica.id) else {
+            return;
+        };
+        let lags = |Fault(kind, from, until): &Fault| {
+            *kind == Kind::Lag(index) && (*from..*until).contains(&now())
+        };
+        let primary = state.node(upstream);
+        let is_behind =
+            primary.acknowledged.get(&index) != Some(&primary.offset) || id != primary.id;
+        let is_linked = self.servers[index].is_up() && self.servers[upstream].is_up();
+        if !is_behind || !is_linked || self.faults.iter().any(lags) {
+            return;
+        }
+        if id != 0 && id != primary.id && Some(id) != primary.previous_id {
+            primary.foreign_replicas += 1;
+        }
+        primary.acknowledged.insert(index, primary.offset);
+        let position = (primary.id, primary.offset);
+        let replica = state.node(index);
+        (replica.id, replica.offset) = position;
+        self.servers[index].restore(self.servers[upstream].snapshot());
+    }
+
+    /// Whether `index` may lose its data: two empty nodes look like a new deployment.
+    pub(super) fn may_lose_data(&self, index: usize) -> bool {
+        let state = &mut *lock(&self.state);
+        let mut others = self.plan.shard_of(index).filter(|other| *other != index);
+        others.all(|other| self.servers[other].is_up() && state.node(other).id != 0)
+    }
+
+    /// Records that the process of `index` has ended. It keeps its role.
+    pub(super) fn handle_crash(&self, index: usize, data: Option<&Snapshot>) {
+        let state = &mut *lock(&self.state);
+        let old = std::mem::take(state.node(index));
+        match old.upstream {
+            None => state.begin_history(index, None),
+            upstream => {
+                let id = data.map_or(0, |_| state.new_id());
+                (state.node(index).upstream, state.node(index).id) = (upstream, id);
+            }
+        }
+    }
+}
+
+impl State {
+    fn node(&mut self, index: usize) -> &mut Node {
+        self.nodes.entry(index).or_default()
+    }
+
+    fn new_id(&mut self) -> u64 {
+        self.last_id += 1;
+        self.last_id
+    }
+
+    /// Makes `index` a primary with a new replication ID and no replicas.
+    fn begin_history(&mut self, index: usize, previous_id: Option<u64>) {
+        let id = self.new_id();
+        let node = self.node(index);
+        (node.upstream, node.id, node.previous_id) = (None, id, previous_id);
+        node.acknowledged.clear();
+    }
+}
+
+impl Replicated {
+    pub(super) fn shards(self) -> Vec<Range<usize>> {
+        match self.topology {
+            Topology::Cluster => vec![NODES, OTHERS],
+            _ => vec![NODES],
+        }
+    }
+
+    /// The nodes that replicate with `index`; none for a Sentinel or an independent master.
+    pub(super) fn shard_of(self, index: usize) -> Range<usize> {
+        let mut shards = self.shards().into_iter();
+        shards.find(|shard| shard.contains(&index)).unwrap_or(0..0)
+    }
+
+    /// The hosts in the URL, unless it names the primary.
+    pub(super) fn seeds(self) -> Vec<usize> {
+        match self.topology {
+            Topology::Single => Vec::new(),
+            Topology::Sentinel => OTHERS.collect(),
+            Topology::Cluster => vec![NODES.start, OTHERS.start],
+        }
+    }
+}
