@@ -149,10 +149,10 @@ fn written_keys(mut feed: Wire) -> Vec<Vec<u8>> {
 
 /// `CLUSTER REPLICATE` looks like a replica's return to a primary that has restarted empty.
 #[test]
-fn tokens_of_a_cluster_that_was_not_admitted_are_flagged_until_the_repair() {
+fn tokens_are_flagged_after_a_failover_until_the_repair() {
     block_on(async {
-        let cluster = Cluster::start(1);
-        let redlock = connect(&cluster.url(), T).await;
+        let cluster = Cluster::start(2);
+        let redlock = admitted(&cluster.url(), T).await;
         let fenced = async || {
             redlock
                 .lock("a")
@@ -163,7 +163,8 @@ fn tokens_of_a_cluster_that_was_not_admitted_are_flagged_until_the_repair() {
                 .unwrap()
         };
 
-        until(&redlock, 0, is_quarantined).await;
+        assert!(!fenced().await.fence_may_repeat());
+        cluster.force_failover(KEY);
         let flagged = fenced().await;
         assert!(flagged.fence_may_repeat());
         let fence = flagged.fence();
