@@ -76,7 +76,9 @@ impl Links {
     /// Returns why `master` cannot vote now, if so.
     pub(crate) fn check_voter(&self, master: usize, now: Moment) -> Result<(), Fault> {
         self[master].check(Replay::Never)?;
-        self.voters[master].check(now)
+        // The marker of a group cannot be read while its replicas are silent.
+        let cause = |fault| self[master].unconfirmed.clone().unwrap_or(fault);
+        self.voters[master].check(now).map_err(cause)
     }
 
     /// Another entry of the master list that leads to the same server process (R2).

@@ -312,15 +312,20 @@ fn a_delete_that_overtook_its_set_is_sent_again() {
     }
 }
 
-/// Extends a lock on groups that are all in quarantine, and answers the extension, the write before
-/// WAIT and the WAIT with `replies`. The error is the first master's.
-fn extends_on_quarantined_groups(masters: usize, replies: &[Value; 3]) -> Result<(), FaultKind> {
+fn connected_groups(masters: usize) -> Rig {
     let config = GroupConfig {
         replicas: Some(2),
         ..GroupConfig::default()
     };
     let mut rig = Rig::of_groups(vec![Arc::new(Group::new(config, b"").unwrap()); masters]);
     (0..masters).for_each(|master| rig.connect(master));
+    rig
+}
+
+/// Extends a lock on groups that are all in quarantine, and answers the extension, the write before
+/// WAIT and the WAIT with `replies`. The error is the first master's.
+fn extends_on_quarantined_groups(masters: usize, replies: &[Value; 3]) -> Result<(), FaultKind> {
+    let mut rig = connected_groups(masters);
     let exchange = |rig: &mut Rig, replies: &[Value]| {
         for master in 0..masters {
             assert_eq!(rig.written(master), replies.len());
@@ -365,4 +370,15 @@ fn a_group_extends_only_with_a_confirmed_write_and_in_quarantine_only_alone() {
     ] {
         assert_eq!(extends_on_quarantined_groups(masters, &replies), expected);
     }
+}
+
+#[test]
+fn silent_replicas_are_named_while_the_marker_is_read_again() {
+    let mut rig = connected_groups(1);
+    let _attempt = rig.acquire("a");
+    assert_eq!(rig.written(0), 3);
+    rig.reply(0, vec![Value::Okay, Value::Okay, Value::Int(0)]);
+    rig.client.handle_verdicts(vec![Voter::UNKNOWN], false);
+    let fault = rig.client.links().check_voter(0, rig.now).unwrap_err();
+    assert_eq!(fault.kind(), FaultKind::Unconfirmed);
 }
