@@ -162,9 +162,25 @@ impl Dice {
             let fault = self.fault(plan);
             plan.faults.push(fault);
         }
+        if self.chance(15) {
+            return self.add_failover_and_back(plan);
+        }
         for _ in 0..=self.below(3) {
             self.add_group_fault(plan, topology);
         }
+    }
+
+    /// The first primary returns without the locks of its successor, and the first client's
+    /// connection to it outlasts both failovers.
+    fn add_failover_and_back(&mut self, plan: &mut Plan) {
+        let (first, from) = (NODES.start, 1_000 + self.below(5_000));
+        let back = from + 2 * TTL;
+        plan.faults.extend([
+            Fault(Kind::Failover(first + 1, 0), from, from + 20),
+            Fault(Kind::Lag(first), from, back + 1),
+            Fault(Kind::Failover(first, 0), back, back + 20),
+            Fault(Kind::Cut(Link(Some(0), None), Direction::Both), from, back),
+        ]);
     }
 
     fn add_group_fault(&mut self, plan: &mut Plan, topology: Topology) {

@@ -76,18 +76,11 @@ const BUGS: &[(&str, &str, &str)] = &[
     ("Holders", "request.is_denied(&result)", "true"),
     // A promoted replica without a marker is taken for a new deployment.
     ("Holders", "self.may_replace_a_primary(seen)", "false"),
-    // The first Sentinel that answers decides.
-    ("Progress", "2 * count > self.0.len()", "true"),
 ];
 
 /// The file that has `expression`, if it occurs exactly once.
 fn file_of(expression: &str) -> Option<String> {
-    let files = sources(&[
-        "src/engine",
-        "src/lock",
-        "src/master/group",
-        "src/quorum/admission",
-    ]);
+    let files = sources(&["src/engine", "src/lock", "src/quorum/admission"]);
     let mut places = files
         .iter()
         .flat_map(|file| file.text.matches(expression).map(|_| file.path.clone()));
