@@ -165,6 +165,7 @@ fn tokens_are_flagged_after_a_failover_until_the_repair() {
 
         assert!(!fenced().await.fence_may_repeat());
         cluster.force_failover(KEY);
+        cluster.await_replicas();
         let flagged = fenced().await;
         assert!(flagged.fence_may_repeat());
         let fence = flagged.fence();
