@@ -49,8 +49,8 @@ impl MasterAnswer {
         &self.answer
     }
 
-    /// Returns the resource that caused this master to deny an acquisition. For a set, it is the
-    /// first conflict that the master found.
+    /// Returns the resource that caused this master to deny an acquisition. If several
+    /// resources were requested, it is the first conflict that the master found.
     pub fn conflicting_resource(&self) -> Option<&[u8]> {
         self.in_the_way.as_deref()
     }
@@ -82,7 +82,7 @@ pub enum Answer {
     Denied,
     /// The request failed.
     Failed(Fault),
-    /// The other masters decided the outcome before this one replied, or was asked.
+    /// The outcome was decided before this master replied, or before it was asked.
     Unanswered,
 }
 
@@ -115,7 +115,7 @@ impl fmt::Display for Answer {
     }
 }
 
-/// Each master's answer to a round, for reports. Silence is a failure only if the round `timed_out`.
+/// Each master's answer to one request. A missing reply is a failure only if the request `timed_out`.
 pub(crate) fn answers(tally: &Tally, faults: &[(usize, Fault)], timed_out: bool) -> Vec<Answer> {
     let answer = |master| {
         if tally.granted().contains(master) {

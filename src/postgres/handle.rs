@@ -98,8 +98,8 @@ impl Locks {
 
     /// Refuses new locks and waits up to `at_most` for releases in flight.
     ///
-    /// Existing guards stay held until dropped. The server releases the rest when this process
-    /// exits.
+    /// Existing guards stay held until dropped. The server releases any remaining locks when this
+    /// process exits.
     ///
     /// # Cancel safety
     /// The handle stays closed, and the releases continue in the background.
@@ -140,7 +140,7 @@ impl Builder {
     /// Asks `provider` for the user and password of each new connection, such as an IAM token.
     ///
     /// The provider runs on its own thread, so it cannot delay held locks. If it fails or exceeds the
-    /// connect timeout, its previous answer is tried. The URL must name the database.
+    /// connect timeout, the last credentials are tried. The URL must name the database.
     pub fn credentials<F>(
         mut self,
         provider: impl Fn(CredentialsRequest) -> F + Send + Sync + 'static,

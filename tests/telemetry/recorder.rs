@@ -15,19 +15,20 @@ pub(crate) struct Description {
     pub(crate) text: String,
 }
 
+/// The metrics recorded so far.
 #[derive(Default)]
 pub(crate) struct Figures(Mutex<State>);
 
 #[derive(Default)]
 struct State {
     descriptions: BTreeMap<String, Description>,
-    /// By name and labels, the values in the order in which they came.
+    /// The values of each series, oldest first, keyed by `name{label=value,…}`.
     values: BTreeMap<String, Vec<f64>>,
     labels: BTreeMap<String, BTreeSet<String>>,
 }
 
 impl Figures {
-    /// Forgets values; what was described once is not described again.
+    /// Clears the values. Descriptions are kept, because the library registers them only once.
     pub(crate) fn forget(&self) {
         self.lock().values.clear();
     }
@@ -86,7 +87,7 @@ impl Figures {
     }
 }
 
-/// Makes it the recorder of this process.
+/// Installs the global recorder and returns its store. Panics if one is already installed.
 pub(crate) fn install() -> &'static Figures {
     let figures: &'static Figures = Box::leak(Box::default());
     assert!(metrics::set_global_recorder(Keeper(figures)).is_ok());

@@ -54,7 +54,7 @@ async fn numbers_begin_at_one_and_grow_by_one_where_counters_agree() {
     );
 }
 
-/// With diverged counters, the fencing token exceeds all those of a quorum.
+/// When the masters' counters differ, a new fencing token exceeds the counters of a quorum.
 #[tokio::test]
 async fn diverged_counters_give_one_number_above_all() {
     for start in [[3, 0, 1], [0, 0, 9], [7, 7, 2], [u64::MAX >> 12, 0, 0]] {
@@ -127,7 +127,7 @@ async fn a_counter_that_cannot_count_grants_nothing() {
     let fleet = Fleet::start(3);
     let redlock = connect_all(fleet.urls()).await;
     redlock.status("warm").await.unwrap();
-    // A resource of its own each time: the background still raises the counters of the last.
+    // Each case uses a new resource: a background task may still be raising the previous counters.
     let check = async |name: &str, how: &str, value: &str| {
         let key = format!("quorumlock:fence:{name}");
         for server in fleet.iter().take(2) {
@@ -135,7 +135,7 @@ async fn a_counter_that_cannot_count_grants_nothing() {
         }
         for asked in [redlock.lock(name), redlock.lock_all(["0", name, "z"])] {
             let asked = asked.fenced().acquire();
-            // The error is permanent.
+            // The error is permanent, so `acquire` returns it instead of retrying.
             let error = tokio::time::timeout(SOON, asked)
                 .await
                 .unwrap()
@@ -172,7 +172,7 @@ async fn a_counter_that_cannot_count_grants_nothing() {
     check("d", "SET", "-7").await;
 }
 
-/// Out of memory nothing is set and nothing is counted.
+/// A master that is out of memory neither sets the lock nor increments its counter.
 #[tokio::test]
 async fn case_36_out_of_memory_counts_nothing() {
     let fleet = Fleet::start(1);

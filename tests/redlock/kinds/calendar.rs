@@ -18,7 +18,10 @@ fn system_time(time: Timestamp) -> SystemTime {
     time.try_into().unwrap()
 }
 
-/// When cron starts a job that is due at 02:15: in both of a repeated hour, or after a skipped one.
+/// Two times at which cron may start a job that is due at 02:15; on most days they are equal.
+///
+/// If 02:15 occurs twice, these are both occurrences. If it is skipped, they are the moment of the
+/// clock change, and 02:15 by the old UTC offset.
 fn starts(zone: &TimeZone, day: Date) -> [Timestamp; 2] {
     let due = zone.to_ambiguous_timestamp(day.at(2, 15, 0, 0));
     let (earlier, later) = (due.earlier().unwrap(), due.later().unwrap());
@@ -62,11 +65,13 @@ async fn a_year_of_nightly_starts_gives_one_run_per_period() {
 
 #[test]
 fn a_period_starts_when_the_clocks_first_reach_its_time() {
+    // Columns: unit, time zone, offset in minutes, current time, expected start of the period.
     for row in [
+        // A start up to 30 s early belongs to the next period.
         "day UTC 0 2026-03-29T23:59:29Z 2026-03-29T00:00:00Z",
         "day UTC 0 2026-03-29T23:59:30Z 2026-03-30T00:00:00Z",
         "day Europe/London 180 2026-03-29T02:00:00Z 2026-03-29T02:00:00Z",
-        // 02:30 is skipped, and then repeated.
+        // 02:30 is skipped in March, and occurs twice in October.
         "day Europe/Berlin 150 2026-03-29T01:00:00Z 2026-03-29T01:00:00Z",
         "day Europe/Berlin 150 2026-10-25T01:10:00Z 2026-10-25T00:30:00Z",
         // Midnight is skipped; the clocks go from 00:01 back to 23:01; a whole day is skipped.

@@ -1,4 +1,4 @@
-//! Produces the sentence for each bundle of events.
+//! Writes the sentences of a trace: one for each `Bundle`, a group of related events.
 
 use super::exchange::Exchange;
 use super::fault;
@@ -18,8 +18,11 @@ pub(super) struct Narrator<'a> {
     pub(super) model: LockModel,
     pub(super) history: &'a History,
     pub(super) exchanges: &'a [Exchange],
+    /// The intervals in which a client relied on its lock.
     pub(super) beliefs: &'a [Belief],
+    /// The intervals in which a master stored a key.
     pub(super) keys: &'a [Kept],
+    /// The intervals in which a fault was active.
     pub(super) troubles: &'a [Trouble],
 }
 
@@ -159,7 +162,7 @@ impl Narrator<'_> {
         let asked = self.exchanges(bundle, RequestKind::Extend).next().is_some();
         let text = match (until.last(), asked) {
             (Some(until), true) => format!("{a} extends the lock, {}", validity(until)),
-            // Without a request, either its clock changed or it resumed a lost lock.
+            // No extension was sent: the client's clock changed, or it resumed a lost lock.
             (Some(until), false) => {
                 format!(
                     "By its own clock, {a} holds the lock until {}",
@@ -191,7 +194,7 @@ impl Narrator<'_> {
     pub(super) fn has_extended(&self, bundle: &Bundle) -> bool {
         let mut events = self.events(bundle);
         let is_recorded = events.any(|event| matches!(event.what, EventKind::Extended(..)));
-        // A client with a manual lock counts no votes and records no `Extended` event.
+        // A client with a naive single-server lock counts no votes and records no `Extended` event.
         let Topic::Extension(token) = bundle.topic else {
             return is_recorded;
         };
@@ -300,6 +303,7 @@ impl Narrator<'_> {
             .unwrap_or(Who::Account)
     }
 
+    /// The kind of the fault at this index of the plan.
     pub(super) fn strike(&self, fault: u8) -> Option<FaultKind> {
         let fault = self.plan.faults.get(usize::from(fault))?;
         Some(fault.strike)
@@ -363,8 +367,10 @@ impl Narrator<'_> {
         })
     }
 
-    /// The event to mark as the violation. For an orphaned key, that is the end of its attempt or
-    /// hold if the key was set before then.
+    /// The index of the event to mark as the violation.
+    ///
+    /// A key is orphaned only once it is set and its attempt or hold has ended, so the later of
+    /// those two events is marked.
     pub(super) fn breaks_at(&self, claim: Claim, broken: Break) -> usize {
         let holder = match self.history.events[broken.at].what {
             EventKind::Key { holder, .. } if claim == Claim::NothingLeft => holder,
@@ -385,7 +391,7 @@ impl Narrator<'_> {
 
 fn validity(until: Time) -> String {
     match until {
-        // A client with a manual lock has no deadline.
+        // A client with a naive single-server lock has no deadline.
         Time::NEVER => "without tracking its expiry".to_owned(),
         until => format!("valid until {}", moment(until)),
     }

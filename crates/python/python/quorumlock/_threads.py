@@ -6,7 +6,7 @@ import signal
 import sys
 from collections.abc import Callable, Iterable
 
-# Crash handlers and profilers must still see the thread.
+# New threads block every signal except those that crash handlers and profilers need.
 _BLOCKED = signal.valid_signals() - {signal.SIGBUS, signal.SIGFPE, signal.SIGSEGV, signal.SIGPROF}
 
 
@@ -15,7 +15,7 @@ def signal_mask() -> Iterable[int]:
 
 
 def start(run: Callable[[], object], mask: Iterable[int] = _BLOCKED) -> bool:
-    """Starts a daemon thread, which by default takes no signals. Returns whether it could."""
+    """Starts a daemon thread that blocks the signals in `mask`. Returns whether it started."""
     start_thread = _thread.start_new_thread
     if monkey := sys.modules.get("gevent.monkey"):
         start_thread = monkey.get_original("_thread", "start_new_thread")
@@ -25,6 +25,7 @@ def start(run: Callable[[], object], mask: Iterable[int] = _BLOCKED) -> bool:
             signal.pthread_sigmask(signal.SIG_SETMASK, mask)
         run()
 
+    # A thread inherits its creator's mask, so block the signals here until it has been created.
     previous = signal_mask()
     with contextlib.suppress(RuntimeError):  # Out of threads, or the interpreter is exiting.
         try:
