@@ -75,10 +75,7 @@ impl Run {
         self.faults.extend(links.filter_map(|link| {
             Some((
                 link.index,
-                link.reopen_fault
-                    .as_ref()
-                    .or(link.unconfirmed.as_ref())?
-                    .clone(),
+                link.reopen_fault.clone().or(link.unconfirmed.clone())?,
             ))
         }));
         self.record_answers(now);

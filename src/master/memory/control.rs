@@ -4,7 +4,6 @@ use super::super::Script;
 use super::store::Store;
 use super::{Memory, Mode, Next, wire};
 use crate::quorum::{RESERVED_PREFIX, RunId};
-use crate::sys::random;
 use std::sync::Arc;
 
 /// A master's data at some moment.
@@ -43,10 +42,10 @@ impl Memory {
         self.lock().store = snapshot.0;
     }
 
-    /// Moves a random key to `target`, and returns how many are left; `None` if there was none.
-    pub(crate) fn move_a_key(&self, target: &Self) -> Option<usize> {
+    /// Moves the key that `draw` selects to `target`. Returns how many are left; `None` if there was none.
+    pub(crate) fn move_a_key(&self, target: &Self, draw: u64) -> Option<usize> {
         let keys = Vec::from_iter(self.snapshot().0.keys().map(<[u8]>::to_vec));
-        let index = random::draw().checked_rem(keys.len() as u64)?;
+        let index = draw.checked_rem(keys.len() as u64)?;
         let key = &keys[usize::try_from(index).ok()?];
         self.lock().store.move_to(key, &mut target.lock().store);
         Some(keys.len() - 1)

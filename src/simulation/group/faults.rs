@@ -5,7 +5,7 @@ use super::super::plan::{Fault, Kind, Millis, TTL};
 use super::super::time::{now, sleep, sleep_until};
 use super::super::world::World;
 use super::{Group, NODES, OTHERS};
-use crate::sys::lock;
+use crate::sys::{lock, random};
 use futures_util::future::join;
 
 impl Group {
@@ -75,7 +75,9 @@ impl Group {
             .unwrap();
         lock(&self.state).migrating_to = Some(target);
         Self::record_outage(world, until);
-        while let Some(left) = self.servers[source].move_a_key(&self.servers[target]) {
+        while let Some(left) =
+            self.servers[source].move_a_key(&self.servers[target], random::draw())
+        {
             for node in [source, target] {
                 lock(&self.state).node(node).offset += 1;
             }
