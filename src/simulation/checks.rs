@@ -88,6 +88,14 @@ pub(super) fn judge_loss(world: &World<'_>, request: &Request, loss: Loss) {
     }
 }
 
+/// Whether the only master has just lost writes, and so may still have a former leader's key.
+pub(super) fn may_show_an_old_leader(world: &World<'_>) -> bool {
+    let history = world.history.borrow();
+    let mut outages = history.outages.iter();
+    world.plan.masters == 1
+        && outages.any(|outage| outage.master == 0 && outage.until.saturating_add(TTL) >= now())
+}
+
 /// Inspects the masters four times a second. Never returns.
 pub(super) async fn watch_masters(world: &World<'_>) {
     let mut strays = BTreeMap::new();

@@ -234,6 +234,7 @@ impl Task<'_> {
     async fn check_leader(self, guard: &Guard, name: &str) {
         if let Ok(Some(leader)) = self.redlock.election(name).leader().await
             && guard.is_held()
+            && !checks::may_show_an_old_leader(self.world)
             && Some(leader.term()) != guard.fence().map(|term| term.number())
         {
             let detail = format!("{leader:?} is shown while {guard:?} leads");
