@@ -11,7 +11,8 @@ use std::thread;
 #[test]
 fn a_lock_that_others_keep_busy_without_a_word_is_asked_for_often() {
     block_on(async {
-        let fleet = Arc::new(Fleet::start(3));
+        // On several masters, a sample could fall into a hand-over and find no single holder.
+        let fleet = Arc::new(Fleet::start(1));
         let redlock = connect_all(fleet.urls()).await;
         let stop = Arc::new(AtomicBool::new(false));
         let (masters, ended) = (Arc::clone(&fleet), Arc::clone(&stop));
