@@ -317,14 +317,15 @@ fn connected_groups(masters: usize) -> Rig {
         replicas: Some(2),
         ..GroupConfig::default()
     };
-    let mut rig = Rig::of_groups(vec![Arc::new(Group::new(config, b"").unwrap()); masters]);
+    let group = Arc::new(Group::new(config, b"").unwrap());
+    let mut rig = Rig::of_groups(vec![group; masters]);
     (0..masters).for_each(|master| rig.connect(master));
     rig
 }
 
 /// Extends a lock on groups that are all in quarantine, and answers the extension, the write before
-/// WAIT and the WAIT with `replies`. The error is the first master's.
-fn extends_on_quarantined_groups(masters: usize, replies: &[Value; 3]) -> Result<(), FaultKind> {
+/// WAIT and the WAIT with `replies`. Returns the first master's fault if the extension fails.
+fn extend_on_quarantined_groups(masters: usize, replies: &[Value; 3]) -> Option<FaultKind> {
     let mut rig = connected_groups(masters);
     let exchange = |rig: &mut Rig, replies: &[Value]| {
         for master in 0..masters {
@@ -350,9 +351,9 @@ fn extends_on_quarantined_groups(masters: usize, replies: &[Value; 3]) -> Result
     exchange(&mut rig, replies);
     rig.wait(TIMEOUT);
     match result.try_recv().unwrap().unwrap() {
-        (ExtendOutcome::Extended { .. }, _) => Ok(()),
+        (ExtendOutcome::Extended { .. }, _) => None,
         (_, answers) => match &answers[0] {
-            Answer::Failed(fault) => Err(fault.kind()),
+            Answer::Failed(fault) => Some(fault.kind()),
             other => unreachable!("{other:?}"),
         },
     }
@@ -363,12 +364,16 @@ fn a_group_extends_only_with_a_confirmed_write_and_in_quarantine_only_alone() {
     let (one, ok) = (|| Value::Int(1), || Value::Okay);
     let refused = redis::parse_redis_value(b"-OOM no room\r\n").unwrap();
     for (masters, replies, expected) in [
-        (1, [one(), ok(), one()], Ok(())),
-        (1, [one(), ok(), Value::Int(0)], Err(FaultKind::Unconfirmed)),
-        (1, [one(), refused, one()], Err(FaultKind::Unconfirmed)),
-        (3, [one(), ok(), one()], Err(FaultKind::Quarantined)),
+        (1, [one(), ok(), one()], None),
+        (
+            1,
+            [one(), ok(), Value::Int(0)],
+            Some(FaultKind::Unconfirmed),
+        ),
+        (1, [one(), refused, one()], Some(FaultKind::Unconfirmed)),
+        (3, [one(), ok(), one()], Some(FaultKind::Quarantined)),
     ] {
-        assert_eq!(extends_on_quarantined_groups(masters, &replies), expected);
+        assert_eq!(extend_on_quarantined_groups(masters, &replies), expected);
     }
 }
 
