@@ -324,8 +324,8 @@ fn connected_groups(masters: usize) -> Rig {
 }
 
 /// Extends a lock on groups that are all in quarantine, and answers the extension, the write before
-/// WAIT and the WAIT with `replies`. Returns the first master's fault if the extension fails.
-fn extend_on_quarantined_groups(masters: usize, replies: &[Value; 3]) -> Option<FaultKind> {
+/// WAIT and the WAIT with `replies`. If it must fail, `expected` is the first master's fault.
+fn check_extension(masters: usize, replies: &[Value; 3], expected: Option<FaultKind>) {
     let mut rig = connected_groups(masters);
     let exchange = |rig: &mut Rig, replies: &[Value]| {
         for master in 0..masters {
@@ -350,13 +350,14 @@ fn extend_on_quarantined_groups(masters: usize, replies: &[Value; 3]) -> Option<
     }));
     exchange(&mut rig, replies);
     rig.wait(TIMEOUT);
-    match result.try_recv().unwrap().unwrap() {
+    let fault = match result.try_recv().unwrap().unwrap() {
         (ExtendOutcome::Extended { .. }, _) => None,
         (_, answers) => match &answers[0] {
             Answer::Failed(fault) => Some(fault.kind()),
             other => unreachable!("{other:?}"),
         },
-    }
+    };
+    assert_eq!(fault, expected, "{masters} masters, {replies:?}");
 }
 
 #[test]
@@ -373,7 +374,7 @@ fn a_group_extends_only_with_a_confirmed_write_and_in_quarantine_only_alone() {
         (1, [one(), refused, one()], Some(FaultKind::Unconfirmed)),
         (3, [one(), ok(), one()], Some(FaultKind::Quarantined)),
     ] {
-        assert_eq!(extend_on_quarantined_groups(masters, &replies), expected);
+        check_extension(masters, &replies, expected);
     }
 }
 
