@@ -65,7 +65,7 @@ fn refuses_wait(deployment: &Deployment, index: usize, cause: &str) -> Finding {
 
 /// Reports how many more replicas may fail, given that `count` confirm a write.
 fn margin(deployment: &Deployment, index: usize, configured: usize, count: usize) -> Finding {
-    const REPAIR: &str = "Start or reconnect the missing replicas. Lower replicas= only after they have been removed from the group for good.";
+    const REPAIR: &str = "Start or reconnect the missing replicas. Lower replicas= only after they have been permanently removed from the group.";
     let needed = deployment.masters[index].needed_replicas();
     let state = format!(
         "Writes {} are confirmed by {count} of {configured} {}, and a lock needs {needed}",
