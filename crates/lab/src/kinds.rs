@@ -5,7 +5,7 @@
 
 use crate::claims::{Claim, Judge};
 use crate::history::History;
-use crate::narrative::tell;
+use crate::narrative::narrate;
 use crate::plan::{Barrier, Fault, FaultKind, Jobs, LockModel, Plan, Trigger};
 use crate::rng::SeededRng;
 use crate::rules::All;
@@ -97,7 +97,7 @@ impl Run {
 impl fmt::Display for Run {
     /// Writes a summary and one line per step. `!!` marks a violation.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        tell(&self.0.plan, &self.0.history, &self.0.findings).fmt(f)
+        narrate(&self.0.plan, &self.0.history, &self.0.findings).fmt(f)
     }
 }
 

@@ -138,8 +138,11 @@ async fn case_36_loading_and_busy_pass_by() {
         let guard = lock.acquire().await.unwrap();
         // The lock is won once either failing master has returned its third error. The other may
         // have connected later and returned fewer.
-        let struck = [masters[1].struck(rules[0]), masters[2].struck(rules[1])];
-        assert!(struck.contains(&3), "{text}: {struck:?}");
+        let times_triggered = [
+            masters[1].times_triggered(rules[0]),
+            masters[2].times_triggered(rules[1]),
+        ];
+        assert!(times_triggered.contains(&3), "{text}: {times_triggered:?}");
         assert!(guard.is_held());
         assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
         for master in &masters {

@@ -37,12 +37,15 @@ async fn case_10_one_failed_extension_does_not_end_the_watchdog() {
     let (masters, redlock) = three().await;
     let guard = redlock.lock("a").ttl(TTL).acquire().await.unwrap();
     let rules = busy_once(&masters[..2]);
-    let struck = || {
+    let times_triggered = || {
         (0..2)
-            .map(|index| masters[index].struck(rules[index]))
+            .map(|index| masters[index].times_triggered(rules[index]))
             .sum::<u64>()
     };
-    assert!(eventually(TTL, || struck() == 2), "no extension was sent");
+    assert!(
+        eventually(TTL, || times_triggered() == 2),
+        "no extension was sent"
+    );
     assert!(guard.is_held(), "one failure is no loss");
     let early = tokio::time::timeout(TTL * 2, guard.lost()).await;
     assert!(early.is_err(), "lost: {early:?}");
@@ -77,7 +80,7 @@ async fn case_11_a_failed_extension_destroys_nothing() {
     let moved = (after + watch.elapsed()).abs_diff(before);
     assert!(moved < ms(20), "the end of the validity moved by {moved:?}");
     assert!(guard.is_held() && guard.loss().is_none());
-    assert_eq!(masters[0].struck(rules[0]), 1);
+    assert_eq!(masters[0].times_triggered(rules[0]), 1);
 
     let longer = guard.extend(TTL * 8).await.unwrap();
     assert!(longer >= TTL * 8, "{longer:?}");
@@ -104,7 +107,7 @@ async fn a_refused_delete_does_not_bar_its_own_client() {
     let error = guard.release().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unreachable, "{error}");
     let next = redlock.lock("a").try_acquire().await.unwrap();
-    assert_eq!(master.struck(busy), 1);
+    assert_eq!(master.times_triggered(busy), 1);
     let_go(&next).await;
     no_key(&[master]);
 }

@@ -3,7 +3,7 @@
 use quorumlock_lab::history::{
     Answer, Effect, Event, EventKind, Message, RequestKind, TokenId, name,
 };
-use quorumlock_lab::narrative::{Who, label, struck, tell};
+use quorumlock_lab::narrative::{Who, label, narrate, targets_of};
 use quorumlock_lab::plan::Plan;
 use quorumlock_lab::scenario::Outcome;
 use quorumlock_lab::time::Time;
@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 /// The lines of the trace, each with the indices of its events.
 pub(super) fn steps(outcome: &Outcome) -> Value {
-    let steps = tell(&outcome.plan, &outcome.history, &outcome.findings).steps;
+    let steps = narrate(&outcome.plan, &outcome.history, &outcome.findings).steps;
     let steps = steps.iter().map(|step| {
         let breaks: Vec<&str> = step.breaks.iter().map(|claim| claim.name()).collect();
         json!({ "at_ns": step.at.as_nanos(), "text": step.text.to_string(), "breaks": breaks, "events": step.events })
@@ -124,7 +124,7 @@ fn access(job: u8, answer: Answer) -> Value {
 
 fn fault(plan: &Plan, index: u8) -> Value {
     let strike = plan.faults[usize::from(index)].strike;
-    let (clients, masters) = struck(strike);
+    let (clients, masters) = targets_of(strike);
     let targets = clients
         .into_iter()
         .map(Who::Client)

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use quorumlock_lab::claims::{Claim, Findings, Verdict};
 use quorumlock_lab::history::History;
-use quorumlock_lab::narrative::{setting, tell};
+use quorumlock_lab::narrative::{narrate, setting};
 use quorumlock_lab::plan::Plan;
 use quorumlock_lab::real;
 use quorumlock_lab::scenario::{self, Outcome, Override, ScenarioFile};
@@ -147,7 +147,7 @@ pub(super) fn format_report(
     from: &str,
     replay: &str,
 ) -> String {
-    let narrative = tell(&outcome.plan, &outcome.history, &outcome.findings);
+    let narrative = narrate(&outcome.plan, &outcome.history, &outcome.findings);
     let mut text = format!("{}\n\n", scenario.title);
     if !scenario.story.is_empty() {
         line(&mut text, &format!("{}\n", scenario.story));

@@ -3,7 +3,7 @@
 use quorumlock_lab::ablation::{self, Ablation, Place};
 use quorumlock_lab::claims::{Claim, Verdict};
 use quorumlock_lab::history::History;
-use quorumlock_lab::narrative::{broken, details, setting, tell};
+use quorumlock_lab::narrative::{broken, details, narrate, setting};
 use quorumlock_lab::plan::Plan;
 use quorumlock_lab::rules::All;
 use quorumlock_lab::run_into;
@@ -238,7 +238,7 @@ pub(super) fn counts(found: &Found) -> Vec<Value> {
 
 /// Formats a counterexample: seed, settings and trace.
 fn shortest(shrunk: &Shrunk, seed: u64, claim: Claim, full: bool) -> String {
-    let narrative = tell(&shrunk.plan, &shrunk.history, &shrunk.findings);
+    let narrative = narrate(&shrunk.plan, &shrunk.history, &shrunk.findings);
     let mut text = format!(
         "\nSeed {seed} violates '{}'. Smallest counterexample after {} shrinking attempts:\n\n",
         claim.sentence(),

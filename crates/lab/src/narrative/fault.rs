@@ -37,7 +37,7 @@ fn without_targets(strike: FaultKind) -> FaultKind {
 }
 
 /// The clients and masters that a fault affects.
-pub fn struck(strike: FaultKind) -> (Vec<u8>, Vec<u8>) {
+pub fn targets_of(strike: FaultKind) -> (Vec<u8>, Vec<u8>) {
     match strike {
         FaultKind::Pause(client, _)
         | FaultKind::Suspend(client, _)
@@ -73,7 +73,7 @@ struct Targets {
 
 impl Targets {
     fn by(strikes: &[FaultKind], all: usize) -> Self {
-        let whom = strikes.iter().map(|strike| struck(*strike));
+        let whom = strikes.iter().map(|strike| targets_of(*strike));
         let (clients, masters): (Vec<_>, Vec<_>) = whom.unzip();
         Self {
             clients: clients.into_iter().flatten().collect(),
@@ -183,7 +183,7 @@ pub(crate) fn strike(strikes: &[FaultKind], masters: usize) -> String {
 /// Describes link failures, grouping clients that lost the same masters.
 fn cuts(strikes: &[FaultKind], way: Direction, all: usize) -> String {
     let mut from: BTreeMap<u8, Vec<u8>> = BTreeMap::new();
-    for (clients, masters) in strikes.iter().map(|strike| struck(*strike)) {
+    for (clients, masters) in strikes.iter().map(|strike| targets_of(*strike)) {
         for client in clients {
             from.entry(client).or_default().extend(&masters);
         }

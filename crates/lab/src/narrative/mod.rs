@@ -20,22 +20,24 @@ mod tests;
 mod work;
 
 pub use exchange::Exchange;
-pub use fault::{is_alike, label, struck};
+pub use fault::{is_alike, label, targets_of};
 pub use sentence::{Part, Sentence, Who, exact, moment, span};
 pub use settings::{details, setting};
-pub use spans::{Belief, Kept, Trouble};
+pub use spans::{FaultInterval, HoldInterval, KeyInterval};
 pub use steps::Step;
 pub use summary::{Summary, broken};
 
 // Earlier names of the same items.
 #[doc(hidden)]
-pub use self::Narrative as Telling;
+pub use self::{
+    FaultInterval as Trouble, HoldInterval as Belief, KeyInterval as Kept, Narrative as Telling,
+};
 
 use self::exchange::Exchanges;
 use self::narrator::Narrator;
 use crate::claims::Findings;
 use crate::history::History;
-use crate::plan::Plan;
+use crate::plan::{FaultKind, Plan};
 use std::fmt;
 
 /// A readable trace of a history, with the intervals needed to draw its timeline.
@@ -48,15 +50,15 @@ pub struct Narrative {
     /// Every request and its reply.
     pub exchanges: Vec<Exchange>,
     /// The intervals in which clients relied on the lock.
-    pub beliefs: Vec<Belief>,
+    pub beliefs: Vec<HoldInterval>,
     /// The intervals in which masters stored keys.
-    pub keys: Vec<Kept>,
+    pub keys: Vec<KeyInterval>,
     /// The intervals in which faults were active.
-    pub troubles: Vec<Trouble>,
+    pub troubles: Vec<FaultInterval>,
 }
 
 /// Builds the trace of a history, marking the violations in `findings`.
-pub fn tell(plan: &Plan, history: &History, findings: &Findings) -> Narrative {
+pub fn narrate(plan: &Plan, history: &History, findings: &Findings) -> Narrative {
     let exchanges = Exchanges::pair(plan, history, !findings.model.is_ordinary());
     let beliefs = spans::beliefs(plan, history);
     let keys = spans::keys(plan, history);
@@ -80,6 +82,18 @@ pub fn tell(plan: &Plan, history: &History, findings: &Findings) -> Narrative {
         keys,
         troubles,
     }
+}
+
+/// The earlier name of [`narrate`].
+#[doc(hidden)]
+pub fn tell(plan: &Plan, history: &History, findings: &Findings) -> Narrative {
+    narrate(plan, history, findings)
+}
+
+/// The earlier name of [`targets_of`].
+#[doc(hidden)]
+pub fn struck(strike: FaultKind) -> (Vec<u8>, Vec<u8>) {
+    targets_of(strike)
 }
 
 impl fmt::Display for Narrative {

@@ -4,7 +4,7 @@ use super::exchange::Exchange;
 use super::fault;
 use super::grouping::{Bundle, Topic, late_threshold};
 use super::sentence::{Sentence, Who, capitalize, client, list, master, masters_among, moment};
-use super::spans::{Belief, Kept, Trouble, lasting};
+use super::spans::{FaultInterval, HoldInterval, KeyInterval, lasting};
 use crate::claims::{Break, Claim};
 use crate::history::{Effect, Event, EventKind, History, RequestKind, TokenId};
 use crate::plan::{FaultKind, LockModel, LockStrategy, Persistence, Plan};
@@ -19,11 +19,11 @@ pub(super) struct Narrator<'a> {
     pub(super) history: &'a History,
     pub(super) exchanges: &'a [Exchange],
     /// The intervals in which a client relied on its lock.
-    pub(super) beliefs: &'a [Belief],
+    pub(super) beliefs: &'a [HoldInterval],
     /// The intervals in which a master stored a key.
-    pub(super) keys: &'a [Kept],
+    pub(super) keys: &'a [KeyInterval],
     /// The intervals in which a fault was active.
-    pub(super) troubles: &'a [Trouble],
+    pub(super) troubles: &'a [FaultInterval],
 }
 
 impl Narrator<'_> {
@@ -252,9 +252,9 @@ impl Narrator<'_> {
         )
     }
 
-    fn runs_out(&self, belief: Belief) -> String {
+    fn runs_out(&self, belief: HoldInterval) -> String {
         let holder = belief.token.client;
-        let pause_label = |trouble: &Trouble| {
+        let pause_label = |trouble: &FaultInterval| {
             let strike = self.strike(trouble.fault)?;
             let stops = matches!(
                 strike,
@@ -263,7 +263,7 @@ impl Narrator<'_> {
                     | FaultKind::Freeze(..)
                     | FaultKind::Block(..)
             );
-            (stops && fault::struck(strike).0 == [holder])
+            (stops && fault::targets_of(strike).0 == [holder])
                 .then(|| fault::label(&[strike], Who::Client(holder)))
         };
         let asleep = lasting(self.troubles, belief.until).find_map(pause_label);
@@ -292,9 +292,9 @@ impl Narrator<'_> {
     }
 
     /// The first target of a bundle's faults.
-    pub(super) fn struck(&self, bundle: &Bundle) -> Who {
+    pub(super) fn fault_target(&self, bundle: &Bundle) -> Who {
         let strikes = self.strikes(bundle);
-        let Some((clients, masters)) = strikes.first().copied().map(fault::struck) else {
+        let Some((clients, masters)) = strikes.first().copied().map(fault::targets_of) else {
             return Who::Account;
         };
         let client = clients.first().copied().map(Who::Client);
@@ -353,14 +353,15 @@ impl Narrator<'_> {
     }
 
     /// Whether persistence restores this key after the restart.
-    fn survives_restart(&self, bundle: &Bundle, gone: &Kept) -> bool {
+    fn survives_restart(&self, bundle: &Bundle, gone: &KeyInterval) -> bool {
         let restarts = self.strikes(bundle).into_iter();
         let mut restarts = restarts.filter(|strike| matches!(strike, FaultKind::Restart(..)));
         restarts.any(|strike| match self.plan.setting.persistence {
             Persistence::None => false,
             Persistence::EverySecond => {
                 let back = bundle.at.plus(strike.lasts());
-                let is_same = |key: &Kept| (key.master, key.holder) == (gone.master, gone.holder);
+                let is_same =
+                    |key: &KeyInterval| (key.master, key.holder) == (gone.master, gone.holder);
                 self.keys.iter().any(|key| is_same(key) && key.from == back)
             }
             Persistence::Always => true,

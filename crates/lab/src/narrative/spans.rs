@@ -6,7 +6,7 @@ use crate::time::Time;
 
 /// An interval in which a client relied on its lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Belief {
+pub struct HoldInterval {
     /// The attempt that acquired it.
     pub token: TokenId,
     /// The start of the interval.
@@ -21,7 +21,7 @@ pub struct Belief {
 
 /// An interval in which a master stored a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Kept {
+pub struct KeyInterval {
     /// The master.
     pub master: u8,
     /// The key's owner.
@@ -36,7 +36,7 @@ pub struct Kept {
 
 /// An interval in which a fault was active.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Trouble {
+pub struct FaultInterval {
     /// Its index in the plan's faults.
     pub fault: u8,
     /// When it was injected.
@@ -45,8 +45,8 @@ pub struct Trouble {
     pub until: Time,
 }
 
-pub(super) fn beliefs(plan: &Plan, history: &History) -> Vec<Belief> {
-    let mut beliefs: Vec<Belief> = Vec::new();
+pub(super) fn beliefs(plan: &Plan, history: &History) -> Vec<HoldInterval> {
+    let mut beliefs: Vec<HoldInterval> = Vec::new();
     for event in &history.events {
         let at = event.at;
         match event.what {
@@ -93,8 +93,8 @@ pub(super) fn beliefs(plan: &Plan, history: &History) -> Vec<Belief> {
     beliefs
 }
 
-fn begin(token: TokenId, from: Time, until: Time, fence: u64) -> Belief {
-    Belief {
+fn begin(token: TokenId, from: Time, until: Time, fence: u64) -> HoldInterval {
+    HoldInterval {
         token,
         from,
         until: until.max(from),
@@ -103,16 +103,16 @@ fn begin(token: TokenId, from: Time, until: Time, fence: u64) -> Belief {
     }
 }
 
-fn end(beliefs: &mut [Belief], at: Time, whose: impl Fn(TokenId) -> bool) {
-    let open = |belief: &&mut Belief| belief.noticed.is_none() && whose(belief.token);
+fn end(beliefs: &mut [HoldInterval], at: Time, whose: impl Fn(TokenId) -> bool) {
+    let open = |belief: &&mut HoldInterval| belief.noticed.is_none() && whose(belief.token);
     for belief in beliefs.iter_mut().filter(open) {
         belief.until = belief.until.min(at);
         belief.noticed = Some(at);
     }
 }
 
-pub(super) fn keys(plan: &Plan, history: &History) -> Vec<Kept> {
-    let mut open: Vec<Option<Kept>> = vec![None; plan.setting.masters];
+pub(super) fn keys(plan: &Plan, history: &History) -> Vec<KeyInterval> {
+    let mut open: Vec<Option<KeyInterval>> = vec![None; plan.setting.masters];
     let mut kept = Vec::new();
     for event in &history.events {
         let EventKind::Key {
@@ -133,7 +133,7 @@ pub(super) fn keys(plan: &Plan, history: &History) -> Vec<Kept> {
             }
             _ => kept.extend(index.take().map(|key| close(key, event.at))),
         }
-        *index = holder.map(|holder| Kept {
+        *index = holder.map(|holder| KeyInterval {
             master,
             holder,
             from: event.at,
@@ -147,16 +147,16 @@ pub(super) fn keys(plan: &Plan, history: &History) -> Vec<Kept> {
     kept
 }
 
-fn close(key: Kept, at: Time) -> Kept {
-    Kept {
+fn close(key: KeyInterval, at: Time) -> KeyInterval {
+    KeyInterval {
         expired: key.until <= at,
         until: key.until.min(at),
         ..key
     }
 }
 
-pub(super) fn troubles(plan: &Plan, history: &History) -> Vec<Trouble> {
-    let mut troubles: Vec<Trouble> = Vec::new();
+pub(super) fn troubles(plan: &Plan, history: &History) -> Vec<FaultInterval> {
+    let mut troubles: Vec<FaultInterval> = Vec::new();
     for event in &history.events {
         match event.what {
             EventKind::Struck(fault) => {
@@ -169,7 +169,7 @@ pub(super) fn troubles(plan: &Plan, history: &History) -> Vec<Trouble> {
                     Some(FaultKind::Failover(..) | FaultKind::SetClock(..) | FaultKind::Break(..))
                         | None
                 );
-                troubles.push(Trouble {
+                troubles.push(FaultInterval {
                     fault,
                     from: event.at,
                     until: if at_once { event.at } else { history.ended },
@@ -188,7 +188,10 @@ pub(super) fn troubles(plan: &Plan, history: &History) -> Vec<Trouble> {
 }
 
 /// The faults that are active at `at`.
-pub(super) fn lasting(troubles: &[Trouble], at: Time) -> impl Iterator<Item = &Trouble> {
+pub(super) fn lasting(
+    troubles: &[FaultInterval],
+    at: Time,
+) -> impl Iterator<Item = &FaultInterval> {
     troubles
         .iter()
         .filter(move |trouble| trouble.from <= at && at < trouble.until)

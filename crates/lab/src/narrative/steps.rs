@@ -189,6 +189,6 @@ fn who(narrator: &Narrator<'_>, bundle: &Bundle) -> Who {
         | Topic::Restoring(client)
         | Topic::Finish(client) => Who::Client(client),
         Topic::RunsOut(belief) => Who::Client(narrator.beliefs[belief].token.client),
-        Topic::Fault | Topic::Recovery => narrator.struck(bundle),
+        Topic::Fault | Topic::Recovery => narrator.fault_target(bundle),
     }
 }

@@ -264,7 +264,7 @@ impl Narrator<'_> {
         let before = || strikes.iter().rev().filter(|(at, _)| *at <= event.at);
         let concerns = |(_, strikes): &&(Time, Vec<FaultKind>)| {
             let stops = strikes.iter().filter(|strike| stops_a_client(strike));
-            let mut stopped = stops.flat_map(|strike| fault::struck(*strike).0);
+            let mut stopped = stops.flat_map(|strike| fault::targets_of(*strike).0);
             stopped.any(|client| Some(client) == who)
         };
         let (at, strikes) = before().find(concerns).or_else(|| before().next())?;

@@ -31,7 +31,7 @@ fn story(work: Duration, faults: Vec<Fault>) -> (Plan, History, Narrative) {
 fn simulate(plan: Plan) -> (Plan, History, Narrative) {
     let history = crate::run::<All>(&plan);
     let findings = Judge::default().judge(&plan, &history);
-    let narrative = tell(&plan, &history, &findings);
+    let narrative = narrate(&plan, &history, &findings);
     (plan, history, narrative)
 }
 
@@ -205,7 +205,7 @@ fn every_event_and_every_message_belongs_to_one_step_whatever_happens() {
 fn scenario(name: &str) -> String {
     let scenario = crate::scenario::find(name).expect(name);
     let outcome = scenario.run(None);
-    let narrative = tell(&outcome.plan, &outcome.history, &outcome.findings);
+    let narrative = narrate(&outcome.plan, &outcome.history, &outcome.findings);
     format!("{}\n{narrative}", setting(&outcome.plan))
 }
 
@@ -278,7 +278,7 @@ fn a_late_request_leaves_a_key_only_where_it_arrived() {
     let mut history = History::default();
     (row.expect("a row").run)(&plan, &mut history);
     let findings = Judge::default().judge(&plan, &history);
-    let trace = tell(&plan, &history, &findings);
+    let trace = narrate(&plan, &history, &findings);
     let late = lines(&trace)
         .into_iter()
         .find(|line| line.contains(" late, "));

@@ -6,7 +6,9 @@
 use super::scale::{Fraction, Scale};
 use super::tone;
 use crate::history::{Answer, Effect, EventKind, History, RequestKind};
-use crate::narrative::{Exchange, Narrative, Trouble, Who, exact, is_alike, label, moment, struck};
+use crate::narrative::{
+    Exchange, FaultInterval, Narrative, Who, exact, is_alike, label, moment, targets_of,
+};
 use crate::plan::{FaultKind, Plan};
 use crate::time::Time;
 use std::collections::BTreeSet;
@@ -306,12 +308,15 @@ impl Drawing<'_> {
     }
 
     /// The matching faults, grouped by kind and interval.
-    fn troubles(&self, concerns: impl Fn(&[u8], &[u8]) -> bool) -> Vec<(Trouble, Vec<FaultKind>)> {
-        let mut groups: Vec<(Trouble, Vec<FaultKind>)> = Vec::new();
+    fn troubles(
+        &self,
+        concerns: impl Fn(&[u8], &[u8]) -> bool,
+    ) -> Vec<(FaultInterval, Vec<FaultKind>)> {
+        let mut groups: Vec<(FaultInterval, Vec<FaultKind>)> = Vec::new();
         for trouble in &self.narrative.troubles {
             let fault = self.plan.faults.get(usize::from(trouble.fault));
             let strike = fault.map(|fault| fault.strike).filter(|strike| {
-                let (clients, masters) = struck(*strike);
+                let (clients, masters) = targets_of(*strike);
                 concerns(&clients, &masters)
             });
             let Some(strike) = strike else {

@@ -13,7 +13,7 @@ use self::drawing::{Arrow, Drawing, Lane};
 use self::scale::{Fraction, Scale};
 use crate::claims::{Claim, Findings, Verdict};
 use crate::history::History;
-use crate::narrative::{Narrative, Part, Sentence, Step, Summary, Who, moment, tell};
+use crate::narrative::{Narrative, Part, Sentence, Step, Summary, Who, moment, narrate};
 use crate::plan::{LockModel, Plan};
 use crate::time::Time;
 use askama::Template;
@@ -90,7 +90,7 @@ pub const STYLE: &str = include_str!("../../templates/style.css");
 
 /// Renders a run as a self-contained HTML page.
 pub fn page(of: &PageOf<'_>) -> String {
-    let narrative = tell(of.plan, of.history, of.findings);
+    let narrative = narrate(of.plan, of.history, of.findings);
     let busy = narrative
         .steps
         .iter()

@@ -35,7 +35,7 @@ mod testbed;
 use self::scripts::Script;
 use self::testbed::Testbed;
 use crate::claims::Judge;
-use crate::narrative::tell;
+use crate::narrative::narrate;
 use crate::plan::{Plan, Setting};
 use crate::scenario::{Outcome, Scenario};
 use std::ffi::OsString;
@@ -94,7 +94,7 @@ pub fn run(scenario: &Scenario) -> Result<Outcome, RunError> {
     let mut plan = measured::measured(&testbed.plan, &history);
     drop(testbed);
     let findings = Judge::after(0).judge_story(&plan, &history);
-    let exchanges = tell(&plan, &history, &findings).exchanges;
+    let exchanges = narrate(&plan, &history, &findings).exchanges;
     measured::measure_delays(&mut plan, &exchanges);
     Ok(Outcome {
         plan,

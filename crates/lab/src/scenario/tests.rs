@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::ablation::NoDrift;
-use crate::narrative::tell;
+use crate::narrative::narrate;
 use crate::plan::Trigger;
 use crate::rules::All;
 use crate::run_into;
@@ -143,7 +143,7 @@ fn the_headline_is_what_the_story_is_about() {
                 history,
                 findings,
             } = scenario.run(Some(seed));
-            let breaks = tell(&plan, &history, &findings).summary.breaks;
+            let breaks = narrate(&plan, &history, &findings).summary.breaks;
             if let Some((claim, _)) = breaks.first() {
                 let expected = scenario.expected.contains(&(*claim, Verdict::Broken));
                 assert!(expected, "{} with seed {seed}: {claim}", scenario.name);

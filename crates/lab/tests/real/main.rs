@@ -5,7 +5,7 @@
 #![expect(clippy::print_stdout, reason = "it says what a test runner says")]
 
 use quorumlock_lab::claims::{Claim, Verdict};
-use quorumlock_lab::narrative::tell;
+use quorumlock_lab::narrative::narrate;
 use quorumlock_lab::real::{self, RunError, soak};
 use quorumlock_lab::scenario::{Outcome, Scenario};
 use std::ffi::OsString;
@@ -74,7 +74,7 @@ fn a_short_soak() -> Result<(), String> {
     let report = soaked.map_err(|stuck| stuck.to_string())?;
     if let Some(broke) = &report.broke {
         let part = &broke.part;
-        let told = tell(&part.plan, &part.history, &part.findings);
+        let told = narrate(&part.plan, &part.history, &part.findings);
         return Err(format!("{}\n{told}", broke.why));
     }
     let tried = [
@@ -109,7 +109,7 @@ fn compare(scenario: &Scenario, staged: Result<Outcome, RunError>) -> Result<(),
         "{claim} is {} here, {} simulated, and should be {expected}\n{}",
         real.findings.verdict(*claim),
         simulated.verdict(*claim),
-        tell(&real.plan, &real.history, &real.findings)
+        narrate(&real.plan, &real.history, &real.findings)
     ))
 }
 

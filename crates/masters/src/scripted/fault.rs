@@ -44,7 +44,7 @@ pub struct FaultRule {
     times: u64,
     pub(super) after_effect: bool,
     pub(super) fault: Fault,
-    pub(super) struck: u64,
+    pub(super) times_triggered: u64,
 }
 
 impl FaultRule {
@@ -67,7 +67,7 @@ impl FaultRule {
             times: u64::MAX,
             after_effect: false,
             fault,
-            struck: 0,
+            times_triggered: 0,
         }
     }
 
@@ -105,14 +105,14 @@ impl FaultRule {
             .command
             .as_ref()
             .is_none_or(|wanted| wanted == name || (wanted == "EVAL" && name == "EVALSHA"));
-        if !named || !self.contained(args, script) || self.struck >= self.times {
+        if !named || !self.contained(args, script) || self.times_triggered >= self.times {
             return false;
         }
         if self.skip > 0 {
             self.skip -= 1;
             return false;
         }
-        self.struck += 1;
+        self.times_triggered += 1;
         true
     }
 

@@ -103,11 +103,18 @@ impl ScriptedMaster {
 
     /// How often a rule has triggered; zero once it is removed.
     #[must_use]
-    pub fn struck(&self, id: RuleId) -> u64 {
+    pub fn times_triggered(&self, id: RuleId) -> u64 {
         lock(&self.state)
             .rules
             .get(&id.0)
-            .map_or(0, |rule| rule.struck)
+            .map_or(0, |rule| rule.times_triggered)
+    }
+
+    /// The earlier name of [`times_triggered`](Self::times_triggered).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn struck(&self, id: RuleId) -> u64 {
+        self.times_triggered(id)
     }
 
     /// Sets or clears the fault for new connections.

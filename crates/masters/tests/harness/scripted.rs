@@ -207,7 +207,7 @@ fn errors_strike_as_often_as_told_and_leave_no_effect() {
         .collect();
     assert_eq!(answers, [true, false, false, true]);
     assert_eq!(master.keys(), [b"a", b"d"]);
-    assert_eq!(master.struck(busy), 2);
+    assert_eq!(master.times_triggered(busy), 2);
     master.rule(FaultRule::on("EVAL", Fault::error("NOPERM no")).containing("pexpire"));
     assert!(refused(wire.call(&["EVAL", EXTEND, "1", "a", "v", "9"])).starts_with("NOPERM"));
     let hash = wire.call(&["SCRIPT", "LOAD", EXTEND]).unwrap().text();

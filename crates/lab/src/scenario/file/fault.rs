@@ -7,7 +7,7 @@ use super::values::{
 };
 use crate::history::{self, History, RequestKind};
 use crate::narrative::sentence::list;
-use crate::narrative::{Who, is_alike, struck};
+use crate::narrative::{Who, is_alike, targets_of};
 use crate::plan::{Direction, Fault, FaultKind, Trigger};
 use crate::time::Time;
 use std::time::Duration;
@@ -254,15 +254,15 @@ impl FaultSpec {
     /// The inverse of [`expand`](Self::expand). Neighbours that differ only in the master merge.
     pub(super) fn group(faults: &[Fault], size: Size) -> Vec<Self> {
         let merges = |one: &Fault, next: &Fault| {
-            let (ones, nexts) = (struck(one.strike), struck(next.strike));
+            let (ones, nexts) = (targets_of(one.strike), targets_of(next.strike));
             one.when == next.when
                 && is_alike(one.strike, next.strike)
                 && ones.0 == nexts.0
                 && ones.1 < nexts.1
         };
         let spec = |group: &[Fault]| {
-            let clients = struck(group[0].strike).0.into_iter();
-            let masters = group.iter().flat_map(|fault| struck(fault.strike).1);
+            let clients = targets_of(group[0].strike).0.into_iter();
+            let masters = group.iter().flat_map(|fault| targets_of(fault.strike).1);
             Self {
                 when: group[0].when,
                 // A random partition can name participants that do not exist.

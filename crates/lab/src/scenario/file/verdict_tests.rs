@@ -3,7 +3,7 @@
 use super::tests::changed;
 use super::*;
 use crate::claims::Judge;
-use crate::narrative::tell;
+use crate::narrative::narrate;
 use crate::rng::SeededRng;
 use crate::scenario::files;
 use crate::search::{World, draw};
@@ -96,7 +96,7 @@ fn a_run_that_a_limit_stops_has_no_verdict() {
                 "{changes}"
             );
         }
-        let headline = tell(&plan, &history, &findings).summary.headline;
+        let headline = narrate(&plan, &history, &findings).summary.headline;
         assert!(
             headline.starts_with("No verdict") && headline.ends_with(reason),
             "{headline}"
