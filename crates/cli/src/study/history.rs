@@ -123,13 +123,13 @@ fn access(job: u8, answer: Answer) -> Value {
 }
 
 fn fault(plan: &Plan, index: u8) -> Value {
-    let strike = plan.faults[usize::from(index)].strike;
-    let (clients, masters) = targets_of(strike);
+    let fault_kind = plan.faults[usize::from(index)].strike;
+    let (clients, masters) = targets_of(fault_kind);
     let targets = clients
         .into_iter()
         .map(Who::Client)
         .chain(masters.into_iter().map(Who::Master));
     let targets: Vec<Who> = targets.collect();
-    let text = targets.first().map(|who| label(&[strike], *who));
+    let text = targets.first().map(|who| label(&[fault_kind], *who));
     json!({ "fault": index, "targets": targets.iter().map(ToString::to_string).collect::<Vec<_>>(), "text": text })
 }

@@ -144,13 +144,14 @@ fn format_failure(broke: &SoakFailure) -> String {
             }
         }
     }
-    let struck = |event: &&Event| matches!(event.what, EventKind::Struck(_) | EventKind::Mended(_));
+    let is_fault =
+        |event: &&Event| matches!(event.what, EventKind::Struck(_) | EventKind::Mended(_));
     text += "\n";
-    for event in events.iter().filter(struck) {
+    for event in events.iter().filter(is_fault) {
         let (EventKind::Struck(place) | EventKind::Mended(place)) = event.what else {
             continue;
         };
-        let strike = broke.part.plan.faults[usize::from(place)].strike;
+        let fault_kind = broke.part.plan.faults[usize::from(place)].strike;
         let ends = if matches!(event.what, EventKind::Mended(_)) {
             "ended: "
         } else {
@@ -158,7 +159,7 @@ fn format_failure(broke: &SoakFailure) -> String {
         };
         line(
             &mut text,
-            &format!("{:>14}    {ends}{strike:?}", event.at.to_string()),
+            &format!("{:>14}    {ends}{fault_kind:?}", event.at.to_string()),
         );
     }
     text

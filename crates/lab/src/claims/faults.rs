@@ -12,7 +12,7 @@ pub(super) struct FaultLog(Vec<InjectedFault>);
 /// A fault, and how long it lasted.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct InjectedFault {
-    pub(super) strike: FaultKind,
+    pub(super) kind: FaultKind,
     pub(super) began: Time,
     pub(super) ended: Time,
 }
@@ -22,18 +22,14 @@ impl FaultLog {
         self.0.clear();
     }
 
-    pub(super) fn add(&mut self, strike: FaultKind, began: Time) {
-        let ended = match strike {
+    pub(super) fn add(&mut self, kind: FaultKind, began: Time) {
+        let ended = match kind {
             // A crash is permanent. This also covers a real process that runs briefly after the
             // kill.
             FaultKind::Crash(_) => Time::NEVER,
-            _ => began.plus(strike.lasts()),
+            _ => began.plus(kind.lasts()),
         };
-        self.0.push(InjectedFault {
-            strike,
-            began,
-            ended,
-        });
+        self.0.push(InjectedFault { kind, began, ended });
     }
 
     /// The faults that had not ended before `from`.
@@ -53,7 +49,7 @@ impl InjectedFault {
     /// When the fault stopped obstructing clients. Stranded requests do not affect a new
     /// connection.
     pub(super) fn obstructs_until(&self) -> Time {
-        match self.strike {
+        match self.kind {
             FaultKind::Strand(..) => self.began,
             _ => self.ended,
         }
@@ -61,7 +57,7 @@ impl InjectedFault {
 
     /// Whether the fault paused this client's process.
     pub(super) fn stops(&self, client: u8) -> bool {
-        match self.strike {
+        match self.kind {
             FaultKind::Pause(of, _) | FaultKind::Suspend(of, _) | FaultKind::Freeze(of, _) => {
                 of == client
             }
@@ -71,7 +67,7 @@ impl InjectedFault {
 
     /// Whether the fault affected the link between this client and master.
     pub(super) fn affects_link(&self, client: u8, master: u8) -> bool {
-        match self.strike {
+        match self.kind {
             FaultKind::Cut {
                 client: of,
                 master: at,
@@ -88,7 +84,7 @@ impl InjectedFault {
 
     /// Whether this client could not use, or rely on, this master.
     pub(super) fn makes_unusable(&self, client: u8, master: u8) -> bool {
-        match self.strike {
+        match self.kind {
             // Keys expire early.
             FaultKind::SetClock(of, by_ms) => of == master && by_ms > 0,
             _ => self.affects_link(client, master) || self.loses_data(master),
@@ -97,13 +93,13 @@ impl InjectedFault {
 
     /// Whether the fault prevented this client from creating a key on this master.
     pub(super) fn prevents_set(&self, client: u8, master: u8) -> bool {
-        matches!(self.strike, FaultKind::Full(of, _) if of == master)
+        matches!(self.kind, FaultKind::Full(of, _) if of == master)
             || self.makes_unusable(client, master)
     }
 
     /// Whether this master may have lost data.
     pub(super) fn loses_data(&self, master: u8) -> bool {
-        match self.strike {
+        match self.kind {
             FaultKind::Restart(of, _) | FaultKind::Failover(of, _) => of == master,
             _ => false,
         }

@@ -148,8 +148,8 @@ impl Judge {
                     self.progress.note_end(client)
                 }
                 EventKind::Struck(fault) => {
-                    let strike = plan.faults[usize::from(fault)].strike;
-                    self.note_strike(plan, strike, event.at);
+                    let kind = plan.faults[usize::from(fault)].strike;
+                    self.note_fault_start(plan, kind, event.at);
                 }
                 EventKind::Key {
                     master,
@@ -230,9 +230,9 @@ impl Judge {
             .resize(plan.clients.len(), self.first_fence);
     }
 
-    fn note_strike(&mut self, plan: &Plan, strike: FaultKind, now: Time) {
-        self.faults.add(strike, now);
-        let excuse = match strike {
+    fn note_fault_start(&mut self, plan: &Plan, kind: FaultKind, now: Time) {
+        self.faults.add(kind, now);
+        let excuse = match kind {
             // Requests stranded on an old connection block no client.
             FaultKind::Strand(..) => Duration::ZERO,
             // A soak test steps clocks back on purpose, which delays expiry by the same amount.
@@ -242,13 +242,13 @@ impl Judge {
             // A waiter that reads the TTL on this master may sleep for one whole backoff.
             FaultKind::SetClock(_, by_ms) => Duration::from_millis(by_ms.min(0).unsigned_abs())
                 .min(quorumlock::quorum::Retry::default().long_pause(u32::MAX, u64::MAX)),
-            _ if !self.is_real && limits::is_permanent(strike, now, plan.setting.ends) => {
+            _ if !self.is_real && limits::is_permanent(kind, now, plan.setting.ends) => {
                 Duration::ZERO
             }
-            _ => strike.lasts(),
+            _ => kind.lasts(),
         };
-        self.progress.note_fault(strike, now.plus(excuse));
-        match strike {
+        self.progress.note_fault(kind, now.plus(excuse));
+        match kind {
             FaultKind::Restart(..) => {
                 for hold in &mut self.holds {
                     hold.saw_restart |= hold.is_claimed;
@@ -432,7 +432,7 @@ impl Judge {
         };
         hold.until.since(hold.since) <= plan.setting.ttl * 4 / 5
             || faults().any(|fault| {
-                fault.stops(token.client) && fault.strike.lasts() * 4 >= plan.setting.ttl
+                fault.stops(token.client) && fault.kind.lasts() * 4 >= plan.setting.ttl
             })
             || masters(plan).filter(helps).count() < quorum_of(client.list.len())
     }

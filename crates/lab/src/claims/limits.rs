@@ -31,16 +31,16 @@ impl Reason {
 
 /// Whether a fault stands for an outage that never ends. A stopped client or a delayed write does
 /// not: its harm comes at its end.
-pub(super) fn is_permanent(strike: FaultKind, began: Time, limit: Time) -> bool {
+pub(super) fn is_permanent(kind: FaultKind, began: Time, limit: Time) -> bool {
     let is_outage = matches!(
-        strike,
+        kind,
         FaultKind::Restart(..)
             | FaultKind::Full(..)
             | FaultKind::Cut { .. }
             | FaultKind::Part { .. }
             | FaultKind::Strand(..)
     );
-    is_outage && strike.lasts() >= FOREVER && began.plus(strike.lasts()) >= limit
+    is_outage && kind.lasts() >= FOREVER && began.plus(kind.lasts()) >= limit
 }
 
 /// Withdraws the claims that could still break in a history that a limit stopped.
@@ -65,7 +65,7 @@ fn last_write(plan: &Plan, history: &History, client: u8) -> Option<Time> {
                     delay = delay.max(by);
                     false
                 }
-                strike => strike == FaultKind::Crash(client),
+                kind => kind == FaultKind::Crash(client),
             },
             _ => false,
         };
@@ -92,10 +92,10 @@ pub(crate) fn played_out(plan: &Plan, history: &History) -> Time {
             FaultKind::DelayWrites(client, by) => {
                 Some(last_write(plan, history, client).unwrap_or(began.plus(by)))
             }
-            strike if is_permanent(strike, began, plan.setting.ends) => {
+            kind if is_permanent(kind, began, plan.setting.ends) => {
                 (began >= history.ended).then_some(began)
             }
-            strike => Some(began.plus(strike.lasts())),
+            kind => Some(began.plus(kind.lasts())),
         }
     });
     let work = plan.clients.iter().map(|client| {

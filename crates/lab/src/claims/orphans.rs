@@ -130,7 +130,7 @@ impl Orphans {
 
 fn has_crashed(faults: &FaultLog, client: u8) -> bool {
     let mut faults = faults.since(Time::ZERO);
-    faults.any(|fault| fault.strike == FaultKind::Crash(client))
+    faults.any(|fault| fault.kind == FaultKind::Crash(client))
 }
 
 /// When a client first asked this master for a key.
@@ -176,7 +176,7 @@ enum Obstruction {
 }
 
 fn obstructs(plan: &Plan, fault: &InjectedFault, client: u8, master: u8) -> Option<Obstruction> {
-    let is_permanent = match fault.strike {
+    let is_permanent = match fault.kind {
         FaultKind::Strand(..) => plan.setting.late_sets && fault.affects_link(client, master),
         FaultKind::Crash(of) => of == client,
         FaultKind::Break(..) | FaultKind::Part { breaks: true, .. } => {
@@ -184,7 +184,7 @@ fn obstructs(plan: &Plan, fault: &InjectedFault, client: u8, master: u8) -> Opti
         }
         _ => fault.loses_data(master),
     };
-    let is_transient = match fault.strike {
+    let is_transient = match fault.kind {
         FaultKind::Block(of, _) => of == client,
         FaultKind::Cut { .. } | FaultKind::Part { .. } => fault.affects_link(client, master),
         _ => fault.stops(client),

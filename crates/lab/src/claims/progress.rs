@@ -39,8 +39,8 @@ impl Progress {
     }
 
     /// Records a fault. No progress is required until `excused`.
-    pub(super) fn note_fault(&mut self, strike: FaultKind, excused: Time) {
-        if let FaultKind::DelayWrites(_, by) = strike {
+    pub(super) fn note_fault(&mut self, kind: FaultKind, excused: Time) {
+        if let FaultKind::DelayWrites(_, by) = kind {
             self.max_stall += by;
         }
         self.since = self.since.max(excused);

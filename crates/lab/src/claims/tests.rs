@@ -22,9 +22,9 @@ fn plan(faults: &[(u64, FaultKind)]) -> Plan {
         watchdog: true,
         ..ClientPlan::default()
     };
-    let fault = |(at, strike): &(u64, FaultKind)| Fault {
+    let fault = |(at, fault_kind): &(u64, FaultKind)| Fault {
         when: Trigger::At(Time::from_millis(*at)),
-        strike: *strike,
+        strike: *fault_kind,
     };
     Plan {
         seed: 0,
@@ -35,9 +35,9 @@ fn plan(faults: &[(u64, FaultKind)]) -> Plan {
 }
 
 fn judge(claim: Claim, faults: &[(u64, FaultKind)], happens: &[(u64, EventKind)]) -> Verdict {
-    let struck = (0..).zip(faults);
-    let struck = struck.map(|(place, (at, _))| (*at, EventKind::Struck(place)));
-    let mut events: Vec<(u64, EventKind)> = happens.iter().copied().chain(struck).collect();
+    let injected = (0..).zip(faults);
+    let injected = injected.map(|(place, (at, _))| (*at, EventKind::Struck(place)));
+    let mut events: Vec<(u64, EventKind)> = happens.iter().copied().chain(injected).collect();
     events.sort_by_key(|(at, _)| *at);
     let event = |(at, what)| Event {
         at: Time::from_millis(at),

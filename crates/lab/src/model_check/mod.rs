@@ -84,12 +84,12 @@ pub fn long() -> impl Iterator<Item = &'static CheckSpec> {
 
 /// Looks a check up by name in [`all`] and [`long`].
 pub fn find(name: &str) -> Option<&'static CheckSpec> {
-    all().chain(long()).find(|wish| wish.name == name)
+    all().chain(long()).find(|check| check.name == name)
 }
 
 /// Explores every reachable state, or stops once all expected violations are found.
 ///
 /// `progress` is called periodically with the number of states found so far.
-pub fn exhaust(wish: &CheckSpec, progress: &mut dyn FnMut(u64)) -> Report {
-    Report::new(*wish, wish.search(progress))
+pub fn exhaust(check: &CheckSpec, progress: &mut dyn FnMut(u64)) -> Report {
+    Report::new(*check, check.search(progress))
 }

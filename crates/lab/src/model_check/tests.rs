@@ -11,9 +11,9 @@ use super::{CheckSpec, CoverageEvent, all, exhaust, find};
 use crate::ablation::ABLATIONS;
 use crate::claims::{Claim, Verdict};
 
-fn run(wish: &CheckSpec) -> Report {
-    let report = exhaust(wish, &mut |_| {});
-    println!("{}: {}\n  {}", wish.name, wish.title, wish.bounds());
+fn run(check: &CheckSpec) -> Report {
+    let report = exhaust(check, &mut |_| {});
+    println!("{}: {}\n  {}", check.name, check.title, check.bounds());
     println!("  {} states, depth {}", report.states, report.depth);
     for finding in &report.findings {
         let (what, count) = finding.threat;
@@ -28,13 +28,13 @@ fn run(wish: &CheckSpec) -> Report {
     report
 }
 
-fn wish(name: &str) -> CheckSpec {
+fn spec_named(name: &str) -> CheckSpec {
     *find(name).expect("a search of this name")
 }
 
 /// Shrinks the bounds so that a debug build takes seconds, or returns `None` if that is impossible.
-fn smaller(wish: &CheckSpec) -> Option<CheckSpec> {
-    let space = match wish.space {
+fn smaller(check: &CheckSpec) -> Option<CheckSpec> {
+    let space = match check.space {
         Space::Lock(bounds, run) => Space::Lock(
             LockBounds {
                 attempts: 1,
@@ -57,24 +57,33 @@ fn smaller(wish: &CheckSpec) -> Option<CheckSpec> {
             ..groups
         }),
     };
-    Some(CheckSpec { space, ..*wish })
+    Some(CheckSpec { space, ..*check })
 }
 
 #[test]
 fn every_search_comes_to_what_it_must() {
-    for wish in all() {
-        let is_whole = !cfg!(debug_assertions) || wish.without.is_some();
-        let Some(wish) = (if is_whole { Some(*wish) } else { smaller(wish) }) else {
-            println!("{}: only in release", wish.name);
+    for check in all() {
+        let is_whole = !cfg!(debug_assertions) || check.without.is_some();
+        let Some(check) = (if is_whole {
+            Some(*check)
+        } else {
+            smaller(check)
+        }) else {
+            println!("{}: only in release", check.name);
             continue;
         };
-        let report = run(&wish);
-        assert!(report.is_as_expected(), "{}", wish.name);
-        assert_eq!(report.is_complete, wish.without.is_none(), "{}", wish.name);
-        if let Some(states) = wish.states().filter(|_| is_whole) {
-            assert_eq!(report.states, states, "{}", wish.name);
+        let report = run(&check);
+        assert!(report.is_as_expected(), "{}", check.name);
+        assert_eq!(
+            report.is_complete,
+            check.without.is_none(),
+            "{}",
+            check.name
+        );
+        if let Some(states) = check.states().filter(|_| is_whole) {
+            assert_eq!(report.states, states, "{}", check.name);
         }
-        if wish.name == "lock" {
+        if check.name == "lock" {
             assert_threatened(&report);
             let least = if is_whole { 1_000_000 } else { 100_000 };
             assert!(report.states > least, "only {} states", report.states);
@@ -94,7 +103,7 @@ fn assert_threatened(report: &Report) {
 
 #[test]
 fn a_promise_that_nothing_threatens_is_unknown() {
-    let mut calm = smaller(&wish("lock")).expect("a smaller space");
+    let mut calm = smaller(&spec_named("lock")).expect("a smaller space");
     if let Space::Lock(bounds, _) = &mut calm.space {
         bounds.extensions = 0;
     }
@@ -109,7 +118,7 @@ fn a_promise_that_nothing_threatens_is_unknown() {
 
 /// Asserts that `expected` is the shortest counterexample found for the property.
 fn breaks(name: &str, promise: Property, expected: &[&str]) {
-    let report = run(&wish(name));
+    let report = run(&spec_named(name));
     let finding = report
         .findings
         .iter()
@@ -192,7 +201,7 @@ fn a_release_that_does_not_compare_deletes_what_is_not_its_own() {
 
 #[test]
 fn one_search_gives_one_report() {
-    let [first, second] = [(), ()].map(|()| run(&wish("fresh-token")));
+    let [first, second] = [(), ()].map(|()| run(&spec_named("fresh-token")));
     assert_eq!(first.states, second.states);
     assert_eq!(first.findings, second.findings);
     assert_eq!(first.sometimes, second.sometimes);
@@ -201,17 +210,19 @@ fn one_search_gives_one_report() {
 /// A rule has the same name and number here as in the simulator's ablations.
 #[test]
 fn rules_are_called_as_in_the_ablations() {
-    let rules = all().filter(|wish| wish.without.is_some_and(|rule| rule.starts_with('R')));
+    let rules = all().filter(|check| check.without.is_some_and(|rule| rule.starts_with('R')));
     // The simulator cannot disable the rules of a replicated group.
-    let rules = rules.filter(|wish| !matches!(wish.space, Space::Groups(_)));
+    let rules = rules.filter(|check| !matches!(check.space, Space::Groups(_)));
     let mut count = 0;
-    for wish in rules {
-        let ablation = ABLATIONS.iter().find(|ablation| ablation.name == wish.name);
+    for check in rules {
+        let ablation = ABLATIONS
+            .iter()
+            .find(|ablation| ablation.name == check.name);
         assert_eq!(
             ablation.map(|ablation| ablation.rule),
-            wish.without,
+            check.without,
             "{}",
-            wish.name
+            check.name
         );
         count += 1;
     }

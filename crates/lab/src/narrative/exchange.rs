@@ -60,7 +60,7 @@ impl Exchanges {
     fn take(&mut self, plan: &Plan, at: Time, what: EventKind) -> Option<usize> {
         match what {
             EventKind::Sent(message) => Some(self.begin(message, Some(at))),
-            EventKind::Done(message, deed) => {
+            EventKind::Done(message, effect) => {
                 let open = |exchange: &Exchange| exchange.done.is_none() && !exchange.is_lost;
                 let way = (message.token.client, message.master);
                 let index = match self.stranded.contains(&way) {
@@ -69,7 +69,7 @@ impl Exchanges {
                 };
                 let key = self.keys.get(usize::from(message.master)).copied();
                 let key = key.flatten().filter(|(_, until)| at <= *until);
-                self.all[index].done = Some((at, deed));
+                self.all[index].done = Some((at, effect));
                 self.all[index].holder = key.map(|(holder, _)| holder);
                 Some(index)
             }
@@ -99,12 +99,11 @@ impl Exchanges {
                 is_cause.then_some(cause)
             }
             EventKind::Struck(fault) => {
-                let strike = strike(plan, fault);
-                if let Some(FaultKind::Strand(client, master, _)) = strike {
+                let kind = kind_of(plan, fault);
+                if let Some(FaultKind::Strand(client, master, _)) = kind {
                     self.stranded.push((client, master));
                 }
-                if let Some(FaultKind::Restart(master, _) | FaultKind::Failover(master, _)) = strike
-                {
+                if let Some(FaultKind::Restart(master, _) | FaultKind::Failover(master, _)) = kind {
                     let unread = self.all.iter_mut().filter(|exchange| {
                         exchange.message.master == master && exchange.done.is_none()
                     });
@@ -113,7 +112,7 @@ impl Exchanges {
                 None
             }
             EventKind::Mended(fault) => {
-                if let Some(FaultKind::Strand(client, master, _)) = strike(plan, fault) {
+                if let Some(FaultKind::Strand(client, master, _)) = kind_of(plan, fault) {
                     self.stranded.retain(|way| *way != (client, master));
                 }
                 None
@@ -156,7 +155,7 @@ impl Exchanges {
     }
 }
 
-fn strike(plan: &Plan, fault: u8) -> Option<FaultKind> {
+fn kind_of(plan: &Plan, fault: u8) -> Option<FaultKind> {
     let fault = plan.faults.get(usize::from(fault))?;
     Some(fault.strike)
 }
@@ -170,12 +169,12 @@ impl Exchange {
         Sentence::read(&match (self.done, self.heard) {
             (None, _) => format!("{a} {request}. The request never arrives."),
             (Some((done, _)), heard) => {
-                let (done, deed) = (exact(done), self.deed());
+                let (done, effect) = (exact(done), self.describe_effect());
                 let heard = match heard {
                     Some(heard) => format!("receives the reply at {}", exact(heard)),
                     None => "never receives the reply".to_owned(),
                 };
-                format!("{a} {request}. At {done} {m} {deed}; {a} {heard}.")
+                format!("{a} {request}. At {done} {m} {effect}; {a} {heard}.")
             }
         })
     }
@@ -201,8 +200,8 @@ impl Exchange {
     }
 
     /// The verb phrase for the master's response.
-    pub(super) fn deed(&self) -> String {
-        let Some((_, deed)) = self.done else {
+    pub(super) fn describe_effect(&self) -> String {
+        let Some((_, effect)) = self.done else {
             return "never receives it".to_owned();
         };
         let whose = match self.holder {
@@ -214,7 +213,7 @@ impl Exchange {
             Some(until) => format!(" until {}", moment(until)),
             None => String::new(),
         };
-        match (self.message.kind, deed) {
+        match (self.message.kind, effect) {
             (RequestKind::Set, Effect::Yes) => format!("grants it{until}"),
             (RequestKind::Set, Effect::Foreign) => format!("refuses: held by {whose}"),
             (RequestKind::Heal, Effect::Yes) => format!("recreates it{until}"),

@@ -11,8 +11,8 @@ pub fn is_alike(one: FaultKind, other: FaultKind) -> bool {
 }
 
 /// Zeroes a fault's targets, for comparison.
-fn without_targets(strike: FaultKind) -> FaultKind {
-    match strike {
+fn without_targets(kind: FaultKind) -> FaultKind {
+    match kind {
         FaultKind::Pause(_, span) => FaultKind::Pause(0, span),
         FaultKind::Suspend(_, span) => FaultKind::Suspend(0, span),
         FaultKind::Freeze(_, span) => FaultKind::Freeze(0, span),
@@ -29,7 +29,7 @@ fn without_targets(strike: FaultKind) -> FaultKind {
             span,
         },
         // Different partitions are never merged.
-        FaultKind::Part { .. } => strike,
+        FaultKind::Part { .. } => kind,
         FaultKind::Break(..) => FaultKind::Break(0, 0),
         FaultKind::Strand(_, _, by) => FaultKind::Strand(0, 0, by),
         FaultKind::DelayWrites(_, by) => FaultKind::DelayWrites(0, by),
@@ -37,8 +37,8 @@ fn without_targets(strike: FaultKind) -> FaultKind {
 }
 
 /// The clients and masters that a fault affects.
-pub fn targets_of(strike: FaultKind) -> (Vec<u8>, Vec<u8>) {
-    match strike {
+pub fn targets_of(kind: FaultKind) -> (Vec<u8>, Vec<u8>) {
+    match kind {
         FaultKind::Pause(client, _)
         | FaultKind::Suspend(client, _)
         | FaultKind::Freeze(client, _)
@@ -72,8 +72,8 @@ struct Targets {
 }
 
 impl Targets {
-    fn by(strikes: &[FaultKind], all: usize) -> Self {
-        let whom = strikes.iter().map(|strike| targets_of(*strike));
+    fn by(kinds: &[FaultKind], all: usize) -> Self {
+        let whom = kinds.iter().map(|kind| targets_of(*kind));
         let (clients, masters): (Vec<_>, Vec<_>) = whom.unzip();
         Self {
             clients: clients.into_iter().flatten().collect(),
@@ -108,9 +108,9 @@ impl Targets {
 }
 
 /// Describes simultaneous faults of one kind. `masters` is the total number of masters.
-pub(crate) fn strike(strikes: &[FaultKind], masters: usize) -> String {
-    let who = Targets::by(strikes, masters);
-    let Some(first) = strikes.first() else {
+pub(crate) fn injection(kinds: &[FaultKind], masters: usize) -> String {
+    let who = Targets::by(kinds, masters);
+    let Some(first) = kinds.first() else {
         return "A key changes on a master".to_owned();
     };
     let (all, is, has) = (
@@ -137,7 +137,7 @@ pub(crate) fn strike(strikes: &[FaultKind], masters: usize) -> String {
             format!("{all} crash{es} and {is} down for {}", span(length))
         }
         FaultKind::Failover(_, lag) => {
-            let (lag, again) = (span(lag), strikes.len() > who.masters.len());
+            let (lag, again) = (span(lag), kinds.len() > who.masters.len());
             let back = if again { ", and back" } else { "" };
             format!("{all} fail{s} over to a replica that lags by {lag}{back}")
         }
@@ -149,7 +149,7 @@ pub(crate) fn strike(strikes: &[FaultKind], masters: usize) -> String {
         FaultKind::Cut {
             way, span: length, ..
         } => {
-            format!("For {} {}", span(length), cuts(strikes, way, masters))
+            format!("For {} {}", span(length), cuts(kinds, way, masters))
         }
         FaultKind::Part { span: length, .. } => {
             format!("{all} {is} partitioned from the rest for {}", span(length))
@@ -181,9 +181,9 @@ pub(crate) fn strike(strikes: &[FaultKind], masters: usize) -> String {
 }
 
 /// Describes link failures, grouping clients that lost the same masters.
-fn cuts(strikes: &[FaultKind], way: Direction, all: usize) -> String {
+fn cuts(kinds: &[FaultKind], way: Direction, all: usize) -> String {
     let mut from: BTreeMap<u8, Vec<u8>> = BTreeMap::new();
-    for (clients, masters) in strikes.iter().map(|strike| targets_of(*strike)) {
+    for (clients, masters) in kinds.iter().map(|kind| targets_of(*kind)) {
         for client in clients {
             from.entry(client).or_default().extend(&masters);
         }
@@ -223,15 +223,15 @@ fn step(by_ms: i64) -> String {
 }
 
 /// Describes the simultaneous end of faults of one kind.
-pub(super) fn recovery(plan: &Plan, strikes: &[FaultKind]) -> String {
-    let who = Targets::by(strikes, plan.setting.masters);
+pub(super) fn recovery(plan: &Plan, kinds: &[FaultKind]) -> String {
+    let who = Targets::by(kinds, plan.setting.masters);
     let (all, is, has) = (
         who.everybody(),
         who.form("is", "are"),
         who.form("has", "have"),
     );
     let (s, es) = (who.form("s", ""), who.form("es", ""));
-    let Some(first) = strikes.first() else {
+    let Some(first) = kinds.first() else {
         return "A fault ends".to_owned();
     };
     match *first {
@@ -268,15 +268,15 @@ pub(super) fn recovery(plan: &Plan, strikes: &[FaultKind]) -> String {
 }
 
 /// A short timeline label for faults of one kind, from the perspective of `seen_by`.
-pub fn label(strikes: &[FaultKind], seen_by: Who) -> String {
+pub fn label(kinds: &[FaultKind], seen_by: Who) -> String {
     // A total of zero forces a list of names instead of `all five masters`.
-    let who = Targets::by(strikes, 0);
+    let who = Targets::by(kinds, 0);
     let others = match seen_by {
         Who::Client(_) => who.masters(),
         Who::Master(_) | Who::Account => who.clients(),
     };
     let others = Sentence::read(&others);
-    match strikes.first() {
+    match kinds.first() {
         None => String::new(),
         Some(FaultKind::Pause(..)) => "paused".to_owned(),
         Some(FaultKind::Suspend(..)) => "suspended".to_owned(),
@@ -284,7 +284,7 @@ pub fn label(strikes: &[FaultKind], seen_by: Who) -> String {
         Some(FaultKind::Block(..)) => "blocked".to_owned(),
         Some(FaultKind::Crash(_)) => "crashed".to_owned(),
         Some(FaultKind::Restart(..)) => "down".to_owned(),
-        Some(FaultKind::Failover(..)) if strikes.len() > who.masters.len() => {
+        Some(FaultKind::Failover(..)) if kinds.len() > who.masters.len() => {
             "failover and back".to_owned()
         }
         Some(FaultKind::Failover(..)) => "failover to a lagging replica".to_owned(),

@@ -42,7 +42,7 @@ pub(super) enum Topic {
     Recovery,
     /// A client finishes or gives up.
     Finish(u8),
-    /// A validity ends unnoticed by its holder. Indexes the beliefs.
+    /// A validity ends unnoticed by its holder. Indexes the hold intervals.
     RunsOut(usize),
     /// One attempt's keys expire.
     Expiry(TokenId),
@@ -280,14 +280,14 @@ impl Bundler<'_> {
     }
 
     fn is_alike(&self, bundle: &Bundle, fault: u8) -> bool {
-        let strike = |fault: u8| {
+        let kind_of = |fault: u8| {
             self.plan
                 .faults
                 .get(usize::from(fault))
                 .map(|fault| fault.strike)
         };
-        let first = bundle.faults.first().and_then(|first| strike(*first));
-        match (first, strike(fault)) {
+        let first = bundle.faults.first().and_then(|first| kind_of(*first));
+        match (first, kind_of(fault)) {
             (Some(first), Some(other)) => super::fault::is_alike(first, other),
             _ => false,
         }

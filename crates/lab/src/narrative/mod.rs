@@ -60,17 +60,17 @@ pub struct Narrative {
 /// Builds the trace of a history, marking the violations in `findings`.
 pub fn narrate(plan: &Plan, history: &History, findings: &Findings) -> Narrative {
     let exchanges = Exchanges::pair(plan, history, !findings.model.is_ordinary());
-    let beliefs = spans::beliefs(plan, history);
+    let holds = spans::hold_intervals(plan, history);
     let keys = spans::keys(plan, history);
-    let troubles = spans::troubles(plan, history);
+    let faults = spans::fault_intervals(plan, history);
     let narrator = Narrator {
         plan,
         model: findings.model,
         history,
         exchanges: &exchanges.all,
-        beliefs: &beliefs,
+        hold_intervals: &holds,
         keys: &keys,
-        troubles: &troubles,
+        fault_intervals: &faults,
     };
     let summary = summary::summary(&narrator, findings);
     let steps = steps::steps(&narrator, findings, &exchanges);
@@ -78,9 +78,9 @@ pub fn narrate(plan: &Plan, history: &History, findings: &Findings) -> Narrative
         summary,
         steps,
         exchanges: exchanges.all,
-        beliefs,
+        beliefs: holds,
         keys,
-        troubles,
+        troubles: faults,
     }
 }
 
@@ -92,8 +92,8 @@ pub fn tell(plan: &Plan, history: &History, findings: &Findings) -> Narrative {
 
 /// The earlier name of [`targets_of`].
 #[doc(hidden)]
-pub fn struck(strike: FaultKind) -> (Vec<u8>, Vec<u8>) {
-    targets_of(strike)
+pub fn struck(kind: FaultKind) -> (Vec<u8>, Vec<u8>) {
+    targets_of(kind)
 }
 
 impl fmt::Display for Narrative {

@@ -19,11 +19,11 @@ pub(super) struct Narrator<'a> {
     pub(super) history: &'a History,
     pub(super) exchanges: &'a [Exchange],
     /// The intervals in which a client relied on its lock.
-    pub(super) beliefs: &'a [HoldInterval],
+    pub(super) hold_intervals: &'a [HoldInterval],
     /// The intervals in which a master stored a key.
     pub(super) keys: &'a [KeyInterval],
     /// The intervals in which a fault was active.
-    pub(super) troubles: &'a [FaultInterval],
+    pub(super) fault_intervals: &'a [FaultInterval],
 }
 
 impl Narrator<'_> {
@@ -49,8 +49,9 @@ impl Narrator<'_> {
                 format!("{} {does}", client(of))
             }
             Topic::Fault => {
-                let strike = fault::strike(&self.strikes(bundle), self.plan.setting.masters);
-                format!("{}{}", capitalize(&strike), self.keys_gone(bundle))
+                let injected =
+                    fault::injection(&self.fault_kinds(bundle), self.plan.setting.masters);
+                format!("{}{}", capitalize(&injected), self.keys_gone(bundle))
             }
             Topic::Recovery => self.recovery(bundle),
             Topic::Finish(of) => {
@@ -61,7 +62,7 @@ impl Narrator<'_> {
                 };
                 format!("{} {does}", client(of))
             }
-            Topic::RunsOut(belief) => self.runs_out(self.beliefs[belief]),
+            Topic::RunsOut(hold) => self.runs_out(self.hold_intervals[hold]),
             Topic::Expiry(token) => self.expiry(bundle, token),
         })
     }
@@ -86,9 +87,9 @@ impl Narrator<'_> {
     }
 
     fn recovery(&self, bundle: &Bundle) -> String {
-        let strikes = self.strikes(bundle);
-        let text = capitalize(&fault::recovery(self.plan, &strikes));
-        let pending = match *strikes {
+        let kinds = self.fault_kinds(bundle);
+        let text = capitalize(&fault::recovery(self.plan, &kinds));
+        let pending = match *kinds {
             [
                 FaultKind::Pause(of, _)
                 | FaultKind::Suspend(of, _)
@@ -142,10 +143,11 @@ impl Narrator<'_> {
 
     /// Names any other clients that rely on the lock at `at`.
     fn rivals(&self, token: TokenId, at: Time) -> String {
-        let rivals = self.beliefs.iter().filter(|belief| {
-            belief.token.client != token.client && belief.from <= at && at < belief.until
-        });
-        let rivals = list(rivals.map(|belief| client(belief.token.client)));
+        let rivals = self
+            .hold_intervals
+            .iter()
+            .filter(|hold| hold.token.client != token.client && hold.from <= at && at < hold.until);
+        let rivals = list(rivals.map(|hold| client(hold.token.client)));
         match rivals.is_empty() {
             true => rivals,
             false if self.model.permits.is_some() => format!(", beside {rivals}"),
@@ -172,21 +174,21 @@ impl Narrator<'_> {
             (None, _) if self.has_extended(bundle) => format!("{a} extends the key"),
             (None, _) => format!("{a} fails to extend the lock: no quorum"),
         };
-        let healed = self.exchanges(bundle, RequestKind::Heal);
-        let healed = healed.filter(|exchange| exchange.until.is_some());
-        let healed: Vec<u8> = healed.map(|exchange| exchange.message.master).collect();
-        let gets = if healed.len() == 1 { "gets" } else { "get" };
-        let healed = list(healed.into_iter().map(master));
-        let mut beliefs = self.beliefs.iter();
+        let recreated = self.exchanges(bundle, RequestKind::Heal);
+        let recreated = recreated.filter(|exchange| exchange.until.is_some());
+        let recreated: Vec<u8> = recreated.map(|exchange| exchange.message.master).collect();
+        let gets = if recreated.len() == 1 { "gets" } else { "get" };
+        let recreated = list(recreated.into_iter().map(master));
+        let mut hold_intervals = self.hold_intervals.iter();
         // An overlap with an uninterrupted hold has already been reported.
-        let is_new = beliefs.any(|belief| belief.token == token && belief.from == bundle.until);
+        let is_new = hold_intervals.any(|hold| hold.token == token && hold.from == bundle.until);
         let rivals = match is_new {
             true => self.rivals(token, bundle.until),
             false => String::new(),
         };
-        match healed.is_empty() {
+        match recreated.is_empty() {
             true => format!("{text}{rivals}"),
-            false => format!("{text}; {healed} had lost the key and {gets} it back{rivals}"),
+            false => format!("{text}; {recreated} had lost the key and {gets} it back{rivals}"),
         }
     }
 
@@ -237,10 +239,10 @@ impl Narrator<'_> {
             );
         }
         let over = self
-            .beliefs
+            .hold_intervals
             .iter()
             .rev()
-            .find(|belief| belief.token == token);
+            .find(|hold| hold.token == token);
         let late = late_threshold(self.plan);
         let now = match over.is_some_and(|over| bundle.at > over.until.plus(late)) {
             true => " belatedly",
@@ -252,21 +254,21 @@ impl Narrator<'_> {
         )
     }
 
-    fn runs_out(&self, belief: HoldInterval) -> String {
-        let holder = belief.token.client;
-        let pause_label = |trouble: &FaultInterval| {
-            let strike = self.strike(trouble.fault)?;
+    fn runs_out(&self, hold: HoldInterval) -> String {
+        let holder = hold.token.client;
+        let pause_label = |interval: &FaultInterval| {
+            let kind = self.fault_kind(interval.fault)?;
             let stops = matches!(
-                strike,
+                kind,
                 FaultKind::Pause(..)
                     | FaultKind::Suspend(..)
                     | FaultKind::Freeze(..)
                     | FaultKind::Block(..)
             );
-            (stops && fault::targets_of(strike).0 == [holder])
-                .then(|| fault::label(&[strike], Who::Client(holder)))
+            (stops && fault::targets_of(kind).0 == [holder])
+                .then(|| fault::label(&[kind], Who::Client(holder)))
         };
-        let asleep = lasting(self.troubles, belief.until).find_map(pause_label);
+        let asleep = lasting(self.fault_intervals, hold.until).find_map(pause_label);
         let notices = match asleep {
             Some(asleep) => format!("is {asleep} and cannot notice"),
             None => "does not notice".to_owned(),
@@ -282,9 +284,10 @@ impl Narrator<'_> {
         });
         let masters = self.masters(gone.map(|key| key.master).collect());
         let a = client(token.client);
-        let relies = self.beliefs.iter().any(|belief| {
-            belief.token == token && belief.from <= bundle.at && bundle.at < belief.until
-        });
+        let relies = self
+            .hold_intervals
+            .iter()
+            .any(|hold| hold.token == token && hold.from <= bundle.at && bundle.at < hold.until);
         match relies {
             true => format!("{a}'s key expires on {masters} while {a} still relies on it"),
             false => format!("{a}'s key expires on {masters}"),
@@ -293,8 +296,8 @@ impl Narrator<'_> {
 
     /// The first target of a bundle's faults.
     pub(super) fn fault_target(&self, bundle: &Bundle) -> Who {
-        let strikes = self.strikes(bundle);
-        let Some((clients, masters)) = strikes.first().copied().map(fault::targets_of) else {
+        let kinds = self.fault_kinds(bundle);
+        let Some((clients, masters)) = kinds.first().copied().map(fault::targets_of) else {
             return Who::Account;
         };
         let client = clients.first().copied().map(Who::Client);
@@ -304,29 +307,29 @@ impl Narrator<'_> {
     }
 
     /// The kind of the fault at this index of the plan.
-    pub(super) fn strike(&self, fault: u8) -> Option<FaultKind> {
+    pub(super) fn fault_kind(&self, fault: u8) -> Option<FaultKind> {
         let fault = self.plan.faults.get(usize::from(fault))?;
         Some(fault.strike)
     }
 
-    fn strikes(&self, bundle: &Bundle) -> Vec<FaultKind> {
+    fn fault_kinds(&self, bundle: &Bundle) -> Vec<FaultKind> {
         let faults = bundle.faults.iter();
-        faults.filter_map(|fault| self.strike(*fault)).collect()
+        faults.filter_map(|fault| self.fault_kind(*fault)).collect()
     }
 
     /// All injected faults, grouped by time and kind.
-    pub(super) fn strikes_at_once(&self) -> Vec<(Time, Vec<FaultKind>)> {
+    pub(super) fn simultaneous_faults(&self) -> Vec<(Time, Vec<FaultKind>)> {
         let mut groups: Vec<(Time, Vec<FaultKind>)> = Vec::new();
-        for trouble in self.troubles {
-            let Some(strike) = self.strike(trouble.fault) else {
+        for interval in self.fault_intervals {
+            let Some(kind) = self.fault_kind(interval.fault) else {
                 continue;
             };
             let same = groups
                 .iter_mut()
-                .find(|(at, others)| *at == trouble.from && fault::is_alike(others[0], strike));
+                .find(|(at, others)| *at == interval.from && fault::is_alike(others[0], kind));
             match same {
-                Some((_, others)) => others.push(strike),
-                None => groups.push((trouble.from, vec![strike])),
+                Some((_, others)) => others.push(kind),
+                None => groups.push((interval.from, vec![kind])),
             }
         }
         groups
@@ -354,12 +357,12 @@ impl Narrator<'_> {
 
     /// Whether persistence restores this key after the restart.
     fn survives_restart(&self, bundle: &Bundle, gone: &KeyInterval) -> bool {
-        let restarts = self.strikes(bundle).into_iter();
-        let mut restarts = restarts.filter(|strike| matches!(strike, FaultKind::Restart(..)));
-        restarts.any(|strike| match self.plan.setting.persistence {
+        let restarts = self.fault_kinds(bundle).into_iter();
+        let mut restarts = restarts.filter(|kind| matches!(kind, FaultKind::Restart(..)));
+        restarts.any(|kind| match self.plan.setting.persistence {
             Persistence::None => false,
             Persistence::EverySecond => {
-                let back = bundle.at.plus(strike.lasts());
+                let back = bundle.at.plus(kind.lasts());
                 let is_same =
                     |key: &KeyInterval| (key.master, key.holder) == (gone.master, gone.holder);
                 self.keys.iter().any(|key| is_same(key) && key.from == back)
@@ -381,8 +384,9 @@ impl Narrator<'_> {
             EventKind::Refused(token, _) | EventKind::LetsGo(token) | EventKind::Lost(token, _) => {
                 Some(token) == holder
             }
-            EventKind::Struck(fault) => holder
-                .is_some_and(|holder| self.strike(fault) == Some(FaultKind::Crash(holder.client))),
+            EventKind::Struck(fault) => holder.is_some_and(|holder| {
+                self.fault_kind(fault) == Some(FaultKind::Crash(holder.client))
+            }),
             _ => false,
         };
         let over = self.history.events.iter().position(is_over);

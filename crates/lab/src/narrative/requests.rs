@@ -126,10 +126,10 @@ impl Narrator<'_> {
     /// Whether a client relies on the lock at this time.
     pub(super) fn holds_at(&self, client: u8, at: Time) -> bool {
         let mut own = self
-            .beliefs
+            .hold_intervals
             .iter()
-            .filter(|belief| belief.token.client == client);
-        own.any(|belief| belief.from <= at && at < belief.until)
+            .filter(|hold| hold.token.client == client);
+        own.any(|hold| hold.from <= at && at < hold.until)
     }
 
     pub(super) fn release(&self, bundle: &Bundle, token: TokenId) -> String {
@@ -207,13 +207,13 @@ impl Narrator<'_> {
             }
             _ => format!("{a} retries deleting its old key on {masters}"),
         };
-        let harm =
+        let foreign_deletes =
             exchanges().filter(|exchange| matches!(exchange.done, Some((_, Effect::ToAnother(_)))));
-        let harm = harm.map(|exchange| {
-            let (m, deed) = (master(exchange.message.master), exchange.deed());
-            format!(". {m} {deed}")
+        let foreign_deletes = foreign_deletes.map(|exchange| {
+            let (m, effect) = (master(exchange.message.master), exchange.describe_effect());
+            format!(". {m} {effect}")
         });
-        let harm: String = harm.collect();
+        let foreign_deletes: String = foreign_deletes.collect();
         let leaves_key = |exchange: &&Exchange| {
             let Message { token, master, .. } = exchange.message;
             let mut keys = self.keys.iter();
@@ -227,8 +227,11 @@ impl Narrator<'_> {
         let left = exchanges().filter(leaves_key);
         let left: Vec<u8> = left.map(|exchange| exchange.message.master).collect();
         match left.is_empty() {
-            true => format!("{text}, leaving no key{harm}"),
-            false => format!("{text}, leaving a key on {}{harm}", self.masters(left)),
+            true => format!("{text}, leaving no key{foreign_deletes}"),
+            false => format!(
+                "{text}, leaving a key on {}{foreign_deletes}",
+                self.masters(left)
+            ),
         }
     }
 }
@@ -262,14 +265,14 @@ fn result(narrator: &Narrator<'_>, votes: &ByResult<Vote>) -> String {
 }
 
 /// Groups masters by result, in display order.
-fn group_by_result<T: Ord + Copy>(deeds: impl Iterator<Item = (T, u8)>) -> ByResult<T> {
+fn group_by_result<T: Ord + Copy>(results: impl Iterator<Item = (T, u8)>) -> ByResult<T> {
     let mut groups: ByResult<T> = Vec::new();
-    for (deed, master) in deeds {
-        match groups.iter_mut().find(|(other, _)| *other == deed) {
+    for (effect, master) in results {
+        match groups.iter_mut().find(|(other, _)| *other == effect) {
             Some((_, masters)) => masters.push(master),
-            None => groups.push((deed, vec![master])),
+            None => groups.push((effect, vec![master])),
         }
     }
-    groups.sort_by_key(|(deed, _)| *deed);
+    groups.sort_by_key(|(effect, _)| *effect);
     groups
 }

@@ -106,18 +106,22 @@ pub fn details(plan: &Plan) -> Vec<Sentence> {
     let clients = (0_u8..).zip(&plan.clients);
     let clients = clients.map(|(me, of)| format!("{} {}", client(me), one_client(plan, of)));
     let mut faults: Vec<(Trigger, Vec<FaultKind>)> = Vec::new();
-    for Fault { when, strike } in &plan.faults {
-        let is_same = |(other, strikes): &&mut (Trigger, Vec<FaultKind>)| {
-            other == when && fault::is_alike(strikes[0], *strike)
+    for Fault {
+        when,
+        strike: fault_kind,
+    } in &plan.faults
+    {
+        let is_same = |(other, kinds): &&mut (Trigger, Vec<FaultKind>)| {
+            other == when && fault::is_alike(kinds[0], *fault_kind)
         };
         match faults.iter_mut().find(is_same) {
-            Some((_, strikes)) => strikes.push(*strike),
-            None => faults.push((*when, vec![*strike])),
+            Some((_, kinds)) => kinds.push(*fault_kind),
+            None => faults.push((*when, vec![*fault_kind])),
         }
     }
-    let faults = faults.iter().map(|(when, strikes)| {
-        let strike = fault::strike(strikes, plan.setting.masters);
-        format!("fault: {}, {}", uncapitalize(&strike), trigger(*when))
+    let faults = faults.iter().map(|(when, kinds)| {
+        let injected = fault::injection(kinds, plan.setting.masters);
+        format!("fault: {}, {}", uncapitalize(&injected), trigger(*when))
     });
     let lines: Vec<String> = clients.chain(faults).collect();
     lines.iter().map(|line| Sentence::read(line)).collect()

@@ -45,8 +45,8 @@ pub struct FaultInterval {
     pub until: Time,
 }
 
-pub(super) fn beliefs(plan: &Plan, history: &History) -> Vec<HoldInterval> {
-    let mut beliefs: Vec<HoldInterval> = Vec::new();
+pub(super) fn hold_intervals(plan: &Plan, history: &History) -> Vec<HoldInterval> {
+    let mut hold_intervals: Vec<HoldInterval> = Vec::new();
     for event in &history.events {
         let at = event.at;
         match event.what {
@@ -54,43 +54,43 @@ pub(super) fn beliefs(plan: &Plan, history: &History) -> Vec<HoldInterval> {
                 token,
                 until,
                 fence,
-            } => beliefs.push(begin(token, at, until, fence)),
+            } => hold_intervals.push(begin(token, at, until, fence)),
             EventKind::Extended(token, until) => {
-                match beliefs
+                match hold_intervals
                     .iter_mut()
                     .rev()
-                    .find(|belief| belief.token == token)
+                    .find(|hold| hold.token == token)
                 {
-                    Some(belief) if belief.noticed.is_none() && at < belief.until => {
-                        belief.until = until;
+                    Some(hold) if hold.noticed.is_none() && at < hold.until => {
+                        hold.until = until;
                     }
-                    Some(belief) => {
-                        let fence = belief.fence;
-                        belief.noticed.get_or_insert(at);
-                        beliefs.push(begin(token, at, until, fence));
+                    Some(hold) => {
+                        let fence = hold.fence;
+                        hold.noticed.get_or_insert(at);
+                        hold_intervals.push(begin(token, at, until, fence));
                     }
                     None => {}
                 }
             }
             EventKind::Lost(token, _) | EventKind::LetsGo(token) => {
-                end(&mut beliefs, at, |other| other == token);
+                end(&mut hold_intervals, at, |other| other == token);
             }
             EventKind::Struck(fault) => {
-                let strike = plan
+                let kind = plan
                     .faults
                     .get(usize::from(fault))
                     .map(|fault| fault.strike);
-                if let Some(FaultKind::Crash(client)) = strike {
-                    end(&mut beliefs, at, |token| token.client == client);
+                if let Some(FaultKind::Crash(client)) = kind {
+                    end(&mut hold_intervals, at, |token| token.client == client);
                 }
             }
             _ => {}
         }
     }
-    for belief in &mut beliefs {
-        belief.until = belief.until.min(history.ended.max(belief.from));
+    for hold in &mut hold_intervals {
+        hold.until = hold.until.min(history.ended.max(hold.from));
     }
-    beliefs
+    hold_intervals
 }
 
 fn begin(token: TokenId, from: Time, until: Time, fence: u64) -> HoldInterval {
@@ -103,11 +103,11 @@ fn begin(token: TokenId, from: Time, until: Time, fence: u64) -> HoldInterval {
     }
 }
 
-fn end(beliefs: &mut [HoldInterval], at: Time, whose: impl Fn(TokenId) -> bool) {
-    let open = |belief: &&mut HoldInterval| belief.noticed.is_none() && whose(belief.token);
-    for belief in beliefs.iter_mut().filter(open) {
-        belief.until = belief.until.min(at);
-        belief.noticed = Some(at);
+fn end(hold_intervals: &mut [HoldInterval], at: Time, whose: impl Fn(TokenId) -> bool) {
+    let open = |hold: &&mut HoldInterval| hold.noticed.is_none() && whose(hold.token);
+    for hold in hold_intervals.iter_mut().filter(open) {
+        hold.until = hold.until.min(at);
+        hold.noticed = Some(at);
     }
 }
 
@@ -155,44 +155,47 @@ fn close(key: KeyInterval, at: Time) -> KeyInterval {
     }
 }
 
-pub(super) fn troubles(plan: &Plan, history: &History) -> Vec<FaultInterval> {
-    let mut troubles: Vec<FaultInterval> = Vec::new();
+pub(super) fn fault_intervals(plan: &Plan, history: &History) -> Vec<FaultInterval> {
+    let mut fault_intervals: Vec<FaultInterval> = Vec::new();
     for event in &history.events {
         match event.what {
             EventKind::Struck(fault) => {
-                let strike = plan
+                let kind = plan
                     .faults
                     .get(usize::from(fault))
                     .map(|fault| fault.strike);
                 let at_once = matches!(
-                    strike,
+                    kind,
                     Some(FaultKind::Failover(..) | FaultKind::SetClock(..) | FaultKind::Break(..))
                         | None
                 );
-                troubles.push(FaultInterval {
+                fault_intervals.push(FaultInterval {
                     fault,
                     from: event.at,
                     until: if at_once { event.at } else { history.ended },
                 });
             }
             EventKind::Mended(fault) => {
-                let struck = troubles.iter_mut().rev();
-                if let Some(trouble) = struck.into_iter().find(|trouble| trouble.fault == fault) {
-                    trouble.until = event.at;
+                let newest_first = fault_intervals.iter_mut().rev();
+                if let Some(interval) = newest_first
+                    .into_iter()
+                    .find(|interval| interval.fault == fault)
+                {
+                    interval.until = event.at;
                 }
             }
             _ => {}
         }
     }
-    troubles
+    fault_intervals
 }
 
 /// The faults that are active at `at`.
 pub(super) fn lasting(
-    troubles: &[FaultInterval],
+    fault_intervals: &[FaultInterval],
     at: Time,
 ) -> impl Iterator<Item = &FaultInterval> {
-    troubles
+    fault_intervals
         .iter()
-        .filter(move |trouble| trouble.from <= at && at < trouble.until)
+        .filter(move |interval| interval.from <= at && at < interval.until)
 }

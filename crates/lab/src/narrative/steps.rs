@@ -96,14 +96,18 @@ pub(super) fn steps(
 /// Validities that end without the holder noticing promptly.
 fn unseen_ends(narrator: &Narrator<'_>) -> Vec<Bundle> {
     let late = late_threshold(narrator.plan);
-    let unseen = narrator.beliefs.iter().enumerate().filter(|(_, belief)| {
-        belief.until < narrator.history.ended
-            && belief
-                .noticed
-                .is_none_or(|noticed| noticed > belief.until.plus(late))
-    });
+    let unseen = narrator
+        .hold_intervals
+        .iter()
+        .enumerate()
+        .filter(|(_, hold)| {
+            hold.until < narrator.history.ended
+                && hold
+                    .noticed
+                    .is_none_or(|noticed| noticed > hold.until.plus(late))
+        });
     unseen
-        .map(|(index, belief)| Bundle::new(Topic::RunsOut(index), belief.until))
+        .map(|(index, hold)| Bundle::new(Topic::RunsOut(index), hold.until))
         .collect()
 }
 
@@ -188,7 +192,7 @@ fn who(narrator: &Narrator<'_>, bundle: &Bundle) -> Who {
         | Topic::Admission(client)
         | Topic::Restoring(client)
         | Topic::Finish(client) => Who::Client(client),
-        Topic::RunsOut(belief) => Who::Client(narrator.beliefs[belief].token.client),
+        Topic::RunsOut(hold) => Who::Client(narrator.hold_intervals[hold].token.client),
         Topic::Fault | Topic::Recovery => narrator.fault_target(bundle),
     }
 }

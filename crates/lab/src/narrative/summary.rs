@@ -117,21 +117,21 @@ impl Narrator<'_> {
             (1, _) => "One client requests a lock".to_owned(),
             _ => format!("{} clients compete for one lock", capital_number(clients)),
         };
-        let strikes = self.strikes_at_once().into_iter();
-        let strikes = strikes.map(|(at, strikes)| {
-            let strike = fault::strike(&strikes, self.plan.setting.masters);
-            format!("{}, at {}", uncapitalize(&strike), moment(at))
+        let groups = self.simultaneous_faults().into_iter();
+        let phrases = groups.map(|(at, kinds)| {
+            let injected = fault::injection(&kinds, self.plan.setting.masters);
+            format!("{}, at {}", uncapitalize(&injected), moment(at))
         });
-        let strikes: Vec<String> = strikes.collect();
-        let faults = match strikes.len() {
+        let phrases: Vec<String> = phrases.collect();
+        let faults = match phrases.len() {
             0 => "No fault was injected".to_owned(),
-            1 => format!("One fault was injected: {}", strikes[0]),
+            1 => format!("One fault was injected: {}", phrases[0]),
             count => {
                 let count = capital_number(count);
-                let text = if strikes.len() > 3 {
+                let text = if phrases.len() > 3 {
                     String::new()
                 } else {
-                    format!(": {}", strikes.join("; "))
+                    format!(": {}", phrases.join("; "))
                 };
                 format!("{count} faults were injected{text}")
             }
@@ -243,9 +243,9 @@ impl Narrator<'_> {
         let clients = 0..u8::try_from(self.plan.clients.len()).unwrap_or(u8::MAX);
         let is_finished = |client: &u8| {
             let crashed = self
-                .troubles
+                .fault_intervals
                 .iter()
-                .any(|trouble| self.strike(trouble.fault) == Some(FaultKind::Crash(*client)));
+                .any(|interval| self.fault_kind(interval.fault) == Some(FaultKind::Crash(*client)));
             let mut events = self.history.events.iter();
             let ends = [EventKind::Finished(*client), EventKind::GivesUp(*client)];
             crashed || events.any(|event| ends.contains(&event.what))
@@ -260,25 +260,25 @@ impl Narrator<'_> {
     fn cause(&self, event: usize) -> Option<String> {
         let event = self.history.events[event];
         let who = whose(event.what).map(|token| token.client);
-        let strikes = self.strikes_at_once();
-        let before = || strikes.iter().rev().filter(|(at, _)| *at <= event.at);
-        let concerns = |(_, strikes): &&(Time, Vec<FaultKind>)| {
-            let stops = strikes.iter().filter(|strike| stops_a_client(strike));
-            let mut stopped = stops.flat_map(|strike| fault::targets_of(*strike).0);
+        let groups = self.simultaneous_faults();
+        let before = || groups.iter().rev().filter(|(at, _)| *at <= event.at);
+        let concerns = |(_, kinds): &&(Time, Vec<FaultKind>)| {
+            let stops = kinds.iter().filter(|kind| stops_a_client(kind));
+            let mut stopped = stops.flat_map(|kind| fault::targets_of(*kind).0);
             stopped.any(|client| Some(client) == who)
         };
-        let (at, strikes) = before().find(concerns).or_else(|| before().next())?;
+        let (at, kinds) = before().find(concerns).or_else(|| before().next())?;
         Some(format!(
             "Preceding fault at {}: {}",
             moment(*at),
-            uncapitalize(&fault::strike(strikes, self.plan.setting.masters))
+            uncapitalize(&fault::injection(kinds, self.plan.setting.masters))
         ))
     }
 }
 
-fn stops_a_client(strike: &FaultKind) -> bool {
+fn stops_a_client(kind: &FaultKind) -> bool {
     matches!(
-        strike,
+        kind,
         FaultKind::Pause(..)
             | FaultKind::Suspend(..)
             | FaultKind::Freeze(..)

@@ -126,11 +126,11 @@ fn who_has_connected_again_is_not_told_to_be_cut_off() {
 
 #[test]
 fn what_strikes_all_masters_is_told_of_many() {
-    let all = |at, strike: fn(u8) -> FaultKind| {
+    let all = |at, kind: fn(u8) -> FaultKind| {
         let when = Trigger::At(Time::from_millis(at));
         (0..5).map(move |master| Fault {
             when,
-            strike: strike(master),
+            strike: kind(master),
         })
     };
     let clocks = all(50, |master| FaultKind::SetClock(master, 5_000));

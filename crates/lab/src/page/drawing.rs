@@ -206,14 +206,14 @@ impl Drawing<'_> {
                 bars.push(bar);
             }
         }
-        for belief in &self.narrative.beliefs {
-            if belief.token.client == client {
-                let mut bar = self.bar(belief.from, belief.until, "holds", who);
-                bar.text = match belief.fence {
+        for hold in &self.narrative.beliefs {
+            if hold.token.client == client {
+                let mut bar = self.bar(hold.from, hold.until, "holds", who);
+                bar.text = match hold.fence {
                     0 => whole(&who, "holds the lock"),
                     fence => whole(&who, &format!("holds the lock, fence {fence}")),
                 };
-                let (from, until) = (exact(belief.from), exact(belief.until));
+                let (from, until) = (exact(hold.from), exact(hold.until));
                 bar.tooltip = format!("{who} relies on the lock from {from} to {until}");
                 bars.push(bar);
             }
@@ -257,11 +257,12 @@ impl Drawing<'_> {
             bars.push(bar);
         }
         for (place, exchange) in self.narrative.exchanges.iter().enumerate() {
-            if let (true, Some((done, deed))) = (exchange.message.master == master, exchange.done) {
+            if let (true, Some((done, effect))) = (exchange.message.master == master, exchange.done)
+            {
                 let mut bar = self.bar(
                     done,
                     done,
-                    vote(exchange, deed),
+                    vote(exchange, effect),
                     Who::Client(exchange.message.token.client),
                 );
                 bar.tooltip = exchange.sentence().to_string();
@@ -289,10 +290,10 @@ impl Drawing<'_> {
         let lowest = bars.iter().map(|bar| bar.top + height_of(bar.kind)).max();
         let lowest = lowest.unwrap_or(GAP + MAIN) + 1;
         let mut ends: Vec<u64> = Vec::new();
-        for (trouble, strikes) in self.troubles(concerns) {
-            let mut bar = self.bar(trouble.from, trouble.until, "trouble", who);
-            bar.text = label(&strikes, who);
-            let (from, until) = (exact(trouble.from), exact(trouble.until));
+        for (interval, kinds) in self.fault_groups(concerns) {
+            let mut bar = self.bar(interval.from, interval.until, "trouble", who);
+            bar.text = label(&kinds, who);
+            let (from, until) = (exact(interval.from), exact(interval.until));
             bar.tooltip = format!("{who}: {}, from {from} to {until}", bar.text);
             let start = bar.from.pixels(self.scale.width());
             let (width, words) = (bar.width.pixels(self.scale.width()), width_of(&bar.text));
@@ -308,27 +309,27 @@ impl Drawing<'_> {
     }
 
     /// The matching faults, grouped by kind and interval.
-    fn troubles(
+    fn fault_groups(
         &self,
         concerns: impl Fn(&[u8], &[u8]) -> bool,
     ) -> Vec<(FaultInterval, Vec<FaultKind>)> {
         let mut groups: Vec<(FaultInterval, Vec<FaultKind>)> = Vec::new();
-        for trouble in &self.narrative.troubles {
-            let fault = self.plan.faults.get(usize::from(trouble.fault));
-            let strike = fault.map(|fault| fault.strike).filter(|strike| {
-                let (clients, masters) = targets_of(*strike);
+        for interval in &self.narrative.troubles {
+            let fault = self.plan.faults.get(usize::from(interval.fault));
+            let fault_kind = fault.map(|fault| fault.strike).filter(|fault_kind| {
+                let (clients, masters) = targets_of(*fault_kind);
                 concerns(&clients, &masters)
             });
-            let Some(strike) = strike else {
+            let Some(fault_kind) = fault_kind else {
                 continue;
             };
-            let same = groups.iter_mut().find(|(other, strikes)| {
-                (other.from, other.until) == (trouble.from, trouble.until)
-                    && is_alike(strikes[0], strike)
+            let same = groups.iter_mut().find(|(other, kinds)| {
+                (other.from, other.until) == (interval.from, interval.until)
+                    && is_alike(kinds[0], fault_kind)
             });
             match same {
-                Some((_, strikes)) => strikes.push(strike),
-                None => groups.push((*trouble, vec![strike])),
+                Some((_, kinds)) => kinds.push(fault_kind),
+                None => groups.push((*interval, vec![fault_kind])),
             }
         }
         groups
@@ -378,8 +379,8 @@ impl Drawing<'_> {
 }
 
 /// The CSS classes for a master's reply.
-fn vote(exchange: &Exchange, deed: Effect) -> &'static str {
-    match (exchange.message.kind, deed) {
+fn vote(exchange: &Exchange, effect: Effect) -> &'static str {
+    match (exchange.message.kind, effect) {
         (
             RequestKind::Admit
             | RequestKind::Listen

@@ -166,13 +166,13 @@ fn moments(of: &PageOf<'_>, narrative: &Narrative) -> Vec<Time> {
         narrative
             .beliefs
             .iter()
-            .flat_map(|belief| [belief.from, belief.until]),
+            .flat_map(|hold| [hold.from, hold.until]),
     );
     moments.extend(
         narrative
             .troubles
             .iter()
-            .flat_map(|trouble| [trouble.from, trouble.until]),
+            .flat_map(|interval| [interval.from, interval.until]),
     );
     moments
 }

@@ -38,8 +38,8 @@ pub(super) fn exchanges(client: u8, master: u8, relay: &Relay) -> Vec<Captured> 
     let read = |Exchange { request, answer }: Exchange| {
         let asked = read(&request)?;
         let done = answer.as_ref().and_then(|answer| {
-            let deed = deed(&asked, &answer.reply)?;
-            Some((began.plus(answer.at), deed))
+            let effect = effect_of(&asked, &answer.reply)?;
+            Some((began.plus(answer.at), effect))
         });
         let heard = answer.and_then(|answer| answer.passed_on);
         Some(Captured {
@@ -152,7 +152,7 @@ fn script(text: &str) -> Option<RequestKind> {
 }
 
 /// Interprets a reply, which does not reveal the key's owner.
-fn deed(asked: &LockRequest, reply: &Reply) -> Option<Effect> {
+fn effect_of(asked: &LockRequest, reply: &Reply) -> Option<Effect> {
     let number = match reply {
         Reply::Error(text) if text.starts_with("OOM") => return Some(Effect::Full),
         Reply::Error(_) => return None,
@@ -237,7 +237,7 @@ mod tests {
         let check = |words: &[&str], reply: Reply, expected| {
             let request = request(words);
             let asked = read(&request).expect("it belongs to a lock");
-            assert_eq!(deed(&asked, &reply), expected, "{words:?} {reply:?}");
+            assert_eq!(effect_of(&asked, &reply), expected, "{words:?} {reply:?}");
         };
         let set = ["SET", "k", "t", "NX", "PX", "900"];
         check(&set, Reply::ok(), Some(Effect::Yes));

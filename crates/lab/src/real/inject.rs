@@ -9,8 +9,8 @@ use quorumlock_masters::{Close, Relay, Rule, Shift};
 use std::time::Duration;
 
 /// Whether the fault can be injected on real servers.
-pub(super) fn can_inject(strike: FaultKind) -> bool {
-    match strike {
+pub(super) fn can_inject(kind: FaultKind) -> bool {
+    match kind {
         FaultKind::Pause(..)
         | FaultKind::Block(..)
         | FaultKind::Crash(_)
@@ -35,11 +35,11 @@ impl Testbed {
     }
 
     pub(super) fn inject_at(&mut self, at: Timestamp, faults: &[u8]) -> Result<(), RunError> {
-        self.strikes
+        self.fault_log
             .extend(faults.iter().map(|fault| (at, *fault, true)));
         let mut down = Vec::new();
-        for strike in self.named(faults) {
-            match strike {
+        for kind in self.named(faults) {
+            match kind {
                 FaultKind::Pause(client, _) if self.has_crashed(client) => {}
                 FaultKind::Pause(client, _) => self.clients[usize::from(client)].pause()?,
                 FaultKind::Block(client, _) => self.block(client),
@@ -62,13 +62,13 @@ impl Testbed {
                     self.note_key(at, master);
                 }
                 FaultKind::Cut { way, .. } => {
-                    self.for_each_relay(strike, |_, relay| hold(relay, way))
+                    self.for_each_relay(kind, |_, relay| hold(relay, way))
                 }
-                FaultKind::Part { .. } => match isolated_master(strike) {
+                FaultKind::Part { .. } => match isolated_master(kind) {
                     Some(master) => self.masters[usize::from(master)].pause(),
-                    None => self.for_each_relay(strike, |_, relay| relay.both(Rule::Hold)),
+                    None => self.for_each_relay(kind, |_, relay| relay.both(Rule::Hold)),
                 },
-                FaultKind::Strand(..) => self.for_each_relay(strike, |_, relay| relay.strand()),
+                FaultKind::Strand(..) => self.for_each_relay(kind, |_, relay| relay.strand()),
                 // The script delays the write with a breakpoint.
                 FaultKind::DelayWrites(..) => {}
                 // Rejected when the testbed is created.
@@ -90,20 +90,20 @@ impl Testbed {
 
     /// Ends these faults, all at once.
     pub(super) fn clear_faults(&mut self, faults: &[u8]) -> Result<(), RunError> {
-        let strikes = self.named(faults);
-        let restarted: Vec<u8> = strikes
+        let kinds = self.named(faults);
+        let restarted: Vec<u8> = kinds
             .iter()
-            .filter_map(|strike| match strike {
+            .filter_map(|kind| match kind {
                 FaultKind::Restart(master, _) => Some(*master),
                 _ => None,
             })
             .collect();
         self.start_again(&restarted)?;
         let at = Timestamp::now();
-        self.strikes
+        self.fault_log
             .extend(faults.iter().map(|fault| (at, *fault, false)));
-        for strike in strikes {
-            match strike {
+        for kind in kinds {
+            match kind {
                 FaultKind::Pause(client, _) if self.has_crashed(client) => {}
                 FaultKind::Pause(client, _) => {
                     let stops = |other| matches!(other, FaultKind::Pause(of, _) if of == client);
@@ -113,7 +113,7 @@ impl Testbed {
                 }
                 FaultKind::Restart(master, _) => self.note_key(at, master),
                 FaultKind::Cut { .. } | FaultKind::Part { .. } | FaultKind::Strand(..) => {
-                    match isolated_master(strike) {
+                    match isolated_master(kind) {
                         Some(master) => {
                             if !self
                                 .open()
@@ -122,7 +122,7 @@ impl Testbed {
                                 self.masters[usize::from(master)].resume();
                             }
                         }
-                        None => self.for_each_relay(strike, |way, relay| self.heal(way, relay)),
+                        None => self.for_each_relay(kind, |way, relay| self.heal(way, relay)),
                     }
                 }
                 _ => {}
@@ -166,8 +166,8 @@ impl Testbed {
     }
 
     fn named(&self, faults: &[u8]) -> Vec<FaultKind> {
-        let strike = |fault: &u8| self.plan.faults[usize::from(*fault)].strike;
-        faults.iter().map(strike).collect()
+        let kind = |fault: &u8| self.plan.faults[usize::from(*fault)].strike;
+        faults.iter().map(kind).collect()
     }
 
     /// Blocks the application's threads.
@@ -187,7 +187,7 @@ impl Testbed {
 
     /// The faults that are still active.
     fn open(&self) -> impl Iterator<Item = FaultKind> {
-        open(&self.plan.faults, &self.strikes)
+        open(&self.plan.faults, &self.fault_log)
     }
 
     /// Restores a relay to the master's usual latency, except where another fault is still active.
@@ -196,20 +196,20 @@ impl Testbed {
             Duration::ZERO => Rule::Pass,
             latency => Rule::Delay(latency),
         };
-        let is_held = |way| self.open().any(|strike| holds(strike, between, way));
+        let is_held = |way| self.open().any(|kind| holds(kind, between, way));
         let rule = |way| if is_held(way) { Rule::Hold } else { usual };
         relay.requests(rule(Direction::Requests));
         relay.answers(rule(Direction::Answers));
-        let strands = |strike| matches!(strike, FaultKind::Strand(..)) && concerns(strike, between);
+        let strands = |kind| matches!(kind, FaultKind::Strand(..)) && concerns(kind, between);
         if !self.open().any(strands) {
             relay.deliver_stranded();
         }
     }
 
     /// Calls `act` for every relay that a network fault affects.
-    fn for_each_relay(&self, strike: FaultKind, act: impl Fn((u8, u8), &Relay)) {
+    fn for_each_relay(&self, kind: FaultKind, act: impl Fn((u8, u8), &Relay)) {
         for (between, relay) in &self.relays {
-            if concerns(strike, *between) {
+            if concerns(kind, *between) {
                 act(*between, relay);
             }
         }
@@ -217,19 +217,19 @@ impl Testbed {
 }
 
 /// The faults that are still active.
-fn open(faults: &[Fault], strikes: &[(Timestamp, u8, bool)]) -> impl Iterator<Item = FaultKind> {
+fn open(faults: &[Fault], log: &[(Timestamp, u8, bool)]) -> impl Iterator<Item = FaultKind> {
     let lasts = |fault: u8| {
-        let mut strikes = strikes.iter().rev();
-        let last = strikes.find(|(_, of, _)| *of == fault);
-        last.is_some_and(|(_, _, strikes)| *strikes)
+        let mut entries = log.iter().rev();
+        let last = entries.find(|(_, of, _)| *of == fault);
+        last.is_some_and(|(_, _, is_start)| *is_start)
     };
     let faults = (0_u8..).zip(faults);
     faults.filter_map(move |(place, fault)| lasts(place).then_some(fault.strike))
 }
 
 /// Whether a network fault affects this pair of client and master.
-fn concerns(strike: FaultKind, (client, master): (u8, u8)) -> bool {
-    match strike {
+fn concerns(kind: FaultKind, (client, master): (u8, u8)) -> bool {
+    match kind {
         FaultKind::Cut {
             client: of,
             master: at,
@@ -244,18 +244,18 @@ fn concerns(strike: FaultKind, (client, master): (u8, u8)) -> bool {
 }
 
 /// Whether a fault blocks this direction between the pair.
-fn holds(strike: FaultKind, between: (u8, u8), way: Direction) -> bool {
-    let is_held = match strike {
+fn holds(kind: FaultKind, between: (u8, u8), way: Direction) -> bool {
+    let is_held = match kind {
         FaultKind::Cut { way: held, .. } => held == Direction::Both || held == way,
-        FaultKind::Part { .. } => isolated_master(strike).is_none(),
+        FaultKind::Part { .. } => isolated_master(kind).is_none(),
         _ => false,
     };
-    is_held && concerns(strike, between)
+    is_held && concerns(kind, between)
 }
 
 /// The master that a partition isolates, if it is just one. Pausing its process is equivalent.
-fn isolated_master(strike: FaultKind) -> Option<u8> {
-    match strike {
+fn isolated_master(kind: FaultKind) -> Option<u8> {
+    match kind {
         FaultKind::Part {
             clients: 0,
             masters,
@@ -294,10 +294,10 @@ mod tests {
             breaks: false,
             span,
         };
-        let strikes = [cut(0, Direction::Requests), part, cut(1, Direction::Both)];
-        let faults = strikes.map(|strike| Fault {
+        let kinds = [cut(0, Direction::Requests), part, cut(1, Direction::Both)];
+        let faults = kinds.map(|kind| Fault {
             when: Trigger::At(Time::ZERO),
-            strike,
+            strike: kind,
         });
         let is_held = |over: &[u8], way| {
             let mut past: Vec<_> = (0..3)
@@ -307,7 +307,7 @@ mod tests {
                 over.iter()
                     .map(|fault| (Timestamp::default(), *fault, false)),
             );
-            open(&faults, &past).any(|strike| holds(strike, (0, 0), way))
+            open(&faults, &past).any(|kind| holds(kind, (0, 0), way))
         };
         assert!(is_held(&[0], Direction::Requests) && is_held(&[0], Direction::Answers));
         assert!(is_held(&[1], Direction::Requests) && !is_held(&[1], Direction::Answers));

@@ -17,10 +17,10 @@ pub(super) fn measured(plan: &Plan, history: &History) -> Plan {
             let event = history.events.iter().find(|event| event.what == wanted);
             event.map(|event| event.at)
         };
-        if let Some(struck) = at(EventKind::Struck(place)) {
-            let mended = at(EventKind::Mended(place)).unwrap_or(history.ended);
-            fault.when = Trigger::At(struck);
-            fault.strike = lasting(fault.strike, whole_millis(mended.since(struck)));
+        if let Some(injected) = at(EventKind::Struck(place)) {
+            let lifted = at(EventKind::Mended(place)).unwrap_or(history.ended);
+            fault.when = Trigger::At(injected);
+            fault.strike = lasting(fault.strike, whole_millis(lifted.since(injected)));
         }
     }
     for (me, client) in (0_u8..).zip(&mut measured.clients) {
@@ -77,8 +77,8 @@ fn worked(history: &History, me: u8, recipe: LockStrategy) -> Duration {
 }
 
 /// The fault with its duration replaced by `span`.
-fn lasting(strike: FaultKind, span: Duration) -> FaultKind {
-    match strike {
+fn lasting(kind: FaultKind, span: Duration) -> FaultKind {
+    match kind {
         FaultKind::Pause(client, _) => FaultKind::Pause(client, span),
         FaultKind::Block(client, _) => FaultKind::Block(client, span),
         FaultKind::Restart(master, _) => FaultKind::Restart(master, span),
@@ -112,7 +112,7 @@ fn lasting(strike: FaultKind, span: Duration) -> FaultKind {
         | FaultKind::Failover(..)
         | FaultKind::SetClock(..)
         | FaultKind::Full(..)
-        | FaultKind::Break(..) => strike,
+        | FaultKind::Break(..) => kind,
     }
 }
 

@@ -91,8 +91,8 @@ impl Record<'_> {
     }
 
     fn note_faults(&mut self) {
-        for (at, fault, strikes) in &self.testbed.strikes {
-            let what = match strikes {
+        for (at, fault, is_start) in &self.testbed.fault_log {
+            let what = match is_start {
                 true => EventKind::Struck(*fault),
                 false => EventKind::Mended(*fault),
             };
@@ -200,24 +200,24 @@ impl Record<'_> {
                 }
             }
             self.add(sent, Rank::Request, EventKind::Sent(message));
-            if let Some((at, deed)) = one.done {
-                done.push((at, message, deed, one));
+            if let Some((at, effect)) = one.done {
+                done.push((at, message, effect, one));
                 if let Some(heard) = one.heard {
                     // Order the reply after the execution even if their timestamps are equal.
                     let heard = heard.max(at).plus(Duration::from_nanos(1));
-                    self.add(heard, Rank::Other, EventKind::Heard(message, deed));
+                    self.add(heard, Rank::Other, EventKind::Heard(message, effect));
                 }
             }
         }
         done.sort_by_key(|(at, ..)| *at);
         let mut keys = Keys::new(self.testbed.plan.setting.masters);
         let mut found = self.testbed.found.iter().peekable();
-        for (at, message, deed, one) in done {
+        for (at, message, effect, one) in done {
             while let Some(found) = found.next_if(|found| found.at <= at) {
                 self.note_found(&mut keys, found);
             }
-            let (deed, key) = keys.apply(at, message, deed, one);
-            self.add(at, Rank::Effect, EventKind::Done(message, deed));
+            let (effect, key) = keys.apply(at, message, effect, one);
+            self.add(at, Rank::Effect, EventKind::Done(message, effect));
             if let Some((holder, until)) = key {
                 self.note_key(at, message.master, holder, until);
             }

@@ -43,10 +43,10 @@ const C: u8 = 2;
 /// All scripts.
 pub(super) fn all() -> impl Iterator<Item = &'static Script> {
     let all = [
-        payment::PLAYS,
-        debate::PLAYS,
-        servers::PLAYS,
-        network::PLAYS,
+        payment::SCRIPTS,
+        debate::SCRIPTS,
+        servers::SCRIPTS,
+        network::SCRIPTS,
     ];
     all.into_iter().flatten()
 }

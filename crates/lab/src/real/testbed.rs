@@ -43,7 +43,7 @@ pub(super) struct Testbed {
     /// When the history begins.
     pub(super) began: Timestamp,
     /// For each start (`true`) or end of a fault: the time and the fault's index.
-    pub(super) strikes: Vec<(Timestamp, u8, bool)>,
+    pub(super) fault_log: Vec<(Timestamp, u8, bool)>,
     /// Clients that a fault killed and that have not been replaced.
     pub(super) killed: BTreeSet<u8>,
     /// How far each master's wall clock is ahead of the host's, in milliseconds.
@@ -69,10 +69,10 @@ pub(super) struct Found {
 impl Testbed {
     /// Starts servers, relays and clients. The history begins once all clients are ready.
     pub(super) fn set(name: &str, plan: Plan) -> Result<Self, RunError> {
-        let mut strikes = plan.faults.iter().map(|fault| fault.strike);
-        if let Some(strike) = strikes.find(|strike| !can_inject(*strike)) {
+        let mut kinds = plan.faults.iter().map(|fault| fault.strike);
+        if let Some(kind) = kinds.find(|kind| !can_inject(*kind)) {
             return Err(RunError::new(format!(
-                "cannot inject {strike:?} on real servers"
+                "cannot inject {kind:?} on real servers"
             )));
         }
         let masters = Fleet::with(plan.setting.masters, |master| server(&plan, master))
@@ -93,7 +93,7 @@ impl Testbed {
             relays,
             masters,
             began: Timestamp::default(),
-            strikes: Vec::new(),
+            fault_log: Vec::new(),
             killed: BTreeSet::new(),
             shifts: vec![0; plan.setting.masters],
             found: Vec::new(),
@@ -270,7 +270,8 @@ impl Testbed {
 
 /// The server settings for one master of the plan.
 fn server(plan: &Plan, master: usize) -> ServerBuilder {
-    let is_set = |strike: FaultKind| matches!(strike, FaultKind::SetClock(of, _) if usize::from(of) == master);
+    let is_set =
+        |kind: FaultKind| matches!(kind, FaultKind::SetClock(of, _) if usize::from(of) == master);
     let mut server = Server::builder();
     if plan.faults.iter().any(|fault| is_set(fault.strike)) {
         server = server.shifted_clock();

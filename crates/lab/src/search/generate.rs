@@ -243,7 +243,7 @@ fn fault(draws: &mut SeededRng, plan: &Plan, pauses: bool) -> Fault {
     let client = u8::try_from(draws.below(clients)).unwrap_or(0);
     let master = u8::try_from(draws.below(masters)).unwrap_or(0);
     let span = draws.span(Duration::from_millis(1), Duration::from_millis(2_500));
-    let strike = match draws.below(if pauses { 12 } else { 9 }) {
+    let kind = match draws.below(if pauses { 12 } else { 9 }) {
         0..=2 => FaultKind::Cut {
             client,
             master,
@@ -261,7 +261,7 @@ fn fault(draws: &mut SeededRng, plan: &Plan, pauses: bool) -> Fault {
     let after = draws.span(Duration::ZERO, Duration::from_millis(1_000));
     Fault {
         when: when(draws, client, after),
-        strike,
+        strike: kind,
     }
 }
 
@@ -316,13 +316,13 @@ fn restarts(draws: &mut SeededRng, plan: &mut Plan, most: u64) {
         let master = u8::try_from(draws.below(masters)).unwrap_or(0);
         let down = draws.span(Duration::from_millis(1), Duration::from_millis(500));
         // A failover to a lagging replica loses data, like a restart.
-        let strike = match draws.below(4) {
+        let kind = match draws.below(4) {
             0 => FaultKind::Failover(master, down),
             _ => FaultKind::Restart(master, down),
         };
         plan.faults.push(Fault {
             when: Trigger::At(at),
-            strike,
+            strike: kind,
         });
         at = at.plus(down).plus(TTL * 11 / 10);
         at = at.plus(draws.span(Duration::ZERO, Duration::from_millis(500)));

@@ -150,16 +150,16 @@ fn simpler(fault: Fault) -> Fault {
         Trigger::Tries(client, after) => Trigger::Tries(client, rounded(after)),
         other => other,
     };
-    let mut strike = fault.strike;
-    if let Some(span) = span_of(&mut strike) {
+    let mut kind = fault.strike;
+    if let Some(span) = span_of(&mut kind) {
         // A fault without a duration would never end.
         *span = rounded(*span).max(Duration::from_micros(1));
     }
-    Fault { when, strike }
+    Fault { when, strike: kind }
 }
 
-pub(super) fn span_of(strike: &mut FaultKind) -> Option<&mut Duration> {
-    match strike {
+pub(super) fn span_of(kind: &mut FaultKind) -> Option<&mut Duration> {
+    match kind {
         FaultKind::Pause(_, span)
         | FaultKind::Suspend(_, span)
         | FaultKind::Freeze(_, span)

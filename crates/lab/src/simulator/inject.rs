@@ -52,12 +52,12 @@ impl<R: Rules> World<'_, R> {
         })
     }
 
-    pub(super) fn strike(&mut self, fault: u8) {
+    pub(super) fn begin_fault(&mut self, fault: u8) {
         self.env.record(EventKind::Struck(fault));
         let now = self.env.now;
-        let strike = self.plan.faults[usize::from(fault)].strike;
-        let until = now.plus(strike.lasts());
-        match strike {
+        let kind = self.plan.faults[usize::from(fault)].strike;
+        let until = now.plus(kind.lasts());
+        match kind {
             FaultKind::Pause(client, _) => self.pause(client, until, false),
             FaultKind::Suspend(client, _) => self.pause(client, until, !R::COUNTS_SUSPENSION),
             FaultKind::Freeze(client, _) => self.pause(client, until, true),

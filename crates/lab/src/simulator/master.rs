@@ -115,13 +115,13 @@ impl Master {
         self.expire(now);
         self.save(now);
         let before = self.memory;
-        let (reply, deed) = self.execute::<R>(token, ask, now);
+        let (reply, effect) = self.execute::<R>(token, ask, now);
         if now < self.full_until && self.has_written(ask, &before) {
             self.memory = before;
             return (Reply::Full, Effect::Full);
         }
         self.replicate(now);
-        (reply, deed)
+        (reply, effect)
     }
 
     /// Executes a request for another kind of lock; `None` if [`handle`](Self::handle) serves it.
@@ -239,7 +239,7 @@ impl Master {
         // quorumlock's extension never shortens an expiry, but sets a missing one.
         let before = key.expires.filter(|_| lengthens);
         key.expires = Some(before.map_or(expires, |before| before.max(expires)));
-        (Reply::Done, deed(token, key.holder))
+        (Reply::Done, effect_of(token, key.holder))
     }
 
     fn delete<R: Rules>(&mut self, token: TokenId, compares: bool) -> (Reply, Effect) {
@@ -250,7 +250,7 @@ impl Master {
             }
             Some(key) => {
                 self.memory.key = None;
-                (Reply::Done, deed(token, key.holder))
+                (Reply::Done, effect_of(token, key.holder))
             }
         }
     }
@@ -259,11 +259,11 @@ impl Master {
         let mut stored = [self.stored()];
         let answer = Stored::raise::<R::Fencing>(&mut stored, &token, &[(0, number)]);
         self.memory.counter = stored[0].counter;
-        let deed = match answer {
+        let effect = match answer {
             Raised::Raised => Effect::Yes,
             Raised::NotOurs | Raised::Passed => Effect::Foreign,
         };
-        (Reply::Raised(answer), deed)
+        (Reply::Raised(answer), effect)
     }
 
     fn stored(&self) -> Stored<TokenId> {
@@ -417,7 +417,7 @@ fn is_same<R: Rules>(one: TokenId, other: TokenId) -> bool {
     one == other || !R::FRESH_TOKEN && one.client == other.client
 }
 
-fn deed(asked: TokenId, holder: TokenId) -> Effect {
+fn effect_of(asked: TokenId, holder: TokenId) -> Effect {
     if asked == holder {
         Effect::Yes
     } else {

@@ -161,7 +161,7 @@ impl<'p, R: Rules> World<'p, R> {
                         .master(line.slot.into());
                     env.record(EventKind::Heard(
                         environment::message(master, &call),
-                        deed(&reply),
+                        effect_of(&reply),
                     ));
                     self.clients[usize::from(line.client)].handle_answer(env, line, call, reply);
                 }
@@ -203,7 +203,7 @@ impl<'p, R: Rules> World<'p, R> {
                 answer,
                 charged,
             } => self.clients[usize::from(token.client)].handle_result(env, token, answer, charged),
-            Scheduled::Fault(fault) => self.strike(fault),
+            Scheduled::Fault(fault) => self.begin_fault(fault),
             Scheduled::FaultEnd(fault) => self.end_fault(fault),
         }
     }
@@ -222,23 +222,23 @@ impl<'p, R: Rules> World<'p, R> {
         }
         let before = master.memory.key;
         let now = self.env.now;
-        let (reply, deed) = match self
+        let (reply, effect) = match self
             .env
             .kinds
             .as_mut()
             .and_then(|kinds| master.handle_kind(kinds, call.token, ask, now))
         {
-            Some(reply) => (reply.clone(), deed(&reply)),
+            Some(reply) => (reply.clone(), effect_of(&reply)),
             None => master.handle::<R>(call.token, ask, now),
         };
         let after = master.memory.key;
         let slow_by = master.slow_by;
         if is_confirmed {
-            self.env.answer(line, call, reply, (index, deed), slow_by);
+            self.env.answer(line, call, reply, (index, effect), slow_by);
         } else {
             // The write takes effect, but its WAIT blocks until the client times out.
             self.env
-                .record(EventKind::Done(environment::message(index, &call), deed));
+                .record(EventKind::Done(environment::message(index, &call), effect));
         }
         if let Command::Listen = ask {
             master.listeners.retain(|other| other.client != line.client);
@@ -249,7 +249,7 @@ impl<'p, R: Rules> World<'p, R> {
         }
         let publishes =
             self.plan.clients[usize::from(line.client)].recipe == LockStrategy::Quorumlock;
-        let released = match deed {
+        let released = match effect {
             Effect::Yes => Some(call.token),
             Effect::ToAnother(holder) => Some(holder),
             _ => before
@@ -325,7 +325,7 @@ impl<'p, R: Rules> World<'p, R> {
 }
 
 /// The result of a request as the client sees it.
-fn deed(reply: &message::Reply) -> Effect {
+fn effect_of(reply: &message::Reply) -> Effect {
     use message::Reply;
     match reply {
         Reply::Granted(_)

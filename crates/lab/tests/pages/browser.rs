@@ -12,7 +12,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 /// How long the browser may take for anything.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// An emulated device.
 #[derive(Clone, Copy, Debug)]
@@ -154,7 +154,7 @@ impl Browser {
         loop {
             let message = self
                 .from
-                .recv_timeout(PATIENCE)
+                .recv_timeout(TIMEOUT)
                 .expect("the browser answers");
             if until(&message) {
                 return message;
@@ -251,7 +251,7 @@ impl Drop for Browser {
         self.session = None;
         if let Some(mut to) = self.to.take() {
             let _sent = to.write_all(b"{\"id\":0,\"method\":\"Browser.close\"}\0");
-            let rest = std::iter::from_fn(|| Some(self.from.recv_timeout(PATIENCE)));
+            let rest = std::iter::from_fn(|| Some(self.from.recv_timeout(TIMEOUT)));
             if rest.filter_map(Result::err).next() == Some(RecvTimeoutError::Timeout) {
                 let _killed = self.process.kill();
             }

@@ -74,8 +74,8 @@ fn a_short_soak() -> Result<(), String> {
     let report = soaked.map_err(|stuck| stuck.to_string())?;
     if let Some(broke) = &report.broke {
         let part = &broke.part;
-        let told = narrate(&part.plan, &part.history, &part.findings);
-        return Err(format!("{}\n{told}", broke.why));
+        let trace = narrate(&part.plan, &part.history, &part.findings);
+        return Err(format!("{}\n{trace}", broke.why));
     }
     let tried = [
         Claim::OneHolder,
@@ -87,8 +87,8 @@ fn a_short_soak() -> Result<(), String> {
     if let Some(idle) = tried.iter().find(is_idle) {
         return Err(format!("{idle} was never put to the test"));
     }
-    let struck: u64 = report.faults.values().sum();
-    if struck < 10 || report.hand_overs < 10 || !report.is_good() {
+    let injected: u64 = report.faults.values().sum();
+    if injected < 10 || report.hand_overs < 10 || !report.is_good() {
         return Err(format!("{report:?}"));
     }
     Ok(())

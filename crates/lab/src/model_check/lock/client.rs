@@ -169,7 +169,7 @@ impl Client {
         let Stage::Trying { round, reached } = &self.stage else {
             return Output::default();
         };
-        let deletes = to_set(round.to_undo());
+        let deletes = to_set(round.to_roll_back());
         let has_quorum = round.tally().standing() == Standing::Won;
         let status_change = match outcome::<R>(round, *reached, self.now) {
             None => return Output::default(),
@@ -316,15 +316,15 @@ impl Holding {
         };
         round.handle_answer(master.into(), answer, now);
         let outcome = round.outcome().filter(|_| !self.concluded);
-        let heals = round.to_recreate(now);
-        heals
+        let to_recreate = round.to_recreate(now);
+        to_recreate
             .iter()
             .for_each(|master| round.handle_recreate_sent(master));
         let status_change =
             outcome.map_or(Change::None, |outcome| self.conclude::<R>(outcome, now));
         let is_held = self.hold.is_held(now);
         Output {
-            heals: if is_held { to_set(heals) } else { 0 },
+            to_recreate: if is_held { to_set(to_recreate) } else { 0 },
             ..status_change.into_output()
         }
     }

@@ -69,7 +69,7 @@ impl machines::Input for Input {
 pub(super) struct Output {
     pub(super) sets: Set,
     pub(super) extends: Set,
-    pub(super) heals: Set,
+    pub(super) to_recreate: Set,
     pub(super) deletes: Set,
     pub(super) status_change: Change,
 }

@@ -48,7 +48,7 @@ impl<R: Rules> Locks<R> {
             if has(output.extends, master) {
                 line.extension = Extension::Sent;
             }
-            line.heal |= has(output.heals, master);
+            line.recreate |= has(output.to_recreate, master);
             if line.set == Set::Granted && facts.stage != StageName::Trying {
                 line.set = Set::None;
             }
@@ -56,7 +56,7 @@ impl<R: Rules> Locks<R> {
                 line.extension = Extension::None;
             }
             if !facts.is_viable {
-                line.heal = false;
+                line.recreate = false;
                 if line.set == Set::Sent {
                     line.set = Set::None;
                 }
@@ -171,10 +171,10 @@ impl<R: Rules> Locks<R> {
     }
 
     /// Executes a pending repair, which recreates the key if it is missing.
-    pub(super) fn heal(&mut self, after: &mut Successor<State>, client: u8, master: u8) {
+    pub(super) fn recreate(&mut self, after: &mut Successor<State>, client: u8, master: u8) {
         let attempt = self.facts(&after.state, client).attempt();
         let at = after.state.master(master);
-        at.lines[usize::from(client)].heal = false;
+        at.lines[usize::from(client)].recreate = false;
         if at.key == Key::NONE {
             at.key = Key::of(client, attempt, 2);
             after.happened.note(CoverageEvent::Healed);
@@ -226,7 +226,7 @@ impl<R: Rules> Locks<R> {
         at.is_quarantined = R::QUARANTINE;
         for line in &mut at.lines {
             line.sent = 0;
-            line.heal = false;
+            line.recreate = false;
             if line.set == Set::Sent {
                 line.set = Set::None;
             }

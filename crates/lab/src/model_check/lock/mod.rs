@@ -41,7 +41,7 @@ pub(super) enum Step {
     ExtendsAt(u8, u8),
     ReceivesExtension(u8, u8),
     /// A missing key is recreated on a master.
-    Heals(u8, u8),
+    Recreates(u8, u8),
     /// The client is notified that its lock is about to expire.
     LossNotified(u8),
     Releases(u8),
@@ -128,8 +128,8 @@ impl<R: Rules> Locks<R> {
                 found.push(Step::ReceivesExtension(client, master));
             }
         }
-        if line.heal {
-            found.push(Step::Heals(client, master));
+        if line.recreate {
+            found.push(Step::Recreates(client, master));
         }
         for attempt in (0..facts.attempts).filter(|attempt| line.sent & 1 << attempt != 0) {
             let is_present = facts.is_busy() && attempt == facts.attempt();
@@ -222,7 +222,7 @@ impl<R: Rules> World for Locks<R> {
                     self.feed(&mut after, client, answer);
                 }
             }
-            Step::Heals(client, master) => self.heal(&mut after, client, master),
+            Step::Recreates(client, master) => self.recreate(&mut after, client, master),
             Step::LossNotified(client) => self.feed(&mut after, client, Input::LossNotified),
             Step::Releases(client) => self.feed(&mut after, client, Input::Releases),
             Step::SetsLate(client, attempt, master) => {

@@ -67,7 +67,7 @@ impl Key {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct InFlight {
     pub(super) set: Set,
-    pub(super) heal: bool,
+    pub(super) recreate: bool,
     pub(super) extension: Extension,
     /// A bit set of the attempts whose commands can still reach this server process late.
     pub(super) sent: u8,
@@ -120,7 +120,7 @@ impl Master {
         let own = holder << 3 | self.key.protected_until << 1 | u8::from(self.is_quarantined);
         order.into_iter().fold(own.into(), |all, client| {
             let line = &self.lines[client];
-            let set = (line.set as u32) << 6 | u32::from(line.heal) << 5;
+            let set = (line.set as u32) << 6 | u32::from(line.recreate) << 5;
             all << 8 | set | (line.extension as u32) << 2 | u32::from(line.sent)
         })
     }

@@ -39,7 +39,7 @@ impl<R: Rules> Locks<R> {
                     status_change(client)
                 )
             }
-            Step::Heals(client, at) => {
+            Step::Recreates(client, at) => {
                 format!("{} recreates the key of {}", master(at), own(client))
             }
             Step::LossNotified(client) => {

@@ -48,9 +48,9 @@ pub(super) fn work(mut control: Control, seed: u64, me: u8) -> Result<(), Failur
 /// Cancels an acquisition at a random stage: not started, in flight, waiting or granted.
 async fn cancel_acquisition(redlock: &Redlock, plan: &Plan, me: u8, draws: &mut SeededRng) {
     let own = &plan.clients[usize::from(me)];
-    let patience = draws.span(Duration::ZERO, Duration::from_millis(20));
+    let cancel_after = draws.span(Duration::ZERO, Duration::from_millis(20));
     let asked = ask_for(redlock, plan, own).acquire();
-    drop(tokio::time::timeout(patience, asked).await);
+    drop(tokio::time::timeout(cancel_after, asked).await);
 }
 
 /// Draws work that is usually short but occasionally exceeds the TTL.

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// How long a client may take to send a command in the background.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What a command does to its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,7 +58,7 @@ impl Recording {
     /// The first step with this action on the client's first master. Without one, the check is skipped.
     pub(super) fn find(&self, harness: &mut Harness<'_>, action: Action) -> Result<Step, Grade> {
         let (master, key) = (harness.used[0], harness.key());
-        let _found = eventually(PATIENCE, || self.first(master, &key, action).is_some());
+        let _found = eventually(TIMEOUT, || self.first(master, &key, action).is_some());
         let verb = format!("{action:?}").to_lowercase();
         let step = self.first(master, &key, action);
         let step = step.ok_or_else(|| {

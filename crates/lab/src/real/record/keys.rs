@@ -48,7 +48,7 @@ impl Keys {
         &mut self,
         at: Timestamp,
         message: Message,
-        deed: Effect,
+        effect: Effect,
         seen: &Captured,
     ) -> (Effect, Option<Change>) {
         let place = &mut self.0[usize::from(message.master)];
@@ -58,23 +58,23 @@ impl Keys {
         // A key that was set after the request was sent may also postdate its execution.
         let surely = foreign.filter(|key| key.since < seen.sent);
         let until = seen.asked.ttl.map(|ttl| at.plus(ttl));
-        match (message.kind, deed) {
+        match (message.kind, effect) {
             (RequestKind::Set | RequestKind::Heal, Effect::Yes) => {
                 *place = Some(Key {
                     holder: own,
                     since: at,
                     until,
                 });
-                (deed, Some((Some(own), until)))
+                (effect, Some((Some(own), until)))
             }
             (RequestKind::Extend | RequestKind::Expire, Effect::Yes) => match place {
                 Some(key) if key.holder == own => {
                     // An extension never shortens the expiry.
                     let later = key.until.max(until);
                     key.until = if key.until.is_none() { until } else { later };
-                    (deed, Some((Some(own), key.until)))
+                    (effect, Some((Some(own), key.until)))
                 }
-                _ => (deed, None),
+                _ => (effect, None),
             },
             (RequestKind::Release | RequestKind::Undo, Effect::Yes) => {
                 match (surely, seen.asked.token.is_none()) {
@@ -83,17 +83,17 @@ impl Keys {
                         *place = None;
                         (Effect::ToAnother(key.holder), Some((None, Some(at))))
                     }
-                    _ if foreign.is_some() => (deed, None),
+                    _ if foreign.is_some() => (effect, None),
                     _ => {
                         *place = None;
-                        (deed, Some((None, Some(at))))
+                        (effect, Some((None, Some(at))))
                     }
                 }
             }
             (RequestKind::Release | RequestKind::Undo, Effect::Missing) if surely.is_some() => {
                 (Effect::Foreign, None)
             }
-            _ => (deed, None),
+            _ => (effect, None),
         }
     }
 }
@@ -121,7 +121,7 @@ mod tests {
     fn apply(
         keys: &mut Keys,
         (token, kind, blind): (TokenId, RequestKind, bool),
-        deed: Effect,
+        effect: Effect,
         (sent, done): (u64, u64),
     ) -> (Effect, Option<Option<TokenId>>) {
         let message = Message {
@@ -139,11 +139,11 @@ mod tests {
             master: 0,
             asked,
             sent: at(sent),
-            done: Some((at(done), deed)),
+            done: Some((at(done), effect)),
             heard: None,
         };
-        let (deed, change) = keys.apply(at(done), message, deed, &seen);
-        (deed, change.map(|(holder, _)| holder))
+        let (effect, change) = keys.apply(at(done), message, effect, &seen);
+        (effect, change.map(|(holder, _)| holder))
     }
 
     #[test]

@@ -135,15 +135,15 @@ impl Tokens {
 impl Attempt {
     fn count(&mut self, set: &Captured) {
         self.asked += 1;
-        let (Some((_, deed)), Some(heard)) = (set.done, set.heard) else {
+        let (Some((_, effect)), Some(heard)) = (set.done, set.heard) else {
             return;
         };
         // Replies after the end of the attempt do not count.
         if self.over.is_some_and(|over| over < heard) {
             return;
         }
-        self.denied += usize::from(deed == Effect::Foreign);
-        self.granted += usize::from(deed == Effect::Yes);
+        self.denied += usize::from(effect == Effect::Foreign);
+        self.granted += usize::from(effect == Effect::Yes);
         self.heard = self.heard.max(Some(heard));
     }
 

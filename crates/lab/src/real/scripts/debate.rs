@@ -34,7 +34,7 @@ fn on_m3(testbed: &mut Testbed) -> Result<(), RunError> {
     testbed.restart(&faults)
 }
 
-pub(super) const PLAYS: &[Script] = &[
+pub(super) const SCRIPTS: &[Script] = &[
     Script {
         name: "kleppmann-1-pause",
         ttl: SHORT,

@@ -24,7 +24,7 @@ fn held_up(testbed: &mut Testbed) -> Result<(), RunError> {
     testbed.finish()
 }
 
-pub(super) const PLAYS: &[Script] = &[
+pub(super) const SCRIPTS: &[Script] = &[
     Script {
         name: "split-votes",
         ttl: KEPT,

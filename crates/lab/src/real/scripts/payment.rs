@@ -21,7 +21,7 @@ fn blocked_forever(testbed: &mut Testbed, dies_at: Step) -> Result<(), RunError>
     testbed.refuse_for(B, SHORT * 3 / 2)
 }
 
-pub(super) const PLAYS: &[Script] = &[
+pub(super) const SCRIPTS: &[Script] = &[
     Script {
         name: "payment-no-lock",
         ttl: LONG,

@@ -25,7 +25,7 @@ fn set_clocks(testbed: &mut Testbed) -> Result<(), RunError> {
     testbed.inject(&all)
 }
 
-pub(super) const PLAYS: &[Script] = &[
+pub(super) const SCRIPTS: &[Script] = &[
     Script {
         name: "restart-without-quarantine",
         ttl: LONG,

@@ -58,9 +58,9 @@ impl FaultSchedule {
             if now >= length {
                 break;
             }
-            let (strike, after) = self.of_master(length.saturating_sub(now));
-            faults.push(at(now, strike));
-            self.spared = now + strike.lasts() + after;
+            let (kind, after) = self.of_master(length.saturating_sub(now));
+            faults.push(at(now, kind));
+            self.spared = now + kind.lasts() + after;
         }
         self.spared = self.spared.saturating_sub(length);
         let draws = &mut self.draws;
@@ -100,10 +100,10 @@ impl FaultSchedule {
     }
 }
 
-fn at(when: Duration, strike: FaultKind) -> Fault {
+fn at(when: Duration, kind: FaultKind) -> Fault {
     Fault {
         when: Trigger::At(Time::ZERO.plus(when)),
-        strike,
+        strike: kind,
     }
 }
 

@@ -68,7 +68,7 @@ impl Testbed {
 
     fn begin(&mut self, schedule: &mut FaultSchedule, length: Duration) -> Result<(), RunError> {
         self.plan.faults = schedule.draw(length);
-        self.strikes.clear();
+        self.fault_log.clear();
         self.found.clear();
         self.latency.fill_with(|| schedule.latency());
         for (between, relay) in &self.relays {

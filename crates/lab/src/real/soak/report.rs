@@ -65,8 +65,8 @@ impl Report {
                 }
                 EventKind::Sent(_) => self.requests += 1,
                 EventKind::Struck(fault) => {
-                    let strike = part.plan.faults[usize::from(fault)].strike;
-                    *self.faults.entry(kind(strike)).or_default() += 1;
+                    let fault_kind = part.plan.faults[usize::from(fault)].strike;
+                    *self.faults.entry(kind(fault_kind)).or_default() += 1;
                 }
                 _ => {}
             }
@@ -88,8 +88,8 @@ impl Report {
 }
 
 /// The label of a fault. The labels are keys in the command's JSON output and must stay stable.
-fn kind(strike: FaultKind) -> &'static str {
-    match strike {
+fn kind(fault_kind: FaultKind) -> &'static str {
+    match fault_kind {
         FaultKind::Pause(..) => "a client was stopped for a while",
         FaultKind::Crash(_) => "a client was killed",
         FaultKind::Restart(..) => "a master was killed, and came back empty",

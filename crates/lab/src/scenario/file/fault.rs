@@ -212,7 +212,7 @@ impl FaultSpec {
             .clone()
             .flat_map(|c| self.masters.iter().map(move |m| (c, *m)));
         let bits = |set: &[u8]| set.iter().fold(0, |bits, member| bits | 1 << member);
-        let strikes: Vec<FaultKind> = match self.kind {
+        let kinds: Vec<FaultKind> = match self.kind {
             Kind::Pause => clients.map(|c| FaultKind::Pause(c, span)).collect(),
             Kind::Suspend => clients.map(|c| FaultKind::Suspend(c, span)).collect(),
             Kind::Freeze => clients.map(|c| FaultKind::Freeze(c, span)).collect(),
@@ -245,9 +245,12 @@ impl FaultSpec {
                 span,
             }],
         };
-        strikes
+        kinds
             .into_iter()
-            .map(|strike| Fault { when, strike })
+            .map(|fault_kind| Fault {
+                when,
+                strike: fault_kind,
+            })
             .collect()
     }
 
@@ -274,12 +277,12 @@ impl FaultSpec {
         faults.chunk_by(merges).map(spec).collect()
     }
 
-    fn without_targets(strike: FaultKind) -> Self {
+    fn without_targets(fault_kind: FaultKind) -> Self {
         let lasting = |kind, span| Self {
             span,
             ..Self::new(kind)
         };
-        match strike {
+        match fault_kind {
             FaultKind::Pause(_, span) => lasting(Kind::Pause, span),
             FaultKind::Suspend(_, span) => lasting(Kind::Suspend, span),
             FaultKind::Freeze(_, span) => lasting(Kind::Freeze, span),

@@ -85,7 +85,7 @@ impl<R: Rules> Client<R> {
         if approach == Fanout::OneFirst
             && let Some(slot) = probe_master(RESOURCE, counting, terms.masters)
         {
-            attempt.probe_first(slot, now.plus(self.pace.patience(self.timeout)));
+            attempt.probe_first(slot, now.plus(self.rtt.probe_timeout(self.timeout)));
         }
         let acquiring = Acquiring {
             token,
@@ -156,7 +156,7 @@ impl<R: Rules> Client<R> {
         if let Some(AcquireOutcome::Granted { valid_until }) = outcome {
             let Some((until, hand_over)) = acquiring.won else {
                 env.record(EventKind::Wins(acquiring.token));
-                self.note_pace(&acquiring, now);
+                self.note_round_trip(&acquiring, now);
                 let hand_over = now.plus(HAND_OVER);
                 acquiring.won = Some((valid_until, hand_over));
                 return (Stage::Acquiring(acquiring), Some(hand_over));
@@ -182,7 +182,7 @@ impl<R: Rules> Client<R> {
             Some(outcome) => {
                 env.record(EventKind::Refused(acquiring.token, outcome));
                 if outcome == AcquireOutcome::Refused {
-                    self.note_pace(&acquiring, now);
+                    self.note_round_trip(&acquiring, now);
                 }
                 self.roll_back(env, &acquiring, now);
                 (self.after_refusal(env, &acquiring, now), None)
@@ -251,9 +251,9 @@ impl<R: Rules> Client<R> {
     }
 
     /// Updates the round-trip estimate from a decided attempt.
-    fn note_pace(&mut self, acquiring: &Acquiring<R>, now: Moment) {
+    fn note_round_trip(&mut self, acquiring: &Acquiring<R>, now: Moment) {
         if acquiring.approach == Fanout::Together {
-            self.pace.handle_round(now.since(acquiring.began));
+            self.rtt.handle_round(now.since(acquiring.began));
         }
     }
 }

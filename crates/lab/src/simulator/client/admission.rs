@@ -164,7 +164,7 @@ impl<R: Rules> Members<R> {
         env: &mut Environment,
         me: u8,
         list: &List,
-        patience: Duration,
+        timeout: Duration,
         now: Moment,
     ) {
         if !self.is_due && now < self.next_due {
@@ -196,7 +196,7 @@ impl<R: Rules> Members<R> {
                     call,
                     Command::Admit(Box::new(order)),
                 ) {
-                    self.asked_until[slot] = Some(now.plus(patience));
+                    self.asked_until[slot] = Some(now.plus(timeout));
                 }
             }
         }

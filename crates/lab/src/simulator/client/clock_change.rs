@@ -32,9 +32,9 @@ mod tests {
     #[test]
     fn who_has_lost_the_lock_does_not_believe_in_it_again() {
         let ms = Duration::from_millis;
-        let fault = |(at, strike)| Fault {
+        let fault = |(at, kind)| Fault {
             when: Trigger::At(Time::from_millis(at)),
-            strike,
+            strike: kind,
         };
         let apart = FaultKind::Part {
             clients: 1,

@@ -210,7 +210,7 @@ impl<R: Rules> Client<R> {
         now: Moment,
     ) -> (Stage<R>, Option<Moment>) {
         holding.conclude(env, &self.clock, now);
-        self.heal(env, &mut holding, now);
+        self.recreate_keys(env, &mut holding, now);
         self.transmit(env, &mut holding.attempt, holding.token, Members::NONE, now);
         if R::HEALS && holding.concluded && std::mem::take(&mut holding.contested) {
             holding.hold.handle_missing_grant(now);
@@ -280,7 +280,7 @@ impl<R: Rules> Client<R> {
     }
 
     /// Recreates missing keys, once the extension has confirmed ownership.
-    fn heal(&self, env: &mut Environment, holding: &mut Holding<R>, now: Moment) {
+    fn recreate_keys(&self, env: &mut Environment, holding: &mut Holding<R>, now: Moment) {
         let Some(extension) = holding.extension.as_mut().filter(|_| R::HEALS) else {
             return;
         };

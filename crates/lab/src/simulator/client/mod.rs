@@ -70,7 +70,7 @@ pub(crate) struct Client<R: Rules> {
     job: u8,
     masters: Masters<R>,
     waiting: Option<Waiting>,
-    pace: RttEstimator,
+    rtt: RttEstimator,
     kind: KindState,
     stage: Stage<R>,
     /// When it is woken next, in true time and by its own clock.
@@ -125,7 +125,7 @@ impl<R: Rules> Client<R> {
             job: 0,
             masters: Masters::new(&plan.setting, own, masters, now),
             waiting: None,
-            pace: RttEstimator::default(),
+            rtt: RttEstimator::default(),
             kind: KindState::default(),
             stage: Stage::Resting(now.plus(own.starts)),
             armed: NEVER,
@@ -369,12 +369,12 @@ impl<R: Rules> Client<R> {
         if self.plan.once && self.attempts > 0 {
             return self.give_up(env);
         }
-        let patience = match self.plan.once {
+        let wait_policy = match self.plan.once {
             true => WaitPolicy::Once,
             false => WaitPolicy::Forever,
         };
         let masters = self.terms.masters;
-        let mut waiting = Waiting::begin(Retry::default(), patience, masters, now);
+        let mut waiting = Waiting::begin(Retry::default(), wait_policy, masters, now);
         let lead = probe_master(RESOURCE, (0..masters).collect(), masters);
         waiting.release_tracker().set_probe_master(lead);
         self.waiting = Some(waiting);

@@ -45,7 +45,7 @@ impl<R: Rules> Client<R> {
         if let Some(from) = self.masters.votes_from(now) {
             waiting.handle_quarantined_until(from, hint);
         }
-        waiting.handle_attempt_duration(self.pace.patience(self.timeout));
+        waiting.handle_attempt_duration(self.rtt.probe_timeout(self.timeout));
         if waiting.handle_refusal(now, pause) == Next::GiveUp {
             return self.give_up(env);
         }
