@@ -35,6 +35,10 @@ async fn a_long_wait_for_a_lock_of_another_name_is_warned_of_once() {
     let _holder = locks.lock(number).acquire().await.unwrap();
     let waits = locks.lock("job").ttl(ms(300)).wait(ms(2_500));
     waits.acquire().await.unwrap_err();
-    let told = warnings.0.lock().unwrap().clone();
-    assert_eq!(told.matches("has the same number").count(), 1, "{told}");
+    let reported = warnings.0.lock().unwrap().clone();
+    assert_eq!(
+        reported.matches("has the same number").count(),
+        1,
+        "{reported}"
+    );
 }

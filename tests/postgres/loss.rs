@@ -50,8 +50,11 @@ async fn a_session_that_ended_under_short_work_is_told_by_its_release() {
         let work = locks.lock("job").run(async |_| {
             while admin.query_one(&end, &[]).await.unwrap().get::<_, i64>(0) > 0 {}
         });
-        let told = work.await;
-        assert!(matches!(told, Err(RunError::Lost { .. })), "{told:?}");
+        let reported = work.await;
+        assert!(
+            matches!(reported, Err(RunError::Lost { .. })),
+            "{reported:?}"
+        );
     }
 }
 

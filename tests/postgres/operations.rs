@@ -106,11 +106,11 @@ async fn a_name_and_a_number_that_collide_are_told_apart() {
     let number = Key::from("job").number().unwrap();
     let guard = locks.lock(number).acquire().await.unwrap();
     let refused = locks.lock("job").try_acquire().await.unwrap_err();
-    let told = refused.to_string();
-    assert!(refused.is_held(), "{told}");
+    let reported = refused.to_string();
+    assert!(refused.is_held(), "{reported}");
     assert!(
-        told.contains(&number.to_string()) && told.contains("the same number"),
-        "{told}"
+        reported.contains(&number.to_string()) && reported.contains("the same number"),
+        "{reported}"
     );
     guard.release().await.unwrap();
 }

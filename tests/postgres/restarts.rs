@@ -34,8 +34,8 @@ async fn check_quarantine(locks: &Locks, watch: Stopwatch) {
     };
     assert_eq!(fault.kind(), FaultKind::Quarantined, "{refused}");
     assert!(refused.is_unreachable() && !refused.is_held(), "{refused}");
-    let told = refused.to_string();
-    assert!(told.contains("available again in "), "{told}");
+    let reported = refused.to_string();
+    assert!(reported.contains("available again in "), "{reported}");
     // A waiter proceeds when the quarantine ends.
     let guard = locks.lock("job").ttl(ms(600_000)).acquire().await.unwrap();
     assert!(

@@ -60,11 +60,11 @@ async fn a_wait_that_is_over_says_who_was_in_the_way() {
 #[tokio::test]
 async fn a_timeout_that_races_a_release_ends_held_or_not() {
     let (_database, locks) = locks().await;
-    let (mut patience, mut after, step) = (ms(4), ms(0), ms(1));
+    let (mut wait_limit, mut after, step) = (ms(4), ms(0), ms(1));
     let (mut won, mut gave_up) = (0, 0);
     for _ in 0..500 {
         let holder = locks.lock("job").acquire().await.unwrap();
-        let waiter = tokio::spawn(locks.lock("job").wait(patience).acquire());
+        let waiter = tokio::spawn(locks.lock("job").wait(wait_limit).acquire());
         tokio::time::sleep(after).await;
         holder.release().await.unwrap();
         match waiter.await.unwrap() {
@@ -80,7 +80,7 @@ async fn a_timeout_that_races_a_release_ends_held_or_not() {
                 assert!(error.is_wait_timeout(), "{error}");
                 gave_up += 1;
                 if after.is_zero() {
-                    patience += step;
+                    wait_limit += step;
                 }
                 after = after.saturating_sub(step);
             }
@@ -178,10 +178,10 @@ async fn a_server_that_falls_silent_holds_up_no_wait_that_is_over() {
     let waits = "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND NOT granted";
     assert!(eventually(ms(5_000), || server.sql(waits).unwrap() == "1"));
 
-    let (told, heard) = tokio::sync::oneshot::channel();
-    let told = std::sync::Mutex::new(Some(told));
+    let (sender, heard) = tokio::sync::oneshot::channel();
+    let sender = std::sync::Mutex::new(Some(sender));
     let second = locks.lock("job").wait(ms(1_000)).on_refusal(move |_| {
-        told.lock().unwrap().take().map(|told| told.send(()));
+        sender.lock().unwrap().take().map(|sender| sender.send(()));
     });
     let watch = Stopwatch::start();
     let second = tokio::spawn(second.acquire());

@@ -39,13 +39,13 @@ proptest! {
         let whole = ttl.as_nanos() / MS * MS;
         let drift = drift_by_hand(whole, ppm);
         if ttl > longest || ttl > MAX_TTL {
-            let told = matches!(made, Err(BadInput::TtlTooLong { .. }));
-            prop_assert!(told, "{:?}", made);
+            let reported = matches!(made, Err(BadInput::TtlTooLong { .. }));
+            prop_assert!(reported, "{:?}", made);
         } else if whole == 0 {
             prop_assert_eq!(made, Err(BadInput::TtlBelowMillisecond { ttl }));
         } else if drift >= whole {
-            let told = matches!(made, Err(BadInput::TtlWithinDrift { .. }));
-            prop_assert!(told, "{:?}", made);
+            let reported = matches!(made, Err(BadInput::TtlWithinDrift { .. }));
+            prop_assert!(reported, "{:?}", made);
         } else {
             let lease = made.unwrap();
             prop_assert_eq!(u128::from(lease.ttl_ms()) * MS, whole);

@@ -12,7 +12,7 @@ enum Event {
     Answer(Extension),
     Time,
     /// The driver asks whom it may give the key again, and can send it to one of them or not.
-    Heal {
+    Recreate {
         sends: bool,
     },
 }
@@ -27,7 +27,7 @@ fn events() -> impl Strategy<Value = Vec<(Duration, usize, Event)>> {
     let event = prop_oneof![
         6 => answer.prop_map(Event::Answer),
         1 => Just(Event::Time),
-        2 => any::<bool>().prop_map(|sends| Event::Heal { sends }),
+        2 => any::<bool>().prop_map(|sends| Event::Recreate { sends }),
     ];
     let step = prop_oneof![6 => Just(Duration::ZERO), 4 => gap()];
     prop::collection::vec((step, 0_usize..9, event), 0..40)
@@ -40,7 +40,7 @@ struct World {
     round: ExtendRound,
     now: Moment,
     first: BTreeMap<usize, Extension>,
-    healed: BTreeSet<usize>,
+    recreated: BTreeSet<usize>,
     decided: Option<ExtendOutcome>,
 }
 
@@ -53,7 +53,7 @@ impl World {
             round: ExtendRound::begin(&terms, &lease, began),
             now: began,
             first: BTreeMap::new(),
-            healed: BTreeSet::new(),
+            recreated: BTreeSet::new(),
             decided: None,
         }
     }
@@ -79,21 +79,21 @@ impl World {
                 self.first.entry(master).or_insert(answer);
             }
             Event::Time => self.round.handle_time(self.now),
-            Event::Heal { sends } => self.heal(sends)?,
+            Event::Recreate { sends } => self.recreate(sends)?,
         }
         self.check(event)
     }
 
-    fn heal(&mut self, sends: bool) -> Result<(), TestCaseError> {
+    fn recreate(&mut self, sends: bool) -> Result<(), TestCaseError> {
         let proved = matches!(self.decided, Some(ExtendOutcome::Extended { .. }));
         let due: BTreeSet<usize> = self.round.to_recreate(self.now).iter().collect();
         let lasts = proved && self.now < self.valid_until();
         let missing = self.of(Extension::Missing);
-        let without: BTreeSet<usize> = missing.difference(&self.healed).copied().collect();
+        let without: BTreeSet<usize> = missing.difference(&self.recreated).copied().collect();
         prop_assert_eq!(&due, &if lasts { without } else { BTreeSet::new() });
         if let (Some(master), true) = (due.first(), sends) {
             self.round.handle_recreate_sent(*master);
-            self.healed.insert(*master);
+            self.recreated.insert(*master);
         }
         Ok(())
     }
@@ -131,11 +131,11 @@ impl World {
                 prop_assert!(self.now < valid_until, "extended with no validity left");
             }
             Some(ExtendOutcome::NotOurs {
-                missing: told,
+                missing: reported,
                 foreign: others,
             }) => {
                 prop_assert!(not_ours, "given up as lost though a quorum may have it");
-                prop_assert_eq!((told, others), (missing, foreign));
+                prop_assert_eq!((reported, others), (missing, foreign));
             }
             Some(ExtendOutcome::Unsure) => {
                 prop_assert!(!not_ours);
@@ -170,13 +170,13 @@ proptest! {
     }
 }
 
-/// The events above reach every outcome, and healing.
+/// The events above reach every outcome, and the recreation of keys.
 #[test]
 fn every_outcome_is_reached() {
     use proptest::strategy::ValueTree;
     use proptest::test_runner::TestRunner;
     let mut runner = TestRunner::new(config());
-    let (mut seen, mut healed, mut late) = (BTreeMap::new(), 0, 0);
+    let (mut seen, mut recreated, mut late) = (BTreeMap::new(), 0, 0);
     for _ in 0..2_000 {
         let drawn = (terms(), lease(), moment(), events())
             .new_tree(&mut runner)
@@ -189,7 +189,7 @@ fn every_outcome_is_reached() {
             world.play(after, master, event).unwrap();
             late += usize::from(proved && world.of(Extension::Missing).len() > known);
         }
-        healed += usize::from(!world.healed.is_empty());
+        recreated += usize::from(!world.recreated.is_empty());
         let name = match world.round.outcome() {
             None => "undecided",
             Some(ExtendOutcome::Extended { .. }) => "extended",
@@ -202,5 +202,8 @@ fn every_outcome_is_reached() {
         seen.len() == 4 && seen.values().all(|count| *count >= 20),
         "{seen:?}"
     );
-    assert!(healed >= 20 && late >= 20, "{healed} healed, {late} late");
+    assert!(
+        recreated >= 20 && late >= 20,
+        "{recreated} recreated, {late} late"
+    );
 }

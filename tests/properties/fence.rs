@@ -225,8 +225,10 @@ impl World {
             .give_up
             .map(|span| self.setting.began.plus(span));
         match outcome {
-            Some(AcquireOutcome::Granted { valid_until: told }) => {
-                prop_assert_eq!(told, valid_until);
+            Some(AcquireOutcome::Granted {
+                valid_until: reported,
+            }) => {
+                prop_assert_eq!(reported, valid_until);
                 prop_assert!(majority(accepted, masters) && self.now < valid_until);
             }
             Some(AcquireOutcome::Refused) => prop_assert!(!majority(accepted + open, masters)),
@@ -250,11 +252,11 @@ impl World {
     fn check_afterwards(&self) -> Result<(), TestCaseError> {
         let numbers = self.numbers.clone().unwrap_or_default();
         let is_granted = matches!(self.round.outcome(), Some(AcquireOutcome::Granted { .. }));
-        let told = self
+        let reported = self
             .round
             .fences()
             .map(|all| all.iter().map(|n| n.number()).collect());
-        prop_assert_eq!(told, is_granted.then(|| numbers.clone()));
+        prop_assert_eq!(reported, is_granted.then(|| numbers.clone()));
         let due: BTreeSet<usize> = self.round.due_raises().iter().collect();
         let open = self
             .low()

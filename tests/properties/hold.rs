@@ -90,7 +90,7 @@ struct World {
     /// Whether this call completed an in-flight extension.
     answered: bool,
     loss: Option<Loss>,
-    told: bool,
+    reported: bool,
     ended: bool,
     valid_until: Moment,
 }
@@ -113,7 +113,7 @@ impl World {
             under_way: 0,
             answered: false,
             loss: None,
-            told: false,
+            reported: false,
             ended: false,
             valid_until,
         }
@@ -191,11 +191,11 @@ impl World {
                 }
             }
             HoldAction::Lose(reason) => {
-                prop_assert!(!self.told, "told twice");
+                prop_assert!(!self.reported, "told twice");
                 prop_assert_eq!(self.hold.loss(), Some(reason));
-                self.told = true;
+                self.reported = true;
             }
-            HoldAction::Over => prop_assert!(self.told, "over without a word"),
+            HoldAction::Over => prop_assert!(self.reported, "over without a word"),
         }
         Ok(())
     }
@@ -218,12 +218,12 @@ impl World {
         if let Some(before) = self.loss {
             prop_assert_eq!(hold.loss(), Some(before), "lost is final");
         } else if let (Some(loss), false) = (hold.loss(), self.ended) {
-            let told = match call {
+            let reported = match call {
                 Call::Lose(reason) => loss == reason,
                 Call::Answer(Answer::NotOurs) if matches!(loss, Loss::NotOurs { .. }) => true,
                 _ => self.expired(loss),
             };
-            prop_assert!(told, "lost by {:?} for {:?}", call, loss);
+            prop_assert!(reported, "lost by {:?} for {:?}", call, loss);
         } else if self.ended {
             prop_assert_eq!(hold.loss(), None, "lost after the end");
         }
@@ -281,7 +281,7 @@ proptest! {
         let mut world = World::new(setting);
         for _ in 0..1_000 {
             world.play(0, Call::Poll { sends: true })?;
-            if world.told {
+            if world.reported {
                 break;
             }
             if world.under_way > 0 && unsure {
@@ -291,7 +291,7 @@ proptest! {
                 world.now = next;
             }
         }
-        prop_assert!(world.told && world.now < world.valid_until);
+        prop_assert!(world.reported && world.now < world.valid_until);
         world.play(40, Call::Answer(Answer::Extended { share: 100 }))?;
         world.play(0, Call::Poll { sends: true })?;
     }

@@ -159,8 +159,8 @@ proptest! {
         began in ordinary_moment(),
         events in prop::collection::vec((0_u8..6, 0_usize..8, 0_u64..4, 0_u64..400, draws()), 1..60),
     ) {
-        let patience = at_most.map_or(WaitPolicy::Forever, |ms| WaitPolicy::AtMost(Duration::from_millis(ms)));
-        let mut waiting = Waiting::begin(Retry::default(), patience, masters, began);
+        let policy = at_most.map_or(WaitPolicy::Forever, |ms| WaitPolicy::AtMost(Duration::from_millis(ms)));
+        let mut waiting = Waiting::begin(Retry::default(), policy, masters, began);
         let mut now = began;
         waiting.begin_try(now);
         let mut next = waiting.handle_refusal(now, u64::MAX);

@@ -18,15 +18,15 @@ async fn nothing_of_them_stays_behind() {
     let runtime = tokio::runtime::Handle::current();
     let tasks = || runtime.metrics().num_alive_tasks();
     let began = tasks();
-    for spoilt in [false, true] {
+    for with_faults in [false, true] {
         let masters = Redlock::in_memory(5).await.unwrap();
         let other = masters.another().await.unwrap();
-        if spoilt {
+        if with_faults {
             masters.hang(0);
         }
         let guard = masters.lock("a").acquire().await.unwrap();
         assert!(threads() > before);
-        if spoilt {
+        if with_faults {
             masters.fail(1);
         }
         drop((guard, masters, other));

@@ -36,12 +36,12 @@ fn the_readme_tells_the_manifest() {
             )
         })
         .collect();
-    let told: BTreeMap<String, String> = rows_below(&read("docs/library.md"), "## Features")
+    let documented: BTreeMap<String, String> = rows_below(&read("docs/library.md"), "## Features")
         .into_iter()
         .filter_map(|row| Some((backticked(&row[0]).first()?.clone(), row.get(1)?.clone())))
         .collect();
     assert_eq!(
-        told, features,
+        documented, features,
         "the documented feature table (left) is not Cargo.toml's (right)"
     );
 }
@@ -59,16 +59,17 @@ fn the_readme_tells_the_exit_statuses() {
         !numbers.is_empty(),
         "no numbers found in crates/cli/src/exit.rs"
     );
-    let mut told: BTreeSet<String> = rows_below(&read("docs/languages.md"), "| exit status |")
-        .iter()
-        .flat_map(|row| backticked(&row[0]))
-        .collect();
+    let mut documented: BTreeSet<String> =
+        rows_below(&read("docs/languages.md"), "| exit status |")
+            .iter()
+            .flat_map(|row| backticked(&row[0]))
+            .collect();
     assert!(
-        told.remove("128+n"),
+        documented.remove("128+n"),
         "docs/languages.md lacks the status after a signal"
     );
     assert_eq!(
-        told, numbers,
+        documented, numbers,
         "the documented exit statuses (left) are not the command's (right)"
     );
 }
@@ -110,7 +111,7 @@ fn every_guarantee_names_tests_that_exist() {
 
 #[test]
 fn every_tested_case_is_told() {
-    let told: BTreeSet<u32> = rows_below(&read("docs/verification.md"), "| case |")
+    let documented: BTreeSet<u32> = rows_below(&read("docs/verification.md"), "| case |")
         .iter()
         .filter_map(|row| row[0].parse().ok())
         .collect();
@@ -120,12 +121,12 @@ fn every_tested_case_is_told() {
         .collect();
     report(
         &tested
-            .difference(&told)
+            .difference(&documented)
             .map(|case| format!("docs/verification.md: nothing about case {case}, which is tested"))
             .collect::<Vec<_>>(),
     );
     report(
-        &told
+        &documented
             .difference(&tested)
             .map(|case| format!("docs/verification.md: case {case} has no test"))
             .collect::<Vec<_>>(),

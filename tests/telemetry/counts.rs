@@ -1,7 +1,7 @@
 //! Metrics count exactly the events that occurred.
 
-use crate::subscriber::Told;
-use crate::{all_told, connect, ms, secs, watch};
+use crate::subscriber::LoggedEvent;
+use crate::{connect, flush_events, ms, secs, watch};
 use quorumlock::Redlock;
 use quorumlock_masters::{Fleet, MARKER, Relay, Rule};
 
@@ -21,7 +21,7 @@ async fn figures_count_what_happened() {
     let lost = brief.acquire().await.unwrap();
     lost.lost().await;
     drop(lost);
-    all_told(&redlock).await;
+    flush_events(&redlock).await;
 
     let sum = |series: &str| watch.figures.sum(series);
     let check = |series: &str, expected: u32| {
@@ -140,8 +140,8 @@ async fn fences_that_may_repeat_are_counted_and_warned_of() {
     guard.release().await.unwrap();
     let plain = redlock.lock("a").acquire().await.unwrap();
     plain.release().await.unwrap();
-    all_told(&redlock).await;
+    flush_events(&redlock).await;
     assert!(watch.figures.sum("quorumlock_fences_may_repeat_total") == 1.0);
-    let warned = |event: &Told| event.message.contains("may repeat");
-    assert!(watch.heard.on("a").iter().any(warned));
+    let warned = |event: &LoggedEvent| event.message.contains("may repeat");
+    assert!(watch.captured.on("a").iter().any(warned));
 }

@@ -1,23 +1,23 @@
 //! Tracing spans and events over a lock's lifecycle.
 
-use crate::subscriber::Told;
-use crate::{SOON, all_told, connect, ms, secs, watch};
+use crate::subscriber::LoggedEvent;
+use crate::{SOON, connect, flush_events, ms, secs, watch};
 use quorumlock::Loss;
 use quorumlock_masters::{Fleet, eventually};
 use tracing::{Instrument, Level, info_span};
 
-fn field<'a>(event: &'a Told, name: &str) -> &'a str {
+fn field<'a>(event: &'a LoggedEvent, name: &str) -> &'a str {
     event
         .fields
         .get(name)
         .unwrap_or_else(|| panic!("no {name} in {event:?}"))
 }
 
-fn messages(events: &[Told]) -> Vec<&str> {
+fn messages(events: &[LoggedEvent]) -> Vec<&str> {
     events.iter().map(|event| event.message.as_str()).collect()
 }
 
-fn number(event: &Told, name: &str) -> u64 {
+fn number(event: &LoggedEvent, name: &str) -> u64 {
     field(event, name).parse().unwrap()
 }
 
@@ -28,16 +28,16 @@ async fn a_lock_tells_its_life() {
     let redlock = connect(&fleet).await;
     let acquiring = redlock.lock("life").ttl(ms(900)).fenced().acquire();
     let guard = acquiring.instrument(info_span!("request")).await.unwrap();
-    let extended = |event: &Told| event.message == "extended";
+    let extended = |event: &LoggedEvent| event.message == "extended";
     assert!(eventually(SOON, || watch
-        .heard
+        .captured
         .on("life")
         .iter()
         .any(extended)));
     guard.release().await.unwrap();
-    all_told(&redlock).await;
+    flush_events(&redlock).await;
 
-    let spans = watch.heard.spans_on("life");
+    let spans = watch.captured.spans_on("life");
     let [span] = spans.as_slice() else {
         panic!("{spans:?}");
     };
@@ -54,10 +54,10 @@ async fn a_lock_tells_its_life() {
     check("attempts", "1");
     check("outcome", "acquired");
 
-    let events = watch.heard.on("life");
-    let heard = messages(&events);
-    assert_eq!(heard[..3], ["attempt", "held", "extended"]);
-    assert_eq!(heard[heard.len() - 2..], ["hold ended", "released"]);
+    let events = watch.captured.on("life");
+    let captured = messages(&events);
+    assert_eq!(captured[..3], ["attempt", "held", "extended"]);
+    assert_eq!(captured[captured.len() - 2..], ["hold ended", "released"]);
     let attempt = &events[0];
     assert_eq!(attempt.within.as_deref(), Some("acquire"));
     assert_eq!(field(attempt, "attempt"), "1");
@@ -92,10 +92,10 @@ async fn a_refusal_tells_its_votes_and_why_a_master_failed() {
     let redlock = quorumlock::Redlock::connect(fleet.urls()).await.unwrap();
     let error = redlock.lock("taken").wait(ms(500)).acquire().await;
     assert!(error.unwrap_err().is_wait_timeout());
-    all_told(&redlock).await;
+    flush_events(&redlock).await;
 
-    let events = watch.heard.on("taken");
-    let refused: Vec<&Told> = events
+    let events = watch.captured.on("taken");
+    let refused: Vec<&LoggedEvent> = events
         .iter()
         .filter(|event| event.message == "attempt" && field(event, "outcome") == "refused")
         .collect();
@@ -106,7 +106,7 @@ async fn a_refusal_tells_its_votes_and_why_a_master_failed() {
     let reason = field(first, "reason");
     let dead = format!("master 3 ({}) failed: ", fleet[2].address());
     assert!(reason.starts_with(&dead), "{reason}");
-    let span = watch.heard.spans_on("taken").pop().unwrap();
+    let span = watch.captured.spans_on("taken").pop().unwrap();
     assert_eq!(span.fields["outcome"], "gave_up");
     assert!(span.closed && !span.fields.contains_key("lock"), "{span:?}");
     let over = events
@@ -128,8 +128,8 @@ async fn a_dropped_acquisition_closes_its_span() {
     let waiting = redlock.lock("dropped").acquire();
     assert!(tokio::time::timeout(ms(50), waiting).await.is_err());
     holder.release().await.unwrap();
-    all_told(&redlock).await;
-    let spans = watch.heard.spans_on("dropped");
+    flush_events(&redlock).await;
+    let spans = watch.captured.spans_on("dropped");
     assert_eq!(spans.len(), 2);
     assert!(spans.iter().all(|span| span.closed), "{spans:?}");
     assert_eq!(spans[1].fields["outcome"], "dropped");
@@ -152,11 +152,11 @@ async fn a_loss_is_a_warning_with_its_reason() {
     }
     stolen.lost().await;
     drop(stolen);
-    all_told(&redlock).await;
+    flush_events(&redlock).await;
 
     let lost = |resource| {
-        let events = watch.heard.on(resource);
-        let lost = |event: &&Told| event.message == "lost";
+        let events = watch.captured.on(resource);
+        let lost = |event: &&LoggedEvent| event.message == "lost";
         assert_eq!(events.iter().filter(lost).count(), 1, "{events:?}");
         let let_go = events.iter().any(|event| event.message == "hold ended");
         assert!(!let_go, "a lost lock is not let go: {events:?}");
@@ -186,9 +186,9 @@ async fn a_wait_behind_its_own_handle_is_a_warning_after_a_ttl() {
         assert!(again.acquire().await.unwrap_err().held_by_this_handle());
     }
     guard.release().await.unwrap();
-    all_told(&redlock).await;
+    flush_events(&redlock).await;
 
-    let mut events = watch.heard.on("own");
+    let mut events = watch.captured.on("own");
     events.retain(|event| event.level == Level::WARN);
     let [warning] = events.as_slice() else {
         panic!("one wait was longer than its TTL: {events:?}");

@@ -1,6 +1,6 @@
 //! A subscriber that blocks for ever or panics harms no lock (R17).
 
-use crate::subscriber::Harm;
+use crate::subscriber::Misbehaviour;
 use crate::{SOON, Watch, connect, ms, secs, watch};
 use futures_util::{StreamExt, stream};
 use quorumlock::{Loss, Released};
@@ -15,31 +15,31 @@ const MANY: usize = 3_000;
 /// For one that panics: each panic is printed.
 const SOME: usize = 20;
 
-/// The whole life of locks, while every event does harm to the thread that emits it.
-async fn live(watch: Watch, harm: Harm) {
+/// Acquires, extends and releases locks while the subscriber blocks or panics on every event.
+async fn live(watch: Watch, misbehaviour: Misbehaviour) {
     lateness();
     let fleet = Fleet::start(1);
     let redlock = connect(&fleet).await;
-    watch.heard.harm(Some(harm));
+    watch.captured.set_misbehaviour(Some(misbehaviour));
     let kept = redlock.lock("kept").ttl(TTL).acquire().await.unwrap();
     let held_for = Stopwatch::start();
-    assert!(eventually(SOON, || watch.heard.harmed() > 0));
+    assert!(eventually(SOON, || watch.captured.times_misbehaved() > 0));
 
     // Acquire, lose and release locks, then overflow the queue with refusals.
     let brief = redlock.lock("brief").ttl(ms(300)).without_watchdog();
     let brief = brief.acquire().await.unwrap();
-    let told = Stopwatch::start();
+    let stopwatch = Stopwatch::start();
     assert_eq!(brief.lost().await, Loss::Expired);
-    let took = told.elapsed();
+    let took = stopwatch.elapsed();
     assert!(
         took <= ms(300) + crate::support::late(),
         "told after {took:?}"
     );
     let other = redlock.lock("other").acquire().await.unwrap();
     assert_eq!(other.release().await.unwrap(), Released::WasOurs);
-    let refusals = match harm {
-        Harm::Block => MANY,
-        Harm::Panic => SOME,
+    let refusals = match misbehaviour {
+        Misbehaviour::Block => MANY,
+        Misbehaviour::Panic => SOME,
     };
     let attempts = stream::iter(0..refusals).map(|_| redlock.lock("kept").try_acquire());
     assert!(
@@ -58,9 +58,9 @@ async fn live(watch: Watch, harm: Harm) {
 
     let stats = redlock.stats();
     assert_eq!((stats.acquired, stats.lost), (3, 1));
-    if harm == Harm::Panic {
+    if misbehaviour == Misbehaviour::Panic {
         // A subscriber that panicked is called again.
-        watch.heard.harm(None);
+        watch.captured.set_misbehaviour(None);
         let after = redlock.lock("after").acquire().await.unwrap();
         assert_eq!(after.release().await.unwrap(), Released::WasOurs);
     }
@@ -68,15 +68,15 @@ async fn live(watch: Watch, harm: Harm) {
     assert!(redlock.close(secs(1)).await.is_empty());
     let took = closing.elapsed();
     assert!(took < secs(1) + SOON, "closed after {took:?}");
-    match harm {
-        Harm::Block => {
-            let harmed = watch.heard.harmed();
-            assert_eq!(harmed, 1, "one thread is blocked, and no other");
+    match misbehaviour {
+        Misbehaviour::Block => {
+            let times_misbehaved = watch.captured.times_misbehaved();
+            assert_eq!(times_misbehaved, 1, "one thread is blocked, and no other");
             let least = u64::try_from(2 * MANY - ROOM).unwrap();
             assert!(stats.events_dropped >= least, "{stats:?}");
         }
-        Harm::Panic => {
-            let after = watch.heard.on("after");
+        Misbehaviour::Panic => {
+            let after = watch.captured.on("after");
             let held = after.iter().any(|event| event.message == "held");
             assert!(held, "nothing is told after a panic: {after:?}");
         }
@@ -84,12 +84,12 @@ async fn live(watch: Watch, harm: Harm) {
 }
 
 /// On a task of its own: one that waits for the subscriber blocks its thread, not the test.
-async fn survive(harm: Harm) {
+async fn survive(misbehaviour: Misbehaviour) {
     let watch = watch().await;
-    let heard = watch.heard;
-    let living = tokio::spawn(live(watch, harm));
+    let captured = watch.captured;
+    let living = tokio::spawn(live(watch, misbehaviour));
     let lived = tokio::time::timeout(secs(60), living).await;
-    heard.harm(None);
+    captured.set_misbehaviour(None);
     let Ok(lived) = lived else {
         panic!("something waits for the subscriber");
     };
@@ -98,10 +98,10 @@ async fn survive(harm: Harm) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
 async fn a_subscriber_that_blocks_for_ever_harms_no_lock() {
-    survive(Harm::Block).await;
+    survive(Misbehaviour::Block).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
 async fn a_subscriber_that_panics_harms_no_lock() {
-    survive(Harm::Panic).await;
+    survive(Misbehaviour::Panic).await;
 }

@@ -26,7 +26,7 @@ use quorumlock_masters::Fleet;
 use recorder::Figures;
 use std::sync::OnceLock;
 use std::time::Duration;
-use subscriber::Heard;
+use subscriber::Captured;
 use tokio::sync::{Mutex, MutexGuard};
 
 /// Within this time, on a loaded machine, what is due is done.
@@ -34,7 +34,7 @@ pub(crate) const SOON: Duration = secs(5);
 
 /// The telemetry captured during one test.
 pub(crate) struct Watch {
-    pub(crate) heard: &'static Heard,
+    pub(crate) captured: &'static Captured,
     pub(crate) figures: &'static Figures,
     _turn: MutexGuard<'static, ()>,
 }
@@ -42,13 +42,14 @@ pub(crate) struct Watch {
 /// Waits for this test's turn and clears the captured telemetry.
 pub(crate) async fn watch() -> Watch {
     static TURN: Mutex<()> = Mutex::const_new(());
-    static WATCHERS: OnceLock<(&'static Heard, &'static Figures)> = OnceLock::new();
+    static WATCHERS: OnceLock<(&'static Captured, &'static Figures)> = OnceLock::new();
     let turn = TURN.lock().await;
-    let (heard, figures) = *WATCHERS.get_or_init(|| (subscriber::install(), recorder::install()));
-    heard.forget();
+    let (captured, figures) =
+        *WATCHERS.get_or_init(|| (subscriber::install(), recorder::install()));
+    captured.forget();
     figures.forget();
     Watch {
-        heard,
+        captured,
         figures,
         _turn: turn,
     }
@@ -60,7 +61,7 @@ pub(crate) async fn connect(fleet: &Fleet) -> Redlock {
 }
 
 /// Closes the handle, which flushes pending telemetry.
-pub(crate) async fn all_told(redlock: &Redlock) {
+pub(crate) async fn flush_events(redlock: &Redlock) {
     let left = redlock.close(SOON).await;
     assert!(left.is_empty(), "{left:?}");
 }

@@ -54,14 +54,18 @@ async fn the_page_tells_every_figure() {
         names(described.keys().collect()),
         "the page (left) and what is described (right)"
     );
-    for (name, told) in &described {
+    for (name, description) in &described {
         let (kind, shown, _) = &rows[name];
         assert_eq!(
             (kind.as_str(), shown.as_str()),
-            (told.kind, unit(told.unit)),
+            (description.kind, unit(description.unit)),
             "{name}"
         );
-        assert!(told.text.ends_with('.'), "{name}: {}", told.text);
+        assert!(
+            description.text.ends_with('.'),
+            "{name}: {}",
+            description.text
+        );
     }
     let labels = watch.figures.labels();
     assert!(labels.len() >= 8, "{labels:?}");

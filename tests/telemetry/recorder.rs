@@ -62,10 +62,10 @@ impl Figures {
 
     fn describe(&self, name: &KeyName, kind: &'static str, unit: Option<Unit>, text: &str) {
         let text = text.to_owned();
-        let told = Description { kind, unit, text };
+        let description = Description { kind, unit, text };
         self.lock()
             .descriptions
-            .insert(name.as_str().to_owned(), told);
+            .insert(name.as_str().to_owned(), description);
     }
 
     fn register(&'static self, key: &Key) -> Arc<Series> {

@@ -1,6 +1,6 @@
 //! Passwords appear in no span, event or metric (case 35).
 
-use crate::{all_told, ms, secs, watch};
+use crate::{flush_events, ms, secs, watch};
 use quorumlock::Redlock;
 use quorumlock_masters::{Fleet, ScriptedMaster, Server};
 
@@ -43,9 +43,9 @@ async fn case_35_no_password_in_spans_events_and_figures() {
     ];
     let unusable = Redlock::connect(urls).await.unwrap();
     unusable.lock("secret").try_acquire().await.unwrap_err();
-    all_told(&unusable).await;
+    flush_events(&unusable).await;
 
-    let text = watch.heard.text();
+    let text = watch.captured.text();
     assert!(
         text.contains("not acquired") && text.contains("master 3 ("),
         "{text}"

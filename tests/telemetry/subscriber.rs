@@ -14,7 +14,7 @@ type Fields = BTreeMap<String, String>;
 
 /// An event, as it was emitted.
 #[derive(Clone, Debug)]
-pub(crate) struct Told {
+pub(crate) struct LoggedEvent {
     pub(crate) message: String,
     pub(crate) level: Level,
     pub(crate) fields: Fields,
@@ -25,7 +25,7 @@ pub(crate) struct Told {
 
 /// A span, as it was opened, filled and closed.
 #[derive(Clone, Debug)]
-pub(crate) struct Spanned {
+pub(crate) struct LoggedSpan {
     id: u64,
     pub(crate) name: String,
     pub(crate) fields: Fields,
@@ -35,58 +35,57 @@ pub(crate) struct Spanned {
 
 /// How the subscriber misbehaves on an event about a resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Harm {
+pub(crate) enum Misbehaviour {
     Block,
     Panic,
 }
 
 #[derive(Default)]
-pub(crate) struct Heard {
+pub(crate) struct Captured {
     state: Mutex<State>,
     changed: Condvar,
 }
 
 #[derive(Default)]
 struct State {
-    events: Vec<Told>,
-    spans: Vec<Spanned>,
-    harm: Option<Harm>,
-    /// How often it was done.
-    harmed: usize,
+    events: Vec<LoggedEvent>,
+    spans: Vec<LoggedSpan>,
+    misbehaviour: Option<Misbehaviour>,
+    times_misbehaved: usize,
 }
 
-impl Heard {
+impl Captured {
     pub(crate) fn forget(&self) {
         *self.lock() = State::default();
         self.changed.notify_all();
     }
 
     /// Sets the misbehaviour for later events; `None` unblocks a blocked thread.
-    pub(crate) fn harm(&self, harm: Option<Harm>) {
-        self.lock().harm = harm;
+    pub(crate) fn set_misbehaviour(&self, misbehaviour: Option<Misbehaviour>) {
+        self.lock().misbehaviour = misbehaviour;
         self.changed.notify_all();
     }
 
-    pub(crate) fn harmed(&self) -> usize {
-        self.lock().harmed
+    pub(crate) fn times_misbehaved(&self) -> usize {
+        self.lock().times_misbehaved
     }
 
     /// The events on a resource, in order.
-    pub(crate) fn on(&self, resource: &str) -> Vec<Told> {
+    pub(crate) fn on(&self, resource: &str) -> Vec<LoggedEvent> {
         let shown = format!("{resource:?}");
         let events = self.lock().events.clone();
-        let on = |event: &Told| event.fields.get("resource") == Some(&shown);
+        let on = |event: &LoggedEvent| event.fields.get("resource") == Some(&shown);
         events.into_iter().filter(on).collect()
     }
 
-    pub(crate) fn events(&self) -> Vec<Told> {
+    pub(crate) fn events(&self) -> Vec<LoggedEvent> {
         self.lock().events.clone()
     }
 
-    pub(crate) fn spans_on(&self, resource: &str) -> Vec<Spanned> {
+    pub(crate) fn spans_on(&self, resource: &str) -> Vec<LoggedSpan> {
         let shown = format!("{resource:?}");
         let spans = self.lock().spans.clone();
-        let on = |span: &Spanned| span.fields.get("resource") == Some(&shown);
+        let on = |span: &LoggedSpan| span.fields.get("resource") == Some(&shown);
         spans.into_iter().filter(on).collect()
     }
 
@@ -102,18 +101,20 @@ impl Heard {
 
     fn suffer(&self) {
         let mut state = self.lock();
-        let Some(harm) = state.harm else { return };
-        state.harmed += 1;
-        match harm {
-            Harm::Block => {
-                let blocks = |state: &mut State| state.harm == Some(Harm::Block);
+        let Some(misbehaviour) = state.misbehaviour else {
+            return;
+        };
+        state.times_misbehaved += 1;
+        match misbehaviour {
+            Misbehaviour::Block => {
+                let blocks = |state: &mut State| state.misbehaviour == Some(Misbehaviour::Block);
                 drop(
                     self.changed
                         .wait_while(state, blocks)
                         .unwrap_or_else(PoisonError::into_inner),
                 );
             }
-            Harm::Panic => {
+            Misbehaviour::Panic => {
                 drop(state);
                 panic!("the subscriber panics, as it was asked to");
             }
@@ -122,14 +123,14 @@ impl Heard {
 }
 
 /// Makes it the subscriber of this process.
-pub(crate) fn install() -> &'static Heard {
-    let heard: &'static Heard = Box::leak(Box::default());
-    let subscriber = Registry::default().with(Listener(heard));
+pub(crate) fn install() -> &'static Captured {
+    let captured: &'static Captured = Box::leak(Box::default());
+    let subscriber = Registry::default().with(Listener(captured));
     tracing::subscriber::set_global_default(subscriber).unwrap();
-    heard
+    captured
 }
 
-struct Listener(&'static Heard);
+struct Listener(&'static Captured);
 
 impl<S> Layer<S> for Listener
 where
@@ -139,14 +140,14 @@ where
         let parent = context.span(id).and_then(|span| span.parent());
         let mut fields = Collected::default();
         attributes.record(&mut fields);
-        self.0.lock().spans.push(Spanned {
+        self.0.lock().spans.push(LoggedSpan {
             id: id.into_u64(),
             name: attributes.metadata().name().to_owned(),
             fields: fields.0,
             parent: parent.map(|parent| parent.name().to_owned()),
             closed: false,
         });
-        if self.0.lock().harm == Some(Harm::Panic) {
+        if self.0.lock().misbehaviour == Some(Misbehaviour::Panic) {
             self.0.suffer();
         }
     }
@@ -155,7 +156,7 @@ where
         let mut fields = Collected::default();
         values.record(&mut fields);
         let mut state = self.0.lock();
-        let open = |span: &&mut Spanned| span.id == id.into_u64() && !span.closed;
+        let open = |span: &&mut LoggedSpan| span.id == id.into_u64() && !span.closed;
         if let Some(span) = state.spans.iter_mut().rev().find(open) {
             span.fields.extend(fields.0);
         }
@@ -165,7 +166,7 @@ where
         let mut fields = Collected::default();
         event.record(&mut fields);
         let thread = std::thread::current();
-        self.0.lock().events.push(Told {
+        self.0.lock().events.push(LoggedEvent {
             message: fields.0.remove("message").unwrap_or_default(),
             level: *event.metadata().level(),
             fields: fields.0,
@@ -177,7 +178,7 @@ where
 
     fn on_close(&self, id: Id, _: Context<'_, S>) {
         let mut state = self.0.lock();
-        let open = |span: &&mut Spanned| span.id == id.into_u64() && !span.closed;
+        let open = |span: &&mut LoggedSpan| span.id == id.into_u64() && !span.closed;
         if let Some(span) = state.spans.iter_mut().rev().find(open) {
             span.closed = true;
         }

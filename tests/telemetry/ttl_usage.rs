@@ -1,6 +1,6 @@
 //! The warning that locks are held for too great a share of their TTL.
 
-use crate::{all_told, ms, watch};
+use crate::{flush_events, ms, watch};
 use quorumlock::Redlock;
 use quorumlock_masters::Fleet;
 use tracing::Level;
@@ -25,8 +25,8 @@ async fn warnings(percent: Option<u32>) -> (Vec<u32>, Option<u32>) {
         }
         guard.release().await.unwrap();
     }
-    all_told(&redlock).await;
-    let events = watch.heard.events();
+    flush_events(&redlock).await;
+    let events = watch.captured.events();
     let warned = events
         .iter()
         .filter(|event| event.fields.contains_key("p99_percent"));

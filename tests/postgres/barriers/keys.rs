@@ -201,8 +201,8 @@ async fn wrong_use_is_told_and_leaves_nothing() {
 
     let odd = client.transaction().await.unwrap();
     let refused = barriers::once(&odd, "a\0b", "p").await.unwrap_err();
-    let told = refused.to_string();
-    assert!(told.contains("invalid byte sequence"), "{told}");
+    let reported = refused.to_string();
+    assert!(reported.contains("invalid byte sequence"), "{reported}");
     odd.rollback().await.unwrap();
 
     for (makes, says) in [

@@ -13,7 +13,7 @@ const LOCKS_A_CUT: u32 = 4;
 
 /// State shared by the clients and the code that disconnects them.
 #[derive(Default)]
-struct Pace {
+struct Progress {
     /// The number of released locks.
     locks: AtomicU32,
     cuts: AtomicU32,
@@ -26,9 +26,9 @@ struct Cutter {
 }
 
 impl Cutter {
-    fn start(relays: Vec<Arc<Relay>>, every: Duration, pace: &Arc<Pace>) -> Self {
+    fn start(relays: Vec<Arc<Relay>>, every: Duration, progress: &Arc<Progress>) -> Self {
         let end = Arc::new(AtomicBool::new(false));
-        let (ended, pace) = (Arc::clone(&end), Arc::clone(pace));
+        let (ended, progress) = (Arc::clone(&end), Arc::clone(progress));
         let thread = thread::spawn(move || {
             let mut cuts = 0;
             for relay in relays.iter().cycle() {
@@ -40,9 +40,10 @@ impl Cutter {
                 let how = [Close::Finish, Close::Reset][usize::from(cuts % 2 == 1)];
                 relay.cut(how);
                 cuts += 1;
-                pace.cuts.store(cuts, Ordering::Relaxed);
-                let enough = pace.locks.load(Ordering::Relaxed) + LOCKS_A_CUT;
-                while pace.locks.load(Ordering::Relaxed) < enough && !ended.load(Ordering::Relaxed)
+                progress.cuts.store(cuts, Ordering::Relaxed);
+                let enough = progress.locks.load(Ordering::Relaxed) + LOCKS_A_CUT;
+                while progress.locks.load(Ordering::Relaxed) < enough
+                    && !ended.load(Ordering::Relaxed)
                 {
                     pause(ms(1));
                 }
@@ -122,8 +123,8 @@ async fn case_18_a_master_that_breaks_off_again_and_again_costs_no_attempt() {
     let relays = relays(&fleet);
     let urls = [fleet[0].url(), fleet[1].url(), relays[2].url()];
     let redlock = connect(&urls).await;
-    let pace = Arc::new(Pace::default());
-    let cutter = Cutter::start(vec![Arc::clone(&relays[2])], ms(10), &pace);
+    let progress = Arc::new(Progress::default());
+    let cutter = Cutter::start(vec![Arc::clone(&relays[2])], ms(10), &progress);
     let watch = Stopwatch::start();
     let mut cycles = 0;
     while watch.elapsed() < secs(4) || cycles < 100 {
@@ -136,7 +137,7 @@ async fn case_18_a_master_that_breaks_off_again_and_again_costs_no_attempt() {
         } else {
             assert_eq!(release(&guard).await, Released::WasOurs, "cycle {cycles}");
         }
-        pace.locks.fetch_add(1, Ordering::Relaxed);
+        progress.locks.fetch_add(1, Ordering::Relaxed);
         cycles += 1;
     }
     assert!(cutter.stop() > 20, "it was hardly unsteady");
@@ -144,10 +145,10 @@ async fn case_18_a_master_that_breaks_off_again_and_again_costs_no_attempt() {
 }
 
 /// Back-to-back cycles while connections break in turn. A leaked key would block them for 30 s.
-async fn cycles(redlock: Redlock, resource: String, least: Duration, pace: Arc<Pace>) {
+async fn cycles(redlock: Redlock, resource: String, least: Duration, progress: Arc<Progress>) {
     let watch = Stopwatch::start();
     let mut cycles = 0;
-    let enough = || pace.cuts.load(Ordering::Relaxed) > 50;
+    let enough = || progress.cuts.load(Ordering::Relaxed) > 50;
     while watch.elapsed() < least || cycles < 10 || !enough() {
         let lock = redlock.lock(&resource).wait(secs(8));
         let guard = lock.acquire().await.unwrap_or_else(|error| {
@@ -157,7 +158,7 @@ async fn cycles(redlock: Redlock, resource: String, least: Duration, pace: Arc<P
             0 => drop(guard),
             _ => drop(release(&guard).await),
         }
-        pace.locks.fetch_add(1, Ordering::Relaxed);
+        progress.locks.fetch_add(1, Ordering::Relaxed);
         cycles += 1;
     }
 }
@@ -168,15 +169,15 @@ async fn case_18_masters_that_all_break_off_in_turn_leave_no_ghost() {
     let relays = relays(&fleet);
     let urls: Vec<_> = relays.iter().map(|relay| relay.url()).collect();
     let redlock = connect(&urls).await;
-    let pace = Arc::new(Pace::default());
-    let cutter = Cutter::start(relays.clone(), ms(15), &pace);
+    let progress = Arc::new(Progress::default());
+    let cutter = Cutter::start(relays.clone(), ms(15), &progress);
     let task = |task| {
         let resource = format!("a{task}");
         tokio::spawn(cycles(
             redlock.clone(),
             resource,
             secs(5),
-            Arc::clone(&pace),
+            Arc::clone(&progress),
         ))
     };
     let tasks: Vec<_> = (0..6).map(task).collect();

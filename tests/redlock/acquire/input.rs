@@ -28,8 +28,9 @@ impl Watched {
         guard.release().await.unwrap();
         let token = guard.token();
         for master in &self.masters {
-            let told = master.wait_for(SOON, |sent| sent.name() == "EVAL" && sent.mentions(token));
-            assert!(told.is_some(), "the witness itself must be seen");
+            let reported =
+                master.wait_for(SOON, |sent| sent.name() == "EVAL" && sent.mentions(token));
+            assert!(reported.is_some(), "the witness itself must be seen");
             let commands = master.commands();
             let greetings = ["HELLO", "CLIENT", "INFO"];
             let foreign: Vec<_> = commands

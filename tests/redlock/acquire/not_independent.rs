@@ -129,9 +129,9 @@ async fn case_33_a_master_that_becomes_a_replica_stops_nothing() {
     assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
     fleet[2].kill();
     let error = redlock.lock("a").try_acquire().await.unwrap_err();
-    let told = faults(&error)[1];
+    let reported = faults(&error)[1];
     assert!(
-        matches!(told, Some(FaultKind::ReadOnly | FaultKind::Replica)),
+        matches!(reported, Some(FaultKind::ReadOnly | FaultKind::Replica)),
         "{error}"
     );
     fleet.assert_no_key("a", SOON);

@@ -114,11 +114,11 @@ async fn case_35_no_password_where_it_is_wrong_or_the_master_unusable() {
 async fn case_35_no_beginning_of_a_password_that_a_server_cuts() {
     let master = ScriptedMaster::start();
     let long = SECRET.repeat(20);
-    let told = format!("'3' 'AUTH' 'u' '{}", &long[..long.len() - 10]);
+    let echoed = format!("'3' 'AUTH' 'u' '{}", &long[..long.len() - 10]);
     master.reply_to(
         "HELLO",
         Fault::error(format!(
-            "ERR unknown command 'HELLO', with args beginning with: {told}' "
+            "ERR unknown command 'HELLO', with args beginning with: {echoed}' "
         )),
     );
     let redlock = connect(&[format!("redis://u:{long}@{}", master.address())]).await;

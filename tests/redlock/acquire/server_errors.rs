@@ -21,8 +21,8 @@ async fn case_36_full_memory_stops_acquiring_but_neither_extension_nor_release()
     let error = redlock.lock("c").try_acquire().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unreachable, "{error}");
     assert!(error.failed() >= 2, "{error}");
-    for told in faults(&error).into_iter().flatten() {
-        assert_eq!(told, FaultKind::OutOfMemory, "{error}");
+    for reported in faults(&error).into_iter().flatten() {
+        assert_eq!(reported, FaultKind::OutOfMemory, "{error}");
     }
     let before = by_hand.remaining();
     by_hand.extend(secs(50)).await.unwrap();
@@ -66,17 +66,17 @@ async fn case_36_a_script_without_the_right_to_delete_is_no_permission() {
     let error = guard.release().await.unwrap_err();
     assert!(watch.elapsed() < secs(2), "{:?}", watch.elapsed());
     assert_eq!(error.kind(), ErrorKind::Unreachable, "{error}");
-    for told in faults(&error) {
+    for reported in faults(&error) {
         assert!(
-            matches!(told, Some(FaultKind::NoPermission | FaultKind::Timeout)),
+            matches!(reported, Some(FaultKind::NoPermission | FaultKind::Timeout)),
             "{error}"
         );
     }
-    let told = |index| fault(&error, index).map(ToString::to_string);
-    let told: Vec<_> = (0..3).filter_map(told).collect();
+    let reported = |index| fault(&error, index).map(ToString::to_string);
+    let reported: Vec<_> = (0..3).filter_map(reported).collect();
     // Redis and Valkey put it differently.
     let says_why = |text: &&String| text.contains("script");
-    assert!(told.iter().filter(says_why).count() >= 2, "{error}");
+    assert!(reported.iter().filter(says_why).count() >= 2, "{error}");
     assert!(!guard.is_held(), "let go, whatever the masters say");
     // A rejected release is retried in the background, and succeeds once it is permitted.
     for server in fleet.iter() {
@@ -95,9 +95,9 @@ async fn case_36_a_script_without_the_right_to_extend_undoes_nothing() {
     let guard = lock.without_watchdog().acquire().await.unwrap();
     let error = guard.extend(secs(30)).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unreachable, "{error}");
-    let told = faults(&error);
-    let forbidden = |told: &&Option<FaultKind>| **told == Some(FaultKind::NoPermission);
-    assert!(told.iter().filter(forbidden).count() >= 2, "{error}");
+    let reported = faults(&error);
+    let forbidden = |reported: &&Option<FaultKind>| **reported == Some(FaultKind::NoPermission);
+    assert!(reported.iter().filter(forbidden).count() >= 2, "{error}");
     assert!(guard.is_held() && guard.remaining() > secs(10));
     assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
     fleet.assert_no_key("a", SOON);

@@ -30,15 +30,15 @@ pub(crate) async fn waits_for_the_holder(backend: &Backend) {
     let refused = other.lock("awaited").wait(ms(500)).acquire().await;
     let refused = refused.unwrap_err();
     assert!(refused.is_wait_timeout() && refused.is_held(), "{refused}");
-    let told = Arc::new(AtomicU32::new(0));
-    let count = Arc::clone(&told);
+    let reported = Arc::new(AtomicU32::new(0));
+    let count = Arc::clone(&reported);
     let lock = other.lock("awaited").on_refusal(move |refused| {
         assert!(refused.is_held(), "{refused}");
         count.fetch_add(1, Ordering::Relaxed);
     });
     let waiter = tokio::spawn(lock.acquire());
     let heard = async {
-        while told.load(Ordering::Relaxed) == 0 {
+        while reported.load(Ordering::Relaxed) == 0 {
             tokio::time::sleep(ms(1)).await;
         }
     };

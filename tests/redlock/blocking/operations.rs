@@ -189,8 +189,8 @@ fn who_waits_for_loss_is_told_of_the_release() {
     let redlock = connect(&fleet);
     let guard = redlock.lock("a").acquire().unwrap();
     let view = guard.held().clone();
-    let (told, heard) = mpsc::channel();
-    let waiting = thread::spawn(move || told.send((view.lost(), view.is_held())).unwrap());
+    let (sender, heard) = mpsc::channel();
+    let waiting = thread::spawn(move || sender.send((view.lost(), view.is_held())).unwrap());
     let watch = Stopwatch::start();
     assert!(heard.recv_timeout(ms(100)).is_err());
     guard.release().unwrap();

@@ -3,7 +3,7 @@
 //! On a connection, only deletes may follow a token's first delete. A relay observes commands with
 //! some delay, so comparisons with the end of a hold allow a slack of [`late`].
 
-use super::{Deed, Dice, deed, eventually, ms, token, words_of};
+use super::{Dice, Operation, eventually, ms, operation, token, words_of};
 use crate::support::late;
 use quorumlock::{Guard, Redlock};
 use quorumlock_masters::{Fleet, Relay, Rule, lateness};
@@ -64,9 +64,9 @@ impl Site {
                 let mut tokens: BTreeMap<String, Vec<Seen>> = BTreeMap::new();
                 for request in relay.log() {
                     let words = words_of(&request);
-                    if let Some(deed) = deed(&words) {
+                    if let Some(operation) = operation(&words) {
                         let seen = Seen {
-                            deed,
+                            operation,
                             connection: request.connection,
                             at: request.at,
                         };
@@ -84,7 +84,7 @@ impl Site {
 
 #[derive(Clone, Copy, Debug)]
 struct Seen {
-    deed: Deed,
+    operation: Operation,
     connection: u64,
     at: Duration,
 }
@@ -93,7 +93,7 @@ struct Seen {
 fn assert_order(token: &str, seen: &[Seen]) {
     let mut deleting = Vec::new();
     for part in seen {
-        if part.deed == Deed::Delete {
+        if part.operation == Operation::Delete {
             deleting.push(part.connection);
         } else {
             assert!(!deleting.contains(&part.connection), "{token}: {seen:#?}");
@@ -117,12 +117,12 @@ async fn case_09_case_23_no_set_follows_the_end_of_its_attempt() {
             .ttl(TTL)
             .without_watchdog();
         // Some attempts run to the end, however slow the machine is.
-        let patience = if round % 16 == 0 {
+        let cancel_after = if round % 16 == 0 {
             super::SOON
         } else {
             Duration::from_micros(dice.below(20_000))
         };
-        match tokio::time::timeout(patience, lock.acquire()).await {
+        match tokio::time::timeout(cancel_after, lock.acquire()).await {
             Ok(guard) => {
                 won += 1;
                 drop(guard.unwrap());
@@ -137,13 +137,17 @@ async fn case_09_case_23_no_set_follows_the_end_of_its_attempt() {
     for tokens in site.seen() {
         for (token, seen) in tokens {
             assert_order(&token, &seen);
-            let count = |deed| seen.iter().filter(|part| part.deed == deed).count();
-            assert!(count(Deed::Set) <= 1, "{token}: {seen:#?}");
+            let count = |operation| {
+                seen.iter()
+                    .filter(|part| part.operation == operation)
+                    .count()
+            };
+            assert!(count(Operation::Set) <= 1, "{token}: {seen:#?}");
             assert!(
-                count(Deed::Delete) >= count(Deed::Set),
+                count(Operation::Delete) >= count(Operation::Set),
                 "{token}: {seen:#?}"
             );
-            sets += count(Deed::Set);
+            sets += count(Operation::Set);
         }
     }
     assert!(sets > 100, "{sets}");
@@ -231,16 +235,23 @@ fn assert_nothing_after(site: &Site, ended: &[Ended], quiet: &[Duration]) {
         for Ended { token, at } in ended {
             let seen = tokens.get(token).map(Vec::as_slice).unwrap_or_default();
             assert_order(token, seen);
-            for part in seen.iter().filter(|part| part.deed != Deed::Delete) {
+            for part in seen
+                .iter()
+                .filter(|part| part.operation != Operation::Delete)
+            {
                 let late = part.at.saturating_sub(at[relay]);
                 assert!(
                     late <= self::late(),
                     "{late:?} after the end of {token}: {part:?} in {seen:#?}"
                 );
             }
-            let count = |deed| seen.iter().filter(|part| part.deed == deed).count();
-            extensions += count(Deed::Extend);
-            heals += count(Deed::Set).saturating_sub(1);
+            let count = |operation| {
+                seen.iter()
+                    .filter(|part| part.operation == operation)
+                    .count()
+            };
+            extensions += count(Operation::Extend);
+            heals += count(Operation::Set).saturating_sub(1);
         }
         let after = |part: &&Seen| part.at > quiet[relay] + late();
         let late: Vec<_> = tokens.values().flatten().filter(after).collect();

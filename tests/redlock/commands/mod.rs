@@ -26,20 +26,20 @@ impl Dice {
 
 /// What a command of ours does to a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Deed {
+enum Operation {
     Set,
     Extend,
     Delete,
 }
 
 /// Reads a command as one of ours; none if it is another.
-fn deed(args: &[String]) -> Option<Deed> {
+fn operation(args: &[String]) -> Option<Operation> {
     let script = args.get(1).map_or("", String::as_str);
     match args.first()?.to_ascii_uppercase().as_str() {
-        "SET" => Some(Deed::Set),
-        "DELIFEQ" | "DELEX" => Some(Deed::Delete),
-        "EVAL" if script.contains("PEXPIRE") => Some(Deed::Extend),
-        "EVAL" if script.contains("DEL") => Some(Deed::Delete),
+        "SET" => Some(Operation::Set),
+        "DELIFEQ" | "DELEX" => Some(Operation::Delete),
+        "EVAL" if script.contains("PEXPIRE") => Some(Operation::Extend),
+        "EVAL" if script.contains("DEL") => Some(Operation::Delete),
         _ => None,
     }
 }

@@ -1,6 +1,6 @@
 //! MONITOR on every kind of server: which commands an acquisition, an extension and a release are.
 
-use super::{Deed, Sent, deed, eventually, from_clients, ms, token};
+use super::{Operation, Sent, eventually, from_clients, ms, operation, token};
 use crate::support::flavours;
 use quorumlock::{Guard, Redlock, Released};
 use quorumlock_masters::{Flavour, Fleet, Monitor, Server};
@@ -89,7 +89,11 @@ fn own(monitor: &Monitor) -> Vec<Vec<String>> {
     };
     let (own, others): (Vec<_>, Vec<_>) = sent.into_iter().partition(|sent| sent.from == set.from);
     for other in without_news(others) {
-        assert_eq!(deed(&other.words), Some(Deed::Delete), "{other:?}");
+        assert_eq!(
+            operation(&other.words),
+            Some(Operation::Delete),
+            "{other:?}"
+        );
     }
     without_news(own)
         .into_iter()
@@ -159,7 +163,7 @@ async fn an_acquisition_is_one_set_and_a_release_one_command() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_a_release_tells_those_who_wait_and_once() {
     on_all(|watched| async move {
-        let told = || {
+        let reported = || {
             let news = |monitor: &Monitor| monitor.lines_of("PUBLISH").len();
             watched.monitors.iter().map(news).collect::<Vec<_>>()
         };
@@ -173,8 +177,8 @@ async fn only_a_release_tells_those_who_wait_and_once() {
             } else {
                 assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
             }
-            let all = || told().iter().all(|count| *count >= releases);
-            assert!(eventually(all).await, "{:?}", told());
+            let all = || reported().iter().all(|count| *count >= releases);
+            assert!(eventually(all).await, "{:?}", reported());
         }
         // Two masters have a foreign key, so the third one's grant is rolled back.
         for server in &watched.fleet[..2] {
@@ -187,7 +191,7 @@ async fn only_a_release_tells_those_who_wait_and_once() {
             server.command(&["DEL", "k"]).unwrap();
         }
         assert!(watched.client.close(ms(2_000)).await.is_empty());
-        assert_eq!(told(), [3, 3, 3]);
+        assert_eq!(reported(), [3, 3, 3]);
         watched.fleet.assert_no_key("k", ms(1_000));
     })
     .await;
@@ -250,7 +254,7 @@ async fn cycles_are_sets_and_deletes_in_turn() {
                 .filter(|(_, words)| words[0] == "SET")
             {
                 let next = &commands[place + 1];
-                assert_eq!(deed(next), Some(Deed::Delete), "{commands:#?}");
+                assert_eq!(operation(next), Some(Operation::Delete), "{commands:#?}");
                 assert_eq!(token(next), token(command), "{commands:#?}");
                 sets += 1;
             }

@@ -62,10 +62,11 @@ async fn case_36_each_of_the_least_rights_is_needed_and_missed_by_name() {
                 .collect();
             let site = site(&flavour, 1, &rights);
             let error = first_error(&site).await;
-            let told = faults(&error);
+            let reported = faults(&error);
             assert!(
-                !told.is_empty() && told.iter().all(|kind| *kind == FaultKind::NoPermission),
-                "{flavour:?} without {missing}: {told:?}, {error}"
+                !reported.is_empty()
+                    && reported.iter().all(|kind| *kind == FaultKind::NoPermission),
+                "{flavour:?} without {missing}: {reported:?}, {error}"
             );
             site.delete(site.all(), "a");
         }
@@ -102,10 +103,10 @@ async fn case_36_the_rights_of_fencing_are_missed_by_name() {
             let site = site(&flavour, 3, &rights);
             let client = site.client().await;
             let error = client.lock("a").fenced().acquire().await.unwrap_err();
-            let told = faults(&error);
+            let reported = faults(&error);
             assert!(
-                told.len() > 1 && told.iter().all(|kind| *kind == FaultKind::NoPermission),
-                "{flavour:?} without {missing}: {told:?}, {error}"
+                reported.len() > 1 && reported.iter().all(|kind| *kind == FaultKind::NoPermission),
+                "{flavour:?} without {missing}: {reported:?}, {error}"
             );
             let guard = client.lock("a").acquire().await.unwrap();
             guard.release().await.unwrap();

@@ -8,9 +8,9 @@ use quorumlock::{ErrorKind, Redlock};
 use quorumlock_masters::{Fleet, Server, Stopwatch, eventually, lateness, pause};
 use std::time::Duration;
 
-const PATIENCE: Duration = ms(300);
+const WAIT_LIMIT: Duration = ms(300);
 
-/// A handle that pauses for a second between attempts, far beyond the patience.
+/// A handle that pauses for a second between attempts, far beyond the wait limit.
 async fn connect(urls: Vec<String>) -> Redlock {
     let builder = Redlock::builder().masters(urls).retry(ms(1_000), ms(1_000));
     builder.connect().await.unwrap()
@@ -22,7 +22,7 @@ async fn gives_up_in_time(redlock: &Redlock) -> quorumlock::Error {
     let mut times = Vec::new();
     for _ in 0..5 {
         let watch = Stopwatch::start();
-        let error = redlock.lock("a").wait(PATIENCE).acquire().await;
+        let error = redlock.lock("a").wait(WAIT_LIMIT).acquire().await;
         times.push(watch.elapsed());
         last = Some(error.unwrap_err());
     }
@@ -89,7 +89,7 @@ fn case_25_the_last_try_wins_what_became_free() {
             let guard = holder.lock("a").acquire().await.unwrap();
             fleet.assert_key_on_all("a", SOON);
             let watch = Stopwatch::start();
-            let waiter = tokio::spawn(redlock.lock("a").wait(PATIENCE).acquire());
+            let waiter = tokio::spawn(redlock.lock("a").wait(WAIT_LIMIT).acquire());
             tokio::time::sleep(ms(100)).await;
             drop(guard);
             // A busy machine may be late for a last try of 10 ms.

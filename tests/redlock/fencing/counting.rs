@@ -141,19 +141,19 @@ async fn a_counter_that_cannot_count_grants_nothing() {
                 .unwrap()
                 .unwrap_err();
             assert_eq!(error.kind(), ErrorKind::Unreachable, "{error}");
-            let spoilt = error.masters().iter().take(2).map(|of| match of.answer() {
+            let kinds = error.masters().iter().take(2).map(|of| match of.answer() {
                 Answer::Failed(fault) => Some(fault.kind()),
                 _ => None,
             });
             assert!(
-                spoilt.flatten().any(|kind| kind == FaultKind::BadCounter),
+                kinds.flatten().any(|kind| kind == FaultKind::BadCounter),
                 "{error}"
             );
             assert_no_locks(&fleet, SOON);
         }
         // A minority of such masters is tolerated.
-        let mend = ["DEL", &*key];
-        drop(fleet[0].command(&mend).unwrap());
+        let delete_counter = ["DEL", &*key];
+        drop(fleet[0].command(&delete_counter).unwrap());
         let guard = redlock
             .lock(name)
             .fenced()
@@ -163,7 +163,7 @@ async fn a_counter_that_cannot_count_grants_nothing() {
             .unwrap();
         assert!(guard.is_held());
         guard.release().await.unwrap();
-        drop(fleet[1].command(&mend).unwrap());
+        drop(fleet[1].command(&delete_counter).unwrap());
         assert_no_locks(&fleet, SOON);
     };
     check("a", "RPUSH", "x").await;

@@ -141,8 +141,8 @@ async fn drops(redlock: Redlock, fleet: Arc<Fleet>, lane: u64) -> u32 {
         let outcome = if draw.below(2) == 0 {
             drop_after(1 + draw.below(6), acquiring).await
         } else {
-            let patience = Duration::from_micros(draw.below(2_500));
-            tokio::time::timeout(patience, acquiring).await.ok()
+            let cancel_after = Duration::from_micros(draw.below(2_500));
+            tokio::time::timeout(cancel_after, acquiring).await.ok()
         };
         dropped += u32::from(outcome.is_none());
         drop(outcome);

@@ -64,8 +64,8 @@ async fn closing_ends_a_wait() {
     let waiter = tokio::spawn(redlock.lock("a").acquire());
     tokio::time::sleep(ms(100)).await;
     assert!(redlock.close(ms(500)).await.is_empty());
-    let told = tokio::time::timeout(ms(1_000), waiter).await.unwrap();
-    let error = told.unwrap().unwrap_err();
+    let reported = tokio::time::timeout(ms(1_000), waiter).await.unwrap();
+    let error = reported.unwrap().unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Closed, "{error}");
     let_go(&holder).await;
     network.assert_no_key("a", SOON);

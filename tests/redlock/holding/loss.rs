@@ -12,7 +12,7 @@ const TIMEOUT: Duration = ms(100);
 
 /// The fault injected into two of three masters.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Blow {
+enum Failure {
     Stopped,
     Killed,
     Stolen,
@@ -22,44 +22,44 @@ enum Blow {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_12_two_of_three_are_stopped() {
-    two_of_three(Blow::Stopped).await;
+    two_of_three(Failure::Stopped).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_12_two_of_three_are_killed() {
-    two_of_three(Blow::Killed).await;
+    two_of_three(Failure::Killed).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_12_two_of_three_are_stolen() {
-    two_of_three(Blow::Stolen).await;
+    two_of_three(Failure::Stolen).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_12_two_of_three_vanish_without_a_reset() {
-    two_of_three(Blow::BlackHoled).await;
+    two_of_three(Failure::BlackHoled).await;
 }
 
-async fn two_of_three(blow: Blow) {
+async fn two_of_three(failure: Failure) {
     let network = Network::start(3);
     let redlock = network.connect().await;
     let cancelled = Dropped::default();
     let run = tokio::spawn(run_for_ever(redlock.clone(), cancelled.clone()));
     let guard = redlock.lock("a").ttl(TTL).acquire().await.unwrap();
     tokio::time::sleep(ms(300)).await;
-    strike(&network, blow);
+    inject(&network, failure);
     let watch = Stopwatch::start();
     let (loss, ends) = lost_and_deadline(&guard, &watch).await;
     let took = watch.elapsed();
-    // The last good send was before the blow.
-    assert!(took <= TTL + late(), "{blow:?}: told after {took:?}");
+    // The last good send was before the failure.
+    assert!(took <= TTL + late(), "{failure:?}: told after {took:?}");
     assert!(
         took <= ends + late(),
-        "{blow:?}: told after {took:?}, the validity ended after {ends:?}"
+        "{failure:?}: told after {took:?}, the validity ended after {ends:?}"
     );
     assert!(!guard.is_held() && guard.remaining().is_zero());
     assert_eq!(guard.loss(), Some(loss));
-    if blow == Blow::Stolen {
+    if failure == Failure::Stolen {
         let stolen = Loss::NotOurs {
             missing: 0,
             foreign: 2,
@@ -69,7 +69,7 @@ async fn two_of_three(blow: Blow) {
     } else {
         assert_eq!(loss, Loss::Expired);
         let early = ends.saturating_sub(took);
-        assert!(early < ms(30), "{blow:?}: given up {early:?} early");
+        assert!(early < ms(30), "{failure:?}: given up {early:?} early");
     }
 
     let result = run.await.unwrap();
@@ -80,7 +80,7 @@ async fn two_of_three(blow: Blow) {
     let late = guard.extend(TTL).await.unwrap_err();
     assert_eq!(late.kind(), ErrorKind::Lost, "loss is final: {late}");
     drop(guard);
-    mend(&network, blow);
+    recover(&network, failure);
 }
 
 /// Waits for the loss, and also returns the last observed deadline.
@@ -109,13 +109,13 @@ async fn run_for_ever(redlock: Redlock, cancelled: Dropped) -> Result<(), RunErr
     redlock.lock("b").ttl(TTL).run(work).await
 }
 
-fn strike(network: &Network, blow: Blow) {
+fn inject(network: &Network, failure: Failure) {
     for index in 0..2 {
-        match blow {
-            Blow::Stopped => network[index].pause(),
-            Blow::Killed => network[index].kill(),
-            Blow::BlackHoled => network.relays[index].both(Rule::Drop),
-            Blow::Stolen => {
+        match failure {
+            Failure::Stopped => network[index].pause(),
+            Failure::Killed => network[index].kill(),
+            Failure::BlackHoled => network.relays[index].both(Rule::Drop),
+            Failure::Stolen => {
                 for key in ["a", "b"] {
                     let steal = ["SET", key, "thief", "PX", "60000"];
                     network[index].command(&steal).unwrap();
@@ -126,13 +126,13 @@ fn strike(network: &Network, blow: Blow) {
 }
 
 /// Restores the masters, and checks that our keys are gone and foreign ones intact.
-fn mend(network: &Network, blow: Blow) {
+fn recover(network: &Network, failure: Failure) {
     for index in 0..2 {
-        match blow {
-            Blow::Stopped => network[index].resume(),
-            Blow::Killed => network[index].restart(),
-            Blow::BlackHoled => network.relays[index].heal(),
-            Blow::Stolen => {
+        match failure {
+            Failure::Stopped => network[index].resume(),
+            Failure::Killed => network[index].restart(),
+            Failure::BlackHoled => network.relays[index].heal(),
+            Failure::Stolen => {
                 for key in ["a", "b"] {
                     assert_eq!(network[index].get(key).unwrap(), b"thief");
                     network[index].command(&["DEL", key]).unwrap();

@@ -11,8 +11,8 @@ use std::time::Duration;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_10_servers_that_are_busy_do_not_end_the_watchdog() {
     const TTL: Duration = ms(3_600);
-    let patience = ["--busy-reply-threshold", "20"];
-    let fleet = Fleet::with(3, |_| Server::builder().args(patience)).unwrap();
+    let busy_threshold = ["--busy-reply-threshold", "20"];
+    let fleet = Fleet::with(3, |_| Server::builder().args(busy_threshold)).unwrap();
     let redlock = connect_all(fleet.urls()).await;
     let guard = redlock.lock("a").ttl(TTL).acquire().await.unwrap();
     tokio::time::sleep(ms(1_000)).await;
@@ -58,8 +58,8 @@ fn the_watchdog_goes_on_while_all_workers_are_blocked() {
         redlock.lock("a").ttl(TTL).acquire().await.unwrap()
     });
     network.await_everywhere("a");
-    let told = Dropped::default();
-    let (held, tells) = (guard.held(), told.on_drop());
+    let reported = Dropped::default();
+    let (held, tells) = (guard.held(), reported.on_drop());
     runtime.spawn(async move {
         held.lost().await;
         drop(tells);
@@ -90,7 +90,7 @@ fn the_watchdog_goes_on_while_all_workers_are_blocked() {
         for task in stuck {
             task.await.unwrap();
         }
-        assert!(guard.is_held() && !told.is_set());
+        assert!(guard.is_held() && !reported.is_set());
         let_go(&guard).await;
     });
     network.assert_no_key("a", SOON);

@@ -51,8 +51,8 @@ async fn loss_reaches_all_guards_and_bars_the_owner_until_they_are_dropped() {
 
     let mut guards = vec![one, outer, two];
     while let Some(guard) = guards.pop() {
-        for patience in [Duration::ZERO, SOON] {
-            let refused = owner.lock("a").ttl(TTL).wait(patience).acquire().await;
+        for wait_limit in [Duration::ZERO, SOON] {
+            let refused = owner.lock("a").ttl(TTL).wait(wait_limit).acquire().await;
             let error = refused.unwrap_err();
             assert_eq!(error.kind(), ErrorKind::Lost, "{error}");
             assert_eq!(error.loss(), guard.loss());
@@ -113,12 +113,13 @@ async fn loss_cancels_all_work_that_is_nested() {
     let (one, two, loss) = tokio::time::timeout(SOON, ends).await.unwrap();
     for end in [one, two] {
         let RunError::Lost {
-            loss: Some(told), ..
+            loss: Some(reported),
+            ..
         } = end
         else {
             panic!("{end}");
         };
-        assert_eq!(told, loss);
+        assert_eq!(reported, loss);
     }
     drop(outer);
     // What is not ours is left alone.
@@ -151,14 +152,14 @@ async fn who_gives_the_lock_up_tells_the_other_guards() {
     };
     let ends = async { tokio::join!(work, giving) };
     let (end, parts) = tokio::time::timeout(SOON, ends).await.unwrap();
-    let told = matches!(
+    let reported = matches!(
         end,
         Err(RunError::Lost {
             loss: Some(Loss::LetGo),
             ..
         })
     );
-    assert!(told, "{end:?}");
+    assert!(reported, "{end:?}");
     assert_eq!(lost(&outer).await, Loss::LetGo);
     assert!(!outer.is_held());
     assert_eq!(outer.release().await.unwrap(), Released::NoLongerOurs);

@@ -72,9 +72,9 @@ async fn hold(redlock: &Redlock) -> Guard {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn waiting_tasks_of_one_owner_get_the_lock_together() {
     let fleet = Fleet::start(3);
-    let (redlock, stranger) = (connect(&fleet).await, connect(&fleet).await);
+    let (redlock, other_client) = (connect(&fleet).await, connect(&fleet).await);
     let owner = redlock.owner();
-    let in_the_way = hold(&stranger).await;
+    let in_the_way = hold(&other_client).await;
     let together = Arc::new(Barrier::new(4));
     let mut tasks = JoinSet::new();
     for _ in 0..3 {
@@ -96,13 +96,13 @@ async fn waiting_tasks_of_one_owner_get_the_lock_together() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dropped_acquisition_of_an_owner_leaves_no_key_and_no_count() {
     let fleet = Fleet::start(3);
-    let (redlock, stranger) = (connect(&fleet).await, connect(&fleet).await);
+    let (redlock, other_client) = (connect(&fleet).await, connect(&fleet).await);
     let owner = redlock.owner();
     let (mut dropped, mut won) = (0, 0);
     for polls in 1..=80 {
         // Alternate between a free lock, another holder and a guard of the same owner.
         let rival = match polls % 4 {
-            0 => Some(hold(&stranger).await),
+            0 => Some(hold(&other_client).await),
             1 => Some(owner.lock("a").wait(SOON).acquire().await.unwrap()),
             _ => None,
         };

@@ -20,7 +20,7 @@ async fn wait(redlock: &Redlock, at_most: Duration) -> quorumlock::Error {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_error_says_that_the_holder_is_this_handle() {
     let fleet = Fleet::start(3);
-    let (redlock, stranger) = (connect(&fleet).await, connect(&fleet).await);
+    let (redlock, other_client) = (connect(&fleet).await, connect(&fleet).await);
     let guard = redlock.lock("a").acquire().await.unwrap();
 
     let tried = wait(&redlock, Duration::ZERO).await;
@@ -34,13 +34,13 @@ async fn the_error_says_that_the_holder_is_this_handle() {
 
     // Other handles see an ordinary conflict.
     for at_most in [Duration::ZERO, ms(100)] {
-        let error = wait(&stranger, at_most).await;
+        let error = wait(&other_client, at_most).await;
         assert!(error.is_held() && !error.held_by_this_handle(), "{error}");
         assert!(!error.to_string().contains("by this handle"), "{error}");
     }
     // No self-conflict is reported for other resources, or after the release.
     guard.release().await.unwrap();
-    let rival = stranger.lock("a").acquire().await.unwrap();
+    let rival = other_client.lock("a").acquire().await.unwrap();
     let error = wait(&redlock, Duration::ZERO).await;
     assert!(error.is_held() && !error.held_by_this_handle(), "{error}");
     drop(rival);
@@ -51,7 +51,7 @@ async fn the_error_says_that_the_holder_is_this_handle() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wait_behind_its_own_handle_is_noticed_after_a_ttl() {
     let fleet = Fleet::start(3);
-    let (redlock, stranger) = (connect(&fleet).await, connect(&fleet).await);
+    let (redlock, other_client) = (connect(&fleet).await, connect(&fleet).await);
     let guard = redlock.lock("a").acquire().await.unwrap();
     drop(wait(&redlock, TTL / 3).await);
     assert_eq!(redlock.attempts().behind_own, 0, "not before a TTL");
@@ -61,8 +61,8 @@ async fn a_wait_behind_its_own_handle_is_noticed_after_a_ttl() {
     let (one, two) = tokio::join!(wait(&redlock, TTL * 2), wait(&redlock, TTL * 2));
     assert!(one.held_by_this_handle() && two.held_by_this_handle());
     assert_eq!(redlock.attempts().behind_own, 3);
-    drop(wait(&stranger, TTL * 2).await);
-    assert_eq!(stranger.attempts().behind_own, 0);
+    drop(wait(&other_client, TTL * 2).await);
+    assert_eq!(other_client.attempts().behind_own, 0);
     guard.release().await.unwrap();
     assert_no_keys(&fleet);
 }
@@ -86,9 +86,9 @@ async fn an_owner_never_waits_for_itself() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_in_the_way_of_a_set_is_not_what_we_hold_of_it() {
     let fleet = Fleet::start(3);
-    let (redlock, stranger) = (connect(&fleet).await, connect(&fleet).await);
+    let (redlock, other_client) = (connect(&fleet).await, connect(&fleet).await);
     let ours = redlock.lock("b").acquire().await.unwrap();
-    let theirs = stranger.lock("a").acquire().await.unwrap();
+    let theirs = other_client.lock("a").acquire().await.unwrap();
     fleet.assert_key_on_all("a", SOON);
     fleet.assert_key_on_all("b", SOON);
     let both = redlock.lock_all(["a", "b"]);
@@ -98,14 +98,14 @@ async fn what_is_in_the_way_of_a_set_is_not_what_we_hold_of_it() {
     theirs.release().await.unwrap();
     fleet.assert_no_key("a", SOON);
     // The callback gets the same information as the caller.
-    let told = Arc::new(AtomicBool::new(false));
-    let heard = Arc::clone(&told);
+    let reported = Arc::new(AtomicBool::new(false));
+    let heard = Arc::clone(&reported);
     let both = both.on_refusal(move |error| {
         heard.store(error.held_by_this_handle(), Ordering::Relaxed);
     });
     let error = both.try_acquire().await.unwrap_err();
     assert!(error.held_by_this_handle(), "{error}");
-    assert!(told.load(Ordering::Relaxed), "told of somebody else");
+    assert!(reported.load(Ordering::Relaxed), "told of somebody else");
     ours.release().await.unwrap();
     assert_no_keys(&fleet);
 }

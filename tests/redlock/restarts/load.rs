@@ -42,7 +42,7 @@ impl Seen {
     }
 
     /// How many masters were killed during a hold.
-    fn struck(&self) -> usize {
+    fn kills_during_holds(&self) -> usize {
         let met = |kill: &&Duration| {
             self.turns
                 .iter()
@@ -145,7 +145,7 @@ fn r25_restarts_under_load_make_no_second_holder() {
     assert_eq!(seen.overlaps(), 0, "{seen:?}");
     // It would hold for want of trying otherwise.
     assert!(seen.turns.len() > ROUNDS, "{seen:?}");
-    assert!(seen.struck() > 0, "{seen:?}");
+    assert!(seen.kills_during_holds() > 0, "{seen:?}");
 }
 
 /// Control: with restart detection off, the same harness finds two holders.

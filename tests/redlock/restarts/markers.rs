@@ -26,9 +26,9 @@ async fn r25_a_watchful_handle_sees_a_flush_without_a_broken_connection() {
     fleet[1].command(&["FLUSHALL"]).unwrap();
     let error = watchful.lock("a").try_acquire().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unreachable, "{error}");
-    let told = faults(&error);
-    assert_eq!(told[0], Some(FaultKind::Quarantined), "{error}");
-    assert_eq!(told[1], Some(FaultKind::NotAdmitted), "{error}");
+    let reported = faults(&error);
+    assert_eq!(reported[0], Some(FaultKind::Quarantined), "{error}");
+    assert_eq!(reported[1], Some(FaultKind::NotAdmitted), "{error}");
     fleet.assert_no_key("a", SOON);
 }
 

@@ -47,8 +47,8 @@ pub(crate) fn marker(server: &Server) -> Vec<String> {
 pub(crate) async fn until(redlock: &Redlock, master: usize, is: impl Fn(Membership) -> bool) {
     let watch = Stopwatch::start();
     while !is(redlock.memberships()[master]) {
-        let told = redlock.memberships();
-        assert!(watch.elapsed() < SOON, "{told:?}");
+        let reported = redlock.memberships();
+        assert!(watch.elapsed() < SOON, "{reported:?}");
         tokio::time::sleep(ms(2)).await;
     }
 }

@@ -110,9 +110,12 @@ async fn r25_masters_are_admitted_by_hand_one_by_one() {
     assert_eq!(granted, [true, false, true]);
     assert_eq!(marker(&fleet[1]), [""]);
     let redlock = connect(&fleet.urls(), Restarts::Guarded, secs(60)).await;
-    let told = redlock.memberships();
-    assert_eq!((told[0], told[2]), (Membership::Member, Membership::Member));
-    assert!(is_quarantined(told[1]), "{told:?}");
+    let reported = redlock.memberships();
+    assert_eq!(
+        (reported[0], reported[2]),
+        (Membership::Member, Membership::Member)
+    );
+    assert!(is_quarantined(reported[1]), "{reported:?}");
     let error = by_hand.admit_masters(&[3]).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::BadConfiguration, "{error}");
     fleet[1].kill();

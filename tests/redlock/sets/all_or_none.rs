@@ -249,8 +249,8 @@ async fn case_09_a_dropped_acquisition_of_a_set_leaves_no_key() {
 async fn a_set_that_waits_keeps_nobody_from_the_rest() {
     let fleet = Fleet::start(3);
     let redlock = connect_all(fleet.urls()).await;
-    let stranger = connect_all(fleet.urls()).await;
-    for holder in [&redlock, &stranger] {
+    let other_client = connect_all(fleet.urls()).await;
+    for holder in [&redlock, &other_client] {
         let first = holder.lock("a").acquire().await.unwrap();
         // One that waits for the first resource alone, before the set.
         let ahead = tokio::spawn(redlock.lock("a").wait(SOON * 5).acquire());

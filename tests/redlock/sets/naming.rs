@@ -122,8 +122,8 @@ async fn a_denial_names_the_resource() {
         .await
         .unwrap();
     redlock.status("warm").await.unwrap();
-    let stranger = connect_all(fleet.urls()).await;
-    let holder = stranger.lock("p:b").acquire().await.unwrap();
+    let other_client = connect_all(fleet.urls()).await;
+    let holder = other_client.lock("p:b").acquire().await.unwrap();
     await_everywhere(&fleet, &["p:b"]);
     for (set, fenced) in [(["a", "b", "c"], false), (["c", "b", "a"], true)] {
         let asked = redlock.lock_all(set).wait(ms(500));
@@ -186,9 +186,9 @@ async fn a_denial_names_the_resource() {
 async fn a_key_that_is_no_lock_is_named() {
     let fleet = Fleet::start(3);
     let redlock = connect_all(fleet.urls()).await;
-    for strange in [["RPUSH", "b", "x"], ["SET", "b", "for ever"]] {
+    for non_lock in [["RPUSH", "b", "x"], ["SET", "b", "for ever"]] {
         for server in fleet.iter() {
-            drop(server.command(&strange).unwrap());
+            drop(server.command(&non_lock).unwrap());
         }
         let asked = redlock.lock_all(["a", "b", "c"]);
         let error = asked.acquire().await.unwrap_err();

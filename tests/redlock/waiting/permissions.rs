@@ -41,8 +41,8 @@ fn without_the_right_to_listen_waiters_pause_and_it_is_told() {
             let guard = holder.lock("a").acquire().await.unwrap();
             let waiting = tokio::spawn(redlock.lock("a").acquire());
             let forbidden = |one: &WakeUps| matches!(one, WakeUps::Off(fault) if fault.kind() == FaultKind::NoPermission);
-            let told = eventually(SOON, || redlock.wake_ups().iter().all(forbidden)).await;
-            assert!(told, "{more:?}: {:?}", redlock.wake_ups());
+            let reported = eventually(SOON, || redlock.wake_ups().iter().all(forbidden)).await;
+            assert!(reported, "{more:?}: {:?}", redlock.wake_ups());
             // What is forbidden is not tried again and again.
             let before: Vec<_> = fleet.iter().map(connected).collect();
             tokio::time::sleep(ms(500)).await;
@@ -157,8 +157,8 @@ fn a_server_that_is_full_is_asked_again_soon() {
             .collect();
         let waiting = tokio::spawn(redlock.lock("a").wait(SOON * 5).acquire());
         let off = |one: &WakeUps| matches!(one, WakeUps::Off(_));
-        let told = eventually(SOON, || redlock.wake_ups().iter().all(off)).await;
-        assert!(told, "{:?}", redlock.wake_ups());
+        let reported = eventually(SOON, || redlock.wake_ups().iter().all(off)).await;
+        assert!(reported, "{:?}", redlock.wake_ups());
         drop(crowd);
         let on = |one: &WakeUps| matches!(one, WakeUps::On);
         let again = eventually(SOON, || redlock.wake_ups().iter().all(on)).await;

@@ -78,12 +78,12 @@ fn a_try_behind_others_asks_no_master_and_says_how_many() {
             .collect();
         queued(&redlock, 3).await;
         // By then the head of the queue has been denied and is backing off.
-        let told = async |redlock: &Redlock| {
+        let reported = async |redlock: &Redlock| {
             let error = redlock.lock("a").try_acquire().await.unwrap_err();
             error.denied() >= 2
         };
         let watch = Stopwatch::start();
-        while !told(&redlock).await {
+        while !reported(&redlock).await {
             assert!(watch.elapsed() < SOON);
         }
         tokio::time::sleep(ms(500)).await;
@@ -251,13 +251,13 @@ fn waits_that_are_dropped_anywhere_leave_nothing() {
                         dice ^= dice >> 7;
                         dice ^= dice << 17;
                         // Some waits run to the end, however slow the machine is.
-                        let patience = if turn % 30 == 15 {
+                        let cancel_after = if turn % 30 == 15 {
                             SOON * 10
                         } else {
                             Duration::from_micros(dice % 30_000)
                         };
                         let wait = handle.lock("a").acquire();
-                        if let Ok(guard) = tokio::time::timeout(patience, wait).await {
+                        if let Ok(guard) = tokio::time::timeout(cancel_after, wait).await {
                             *won.lock().unwrap() += 1;
                             drop(guard.unwrap());
                         }

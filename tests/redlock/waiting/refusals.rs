@@ -15,15 +15,15 @@ fn a_wait_tells_its_caller_each_refusal() {
         let holder = connect_all(fleet.urls()).await;
         let waiter = connect_all(fleet.urls()).await;
         let guard = holder.lock("a").acquire().await.unwrap();
-        let told = Arc::new(Mutex::new(Vec::new()));
-        let heard = Arc::clone(&told);
+        let reported = Arc::new(Mutex::new(Vec::new()));
+        let heard = Arc::clone(&reported);
         let lock = waiter.lock("a").wait(SOON);
         let lock = lock.on_refusal(move |error| heard.lock().unwrap().push(error.clone()));
         let waiting = tokio::spawn(lock.acquire());
-        assert!(eventually(ms(5_000), || !told.lock().unwrap().is_empty()).await);
+        assert!(eventually(ms(5_000), || !reported.lock().unwrap().is_empty()).await);
         assert!(guard.release().await.is_ok());
         assert!(waiting.await.unwrap().is_ok());
-        for error in told.lock().unwrap().iter() {
+        for error in reported.lock().unwrap().iter() {
             assert_eq!(error.kind(), ErrorKind::Held, "{error}");
             assert_eq!(error.masters().len(), 3, "{error}");
         }

@@ -183,16 +183,16 @@ fn a_forced_release_wakes_those_who_wait() {
     block_on(async {
         let fleet = Fleet::start(3);
         let (redlock, operator) = (connect(&fleet).await, connect(&fleet).await);
-        let told = || fleet.iter().map(|server| calls(server, "publish"));
+        let reported = || fleet.iter().map(|server| calls(server, "publish"));
         operator.force_release("a").await.unwrap();
-        assert!(told().all(|count| count == 0));
+        assert!(reported().all(|count| count == 0));
         set_by_hand(&fleet, "a", Duration::from_secs(30));
         let waiting = tokio::spawn(redlock.lock("a").acquire());
         listening(&redlock).await;
         operator.force_release("a").await.unwrap();
         // The waiter still holds the lock, so it has published nothing.
         let guard = waiting.await.unwrap().unwrap();
-        assert!(told().all(|count| count == 1));
+        assert!(reported().all(|count| count == 1));
         guard.release().await.unwrap();
         fleet.assert_no_key("a", SOON);
     });

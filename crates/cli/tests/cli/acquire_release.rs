@@ -4,7 +4,9 @@ use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
-use crate::support::{PATIENCE, Running, SOON, Said, bare, on, on_urls, output, run, steal, words};
+use crate::support::{
+    Running, SOON, Said, WAIT_LIMIT, bare, on, on_urls, output, run, steal, words,
+};
 use quorumlock_masters::{Fleet, Server};
 use rustix::process::Signal;
 use serde_json::Value;
@@ -91,7 +93,7 @@ fn a_wait_is_ended_by_a_signal_and_leaves_nothing() {
     let monitor = fleet[2].monitor().unwrap();
     let running = Running::start(on(&fleet), words("acquire k --ttl 30s --json"));
     assert!(
-        quorumlock_masters::eventually(PATIENCE, || !monitor.lines_of("SET").is_empty()),
+        quorumlock_masters::eventually(WAIT_LIMIT, || !monitor.lines_of("SET").is_empty()),
         "no attempt was seen"
     );
     running.signal(Signal::INT);

@@ -7,7 +7,7 @@ use quorumlock_masters::{Cluster, Group, SentinelGroup, Server, eventually};
 use serde_json::{Value, json};
 
 use crate::operating::doctor::{Visit, visit};
-use crate::support::{PATIENCE, Said, bare, on_urls, output, run, words};
+use crate::support::{Said, WAIT_LIMIT, bare, on_urls, output, run, words};
 
 /// On a busy machine no answer is a late one.
 const PATIENT: &str = "--timeout 20s --max-ttl 10m";
@@ -216,7 +216,7 @@ fn doctor_compares_the_url_with_the_replicas() {
         group[left + 1].kill();
         let line = format!("connected_slaves:{left}");
         let info = || group[0].command(&["INFO", "replication"]).unwrap().text();
-        assert!(eventually(PATIENCE, || info().contains(&line)));
+        assert!(eventually(WAIT_LIMIT, || info().contains(&line)));
     };
     leave(1);
     let fewer = doctor(&with("?replicas=2"), "", "confirmed");

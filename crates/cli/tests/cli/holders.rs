@@ -1,7 +1,7 @@
 //! Holder identity, fair turns and elections between processes.
 
 use crate::published::rights::log_in;
-use crate::support::{PATIENCE, Running, on, on_urls, output, run, words};
+use crate::support::{Running, WAIT_LIMIT, on, on_urls, output, run, words};
 use quorumlock::blocking::Redlock;
 use quorumlock_masters::{Fleet, Server, eventually};
 use rustix::process::Signal;
@@ -14,7 +14,7 @@ fn the_holder_is_named_with_its_label_escaped() {
         on(&fleet),
         ["run", "k", "--label", label, "--", "sleep", "100"],
     );
-    assert!(eventually(PATIENCE, || fleet
+    assert!(eventually(WAIT_LIMIT, || fleet
         .holders("quorumlock:holder:k")
         .len()
         >= 2));
@@ -124,7 +124,7 @@ fn queued(fleet: &Fleet, count: usize) -> &Server {
             .find(|server| server.is_running() && length(server) == Some(count))
     };
     assert!(
-        eventually(PATIENCE, || find().is_some()),
+        eventually(WAIT_LIMIT, || find().is_some()),
         "not {count} waiters"
     );
     find().unwrap()
@@ -135,7 +135,7 @@ fn candidates_keep_their_order_with_a_master_killed_and_one_restarted() {
     let fleet = Fleet::start(5);
     let election = Redlock::connect(fleet.urls()).unwrap().election("k");
     let first = election.campaign("first").unwrap();
-    fleet.assert_key_on_all("k", PATIENCE);
+    fleet.assert_key_on_all("k", WAIT_LIMIT);
     let start = |number: usize| {
         let candidate = Running::start(
             on(&fleet),

@@ -7,7 +7,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use crate::support::{PATIENCE, Running, SOON, Witness, on, run, steal};
+use crate::support::{Running, SOON, WAIT_LIMIT, Witness, on, run, steal};
 use quorumlock_masters::{Fleet, Stopwatch, pause};
 
 const TTL: Duration = Duration::from_millis(1_500);
@@ -20,8 +20,8 @@ const FIRST: &str = r#"exec 8>>"$1"; flock -n 8 || { echo OVERLAP; exit 1; }
     trap "" TERM; sleep 100 & setsid sleep 100 & echo ready; sleep 100"#;
 const SECOND: &str = r#"exec 8>>"$1"; flock -n 8 || { echo OVERLAP; exit 1; }; echo second"#;
 
-/// A first command loses its lock by `harm`; a second, which waits all the time, must not start before the first has ended.
-fn check(fleet: &Fleet, folder: &Path, name: &str, harm: impl FnOnce()) {
+/// `inject` makes a running command lose its lock. A waiting one must not start before it has ended.
+fn check(fleet: &Fleet, folder: &Path, name: &str, inject: impl FnOnce()) {
     let (one, two) = (
         Witness::new(folder, &format!("{name}.1")),
         Witness::new(folder, &format!("{name}.2")),
@@ -39,14 +39,14 @@ fn check(fleet: &Fleet, folder: &Path, name: &str, harm: impl FnOnce()) {
     let first = Running::start(on(fleet), run(&options, &with_file(one.script(FIRST))));
     one.expect("ready");
     let second = Running::start(on(fleet), run(&options, &with_file(two.script(SECOND))));
-    harm();
+    inject();
     assert_eq!(
-        two.ended(PATIENCE),
+        two.ended(WAIT_LIMIT),
         ["second"],
         "{name}: the second command"
     );
     second.end().expect(0);
-    assert_eq!(one.ended(PATIENCE), [""; 0], "{name}: the first command");
+    assert_eq!(one.ended(WAIT_LIMIT), [""; 0], "{name}: the first command");
     first.end().expect(76);
     fleet.assert_no_key(name, SOON);
 }

@@ -1,7 +1,7 @@
 //! `--once-per`, `--permits` and `--shared` across processes, on masters that fail.
 
 use crate::published::rights::log_in;
-use crate::support::{PATIENCE, Running, Said, Witness, on, on_urls, output, run, words};
+use crate::support::{Running, Said, WAIT_LIMIT, Witness, on, on_urls, output, run, words};
 use quorumlock_masters::{Fleet, eventually};
 use rustix::process::Signal;
 use std::fs;
@@ -56,7 +56,7 @@ fn most_holders(options: &[&str], together: usize, conflict: fn(&str, &str) -> b
             .map(|value| value.iter().filter(|byte| **byte == b' ').count().max(1))
             .sum()
     };
-    assert!(eventually(PATIENCE, || log().lines().count() == together
+    assert!(eventually(WAIT_LIMIT, || log().lines().count() == together
         && fleet.iter().all(|master| listed(master) == together)));
     fleet[0].kill();
     jobs.extend(options[together..].iter().map(start));

@@ -1,6 +1,6 @@
 //! Restarts, repairs and changes of the maximum TTL, with only short-lived commands as clients.
 
-use crate::support::{PATIENCE, Said, on, on_urls, output, words};
+use crate::support::{Said, WAIT_LIMIT, on, on_urls, output, words};
 use quorumlock_masters::{Fleet, Server, eventually};
 
 /// Runs a command line with a maximum TTL of 2 s, unless it has its own.
@@ -27,7 +27,7 @@ fn deployed(persistent: bool) -> Fleet {
 
 /// Waits until the server has provably run for longer than the quarantine.
 fn age(server: &Server) {
-    assert!(eventually(PATIENCE, || {
+    assert!(eventually(WAIT_LIMIT, || {
         let info = server.command(&["INFO", "server"]).unwrap().text();
         (0..4).all(|seconds| !info.contains(&format!("uptime_in_seconds:{seconds}\r")))
     }));
@@ -129,7 +129,7 @@ fn the_maximum_ttl_changes_while_a_lock_is_held() {
         .expect(0);
         // A restart in the middle gets the new value, and the longer quarantine.
         fleet[0].restart();
-        assert!(eventually(PATIENCE, || {
+        assert!(eventually(WAIT_LIMIT, || {
             cli(&fleet, &format!("run k --fenced {both} -- true")).expect(0);
             markers(&fleet)
                 .iter()
@@ -150,7 +150,7 @@ fn fenced_commands_repair_a_master() {
     let fleet = deployed(true);
     cli(&fleet, "run idle --fenced -- true").expect(0);
     fleet[0].restart();
-    assert!(eventually(PATIENCE, || {
+    assert!(eventually(WAIT_LIMIT, || {
         cli(&fleet, "run busy --fenced -- sleep 0.2").expect(0);
         fleet[0]
             .get("quorumlock:repair")
@@ -271,7 +271,7 @@ fn doctor_states_the_limit_of_failovers() {
     replica
         .command(&["REPLICAOF", "127.0.0.1", &fleet[0].port().to_string()])
         .unwrap();
-    assert!(eventually(PATIENCE, warns));
+    assert!(eventually(WAIT_LIMIT, warns));
 }
 
 #[test]

@@ -110,12 +110,12 @@ fn who_died_is_started_again_by_the_next_start() {
     let mut wire = Wire::connect(address, Duration::from_secs(10)).unwrap();
     drop(wire.call(&["SHUTDOWN", "NOSAVE"]));
     let dead = || local.ask("status --json").json()["masters"][1]["state"] == "dead";
-    assert!(eventually(crate::support::PATIENCE, dead));
+    assert!(eventually(crate::support::WAIT_LIMIT, dead));
     let again = local.ask("start");
     assert_eq!(again.expect(0).out, said.out, "the same list");
-    let told = "3 masters in ";
+    let reported = "3 masters in ";
     assert!(
-        again.err.contains(told) && again.err.contains("1 had died"),
+        again.err.contains(reported) && again.err.contains("1 had died"),
         "{again:?}"
     );
     assert!(TcpStream::connect(address).is_ok());

@@ -3,7 +3,7 @@
 use std::io::Write as _;
 use std::time::Duration;
 
-use crate::support::{PATIENCE, bare, on, on_urls, output, run, steal, words};
+use crate::support::{WAIT_LIMIT, bare, on, on_urls, output, run, steal, words};
 use quorumlock_masters::{Fleet, Server, eventually};
 
 #[test]
@@ -103,7 +103,7 @@ fn a_wait_ends_in_time_where_nobody_reads_what_is_said_of_it() {
     command.args(run("k --wait 6s", &["true"]));
     let mut child = command.stderr(writer).spawn().unwrap();
     let mut status = None;
-    let ended = eventually(PATIENCE, || {
+    let ended = eventually(WAIT_LIMIT, || {
         status = child.try_wait().unwrap();
         status.is_some()
     });

@@ -1,6 +1,6 @@
 //! `run` names the true reason why it did not get a lock, or lost it.
 
-use crate::support::{PATIENCE, Running, Witness, on, on_urls, output, run};
+use crate::support::{Running, WAIT_LIMIT, Witness, on, on_urls, output, run};
 use quorumlock_masters::{Fleet, Network, Rule, eventually};
 
 #[test]
@@ -55,7 +55,7 @@ fn a_release_that_timed_out_is_repeated_before_exit() {
     witness.expect("ready");
     relay.requests(Rule::Hold);
     std::fs::write(done, "").unwrap();
-    assert!(eventually(PATIENCE, || {
+    assert!(eventually(WAIT_LIMIT, || {
         let log = relay.log().into_iter();
         let of_lock = log.filter(|request| !request.mentions("quorumlock:holder:"));
         of_lock.filter(|request| request.mentions("DEL")).count() >= 2

@@ -1,6 +1,6 @@
 //! `--once-per`: a period is recorded only for a job that is known to have finished.
 
-use crate::support::{PATIENCE, Running, Said, Witness, on, output, run, words};
+use crate::support::{Running, Said, WAIT_LIMIT, Witness, on, output, run, words};
 use crate::terminal::Shell;
 use quorumlock_masters::{Fleet, Stopwatch, eventually};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
@@ -109,7 +109,7 @@ fn a_job_that_exits_after_a_hangup_is_not_recorded() {
         ));
         witness.expect("ready");
         shell.hang_up();
-        witness.ended(PATIENCE);
+        witness.ended(WAIT_LIMIT);
         assert_due(&fleet, name);
     }
 }
@@ -224,7 +224,7 @@ fn a_record_is_shown_as_a_date_and_can_be_forgotten() {
     );
     assert_due(&fleet, "forgotten");
     assert!(command("forget job --json").expect(0).json()["forgotten"].is_null());
-    assert!(eventually(PATIENCE, || fleet.holders("job").is_empty()));
+    assert!(eventually(WAIT_LIMIT, || fleet.holders("job").is_empty()));
     fleet[2].kill();
     assert!(
         command("forget job")

@@ -11,7 +11,7 @@
 mod browser;
 
 use crate::compatibility::{Release, lost_settings};
-use crate::support::{PATIENCE, bare, output, words};
+use crate::support::{WAIT_LIMIT, bare, output, words};
 use browser::{Browser, DARK, DESKTOP, Device, PHONE};
 use quorumlock_masters::{Process, eventually};
 use serde_json::{Value, json};
@@ -107,7 +107,7 @@ struct Page(Browser);
 impl Page {
     /// Evaluates `member` of an element, once the page has drawn the latest change.
     fn get(&mut self, query: &str, member: &str) -> Value {
-        assert!(eventually(PATIENCE, || self
+        assert!(eventually(WAIT_LIMIT, || self
             .0
             .ask("document.querySelector('#run').ariaBusy")
             == "false"));
@@ -131,7 +131,7 @@ impl Page {
     }
 
     fn waits_for(&mut self, query: &str, text: &str) {
-        let _shown = eventually(PATIENCE, || {
+        let _shown = eventually(WAIT_LIMIT, || {
             self.get(query, "innerText")
                 .as_str()
                 .unwrap()
@@ -332,7 +332,7 @@ fn reload_and_download(page: &mut Page) {
     );
     let downloaded = || std::fs::read_to_string(folder.path().join("scenario.toml"));
     assert!(
-        eventually(PATIENCE, || downloaded()
+        eventually(WAIT_LIMIT, || downloaded()
             .is_ok_and(|file| file == export.expect(0).out)),
         "{:?}",
         downloaded()

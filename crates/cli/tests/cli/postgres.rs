@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 use std::time::Duration;
 
-use crate::support::{PATIENCE, Running, SOON, Witness, bare, on_urls, output, run, words};
+use crate::support::{Running, SOON, WAIT_LIMIT, Witness, bare, on_urls, output, run, words};
 use quorumlock_masters::{Database, Postgres};
 use rustix::process::Signal;
 
@@ -75,7 +75,7 @@ fn a_session_that_ends_ends_command() {
     let end = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
                WHERE application_name = 'quorumlock \"job\"' AND datname = current_database()";
     assert_eq!(database.sql(end).unwrap(), "t");
-    witness.ended(PATIENCE);
+    witness.ended(WAIT_LIMIT);
     let said = running.end();
     assert!(
         said.expect(76).err.contains("the database session"),

@@ -1,6 +1,6 @@
 //! `study client`: correct clients pass, each check catches its bug, and a broken driver never passes.
 
-use crate::support::{PATIENCE, Said, Witness, bare, output, words};
+use crate::support::{Said, WAIT_LIMIT, Witness, bare, output, words};
 use quorumlock_lab::real::conformance::{CHECKS, Check};
 
 const PYTHON: &str = "/usr/bin/python3";
@@ -196,5 +196,5 @@ fn a_hanging_driver_is_killed_with_its_children() {
         said.expect(2).out.contains("printed no line within 2s"),
         "{said:?}"
     );
-    witness.ended(PATIENCE);
+    witness.ended(WAIT_LIMIT);
 }

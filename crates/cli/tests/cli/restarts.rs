@@ -1,6 +1,6 @@
 //! Restart quarantine and fencing tokens, as seen by short-lived CLI processes.
 
-use crate::support::{PATIENCE, on, output, run, words};
+use crate::support::{WAIT_LIMIT, on, output, run, words};
 use quorumlock_masters::{Fleet, eventually};
 
 fn memberships(fleet: &Fleet, options: &str) -> Vec<String> {
@@ -22,8 +22,11 @@ fn r25_commands_keep_a_master_out_that_restarted() {
     output(on(&fleet), run(&format!("k {t}"), &["true"])).expect(0);
     fleet[1].pause();
     let said = output(on(&fleet), run(&format!("k --no-wait {t}"), &["true"]));
-    let told = &said.expect(69).err;
-    assert!(told.contains("quarantined after a restart"), "{told}");
+    let reported = &said.expect(69).err;
+    assert!(
+        reported.contains("quarantined after a restart"),
+        "{reported}"
+    );
     let said = output(on(&fleet), words("status k --max-ttl 10s"));
     assert!(said.out.contains("quarantined for another"), "{said:?}");
     let verdict = said.out.lines().next().unwrap_or_default();
@@ -34,7 +37,7 @@ fn r25_commands_keep_a_master_out_that_restarted() {
     output(on(&fleet), run(&format!("k --wait 30s {t}"), &["true"])).expect(0);
     fleet[1].resume();
     let all = || memberships(&fleet, "--max-ttl 10s") == ["member"; 3];
-    assert!(eventually(PATIENCE, all));
+    assert!(eventually(WAIT_LIMIT, all));
 }
 
 #[test]
@@ -55,8 +58,12 @@ fn r25_masters_are_admitted_by_hand() {
         "{said:?}"
     );
     output(strict(), run("k --no-wait", &["true"])).expect(0);
-    let told = output(on(&fleet), words("masters admit --json")).json();
-    assert_eq!(told["masters"].as_array().unwrap().len(), 3, "{told}");
+    let reported = output(on(&fleet), words("masters admit --json")).json();
+    assert_eq!(
+        reported["masters"].as_array().unwrap().len(),
+        3,
+        "{reported}"
+    );
     assert_eq!(memberships(&fleet, ""), ["member"; 3]);
     output(on(&fleet), words("masters admit 4")).expect(2);
     output(on(&fleet), words("masters admit 0")).expect(2);
@@ -68,8 +75,11 @@ fn r25_another_longest_ttl_is_told_and_mended_by_hand() {
     output(on(&fleet), run("k", &["true"])).expect(0);
     let line = "k --max-ttl 40s --no-wait";
     let said = output(on(&fleet), run(line, &["true"]));
-    let told = &said.expect(2).err;
-    assert!(told.contains("60s") && told.contains("40s"), "{told}");
+    let reported = &said.expect(2).err;
+    assert!(
+        reported.contains("60s") && reported.contains("40s"),
+        "{reported}"
+    );
     output(on(&fleet), words("masters admit --max-ttl 40s")).expect(0);
     output(on(&fleet), run(line, &["true"])).expect(0);
 }

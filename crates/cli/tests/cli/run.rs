@@ -5,7 +5,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use crate::support::{
-    PATIENCE, Running, SOON, Said, Witness, on, on_urls, output, run, seen_late, steal,
+    Running, SOON, Said, WAIT_LIMIT, Witness, on, on_urls, output, run, seen_late, steal,
 };
 use quorumlock_masters::{Fleet, Relay, Rule, Stopwatch, eventually};
 use rustix::process::Signal;
@@ -62,7 +62,7 @@ fn the_lock_is_held_while_command_runs_and_free_afterwards() {
     witness.expect("ready");
     output(on(&fleet), run("k --no-wait", &["true"])).expect(75);
     // Three times the TTL later it is still ours: extended.
-    assert!(witness.ended(PATIENCE).is_empty());
+    assert!(witness.ended(WAIT_LIMIT).is_empty());
     running.end().expect(0);
     fleet.assert_no_key("k", SOON);
     output(on(&fleet), run("k --no-wait", &["true"])).expect(0);
@@ -78,7 +78,7 @@ fn case_39_the_shell_dies_and_its_children_do_not_run_on() {
     witness.expect("ready");
     steal(&fleet, "k", ttl);
     let stolen = Stopwatch::start();
-    witness.ended(PATIENCE);
+    witness.ended(WAIT_LIMIT);
     // The last extension was sent before the theft, so the deadline is less than a TTL after it.
     assert!(
         stolen.elapsed() < ttl + seen_late(),
@@ -110,7 +110,7 @@ fn case_39_term_ends_the_command_and_frees_the_lock() {
     );
     witness.expect("ready");
     running.signal(Signal::TERM);
-    witness.ended(PATIENCE);
+    witness.ended(WAIT_LIMIT);
     running.end().expect(143);
     fleet.assert_no_key("k", SOON);
 }
@@ -153,7 +153,7 @@ fn case_42_signals_reach_the_whole_group() {
                 witness.expect("ready");
                 running.signal(signal);
                 assert_eq!(
-                    witness.ended(PATIENCE),
+                    witness.ended(WAIT_LIMIT),
                     ["child got it", "command got it"],
                     "{signal:?}"
                 );
@@ -178,7 +178,7 @@ fn case_42_during_the_wait_signals_end_the_wait() {
         let monitor = fleet[0].monitor().unwrap();
         let running = Running::start(on(&fleet), run("k --report -", &["true"]));
         assert!(
-            eventually(PATIENCE, || !monitor.lines_of("SET").is_empty()),
+            eventually(WAIT_LIMIT, || !monitor.lines_of("SET").is_empty()),
             "no attempt was seen"
         );
         running.signal(signal);
@@ -332,7 +332,7 @@ fn the_longest_hold_ends_command_in_time() {
         ),
     );
     witness.expect("ready");
-    witness.ended(PATIENCE);
+    witness.ended(WAIT_LIMIT);
     let said = running.end();
     let reason = "the maximum hold time of 1.5s was reached";
     assert!(said.expect(76).err.contains(reason), "{said:?}");

@@ -1,6 +1,6 @@
 //! `run` as a wrapper: signals for a service, systemd's variables, flock's options and nesting.
 
-use crate::support::{PATIENCE, Running, Witness, on, output, run, steal, words};
+use crate::support::{Running, WAIT_LIMIT, Witness, on, output, run, steal, words};
 use quorumlock_masters::Fleet;
 use rustix::process::Signal;
 use std::process::Command;
@@ -28,7 +28,7 @@ fn signal_child_spares_the_workers_of_a_service() {
     service.signal(Signal::HUP);
     witness.expect("reloaded");
     service.signal(Signal::TERM);
-    assert_eq!(witness.ended(PATIENCE), ["worker finished"]);
+    assert_eq!(witness.ended(WAIT_LIMIT), ["worker finished"]);
     service.end().expect(0);
 }
 
@@ -41,7 +41,7 @@ fn a_loss_ends_the_whole_tree_despite_signal_child() {
     let service = Running::start(on(&fleet), run("w --signal-child --ttl 4s", &script));
     witness.expect("ready");
     steal(&fleet, "w", Duration::from_secs(60));
-    assert_eq!(witness.ended(PATIENCE), ["worker got TERM"]);
+    assert_eq!(witness.ended(WAIT_LIMIT), ["worker got TERM"]);
     service.end().expect(76);
 }
 

@@ -3,7 +3,7 @@
 //! In a snapshot, `@N` is the address of master N, and `…` matches a measured time or the part of
 //! a line that depends on the server's version or the operating system.
 
-use crate::support::{PATIENCE, Said, bare, on, on_urls, output, words};
+use crate::support::{Said, WAIT_LIMIT, bare, on, on_urls, output, words};
 use quorumlock_masters::{Fleet, Server, eventually};
 
 const ACQUIRE: &str = "acquire k --ttl 60s --no-wait --timeout 10s";
@@ -100,7 +100,7 @@ fn quarantine() {
     let fleet = fleet_after(&["PING"; 3]);
     fleet[0].restart();
     // The quarantine begins once an acquiring client has written the restart marker.
-    assert!(eventually(PATIENCE, || {
+    assert!(eventually(WAIT_LIMIT, || {
         output(on(&fleet), words("run other -- true")).expect(0);
         fleet[0]
             .get("quorumlock:member")

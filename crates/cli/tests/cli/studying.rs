@@ -7,7 +7,7 @@ use std::fs;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 
-use crate::support::{PATIENCE, Running, bare, output, words};
+use crate::support::{Running, WAIT_LIMIT, bare, output, words};
 use quorumlock_masters::eventually;
 use rustix::process::Signal;
 
@@ -119,7 +119,7 @@ fn a_page_that_cannot_be_written_costs_nothing_but_the_page() {
         "study search --world careless --seeds 1000",
         "study sweep pause --each 1",
     ] {
-        let told = output(bare(), words(line));
+        let reported = output(bare(), words(line));
         let with_page = || {
             words(line)
                 .into_iter()
@@ -127,7 +127,7 @@ fn a_page_that_cannot_be_written_costs_nothing_but_the_page() {
                 .chain(["--page".into(), page.clone().into_os_string()])
         };
         let said = output(bare(), with_page());
-        assert_eq!(said.expect(1).out, told.expect(0).out, "{line}");
+        assert_eq!(said.expect(1).out, reported.expect(0).out, "{line}");
         assert!(
             said.err.contains("the page cannot be written"),
             "{line}: {}",
@@ -184,12 +184,12 @@ fn a_play_that_is_interrupted_leaves_nothing_behind() {
         let has_client = |entry: &fs::DirEntry| entry.path().join("client-1").exists();
         entries.flatten().any(|entry| has_client(&entry))
     };
-    assert!(eventually(PATIENCE, clients), "no client was started");
+    assert!(eventually(WAIT_LIMIT, clients), "no client was started");
     assert!(living_in(folder.path()) > 2);
     play.signal(Signal::INT);
     assert_eq!(play.end().status.signal(), Some(2));
     let is_empty = || fs::read_dir(folder.path()).unwrap().next().is_none();
-    assert!(eventually(PATIENCE, || living_in(folder.path()) == 0 && is_empty()));
+    assert!(eventually(WAIT_LIMIT, || living_in(folder.path()) == 0 && is_empty()));
 }
 
 /// How many processes have their working directory there.

@@ -15,7 +15,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 /// Longer than anything takes that works, also on a busy machine.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const WAIT_LIMIT: Duration = Duration::from_secs(60);
 /// How late a test may see what has happened: what a quiet machine needs, and more while this one
 /// is busy. What overlaps is found by `kill_deadline.rs`, without a clock.
 pub(crate) fn seen_late() -> Duration {
@@ -227,7 +227,7 @@ impl Witness {
     /// Waits for this line.
     #[track_caller]
     pub(crate) fn expect(&self, expected: &str) {
-        match self.lines.recv_timeout(PATIENCE) {
+        match self.lines.recv_timeout(WAIT_LIMIT) {
             Ok(line) => assert_eq!(line, expected),
             Err(error) => panic!("'{expected}' was not said: {error}"),
         }

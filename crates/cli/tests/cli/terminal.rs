@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
-use crate::support::{PATIENCE, SOON, steal};
+use crate::support::{SOON, WAIT_LIMIT, steal};
 use quorumlock_masters::{Fleet, Stopwatch, eventually};
 use rustix::fs::OFlags;
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
@@ -101,7 +101,7 @@ impl Shell {
             .custom_flags(OFlags::NOCTTY.bits().cast_signed())
             .open(name);
         drop(screen.and_then(|mut screen| screen.write_all(b".")));
-        assert!(eventually(PATIENCE, || open.strong_count() == 0));
+        assert!(eventually(WAIT_LIMIT, || open.strong_count() == 0));
     }
 
     /// Waits until this is shown; gives what was shown up to there.
@@ -114,7 +114,7 @@ impl Shell {
             }
             match self
                 .screen
-                .recv_timeout(PATIENCE.saturating_sub(watch.elapsed()))
+                .recv_timeout(WAIT_LIMIT.saturating_sub(watch.elapsed()))
             {
                 Ok(bytes) => self.shown.push_str(&String::from_utf8_lossy(&bytes)),
                 Err(_) => panic!("'{text}' was not shown; shown: {}", self.shown),
@@ -129,7 +129,7 @@ impl Shell {
             let group = tcgetpgrp(&self.keyboard).ok()?;
             std::fs::read_to_string(format!("/proc/{}/comm", group.as_raw_nonzero())).ok()
         };
-        let there = eventually(PATIENCE, || {
+        let there = eventually(WAIT_LIMIT, || {
             foreground().is_some_and(|comm| comm.trim_end() == program)
         });
         assert!(
@@ -213,7 +213,7 @@ fn ctrl_c_ends_the_script_around_a_wait() {
             .iter()
             .any(|line| line.contains("\"k\""))
     };
-    assert!(eventually(PATIENCE, tried), "no attempt was seen");
+    assert!(eventually(WAIT_LIMIT, tried), "no attempt was seen");
     shell.type_in(CTRL_C);
     let shown = shell.expect("PROMPT ");
     assert!(!shown.contains("went-2-on"), "{shown}");

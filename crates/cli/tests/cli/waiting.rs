@@ -5,7 +5,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use crate::support::{
-    PATIENCE, Running, Said, bare, on, on_urls, output, run, seen_late, steal, words,
+    Running, Said, WAIT_LIMIT, bare, on, on_urls, output, run, seen_late, steal, words,
 };
 use quorumlock_masters::{Fleet, Network, Rule, Stopwatch, eventually};
 use rustix::process::{Pid, Signal, kill_process};
@@ -30,10 +30,13 @@ fn a_bounded_wait_is_bounded_in_all_also_when_a_majority_hangs() {
         let elapsed = watch.elapsed();
         let bound = Duration::from_millis(500) + CLOSE + seen_late();
         assert!(elapsed < bound, "{line} took {elapsed:?}: {said:?}");
-        let told = told_wait(&said.expect(code).err);
+        let reported = reported_wait(&said.expect(code).err);
         // Durations of a second or more are printed in tenths.
         let range = Duration::from_millis(500)..=elapsed + Duration::from_millis(50);
-        assert!(range.contains(&told), "{elapsed:?} were told as {told:?}");
+        assert!(
+            range.contains(&reported),
+            "{elapsed:?} were told as {reported:?}"
+        );
     }
     fleet[1].resume();
     fleet[2].resume();
@@ -41,14 +44,16 @@ fn a_bounded_wait_is_bounded_in_all_also_when_a_majority_hangs() {
 }
 
 /// The duration reported in a wait-timeout message.
-fn told_wait(message: &str) -> Duration {
+fn reported_wait(message: &str) -> Duration {
     let (_, after) = message
         .split_once("timed out waiting for \"k\" after ")
         .unwrap();
-    let (told, _) = after.split_once(' ').unwrap();
-    let millis = told.strip_suffix("ms").map(|ms| ms.parse::<f64>().unwrap());
+    let (reported, _) = after.split_once(' ').unwrap();
+    let millis = reported
+        .strip_suffix("ms")
+        .map(|ms| ms.parse::<f64>().unwrap());
     let secs = millis.map_or_else(
-        || told.trim_end_matches('s').parse().unwrap(),
+        || reported.trim_end_matches('s').parse().unwrap(),
         |ms| ms / 1000.0,
     );
     Duration::from_secs_f64(secs)
@@ -65,7 +70,7 @@ fn a_short_wait_gets_a_free_lock_while_a_minority_hangs() {
     network[2].pause();
     // A busy machine may need as long for connecting alone, but not always.
     let gets_it = || run_within("k --wait 100ms").code() == 0;
-    assert!(eventually(PATIENCE, gets_it), "no such wait is enough");
+    assert!(eventually(WAIT_LIMIT, gets_it), "no such wait is enough");
     network[2].resume();
 }
 
@@ -90,7 +95,7 @@ fn a_signal_that_ends_a_wait_is_told_with_what_was_in_the_way() {
             lines.iter().filter(|line| line.contains("\"k\"")).count()
         };
         assert!(
-            eventually(PATIENCE, || attempts() >= 2),
+            eventually(WAIT_LIMIT, || attempts() >= 2),
             "{line}: no second attempt was seen"
         );
         running.signal(Signal::INT);
@@ -130,11 +135,11 @@ fn a_wait_ends_with_standard_input_if_that_is_asked_for() {
         let lines = monitor.lines_of("SET");
         lines.iter().filter(|line| line.contains("\"k\"")).count()
     };
-    assert!(eventually(PATIENCE, || tries() >= 2), "it does not wait");
+    assert!(eventually(WAIT_LIMIT, || tries() >= 2), "it does not wait");
     drop(input);
     let said = Said::from(child.wait_with_output().unwrap());
-    let told = &said.expect(75).err;
-    assert!(told.contains("standard input was closed"), "{told}");
+    let reported = &said.expect(75).err;
+    assert!(reported.contains("standard input was closed"), "{reported}");
 }
 
 #[test]

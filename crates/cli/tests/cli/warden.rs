@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::support::{PATIENCE, Running, SOON, Witness, on, output, run, seen_late, steal};
+use crate::support::{Running, SOON, WAIT_LIMIT, Witness, on, output, run, seen_late, steal};
 use quorumlock_masters::{Fleet, Stopwatch, eventually};
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -56,11 +56,11 @@ impl Case {
 }
 
 /// Everything must be gone before the validity ends: less than a TTL after the last extension.
-fn check_gone_in_time(ttl: Duration, script: &str, harm: impl Fn(&Case)) {
+fn check_gone_in_time(ttl: Duration, script: &str, inject: impl Fn(&Case)) {
     let case = start(&format!("--ttl {}ms", ttl.as_millis()), script);
-    harm(&case);
+    inject(&case);
     let since = Stopwatch::start();
-    case.witness.ended(PATIENCE);
+    case.witness.ended(WAIT_LIMIT);
     assert!(
         since.elapsed() < ttl + seen_late(),
         "gone only after {:?}",
@@ -74,7 +74,7 @@ fn case_39_quorumlock_is_killed_and_command_with_it() {
     let case = start("--ttl 20s", MEEK);
     case.kill_by_name();
     let since = Stopwatch::start();
-    case.witness.ended(PATIENCE);
+    case.witness.ended(WAIT_LIMIT);
     // At once by TERM, long before the deadline or the grace of 5 s.
     assert!(
         since.elapsed() < Duration::from_secs(5),
@@ -105,7 +105,7 @@ fn quorumlock_is_stopped_and_the_warden_acts_alone() {
 fn quorumlock_that_was_stopped_too_long_says_so_when_it_goes_on() {
     let case = start("--ttl 2s --report -", MEEK);
     case.running.signal(Signal::STOP);
-    case.witness.ended(PATIENCE);
+    case.witness.ended(WAIT_LIMIT);
     case.running.signal(Signal::CONT);
     let said = case.running.end();
     assert_eq!(said.expect(76).report()["outcome"], "lost");
@@ -120,9 +120,9 @@ fn command_that_ended_in_time_keeps_its_status_whatever_quorumlock_slept_through
     case.running.signal(Signal::STOP);
     let since = Stopwatch::start();
     kill_process(children(case.warden())[0], Signal::USR1).unwrap();
-    case.witness.ended(PATIENCE);
+    case.witness.ended(WAIT_LIMIT);
     // The validity that was left ends, and the keys expire.
-    assert!(eventually(PATIENCE, || since.elapsed() > Duration::from_secs(3)));
+    assert!(eventually(WAIT_LIMIT, || since.elapsed() > Duration::from_secs(3)));
     case.running.signal(Signal::CONT);
     let said = case.running.end();
     let report = said.expect(5).report();
@@ -146,7 +146,7 @@ fn the_warden_is_killed_and_command_with_it() {
     let case = start("--ttl 20s", STUBBORN);
     kill_process(case.warden(), Signal::KILL).unwrap();
     let since = Stopwatch::start();
-    case.witness.ended(PATIENCE);
+    case.witness.ended(WAIT_LIMIT);
     assert!(
         since.elapsed() < Duration::from_secs(5),
         "gone only after {:?}",
@@ -167,7 +167,7 @@ fn the_warden_is_stopped_and_quorumlock_does_its_work() {
     kill_process(case.warden(), Signal::STOP).unwrap();
     steal(&case.fleet, "k", ttl);
     let since = Stopwatch::start();
-    case.witness.ended(PATIENCE);
+    case.witness.ended(WAIT_LIMIT);
     assert!(
         since.elapsed() < ttl + seen_late(),
         "gone only after {:?}",
@@ -185,7 +185,7 @@ fn term_sent_to_all_at_once_lets_command_end_in_its_own_time() {
     case.witness.expect("rotated");
     kill_process(case.warden(), Signal::TERM).unwrap();
     case.running.signal(Signal::TERM);
-    let lines = case.witness.ended(PATIENCE);
+    let lines = case.witness.ended(WAIT_LIMIT);
     assert_eq!(lines.last().map(String::as_str), Some("done"), "{lines:?}");
     case.running.end().expect(5);
     case.fleet.assert_no_key("k", SOON);
@@ -198,7 +198,7 @@ fn the_masters_are_gone_and_command_is_ended_in_time() {
     case.fleet[0].pause();
     case.fleet[1].pause();
     let since = Stopwatch::start();
-    case.witness.ended(PATIENCE);
+    case.witness.ended(WAIT_LIMIT);
     assert!(
         since.elapsed() < ttl + seen_late(),
         "gone only after {:?}",
@@ -214,7 +214,7 @@ fn a_warden_that_was_held_up_judges_by_the_newest_deadline() {
     let since = Stopwatch::start();
     kill_process(case.warden(), Signal::STOP).unwrap();
     // The deadline that it knows has passed; later ones wait in its socket.
-    assert!(eventually(PATIENCE, || since.elapsed() > ttl));
+    assert!(eventually(WAIT_LIMIT, || since.elapsed() > ttl));
     kill_process(case.warden(), Signal::CONT).unwrap();
     case.running.end().expect(5);
     case.fleet.assert_no_key("k", SOON);
@@ -264,7 +264,7 @@ fn command_that_is_held_up_before_it_starts_does_so_while_the_lock_is_held() {
     let (running, stage) = caught_before_it_starts(&fleet, "k --ttl 1s --report -");
     let since = Stopwatch::start();
     // The first deadline has passed, and the lock was extended.
-    assert!(eventually(PATIENCE, || since.elapsed() > Duration::from_secs(2)));
+    assert!(eventually(WAIT_LIMIT, || since.elapsed() > Duration::from_secs(2)));
     assert!(fleet[0].exists("k"), "the lock is still held");
     kill_process(stage, Signal::CONT).unwrap();
     let said = running.end();
@@ -334,7 +334,7 @@ fn a_deleted_binary_still_finds_its_warden() {
     let monitor = fleet[0].monitor().unwrap();
     let running = Running::start(command, run("k", &["sh", "-c", "exit 6"]));
     assert!(
-        eventually(PATIENCE, || !monitor.lines_of("SET").is_empty()),
+        eventually(WAIT_LIMIT, || !monitor.lines_of("SET").is_empty()),
         "no attempt was seen"
     );
     // An upgrade while we wait for the lock.
@@ -372,7 +372,7 @@ fn what_was_ignored_stays_ignored_as_nohup_wants() {
     witness.expect("ready");
     kill_process(Pid::from_child(&child), Signal::HUP).unwrap();
     std::io::Write::write_all(&mut child.stdin.take().unwrap(), b"on\n").unwrap();
-    assert_eq!(witness.ended(PATIENCE), ["on"]);
+    assert_eq!(witness.ended(WAIT_LIMIT), ["on"]);
     assert_eq!(child.wait().unwrap().code(), Some(3));
 }
 

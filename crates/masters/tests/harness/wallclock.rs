@@ -145,8 +145,8 @@ fn a_step_back_keeps_no_flavour_busy() {
 /// The default server reads `CLOCK_MONOTONIC` for it; newer ones may read the processor's counter.
 #[test]
 fn a_step_ahead_does_not_count_for_what_is_timed() {
-    let patience = ["--busy-reply-threshold", "60000"];
-    let builder = Server::builder().shifted_clock().args(patience);
+    let busy_threshold = ["--busy-reply-threshold", "60000"];
+    let builder = Server::builder().shifted_clock().args(busy_threshold);
     let server = builder.start().unwrap();
     let ask = |within| Wire::connect(server.address(), within).unwrap();
     let endless = ["EVAL", "while true do end", "0"];

@@ -115,9 +115,9 @@ fn severe(findings: &[Finding]) -> Vec<&Finding> {
 
 /// Asserts that the defect produces exactly the expected finding.
 #[track_caller]
-fn check(spoil: impl Fn(&mut Deployment), expected: (&str, Level, &[usize])) {
+fn check(misconfigure: impl Fn(&mut Deployment), expected: (&str, Level, &[usize])) {
     let mut deployment = healthy(5);
-    spoil(&mut deployment);
+    misconfigure(&mut deployment);
     let findings = run_all(&deployment);
     let [found] = severe(&findings)[..] else {
         panic!("{expected:?}: {findings:#?}");
@@ -547,23 +547,23 @@ fn the_guarantee_needs_evidence() {
     check(&group(Some(0), 2, 0), "unconfirmed", "replicas=0");
     check(&group(None, 2, 0), "unconfirmed", "add ?replicas=2");
     check(&group(Some(2), 3, 2), "unknown", "dangers");
-    let spoiled = |spoil: fn(&mut Deployment), kind: &str, words: &str| {
+    let check_guarantee = |misconfigure: fn(&mut Deployment), kind: &str, words: &str| {
         let mut deployment = group(Some(2), 2, 2);
-        spoil(&mut deployment);
+        misconfigure(&mut deployment);
         check(&deployment, kind, words);
     };
-    spoiled(
+    check_guarantee(
         |d| d.restarts = Restarts::Off,
         "unwatched",
         "--restarts off",
     );
-    spoiled(|d| say(d, 0, "connected_slaves:"), "unknown", "checked");
-    spoiled(
+    check_guarantee(|d| say(d, 0, "connected_slaves:"), "unknown", "checked");
+    check_guarantee(
         |d| server(d, 0).confirmations = Some(Err(timeout_error())),
         "unknown",
         "checked",
     );
-    spoiled(
+    check_guarantee(
         |d| server(d, 0).diagnosis.membership = Membership::BadMarker,
         "unknown",
         "checked",

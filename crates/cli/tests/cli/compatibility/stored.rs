@@ -6,7 +6,7 @@
 mod dump;
 
 use super::{Release, as_user, lost_settings};
-use crate::support::{PATIENCE, Running, Said, bare, output, words};
+use crate::support::{Running, Said, WAIT_LIMIT, bare, output, words};
 use quorumlock_masters::{Fleet, Server, eventually};
 use serde_json::Value;
 use std::fs;
@@ -39,7 +39,7 @@ fn record_kinds() -> String {
         let command = as_user(RELEASE.command(), &fleet, "operator");
         Running::start(command, ["run", name, "--", "true"])
     });
-    assert!(eventually(PATIENCE, || {
+    assert!(eventually(WAIT_LIMIT, || {
         fleet.holders(QUEUE).len() == 1 && fleet.holders("locks:read#writers").len() == 3
     }));
     dump::dump(&fleet)
@@ -57,7 +57,7 @@ fn readers_permits_periods_and_holders_are_honoured() {
     let (fleet, dump) = restore_kinds();
     let readers = || String::from_utf8(fleet[0].get("locks:read").unwrap()).unwrap();
     let before = readers();
-    assert!(eventually(PATIENCE, || {
+    assert!(eventually(WAIT_LIMIT, || {
         // The writer's mark lasts for seconds, so a slow start of the command can miss it.
         dump::load(&fleet, &dump, |key| key.starts_with("locks:read"));
         new(&fleet, "run read --shared -n -- true").code() == 75
@@ -95,7 +95,7 @@ fn a_waiter_joins_a_released_queue() {
         as_user(bare(), &fleet, "quorumlock"),
         words("run named -- true"),
     );
-    assert!(eventually(PATIENCE, || {
+    assert!(eventually(WAIT_LIMIT, || {
         let queue = String::from_utf8(master.get(QUEUE).unwrap_or_default()).unwrap();
         if !queue.contains(id) {
             // Nobody renews the recorded entry.
@@ -128,7 +128,7 @@ fn record_repaired() -> String {
     promote(&fleet[1]);
     check("masters repair");
     let have_expired = || fleet.holders("quorumlock:fence:locks:job").is_empty();
-    assert!(eventually(PATIENCE, have_expired));
+    assert!(eventually(WAIT_LIMIT, have_expired));
     let dump = dump::dump(&fleet);
     let is_unused_floor = |line: &&str| line.contains(":floor:") && line.contains(r#","0"]"#);
     Vec::from_iter(dump.lines().filter(|line| !is_unused_floor(line))).join("\n")

@@ -3,7 +3,7 @@
 use quorumlock_masters::{Fleet, eventually};
 use rustix::process::Signal;
 
-use crate::support::{PATIENCE, Running, SOON, on, output, words};
+use crate::support::{Running, SOON, WAIT_LIMIT, on, output, words};
 
 #[test]
 fn a_bench_measures_every_step_and_master_and_leaves_no_key() {
@@ -37,7 +37,7 @@ fn a_bench_that_is_interrupted_leaves_no_key() {
     let fleet = Fleet::start(3);
     let monitor = fleet[0].monitor().unwrap();
     let running = Running::start(on(&fleet), words("bench --duration 5m --tasks 8"));
-    assert!(eventually(PATIENCE, || monitor.lines_of("SET").len() > 20));
+    assert!(eventually(WAIT_LIMIT, || monitor.lines_of("SET").len() > 20));
     running.signal(Signal::INT);
     running.end().expect(130);
     assert!(eventually(SOON, || fleet.total_keys() == 0));

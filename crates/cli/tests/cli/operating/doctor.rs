@@ -8,7 +8,7 @@ use std::time::Duration;
 use quorumlock_masters::{Fleet, Relay, Reply, Rule, Server, Shift, eventually};
 use serde_json::Value;
 
-use crate::support::{PATIENCE, Said, on, on_urls, output, run, sentinel, words};
+use crate::support::{Said, WAIT_LIMIT, on, on_urls, output, run, sentinel, words};
 
 /// The result of one `doctor` run.
 pub(crate) struct Visit {
@@ -134,7 +134,7 @@ fn refuse_writes(server: &Server) {
         .unwrap();
     ask(server, "BGSAVE");
     let failed = || info(server, "rdb_last_bgsave_status") == "err";
-    assert!(eventually(PATIENCE, failed), "the snapshot did not fail");
+    assert!(eventually(WAIT_LIMIT, failed), "the snapshot did not fail");
 }
 
 /// One entry each for what is no master, or no master of its own.
@@ -165,11 +165,15 @@ fn entries_that_are_no_independent_masters_are_named() {
     let monitor = format!("SENTINEL MONITOR it 127.0.0.1 {} 2", fleet[0].port());
     ask(&fleet[6], &monitor);
     let watched = || {
-        let told = fleet[0].command(&["PUBSUB", "NUMSUB", "__sentinel__:hello"]);
-        let listens = matches!(told, Ok(Reply::Array(told)) if told[1].as_int() == Some(1));
+        let reported = fleet[0].command(&["PUBSUB", "NUMSUB", "__sentinel__:hello"]);
+        let listens =
+            matches!(reported, Ok(Reply::Array(reported)) if reported[1].as_int() == Some(1));
         listens && info(&fleet[0], "connected_slaves") == "1"
     };
-    assert!(eventually(PATIENCE, watched), "the Sentinel does not watch");
+    assert!(
+        eventually(WAIT_LIMIT, watched),
+        "the Sentinel does not watch"
+    );
     let visit = visit(&urls, "");
     visit.said.expect(1);
     visit.found("warning", "sentinel", &[0, 1], "A Sentinel");

@@ -128,7 +128,7 @@ fn masters_that_are_kept_out_stand_below_the_table() {
         fleet[2].exists(quorumlock_masters::MARKER)
     };
     assert!(quorumlock_masters::eventually(
-        crate::support::PATIENCE,
+        crate::support::WAIT_LIMIT,
         marked
     ));
     let table = output(on(&fleet), words("status --matching *"));

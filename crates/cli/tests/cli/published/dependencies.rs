@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::process::Command;
 
 /// A tool's output, when run in this package's directory.
-fn told(program: &str, args: &[&str]) -> String {
+fn stdout_of(program: &str, args: &[&str]) -> String {
     let output = Command::new(program).args(args).output().unwrap();
     let why = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{program} {args:?}: {why}");
@@ -22,7 +22,7 @@ fn version(package: &Value) -> Vec<u32> {
 
 #[test]
 fn no_dependency_asks_for_a_newer_rust_than_we_do() {
-    let versions = told("rustc", &["--version", "--verbose"]);
+    let versions = stdout_of("rustc", &["--version", "--verbose"]);
     let host = versions
         .lines()
         .find_map(|line| line.strip_prefix("host: "));
@@ -34,7 +34,7 @@ fn no_dependency_asks_for_a_newer_rust_than_we_do() {
         "--all-features",
     ];
     let args = [&args[..], &["--filter-platform", host.unwrap()]].concat();
-    let metadata: Value = serde_json::from_str(&told(env!("CARGO"), &args)).unwrap();
+    let metadata: Value = serde_json::from_str(&stdout_of(env!("CARGO"), &args)).unwrap();
     let ids = |value: &Value| -> Vec<String> {
         let ids = value.as_array().unwrap().iter();
         ids.map(|id| id.as_str().unwrap().to_owned()).collect()

@@ -1,7 +1,7 @@
 //! The published operator ACL is sufficient and minimal for `doctor` and `status --matching`.
 
 use super::rights::{log_in, published};
-use crate::support::{PATIENCE, on_urls, output, words};
+use crate::support::{WAIT_LIMIT, on_urls, output, words};
 use quorumlock_masters::{Fleet, Server, eventually};
 use std::collections::BTreeSet;
 
@@ -32,7 +32,7 @@ fn an_operator_sees_everything_and_needs_each_right_for_it() {
         let info = fleet[0].command(&["INFO", "replication"]);
         info.unwrap().text().contains("connected_slaves:1")
     };
-    assert!(eventually(PATIENCE, has_it), "the replica does not come");
+    assert!(eventually(WAIT_LIMIT, has_it), "the replica does not come");
     // Only values of keys that never expire are looked at.
     for server in fleet.iter() {
         server.command(&["SET", "locks:data", "-"]).unwrap();
@@ -45,8 +45,8 @@ fn an_operator_sees_everything_and_needs_each_right_for_it() {
         output(command, words(line))
     };
     let unknown = |without: &str| -> BTreeSet<String> {
-        let told = ask(without, "doctor --json").json();
-        let findings = told["findings"].as_array().unwrap().iter();
+        let reported = ask(without, "doctor --json").json();
+        let findings = reported["findings"].as_array().unwrap().iter();
         let unknown = findings.filter(|finding| finding["level"] == "unknown");
         unknown
             .map(|finding| finding["check"].as_str().unwrap().to_owned())

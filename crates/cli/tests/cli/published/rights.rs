@@ -1,6 +1,6 @@
 //! The published client ACL is sufficient, and removing any permission breaks a named feature.
 
-use crate::support::{PATIENCE, bare, on_urls, output, run, words};
+use crate::support::{WAIT_LIMIT, bare, on_urls, output, run, words};
 use quorumlock::{Membership, Redlock, Verdict, WakeUps};
 use quorumlock_masters::{Flavour, Fleet, Reply, Server, Stopwatch, Wire, eventually};
 use std::collections::BTreeSet;
@@ -122,13 +122,13 @@ async fn client(fleet: &Fleet, without: &str, longest_ttl: Duration) -> Redlock 
 }
 
 /// Polls until `ask` returns a value, without blocking the runtime.
-async fn told<T>(mut ask: impl FnMut() -> Option<T>) -> T {
+async fn poll_until<T>(mut ask: impl FnMut() -> Option<T>) -> T {
     let watch = Stopwatch::start();
     loop {
-        if let Some(told) = ask() {
-            return told;
+        if let Some(reported) = ask() {
+            return reported;
         }
-        assert!(watch.elapsed() < PATIENCE, "nothing happens");
+        assert!(watch.elapsed() < WAIT_LIMIT, "nothing happens");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
@@ -136,7 +136,7 @@ async fn told<T>(mut ask: impl FnMut() -> Option<T>) -> T {
 /// Waits until the client has heard from every master.
 async fn memberships(client: &Redlock) -> Vec<Membership> {
     let open = |of: &Membership| matches!(of, Membership::Unknown | Membership::Undecided { .. });
-    told(|| Some(client.memberships()).filter(|all| !all.iter().any(open))).await
+    poll_until(|| Some(client.memberships()).filter(|all| !all.iter().any(open))).await
 }
 
 async fn records_a_period(lock: quorumlock::Lock) -> bool {
@@ -160,7 +160,7 @@ async fn can(thing: Thing, fleet: &Fleet, without: &str) -> bool {
             server.command(words).unwrap();
         }
     };
-    let lock = client.lock(&name).without_watchdog().wait(PATIENCE);
+    let lock = client.lock(&name).without_watchdog().wait(WAIT_LIMIT);
     match thing {
         Acquire => lock.acquire().await.is_ok(),
         Count => lock.fenced().acquire().await.is_ok(),
@@ -172,7 +172,7 @@ async fn can(thing: Thing, fleet: &Fleet, without: &str) -> bool {
         Release | Extend | Tell => {
             memberships(&client).await;
             let guard = lock.acquire().await.unwrap();
-            told(|| (holders() == fleet.len()).then_some(())).await;
+            poll_until(|| (holders() == fleet.len()).then_some(())).await;
             match thing {
                 Release => guard.release().await.is_ok(),
                 Extend => {
@@ -182,7 +182,7 @@ async fn can(thing: Thing, fleet: &Fleet, without: &str) -> bool {
                 _ => {
                     let mut ear = ear(&fleet[0], &name);
                     guard.release().await.unwrap();
-                    told(|| (holders() == 0).then_some(())).await;
+                    poll_until(|| (holders() == 0).then_some(())).await;
                     // Any published message arrives before the reply to this PING.
                     ear.send(b"PING\r\n").unwrap();
                     first_word(&ear.receive().unwrap()) == "message"
@@ -203,7 +203,7 @@ async fn can(thing: Thing, fleet: &Fleet, without: &str) -> bool {
             on_all(&["SET", &key, "somebody", "PX", "60000"]);
             let waiter = tokio::spawn(lock.acquire());
             let queued = || !fleet.holders(format!("quorumlock:queue:{key}")).is_empty();
-            told(|| (queued() || !client.disabled_features().is_empty()).then_some(())).await;
+            poll_until(|| (queued() || !client.disabled_features().is_empty()).then_some(())).await;
             let works = queued();
             waiter.abort();
             works
@@ -217,7 +217,7 @@ async fn can(thing: Thing, fleet: &Fleet, without: &str) -> bool {
 
 /// A connection subscribed to this lock's release notifications.
 fn ear(server: &Server, name: &str) -> Wire {
-    let mut wire = Wire::connect(server.address(), PATIENCE).unwrap();
+    let mut wire = Wire::connect(server.address(), WAIT_LIMIT).unwrap();
     let channel = format!("quorumlock:free:{PREFIX}{name}");
     let confirmed = wire.call(&["SUBSCRIBE", &channel]).unwrap();
     assert_eq!(first_word(&confirmed), "subscribe");
@@ -240,7 +240,7 @@ async fn listens(thing: Thing, fleet: &Fleet, client: &Redlock, name: &str) -> b
     let _second = holder.lock(&goes).acquire().await.unwrap();
     let waits = tokio::spawn(client.lock(&stays).acquire());
     let gives_up = tokio::spawn(client.lock(&goes).acquire());
-    let allowed = told(|| match client.wake_ups()[0] {
+    let allowed = poll_until(|| match client.wake_ups()[0] {
         WakeUps::On => Some(true),
         WakeUps::Off(_) => Some(false),
         _ => None,
@@ -249,17 +249,17 @@ async fn listens(thing: Thing, fleet: &Fleet, client: &Redlock, name: &str) -> b
     if let StopListening = thing {
         let listeners = || {
             let channel = format!("quorumlock:free:{PREFIX}{goes}");
-            let told = fleet[0].command(&["PUBSUB", "NUMSUB", &channel]).unwrap();
-            let Reply::Array(told) = told else {
+            let reported = fleet[0].command(&["PUBSUB", "NUMSUB", &channel]).unwrap();
+            let Reply::Array(reported) = reported else {
                 unreachable!("a list of channels and counts")
             };
-            told[1].as_int().unwrap()
+            reported[1].as_int().unwrap()
         };
-        told(|| (listeners() == 1).then_some(())).await;
+        poll_until(|| (listeners() == 1).then_some(())).await;
         fleet[0].command(&["ACL", "LOG", "RESET"]).unwrap();
         gives_up.abort();
         let refused = || refusals(&fleet[0]).contains(&"unsubscribe".to_owned());
-        works = told(|| {
+        works = poll_until(|| {
             (listeners() == 0)
                 .then_some(true)
                 .or(refused().then_some(false))
@@ -289,12 +289,12 @@ fn refusals(server: &Server) -> Vec<String> {
 async fn notes(without: &str) -> bool {
     let longest = Duration::from_secs(1);
     let fleet = Fleet::start(3);
-    let lock = |client: &Redlock| client.lock("a").ttl(longest).wait(PATIENCE).fenced();
+    let lock = |client: &Redlock| client.lock("a").ttl(longest).wait(WAIT_LIMIT).fenced();
     let before = client(&fleet, "", longest).await;
     drop(lock(&before).acquire().await.unwrap());
     fleet[0].restart();
     let after = client(&fleet, without, longest).await;
-    told(|| (after.memberships()[0] == Membership::Member).then_some(())).await;
+    poll_until(|| (after.memberships()[0] == Membership::Member).then_some(())).await;
     let note = format!("quorumlock:fence:quorumlock:{PREFIX}a");
     let refused = || refusals(&fleet[0]).contains(&note);
     loop {
@@ -334,7 +334,7 @@ async fn each_published_right_is_needed_for_something_that_has_a_name() {
 }
 
 /// Each subcommand that contacts masters, with a command line that must succeed.
-const VERBS: [(&str, &str); 8] = [
+const SUBCOMMANDS: [(&str, &str); 8] = [
     ("run", "k --fenced --no-wait"),
     ("acquire", "acquire k --ttl 30s --fenced"),
     ("status", "status k"),
@@ -363,7 +363,7 @@ fn every_verb_works_with_the_published_rights() {
         .filter_map(|line| line.split_whitespace().next())
         .collect();
     for verb in &verbs {
-        let tried = VERBS.iter().find(|(name, _)| name == verb);
+        let tried = SUBCOMMANDS.iter().find(|(name, _)| name == verb);
         match tried {
             Some(("run", options)) => drop(output(command(), run(options, &["true"])).expect(0)),
             Some((_, line)) => drop(output(command(), words(line)).expect(0)),
@@ -381,7 +381,9 @@ fn every_verb_works_with_the_published_rights() {
     )
     .expect(0);
     output(command(), words(&format!("release k --token {token}"))).expect(0);
-    assert!(eventually(PATIENCE, || fleet.holders("locks:k").is_empty()));
+    assert!(eventually(WAIT_LIMIT, || fleet
+        .holders("locks:k")
+        .is_empty()));
     // It says the library's name at each connection, which may be refused without harm.
     let refused = refusals(&fleet[0]).into_iter();
     let refused: Vec<_> = refused.filter(|what| !what.starts_with("client")).collect();
