@@ -52,7 +52,7 @@ pub struct ExtendRound {
     tally: Tally,
     missing: Members,
     foreign: Members,
-    healed: Members,
+    recreated: Members,
     deadline: Moment,
     valid_until: Moment,
     outcome: Option<ExtendOutcome>,
@@ -66,7 +66,7 @@ impl ExtendRound {
             tally: Tally::new(terms.masters),
             missing: Members::NONE,
             foreign: Members::NONE,
-            healed: Members::NONE,
+            recreated: Members::NONE,
             deadline: now.plus(terms.timeout_for(lease.ttl())).min(valid_until),
             valid_until,
             outcome: None,
@@ -127,12 +127,12 @@ impl ExtendRound {
         if !proved || now >= self.valid_until {
             return Members::NONE;
         }
-        self.missing.without(self.healed)
+        self.missing.without(self.recreated)
     }
 
-    /// Records that the repair was sent; each master gets at most one per round.
+    /// Records that the SET was sent; each master gets at most one per round.
     pub fn handle_recreate_sent(&mut self, master: usize) {
-        self.healed.insert(master);
+        self.recreated.insert(master);
     }
 
     fn decide(&mut self, now: Moment) {

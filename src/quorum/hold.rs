@@ -15,9 +15,9 @@ const MAX_LOSS_MARGIN: Duration = Duration::from_millis(5);
 const MIN_RETRY_DELAY: Duration = Duration::from_millis(5);
 
 /// The delay of the first early extension, which gives a contender time to roll back. It doubles.
-const REPAIR_DELAY: Duration = Duration::from_millis(5);
+const EARLY_EXTENSION_DELAY: Duration = Duration::from_millis(5);
 /// Early extensions per hold. A key that outlasts them all (five seconds) was abandoned.
-const MAX_REPAIRS: u8 = 10;
+const MAX_EARLY_EXTENSIONS: u8 = 10;
 
 /// What a holder does next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,7 +49,7 @@ pub struct Hold {
     /// Extensions in flight.
     in_flight: u32,
     /// How many extensions were brought forward.
-    repairs: u8,
+    early_extensions: u8,
     lost: Option<Loss>,
     loss_reported: bool,
     ended: bool,
@@ -72,7 +72,7 @@ impl Hold {
             extend_at: watchdog.then(|| third_after_send(&lease, valid_until)),
             max_hold_at: longest.map(|span| now.plus(span)),
             in_flight: 0,
-            repairs: 0,
+            early_extensions: 0,
             lost: None,
             loss_reported: false,
             ended: false,
@@ -122,12 +122,14 @@ impl Hold {
     }
 
     /// A master lacks the key but may take it soon. Brings the watchdog's next extension forward,
-    /// since only an extension may repair it, so that the lock does not stay on a bare quorum.
+    /// since only an extension may recreate it, so that the lock does not stay on a bare quorum.
     pub fn handle_missing_grant(&mut self, now: Moment) {
-        let soon = now.plus(REPAIR_DELAY.saturating_mul(1 << self.repairs));
-        if self.repairs < MAX_REPAIRS && self.extend_at.is_some_and(|due| soon < due) {
+        let soon = now.plus(EARLY_EXTENSION_DELAY.saturating_mul(1 << self.early_extensions));
+        if self.early_extensions < MAX_EARLY_EXTENSIONS
+            && self.extend_at.is_some_and(|due| soon < due)
+        {
             self.extend_at = Some(soon);
-            self.repairs += 1;
+            self.early_extensions += 1;
         }
     }
 

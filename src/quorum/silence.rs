@@ -11,7 +11,7 @@ const STALLED_AFTER: Duration = Duration::from_millis(500);
 
 /// The wait for the replies to the oldest batch.
 pub(crate) struct Silence {
-    patience: Duration,
+    suspect_after: Duration,
     timeout: Duration,
     suspect: bool,
     pub(crate) deadline: Moment,
@@ -21,20 +21,20 @@ impl Silence {
     /// Starts waiting for a batch whose senders wait for `timeout`.
     pub(crate) fn begin(timeout: Option<Duration>, rtt: &RttEstimator, now: Moment) -> Self {
         let timeout = timeout.unwrap_or(MAX_TIMEOUT);
-        let patience = SUSPECT_AFTER
+        let suspect_after = SUSPECT_AFTER
             .min(timeout / 2)
             .max(rtt.probe_timeout(Duration::MAX));
         Self {
-            patience,
+            suspect_after,
             timeout,
             suspect: false,
-            deadline: now.plus(patience),
+            deadline: now.plus(suspect_after),
         }
     }
 
     /// How long a reply was waited for, once the socket is suspect.
     pub(crate) fn suspicion(&self) -> Option<Duration> {
-        self.suspect.then_some(self.patience)
+        self.suspect.then_some(self.suspect_after)
     }
 
     /// The deadline has passed. Returns whether the master has stalled.

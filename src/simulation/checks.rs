@@ -28,7 +28,7 @@ pub(super) enum Check {
     /// A client with a healthy quorum gets a free lock.
     Progress,
     /// On a steady network, that takes a few round trips on average.
-    Pace,
+    Latency,
     /// A holder that reaches all masters keeps its lock.
     Lease,
     /// No call outlasts its wait.
@@ -173,7 +173,7 @@ pub(super) fn after(plan: &Plan, history: &History) -> Vec<Violation> {
         detail: format!("{procedure:?} did not complete"),
     });
     Vec::from_iter(
-        [starved, stuck, slow_pace(plan, history)]
+        [starved, stuck, high_latency(plan, history)]
             .into_iter()
             .flatten(),
     )
@@ -210,7 +210,7 @@ fn starvation(plan: &Plan, history: &History, demand: &Demand) -> Option<Violati
 }
 
 /// Compares the time for which a waiter's lock lies free with a round trip to the quorum.
-fn slow_pace(plan: &Plan, history: &History) -> Option<Violation> {
+fn high_latency(plan: &Plan, history: &History) -> Option<Violation> {
     let [Fault(Kind::Delay(Link(None, master), delay), 0, FOREVER)] = plan.faults[..] else {
         return None;
     };
@@ -243,7 +243,7 @@ fn slow_pace(plan: &Plan, history: &History) -> Option<Violation> {
     let idle = Vec::from_iter(warm.map(idle));
     let mean = idle.iter().sum::<Millis>().checked_div(idle.len() as u64)?;
     (steady && plan.procedure.is_none() && mean > 5 * round_trip).then(|| Violation {
-        check: Check::Pace,
+        check: Check::Latency,
         at: plan.duration,
         detail: format!(
             "a free lock took {mean} ms on average, with a round trip of {round_trip} ms"

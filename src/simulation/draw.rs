@@ -66,7 +66,7 @@ impl Dice {
         choices[self.index(choices.len())]
     }
 
-    /// Patient clients on a network that never changes, where the pace of hand-overs is checked.
+    /// Patient clients on a network that never changes, where the latency of hand-overs is checked.
     fn fill_steady(&mut self, plan: &mut Plan) {
         plan.duration = 6_000;
         let client = |job, tasks, hold, pause| Client {

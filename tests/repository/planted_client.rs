@@ -37,9 +37,9 @@ const BUGS: &[(&str, &str, &str)] = &[
         "false",
     ),
     // Readers and permits go one at a time.
-    ("Pace", "self.share_room()", "()"),
+    ("Latency", "self.share_room()", "()"),
     // A slow master is not recognized.
-    ("Pace", "link.latency.shortest()", "Duration::ZERO"),
+    ("Latency", "link.latency.shortest()", "Duration::ZERO"),
     // A new lock is not extended.
     ("Lease", "cx.watchdog.schedule(&lock, now)", "()"),
     // An attempt ignores the end of the wait.

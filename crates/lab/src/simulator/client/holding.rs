@@ -1,4 +1,4 @@
-//! A held lock (extension, key repair, loss) and the job under it (read, work, check, write).
+//! A held lock (extension, key recreation, loss) and the job under it (read, work, check, write).
 //!
 //! The watchdog maintains the lock even while the application, which runs the job, is blocked.
 
