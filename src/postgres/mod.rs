@@ -1,4 +1,4 @@
-//! Locks backed by PostgreSQL advisory locks, with the same API as the Redis client.
+//! Locks backed by PostgreSQL advisory locks, with a subset of the Redis client's API.
 //!
 //! The server holds a lock as long as the session that took it lives, so each held lock has its own
 //! connection. One background thread per handle performs all I/O.
