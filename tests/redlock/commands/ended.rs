@@ -1,4 +1,4 @@
-//! Under random delays, no SET, extension or repair is sent after its attempt or hold has ended.
+//! Under random delays, no SET or extension is sent after its attempt or hold has ended.
 //!
 //! On a connection, only deletes may follow a token's first delete. A relay observes commands with
 //! some delay, so comparisons with the end of a hold allow a slack of [`late`].
