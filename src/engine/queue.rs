@@ -20,6 +20,10 @@ use crate::sys::lock;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex};
 
+/// A tree would compare a dozen keys for each of the eight lookups of an acquisition.
+#[expect(clippy::disallowed_types, reason = "it is never iterated")]
+type ByKey<T> = std::collections::HashMap<Key, T>;
+
 #[derive(Default)]
 pub(crate) struct WaitQueues(Mutex<State>);
 
@@ -27,9 +31,9 @@ pub(crate) struct WaitQueues(Mutex<State>);
 struct State {
     next_id: u64,
     waiters: BTreeMap<u64, Waiter>,
-    lines: BTreeMap<Key, Line>,
+    lines: ByKey<Line>,
     /// How often this handle holds each key; more than once only until a loss is announced.
-    holds: BTreeMap<Key, usize>,
+    holds: ByKey<usize>,
 }
 
 struct Waiter {
@@ -122,6 +126,7 @@ impl WaitQueues {
                 state.holds.insert(Arc::clone(key), count - 1);
             }
         }
+        shrink(&mut state.holds);
         let heads: BTreeSet<u64> = keys.iter().filter_map(|key| state.first(key)).collect();
         for id in heads {
             state.post(id, WaiterEvent::ReleasedLocally);
@@ -307,7 +312,13 @@ impl Drop for QueueEntry<'_> {
         let mut state = lock(&self.queues.0);
         state.set_blocked(self.id, &self.keys, &[]);
         state.waiters.remove(&self.id);
+        shrink(&mut state.lines);
     }
+}
+
+/// Returns the memory of a burst.
+fn shrink<T>(map: &mut ByKey<T>) {
+    map.shrink_to(2 * map.len() + 1_024);
 }
 
 #[cfg(test)]
