@@ -7,7 +7,6 @@ use super::handle::Redlock;
 use super::nesting::Nesting;
 use super::request::Lock;
 use crate::error::Error;
-use crate::quorum::WaitPolicy;
 use std::pin::pin;
 use std::sync::Arc;
 
@@ -48,7 +47,7 @@ pub struct Owner {
 impl Owner {
     /// As [`Redlock::lock`], but reentrant.
     pub fn lock(&self, resource: impl AsRef<[u8]>) -> Lock {
-        self.redlock.lock(resource).with_owner(&self.nesting)
+        self.own(self.redlock.lock(resource))
     }
 
     /// As [`Redlock::lock_all`], but reentrant.
@@ -57,7 +56,7 @@ impl Owner {
         I: IntoIterator,
         I::Item: AsRef<[u8]>,
     {
-        self.redlock.lock_all(resources).with_owner(&self.nesting)
+        self.own(self.redlock.lock_all(resources))
     }
 
     /// Rejects further acquisitions through this owner and its clones, including waiting ones.
@@ -65,6 +64,11 @@ impl Owner {
     /// Existing guards stay valid and release as usual.
     pub fn close(&self) {
         self.nesting.close();
+    }
+
+    fn own(&self, mut lock: Lock) -> Lock {
+        lock.owner = Some(Arc::clone(&self.nesting));
+        lock
     }
 }
 
@@ -83,11 +87,11 @@ impl Lock {
     ///
     /// The wait also ends when another task acquires the resource for the same owner.
     pub(super) async fn acquire_reentrant(
-        self,
+        mut self,
         nesting: &Arc<Nesting>,
-        wait_policy: WaitPolicy,
     ) -> Result<Guard, Error> {
         let request = self.validate()?;
+        self.owner = None;
         let nest = || {
             let Some((state, share)) = nesting.enter(&request, self.ttl)? else {
                 return Ok(None);
@@ -95,7 +99,7 @@ impl Lock {
             let guard = Guard::new(Arc::clone(self.engine()), state);
             Ok::<_, Error>(Some(guard.with_share(share, &request.resources)))
         };
-        let mut plain = pin!(self.clone().acquire_plain(wait_policy));
+        let mut plain = pin!(self.clone().acquire());
         let guard = loop {
             let mut changed = pin!(nesting.changed());
             changed.as_mut().enable();

@@ -35,7 +35,7 @@ pub struct Lock {
     permits: Option<usize>,
     on_refusal: Option<OnRefusal>,
     /// Set if the request is reentrant (R19).
-    owner: Option<Arc<Nesting>>,
+    pub(super) owner: Option<Arc<Nesting>>,
 }
 
 impl Lock {
@@ -55,12 +55,6 @@ impl Lock {
             on_refusal: None,
             owner: None,
         }
-    }
-
-    /// Makes the request reentrant for `owner`.
-    pub(super) fn with_owner(mut self, owner: &Arc<Nesting>) -> Self {
-        self.owner = Some(Arc::clone(owner));
-        self
     }
 
     pub(crate) fn engine(&self) -> &Arc<EngineHandle> {
@@ -184,8 +178,40 @@ impl Lock {
     /// # Cancel safety
     /// Dropping the future stops waiting and rolls back any attempt in flight.
     pub async fn acquire(self) -> Result<Guard, Error> {
-        let wait_policy = self.wait_policy;
-        self.acquire_with(wait_policy).await
+        // One function, because each nested future is copied twice, and these take kilobytes.
+        if let Some(owner) = self.owner.clone() {
+            return Box::pin(self.acquire_reentrant(&owner)).await;
+        }
+        let core = self.engine.core();
+        let ttl = core.ttl(self.ttl);
+        let mut trace = AcquireTrace::begin(&core.telemetry, &self.resources, ttl, self.fenced);
+        let prepared = self
+            .validate()
+            .and_then(|mut request| Ok((Slots::of(core, &mut request, self.permits)?, request)));
+        let (slots, request) = prepared.inspect_err(|error| trace.failed(error.kind()))?;
+        let mut acquisition = Acquisition {
+            kind: match &slots {
+                Some(slots) => Kind::Permit(slots.0.len()),
+                None if self.shared => Kind::Shared,
+                None => Kind::Exclusive,
+            },
+            room: Room::UNLIMITED,
+            slots: slots.as_ref(),
+            core,
+            request,
+            on_refusal: self.on_refusal.as_ref(),
+            trace: &mut trace,
+            blocker: None,
+        };
+        let acquired = match (self.wait_policy, &slots) {
+            (WaitPolicy::Once, Some(slots)) => Box::pin(acquisition.try_any_slot(slots)).await,
+            (WaitPolicy::Once, None) => Box::pin(acquisition.try_once()).await,
+            (policy, _) => acquisition.wait(policy).await,
+        };
+        let state = acquired.inspect_err(|error| trace.failed(error.kind()))?;
+        let guard = Guard::new(Arc::clone(&self.engine), state);
+        trace.acquired(&guard.state().trace, guard.state().valid_until());
+        Ok(guard)
     }
 
     /// Tries once, without waiting for a holder.
@@ -203,63 +229,7 @@ impl Lock {
     /// # Cancel safety
     /// Dropping the future rolls back the attempt.
     pub async fn try_acquire(self) -> Result<Guard, Error> {
-        self.acquire_with(WaitPolicy::Once).await
-    }
-
-    async fn acquire_with(self, wait_policy: WaitPolicy) -> Result<Guard, Error> {
-        match self.owner.clone() {
-            Some(owner) => Box::pin(self.acquire_reentrant(&owner, wait_policy)).await,
-            None => self.acquire_plain(wait_policy).await,
-        }
-    }
-
-    /// Acquires without reentrancy.
-    pub(super) async fn acquire_plain(self, wait_policy: WaitPolicy) -> Result<Guard, Error> {
-        let core = self.engine.core();
-        let ttl = core.ttl(self.ttl);
-        let mut trace = AcquireTrace::begin(&core.telemetry, &self.resources, ttl, self.fenced);
-        let acquired = self.acquire_traced(wait_policy, &mut trace).await;
-        match acquired.as_ref().map(Guard::state) {
-            Ok(state) => trace.acquired(&state.trace, state.valid_until()),
-            Err(error) => trace.failed(error.kind()),
-        }
-        acquired
-    }
-
-    async fn acquire_traced(
-        &self,
-        wait_policy: WaitPolicy,
-        trace: &mut AcquireTrace,
-    ) -> Result<Guard, Error> {
-        let core = self.engine.core();
-        core.check_open()?;
-        self.options().check().map_err(Error::bad_input)?;
-        let mut request = self.request()?;
-        let slots = Slots::of(core, &mut request, self.permits)?;
-        let acquisition = Acquisition {
-            kind: match &slots {
-                Some(slots) => Kind::Permit(slots.0.len()),
-                None if self.shared => Kind::Shared,
-                None => Kind::Exclusive,
-            },
-            room: Room::UNLIMITED,
-            slots: slots.as_ref(),
-            core,
-            request,
-            on_refusal: self.on_refusal.as_ref(),
-            trace,
-            blocker: None,
-        };
-        let state = acquisition.run(wait_policy).await?;
-        Ok(Guard::new(Arc::clone(&self.engine), state))
-    }
-
-    /// Reports what would make this request fail without sending anything.
-    pub(super) fn validate(&self) -> Result<AcquireRequest, Error> {
-        self.engine.core().check_open()?;
-        let request = self.request()?;
-        self.options().check().map_err(Error::bad_input)?;
-        Ok(request)
+        self.wait(Duration::ZERO).acquire().await
     }
 
     pub(super) fn options(&self) -> Options {
@@ -273,9 +243,11 @@ impl Lock {
         }
     }
 
-    /// The parameters of the first attempt.
-    fn request(&self) -> Result<AcquireRequest, Error> {
+    /// Returns the parameters of the first attempt, or what makes this request fail without one.
+    pub(super) fn validate(&self) -> Result<AcquireRequest, Error> {
         let core = self.engine.core();
+        core.check_open()?;
+        self.options().check().map_err(Error::bad_input)?;
         let keys = core.keys_of(&self.resources)?;
         if self.label.as_deref().map_or(0, str::len) > MAX_LABEL_BYTES {
             return Err(Error::bad_input(BadInput::LabelTooLong));

@@ -11,8 +11,8 @@ use super::semaphore::Slots;
 use crate::engine::{AcquireRequest, Ahead, Core, LockState, Lookup, Refusal};
 use crate::error::{Blocker, Error, ErrorKind};
 use crate::master::{Key, KeyState, Keys, writers_of};
+use crate::quorum::AcquireOutcome;
 use crate::quorum::waiter::{Found, Kind};
-use crate::quorum::{AcquireOutcome, WaitPolicy};
 use crate::telemetry::{AcquireTrace, Votes};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -39,7 +39,8 @@ impl fmt::Debug for OnRefusal {
     }
 }
 
-/// One call of `acquire` or `try_acquire`.
+/// One call of `acquire` or `try_acquire`. A lock that it returns is active, and must be put into a
+/// guard without awaiting.
 pub(super) struct Acquisition<'a> {
     pub(super) core: &'a Core,
     pub(super) request: AcquireRequest,
@@ -71,17 +72,6 @@ impl Room {
 pub(super) type Attempted = Result<Result<Arc<LockState>, Box<Refusal>>, Error>;
 
 impl Acquisition<'_> {
-    /// Returns an active lock, which the caller must put into a guard without awaiting.
-    pub(super) async fn run(mut self, wait_policy: WaitPolicy) -> Result<Arc<LockState>, Error> {
-        match wait_policy {
-            WaitPolicy::Once => match self.slots {
-                Some(slots) => Box::pin(self.try_any_slot(slots)).await,
-                None => Box::pin(self.try_once()).await,
-            },
-            WaitPolicy::AtMost(_) | WaitPolicy::Forever => self.wait(wait_policy).await,
-        }
-    }
-
     /// The keys whose release may let this request in.
     fn watched(&self) -> &Keys {
         self.slots.map_or(&self.request.keys, |slots| &slots.0)

@@ -92,7 +92,7 @@ impl AcquireTrace {
     }
 
     /// The acquisition ended with an error.
-    pub(crate) fn failed(mut self, kind: ErrorKind) {
+    pub(crate) fn failed(&mut self, kind: ErrorKind) {
         self.completion = Completion::Refused(kind);
     }
 

@@ -28,7 +28,10 @@ struct Queued<'a, 'b> {
 }
 
 impl Acquisition<'_> {
-    pub(super) async fn wait(&mut self, policy: WaitPolicy) -> Result<Arc<LockState>, Error> {
+    pub(in crate::lock) async fn wait(
+        &mut self,
+        policy: WaitPolicy,
+    ) -> Result<Arc<LockState>, Error> {
         let (core, began) = (self.core, clock::now());
         let (retry, masters) = (core.settings.retry, core.settings.terms.masters);
         let waiter = Waiter::begin(retry, policy, masters, began);
