@@ -128,8 +128,8 @@ impl Run {
         if self.request.approach == Fanout::ProbeFirst
             && let Some(master) = cx.links.probe_target(self.claim.keys.first(), now)
         {
-            let patience = cx.rtt.probe_timeout(self.requests.timeout);
-            self.attempt.probe_first(master, now.plus(patience));
+            let timeout = cx.rtt.probe_timeout(self.requests.timeout);
+            self.attempt.probe_first(master, now.plus(timeout));
         }
     }
 
@@ -372,7 +372,7 @@ impl Run {
             tally,
             denied_by_probe: self.attempt.denied_by_probe(),
             reconnected: cx.links.iter().any(|to| to.disconnected_since(self.began)),
-            round_time: cx.rtt.patience(self.requests.timeout),
+            round_time: cx.rtt.probe_timeout(self.requests.timeout),
             probe: cx.links.probe_target(self.claim.keys.first(), now),
             quorum_at: cx.links.quorum_at(now),
         };

@@ -316,7 +316,7 @@ impl Client {
 impl Context {
     fn advisory_deadline(&self, now: Moment) -> Moment {
         now.plus(advisory::SLACK)
-            .plus(self.rtt.patience(Duration::MAX))
+            .plus(self.rtt.probe_timeout(Duration::MAX))
     }
 
     /// Makes the claim's holder records follow its keys, if it has any.

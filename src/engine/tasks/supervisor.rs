@@ -202,7 +202,7 @@ impl Supervisor {
             }
             if replacement.is_none() {
                 let suspicion = engine.links()[master].suspicion();
-                replacement = suspicion.map(|patience| Box::pin(self.reopen(patience)));
+                replacement = suspicion.map(|silence| Box::pin(self.reopen(silence)));
             }
             let replies = tokio::select! {
                 biased;
@@ -237,13 +237,13 @@ impl Supervisor {
         }
     }
 
-    /// Returns a new socket on which the master answers, while the old one has been silent for `patience`.
-    async fn reopen(&self, patience: Duration) -> Socket {
+    /// Returns a new socket on which the master answers, while the old one has been silent for `silence`.
+    async fn reopen(&self, silence: Duration) -> Socket {
         loop {
             match self.open().await {
                 Ok(socket) => {
                     // A server that has just resumed serves both sockets in any order.
-                    sleep(patience / 2).await;
+                    sleep(silence / 2).await;
                     return socket;
                 }
                 Err(fault) => {
