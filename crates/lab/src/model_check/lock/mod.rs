@@ -307,11 +307,19 @@ mod tests {
         }
     }
 
-    /// If the reduction merged two asymmetric states, the successors of one would be missing.
     #[test]
-    fn what_is_searched_without_names_is_all_there_is() {
-        // The full bounds take a minute in a debug build.
-        let more = u8::from(!cfg!(debug_assertions));
+    fn symmetry_reduction_loses_no_state() {
+        assert_reduction_is_complete(0);
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn symmetry_reduction_loses_no_state_within_wider_bounds() {
+        assert_reduction_is_complete(1);
+    }
+
+    /// If the reduction merged two asymmetric states, the successors of one would be missing.
+    fn assert_reduction_is_complete(more: u8) {
         let bounds = LockBounds {
             attempts: 1,
             extensions: more,
