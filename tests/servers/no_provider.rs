@@ -1,12 +1,15 @@
 //! A program with the feature `tls` and no crypto provider. `./check no_crypto_provider` builds it
 //! without Cargo, since every test build has a provider.
 
+use std::net::TcpListener;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
 fn main() {
-    let redis = quorumlock::Redlock::builder().master("rediss://127.0.0.1:1");
-    let url = "postgres://app@127.0.0.1:1/app?tls_fingerprint=".to_owned() + &"0".repeat(64);
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    let redis = quorumlock::Redlock::builder().master(format!("rediss://{address}"));
+    let url = format!("postgres://app@{address}/app?tls_fingerprint={:064}", 0);
     let postgres = pin!(quorumlock::postgres::Locks::connect(&url));
     let Poll::Ready(postgres) = postgres.poll(&mut Context::from_waker(Waker::noop())) else {
         panic!("it tried to connect");
