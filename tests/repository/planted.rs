@@ -47,7 +47,7 @@ fn target_of(test: &str) -> Option<String> {
     match (places.next()?, places.next()?) {
         ("src", _) => Some(format!("{alone} --lib")),
         ("tests", name) => Some(format!("{alone} --test {name}")),
-        ("crates", "lab") => Some("--release -p quorumlock-lab --lib".to_owned()),
+        ("crates", "lab") => Some("--profile simulation -p quorumlock-lab --lib".to_owned()),
         _ => None,
     }
 }
@@ -98,7 +98,7 @@ fn every_planted_mistake_is_caught() {
     report(&faults);
 }
 
-/// Those of these tests that fail in the copy. One that is not run at all counts as red as well.
+/// Those of these tests that were run in the copy, and failed.
 fn red_of(copy: &Path, tests: &[String]) -> Vec<String> {
     let mut by_target: BTreeMap<String, Vec<&String>> = BTreeMap::new();
     for test in tests {
@@ -114,11 +114,11 @@ fn red_of(copy: &Path, tests: &[String]) -> Vec<String> {
         let said = String::from_utf8_lossy(&output.stdout);
         let complaint = String::from_utf8_lossy(&output.stderr);
         assert!(said.contains("test result: "), "{complaint}");
-        let passed = |test: &str| {
-            let line = format!("{test} ... ok");
+        let failed = |test: &str| {
+            let line = format!("{test} ... FAILED");
             said.lines().any(|said| said.ends_with(&line))
         };
-        red.extend(tests.into_iter().filter(|test| !passed(test)).cloned());
+        red.extend(tests.into_iter().filter(|test| failed(test)).cloned());
     }
     red
 }

@@ -5,7 +5,7 @@
 //! `QUORUMLOCK_SEARCH=unbounded` lifts its bounds on restarts, crashes and time:
 //!
 //! ```text
-//! cargo test --release -p quorumlock-lab --lib admission -- --include-ignored
+//! cargo test --profile simulation -p quorumlock-lab --lib admission -- --include-ignored
 //! ```
 #![expect(clippy::print_stdout, reason = "state counts, for `--nocapture`")]
 
