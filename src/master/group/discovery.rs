@@ -20,8 +20,6 @@ use tokio::time::sleep;
 
 /// How often the Sentinels are asked while connected. They tell each other every two seconds.
 const WATCH_EVERY: Duration = Duration::from_millis(500);
-/// How long a first search waits for a majority once it has an answer.
-const GRACE: Duration = Duration::from_millis(100);
 
 /// The result of the latest search.
 #[derive(Default)]
@@ -58,8 +56,9 @@ impl Group {
                 Some(reply) = replies.next() => reply,
                 Some(()) = OptionFuture::from(grace.as_mut()) => break,
             };
+            // The majority may be hung, and the primary needs the rest of the time.
             if answer.is_ok() && !patient {
-                grace.get_or_insert_with(|| Box::pin(sleep(GRACE)));
+                grace.get_or_insert_with(|| Box::pin(sleep(timeout / 2)));
             }
             answers.0[index] = Some(answer);
         }

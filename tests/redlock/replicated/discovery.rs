@@ -28,11 +28,13 @@ fn a_sentinel_that_is_wrong_is_outvoted() {
             slow.pause();
         }
         let resume = async {
-            tokio::time::sleep(crate::support::ms(100)).await;
+            tokio::time::sleep(crate::support::ms(500)).await;
             group.sentinels()[1..].iter().for_each(Server::resume);
         };
-        let url = group.url();
-        tokio::join!(assert_locks_on(&url, &group[0]), resume);
+        let client = builder(&group.url(), T).connect_timeout(SOON);
+        let (redlock, ()) = tokio::join!(client.connect(), resume);
+        let guard = acquire(&redlock.unwrap(), "a").await;
+        assert_eq!(group[0].get(KEY).unwrap(), guard.token().as_bytes());
         assert_eq!(command(&other[0], "DBSIZE"), "0");
     });
 }
