@@ -260,4 +260,12 @@ mod tests {
         assert_eq!(denied.poll_transmit(LATER), None);
         assert_eq!(denied.outcome(), Some(AcquireOutcome::Refused));
     }
+
+    #[test]
+    fn one_denial_without_a_probe_decides_nothing() {
+        let mut attempt = attempt();
+        assert_eq!(attempt.poll_transmit(NOW), set(&[0, 1, 2]));
+        attempt.handle_vote(1, Vote::Denied, NOW);
+        assert_eq!(attempt.outcome(), None);
+    }
 }

@@ -103,3 +103,33 @@ pub(crate) fn holder_of(value: &[u8]) -> u64 {
         value
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(millis: u64) -> ServerTime {
+        ServerTime::from_millis(millis)
+    }
+
+    #[test]
+    fn a_reader_changes_only_its_own_expiry_and_never_shortens_it() {
+        let mut readers = Readers::default();
+        assert!(readers.join("a", at(10)) && readers.join("b", at(20)));
+        assert!(readers.extend(&"a", at(30)) && readers.extend(&"b", at(5)));
+        assert!(!readers.extend(&"c", at(40)));
+        assert_eq!(readers.to_string(), "quorumlock:shared a:30 b:20");
+        assert!(readers.leave(&"a") && !readers.leave(&"a"));
+        assert_eq!(readers.expiry(), Some(at(20)));
+    }
+
+    #[test]
+    fn a_full_list_takes_only_those_that_it_has() {
+        let mut readers = Readers::default();
+        assert!((0..MAX_READERS).all(|token| readers.join(token, at(10))));
+        assert!(!readers.join(MAX_READERS, at(10)));
+        assert!(readers.join(0, at(20)));
+        readers.expire(at(11));
+        assert!(readers.tokens().eq([&0]));
+    }
+}
