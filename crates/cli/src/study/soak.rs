@@ -124,8 +124,6 @@ fn format_report(seed: u64, report: &Report) -> String {
 
 /// Formats a failure with the surrounding events and all faults.
 fn format_failure(broke: &SoakFailure) -> String {
-    /// Events of context on each side.
-    const AROUND: usize = 60;
     let mut text = format!("\n{}\n", broke.why);
     let events = &broke.part.history.events;
     let broken = Claim::ALL
@@ -134,8 +132,7 @@ fn format_failure(broke: &SoakFailure) -> String {
     for found in broken {
         for at in [found.with, Some(found.at)].into_iter().flatten() {
             text += "\n";
-            let (from, to) = (at.saturating_sub(AROUND), (at + AROUND).min(events.len()));
-            for (place, event) in (from..to).zip(&events[from..to]) {
+            for (place, event) in context(events, at) {
                 let mark = if place == at { "!!" } else { "" };
                 line(
                     &mut text,
@@ -163,6 +160,25 @@ fn format_failure(broke: &SoakFailure) -> String {
         );
     }
     text
+}
+
+/// The events around the one at `at`. If that created a key, also the later messages about the key,
+/// which show why it stayed.
+fn context(events: &[Event], at: usize) -> impl Iterator<Item = (usize, &Event)> {
+    /// Events of context on each side.
+    const AROUND: usize = 60;
+    let key = events.get(at).and_then(|event| match event.what {
+        EventKind::Key { master, holder, .. } => Some((master, holder?)),
+        _ => None,
+    });
+    let is_about_key = move |event: &Event| match event.what {
+        EventKind::Sent(message) | EventKind::Done(message, _) | EventKind::Heard(message, _) => {
+            key == Some((message.master, message.token))
+        }
+        _ => false,
+    };
+    let events = events.iter().enumerate();
+    events.filter(move |(place, event)| place.abs_diff(at) <= AROUND || is_about_key(event))
 }
 
 fn page_of(broke: &SoakFailure, replay: &str) -> String {
@@ -198,4 +214,37 @@ fn figures(report: &Report) -> Value {
         "broke": report.broke.as_ref().map(|broke| &broke.why),
         "claims": Claim::ALL.into_iter().map(claim).collect::<Vec<Value>>(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorumlock_lab::history::{Message, RequestKind, TokenId};
+    use quorumlock_lab::time::Time;
+
+    #[test]
+    fn a_late_delete_is_shown_with_its_key() {
+        let token = TokenId {
+            client: 1,
+            attempt: 1,
+        };
+        let (at, kind) = (Time::ZERO, RequestKind::Release);
+        let delete = |master| {
+            EventKind::Sent(Message {
+                token,
+                master,
+                kind,
+            })
+        };
+        let mut kinds = vec![delete(0); 200];
+        kinds[0] = EventKind::Key {
+            master: 3,
+            holder: Some(token),
+            until: at,
+        };
+        kinds[150] = delete(3);
+        let events = Vec::from_iter(kinds.into_iter().map(|what| Event { at, what }));
+        let shown = context(&events, 0).map(|(place, _)| place);
+        assert!(shown.eq((0..=60).chain([150])));
+    }
 }
