@@ -128,8 +128,18 @@ impl Cluster {
     #[must_use]
     #[track_caller]
     pub fn primary(&self, key: &str) -> usize {
-        self.owner(self.last_node(), self.slot(key))
-            .unwrap_or_else(|| fail(&format!("no node has the slot of {key}")))
+        self.primary_of_slot(self.slot(key))
+    }
+
+    /// Gossip that arrives out of order after a failover unassigns the slot until the next ping.
+    #[track_caller]
+    fn primary_of_slot(&self, slot: i64) -> usize {
+        let mut primary = 0;
+        wait_until(&format!("slot {slot} has a primary"), || {
+            let owner = self.owner(self.last_node(), slot);
+            owner.inspect(|index| primary = *index).is_some()
+        });
+        primary
     }
 
     /// Cuts a primary off from all other nodes. Clients still reach it, and it keeps serving them.
@@ -246,8 +256,7 @@ impl Cluster {
     #[track_caller]
     fn other_primary(&self, index: usize) -> usize {
         let slots = &SLOTS[usize::from(index < self.shard_size())];
-        self.owner(self.last_node(), slots.start.into())
-            .unwrap_or_else(|| fail("the other shard has no primary"))
+        self.primary_of_slot(slots.start.into())
     }
 
     #[track_caller]

@@ -53,3 +53,12 @@ fn a_cluster_replaces_an_isolated_primary_and_fails_back() {
     assert_ne!(cluster.primary(KEY), old);
     assert!(cluster[cluster.primary(KEY)].exists(KEY));
 }
+
+#[test]
+fn primary_waits_while_a_slot_is_unassigned() {
+    let cluster = Cluster::start(0);
+    let (primary, slot) = (cluster.primary(KEY), cluster.slot(KEY).to_string());
+    let observer = cluster.last().unwrap();
+    observer.command(&["CLUSTER", "DELSLOTS", &slot]).unwrap();
+    assert_eq!(cluster.primary(KEY), primary);
+}
