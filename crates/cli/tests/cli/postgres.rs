@@ -39,7 +39,8 @@ fn command_runs_under_the_lock_and_the_status_is_its_own() {
         refused.expect(75).err.contains("quorumlock \"job\""),
         "{refused:?}"
     );
-    output(on(&database), run("job --wait 100ms", &["true"])).expect(75);
+    // The wait includes connecting. If it ends before that, the server counts as unreachable.
+    output(on(&database), run("job --wait 1s", &["true"])).expect(75);
     let status = output(on(&database), ["status", "job", "other", "--json"]);
     let status = status.expect(0).json();
     assert_eq!(status["resources"][0]["verdict"], "held", "{status}");
