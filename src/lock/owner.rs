@@ -91,6 +91,7 @@ impl Lock {
         nesting: &Arc<Nesting>,
     ) -> Result<Guard, Error> {
         let request = self.validate()?;
+        // Without an owner, the `acquire` below does not come back here.
         self.owner = None;
         let nest = || {
             let Some((state, share)) = nesting.enter(&request, self.ttl)? else {

@@ -178,10 +178,10 @@ impl Lock {
     /// # Cancel safety
     /// Dropping the future stops waiting and rolls back any attempt in flight.
     pub async fn acquire(self) -> Result<Guard, Error> {
-        // One function, because each nested future is copied twice, and these take kilobytes.
         if let Some(owner) = self.owner.clone() {
             return Box::pin(self.acquire_reentrant(&owner)).await;
         }
+        // The rest is not split up: each nested future is copied twice, and these take kilobytes.
         let core = self.engine.core();
         let ttl = core.ttl(self.ttl);
         let mut trace = AcquireTrace::begin(&core.telemetry, &self.resources, ttl, self.fenced);
