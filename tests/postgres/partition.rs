@@ -80,17 +80,17 @@ async fn a_holder_that_is_cut_off_knows_before_the_next_one_begins() {
     cable.cut();
     let watch = Stopwatch::start();
     assert_eq!(guard.lost().await, Loss::Expired);
-    let reported = watch.elapsed();
+    let lost_after = watch.elapsed();
     assert!(
-        reported < ttl + SLOWER * lateness(),
-        "told after {reported:?}"
+        lost_after < ttl + SLOWER * lateness(),
+        "lost after {lost_after:?}"
     );
     assert!(!waiter.is_finished(), "the next began before");
     let (next, since) = waiter.await.unwrap();
     let begun = watch.elapsed().saturating_sub(since.elapsed());
     assert!(
-        begun > reported,
-        "told after {reported:?}, the next began at {begun:?}"
+        begun > lost_after,
+        "lost after {lost_after:?}, the next began at {begun:?}"
     );
     assert_eq!(guard.release().await.unwrap(), Released::NoLongerOurs);
     assert_eq!(next.release().await.unwrap(), Released::WasOurs);

@@ -185,7 +185,7 @@ fn prometheus() {
         "quorumlock_held_seconds_bucket{le=\"60\"} 3",
     ] {
         assert!(
-            page.lines().any(|reported| reported == line),
+            page.lines().any(|printed| printed == line),
             "no `{line}` in {page}"
         );
     }
@@ -249,9 +249,9 @@ mod payment {
         };
         let table: Vec<Vec<String>> = rows.map(cells).collect();
         assert_eq!(table.len(), TABLE.len(), "{said}");
-        for (row, (way, reported)) in table.iter().zip(TABLE) {
+        for (row, (way, expected)) in table.iter().zip(TABLE) {
             assert_eq!(row[0], way);
-            assert_eq!(row[1..8], reported, "{said}{errors}");
+            assert_eq!(row[1..8], expected, "{said}{errors}");
         }
         assert!(
             said.contains("customers paid 1900 too much, and 100 was never paid"),

@@ -52,14 +52,14 @@ async fn what_the_page_says_can_be_copied() {
     for block in &sql {
         answers.push(books.database.sql(block).unwrap());
     }
-    let reported = [
+    let expected = [
         "t|\nreceipt 12",
         "f|receipt 12",
         "f|receipt 12",
         "t\n850",
         "0",
     ];
-    assert_eq!(answers, reported);
+    assert_eq!(answers, expected);
     assert_eq!(books.state().0, 850);
 
     for block in blocks("python") {

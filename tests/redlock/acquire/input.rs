@@ -28,9 +28,9 @@ impl Watched {
         guard.release().await.unwrap();
         let token = guard.token();
         for master in &self.masters {
-            let reported =
+            let release =
                 master.wait_for(SOON, |sent| sent.name() == "EVAL" && sent.mentions(token));
-            assert!(reported.is_some(), "the witness itself must be seen");
+            assert!(release.is_some(), "the release must be seen");
             let commands = master.commands();
             let greetings = ["HELLO", "CLIENT", "INFO"];
             let foreign: Vec<_> = commands

@@ -182,7 +182,7 @@ behaviours! {
 }
 
 fn http() -> Vec<u8> {
-    b"HTTP/1.1 400 FaultyMaster Request\r\n\r\n".to_vec()
+    b"HTTP/1.1 400 Bad Request\r\n\r\n".to_vec()
 }
 
 fn noauth() -> Fault {

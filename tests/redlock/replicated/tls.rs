@@ -30,8 +30,8 @@ async fn assert_locks_only_with(tls: Tls, url: &str, primary: &Server) {
     assert!(primary.exists(KEY));
     assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
 
-    let other_client = client().build().unwrap();
-    let error = other_client.lock("a").try_acquire().await.unwrap_err();
+    let without_ca = client().build().unwrap();
+    let error = without_ca.lock("a").try_acquire().await.unwrap_err();
     assert!(error.to_string().contains("certificate"), "{error}");
 }
 

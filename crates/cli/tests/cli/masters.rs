@@ -113,9 +113,8 @@ fn who_died_is_started_again_by_the_next_start() {
     assert!(eventually(crate::support::WAIT_LIMIT, dead));
     let again = local.ask("start");
     assert_eq!(again.expect(0).out, said.out, "the same list");
-    let reported = "3 masters in ";
     assert!(
-        again.err.contains(reported) && again.err.contains("1 had died"),
+        again.err.contains("3 masters in ") && again.err.contains("1 had died"),
         "{again:?}"
     );
     assert!(TcpStream::connect(address).is_ok());

@@ -35,7 +35,7 @@ fn a_bounded_wait_is_bounded_in_all_also_when_a_majority_hangs() {
         let range = Duration::from_millis(500)..=elapsed + Duration::from_millis(50);
         assert!(
             range.contains(&reported),
-            "{elapsed:?} were told as {reported:?}"
+            "{elapsed:?} were reported as {reported:?}"
         );
     }
     fleet[1].resume();
