@@ -1,4 +1,4 @@
-//! The extension state machine (R16): missing keys are repaired only after a quorum confirms
+//! The extension state machine (R16): missing keys are recreated only after a quorum confirms
 //! ownership.
 
 use crate::strategies::{config, error_class, gap, lease, majority, moment, terms};

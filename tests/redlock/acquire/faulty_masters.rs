@@ -6,7 +6,7 @@ use quorumlock_masters::{
 };
 use std::sync::{Arc, Mutex};
 
-/// A faulty master, with hooks to repair it and to check for a key.
+/// A faulty master, with hooks to start and end the fault, and to check for a key.
 pub(crate) struct FaultyMaster {
     pub(crate) url: String,
     fail: Box<dyn Fn()>,
@@ -89,7 +89,7 @@ impl FaultyMaster {
         }
     }
 
-    /// A real server, with actions that break and repair it.
+    /// A real server, with actions that start and end its fault.
     pub(crate) fn real(
         server: Server,
         fail: impl Fn(&Server) + 'static,
@@ -117,7 +117,7 @@ pub(crate) fn run(server: &Server, words: &[&str]) -> Reply {
         .unwrap_or_else(|error| panic!("{words:?}: {error}"))
 }
 
-/// `redis://USER:p@…`, for a user with all rights but these.
+/// `redis://USER:p@…`, for a user with all permissions, changed by the ACL rules in `rights`.
 pub(crate) fn url_of_user(server: &Server, rights: &[&str]) -> String {
     let words = [
         "ACL", "SETUSER", "u", "reset", "on", ">p", "~*", "&*", "+@all",
@@ -126,7 +126,7 @@ pub(crate) fn url_of_user(server: &Server, rights: &[&str]) -> String {
     format!("redis://u:p@{}", server.address())
 }
 
-/// A real server that wants a password which the URL lacks, or has another of.
+/// A real server that requires a password. `in_url` has wrong credentials, or none.
 pub(crate) fn real_password(in_url: &str) -> FaultyMaster {
     let server = Server::builder().password("p").start().unwrap();
     let url = format!("redis://{in_url}{}", server.address());
@@ -147,7 +147,7 @@ pub(crate) fn real_out_of_memory() -> FaultyMaster {
     FaultyMaster::real(Server::start(), fail, recover)
 }
 
-/// A real server that becomes a replica under its clients, of a master that is not there.
+/// A real server that becomes the replica of an unreachable primary while clients are connected.
 pub(crate) fn real_demoted() -> FaultyMaster {
     let fail = |server: &Server| drop(run(server, &["REPLICAOF", "127.0.0.1", "1"]));
     let recover = |server: &Server| drop(run(server, &["REPLICAOF", "NO", "ONE"]));
@@ -190,7 +190,7 @@ pub(crate) fn real_busy() -> FaultyMaster {
         assert!(eventually(secs(5), busy));
     };
     let recover = |server: &Server| {
-        // A second repair finds no script to kill.
+        // A second call finds no script to kill.
         drop(server.command(&["SCRIPT", "KILL"]));
         assert!(eventually(secs(5), || server.command(&["PING"]).is_ok()));
     };
@@ -214,7 +214,7 @@ pub(crate) fn real_stopped() -> FaultyMaster {
     FaultyMaster::real(Server::start(), Server::pause, Server::resume)
 }
 
-/// A killed server, repaired by restarting it.
+/// A killed server, which recovers by a restart.
 pub(crate) fn real_killed() -> FaultyMaster {
     FaultyMaster::real(Server::start(), Server::kill, Server::restart)
 }
@@ -224,7 +224,7 @@ pub(crate) fn relayed(fail: impl Fn(&Relay) + 'static) -> FaultyMaster {
     let server = Server::start();
     let relay = Arc::new(Relay::to(server.address()));
     let (url, to_recover) = (relay.url(), Arc::clone(&relay));
-    // Dropped bytes stall the connection for good, so the repair closes it.
+    // Dropped bytes stall the connection for good, so recovery closes it.
     let recover = move |_: &Server| {
         to_recover.heal();
         to_recover.cut(Close::Reset);
@@ -232,7 +232,7 @@ pub(crate) fn relayed(fail: impl Fn(&Relay) + 'static) -> FaultyMaster {
     FaultyMaster::real(server, move |_| fail(&relay), recover).through(url)
 }
 
-/// A scripted master that exceeds every timeout, and processes its backlog once repaired.
+/// A scripted master that exceeds every timeout, and processes its backlog when it recovers.
 pub(crate) fn slow() -> FaultyMaster {
     let master = Arc::new(ScriptedMaster::start());
     let to_recover = Arc::clone(&master);

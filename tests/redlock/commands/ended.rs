@@ -160,13 +160,13 @@ struct Ended {
     at: Vec<Duration>,
 }
 
-/// Holds locks with automatic and manual extensions and repairs, and ends them at random times.
+/// Holds locks with automatic and manual extensions and recreated keys, and ends them at random times.
 async fn holds(site: &Site, client: &Redlock, resource: &str, mut dice: Dice) -> Vec<Ended> {
     let mut ended = Vec::new();
     for _ in 0..8 {
         let guard = client.lock(resource).ttl(TTL).acquire().await.unwrap();
         tokio::time::sleep(ms(dice.below(700))).await;
-        // Gone from one master: what comes next heals it.
+        // Gone from one master: the next extension recreates it.
         let server = &site.fleet[usize::try_from(dice.below(3)).unwrap()];
         server.command(&["DEL", resource]).unwrap();
         if dice.below(2) == 0 {
@@ -230,7 +230,7 @@ async fn case_08_no_extension_and_no_heal_follows_the_end_of_its_hold() {
 }
 
 fn assert_nothing_after(site: &Site, ended: &[Ended], quiet: &[Duration]) {
-    let (mut extensions, mut heals) = (0, 0);
+    let (mut extensions, mut recreated) = (0, 0);
     for (relay, tokens) in site.seen().into_iter().enumerate() {
         for Ended { token, at } in ended {
             let seen = tokens.get(token).map(Vec::as_slice).unwrap_or_default();
@@ -251,7 +251,7 @@ fn assert_nothing_after(site: &Site, ended: &[Ended], quiet: &[Duration]) {
                     .count()
             };
             extensions += count(Operation::Extend);
-            heals += count(Operation::Set).saturating_sub(1);
+            recreated += count(Operation::Set).saturating_sub(1);
         }
         let after = |part: &&Seen| part.at > quiet[relay] + late();
         let late: Vec<_> = tokens.values().flatten().filter(after).collect();
@@ -261,7 +261,7 @@ fn assert_nothing_after(site: &Site, ended: &[Ended], quiet: &[Duration]) {
         );
     }
     assert!(
-        extensions > 50 && heals > 0,
-        "{extensions} extensions, {heals} heals"
+        extensions > 50 && recreated > 0,
+        "{extensions} extensions, {recreated} recreated keys"
     );
 }

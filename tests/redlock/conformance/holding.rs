@@ -1,4 +1,4 @@
-//! Steps: acquiring, excluding, extending, losing, healing.
+//! Steps: acquiring, excluding, extending, losing, recreating keys.
 
 use super::site::{Site, eventually, within};
 use crate::support::ms;
@@ -167,16 +167,16 @@ pub(crate) async fn is_told_when_the_key_is_gone(site: &Site) {
 
 pub(crate) async fn heals_a_minority(site: &Site) {
     let client = site.client().await;
-    let guard = client.lock("healed").ttl(TTL).acquire().await.unwrap();
-    assert!(eventually(|| site.with_token("healed", guard.token()) == site.size()).await);
-    site.delete(site.minority(), "healed");
+    let guard = client.lock("recreated").ttl(TTL).acquire().await.unwrap();
+    assert!(eventually(|| site.with_token("recreated", guard.token()) == site.size()).await);
+    site.delete(site.minority(), "recreated");
     guard.extend(TTL).await.unwrap();
     assert!(
-        eventually(|| site.with_token("healed", guard.token()) == site.size()).await,
+        eventually(|| site.with_token("recreated", guard.token()) == site.size()).await,
         "a master that had lost the key was not given it again"
     );
     for master in site.all() {
-        assert!((5_000..=12_000).contains(&site.pttl(master, "healed")));
+        assert!((5_000..=12_000).contains(&site.pttl(master, "recreated")));
     }
     assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
 }

@@ -78,7 +78,7 @@ pub(crate) async fn heals_a_set(site: &Site) {
         }
     }
     guard.extend(TTL).await.unwrap();
-    assert!(is_everywhere(site, guard.token()).await, "not healed");
+    assert!(is_everywhere(site, guard.token()).await, "not recreated");
     assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
 }
 

@@ -39,12 +39,12 @@ async fn case_07_a_servers_clock_jumps() {
     assert_refused(&others).await;
 
     // The next extension finds the first master without the key, and gives it back there.
-    let healed = eventually(PERIOD * 3, || network.holders("a") == [0, 1, 2]);
-    assert!(healed, "only on {:?}", network.holders("a"));
+    let recreated = eventually(PERIOD * 3, || network.holders("a") == [0, 1, 2]);
+    assert!(recreated, "only on {:?}", network.holders("a"));
     pause(TTL);
     for (index, relay) in network.relays.iter().enumerate() {
-        let heals = relay.log_of("SET").into_iter();
-        let ours = heals.filter(|request| request.mentions(guard.token()));
+        let sets = relay.log_of("SET").into_iter();
+        let ours = sets.filter(|request| request.mentions(guard.token()));
         assert_eq!(ours.count() > 0, index == 0, "master {index}");
     }
     assert!(guard.is_held(), "lost: {:?}", guard.loss());
@@ -107,8 +107,8 @@ async fn case_07_two_servers_clocks_jump_and_the_holder_is_told() {
     };
     assert_eq!(loss, proved);
     assert!(took <= PERIOD + late(), "told only after {took:?}");
-    let heals = network.sent(is_set);
-    assert!(heals.is_empty(), "once lost, still sent: {heals:?}");
+    let sets = network.sent(is_set);
+    assert!(sets.is_empty(), "once lost, still sent: {sets:?}");
     drop(guard);
     network.assert_no_key("a", SOON);
     let next = others.lock("a").ttl(TTL).try_acquire().await.unwrap();

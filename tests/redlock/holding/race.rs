@@ -79,7 +79,7 @@ async fn meet(redlock: Redlock, network: Arc<Network>, key: String, seed: u64) -
         return false;
     };
     if draw.below(3) == 0 {
-        // Deleting the key on one master adds a repair to the race.
+        // Deleting the key on one master adds its recreation to the race.
         let server = usize::try_from(draw.below(3)).unwrap();
         let delete = move || network[server].command(&["DEL", &key]).map(drop);
         tokio::task::spawn_blocking(delete).await.unwrap().unwrap();
@@ -121,7 +121,7 @@ async fn case_08_two_thousand_releases_race_extensions() {
         for race in races {
             held += u64::from(race.await.unwrap());
         }
-        // What was extended or healed last still has a second and more.
+        // What was extended or recreated last still has a second and more.
         let gone = quorumlock_masters::eventually(ms(800), || network.total_keys() == 0);
         assert!(gone, "batch {batch}: left {:?}", network[0].keys());
     }
@@ -139,7 +139,7 @@ async fn case_08_two_thousand_releases_race_extensions() {
 
 /// On each connection the last word about a token is its delete.
 fn nothing_is_created_behind_its_undo(network: &Network) {
-    let (mut extended, mut healed) = (0, 0);
+    let (mut extended, mut recreated) = (0, 0);
     for relay in &network.relays {
         let mut deleted = BTreeSet::new();
         let mut created = BTreeMap::<Vec<u8>, u64>::new();
@@ -162,8 +162,11 @@ fn nothing_is_created_behind_its_undo(network: &Network) {
                 }
             }
         }
-        healed += created.values().filter(|times| **times > 1).count();
+        recreated += created.values().filter(|times| **times > 1).count();
     }
     assert!(extended > 1_000, "only {extended} extensions met a release");
-    assert!(healed > 50, "only {healed} heals met a release");
+    assert!(
+        recreated > 50,
+        "only {recreated} recreated keys met a release"
+    );
 }

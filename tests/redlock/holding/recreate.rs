@@ -1,4 +1,4 @@
-//! Which keys an extension repairs, and which it must not touch (R16).
+//! Which keys an extension recreates, and which it must not touch (R16).
 
 use super::support::{Network, SOON, is_extension, is_set, late, let_go, ms};
 use quorumlock::{Redlock, Released};
@@ -20,7 +20,7 @@ async fn an_extension_gives_the_key_to_a_master_that_came_back_empty() {
     assert!(!network[2].exists("a"), "it did not forget");
     assert!(
         eventually(TTL * 2, || network[2].exists("a")),
-        "never healed"
+        "never recreated"
     );
     assert_eq!(network[2].get("a").unwrap(), guard.token().as_bytes());
     let left = network[2].pttl("a").unwrap();
@@ -30,16 +30,19 @@ async fn an_extension_gives_the_key_to_a_master_that_came_back_empty() {
     assert_eq!(network.holders("a"), [0, 1, 2]);
 
     let log = network.relays[2].log();
-    let heals: Vec<_> = log.iter().filter(|request| is_set(request)).collect();
-    assert_eq!(heals.len(), 1, "{heals:?}");
-    let heal = heals[0];
-    let words: Vec<_> = heal.args.iter().map(Vec::as_slice).collect();
+    let sets: Vec<_> = log.iter().filter(|request| is_set(request)).collect();
+    assert_eq!(sets.len(), 1, "{sets:?}");
+    let set = sets[0];
+    let words: Vec<_> = set.args.iter().map(Vec::as_slice).collect();
     assert_eq!(words[1..4], [b"a", guard.token().as_bytes(), b"NX"]);
     let proof = log
         .iter()
-        .rfind(|request| request.seq < heal.seq && is_extension(request))
-        .expect("an extension before the heal");
-    assert!(heal.at < proof.at + ms(150) + late(), "healed off a round");
+        .rfind(|request| request.seq < set.seq && is_extension(request))
+        .expect("an extension before the SET");
+    assert!(
+        set.at < proof.at + ms(150) + late(),
+        "recreated outside a round"
+    );
     for index in 0..2 {
         let sets = network.relays[index].log_of("SET");
         assert!(
@@ -69,7 +72,10 @@ async fn a_foreign_key_on_a_minority_is_not_touched() {
         left + watch.elapsed() <= ms(60_000) + late(),
         "extended to {left:?}"
     );
-    assert!(network.sent(is_set).is_empty(), "healed over a foreign key");
+    assert!(
+        network.sent(is_set).is_empty(),
+        "recreated over a foreign key"
+    );
     assert!(network.sent(is_extension).len() >= 9, "it was not extended");
     let_go(&guard).await;
     assert!(eventually(SOON, || network.holders("a") == [2]));
@@ -101,7 +107,7 @@ async fn an_extension_never_brings_an_expiry_nearer() {
     network.assert_no_key("a", SOON);
 }
 
-/// A delayed repair does not outlive the lock, because a delete follows it.
+/// A key that is recreated late does not outlive the lock, because a delete follows it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_heal_that_is_under_way_does_not_survive_the_release() {
     let network = Network::start(3);
@@ -118,7 +124,10 @@ async fn a_heal_that_is_under_way_does_not_survive_the_release() {
     assert!(eventually(SOON, || !monitor.lines_of("GET").is_empty()));
     third.requests(Rule::Hold);
     third.answers(Rule::Pass);
-    assert!(third.wait_for(SOON, is_set).is_some(), "nothing was healed");
+    assert!(
+        third.wait_for(SOON, is_set).is_some(),
+        "nothing was recreated"
+    );
     let_go(&guard).await;
     pause(ms(100));
     assert!(monitor.lines_of("SET").is_empty(), "it was not held");
@@ -129,7 +138,7 @@ async fn a_heal_that_is_under_way_does_not_survive_the_release() {
     network.assert_no_key("a", Duration::ZERO);
 }
 
-/// A delete follows an unanswered repair and counts towards the release, from any runtime.
+/// A delete follows an unanswered SET and counts towards the release, from any runtime.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_release_that_meets_a_heal_counts_what_was_deleted() {
     let network = Network::start(3);
@@ -141,7 +150,10 @@ async fn a_release_that_meets_a_heal_counts_what_was_deleted() {
     third.clear_log();
     third.answers(Rule::Delay(ms(100)));
     guard.extend(ms(20_000)).await.unwrap();
-    assert!(third.wait_for(SOON, is_set).is_some(), "nothing was healed");
+    assert!(
+        third.wait_for(SOON, is_set).is_some(),
+        "nothing was recreated"
+    );
     // The key is on the first and the third: still a quorum.
     network[1].command(&["DEL", "a"]).unwrap();
     let elsewhere = std::thread::spawn(move || {
@@ -153,7 +165,7 @@ async fn a_release_that_meets_a_heal_counts_what_was_deleted() {
     network.assert_no_key("a", SOON);
 }
 
-/// Two repairs are in flight to one master, and the first reply does not settle the second.
+/// Two SETs that recreate a key are in flight, and the first reply does not settle the second.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_second_heal_does_not_survive_the_release() {
     let (fleet, third) = (Fleet::start(2), ScriptedMaster::start());
@@ -162,12 +174,15 @@ async fn a_second_heal_does_not_survive_the_release() {
     let guard = redlock.lock("a").ttl(ms(20_000)).acquire().await.unwrap();
     assert!(eventually(SOON, || third.exists("a")));
     third.clear_log();
-    // Both extensions find the key missing; then each repair is delayed, the second behind the first.
+    // Both extensions find the key missing; then each SET is delayed, the second behind the first.
     third.reply_to("EVAL", Fault::Delay(ms(100)));
     third.reply_to("SET", Fault::Delay(ms(100)));
     third.with_store(|store| store.del(b"a"));
     tokio::try_join!(guard.extend(ms(20_000)), guard.extend(ms(20_000))).unwrap();
-    assert!(eventually(SOON, || third.exists("a")), "nothing was healed");
+    assert!(
+        eventually(SOON, || third.exists("a")),
+        "nothing was recreated"
+    );
     let_go(&guard).await;
     pause(ms(400));
     assert_eq!(third.commands_of("SET").len(), 2);

@@ -59,7 +59,7 @@ async fn take_turns(masters: &str, restarts: Restarts) {
     let redlock = connect(&urls, restarts, T).await;
     say("ready");
     loop {
-        // Without the watchdog, lost keys are not repaired.
+        // Without the watchdog, lost keys are not recreated.
         let lock = redlock.lock("a").ttl(T).without_watchdog().wait(ms(300));
         let Ok(guard) = lock.acquire().await else {
             continue;

@@ -133,7 +133,7 @@ async fn r25_another_longest_ttl_is_a_bad_configuration() {
     let text = error.to_string();
     assert!(text.contains("60s") && text.contains("30s"), "{text}");
     assert!(eventually(SOON, || fleet.total_keys() == 0));
-    // After a manual repair, the handle that reported the error uses the master.
+    // After a manual fix, the handle that reported the error uses the master.
     let by_hand = connect(&fleet.urls(), Restarts::Off, secs(30)).await;
     by_hand.admit_masters(&[]).await.unwrap();
     until(&other, 0, |is| is == Membership::Member).await;

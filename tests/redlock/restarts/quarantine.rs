@@ -69,7 +69,7 @@ async fn case_02_a_holder_of_exactly_a_quorum_stays_alone() {
     fleet.assert_no_key("a", SOON);
 }
 
-/// Quarantine blocks only new locks. Held ones are still extended, repaired and released there.
+/// Quarantine blocks only new locks. Held ones are still extended, recreated and released there.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r25_a_master_that_is_kept_out_serves_the_locks_that_are_held() {
     let fleet = Fleet::start(3);
@@ -82,9 +82,9 @@ async fn r25_a_master_that_is_kept_out_serves_the_locks_that_are_held() {
     while redlock.status("a").await.unwrap().answered() < 3 {
         assert!(watch.elapsed() < SOON, "it does not join again");
     }
-    // Extend until the key has been repaired there.
+    // Extend until the key has been recreated there.
     while fleet.holders("a") != [0, 1, 2] {
-        assert!(watch.elapsed() < SOON, "it is not healed");
+        assert!(watch.elapsed() < SOON, "the key is not recreated");
         guard.extend(secs(40)).await.unwrap();
     }
     fleet[1].pause();

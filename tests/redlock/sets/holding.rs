@@ -1,4 +1,4 @@
-//! A held set: extended, healed and lost as a whole (cases 3, 8, 12, 13 with several resources).
+//! A held set: extended, recreated and lost as a whole (cases 3, 8, 12, 13 with several resources).
 
 use super::{
     SOON, assert_no_keys, await_everywhere, connect, creates, extends, late, lost_within, ms,
@@ -139,8 +139,8 @@ async fn a_heal_gives_back_what_is_missing() {
     drop(network[4].command(&["DEL", "a"]).unwrap());
     let whole = |master: usize| SET.iter().all(|key| network[master].exists(key));
     // Earlier than what is left of the set on the fifth master would expire by itself.
-    let healed = || whole(3) && whole(4);
-    assert!(eventually(ms(4_500), healed), "never healed");
+    let recreated = || whole(3) && whole(4);
+    assert!(eventually(ms(4_500), recreated), "never recreated");
     for master in 3..5 {
         for key in SET {
             assert_eq!(network[master].get(key).unwrap(), guard.token().as_bytes());
@@ -153,7 +153,7 @@ async fn a_heal_gives_back_what_is_missing() {
     assert_no_keys(&network, SOON);
 }
 
-/// If another client takes one key before the repair arrives, that master recreates none.
+/// If another client takes one key before the script arrives, that master recreates none.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_heal_beside_a_stranger_gives_back_nothing() {
     let network = Network::start(3);
@@ -174,7 +174,7 @@ async fn a_heal_beside_a_stranger_gives_back_nothing() {
     network.relays[2].heal();
     assert!(
         network.relays[2].wait_for(SOON, creates).is_some(),
-        "no heal"
+        "no attempt to recreate the keys"
     );
     assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
     assert!(redlock.close(SOON).await.is_empty());

@@ -83,7 +83,7 @@ impl CheckSpec {
                     bounds.attempts
                 ),
                 [
-                    (bounds.extensions, "extensions with key repair"),
+                    (bounds.extensions, "extensions with key recreation"),
                     (bounds.restarts, "restarts with data loss"),
                     (bounds.late, "late or duplicate SETs or deletes"),
                 ],
@@ -216,7 +216,7 @@ const fn fence_rule<R: Rules>(
 pub(super) const ALL: [CheckSpec; 16] = [
     CheckSpec {
         name: "lock",
-        title: "acquisition, extension, key repair, loss and release",
+        title: "acquisition, extension, key recreation, loss and release",
         without: None,
         assumed: &[CLOCKS, RESTARTS],
         space: Space::Lock(LOCK, lock::<All>),

@@ -25,7 +25,7 @@ pub(super) struct Captured {
 /// A decoded request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct LockRequest {
-    /// On the wire, a key repair looks like `Set` and a rollback like `Release`.
+    /// On the wire, recreating a key looks like `Set` and a rollback like `Release`.
     pub(super) kind: RequestKind,
     /// The owner token; `None` for an unconditional command.
     pub(super) token: Option<String>,

@@ -170,7 +170,7 @@ impl<R: Rules> Locks<R> {
         self.deliver_inert_replies(&mut after.state, client);
     }
 
-    /// Executes a pending repair, which recreates the key if it is missing.
+    /// Executes a pending SET that recreates the key if it is missing.
     pub(super) fn recreate(&mut self, after: &mut Successor<State>, client: u8, master: u8) {
         let attempt = self.facts(&after.state, client).attempt();
         let at = after.state.master(master);
