@@ -5,10 +5,10 @@
 //! their socket directory.
 
 mod authority;
-mod site;
+mod fixture;
 
+use fixture::{Fixture, act_as_child};
 use quorumlock::postgres::Locks;
-use site::{Site, act_as_child};
 
 /// Neither a server, a database nor a user: psql refuses.
 const NONE: &str = "";
@@ -82,10 +82,10 @@ async fn we_reach_what_psql_reaches_or_refuse_by_name() {
     if act_as_child().await {
         return;
     }
-    let (site, mut differences) = (Site::start(), Vec::new());
+    let (fixture, mut differences) = (Fixture::start(), Vec::new());
     for &(conninfo, env, reached, refusal) in ROWS {
-        let psql = site.psql(conninfo, env);
-        let ours = site.ours(
+        let psql = fixture.psql(conninfo, env);
+        let ours = fixture.ours(
             "libpq::we_reach_what_psql_reaches_or_refuse_by_name",
             conninfo,
             env,
@@ -94,7 +94,7 @@ async fn we_reach_what_psql_reaches_or_refuse_by_name() {
             Ok(_) => refusal == SAME && ours == psql,
             Err(error) => refusal != SAME && error.contains(refusal),
         };
-        if !agrees || psql.as_deref().unwrap_or(NONE) != site.expand(reached) {
+        if !agrees || psql.as_deref().unwrap_or(NONE) != fixture.expand(reached) {
             differences.push(format!(
                 "{env} {conninfo}\n  psql: {psql:?}\n  ours: {ours:?}"
             ));
@@ -104,14 +104,15 @@ async fn we_reach_what_psql_reaches_or_refuse_by_name() {
 
     // A handle that outlives its revocation list reads the new one.
     let list = |home| {
-        std::fs::read_to_string(site.expand(&format!("$DIR/{home}/.postgresql/root.crl"))).unwrap()
+        std::fs::read_to_string(fixture.expand(&format!("$DIR/{home}/.postgresql/root.crl")))
+            .unwrap()
     };
-    site.write("current.crl", &list("valid"));
+    fixture.write("current.crl", &list("valid"));
     let url = format!("{FULL}&sslrootcert=$DIR/valid/.postgresql/root.crt&sslcrl=$DIR/current.crl");
-    let builder = Locks::builder(site.expand(&url)).keep_idle(std::time::Duration::ZERO);
+    let builder = Locks::builder(fixture.expand(&url)).keep_idle(std::time::Duration::ZERO);
     let locks = builder.connect().await.unwrap();
     let _first = locks.lock("a").try_acquire().await.unwrap();
-    site.write("current.crl", &list("revoked"));
+    fixture.write("current.crl", &list("revoked"));
     let error = locks.lock("b").try_acquire().await.unwrap_err();
     assert!(error.to_string().contains("Revoked"), "{error}");
 }

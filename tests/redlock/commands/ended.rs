@@ -14,12 +14,12 @@ use std::time::Duration;
 /// The watchdog's period is 300 ms: one that went on after the end is seen beyond the slack.
 const TTL: Duration = Duration::from_millis(900);
 
-struct Site {
+struct Fixture {
     fleet: Fleet,
     relays: Vec<Relay>,
 }
 
-impl Site {
+impl Fixture {
     fn start(size: usize) -> Self {
         lateness();
         let fleet = Fleet::start(size);
@@ -104,13 +104,13 @@ fn assert_order(token: &str, seen: &[Seen]) {
 /// Attempts are dropped, time out, win or lose at any moment: each SET has its delete behind it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_09_case_23_no_set_follows_the_end_of_its_attempt() {
-    let site = Site::start(3);
-    let client = site.client().await;
+    let fixture = Fixture::start(3);
+    let client = fixture.client().await;
     let mut dice = Dice(0x9e37_79b9_7f4a_7c15);
     let (mut won, mut dropped) = (0, 0);
     for round in 0..400_u64 {
         if round % 20 == 0 {
-            site.shake(&mut dice, 12);
+            fixture.shake(&mut dice, 12);
         }
         let lock = client
             .lock(format!("k{}", round % 3))
@@ -130,11 +130,11 @@ async fn case_09_case_23_no_set_follows_the_end_of_its_attempt() {
             Err(_) => dropped += 1,
         }
     }
-    site.relays.iter().for_each(Relay::heal);
+    fixture.relays.iter().for_each(Relay::heal);
     assert!(client.close(ms(5_000)).await.is_empty());
     assert!(won > 20 && dropped > 20, "{won} won, {dropped} dropped");
     let mut sets = 0;
-    for tokens in site.seen() {
+    for tokens in fixture.seen() {
         for (token, seen) in tokens {
             assert_order(&token, &seen);
             let count = |operation| {
@@ -151,7 +151,7 @@ async fn case_09_case_23_no_set_follows_the_end_of_its_attempt() {
         }
     }
     assert!(sets > 100, "{sets}");
-    assert_eq!(site.fleet.total_keys(), 0);
+    assert_eq!(fixture.fleet.total_keys(), 0);
 }
 
 /// One hold that ended: its token, and when that was on each relay's clock.
@@ -161,26 +161,26 @@ struct Ended {
 }
 
 /// Holds locks with automatic and manual extensions and recreated keys, and ends them at random times.
-async fn holds(site: &Site, client: &Redlock, resource: &str, mut dice: Dice) -> Vec<Ended> {
+async fn holds(fixture: &Fixture, client: &Redlock, resource: &str, mut dice: Dice) -> Vec<Ended> {
     let mut ended = Vec::new();
     for _ in 0..8 {
         let guard = client.lock(resource).ttl(TTL).acquire().await.unwrap();
         tokio::time::sleep(ms(dice.below(700))).await;
         // Gone from one master: the next extension recreates it.
-        let server = &site.fleet[usize::try_from(dice.below(3)).unwrap()];
+        let server = &fixture.fleet[usize::try_from(dice.below(3)).unwrap()];
         server.command(&["DEL", resource]).unwrap();
         if dice.below(2) == 0 {
             // Dropped in mid-extension, or through with it: the lock may be lost meanwhile.
             drop(tokio::time::timeout(ms(dice.below(200)), guard.extend(TTL)).await);
         }
         tokio::time::sleep(ms(dice.below(350))).await;
-        ended.push(let_go(site, guard, &mut dice).await);
+        ended.push(let_go(fixture, guard, &mut dice).await);
     }
     ended
 }
 
 /// Ends the hold by a release, a cancelled release or a drop.
-async fn let_go(site: &Site, guard: Guard, dice: &mut Dice) -> Ended {
+async fn let_go(fixture: &Fixture, guard: Guard, dice: &mut Dice) -> Ended {
     let token = guard.token().to_owned();
     match dice.below(3) {
         0 => drop(guard.release().await),
@@ -190,48 +190,48 @@ async fn let_go(site: &Site, guard: Guard, dice: &mut Dice) -> Ended {
     drop(guard);
     Ended {
         token,
-        at: site.now(),
+        at: fixture.now(),
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_08_no_extension_and_no_heal_follows_the_end_of_its_hold() {
-    let site = Arc::new(Site::start(3));
-    let client = site.client().await;
+    let fixture = Arc::new(Fixture::start(3));
+    let client = fixture.client().await;
     let tasks: Vec<_> = (1..=6_u64)
         .map(|task| {
-            let (site, client) = (Arc::clone(&site), client.clone());
+            let (fixture, client) = (Arc::clone(&fixture), client.clone());
             tokio::spawn(async move {
                 let dice = Dice(0x2545_f491_4f6c_dd1d * task);
-                holds(&site, &client, &format!("k{task}"), dice).await
+                holds(&fixture, &client, &format!("k{task}"), dice).await
             })
         })
         .collect();
     let mut dice = Dice(0xdead_beef_cafe_f00d);
     while !tasks.iter().all(tokio::task::JoinHandle::is_finished) {
-        site.shake(&mut dice, 40);
+        fixture.shake(&mut dice, 40);
         tokio::time::sleep(ms(40)).await;
     }
     let mut ended = Vec::new();
     for task in tasks {
         ended.extend(task.await.unwrap());
     }
-    site.relays.iter().for_each(Relay::heal);
+    fixture.relays.iter().for_each(Relay::heal);
     assert!(
-        eventually(|| site.fleet.total_keys() == 0).await,
+        eventually(|| fixture.fleet.total_keys() == 0).await,
         "left behind"
     );
-    let quiet = site.now();
+    let quiet = fixture.now();
     // Five periods of a watchdog that would have gone on.
     tokio::time::sleep(TTL / 3 * 5).await;
-    assert_nothing_after(&site, &ended, &quiet);
-    assert_eq!(site.fleet.total_keys(), 0);
+    assert_nothing_after(&fixture, &ended, &quiet);
+    assert_eq!(fixture.fleet.total_keys(), 0);
     assert!(client.close(ms(3_000)).await.is_empty());
 }
 
-fn assert_nothing_after(site: &Site, ended: &[Ended], quiet: &[Duration]) {
+fn assert_nothing_after(fixture: &Fixture, ended: &[Ended], quiet: &[Duration]) {
     let (mut extensions, mut recreated) = (0, 0);
-    for (relay, tokens) in site.seen().into_iter().enumerate() {
+    for (relay, tokens) in fixture.seen().into_iter().enumerate() {
         for Ended { token, at } in ended {
             let seen = tokens.get(token).map(Vec::as_slice).unwrap_or_default();
             assert_order(token, seen);

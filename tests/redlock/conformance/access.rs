@@ -1,7 +1,7 @@
 //! The same steps through every way of reaching a server: passwords, users, databases, sockets,
 //! without `INFO` and `HELLO`.
 
-use super::site::Site;
+use super::fixture::Fixture;
 use super::steps;
 use crate::support::flavours;
 use quorumlock_masters::Flavour;
@@ -17,12 +17,12 @@ async fn on_all<F: Future<Output = ()>>(run: impl Fn(Flavour) -> F) {
 async fn conformance_with_a_password() {
     on_all(|flavour| async move {
         // Characters that a URL has to escape.
-        let site = Site::set_up(&flavour, 3, |builder| builder.password("p:@/ ?#%&"))
-            .by("password", |server| {
+        let fixture = Fixture::set_up(&flavour, 3, |builder| builder.password("p:@/ ?#%&"))
+            .with_urls("password", |server| {
                 format!("redis://:p%3A%40%2F%20%3F%23%25%26@{}", server.address())
             })
-            .after(&["AUTH", "p:@/ ?#%&"]);
-        steps::run(&site).await;
+            .with_command(&["AUTH", "p:@/ ?#%&"]);
+        steps::run(&fixture).await;
     })
     .await;
 }
@@ -30,11 +30,11 @@ async fn conformance_with_a_password() {
 #[tokio::test]
 async fn conformance_in_another_database() {
     on_all(|flavour| async move {
-        let site = Site::servers(&flavour, 3)
-            .by("database 3", |server| format!("{}/3", server.url()))
-            .after(&["SELECT", "3"]);
-        steps::run(&site).await;
-        for server in site.fleet().iter() {
+        let fixture = Fixture::servers(&flavour, 3)
+            .with_urls("database 3", |server| format!("{}/3", server.url()))
+            .with_command(&["SELECT", "3"]);
+        steps::run(&fixture).await;
+        for server in fixture.fleet().iter() {
             assert!(server.keys().is_empty(), "something is in database 0");
         }
     })
@@ -44,13 +44,13 @@ async fn conformance_in_another_database() {
 #[tokio::test]
 async fn conformance_by_unix_sockets() {
     on_all(|flavour| async move {
-        let site = Site::set_up(&flavour, 3, |builder| {
+        let fixture = Fixture::set_up(&flavour, 3, |builder| {
             builder.unix_socket().args(["--unixsocketperm", "700"])
         })
-        .by("unix socket", |server| {
+        .with_urls("unix socket", |server| {
             format!("unix://{}", server.socket().unwrap().display())
         });
-        steps::run(&site).await;
+        steps::run(&fixture).await;
     })
     .await;
 }
@@ -59,13 +59,13 @@ async fn conformance_by_unix_sockets() {
 #[tokio::test]
 async fn conformance_without_hello() {
     on_all(|flavour| async move {
-        let site = Site::set_up(&flavour, 3, |builder| {
+        let fixture = Fixture::set_up(&flavour, 3, |builder| {
             builder
                 .password("secret")
                 .args(["--rename-command", "HELLO", ""])
         })
-        .after(&["AUTH", "secret"]);
-        steps::run(&site).await;
+        .with_command(&["AUTH", "secret"]);
+        steps::run(&fixture).await;
     })
     .await;
 }

@@ -1,7 +1,7 @@
 //! Steps: fencing tokens. Counters never expire, so each step deletes its own once background
 //! updates end.
 
-use super::site::{Site, eventually};
+use super::fixture::{Fixture, eventually};
 use quorumlock::{Fence, Guard, Released};
 use std::time::Duration;
 
@@ -11,52 +11,52 @@ fn number(guard: &Guard) -> u64 {
     guard.fence().map_or(0, Fence::number)
 }
 
-fn counter(site: &Site, resource: &str) -> Vec<u8> {
-    [b"quorumlock:fence:".as_slice(), &site.key(resource)].concat()
+fn counter(fixture: &Fixture, resource: &str) -> Vec<u8> {
+    [b"quorumlock:fence:".as_slice(), &fixture.key(resource)].concat()
 }
 
-fn set_counter(site: &Site, master: usize, resource: &str, number: &str) {
-    let key = counter(site, resource);
+fn set_counter(fixture: &Fixture, master: usize, resource: &str, number: &str) {
+    let key = counter(fixture, resource);
     let words: [&[u8]; 3] = [b"SET", &key, number.as_bytes()];
-    site.call(master, &words);
+    fixture.call(master, &words);
 }
 
 /// Waits until a master's fencing counter has this value.
-async fn stands_at(site: &Site, master: usize, resource: &str, number: u64) -> bool {
-    let key = counter(site, resource);
+async fn stands_at(fixture: &Fixture, master: usize, resource: &str, number: u64) -> bool {
+    let key = counter(fixture, resource);
     let wanted = number.to_string();
     let words: [&[u8]; 2] = [b"GET", &key];
-    eventually(|| site.call(master, &words).as_bytes() == Some(wanted.as_bytes())).await
+    eventually(|| fixture.call(master, &words).as_bytes() == Some(wanted.as_bytes())).await
 }
 
-pub(crate) async fn numbers_grow(site: &Site) {
-    let (one, other) = (site.client().await, site.client().await);
+pub(crate) async fn numbers_grow(fixture: &Fixture) {
+    let (one, other) = (fixture.client().await, fixture.client().await);
     for expected in 1..=6 {
         let client = if expected % 2 == 0 { &one } else { &other };
         let asked = client.lock("fenced").fenced().wait(WAIT);
         let guard = asked.acquire().await.unwrap();
         assert!(number(&guard) >= expected, "{} {expected}", number(&guard));
-        let most = site.size() - site.quorum();
+        let most = fixture.size() - fixture.quorum();
         assert!(eventually(|| guard.fence_durability() == Some(most)).await);
         assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
-        for master in site.all() {
-            let key = counter(site, "fenced");
-            let left = site.call(master, &[b"PTTL".as_slice(), &key]);
+        for master in fixture.all() {
+            let key = counter(fixture, "fenced");
+            let left = fixture.call(master, &[b"PTTL".as_slice(), &key]);
             assert_eq!(left.as_int(), Some(-1), "a counter expires");
         }
     }
     for client in [one, other] {
         assert!(client.close(WAIT).await.is_empty());
     }
-    assert!(eventually(|| site.keys().len() == site.size()).await);
-    site.clear();
+    assert!(eventually(|| fixture.keys().len() == fixture.size()).await);
+    fixture.clear();
 }
 
-pub(crate) async fn evens_out_counters(site: &Site) {
-    let client = site.client().await;
-    for (master, number) in site.all().zip(["3", "9007199254740000", "1", "7", "2"]) {
-        set_counter(site, master, "uneven", number);
-        set_counter(site, master, "even", "4");
+pub(crate) async fn evens_out_counters(fixture: &Fixture) {
+    let client = fixture.client().await;
+    for (master, number) in fixture.all().zip(["3", "9007199254740000", "1", "7", "2"]) {
+        set_counter(fixture, master, "uneven", number);
+        set_counter(fixture, master, "even", "4");
     }
     let set = ["uneven", "even"];
     let asked = client.lock_all(set).fenced().wait(WAIT);
@@ -64,31 +64,34 @@ pub(crate) async fn evens_out_counters(site: &Site) {
     let fences: Vec<u64> = guard.fences().map(Fence::number).collect();
     assert_eq!(fences[1], 5);
     let at_least = |master: usize| {
-        let key = counter(site, "uneven");
-        let stands = site.call(master, &[b"GET".as_slice(), &key]).text();
+        let key = counter(fixture, "uneven");
+        let stands = fixture.call(master, &[b"GET".as_slice(), &key]).text();
         stands.parse::<u64>().unwrap() >= fences[0]
     };
-    assert!(eventually(|| site.all().all(at_least)).await, "not raised");
-    assert!(site.all().filter(|master| at_least(*master)).count() >= site.quorum());
+    assert!(
+        eventually(|| fixture.all().all(at_least)).await,
+        "not raised"
+    );
+    assert!(fixture.all().filter(|master| at_least(*master)).count() >= fixture.quorum());
     assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
     assert!(client.close(WAIT).await.is_empty());
-    assert!(eventually(|| site.keys().len() == site.size() * 2).await);
-    site.clear();
+    assert!(eventually(|| fixture.keys().len() == fixture.size() * 2).await);
+    fixture.clear();
 }
 
-pub(crate) async fn raises_by_hand(site: &Site) {
-    let client = site.client().await;
+pub(crate) async fn raises_by_hand(fixture: &Fixture) {
+    let client = fixture.client().await;
     let seen = Fence::new(9_007_199_254_740_000).unwrap();
     client.raise_fence("raised", seen).await.unwrap();
     client.raise_fence("raised", Fence::FIRST).await.unwrap();
-    for master in site.all() {
-        assert!(stands_at(site, master, "raised", seen.number()).await);
+    for master in fixture.all() {
+        assert!(stands_at(fixture, master, "raised", seen.number()).await);
     }
     let asked = client.lock("raised").fenced().wait(WAIT);
     let guard = asked.acquire().await.unwrap();
     assert_eq!(number(&guard), seen.number() + 1);
     assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
     assert!(client.close(WAIT).await.is_empty());
-    assert!(eventually(|| site.keys().len() == site.size()).await);
-    site.clear();
+    assert!(eventually(|| fixture.keys().len() == fixture.size()).await);
+    fixture.clear();
 }

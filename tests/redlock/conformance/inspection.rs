@@ -1,27 +1,27 @@
 //! Steps: holder inspection, forced release, binary names and error kinds.
 
-use super::site::{Site, eventually};
+use super::fixture::{Fixture, eventually};
 use quorumlock::{Answer, BadInput, ErrorKind, KeyState, Released, Verdict};
 use std::error::Error as _;
 use std::time::Duration;
 
 const TTL: Duration = Duration::from_secs(10);
 
-pub(crate) async fn reports_the_holder(site: &Site) {
-    let client = site.client().await;
+pub(crate) async fn reports_the_holder(fixture: &Fixture) {
+    let client = fixture.client().await;
     assert_eq!(client.status("job").await.unwrap().verdict(), Verdict::Free);
     let guard = client.lock("job").ttl(TTL).acquire().await.unwrap();
     let token = guard.token().as_bytes().to_vec();
-    assert!(eventually(|| site.with_token("job", guard.token()) == site.size()).await);
+    assert!(eventually(|| fixture.with_token("job", guard.token()) == fixture.size()).await);
     let check = |masters| Verdict::Held {
         token: token.clone(),
         masters,
     };
     let status = client.status("job").await.unwrap();
-    assert_eq!(status.verdict(), check(site.size()));
+    assert_eq!(status.verdict(), check(fixture.size()));
     assert_eq!(
         (status.quorum(), status.answered()),
-        (site.quorum(), site.size())
+        (fixture.quorum(), fixture.size())
     );
     for master in status.masters() {
         let KeyState::Held {
@@ -33,25 +33,25 @@ pub(crate) async fn reports_the_holder(site: &Site) {
         };
         assert!(*seen == token && *ttl_left <= TTL && *ttl_left > TTL / 2);
     }
-    site.steal(site.minority(), "job", "thief");
+    fixture.steal(fixture.minority(), "job", "thief");
     assert_eq!(
         client.status("job").await.unwrap().verdict(),
-        check(site.quorum())
+        check(fixture.quorum())
     );
-    site.delete(site.minority(), "job");
+    fixture.delete(fixture.minority(), "job");
     assert_eq!(
         client.status("job").await.unwrap().verdict(),
-        check(site.quorum())
+        check(fixture.quorum())
     );
     assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
-    assert!(eventually(|| site.keys().is_empty()).await);
+    assert!(eventually(|| fixture.keys().is_empty()).await);
     assert_eq!(client.status("job").await.unwrap().verdict(), Verdict::Free);
 }
 
-pub(crate) async fn forces_a_release(site: &Site) {
-    let client = site.client().await;
+pub(crate) async fn forces_a_release(fixture: &Fixture) {
+    let client = fixture.client().await;
     let guard = client.lock("forced").ttl(TTL).acquire().await.unwrap();
-    assert!(eventually(|| site.with_token("forced", guard.token()) == site.size()).await);
+    assert!(eventually(|| fixture.with_token("forced", guard.token()) == fixture.size()).await);
     let answers = client.force_release("forced").await.unwrap();
     assert!(
         answers
@@ -59,7 +59,7 @@ pub(crate) async fn forces_a_release(site: &Site) {
             .all(|master| matches!(master.answer(), Answer::Granted)),
         "{answers:?}"
     );
-    assert!(site.keys().is_empty());
+    assert!(fixture.keys().is_empty());
     let answers = client.force_release("forced").await.unwrap();
     assert!(
         answers
@@ -71,8 +71,8 @@ pub(crate) async fn forces_a_release(site: &Site) {
     assert_eq!(guard.release().await.unwrap(), Released::NoLongerOurs);
 }
 
-pub(crate) async fn takes_any_bytes_as_a_name(site: &Site) {
-    let client = site.client().await;
+pub(crate) async fn takes_any_bytes_as_a_name(fixture: &Fixture) {
+    let client = fixture.client().await;
     let long = vec![b'x'; 1024 * 1024];
     let every: Vec<u8> = (0..=255).collect();
     let names: [&[u8]; 9] = [
@@ -89,7 +89,7 @@ pub(crate) async fn takes_any_bytes_as_a_name(site: &Site) {
     for name in names {
         let guard = client.lock(name).ttl(TTL).acquire().await.unwrap();
         assert_eq!(guard.resource(), name);
-        assert!(eventually(|| site.with_token(name, guard.token()) == site.size()).await);
+        assert!(eventually(|| fixture.with_token(name, guard.token()) == fixture.size()).await);
         let error = client.lock(name).try_acquire().await.unwrap_err();
         assert!(error.is_held() && error.to_string().len() < 2_000);
         guard.extend(TTL).await.unwrap();
@@ -97,16 +97,16 @@ pub(crate) async fn takes_any_bytes_as_a_name(site: &Site) {
     }
 }
 
-pub(crate) async fn distinguishes_error_kinds(site: &Site) {
-    let client = site.client().await;
+pub(crate) async fn distinguishes_error_kinds(fixture: &Fixture) {
+    let client = fixture.client().await;
     let lock = || client.lock("odd").ttl(TTL);
     for case in ["another type", "no expiry"] {
         if case == "no expiry" {
-            for master in site.all() {
-                site.call(master, &[b"SET".as_slice(), &site.key("odd"), b"x"]);
+            for master in fixture.all() {
+                fixture.call(master, &[b"SET".as_slice(), &fixture.key("odd"), b"x"]);
             }
         } else {
-            site.set_other_type(site.all(), "odd");
+            fixture.set_other_type(fixture.all(), "odd");
         }
         // Waiting for ever would not help, so it does not wait.
         let error = lock().acquire().await.unwrap_err();
@@ -123,19 +123,19 @@ pub(crate) async fn distinguishes_error_kinds(site: &Site) {
             Released::NoLongerOurs
         );
         assert_eq!(
-            site.keys().len(),
-            site.size(),
+            fixture.keys().len(),
+            fixture.size(),
             "a key that is not a lock was deleted"
         );
-        site.delete(site.all(), "odd");
+        fixture.delete(fixture.all(), "odd");
     }
     // On a minority, the key blocks no acquisition and is left alone.
-    site.set_other_type(site.minority(), "odd");
+    fixture.set_other_type(fixture.minority(), "odd");
     let guard = lock().try_acquire().await.unwrap();
     guard.extend(TTL).await.unwrap();
     assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
-    assert!(eventually(|| site.keys().len() == site.minority().len()).await);
-    site.delete(site.minority(), "odd");
+    assert!(eventually(|| fixture.keys().len() == fixture.minority().len()).await);
+    fixture.delete(fixture.minority(), "odd");
 
     let bad = |error: quorumlock::Error| {
         assert!(

@@ -1,6 +1,6 @@
 //! The same steps on masters in the process: `cargo test --features testing conformance::memory`.
 
-use super::site::Site;
+use super::fixture::Fixture;
 use super::{SIZES, steps};
 use quorumlock::redis::{RedisResult, Value};
 use quorumlock_masters::Reply;
@@ -8,14 +8,14 @@ use quorumlock_masters::Reply;
 #[tokio::test]
 async fn conformance_of_masters_in_memory() {
     for size in SIZES {
-        steps::run(&Site::in_memory("", size).await).await;
+        steps::run(&Fixture::in_memory("", size).await).await;
     }
 }
 
 /// Connections are served by other threads than the one that the test runs in.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn conformance_of_masters_in_memory_with_a_prefix_and_threads() {
-    steps::run(&Site::in_memory("locks:", 3).await).await;
+    steps::run(&Fixture::in_memory("locks:", 3).await).await;
 }
 
 /// An answer as the steps know it from a wire.

@@ -8,6 +8,7 @@
 
 mod access;
 mod fences;
+mod fixture;
 mod holding;
 mod inspection;
 #[cfg(feature = "testing")]
@@ -15,12 +16,11 @@ mod memory;
 mod permissions;
 mod releasing;
 mod sets;
-mod site;
 mod steps;
 
+use fixture::{Fixture, Imitation};
 use quorumlock::Released;
 use quorumlock_masters::Flavour;
-use site::{Imitation, Site};
 use std::time::Duration;
 
 /// The sizes of deployment that every kind of master is tried in: without a minority, with one of
@@ -30,25 +30,25 @@ const SIZES: [usize; 3] = [1, 3, 5];
 /// All steps on all sizes of deployment of one kind of server.
 async fn on_servers(flavour: Flavour) {
     for size in SIZES {
-        let site = Site::servers(&flavour, size);
-        steps::run(&site).await;
+        let fixture = Fixture::servers(&flavour, size);
+        steps::run(&fixture).await;
     }
 }
 
 async fn on_imitations(imitation: Imitation) {
     for size in SIZES {
-        steps::run(&Site::scripted(imitation, size)).await;
+        steps::run(&Fixture::scripted(imitation, size)).await;
     }
 }
 
 /// Asserts that a release uses `command`, for which this server is among those tested.
 async fn releases_with(flavour: &Flavour, command: &str) {
-    let site = Site::servers(flavour, 1);
-    let client = site.client().await;
+    let fixture = Fixture::servers(flavour, 1);
+    let client = fixture.client().await;
     let guard = client.lock("a").acquire().await.unwrap();
-    site.call(0, &["CONFIG", "RESETSTAT"]);
+    fixture.call(0, &["CONFIG", "RESETSTAT"]);
     assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
-    let calls = site.call(0, &["INFO", "commandstats"]).text();
+    let calls = fixture.call(0, &["INFO", "commandstats"]).text();
     assert!(
         calls.contains(&format!("cmdstat_{command}:calls=1,")),
         "{flavour:?} lacks {command}; run tests/servers/install\n{calls}"
@@ -61,8 +61,8 @@ async fn conformance_of_redis_6() {
     on_servers(Flavour::redis_6()).await;
 
     // Read locks set an absolute expiry where they can, which Redis 6.0 cannot.
-    let site = Site::servers(&Flavour::redis_6(), 1);
-    let reader = site
+    let fixture = Fixture::servers(&Flavour::redis_6(), 1);
+    let reader = fixture
         .client()
         .await
         .lock("a")
@@ -72,7 +72,7 @@ async fn conformance_of_redis_6() {
         reader.clone().try_acquire().await.unwrap(),
         reader.try_acquire().await.unwrap(),
     ];
-    assert!((40_000..=50_001).contains(&site.pttl(0, "a")));
+    assert!((40_000..=50_001).contains(&fixture.pttl(0, "a")));
 }
 
 #[tokio::test]

@@ -1,31 +1,31 @@
 //! The minimal ACL permissions, and the error when one is missing.
 //!
-//! `SET` acquires and heals; `EVAL` extends and releases, and the scripts use `GET`, `PTTL`,
-//! `PEXPIRE` and `DEL`; a set of resources needs no more. Nothing else is needed: `INFO`, `SELECT` (for database 0), `CLIENT`,
-//! `DELIFEQ` and `DELEX` may be forbidden, and the keys may be bounded by a pattern. Fenced locks
-//! need `INCR` as well, and the keys of counters.
+//! `SET` acquires and recreates keys. `EVAL` extends and releases, with scripts that use `GET`,
+//! `PTTL`, `PEXPIRE` and `DEL`. A lock on several resources needs no more. `INFO`, `SELECT` (for
+//! database 0), `CLIENT`, `DELIFEQ` and `DELEX` may be forbidden, and the keys may be restricted to
+//! a pattern. Fenced locks also need `INCR` and the keys of their counters.
 
-use super::site::Site;
+use super::fixture::Fixture;
 use super::steps;
 use crate::support::flavours;
 use quorumlock::{Answer, Error, FaultKind};
 use quorumlock_masters::Flavour;
 use std::time::Duration;
 
-const LEAST: [&str; 6] = ["+set", "+get", "+pttl", "+pexpire", "+del", "+eval"];
+const MINIMAL: [&str; 6] = ["+set", "+get", "+pttl", "+pexpire", "+del", "+eval"];
 /// What fencing needs beside those.
 const FENCING: [&str; 2] = ["+incr", "~quorumlock:fence:locks:*"];
 const TTL: Duration = Duration::from_secs(10);
 
 /// Servers where the user `worker` has these permissions on `locks:*`.
-fn site(flavour: &Flavour, size: usize, rights: &[&str]) -> Site {
+fn fixture(flavour: &Flavour, size: usize, permissions: &[&str]) -> Fixture {
     let user = [
         "ACL", "SETUSER", "worker", "reset", "on", ">secret", "~locks:*", "-@all",
     ];
-    let words: Vec<&str> = user.iter().chain(rights).copied().collect();
-    Site::servers(flavour, size)
-        .after(&words)
-        .by("least rights", |server| {
+    let words: Vec<&str> = user.iter().chain(permissions).copied().collect();
+    Fixture::servers(flavour, size)
+        .with_command(&words)
+        .with_urls("minimal permissions", |server| {
             format!("redis://worker:secret@{}", server.address())
         })
         .prefixed("locks:")
@@ -34,8 +34,8 @@ fn site(flavour: &Flavour, size: usize, rights: &[&str]) -> Site {
 #[tokio::test]
 async fn conformance_with_the_least_rights() {
     for flavour in flavours() {
-        let rights = [&LEAST[..], &FENCING].concat();
-        steps::run(&site(&flavour, 3, &rights)).await;
+        let permissions = [&MINIMAL[..], &FENCING].concat();
+        steps::run(&fixture(&flavour, 3, &permissions)).await;
     }
 }
 
@@ -55,53 +55,54 @@ fn faults(error: &Error) -> Vec<FaultKind> {
 #[tokio::test]
 async fn case_36_each_of_the_least_rights_is_needed_and_missed_by_name() {
     for flavour in flavours() {
-        for missing in LEAST {
-            let rights: Vec<&str> = LEAST
+        for missing in MINIMAL {
+            let permissions: Vec<&str> = MINIMAL
                 .into_iter()
-                .filter(|right| *right != missing)
+                .filter(|permission| *permission != missing)
                 .collect();
-            let site = site(&flavour, 1, &rights);
-            let error = first_error(&site).await;
+            let fixture = fixture(&flavour, 1, &permissions);
+            let error = first_error(&fixture).await;
             let reported = faults(&error);
             assert!(
                 !reported.is_empty()
                     && reported.iter().all(|kind| *kind == FaultKind::NoPermission),
                 "{flavour:?} without {missing}: {reported:?}, {error}"
             );
-            site.delete(site.all(), "a");
+            fixture.delete(fixture.all(), "a");
         }
     }
 }
 
 /// Acquires, extends a lock whose key is about to expire, and releases, until something fails.
-async fn first_error(site: &Site) -> Error {
-    let client = site.client().await;
+async fn first_error(fixture: &Fixture) -> Error {
+    let client = fixture.client().await;
     let guard = match client.lock("a").ttl(TTL).without_watchdog().acquire().await {
         Ok(guard) => guard,
         Err(error) => return error,
     };
-    site.call(0, &[b"PEXPIRE".as_slice(), &site.key("a"), b"5000"]);
+    fixture.call(0, &[b"PEXPIRE".as_slice(), &fixture.key("a"), b"5000"]);
     if let Err(error) = guard.extend(TTL).await {
         return error;
     }
     guard
         .release()
         .await
-        .expect_err("every right is needed for something")
+        .expect_err("every permission is needed for something")
 }
 
-/// Without what fencing needs, a fenced lock is refused by name, and leaves nothing; others work.
+/// Without a fencing permission, a fenced lock fails with `NoPermission` and leaves no key.
+/// Unfenced locks still work.
 #[tokio::test]
 async fn case_36_the_rights_of_fencing_are_missed_by_name() {
     for flavour in flavours() {
         for missing in FENCING {
-            let rights: Vec<&str> = LEAST
+            let permissions: Vec<&str> = MINIMAL
                 .into_iter()
                 .chain(FENCING)
-                .filter(|right| *right != missing)
+                .filter(|permission| *permission != missing)
                 .collect();
-            let site = site(&flavour, 3, &rights);
-            let client = site.client().await;
+            let fixture = fixture(&flavour, 3, &permissions);
+            let client = fixture.client().await;
             let error = client.lock("a").fenced().acquire().await.unwrap_err();
             let reported = faults(&error);
             assert!(
@@ -110,8 +111,12 @@ async fn case_36_the_rights_of_fencing_are_missed_by_name() {
             );
             let guard = client.lock("a").acquire().await.unwrap();
             guard.release().await.unwrap();
-            let gone = || site.keys().is_empty();
-            assert!(super::site::eventually(gone).await, "{:?}", site.keys());
+            let gone = || fixture.keys().is_empty();
+            assert!(
+                super::fixture::eventually(gone).await,
+                "{:?}",
+                fixture.keys()
+            );
         }
     }
 }
@@ -120,8 +125,8 @@ async fn case_36_the_rights_of_fencing_are_missed_by_name() {
 #[tokio::test]
 async fn case_36_keys_outside_the_pattern_end_the_wait() {
     for flavour in flavours() {
-        let site = site(&flavour, 3, &LEAST).prefixed("others:");
-        let client = site.client().await;
+        let fixture = fixture(&flavour, 3, &MINIMAL).prefixed("others:");
+        let client = fixture.client().await;
         let error = client.lock("a").ttl(TTL).acquire().await.unwrap_err();
         assert!(error.is_unreachable(), "{error}");
         assert!(
@@ -130,6 +135,6 @@ async fn case_36_keys_outside_the_pattern_end_the_wait() {
                 .all(|kind| *kind == FaultKind::NoPermission),
             "{error}"
         );
-        assert!(site.keys().is_empty());
+        assert!(fixture.keys().is_empty());
     }
 }

@@ -1,13 +1,13 @@
 //! Steps: releasing, dropping, handing over, rolling back, closing.
 
-use super::site::{Site, eventually, within};
+use super::fixture::{Fixture, eventually, within};
 use quorumlock::{ErrorKind, Loss, Parts, Released};
 use std::time::Duration;
 
 const TTL: Duration = Duration::from_secs(10);
 
-pub(crate) async fn releases_everywhere(site: &Site) {
-    let client = site.client().await;
+pub(crate) async fn releases_everywhere(fixture: &Fixture) {
+    let client = fixture.client().await;
     // A client's next acquisition is never refused by its own past.
     for _ in 0..20 {
         let guard = client
@@ -27,17 +27,17 @@ pub(crate) async fn releases_everywhere(site: &Site) {
     }
 }
 
-pub(crate) async fn drops_in_the_background(site: &Site) {
-    let client = site.client().await;
+pub(crate) async fn drops_in_the_background(fixture: &Fixture) {
+    let client = fixture.client().await;
     for _ in 0..20 {
         drop(client.lock("dropped").ttl(TTL).try_acquire().await.unwrap());
     }
-    assert!(eventually(|| site.keys().is_empty()).await);
+    assert!(eventually(|| fixture.keys().is_empty()).await);
 }
 
 /// A late release must not delete the next holder's lock.
-pub(crate) async fn spares_the_successor(site: &Site) {
-    let (one, other) = (site.client().await, site.client().await);
+pub(crate) async fn spares_the_successor(fixture: &Fixture) {
+    let (one, other) = (fixture.client().await, fixture.client().await);
     let lock = one
         .lock("succeeded")
         .ttl(Duration::from_millis(100))
@@ -48,8 +48,8 @@ pub(crate) async fn spares_the_successor(site: &Site) {
         .unwrap();
     assert!(!late.is_held(), "two holders");
     // Not on all: on one the old key may have ended just after the new SET came.
-    let count = || site.with_token("succeeded", next.token());
-    assert!(eventually(|| count() >= site.quorum()).await);
+    let count = || fixture.with_token("succeeded", next.token());
+    assert!(eventually(|| count() >= fixture.quorum()).await);
     let all = count();
     assert_eq!(late.release().await.unwrap(), Released::NoLongerOurs);
     drop(late);
@@ -61,10 +61,10 @@ pub(crate) async fn spares_the_successor(site: &Site) {
     assert_eq!(next.release().await.unwrap(), Released::WasOurs);
 }
 
-pub(crate) async fn spares_a_foreign_lock(site: &Site) {
-    let (one, other) = (site.client().await, site.client().await);
+pub(crate) async fn spares_a_foreign_lock(fixture: &Fixture) {
+    let (one, other) = (fixture.client().await, fixture.client().await);
     let guard = one.lock("foreign").ttl(TTL).acquire().await.unwrap();
-    assert!(eventually(|| site.with_token("foreign", guard.token()) == site.size()).await);
+    assert!(eventually(|| fixture.with_token("foreign", guard.token()) == fixture.size()).await);
     let wrong = [
         &guard.token()[1..],
         "nobody",
@@ -77,7 +77,7 @@ pub(crate) async fn spares_a_foreign_lock(site: &Site) {
             Released::NoLongerOurs
         );
     }
-    assert_eq!(site.with_token("foreign", guard.token()), site.size());
+    assert_eq!(fixture.with_token("foreign", guard.token()), fixture.size());
     // Any client with the owner token can release the lock.
     assert_eq!(
         other.release("foreign", guard.token()).await.unwrap(),
@@ -87,27 +87,27 @@ pub(crate) async fn spares_a_foreign_lock(site: &Site) {
 }
 
 /// Each delete command has its own reply to a key of another type.
-pub(crate) async fn reports_a_key_that_changed_type(site: &Site) {
-    let client = site.client().await;
+pub(crate) async fn reports_a_key_that_changed_type(fixture: &Fixture) {
+    let client = fixture.client().await;
     let guard = client.lock("retyped").ttl(TTL).acquire().await.unwrap();
-    assert!(eventually(|| site.with_token("retyped", guard.token()) == site.size()).await);
-    site.delete(site.all(), "retyped");
-    site.set_other_type(site.all(), "retyped");
+    assert!(eventually(|| fixture.with_token("retyped", guard.token()) == fixture.size()).await);
+    fixture.delete(fixture.all(), "retyped");
+    fixture.set_other_type(fixture.all(), "retyped");
     assert_eq!(guard.release().await.unwrap(), Released::NoLongerOurs);
     assert!(client.close(Duration::from_secs(3)).await.is_empty());
-    assert_eq!(site.keys().len(), site.size());
-    site.delete(site.all(), "retyped");
+    assert_eq!(fixture.keys().len(), fixture.size());
+    fixture.delete(fixture.all(), "retyped");
 }
 
-pub(crate) async fn hands_over_and_adopts(site: &Site) {
-    let (one, other) = (site.client().await, site.client().await);
+pub(crate) async fn hands_over_and_adopts(fixture: &Fixture) {
+    let (one, other) = (fixture.client().await, fixture.client().await);
     let guard = one.lock("adopted").ttl(TTL).acquire().await.unwrap();
     // A quorum has granted; giving the lock up withdraws a SET that is not written yet.
-    assert!(eventually(|| site.with_token("adopted", guard.token()) == site.size()).await);
+    assert!(eventually(|| fixture.with_token("adopted", guard.token()) == fixture.size()).await);
     let parts = guard.into_parts();
     assert_eq!(parts.resource(), b"adopted");
     let token = parts.token().to_owned();
-    assert_eq!(site.with_token("adopted", &token), site.size());
+    assert_eq!(fixture.with_token("adopted", &token), fixture.size());
     let error = other
         .adopt(Parts::new("adopted", "nobody"))
         .await
@@ -145,9 +145,9 @@ pub(crate) async fn hands_over_and_adopts(site: &Site) {
 }
 
 /// A refused attempt rolls back its minority grants and leaves the holder's keys alone.
-pub(crate) async fn rolls_back_a_minority(site: &Site) {
-    let client = site.client().await;
-    site.steal(site.blocking(), "refused", "holder");
+pub(crate) async fn rolls_back_a_minority(fixture: &Fixture) {
+    let client = fixture.client().await;
+    fixture.steal(fixture.blocking(), "refused", "holder");
     for _ in 0..20 {
         let error = client
             .lock("refused")
@@ -158,19 +158,23 @@ pub(crate) async fn rolls_back_a_minority(site: &Site) {
         assert_eq!(error.kind(), ErrorKind::Held, "{error}");
     }
     assert!(
-        eventually(|| site.keys().len() == site.blocking().len()).await,
+        eventually(|| fixture.keys().len() == fixture.blocking().len()).await,
         "{:?}",
-        site.keys()
+        fixture.keys()
     );
-    assert_eq!(site.with_token("refused", "holder"), site.blocking().len());
-    site.delete(site.blocking(), "refused");
+    assert_eq!(
+        fixture.with_token("refused", "holder"),
+        fixture.blocking().len()
+    );
+    fixture.delete(fixture.blocking(), "refused");
 }
 
-pub(crate) async fn outlives_forgotten_scripts(site: &Site) {
-    let client = site.client().await;
+pub(crate) async fn outlives_forgotten_scripts(fixture: &Fixture) {
+    let client = fixture.client().await;
     let forget = || {
-        site.all()
-            .for_each(|master| drop(site.call(master, &["SCRIPT", "FLUSH"])))
+        fixture
+            .all()
+            .for_each(|master| drop(fixture.call(master, &["SCRIPT", "FLUSH"])))
     };
     forget();
     let guard = client.lock("forgotten").ttl(TTL).acquire().await.unwrap();
@@ -180,15 +184,16 @@ pub(crate) async fn outlives_forgotten_scripts(site: &Site) {
     assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
 }
 
-pub(crate) async fn closes(site: &Site) {
-    let client = site.client().await;
+pub(crate) async fn closes(fixture: &Fixture) {
+    let client = fixture.client().await;
     let kept = client.lock("kept").ttl(TTL).acquire().await.unwrap();
     drop(client.lock("closed").ttl(TTL).acquire().await.unwrap());
     let left = client.close(Duration::from_secs(2)).await;
     assert!(left.is_empty(), "{left:?}");
     assert!(
-        site.all()
-            .all(|master| site.value(master, "closed").is_none())
+        fixture
+            .all()
+            .all(|master| fixture.value(master, "closed").is_none())
     );
     assert!(kept.is_held(), "a guard outlives the closing");
     let error = client.lock("closed").try_acquire().await.unwrap_err();

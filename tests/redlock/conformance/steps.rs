@@ -1,6 +1,6 @@
 //! The list of steps, and how it is run: each on a resource of its own, each leaving no key.
 
-use super::site::{Site, eventually};
+use super::fixture::{Fixture, eventually};
 use super::{fences, holding, inspection, releasing, sets};
 use std::future::{Future, poll_fn};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -8,15 +8,15 @@ use std::pin::{Pin, pin};
 use std::task::Poll;
 
 type Boxed<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
-type Step = (&'static str, for<'a> fn(&'a Site) -> Boxed<'a>);
+type Step = (&'static str, for<'a> fn(&'a Fixture) -> Boxed<'a>);
 
 macro_rules! steps {
     ($($file:ident::$name:ident),* $(,)?) => {
         [$((stringify!($name), {
-            fn boxed(site: &Site) -> Boxed<'_> {
-                Box::pin($file::$name(site))
+            fn boxed(fixture: &Fixture) -> Boxed<'_> {
+                Box::pin($file::$name(fixture))
             }
-            boxed as for<'a> fn(&'a Site) -> Boxed<'a>
+            boxed as for<'a> fn(&'a Fixture) -> Boxed<'a>
         })),*]
     };
 }
@@ -55,20 +55,20 @@ const STEPS: [Step; 30] = steps![
 ];
 
 /// Runs every step, also those after one that failed, and names all that failed.
-pub(crate) async fn run(site: &Site) {
+pub(crate) async fn run(fixture: &Fixture) {
     let mut failed = Vec::new();
     for (name, step) in STEPS {
         let begun = async {
-            step(site).await;
-            let left = eventually(|| site.keys().is_empty()).await;
-            assert!(left, "left behind: {:?}", site.keys());
+            step(fixture).await;
+            let left = eventually(|| fixture.keys().is_empty()).await;
+            assert!(left, "left behind: {:?}", fixture.keys());
         };
         if fails(begun).await {
             failed.push(name);
-            site.clear();
+            fixture.clear();
         }
     }
-    assert!(failed.is_empty(), "{failed:?} failed on {}", site.name);
+    assert!(failed.is_empty(), "{failed:?} failed on {}", fixture.name);
 }
 
 /// Whether the future panics; what it says then is the test runner's to show.

@@ -101,83 +101,84 @@ impl Deployment for Cluster {
 }
 
 async fn contended<D: Deployment>() -> (D, Contention) {
-    let site = D::start();
-    admit(builder(&site.url(), T)).await;
-    let contention = Contention::start(&site.url(), &site.pinned_url()).await;
-    (site, contention)
+    let fixture = D::start();
+    admit(builder(&fixture.url(), T)).await;
+    let contention = Contention::start(&fixture.url(), &fixture.pinned_url()).await;
+    (fixture, contention)
 }
 
 async fn killed_primary<D: Deployment>() {
-    let (site, mut contention) = contended::<D>().await;
-    let guard = contention.hold(&site.url()).await;
-    site.first().kill();
-    site.await_failover();
+    let (fixture, mut contention) = contended::<D>().await;
+    let guard = contention.hold(&fixture.url()).await;
+    fixture.first().kill();
+    fixture.await_failover();
     contention.outlast(&guard).await;
-    site.first().restart();
+    fixture.first().restart();
     contention.verify().await;
 }
 
 async fn forced_failover<D: Deployment>() {
-    let (site, mut contention) = contended::<D>().await;
-    let guard = contention.hold(&site.pinned_url()).await;
-    site.force_failover();
+    let (fixture, mut contention) = contended::<D>().await;
+    let guard = contention.hold(&fixture.pinned_url()).await;
+    fixture.force_failover();
     contention.outlast(&guard).await;
     contention.verify().await;
 }
 
 async fn paused_primary<D: Deployment>() {
-    let (site, mut contention) = contended::<D>().await;
-    let guard = contention.hold(&site.url()).await;
-    site.first().pause();
-    site.await_failover();
+    let (fixture, mut contention) = contended::<D>().await;
+    let guard = contention.hold(&fixture.url()).await;
+    fixture.first().pause();
+    fixture.await_failover();
     contention.outlast(&guard).await;
     // It wakes as a primary, with grants to make, while the new one is in use.
-    site.first().resume();
+    fixture.first().resume();
     contention.verify().await;
 }
 
 async fn holder_left_with_the_old_primary<D: Deployment>() {
-    let (site, mut contention) = contended::<D>().await;
-    let (near, relays) = site.near_url();
+    let (fixture, mut contention) = contended::<D>().await;
+    let (near, relays) = fixture.near_url();
     let guard = contention.hold(&near).await;
     relays.iter().for_each(|relay| relay.both(Rule::Hold));
-    site.isolate_first();
-    site.await_failover();
+    fixture.isolate_first();
+    fixture.await_failover();
     let survived = contention.outlast(&guard).await;
-    site.first()
+    fixture
+        .first()
         .command(&["SET", "{locks}:stale", "1"])
         .unwrap();
-    site.heal_first();
+    fixture.heal_first();
     contention.verify().await;
     // A cluster client also asks the replicas that it has learned of, and may get away in time.
     assert!(!survived || relays.is_empty());
 }
 
 async fn failover_and_back<D: Deployment>() {
-    let (site, mut contention) = contended::<D>().await;
-    let guard = contention.hold(&site.pinned_url()).await;
-    site.force_failover();
-    site.await_replicas();
-    assert_eq!(site.force_failover().port(), site.first().port());
+    let (fixture, mut contention) = contended::<D>().await;
+    let guard = contention.hold(&fixture.pinned_url()).await;
+    fixture.force_failover();
+    fixture.await_replicas();
+    assert_eq!(fixture.force_failover().port(), fixture.first().port());
     contention.outlast(&guard).await;
     contention.verify().await;
 }
 
 async fn holder_survives_a_short_failover<D: Deployment>() {
-    let (site, ttl) = (D::start(), secs(15));
-    let guard = acquire(&admitted(&site.url(), ttl).await, "a").await;
+    let (fixture, ttl) = (D::start(), secs(15));
+    let guard = acquire(&admitted(&fixture.url(), ttl).await, "a").await;
     let watch = Stopwatch::start();
-    let everywhere = || site.nodes().iter().all(|node| has_key(node, KEY));
+    let everywhere = || fixture.nodes().iter().all(|node| has_key(node, KEY));
     assert!(eventually(SOON, everywhere).await);
-    site.first().kill();
-    site.await_failover();
+    fixture.first().kill();
+    fixture.await_failover();
 
     let extended = || watch.elapsed() + guard.remaining() > ttl + secs(1);
     assert!(
         eventually(ttl, extended).await && guard.is_held(),
         "{guard:?}"
     );
-    let other = connect(&site.url(), ttl).await;
+    let other = connect(&fixture.url(), ttl).await;
     let refused = other.lock("b").try_acquire().await.unwrap_err();
     assert_eq!(faults(&refused), [Some(FaultKind::Quarantined)]);
     assert_eq!(guard.release().await.unwrap(), Released::WasOurs);

@@ -34,7 +34,7 @@ enum Masters {
 }
 
 /// Masters of one kind.
-pub(crate) struct Site {
+pub(crate) struct Fixture {
     pub(crate) name: String,
     masters: Masters,
     /// Where clients are sent.
@@ -45,7 +45,7 @@ pub(crate) struct Site {
     wires: Vec<Mutex<Wire>>,
 }
 
-impl Site {
+impl Fixture {
     /// Servers with their default settings.
     pub(crate) fn servers(flavour: &Flavour, size: usize) -> Self {
         Self::set_up(flavour, size, |builder| builder)
@@ -97,7 +97,7 @@ impl Site {
     }
 
     /// The same masters, reached by other URLs.
-    pub(crate) fn by(mut self, what: &str, url: impl Fn(&Server) -> String) -> Self {
+    pub(crate) fn with_urls(mut self, what: &str, url: impl Fn(&Server) -> String) -> Self {
         self.urls = self.fleet().iter().map(url).collect();
         self.name = format!("{}, by {what}", self.name);
         self
@@ -108,8 +108,8 @@ impl Site {
         self
     }
 
-    /// Sends this on the test's own connections: a login, a database.
-    pub(crate) fn after(self, words: &[&str]) -> Self {
+    /// Sends a command, such as AUTH or SELECT, on the test's own connection to each master.
+    pub(crate) fn with_command(self, words: &[&str]) -> Self {
         for master in 0..self.size() {
             self.call(master, words);
         }
@@ -274,7 +274,7 @@ impl Site {
     }
 }
 
-impl fmt::Debug for Site {
+impl fmt::Debug for Fixture {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.name)
     }

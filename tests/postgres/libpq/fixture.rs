@@ -15,14 +15,14 @@ const CHILD: &str = "QUORUMLOCK_TEST_CONNINFO";
 const SESSION: &str = "SELECT concat_ws(' ', current_setting('cluster_name'), datname, usename) \
     FROM pg_stat_activity WHERE pid =";
 
-pub(super) struct Site {
+pub(super) struct Fixture {
     servers: [Postgres; 2],
     folder: TempDir,
     /// The operating system's user.
     login: String,
 }
 
-impl Site {
+impl Fixture {
     /// The servers `a` and `b`. Only `a` has TLS, and there `carol` and `template1` need a password.
     pub(super) fn start() -> Self {
         let folder = tempfile::tempdir().unwrap();
@@ -39,28 +39,28 @@ impl Site {
             server.sql("CREATE DATABASE alice").unwrap();
             server
         });
-        let site = Self {
+        let fixture = Self {
             servers,
             folder,
             login,
         };
-        let a = &site.servers[0];
-        let verb = if site.login == "postgres" {
+        let a = &fixture.servers[0];
+        let verb = if fixture.login == "postgres" {
             "ALTER"
         } else {
             "CREATE"
         };
-        a.sql(&format!("{verb} USER \"{}\" PASSWORD 'own'", site.login))
+        a.sql(&format!("{verb} USER \"{}\" PASSWORD 'own'", fixture.login))
             .unwrap();
         let rules = "host all carol all md5\nhost template1 all all md5\n\
             host all all all trust\nlocal all all trust\n";
         std::fs::write(a.sql("SHOW hba_file").unwrap(), rules).unwrap();
-        site.write(
+        fixture.write(
             "passfile",
-            &site.expand("127.0.0.1:$A:*:carol:p@s\\:s\n*:*:*:$LOGIN:own\n"),
+            &fixture.expand("127.0.0.1:$A:*:carol:p@s\\:s\n*:*:*:$LOGIN:own\n"),
         );
-        site.write_certificates();
-        site
+        fixture.write_certificates();
+        fixture
     }
 
     /// Creates a home directory for each state of the revocation list.
