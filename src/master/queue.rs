@@ -4,6 +4,9 @@
 //! long it has waited, so it regains its place after a stall or on another master. Only the first
 //! in line is never overtaken, since it has been told that it is its turn.
 //!
+//! Readers and semaphore holders can share the lock, so one that leaves the queue may wake several
+//! of them. The script recognizes them by their IDs, which are one digit longer than the others.
+//!
 //! Invariant: the script is never given the lock's key, so it cannot affect mutual exclusion.
 
 use super::{Key, Script, channel};
@@ -34,22 +37,25 @@ pub(crate) fn waiters_in(queue: &[u8]) -> impl Iterator<Item = &str> {
     entries.filter_map(|entry| Some(entry.split_once(':')?.0))
 }
 
-/// The message that lets a waiter go beside the first in line.
+/// The message that wakes a waiter behind the first in line, because both can hold the lock.
 pub(crate) const ROOM: &[u8] = b"room";
 
+/// What a waiter does to its entry.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Change {
-    /// Adds or renews the entry of a waiter that has waited so long.
+    /// Adds or renews the entry of a waiter that has already waited for this time.
     Stay(Duration),
-    /// Removes it, and notifies up to this many at the front whose IDs are as long as its own.
+    /// Removes it, and wakes up to this many waiters from the front if they too can share the lock.
+    /// A new first in line is always woken.
     Leave(usize),
 }
 
-/// A handle's ID in a queue, which has one more digit if it can hold the lock beside others.
-pub(crate) fn entry_id(handle: &str, beside_others: bool) -> String {
-    format!("{handle}{}", if beside_others { "0" } else { "" })
+/// A handle's ID in a queue, with one more digit if its kind of lock has several holders.
+pub(crate) fn entry_id(handle: &str, several_holders: bool) -> String {
+    format!("{handle}{}", if several_holders { "0" } else { "" })
 }
 
+/// The call of `queue.lua` that applies `change`. It returns the number of waiters ahead of `id`.
 pub(crate) fn update(key: &[u8], id: &str, change: Change) -> Cmd {
     let mut cmd = Script::Queue.eval(once([b"quorumlock:queue:", key].concat()));
     cmd.arg(id).arg(channel(&turn_of(key, "")));

@@ -18,11 +18,11 @@ pub(super) const TIMEOUT: Millis = TTL / 10;
 pub(super) struct Plan {
     /// Decides jitter, tokens, and the length of each hold and pause.
     pub(super) seed: u64,
-    /// The length of the first list of masters.
+    /// The number of masters at the start.
     pub(super) masters: usize,
-    /// What the first master is, unless it is one server.
+    /// The replicated group that serves as the first master; `None` for a plain server.
     pub(super) group: Option<Replicated>,
-    /// Whether the masters' ACL allows the floors of fencing counters.
+    /// Whether the masters' ACL allows the shared counters that bounded fencing storage uses.
     pub(super) floors: bool,
     /// How many resources the locks choose from.
     pub(super) names: u64,
@@ -37,7 +37,7 @@ pub(super) struct Plan {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Replicated {
     pub(super) topology: Topology,
-    /// What the URL says.
+    /// The URL's parameter `replicas`.
     pub(super) replicas: u8,
 }
 
@@ -47,7 +47,7 @@ pub(super) struct Client {
     pub(super) job: Job,
     /// Without tasks, the process does not start.
     pub(super) tasks: usize,
-    /// Zero tries once.
+    /// The wait limit of each request. Zero tries once.
     pub(super) wait: Millis,
     /// The longest hold.
     pub(super) hold: Millis,
@@ -102,6 +102,7 @@ pub(super) enum Data {
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Fault(pub(super) Kind, pub(super) Millis, pub(super) Millis);
 
+/// A kind of fault. Each `usize` is the index of the master, client or group member affected.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Kind {
     /// Adds this time in each direction.
@@ -131,7 +132,7 @@ pub(super) enum Kind {
     Migration,
 }
 
-/// A client and a master; `None` stands for all. The operator comes after the clients.
+/// A client and a master; `None` stands for all. The operator's index follows the last client's.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Link(pub(super) Option<usize>, pub(super) Option<usize>);
 
@@ -146,6 +147,7 @@ impl Plan {
     /// The number of servers, including those that are added later.
     pub(super) fn servers(&self) -> usize {
         match &self.procedure {
+            // A group's nodes, Sentinels and second shard have the highest indexes.
             _ if self.group.is_some() => OTHERS.end,
             Some(Procedure::ChangeList(steps)) => steps
                 .iter()

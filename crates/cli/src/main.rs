@@ -47,6 +47,7 @@ use waiting::Waiting;
 
 fn main() -> ExitCode {
     let arguments: Vec<OsString> = std::env::args_os().collect();
+    // The binary starts itself as a helper process, such as the warden, with a hidden first argument.
     if let Some(status) = study::hidden_mode(&arguments) {
         return status;
     }

@@ -83,6 +83,7 @@ impl Run {
             .or(unfinished)
     }
 
+    /// Whether a client tried to do what the design's invariant forbids.
     fn is_tested(&self) -> bool {
         let findings = &self.0.findings;
         findings.is_tested(
@@ -157,8 +158,10 @@ impl Design {
     /// Simulates the random history of one seed.
     pub fn run(&self, seed: u64) -> Run {
         let mut model = self.file().model();
+        // The clients' clocks differ by seconds, so they disagree near a period's boundary.
         model.clocks_ahead[..4].copy_from_slice(&[-3_000, 2_000, 25_000, -25_000]);
         if model.readers != 0 {
+            // One bit per client: the third is the only writer.
             model.readers = 0b1011;
         }
         Run::of(draw(model.period.map(|period| period.length), seed), model)
@@ -190,7 +193,7 @@ impl Design {
 /// Four clients on three or five masters, with pauses, crashes, partitions, restarts and failovers.
 fn draw(period: Option<Duration>, seed: u64) -> Plan {
     let mut draws = SeededRng::new(!seed);
-    // These worlds have every kind of fault. Their fencing is of no use here.
+    // These two distributions have every kind of fault. Their fencing is switched off below.
     let mut plan = search::draw(draws.one_of(&[World::Counters, World::Fenced]), seed);
     plan.setting.resource = Barrier::default();
     plan.clients = plan.clients.iter().cycle().take(4).cloned().collect();
@@ -206,11 +209,12 @@ fn draw(period: Option<Duration>, seed: u64) -> Plan {
     plan.setting.clocks_ahead[1..]
         .iter_mut()
         .for_each(|hours| *hours = hours.abs());
-    // The late start follows the rolling restart, in the first period.
+    // A client starts at once, after the rolling restart below, or in the second period.
     let late = Duration::from_secs(25);
     for client in &mut plan.clients {
         client.starts += draws.one_of(&[Duration::ZERO, Duration::ZERO, late, period]);
     }
+    // In 30% of the histories, the masters restart one after another.
     if draws.happens(300) {
         plan.faults
             .extend((0_u8..).take(plan.setting.masters).map(|master| Fault {

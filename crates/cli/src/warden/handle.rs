@@ -52,7 +52,7 @@ pub(crate) struct Handle {
     command: Option<Pid>,
     /// When the process tree was gone, once reported.
     over: Option<Instant>,
-    /// SIGCHLD.
+    /// SIGCHLD, which prompts the reaping of exited children.
     children: tokio::signal::unix::Signal,
     /// How COMMAND ended, if it outlived the warden and was reaped here.
     orphan_end: Option<End>,
@@ -150,6 +150,7 @@ impl Handle {
                 Some(Message::Stopped(signal)) => Some(Report::Stopped(signal)),
                 Some(Message::Signaled(signal)) => Some(Report::Signaled(signal)),
                 Some(Message::Continued) => Some(Report::Continued),
+                // The codes are those of `Reason` in `monitor.rs`.
                 Some(Message::Ending(0)) => Some(Report::DeadlineReached),
                 Some(Message::Ending(1)) => Some(Report::Requested),
                 Some(Message::Exited(status)) => Some(Report::Ended(End::Status(

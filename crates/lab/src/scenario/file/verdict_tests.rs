@@ -1,4 +1,7 @@
-//! Verdicts under limits, inapplicable settings, the plain client and variations.
+//! Tests of the verdicts of built-in scenarios with changed settings.
+//!
+//! They cover runs that a time or event limit stops, settings that do not apply, the plain Redlock
+//! client (`lock=redlock`) and the search over random variations of a scenario.
 
 use super::tests::changed;
 use super::*;
@@ -9,6 +12,7 @@ use crate::scenario::files;
 use crate::search::{World, draw};
 use std::time::Duration;
 
+/// Runs a built-in scenario with overrides in the syntax of `--set`, separated by spaces.
 fn run(name: &str, changes: &str) -> Outcome {
     let (file, result) = changed(name, changes);
     result.unwrap();
@@ -104,6 +108,7 @@ fn a_run_that_a_limit_stops_has_no_verdict() {
     }
 }
 
+/// A history that is cut short, by either limit, must not uphold a claim that the whole one breaks.
 #[test]
 fn longer_limits_never_turn_upheld_into_broken() {
     let (mut draws, mut upheld, mut hidden) = (SeededRng::new(31), 0, 0);
@@ -179,6 +184,7 @@ fn a_setting_that_cannot_apply_changes_nothing() {
     }
 }
 
+/// The debate is that of 2016 between Kleppmann and antirez; see `docs/studying.md`.
 #[test]
 fn the_plain_client_behaves_as_the_debate_says() {
     for (name, claim, verdict) in [
@@ -241,6 +247,7 @@ fn variations_break_a_green_run_unless_it_is_fenced() {
     }
 }
 
+/// In the playground, a dragged fault snaps to events, which must include its original trigger.
 #[test]
 fn a_moved_fault_can_snap_back_to_its_trigger() {
     for (name, _, original) in files() {

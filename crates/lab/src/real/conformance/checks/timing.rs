@@ -6,7 +6,7 @@ use super::{DEADLINE, Driver, Grade, MAJORITY, Outcome, needs_majority, require,
 use quorumlock_masters::{Rule, Stopwatch};
 use std::time::Duration;
 
-/// It fits into a timeout of 50 ms, and exceeds a drift allowance of 1% of a second.
+/// A reply delay below a timeout of 50 ms, but above the drift allowance for a TTL of one second.
 const SHORT_DELAY: Duration = Duration::from_millis(30);
 const LONG_DELAY: Duration = Duration::from_millis(300);
 /// How often a measurement is repeated if a busy host spoils it.
@@ -19,13 +19,15 @@ pub(super) fn elapsed(harness: &mut Harness<'_>) -> Outcome {
     require_subtracted(harness, &mut a, "try")
 }
 
-/// Requires that the time that `verb` takes, `try` or `extend`, is not counted as validity.
+/// Requires that the time that `verb` takes is not counted as validity. It is `try` or `extend`.
 pub(super) fn require_subtracted(
     harness: &mut Harness<'_>,
     client: &mut Driver,
     verb: &str,
 ) -> Outcome {
     let (mut is_observed, mut is_reported) = (false, true);
+    // TTLs in milliseconds, and reply delays. The first delay outlasts its TTL. The short ones are
+    // for clients that time out on a long one.
     let cases = [(200, LONG_DELAY), (10_000, LONG_DELAY)]
         .into_iter()
         .chain([(1_000, SHORT_DELAY); SAMPLES]);
@@ -69,6 +71,8 @@ pub(super) fn require_subtracted(
     )
 }
 
+/// Requires that the validity leaves an allowance for clock drift.
+///
 /// The allowance is the TTL minus the validity and the client's own measure of the elapsed time.
 /// That measure lies between what the masters saw and what the laboratory saw.
 pub(super) fn drift(harness: &mut Harness<'_>) -> Outcome {
@@ -102,11 +106,12 @@ pub(super) fn drift(harness: &mut Harness<'_>) -> Outcome {
     ))
 }
 
+/// Requires that the client asks a majority without waiting for each (delayed) reply.
 pub(super) fn parallel(harness: &mut Harness<'_>) -> Outcome {
     let mut a = harness.client('a')?;
     needs_majority(harness)?;
     let recording = Recording::start(harness)?;
-    let mut in_turn = 0;
+    let mut sequential = 0;
     for index in 0..SAMPLES {
         harness.use_resource(&format!("job{index}"));
         harness.ask_delayed(&mut a, "try", TTL, SHORT_DELAY)?;
@@ -120,9 +125,9 @@ pub(super) fn parallel(harness: &mut Harness<'_>) -> Outcome {
         let waits = arrivals
             .windows(2)
             .all(|two| two[0] + SHORT_DELAY <= two[1]);
-        in_turn += usize::from(arrivals.len() >= MAJORITY.len() && waits);
+        sequential += usize::from(arrivals.len() >= MAJORITY.len() && waits);
         require(
-            in_turn < 2,
+            sequential < 2,
             "it waits for each master's reply before it asks the next",
         )?;
     }
