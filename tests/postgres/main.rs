@@ -36,14 +36,14 @@ async fn locks() -> (Database, Locks) {
     (database, locks)
 }
 
-/// A session that is none of ours.
+/// A plain session, independent of the library.
 async fn client(url: &str) -> Client {
     let (client, connection) = tokio_postgres::connect(url, NoTls).await.unwrap();
     tokio::spawn(connection);
     client
 }
 
-/// The server's processes are ours, or we are root.
+/// Signals a server process. That is permitted, since the tests run as its user or as root.
 fn signal(kind: &str, pid: &str) {
     let sent = std::process::Command::new("kill")
         .args([kind, pid])
@@ -51,6 +51,6 @@ fn signal(kind: &str, pid: &str) {
     assert!(sent.unwrap().success());
 }
 
-/// Slack for a busy host, in scheduling delays: about ten threads must wake between cause and
-/// effect.
+/// The multiple of the host's scheduling latency that timing assertions allow: about ten threads
+/// must wake between cause and effect.
 const SLOWER: u32 = 10;

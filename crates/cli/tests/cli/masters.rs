@@ -1,4 +1,4 @@
-//! `quorumlock masters`: what it prints for `eval`, and that nothing is left.
+//! `quorumlock masters`: its output for `eval`, restarts of dead servers, and cleanup.
 
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
@@ -14,6 +14,7 @@ impl Local {
         self.0.path().join("masters").to_str().unwrap().to_owned()
     }
 
+    /// Runs `quorumlock masters` with these arguments on this folder.
     fn ask(&self, line: &str) -> Said {
         output(
             bare(),
@@ -49,7 +50,7 @@ fn masters_are_started_once_used_and_stopped() {
     assert_eq!(
         (said.out.lines().count(), urls.split(',').count()),
         (1, 3),
-        "for eval, alone: {said:?}"
+        "stdout has only the export: {said:?}"
     );
     assert!(said.err.contains("running"), "a table for people: {said:?}");
 
@@ -57,7 +58,7 @@ fn masters_are_started_once_used_and_stopped() {
     assert_eq!(
         again.expect(0).out,
         said.out,
-        "a second start says what runs"
+        "a second start prints the running masters"
     );
     assert!(again.err.contains("3 masters already running"), "{again:?}");
     assert!(again.err.contains("--count 5 is ignored"), "{again:?}");
@@ -101,7 +102,7 @@ fn masters_are_started_once_used_and_stopped() {
 }
 
 #[test]
-fn who_died_is_started_again_by_the_next_start() {
+fn start_restarts_a_dead_master() {
     let local = Local(tempfile::tempdir().unwrap());
     let said = local.ask("start --count 3");
     let status = local.ask("status --json").expect(0).json();
@@ -189,7 +190,7 @@ fn a_start_that_fails_makes_the_eval_fail() {
     assert_eq!(unread.expect(2).out, "false\n", "{unread:?}");
 }
 
-/// Variables that are wrong, or name masters twice, are for those to complain who need masters.
+/// Invalid or conflicting variables fail only the subcommands that connect to masters.
 #[test]
 fn masters_are_started_and_stopped_whatever_the_variables_say() {
     let local = Local(tempfile::tempdir().unwrap());

@@ -7,7 +7,7 @@ use crate::support::{WAIT_LIMIT, bare, on, on_urls, output, run, steal, words};
 use quorumlock_masters::{Fleet, Server, eventually};
 
 #[test]
-fn a_url_that_cannot_be_read_is_told_by_its_part_and_line() {
+fn an_invalid_url_is_reported_with_its_part_and_line() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("masters");
     std::fs::write(
@@ -38,7 +38,7 @@ fn a_url_that_cannot_be_read_is_told_by_its_part_and_line() {
 
 #[cfg(not(feature = "tls"))]
 #[test]
-fn without_tls_a_tls_url_is_told_as_that() {
+fn a_tls_url_reports_the_missing_feature() {
     let said = output(
         on_urls(&["rediss://127.0.0.1:1".to_owned()]),
         words("status k"),
@@ -51,7 +51,7 @@ fn without_tls_a_tls_url_is_told_as_that() {
 }
 
 #[test]
-fn a_missing_password_and_a_missing_right_are_told_as_what_they_are() {
+fn a_missing_password_is_distinguished_from_a_missing_permission() {
     let server = Server::builder().password("s3cret").start().unwrap();
     let port = server.port();
     let said = output(
@@ -77,7 +77,7 @@ fn a_missing_password_and_a_missing_right_are_told_as_what_they_are() {
 }
 
 #[test]
-fn a_key_that_is_no_lock_is_the_verdict() {
+fn status_reports_a_key_without_expiry_on_a_majority() {
     let fleet = Fleet::start(3);
     let verdict = || {
         let said = output(on(&fleet), words("status k"));
@@ -91,9 +91,9 @@ fn a_key_that_is_no_lock_is_the_verdict() {
     assert_eq!(json["resources"][0]["verdict"], "not_a_lock");
 }
 
-/// A log collector that hangs leaves a pipe that is full.
+/// Standard error is a full pipe, as when a log collector hangs.
 #[test]
-fn a_wait_ends_in_time_where_nobody_reads_what_is_said_of_it() {
+fn a_wait_times_out_although_stderr_is_blocked() {
     let fleet = Fleet::start(3);
     steal(&fleet, "k", Duration::from_secs(50));
     let (reader, writer) = std::io::pipe().unwrap();
@@ -117,7 +117,7 @@ fn a_wait_ends_in_time_where_nobody_reads_what_is_said_of_it() {
 }
 
 #[test]
-fn whoever_forgets_the_dashes_before_command_is_told_of_them() {
+fn missing_dashes_before_the_command_get_a_hint() {
     let fleet = Fleet::start(1);
     for line in ["run nightly ./backup.sh --all", "run nightly"] {
         let said = output(on(&fleet), words(line));
@@ -141,7 +141,7 @@ fn a_forced_release_says_whether_there_was_a_lock() {
 }
 
 #[test]
-fn the_counts_of_a_refused_extension_agree() {
+fn a_refused_extension_reports_a_missing_key_consistently() {
     let fleet = Fleet::start(1);
     let said = output(on(&fleet), words("extend k --token t --ttl 9s"));
     let all = &said.expect(76).err;

@@ -15,7 +15,7 @@ use rustix::fs::OFlags;
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::tcgetpgrp;
 
-/// An interactive shell on a terminal of its own.
+/// An interactive shell on a terminal of its own. `$Q` is the path of the command.
 pub(crate) struct Shell {
     child: Child,
     keyboard: Arc<File>,
@@ -104,7 +104,7 @@ impl Shell {
         assert!(eventually(WAIT_LIMIT, || open.strong_count() == 0));
     }
 
-    /// Waits until this is shown; gives what was shown up to there.
+    /// Waits until `text` is shown, and returns the output up to its end.
     #[track_caller]
     pub(crate) fn expect(&mut self, text: &str) -> String {
         let watch = Stopwatch::start();
@@ -122,7 +122,7 @@ impl Shell {
         }
     }
 
-    /// Waits until the leader of the process group in the foreground runs this program: whom Ctrl-C will reach.
+    /// Waits until `program` leads the foreground process group, which receives Ctrl-C.
     #[track_caller]
     pub(crate) fn expect_foreground(&self, program: &str) {
         let foreground = || {
@@ -141,6 +141,7 @@ impl Shell {
     }
 
     /// Types a line and waits for `shows`, which must not occur in the echoed line.
+    /// Tests therefore type `re''ady` or `$((1 + 1))`, which the shell prints differently.
     #[track_caller]
     pub(crate) fn line(&mut self, line: &str, shows: &str) {
         self.type_in(&format!("{line}\n"));
@@ -220,7 +221,7 @@ fn ctrl_c_ends_the_script_around_a_wait() {
     shell.line("echo status-$?", "status-130");
 }
 
-/// More lines would push the first ones out of sight, and fill what the terminal keeps with pictures of each second.
+/// A frame taller than the terminal would hide its first lines, and fill the scrollback every second.
 #[test]
 fn a_watch_stays_within_the_terminal() {
     let fleet = Fleet::start(1);

@@ -1,6 +1,6 @@
-//! sqlx's advisory locks, driven by lines; see ../../driver.rs.
+//! A driver for sqlx's advisory locks. `tests/interop/driver.rs` defines its line protocol.
 //!
-//! They have no TTL, so the milliseconds mean nothing here.
+//! They have no TTL, so each command's milliseconds are ignored.
 
 use sqlx::postgres::{PgAdvisoryLock, PgAdvisoryLockGuard};
 use sqlx::{Connection, Error, PgConnection};

@@ -10,7 +10,8 @@ const EXAMPLE: &str = concat!(
     "/../../examples/study_client.py"
 );
 
-fn card(options: &str, command: &[&str]) -> Said {
+/// Runs `study client` on the driver that `command` starts, or on quorumlock if it is empty.
+fn study_client(options: &str, command: &[&str]) -> Said {
     output(
         bare(),
         [&["study", "client"], &*words(options), &["--"], command].concat(),
@@ -18,7 +19,7 @@ fn card(options: &str, command: &[&str]) -> Said {
 }
 
 fn assert_passes(command: &[&str]) {
-    let json = card("--json", command).expect(0).json();
+    let json = study_client("--json", command).expect(0).json();
     let checks = json["checks"].as_array().unwrap().iter();
     assert_eq!(
         checks.filter(|check| check["grade"] == "pass").count(),
@@ -48,7 +49,7 @@ fn python_libraries_get_the_published_grades() {
         (6, "aioredlock_lock"),
     ] {
         let driver = format!("{ROOT}/tests/interop/drivers/{driver}.py");
-        let json = card("--json", &["env", &packages, PYTHON, &driver]).json();
+        let json = study_client("--json", &["env", &packages, PYTHON, &driver]).json();
         for check in json["checks"].as_array().unwrap() {
             let start = format!("| `{}`", check["check"].as_str().unwrap());
             let row = page.lines().find(|row| row.starts_with(&start)).unwrap();
@@ -107,7 +108,7 @@ fn each_check_catches_a_bug_in_the_example() {
         assert!(!bugs.is_empty(), "no bug for {}", check.name);
         for (name, right, wrong, reason) in bugs {
             assert!(source.contains(right), "{right}");
-            let said = card(
+            let said = study_client(
                 &format!("--check {name}"),
                 &[PYTHON, "-c", &source.replace(right, wrong)],
             );
@@ -138,7 +139,8 @@ fn a_one_server_lock_gets_only_the_grades_that_were_observed() {
             ("hung-minority", "skip"),
             ("empty-restart", "skip"),
         ] {
-            let json = card(&format!("--json --check {check}"), &[PYTHON, "-c", &source]).json();
+            let json =
+                study_client(&format!("--json --check {check}"), &[PYTHON, "-c", &source]).json();
             assert_eq!(json["checks"][0]["grade"], grade, "{master}: {json:#}");
         }
     }
@@ -167,7 +169,7 @@ fn a_broken_driver_is_an_error() {
             "no master has a key",
         ),
     ] {
-        let said = card("", &["sh", "-c", script]);
+        let said = study_client("", &["sh", "-c", script]);
         let out = &said.expect(2).out;
         assert!(out.contains(message), "{out}");
         assert!(
@@ -176,7 +178,7 @@ fn a_broken_driver_is_an_error() {
         );
     }
     assert!(
-        card("", &["/no/such/driver"])
+        study_client("", &["/no/such/driver"])
             .expect(2)
             .out
             .contains("cannot be started")
@@ -191,7 +193,7 @@ fn a_hanging_driver_is_killed_with_its_children() {
     // Keep the pipe to the laboratory open.
     script[2].insert_str(0, "exec 3>&1; ");
     let script: Vec<&str> = script.iter().map(String::as_str).collect();
-    let said = card("--reply-timeout 2s", &script);
+    let said = study_client("--reply-timeout 2s", &script);
     assert!(
         said.expect(2).out.contains("printed no line within 2s"),
         "{said:?}"
