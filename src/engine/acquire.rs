@@ -55,7 +55,7 @@ pub(crate) struct AcquireRequest {
     pub(crate) label: Option<Arc<str>>,
     /// The end of the caller's wait.
     pub(crate) deadline: Option<Moment>,
-    pub(crate) approach: Fanout,
+    pub(crate) fanout: Fanout,
     /// After a denial, the attempt does not wait for masters that are much slower than a quorum.
     pub(crate) skips_slow: bool,
 }

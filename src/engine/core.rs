@@ -32,7 +32,7 @@ pub(super) const NOMINAL_TTL: Duration = Duration::from_secs(10);
 
 /// A handle's validated settings.
 pub(crate) struct Settings {
-    pub(crate) terms: QuorumConfig,
+    pub(crate) quorum_config: QuorumConfig,
     /// While the maximum TTL is being changed, this has the shorter one and `markers` the longer.
     pub(crate) admission: AdmissionConfig,
     pub(crate) markers: MarkerEditor,
@@ -155,11 +155,11 @@ impl Core {
 
     /// The timeout of an operation without a lease.
     pub(crate) fn timeout(&self) -> Duration {
-        self.settings.terms.timeout_for(NOMINAL_TTL)
+        self.settings.quorum_config.timeout_for(NOMINAL_TTL)
     }
 
     pub(crate) fn quorum(&self) -> usize {
-        self.settings.terms.quorum()
+        self.settings.quorum_config.quorum()
     }
 
     pub(crate) fn all_masters(&self) -> Members {

@@ -70,7 +70,7 @@ use tokio::sync::Notify;
 /// What a task may do: see the state of the masters, wait for it, and query them.
 pub(crate) struct Engine {
     core: Arc<Core>,
-    terms: QuorumConfig,
+    quorum_config: QuorumConfig,
     endpoints: Vec<Endpoint>,
     client: RefCell<Client>,
     /// Wakes the driver.
@@ -84,7 +84,7 @@ pub(crate) struct Engine {
 impl Engine {
     fn new(core: Arc<Core>, endpoints: Vec<Endpoint>) -> Rc<Self> {
         Rc::new(Self {
-            terms: core.settings.terms,
+            quorum_config: core.settings.quorum_config,
             client: RefCell::new(Client::new(&core)),
             changed: Notify::new(),
             sockets: endpoints.iter().map(|_| Notify::new()).collect(),
@@ -224,7 +224,7 @@ impl Engine {
             true => Answer::of(work(master).await),
             false => Answer::Unanswered,
         };
-        join_all((0..self.terms.masters).map(one)).await
+        join_all((0..self.quorum_config.masters).map(one)).await
     }
 
     /// Applies backpressure, so that a burst waits here instead of timing out on the connections.

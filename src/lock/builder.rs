@@ -44,7 +44,7 @@ pub struct Builder {
     wake_ups: bool,
     fair: bool,
     identify: bool,
-    one_first: bool,
+    probing: bool,
     restarts: Restarts,
     warn_held_percent: u32,
 }
@@ -67,7 +67,7 @@ impl Builder {
             wake_ups: true,
             fair: true,
             identify: false,
-            one_first: true,
+            probing: true,
             restarts: Restarts::default(),
             warn_held_percent: WARN_HELD_PERCENT,
         }
@@ -243,7 +243,7 @@ impl Builder {
     /// All clients probe the same master, which avoids split votes and a thundering herd on the
     /// others. Probing costs an extra round trip when there is no contention.
     pub fn without_probing(mut self) -> Self {
-        self.one_first = false;
+        self.probing = false;
         self
     }
 
@@ -290,14 +290,14 @@ impl Builder {
     ///   started.
     pub fn build(self) -> Result<Redlock, Error> {
         self.check()?;
-        let mut retry = Retry::new(self.retry.0, self.retry.1).with_one_first(self.one_first);
+        let mut retry = Retry::new(self.retry.0, self.retry.1).with_probing(self.probing);
         if let Some(longest) = self.long_pause {
             retry = retry.with_long_cap(longest);
         }
         let masters = self.endpoints()?;
         let default_timeout = CONNECT_TIMEOUT.max(self.attempt_timeout.unwrap_or_default());
         let connect_timeout = self.connect_timeout.unwrap_or(default_timeout);
-        let terms = QuorumConfig {
+        let quorum_config = QuorumConfig {
             masters: masters.len(),
             timeout: self.attempt_timeout,
         };
@@ -309,7 +309,7 @@ impl Builder {
         };
         let next = self.next_max_ttl.map(stored_max_ttl);
         let settings = Settings {
-            terms,
+            quorum_config,
             admission: AdmissionConfig {
                 longest_ttl: admission.longest_ttl.min(next.unwrap_or(Duration::MAX)),
                 ..admission

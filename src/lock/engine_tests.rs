@@ -118,8 +118,8 @@ async fn one_bad_key_does_not_fail_its_neighbours() {
             .collect();
         let guards = join_all(names.iter().map(|name| hold(&redlock, name, 30))).await;
         for names in names.chunks(3) {
-            let spoil = "redis.call('DEL',KEYS[1]) redis.call('LPUSH',KEYS[1],1) redis.call('SET',KEYS[2],1)";
-            command(&["EVAL", spoil, "2", &names[1], &names[2]]);
+            let corrupt = "redis.call('DEL',KEYS[1]) redis.call('LPUSH',KEYS[1],1) redis.call('SET',KEYS[2],1)";
+            command(&["EVAL", corrupt, "2", &names[1], &names[2]]);
         }
         allow(&["resetkeys", "~?:*", "~quorumlock:*"]);
         let extended = together(&redlock, guards.iter().map(|guard| guard.extend(secs(40)))).await;

@@ -180,8 +180,8 @@ impl Guard {
         }
         core.lease(span)?;
         // Add the drift allowance and the timeout, up to the maximum TTL.
-        let (terms, config) = (&core.settings.terms, &core.settings.admission);
-        let ttl = terms.ttl_to_leave(span, config.drift, config.longest_ttl);
+        let (quorum_config, config) = (&core.settings.quorum_config, &core.settings.admission);
+        let ttl = quorum_config.ttl_to_leave(span, config.drift, config.longest_ttl);
         self.extend_by(core.lease(ttl)?).await
     }
 

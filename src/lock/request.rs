@@ -273,7 +273,7 @@ impl Lock {
             max_hold: self.max_hold,
             label: self.label.clone().or_else(unlabelled),
             deadline: None,
-            approach: Fanout::All,
+            fanout: Fanout::All,
             skips_slow: false,
         })
     }

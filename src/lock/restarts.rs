@@ -176,7 +176,7 @@ impl Redlock {
                 "clients with these settings would refuse a maximum TTL of {ttl:?}; first give it to all of them, and to this one, as the next maximum TTL (--next-max-ttl)"
             )));
         }
-        self.maintain(settings.terms.masters, self.core().set_max_ttl(ttl))
+        self.maintain(settings.quorum_config.masters, self.core().set_max_ttl(ttl))
             .await
     }
 

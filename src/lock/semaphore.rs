@@ -68,7 +68,7 @@ impl Acquisition<'_> {
         let mut search = self.select_first_slot(slots, true).await?;
         let mut split = None;
         loop {
-            self.request.approach = Fanout::All;
+            self.request.fanout = Fanout::All;
             let error = match self.try_once().await {
                 Err(error) if error.kind() == ErrorKind::Held => error,
                 result => return result,
@@ -130,13 +130,17 @@ impl Acquisition<'_> {
     }
 
     async fn survey(&self, slots: &Slots, search: &mut SlotSearch) -> Result<(), Error> {
-        let (terms, keys) = (self.core.settings.terms, slots.0.clone());
+        let (quorum_config, keys) = (self.core.settings.quorum_config, slots.0.clone());
         let left = clock::now().until(self.request.end());
         let timeout = self.timeout().min(left);
         let states = self.core.read_on_quorum(keys, timeout);
         let judge = |states: &Vec<KeyState>| {
             let (tokens, ttls) = Found::locks(&Vec::from_iter(states.iter().map(KeyState::found)));
-            let occupancy = Occupancy::of(&tokens, terms.masters - states.len(), terms.masters);
+            let occupancy = Occupancy::of(
+                &tokens,
+                quorum_config.masters - states.len(),
+                quorum_config.masters,
+            );
             (occupancy, ttls.into_iter().max().unwrap_or_default())
         };
         let slots: Vec<_> = states.await?.iter().map(judge).collect();

@@ -52,7 +52,7 @@ impl Redlock {
     }
 
     async fn read_status(&self, keys: &[Key]) -> Result<Vec<Status>, Error> {
-        let (core, terms) = (self.core(), self.core().settings.terms);
+        let (core, quorum_config) = (self.core(), self.core().settings.quorum_config);
         let mut targets = Vec::new();
         for key in keys {
             let keys = [
@@ -65,7 +65,7 @@ impl Redlock {
                 queue::key_of(&[key, &b"#slots"[..]].concat()),
             ];
             targets.extend(
-                (0..terms.masters).flat_map(|master| keys.clone().map(|key| (master, key))),
+                (0..quorum_config.masters).flat_map(|master| keys.clone().map(|key| (master, key))),
             );
         }
         core.voters().await?;
@@ -85,11 +85,11 @@ impl Redlock {
                 waiters: waiters_in(queues),
             }
         };
-        let per_key = entries.as_chunks().0.chunks(terms.masters);
+        let per_key = entries.as_chunks().0.chunks(quorum_config.masters);
         Ok(per_key
             .map(|entries| Status {
                 masters: entries.iter().enumerate().map(master).collect(),
-                quorum: terms.quorum(),
+                quorum: quorum_config.quorum(),
                 slots: Ok(Vec::new()),
             })
             .collect())

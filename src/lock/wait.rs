@@ -128,7 +128,7 @@ impl Acquisition<'_> {
 
     /// Reads the conflicting key on each master that denied. Fails if it is not a lock.
     async fn read_conflicts(&mut self, refusal: &Refusal) -> Result<Vec<KeyState>, Error> {
-        let terms = self.core.settings.terms;
+        let quorum_config = self.core.settings.quorum_config;
         let states = self.read(refusal.conflicts.clone(), self.timeout()).await?;
         let count = |wanted| {
             states
@@ -136,7 +136,7 @@ impl Acquisition<'_> {
                 .filter(|state| state.found() == wanted)
                 .count()
         };
-        if count(Found::NotALock) > terms.masters - terms.quorum() {
+        if count(Found::NotALock) > quorum_config.masters - quorum_config.quorum() {
             return Err(self.error(refusal, ErrorKind::NotALock));
         }
         if count(Found::Unread) < states.len() {
@@ -146,8 +146,8 @@ impl Acquisition<'_> {
     }
 
     pub(super) fn timeout(&self) -> Duration {
-        let terms = self.core.settings.terms;
-        terms.timeout_for(self.request.lease.ttl())
+        let quorum_config = self.core.settings.quorum_config;
+        quorum_config.timeout_for(self.request.lease.ttl())
     }
 
     fn error(&self, refusal: &Refusal, kind: ErrorKind) -> Error {

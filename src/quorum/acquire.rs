@@ -53,15 +53,15 @@ impl AcquireRound {
     ///
     /// `min_validity` must remain when a quorum grants. `give_up_at` is the caller's deadline.
     pub fn begin(
-        terms: &QuorumConfig,
+        config: &QuorumConfig,
         lease: &Lease,
         min_validity: Duration,
         give_up_at: Option<Moment>,
         now: Moment,
     ) -> Self {
-        let timeout_at = now.plus(terms.timeout_for(lease.ttl()));
+        let timeout_at = now.plus(config.timeout_for(lease.ttl()));
         Self {
-            tally: Tally::new(terms.masters),
+            tally: Tally::new(config.masters),
             may_hold: Members::NONE,
             min_validity,
             timeout_at,
@@ -163,7 +163,7 @@ mod tests {
     use super::super::{Drift, ErrorClass, MAX_TTL};
     use super::*;
 
-    const PASSING: Vote = Vote::Failed(ErrorClass::Transient);
+    const TRANSIENT_FAILURE: Vote = Vote::Failed(ErrorClass::Transient);
 
     fn at(ms: u64) -> Moment {
         Moment::from_nanos(1_000_000_000).plus(Duration::from_millis(ms))
@@ -171,11 +171,11 @@ mod tests {
 
     fn round(masters: usize, ttl_ms: u64, timeout_ms: u64) -> AcquireRound {
         let lease = Lease::new(Duration::from_millis(ttl_ms), Drift::default(), MAX_TTL).unwrap();
-        let terms = QuorumConfig {
+        let config = QuorumConfig {
             masters,
             timeout: Some(Duration::from_millis(timeout_ms)),
         };
-        let mut round = AcquireRound::begin(&terms, &lease, Duration::ZERO, None, at(0));
+        let mut round = AcquireRound::begin(&config, &lease, Duration::ZERO, None, at(0));
         for master in 0..masters {
             round.handle_sent(master);
         }
@@ -202,7 +202,7 @@ mod tests {
         let mut round = round(3, 1_000, 100);
         round.handle_vote(0, Vote::Denied, at(1));
         assert_eq!(round.outcome(), None);
-        round.handle_vote(1, PASSING, at(2));
+        round.handle_vote(1, TRANSIENT_FAILURE, at(2));
         assert_eq!(round.outcome(), Some(AcquireOutcome::Refused));
         // Master 0 denied; 1 broke, 2 has not answered: both may hold the SET.
         assert_eq!(round.to_roll_back().iter().collect::<Vec<_>>(), [1, 2]);
@@ -211,11 +211,11 @@ mod tests {
     #[test]
     fn a_round_that_stops_with_the_first_denial_has_nothing_to_undo() {
         let lease = Lease::new(Duration::from_secs(1), Drift::default(), MAX_TTL).unwrap();
-        let terms = QuorumConfig {
+        let config = QuorumConfig {
             masters: 5,
             timeout: None,
         };
-        let mut round = AcquireRound::begin(&terms, &lease, Duration::ZERO, None, at(0));
+        let mut round = AcquireRound::begin(&config, &lease, Duration::ZERO, None, at(0));
         round.handle_sent(3);
         round.handle_vote(3, Vote::Denied, at(1));
         assert_eq!(round.outcome(), None);
@@ -228,7 +228,7 @@ mod tests {
     #[test]
     fn an_error_answer_leaves_nothing_to_undo() {
         let mut round = round(1, 1_000, 100);
-        round.handle_error(0, PASSING, at(1));
+        round.handle_error(0, TRANSIENT_FAILURE, at(1));
         assert_eq!(round.outcome(), Some(AcquireOutcome::Refused));
         assert!(round.to_roll_back().is_empty());
     }
@@ -237,7 +237,7 @@ mod tests {
     fn an_error_after_a_grant_does_not_hide_the_grant() {
         let mut round = round(3, 1_000, 100);
         round.handle_vote(0, Vote::Granted, at(1));
-        round.handle_error(0, PASSING, at(1));
+        round.handle_error(0, TRANSIENT_FAILURE, at(1));
         assert!(round.to_roll_back().contains(0));
     }
 
@@ -270,13 +270,13 @@ mod tests {
     }
 
     #[test]
-    fn the_least_validity_is_kept() {
+    fn a_grant_needs_more_than_the_minimum_validity() {
         let lease = Lease::new(Duration::from_millis(100), Drift::default(), MAX_TTL).unwrap();
-        let terms = QuorumConfig {
+        let config = QuorumConfig {
             masters: 1,
             timeout: None,
         };
-        let begin = || AcquireRound::begin(&terms, &lease, Duration::from_millis(90), None, at(0));
+        let begin = || AcquireRound::begin(&config, &lease, Duration::from_millis(90), None, at(0));
         let check = |ms, expected_granted| {
             let mut round = begin();
             round.handle_vote(0, Vote::Granted, at(ms));
@@ -292,11 +292,11 @@ mod tests {
     #[test]
     fn the_callers_own_deadline_ends_the_round() {
         let lease = Lease::new(Duration::from_secs(10), Drift::default(), MAX_TTL).unwrap();
-        let terms = QuorumConfig {
+        let config = QuorumConfig {
             masters: 1,
             timeout: None,
         };
-        let mut round = AcquireRound::begin(&terms, &lease, Duration::ZERO, Some(at(20)), at(0));
+        let mut round = AcquireRound::begin(&config, &lease, Duration::ZERO, Some(at(20)), at(0));
         assert_eq!(round.deadline(), at(20));
         round.handle_time(at(20));
         assert_eq!(round.outcome(), Some(AcquireOutcome::CutShort));

@@ -186,7 +186,7 @@ impl<R: FenceRules> Attempt<R> {
 
     /// The masters that may hold this attempt's key.
     pub fn to_roll_back(&self) -> Members {
-        either!(&self.round, to_undo())
+        either!(&self.round, to_roll_back())
     }
 
     /// Whether the probed master denied, so that no other was asked.
@@ -214,14 +214,14 @@ mod tests {
     const FAILED: Vote = Vote::Failed(ErrorClass::Transient);
 
     fn attempt() -> Attempt {
-        let terms = QuorumConfig {
+        let config = QuorumConfig {
             masters: 3,
             timeout: None,
         };
         let ttl = Duration::from_secs(10);
         let lease = Lease::new(ttl, Drift::default(), ttl).unwrap();
         Attempt::plain(AcquireRound::begin(
-            &terms,
+            &config,
             &lease,
             Duration::ZERO,
             None,

@@ -60,14 +60,14 @@ pub struct ExtendRound {
 
 impl ExtendRound {
     /// Begins an extension, before its first byte is sent.
-    pub fn begin(terms: &QuorumConfig, lease: &Lease, now: Moment) -> Self {
+    pub fn begin(config: &QuorumConfig, lease: &Lease, now: Moment) -> Self {
         let valid_until = lease.valid_until(now);
         Self {
-            tally: Tally::new(terms.masters),
+            tally: Tally::new(config.masters),
             missing: Members::NONE,
             foreign: Members::NONE,
             recreated: Members::NONE,
-            deadline: now.plus(terms.timeout_for(lease.ttl())).min(valid_until),
+            deadline: now.plus(config.timeout_for(lease.ttl())).min(valid_until),
             valid_until,
             outcome: None,
         }

@@ -302,7 +302,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_bytes_are_a_name_but_none_and_ours() {
+    fn only_empty_and_reserved_keys_are_rejected() {
         let check = |key: &[u8], expected| assert_eq!(check_key(key), expected, "{key:?}");
         check(b"", Err(BadInput::EmptyResource));
         check(b"quorumlock:", Err(BadInput::ReservedResource));

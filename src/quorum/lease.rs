@@ -207,9 +207,9 @@ mod tests {
     }
 
     #[test]
-    fn what_was_asked_for_is_left_however_late_a_round_is_decided() {
+    fn ttl_to_leave_is_the_smallest_ttl_that_covers_the_slowest_round() {
         let check = |span: Duration, ppm, timeout| {
-            let (drift, terms) = (
+            let (drift, config) = (
                 Drift::from_ppm(ppm),
                 QuorumConfig {
                     masters: 3,
@@ -218,10 +218,10 @@ mod tests {
             );
             let left = |ttl| {
                 let lease = Lease::new(ttl, drift, MAX_TTL).unwrap();
-                let spent = terms.timeout_for(lease.ttl());
+                let spent = config.timeout_for(lease.ttl());
                 lease.max_validity().saturating_sub(spent)
             };
-            let ttl = terms.ttl_to_leave(span, drift, MAX_TTL);
+            let ttl = config.ttl_to_leave(span, drift, MAX_TTL);
             assert!(left(ttl) >= span, "{span:?} {ppm} {timeout:?}: {ttl:?}");
             let less = ttl.saturating_sub(Duration::from_millis(1));
             assert!(left(less) < span, "{span:?}: {ttl:?} is more than needed");
@@ -234,28 +234,28 @@ mod tests {
                 }
             }
         }
-        let terms = QuorumConfig {
+        let config = QuorumConfig {
             masters: 3,
             timeout: Some(Duration::MAX),
         };
         let longest = Duration::from_secs(60);
-        let ttl = terms.ttl_to_leave(Duration::from_secs(5), Drift::default(), longest);
+        let ttl = config.ttl_to_leave(Duration::from_secs(5), Drift::default(), longest);
         assert_eq!(ttl, longest, "no TTL outlasts it");
     }
 
     #[test]
     fn the_default_timeout_is_a_tenth_within_bounds() {
-        let terms = QuorumConfig {
+        let config = QuorumConfig {
             masters: 5,
             timeout: None,
         };
         for (ttl_ms, timeout_ms) in [(10, 50), (1_000, 100), (5_000, 500), (30_000, 1_000)] {
             let ttl = Duration::from_millis(ttl_ms);
-            assert_eq!(terms.timeout_for(ttl), Duration::from_millis(timeout_ms));
+            assert_eq!(config.timeout_for(ttl), Duration::from_millis(timeout_ms));
         }
         let set = QuorumConfig {
             timeout: Some(Duration::from_millis(7)),
-            ..terms
+            ..config
         };
         assert_eq!(
             set.timeout_for(Duration::from_secs(30)),

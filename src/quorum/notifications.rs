@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn the_word_of_the_master_that_is_asked_first_is_due_at_once() {
+    fn a_notification_from_the_probe_master_triggers_an_attempt_at_once() {
         let mut tracker = ReleaseTracker::new(5);
         tracker.set_probe_master(Some(2));
         tracker.handle_release(0, 7, at(10));

@@ -97,7 +97,7 @@ impl<T: fmt::Display> fmt::Display for Readers<T> {
 #[cfg(feature = "client")]
 pub(crate) fn holder_of(value: &[u8]) -> u64 {
     let heading = HEADING.as_bytes();
-    super::number_of(if value.starts_with(heading) {
+    super::stable_hash(if value.starts_with(heading) {
         heading
     } else {
         value

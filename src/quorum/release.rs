@@ -44,12 +44,12 @@ pub struct ReleaseRound {
 
 impl ReleaseRound {
     /// Begins a release whose lock had this TTL.
-    pub fn begin(terms: &QuorumConfig, ttl: Duration, now: Moment) -> Self {
+    pub fn begin(config: &QuorumConfig, ttl: Duration, now: Moment) -> Self {
         Self {
-            tally: Tally::new(terms.masters),
+            tally: Tally::new(config.masters),
             twice: Members::NONE,
             doubted: Members::NONE,
-            deadline: now.plus(terms.timeout_for(ttl)),
+            deadline: now.plus(config.timeout_for(ttl)),
             outcome: None,
         }
     }
@@ -123,11 +123,11 @@ mod tests {
     use Deletion::{Deleted, Failed, NotOurs};
 
     fn check(answers: &[Deletion], expected: Option<ReleaseOutcome>) {
-        let terms = QuorumConfig {
+        let config = QuorumConfig {
             masters: 3,
             timeout: None,
         };
-        let mut round = ReleaseRound::begin(&terms, Duration::from_secs(1), Moment::ZERO);
+        let mut round = ReleaseRound::begin(&config, Duration::from_secs(1), Moment::ZERO);
         for (master, answer) in answers.iter().enumerate() {
             round.handle_answer(master, *answer);
         }
@@ -154,11 +154,11 @@ mod tests {
     #[test]
     fn of_two_deletes_the_one_that_found_the_key_counts() {
         let check = |answers: [Deletion; 2], expected| {
-            let terms = QuorumConfig {
+            let config = QuorumConfig {
                 masters: 1,
                 timeout: None,
             };
-            let mut round = ReleaseRound::begin(&terms, Duration::from_secs(1), Moment::ZERO);
+            let mut round = ReleaseRound::begin(&config, Duration::from_secs(1), Moment::ZERO);
             round.handle_sent_twice(0);
             for answer in answers {
                 round.handle_answer(0, answer);
@@ -177,11 +177,11 @@ mod tests {
 
     #[test]
     fn silence_is_unconfirmed_at_the_timeout() {
-        let terms = QuorumConfig {
+        let config = QuorumConfig {
             masters: 3,
             timeout: None,
         };
-        let mut round = ReleaseRound::begin(&terms, Duration::from_secs(1), Moment::ZERO);
+        let mut round = ReleaseRound::begin(&config, Duration::from_secs(1), Moment::ZERO);
         round.handle_answer(0, Deleted);
         round.handle_time(Moment::ZERO.plus(Duration::from_millis(99)));
         assert_eq!(round.outcome(), None);

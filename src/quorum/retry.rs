@@ -25,7 +25,7 @@ pub struct Retry {
     first: Duration,
     cap: Duration,
     long_cap: Duration,
-    one_first: bool,
+    probing: bool,
 }
 
 impl Retry {
@@ -39,7 +39,7 @@ impl Retry {
             first,
             cap,
             long_cap: cap.max(LONG_CAP),
-            one_first: true,
+            probing: true,
         }
     }
 
@@ -54,14 +54,14 @@ impl Retry {
 
     /// Sets whether retries probe one master first; on by default.
     #[must_use]
-    pub fn with_probing(mut self, one_first: bool) -> Self {
-        self.one_first = one_first;
+    pub fn with_probing(mut self, probing: bool) -> Self {
+        self.probing = probing;
         self
     }
 
     /// Whether retries probe one master first.
     pub fn probes(&self) -> bool {
-        self.one_first
+        self.probing
     }
 
     /// The delay after `refusals` refusals. `draw` is a uniformly random `u64`.

@@ -45,7 +45,7 @@ mod tests {
     }
 
     #[test]
-    fn patience_follows_the_network() {
+    fn the_probe_timeout_follows_the_round_trip_time() {
         let mut rtt = RttEstimator::default();
         assert_eq!(
             rtt.probe_timeout(TIMEOUT),

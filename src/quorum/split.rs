@@ -90,11 +90,11 @@ impl SplitRetry {
             Occupancy::Split(_) if timed_out => SplitAction::Recheck,
             Occupancy::Free | Occupancy::Split(_) => {
                 let backoff = Retry::new(round, round.saturating_mul(MAX_GROWTH));
-                let approach = match self.retries % 2 {
+                let fanout = match self.retries % 2 {
                     1 => Fanout::ProbeFirst,
                     _ => Fanout::All,
                 };
-                SplitAction::Retry(backoff.pause(self.retries, draw), approach)
+                SplitAction::Retry(backoff.pause(self.retries, draw), fanout)
             }
         }
     }

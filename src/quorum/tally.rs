@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn votes_of_strangers_do_not_count() {
+    fn votes_from_unknown_masters_do_not_count() {
         let mut tally = Tally::new(3);
         assert!(!tally.record(3, Vote::Granted));
         assert_eq!(tally.open(), 3);

@@ -106,7 +106,7 @@ pub struct Waiting {
     /// The latest timer-driven attempt was a probe.
     probed: bool,
     /// The first and latest times in a run of consecutive probes.
-    one_first: Option<(Moment, Moment)>,
+    probe_run: Option<(Moment, Moment)>,
     /// How long such a run may last.
     max_probe_run: Duration,
     tracker: ReleaseTracker,
@@ -138,7 +138,7 @@ impl Waiting {
             fan_out_next: false,
             deferred_until: None,
             probed: false,
-            one_first: None,
+            probe_run: None,
             max_probe_run: MAX_PROBE_RUN,
             tracker: ReleaseTracker::new(masters),
             silence: SilentReleaseDetector::default(),
@@ -191,15 +191,15 @@ impl Waiting {
         }
         let alone = self.woken && self.tracker.is_alone();
         self.tracker.begin_try();
-        let together = std::mem::take(&mut self.fan_out_next) || alone;
+        let ask_all = std::mem::take(&mut self.fan_out_next) || alone;
         if !contended {
-            self.one_first = None;
+            self.probe_run = None;
             self.probed = !self.probed;
         }
-        let always = self.refusals == 0 || self.last || together;
+        let always = self.refusals == 0 || self.last || ask_all;
         if always || !self.retry.probes() {
             self.probed = false;
-            self.one_first = None;
+            self.probe_run = None;
             return Fanout::All;
         }
         if !contended {
@@ -213,14 +213,14 @@ impl Waiting {
         }
         let recent = |(_, latest): &(Moment, Moment)| now.since(*latest) < MAX_PROBE_RUN;
         let first = self
-            .one_first
+            .probe_run
             .filter(recent)
             .map_or(now, |(first, _)| first);
         if now.since(first) >= self.max_probe_run {
-            self.one_first = None;
+            self.probe_run = None;
             return Fanout::All;
         }
-        self.one_first = Some((first, now));
+        self.probe_run = Some((first, now));
         Fanout::ProbeFirst
     }
 
@@ -228,7 +228,7 @@ impl Waiting {
     pub fn handle_votes(
         &mut self,
         tally: &Tally,
-        approach: Fanout,
+        fanout: Fanout,
         denied_by_probe: bool,
         now: Moment,
     ) {
@@ -239,7 +239,7 @@ impl Waiting {
         } else if !tally.is_denied() {
             self.handle_failures();
         }
-        if approach == Fanout::ProbeFirst && !tally.granted().is_empty() {
+        if fanout == Fanout::ProbeFirst && !tally.granted().is_empty() {
             self.handle_probe_outvoted();
         }
     }

@@ -67,7 +67,7 @@ impl Run {
         cx: &Context,
         now: Moment,
     ) -> Self {
-        let timeout = cx.terms.timeout_for(acquire.request.lease.ttl());
+        let timeout = cx.quorum_config.timeout_for(acquire.request.lease.ttl());
         Self {
             attempt: new_attempt(&acquire.request, counters, cx, now),
             request: acquire.request,
@@ -100,7 +100,9 @@ impl Run {
             (Phase::RollCall, false) => {
                 // What was known of a master's counters does not outlast its socket.
                 if let Some(counters) = &mut self.counters {
-                    let replaced = cx.links.matching(|to| to.disconnected_since(self.began));
+                    let replaced = cx
+                        .links
+                        .matching(|link| link.disconnected_since(self.began));
                     counters.intact = counters.intact.without(replaced);
                     self.incomplete |= !replaced.is_empty();
                 }
@@ -117,15 +119,15 @@ impl Run {
         // A master without its counter still gets the key, unless no quorum has counters.
         let countable = self
             .counters
-            .is_none_or(|counters| counters.intact.len() >= cx.terms.quorum());
-        for master in 0..cx.terms.masters {
+            .is_none_or(|counters| counters.intact.len() >= cx.quorum_config.quorum());
+        for master in 0..cx.quorum_config.masters {
             if let Err(fault) = cx.links.check_voter(master, now) {
                 self.exclude(master, fault, now);
             } else if !countable && let Some(fault) = self.counter_fault(master) {
                 self.exclude(master, fault, now);
             }
         }
-        if self.request.approach == Fanout::ProbeFirst
+        if self.request.fanout == Fanout::ProbeFirst
             && let Some(master) = cx.links.probe_target(self.claim.keys.first(), now)
         {
             let timeout = cx.rtt.probe_timeout(self.requests.timeout);
@@ -134,7 +136,7 @@ impl Run {
     }
 
     /// Whether the vote is split, and the caller would rather try again than wait for slow masters.
-    fn is_left_to_slow(&self, cx: &Context) -> bool {
+    fn can_skip_slow_masters(&self, cx: &Context) -> bool {
         let tally = self.attempt.tally();
         if !self.request.skips_slow
             || self.conflicts.is_empty()
@@ -148,7 +150,7 @@ impl Run {
     }
 
     /// The answers to a roll call that failed.
-    fn blame_absentees(&self, answers: &mut [Answer], cx: &Context, now: Moment) {
+    fn report_roll_call_failures(&self, answers: &mut [Answer], cx: &Context, now: Moment) {
         let timeout = self.requests.timeout;
         for (master, answer) in answers.iter_mut().enumerate() {
             *answer = match cx.links.check_voter(master, now) {
@@ -258,7 +260,7 @@ impl Run {
     fn record(&self, outcome: AcquireOutcome, cx: &mut Context, now: Moment) {
         let granted = matches!(outcome, AcquireOutcome::Granted { .. });
         let answered = granted || outcome == AcquireOutcome::Refused && !self.conflicts.is_empty();
-        if answered && self.request.approach == Fanout::All {
+        if answered && self.request.fanout == Fanout::All {
             cx.rtt.handle_round(now.since(self.began));
         }
         let mut attempts = lock(&cx.core.attempts);
@@ -319,13 +321,13 @@ impl Run {
     /// Whether a master that lacks the key is likely to take it soon: a contender had it, or the
     /// master was still connecting.
     fn can_recreate_soon(&self) -> bool {
-        let brief = |(_, fault): &(usize, Fault)| {
+        let is_short_lived = |(_, fault): &(usize, Fault)| {
             matches!(
                 fault.kind(),
                 FaultKind::NotConnected | FaultKind::ConnectionLost | FaultKind::NotAdmitted
             )
         };
-        !self.conflicts.is_empty() || self.faults.iter().any(brief)
+        !self.conflicts.is_empty() || self.faults.iter().any(is_short_lived)
     }
 
     fn refuse(&mut self, outcome: AcquireOutcome, cx: &mut Context, now: Moment) -> AttemptResult {
@@ -339,7 +341,7 @@ impl Run {
         };
         let mut answers = answers(&tally, &self.faults, timed_out);
         if self.phase == Phase::RollCall {
-            self.blame_absentees(&mut answers, cx, now);
+            self.report_roll_call_failures(&mut answers, cx, now);
         }
         if let Some(round) = self.attempt.fencing() {
             for master in round.raise_refused().iter() {
@@ -371,7 +373,10 @@ impl Run {
             held: kind == ErrorKind::Held,
             tally,
             denied_by_probe: self.attempt.denied_by_probe(),
-            reconnected: cx.links.iter().any(|to| to.disconnected_since(self.began)),
+            reconnected: cx
+                .links
+                .iter()
+                .any(|link| link.disconnected_since(self.began)),
             round_time: cx.rtt.probe_timeout(self.requests.timeout),
             probe: cx.links.probe_target(self.claim.keys.first(), now),
             quorum_at: cx.links.quorum_at(now),
@@ -392,15 +397,22 @@ fn new_attempt(
     cx: &Context,
     now: Moment,
 ) -> Attempt {
-    let (terms, lease) = (&cx.terms, &request.lease);
+    let (quorum_config, lease) = (&cx.quorum_config, &request.lease);
     let (validity, deadline) = (request.min_validity, request.deadline);
     match counters {
         Some(Counters { intact, .. }) => {
             let keys = request.keys.len();
-            let round = FencedRound::begin(terms, lease, validity, deadline, keys, intact, now);
+            let round =
+                FencedRound::begin(quorum_config, lease, validity, deadline, keys, intact, now);
             Attempt::fenced(round)
         }
-        None => Attempt::plain(AcquireRound::begin(terms, lease, validity, deadline, now)),
+        None => Attempt::plain(AcquireRound::begin(
+            quorum_config,
+            lease,
+            validity,
+            deadline,
+            now,
+        )),
     }
 }
 
@@ -438,7 +450,10 @@ impl Operation for Run {
         if self.phase == Phase::Voting {
             self.transmit(cx, now);
         }
-        let skipped = || self.is_left_to_slow(cx).then_some(AcquireOutcome::Refused);
+        let skipped = || {
+            self.can_skip_slow_masters(cx)
+                .then_some(AcquireOutcome::Refused)
+        };
         let Some(outcome) = self.attempt.outcome().or_else(skipped) else {
             return Some(self.attempt.deadline());
         };

@@ -62,7 +62,7 @@ impl Run {
         // A new handle must choose the same master as the others, even if that one connects last.
         let usable = cx
             .links
-            .matching(|to| to.is_responsive() || to.is_starting());
+            .matching(|link| link.is_responsive() || link.is_starting());
         let chosen = QueueMasters::choose(&entry.key, usable, &cx.links.latencies());
         let Some(chosen) = chosen.filter(|_| !cx.core.is_disabled(feature)) else {
             update.mailbox.post(WaiterEvent::Queued(Position::Unknown));

@@ -38,12 +38,12 @@ impl Run {
     pub(super) fn begin(id: Id, extend: Extend, cx: &mut Context, now: Moment) -> Self {
         let (claim, ttl_ms) = (&extend.lock.claim, extend.lease.ttl_ms());
         claim.record_ttl(ttl_ms);
-        let mut requests = Requests::new(id, cx.terms.timeout_for(extend.lease.ttl()));
+        let mut requests = Requests::new(id, cx.quorum_config.timeout_for(extend.lease.ttl()));
         let mut unadmitted = Vec::new();
-        for master in 0..cx.terms.masters {
+        for master in 0..cx.quorum_config.masters {
             // A promoted replica may have our key although its group has just voted for another
             // client, whose attempt the other masters can still complete (R31).
-            let is_checked = cx.terms.masters > 1 && cx.links[master].group.confirms();
+            let is_checked = cx.quorum_config.masters > 1 && cx.links[master].group.confirms();
             let voter = is_checked.then(|| cx.links.voter(master));
             unadmitted.extend(voter.and_then(|voter| Some((master, voter.check(now).err()?))));
             let check = voter.and_then(|voter| voter.grant_check.clone());
@@ -57,7 +57,7 @@ impl Run {
         }
         cx.sync_record(claim);
         Self {
-            round: ExtendRound::begin(&cx.terms, &extend.lease, now),
+            round: ExtendRound::begin(&cx.quorum_config, &extend.lease, now),
             extend,
             requests,
             faults: Vec::new(),

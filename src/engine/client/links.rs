@@ -13,7 +13,7 @@ use std::time::Duration;
 const BUSY: usize = 64;
 /// How long new requests wait for a quorum that is not busy. Larger batches cost both sides less CPU
 /// time, but a distant master must not cost them a further round trip.
-const MAX_HOLD: Duration = Duration::from_millis(1);
+const MAX_BATCH_DELAY: Duration = Duration::from_millis(1);
 
 pub(crate) struct Links {
     links: Vec<Link>,
@@ -29,14 +29,14 @@ pub(crate) struct Links {
 
 impl Links {
     pub(super) fn new(core: &Core) -> Self {
-        let terms = core.settings.terms;
+        let quorum_config = core.settings.quorum_config;
         let link =
             |(index, group)| Link::new(index, Arc::clone(group), Arc::clone(&core.contended));
         Self {
             links: core.settings.groups.iter().enumerate().map(link).collect(),
-            voters: vec![Voter::UNKNOWN; terms.masters],
+            voters: vec![Voter::UNKNOWN; quorum_config.masters],
             admission_idle: true,
-            quorum: terms.quorum(),
+            quorum: quorum_config.quorum(),
             lead: 0,
             held_until: Moment::MAX,
         }
@@ -137,7 +137,7 @@ impl Links {
     pub(super) fn flush(&mut self, now: Moment) {
         let busy = self.iter().filter(|link| link.unanswered() >= BUSY);
         if busy.count() > self.len() - self.quorum && self.iter().any(Link::has_unwritten) {
-            self.held_until = self.held_until.min(now.plus(MAX_HOLD));
+            self.held_until = self.held_until.min(now.plus(MAX_BATCH_DELAY));
             if now < self.held_until {
                 return;
             }

@@ -66,7 +66,7 @@ pub(crate) struct Client {
 /// Everything that an operation may touch.
 struct Context {
     core: Arc<Core>,
-    terms: QuorumConfig,
+    quorum_config: QuorumConfig,
     links: Links,
     watchdog: Watchdog,
     /// The moving average of an attempt's duration.
@@ -83,7 +83,7 @@ impl Client {
             operations: Operations::default(),
             cx: Context {
                 core: Arc::clone(core),
-                terms: core.settings.terms,
+                quorum_config: core.settings.quorum_config,
                 links: Links::new(core),
                 watchdog: Watchdog::default(),
                 rtt: RttEstimator::default(),
@@ -331,7 +331,7 @@ impl Context {
     fn roll_back(&mut self, claim: &Arc<Claim>, masters: Members, now: Moment) {
         claim.end();
         // Waiters may have seen a quorum of these keys, and be waiting for their release.
-        let notify = match claim.granted.get().len() >= self.terms.quorum() {
+        let notify = match claim.granted.get().len() >= self.quorum_config.quorum() {
             true => NotifyMode::Publish,
             false => NotifyMode::Silent,
         };

@@ -33,7 +33,7 @@ pub(super) struct Run {
 
 impl Run {
     pub(super) fn begin(id: Id, release: Release, cx: &mut Context, now: Moment) -> Self {
-        let round = ReleaseRound::begin(&cx.terms, release.ttl, now);
+        let round = ReleaseRound::begin(&cx.quorum_config, release.ttl, now);
         let connect_by = now.plus(cx.core.settings.connect_timeout);
         let mut run = Self {
             claim: release.claim,

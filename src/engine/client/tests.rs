@@ -18,13 +18,13 @@ const TTL: Duration = Duration::from_secs(30);
 const TIMEOUT: Duration = Duration::from_secs(1);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-struct Rig {
+struct Fixture {
     client: Client,
     core: Arc<Core>,
     now: Moment,
 }
 
-impl Rig {
+impl Fixture {
     /// A client whose admitted masters are still connecting.
     fn starting(masters: usize) -> Self {
         Self::of_groups(vec![Arc::default(); masters])
@@ -39,7 +39,7 @@ impl Rig {
             policy: RestartPolicy::Off,
         };
         let settings = Settings {
-            terms: QuorumConfig {
+            quorum_config: QuorumConfig {
                 masters,
                 timeout: Some(TIMEOUT),
             },
@@ -70,9 +70,9 @@ impl Rig {
     }
 
     fn new(masters: usize) -> Self {
-        let mut rig = Self::starting(masters);
-        (0..masters).for_each(|master| rig.connect(master));
-        rig
+        let mut fixture = Self::starting(masters);
+        (0..masters).for_each(|master| fixture.connect(master));
+        fixture
     }
 
     fn send(&mut self, request: Request) {
@@ -103,7 +103,7 @@ impl Rig {
             max_hold: None,
             label: None,
             deadline,
-            approach: Fanout::All,
+            fanout: Fanout::All,
             skips_slow: false,
         };
         let primitive = primitive_for(&keys, &token, false);
@@ -163,13 +163,13 @@ fn refusal(result: &mut Receiver<AttemptResult>) -> AcquireOutcome {
 
 #[test]
 fn a_cycle_is_decided_at_the_quorum_and_leaves_nothing() {
-    let mut rig = Rig::new(3);
-    let (claim, mut result) = rig.acquire("a");
-    rig.exchange(0, &Value::Okay);
+    let mut fixture = Fixture::new(3);
+    let (claim, mut result) = fixture.acquire("a");
+    fixture.exchange(0, &Value::Okay);
     assert!(result.try_recv().is_err());
-    rig.exchange(1, &Value::Okay);
+    fixture.exchange(1, &Value::Okay);
     let (lock, _) = result.try_recv().unwrap().unwrap();
-    rig.exchange(2, &Value::Okay);
+    fixture.exchange(2, &Value::Okay);
     assert_eq!(lock.grants(), 3);
 
     let (caller, mut report) = oneshot::channel();
@@ -179,85 +179,91 @@ fn a_cycle_is_decided_at_the_quorum_and_leaves_nothing() {
         patient: false,
         caller,
     };
-    rig.send(Request::Release(release, Some(Arc::clone(&lock))));
-    (0..2).for_each(|master| rig.exchange(master, &Value::Int(1)));
+    fixture.send(Request::Release(release, Some(Arc::clone(&lock))));
+    (0..2).for_each(|master| fixture.exchange(master, &Value::Int(1)));
     assert_eq!(report.try_recv().unwrap().0, ReleaseOutcome::WasOurs);
-    rig.exchange(2, &Value::Int(1));
-    assert_eq!(rig.client.poll_timeout(rig.now), Moment::MAX);
-    assert_eq!(rig.client.operations.iter().count(), 0);
+    fixture.exchange(2, &Value::Int(1));
+    assert_eq!(fixture.client.poll_timeout(fixture.now), Moment::MAX);
+    assert_eq!(fixture.client.operations.iter().count(), 0);
     assert_eq!(Arc::strong_count(&lock), 1);
-    assert!(rig.client.links().iter().all(|link| link.backlog() == 0));
+    assert!(
+        fixture
+            .client
+            .links()
+            .iter()
+            .all(|link| link.backlog() == 0)
+    );
 }
 
 #[test]
 fn only_masters_in_step_share_a_pipeline() {
-    let mut rig = Rig::new(4);
-    rig.client.link_mut(3).delete_command = DeleteCommand::DelIfEq;
-    let _first = rig.acquire("a");
-    let [first, same, other_server] = [0, 1, 3].map(|master| rig.batch(master).unwrap());
+    let mut fixture = Fixture::new(4);
+    fixture.client.link_mut(3).delete_command = DeleteCommand::DelIfEq;
+    let _first = fixture.acquire("a");
+    let [first, same, other_server] = [0, 1, 3].map(|master| fixture.batch(master).unwrap());
     assert!(Arc::ptr_eq(&first, &same) && !Arc::ptr_eq(&first, &other_server));
-    let _second = rig.acquire("b");
-    let second = rig.batch(0).unwrap();
+    let _second = fixture.acquire("b");
+    let second = fixture.batch(0).unwrap();
     assert!(!Arc::ptr_eq(&first, &second));
-    assert_eq!(rig.written(2), 2);
+    assert_eq!(fixture.written(2), 2);
 }
 
 #[test]
 fn a_late_reply_does_not_count_for_the_next_operation_in_its_slot() {
-    let mut rig = Rig::new(1);
-    let (_, mut first) = rig.acquire("a");
-    assert_eq!(rig.written(0), 1);
-    rig.wait(TIMEOUT);
+    let mut fixture = Fixture::new(1);
+    let (_, mut first) = fixture.acquire("a");
+    assert_eq!(fixture.written(0), 1);
+    fixture.wait(TIMEOUT);
     assert_eq!(refusal(&mut first), AcquireOutcome::TimedOut);
-    let (_, mut second) = rig.acquire("b");
-    rig.reply(0, vec![Value::Okay]);
+    let (_, mut second) = fixture.acquire("b");
+    fixture.reply(0, vec![Value::Okay]);
     assert!(second.try_recv().is_err());
 }
 
 #[test]
 fn a_burst_waits_for_capacity_but_not_beyond_its_deadline() {
-    let mut rig = Rig::new(1);
+    let mut fixture = Fixture::new(1);
     let _burst: Vec<_> = (0..HIGH_WATER_MARK + 9)
-        .map(|index| rig.acquire(&index.to_string()))
+        .map(|index| fixture.acquire(&index.to_string()))
         .collect();
-    let (_, mut hurried) = rig.acquire_by("a", Some(rig.now.plus(TIMEOUT / 10)));
-    assert_eq!(rig.client.links()[0].backlog(), HIGH_WATER_MARK);
-    rig.wait(TIMEOUT / 10);
+    let (_, mut hurried) = fixture.acquire_by("a", Some(fixture.now.plus(TIMEOUT / 10)));
+    assert_eq!(fixture.client.links()[0].backlog(), HIGH_WATER_MARK);
+    fixture.wait(TIMEOUT / 10);
     assert_eq!(refusal(&mut hurried), AcquireOutcome::CutShort);
-    rig.exchange(0, &Value::Okay);
-    rig.exchange(0, &Value::Okay);
-    assert_eq!(rig.written(0), 9);
+    fixture.exchange(0, &Value::Okay);
+    fixture.exchange(0, &Value::Okay);
+    assert_eq!(fixture.written(0), 9);
 }
 
 #[test]
 fn requests_wait_for_a_busy_quorum_at_most_a_millisecond() {
     for (in_flight, answered, at_once) in [(63, false, 1), (64, false, 0), (64, true, 1)] {
-        let mut rig = Rig::new(1);
-        let _busy = Vec::from_iter((0..in_flight).map(|index| rig.acquire(&index.to_string())));
-        assert_eq!(rig.written(0), in_flight);
-        let _next = rig.acquire("a");
+        let mut fixture = Fixture::new(1);
+        let _busy = Vec::from_iter((0..in_flight).map(|index| fixture.acquire(&index.to_string())));
+        assert_eq!(fixture.written(0), in_flight);
+        let _next = fixture.acquire("a");
         if answered {
-            rig.reply(0, vec![Value::Okay; in_flight]);
+            fixture.reply(0, vec![Value::Okay; in_flight]);
         }
-        assert_eq!(rig.written(0), at_once);
-        rig.wait(Duration::from_millis(1));
-        assert_eq!(rig.written(0), 1 - at_once);
+        assert_eq!(fixture.written(0), at_once);
+        fixture.wait(Duration::from_millis(1));
+        assert_eq!(fixture.written(0), 1 - at_once);
     }
 }
 
 #[test]
 fn an_attempt_waits_for_a_quorum_at_most_for_the_connect_timeout() {
     for connects in [true, false] {
-        let mut rig = Rig::starting(3);
-        let (_, mut result) = rig.acquire("a");
-        rig.connect(0);
-        rig.wait(CONNECT_TIMEOUT / 2);
-        assert_eq!((rig.written(0), result.is_empty()), (0, true));
+        let mut fixture = Fixture::starting(3);
+        let (_, mut result) = fixture.acquire("a");
+        fixture.connect(0);
+        fixture.wait(CONNECT_TIMEOUT / 2);
+        assert_eq!((fixture.written(0), result.is_empty()), (0, true));
         if connects {
-            rig.connect(1);
-            assert_eq!(rig.written(0), 1);
+            fixture.connect(1);
+            assert_eq!(fixture.written(0), 1);
         } else {
-            rig.wait(CONNECT_TIMEOUT / 2);
+            fixture.wait(CONNECT_TIMEOUT / 2);
             assert!(result.try_recv().unwrap().is_err());
         }
     }
@@ -265,91 +271,99 @@ fn an_attempt_waits_for_a_quorum_at_most_for_the_connect_timeout() {
 
 #[test]
 fn a_silent_socket_becomes_suspect_then_stalled_and_recovers() {
-    let mut rig = Rig::new(1);
-    let state = |rig: &Rig| {
-        let link = &rig.client.links()[0];
+    let mut fixture = Fixture::new(1);
+    let state = |fixture: &Fixture| {
+        let link = &fixture.client.links()[0];
         (link.suspicion().is_some(), link.is_responsive())
     };
-    let _attempt = rig.acquire("a");
-    assert_eq!((rig.written(0), state(&rig)), (1, (false, true)));
-    rig.wait(TIMEOUT / 4);
-    assert_eq!(state(&rig), (true, true));
-    rig.wait(TIMEOUT);
-    assert_eq!(state(&rig), (true, false));
-    rig.reply(0, vec![Value::Okay]);
-    assert_eq!(state(&rig), (false, true));
+    let _attempt = fixture.acquire("a");
+    assert_eq!((fixture.written(0), state(&fixture)), (1, (false, true)));
+    fixture.wait(TIMEOUT / 4);
+    assert_eq!(state(&fixture), (true, true));
+    fixture.wait(TIMEOUT);
+    assert_eq!(state(&fixture), (true, false));
+    fixture.reply(0, vec![Value::Okay]);
+    assert_eq!(state(&fixture), (false, true));
 }
 
 #[test]
 fn r25_a_verdict_is_worth_nothing_on_the_next_connection() {
-    let mut rig = Rig::new(1);
-    let _attempt = rig.acquire("a");
+    let mut fixture = Fixture::new(1);
+    let _attempt = fixture.acquire("a");
     let lost = Status::Reconnecting(Fault::new(FaultKind::ConnectionLost));
-    rig.client.link_mut(0).set_status(lost, rig.now);
-    rig.client.handle_connected(0, rig.now);
-    assert_eq!((rig.written(0), rig.client.links()[0].backlog()), (0, 0));
+    fixture.client.link_mut(0).set_status(lost, fixture.now);
+    fixture.client.handle_connected(0, fixture.now);
+    assert_eq!(
+        (fixture.written(0), fixture.client.links()[0].backlog()),
+        (0, 0)
+    );
 }
 
 #[test]
 fn ending_a_claim_withdraws_its_unwritten_set() {
-    let mut rig = Rig::new(1);
-    let (claim, _result) = rig.acquire("a");
+    let mut fixture = Fixture::new(1);
+    let (claim, _result) = fixture.acquire("a");
     claim.end();
-    assert_eq!((rig.written(0), rig.client.links()[0].backlog()), (0, 0));
+    assert_eq!(
+        (fixture.written(0), fixture.client.links()[0].backlog()),
+        (0, 0)
+    );
 }
 
 #[test]
 fn a_delete_that_overtook_its_set_is_sent_again() {
     for (deleted, repeats) in [(0, 1), (1, 0)] {
-        let mut rig = Rig::new(1);
-        let (claim, _result) = rig.acquire("a");
-        assert_eq!(rig.written(0), 1);
-        rig.send(Request::RollBack(claim));
-        assert_eq!(rig.written(0), 1);
-        rig.reply(0, vec![Value::Okay]);
-        rig.reply(0, vec![Value::Int(deleted)]);
-        assert_eq!(rig.written(0), repeats);
+        let mut fixture = Fixture::new(1);
+        let (claim, _result) = fixture.acquire("a");
+        assert_eq!(fixture.written(0), 1);
+        fixture.send(Request::RollBack(claim));
+        assert_eq!(fixture.written(0), 1);
+        fixture.reply(0, vec![Value::Okay]);
+        fixture.reply(0, vec![Value::Int(deleted)]);
+        assert_eq!(fixture.written(0), repeats);
     }
 }
 
-fn connected_groups(masters: usize) -> Rig {
+fn connected_groups(masters: usize) -> Fixture {
     let config = GroupConfig {
         replicas: Some(2),
         ..GroupConfig::default()
     };
     let group = Arc::new(Group::new(config, b"").unwrap());
-    let mut rig = Rig::of_groups(vec![group; masters]);
-    (0..masters).for_each(|master| rig.connect(master));
-    rig
+    let mut fixture = Fixture::of_groups(vec![group; masters]);
+    (0..masters).for_each(|master| fixture.connect(master));
+    fixture
 }
 
 /// Extends a lock on groups that are all in quarantine, and answers the extension, the write before
 /// WAIT and the WAIT with `replies`. If it must fail, `expected` is the first master's fault.
 fn check_extension(masters: usize, replies: &[Value; 3], expected: Option<FaultKind>) {
-    let mut rig = connected_groups(masters);
-    let exchange = |rig: &mut Rig, replies: &[Value]| {
+    let mut fixture = connected_groups(masters);
+    let exchange = |fixture: &mut Fixture, replies: &[Value]| {
         for master in 0..masters {
-            assert_eq!(rig.written(master), replies.len());
-            rig.reply(master, replies.to_vec());
+            assert_eq!(fixture.written(master), replies.len());
+            fixture.reply(master, replies.to_vec());
         }
     };
-    let (_claim, mut granted) = rig.acquire("a");
-    exchange(&mut rig, &[Value::Okay, Value::Okay, Value::Int(1)]);
+    let (_claim, mut granted) = fixture.acquire("a");
+    exchange(&mut fixture, &[Value::Okay, Value::Okay, Value::Int(1)]);
     let (lock, _) = granted.try_recv().unwrap().unwrap();
     let quarantined = Voter {
         verdict: Verdict::QuarantinedUntil(Moment::MAX),
         ..Voter::UNKNOWN
     };
-    rig.client.handle_verdicts(vec![quarantined; masters], true);
+    fixture
+        .client
+        .handle_verdicts(vec![quarantined; masters], true);
     let ((caller, mut result), lease) = (oneshot::channel(), lock.lease());
     let caller = Some(caller);
-    rig.send(Request::Extend(Extend {
+    fixture.send(Request::Extend(Extend {
         lock,
         lease,
         caller,
     }));
-    exchange(&mut rig, replies);
-    rig.wait(TIMEOUT);
+    exchange(&mut fixture, replies);
+    fixture.wait(TIMEOUT);
     let fault = match result.try_recv().unwrap().unwrap() {
         (ExtendOutcome::Extended { .. }, _) => None,
         (_, answers) => match &answers[0] {
@@ -380,11 +394,15 @@ fn a_group_extends_only_with_a_confirmed_write_and_in_quarantine_only_alone() {
 
 #[test]
 fn silent_replicas_are_named_while_the_marker_is_read_again() {
-    let mut rig = connected_groups(1);
-    let _attempt = rig.acquire("a");
-    assert_eq!(rig.written(0), 3);
-    rig.reply(0, vec![Value::Okay, Value::Okay, Value::Int(0)]);
-    rig.client.handle_verdicts(vec![Voter::UNKNOWN], false);
-    let fault = rig.client.links().check_voter(0, rig.now).unwrap_err();
+    let mut fixture = connected_groups(1);
+    let _attempt = fixture.acquire("a");
+    assert_eq!(fixture.written(0), 3);
+    fixture.reply(0, vec![Value::Okay, Value::Okay, Value::Int(0)]);
+    fixture.client.handle_verdicts(vec![Voter::UNKNOWN], false);
+    let fault = fixture
+        .client
+        .links()
+        .check_voter(0, fixture.now)
+        .unwrap_err();
     assert_eq!(fault.kind(), FaultKind::Unconfirmed);
 }

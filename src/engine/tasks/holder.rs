@@ -22,7 +22,7 @@ pub(crate) enum Lookup {
 
 /// Reads `key` and its record on all masters, until the replies are conclusive.
 pub(super) async fn find_holder(engine: &Engine, key: &Key, deadline: Moment) -> Lookup {
-    let masters = engine.terms.masters;
+    let masters = engine.quorum_config.masters;
     let read = async |master| {
         let targets = [(master, Arc::clone(key)), (master, holder::record_of(key))];
         let entries = inspect::read(engine, &targets, Duration::MAX, deadline).await;

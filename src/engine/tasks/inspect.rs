@@ -24,7 +24,7 @@ async fn gather(
     let deadline = clock::now().plus(timeout);
     // `timeout` may be the last moments of a caller's wait, which say nothing about a socket.
     let mut replies = engine.send(masters, replay, timeout.max(MAX_TIMEOUT), command);
-    let mut results = vec![Err(Fault::new(FaultKind::Timeout)); engine.terms.masters];
+    let mut results = vec![Err(Fault::new(FaultKind::Timeout)); engine.quorum_config.masters];
     while let Some((master, result)) = replies.next(deadline).await {
         results[master] = result;
     }
@@ -86,7 +86,7 @@ pub(super) async fn read_on_quorum(
     let command = |_| Command::Many(keys.iter().flat_map(|key| entry::read(key)).collect());
     let mut replies = engine.send(all, Replay::Always, timeout.max(MAX_TIMEOUT), command);
     let (mut found, mut answered) = (vec![Vec::new(); keys.len()], 0);
-    while answered < engine.terms.quorum()
+    while answered < engine.quorum_config.quorum()
         && let Some((_, result)) = replies.next(deadline).await
     {
         if let Ok(mut values) = result.map(parse::values) {

@@ -58,7 +58,7 @@ pub(super) struct Maintenance {
 impl Maintenance {
     /// The state of a new client under `policy` that has read every marker.
     async fn survey(&self, policy: RestartPolicy) -> State {
-        let masters = 0..self.engine.terms.masters;
+        let masters = 0..self.engine.quorum_config.masters;
         let editor = self.engine.core.settings.markers;
         let read = |master| self.admission.read_marker(master, true);
         let results = join_all(masters.clone().map(read)).await;
@@ -79,7 +79,7 @@ impl Maintenance {
     /// Runs the admission under `policy`, writing only to copies of the markers.
     pub(crate) async fn diagnose(&self, policy: RestartPolicy) -> Vec<Diagnosis> {
         let mut state = self.survey(policy).await;
-        let (masters, now) = (0..self.engine.terms.masters, clock::now());
+        let (masters, now) = (0..self.engine.quorum_config.masters, clock::now());
         let marker = |master| state.snapshot(master)?.observation().marker;
         let stored = Vec::from_iter(masters.clone().map(marker));
         while let Some((master, order)) = masters

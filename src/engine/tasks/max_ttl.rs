@@ -20,12 +20,12 @@ impl AdmissionDriver {
     ) -> Result<Snapshot, Fault> {
         self.all_tried().await;
         let answered = self.gather_evidence().await;
-        let disputed = answered
-            .iter()
-            .find(|(index, of)| *index == master && of.seen.marker == old.observation().marker);
-        let all = Vec::from_iter(answered.iter().map(|(_, of)| *of));
-        let corrected = disputed.and_then(|(_, of)| {
-            old.with_max_ttl(self.engine.core.settings.markers.overrule(of, &all)?)
+        let disputed = answered.iter().find(|(index, evidence)| {
+            *index == master && evidence.seen.marker == old.observation().marker
+        });
+        let all = Vec::from_iter(answered.iter().map(|(_, evidence)| *evidence));
+        let corrected = disputed.and_then(|(_, evidence)| {
+            old.with_max_ttl(self.engine.core.settings.markers.overrule(evidence, &all)?)
         });
         match corrected {
             Some(new) if self.write_marker(master, &old, &new).await? => Ok(new),
@@ -40,7 +40,12 @@ impl AdmissionDriver {
         witnessed: &[Option<Marker>],
     ) -> Result<Snapshot, Fault> {
         self.all_tried().await;
-        let answered = Vec::from_iter(self.gather_evidence().await.into_iter().map(|(_, of)| of));
+        let answered = Vec::from_iter(
+            self.gather_evidence()
+                .await
+                .into_iter()
+                .map(|(_, evidence)| evidence),
+        );
         let editor = self.engine.core.settings.markers;
         let agreed = editor.agreed_max_ttl(&answered, witnessed);
         agreed.and_then(|ttl| new.with_max_ttl(ttl)).ok_or_else(|| {
@@ -52,8 +57,9 @@ impl AdmissionDriver {
     /// Notes that `marker` is unconfirmed, unless some master confirms it. Without the note it merely
     /// cannot be corrected.
     pub(super) async fn note_if_unconfirmed(&self, master: usize, marker: Marker) {
-        let confirms =
-            |(_, of): &(_, TtlEvidence)| of.confirmed_max_ttl() == Some(marker.longest_ttl);
+        let confirms = |(_, evidence): &(_, TtlEvidence)| {
+            evidence.confirmed_max_ttl() == Some(marker.longest_ttl)
+        };
         if self.gather_evidence().await.iter().any(confirms) {
             return;
         }

@@ -70,7 +70,7 @@ impl Tasks {
         });
         tasks.spawn(async |tasks| tasks.admission.run_admission().await);
         tasks.spawn(async |tasks| tasks.repairs.run_repairs().await);
-        for master in 0..engine.terms.masters {
+        for master in 0..engine.quorum_config.masters {
             let supervisor = Supervisor {
                 engine: Rc::clone(engine),
                 admission: Rc::clone(&tasks.admission),
@@ -88,7 +88,10 @@ impl Tasks {
         let mut restore = Box::pin(async move {
             let (engine, request) = (&tasks.engine, &acquire.request);
             let left = now.until(request.end());
-            let timeout = engine.terms.timeout_for(request.lease.ttl()).min(left);
+            let timeout = engine
+                .quorum_config
+                .timeout_for(request.lease.ttl())
+                .min(left);
             let restored = tasks.restorer.restore_counters(&request.keys, timeout);
             let counters = Some(restored.await);
             engine.update(|client| client.begin_attempt(acquire, counters, clock::now()));
@@ -142,8 +145,9 @@ impl Tasks {
                 raises: engine.client.borrow().pending_raises(),
                 repairing: self.repairs.running.get(),
             };
-            let advising = engine.client.borrow().has_pending_advisory();
-            if remaining.is_empty() && !remaining.repairing && !advising || now >= deadline {
+            let advisory_pending = engine.client.borrow().has_pending_advisory();
+            if remaining.is_empty() && !remaining.repairing && !advisory_pending || now >= deadline
+            {
                 return remaining;
             }
             let due = deadline.min(now.plus(EXPIRY_CHECK));

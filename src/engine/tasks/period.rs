@@ -52,7 +52,7 @@ async fn ask_period(
     };
     let (mut pending, end) = (core.all_masters(), clock::now().plus(timeout));
     let mut replies = engine.send(pending, replay, timeout.max(MAX_TIMEOUT), command);
-    let mut results = vec![Err(Fault::new(FaultKind::Timeout)); engine.terms.masters];
+    let mut results = vec![Err(Fault::new(FaultKind::Timeout)); engine.quorum_config.masters];
     let mut deadline = end;
     while let Some((master, result)) = replies.next(deadline).await {
         pending.remove(master);

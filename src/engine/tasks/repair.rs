@@ -69,7 +69,7 @@ impl Repairs {
     }
 
     /// Takes the replies to [`repair_reads`], and returns which scopes are complete.
-    pub(super) fn learn(
+    pub(super) fn handle_records(
         &self,
         master: usize,
         admission: &Arc<str>,
@@ -98,7 +98,7 @@ impl Repairs {
     async fn read_repaired(&self, master: usize, admission: &Arc<str>) -> [bool; 2] {
         let reads = repair_reads(&self.engine.core, master);
         let records = self.engine.query_many(master, reads.into()).await;
-        self.learn(master, admission, &records.unwrap_or_default())
+        self.handle_records(master, admission, &records.unwrap_or_default())
     }
 
     pub(super) async fn is_repaired(&self, master: usize, admission: &Arc<str>) -> bool {
@@ -154,16 +154,16 @@ impl Repairs {
         }
         // After a change of the list, a token may be on fewer masters than a quorum. No record shows
         // that, and any quorum has it.
-        let level = async |source| match source < self.engine.terms.quorum() {
-            true => match self.level(source, self.widest_scope()).await {
+        let copy_to_all = async |source| match source < self.engine.quorum_config.quorum() {
+            true => match self.copy_to_all(source, self.widest_scope()).await {
                 Err(fault) if fault.kind() == FaultKind::NoPermission => {
-                    self.level(source, Scope::OwnPrefix).await
+                    self.copy_to_all(source, Scope::OwnPrefix).await
                 }
                 result => result,
             },
             false => Ok(()),
         };
-        self.engine.on_each(all, level).await
+        self.engine.on_each(all, copy_to_all).await
     }
 
     /// A Cluster keeps the counters of other prefixes in other slots.
@@ -176,7 +176,7 @@ impl Repairs {
     }
 
     /// Raises the counters of all other masters to those of `source`.
-    async fn level(&self, source: usize, scope: Scope) -> Result<(), Fault> {
+    async fn copy_to_all(&self, source: usize, scope: Scope) -> Result<(), Fault> {
         let id = self.source_id(source);
         if id.is_none() || self.unrepaired(source).is_some() {
             let detail = "it changed during the repair; try again";
@@ -217,7 +217,7 @@ impl Repairs {
 
     /// Repairs `target` if it needs it. Returns `false` if another client has taken over.
     async fn repair(&self, target: usize, accept_loss: bool) -> Result<bool, Fault> {
-        let masters = self.engine.terms.masters;
+        let masters = self.engine.quorum_config.masters;
         let check_voter = || self.engine.links().check_voter(target, clock::now());
         check_voter()?;
         let Some(admission) = self.unrepaired(target) else {

@@ -8,9 +8,9 @@
 //!    loss has ended.
 //! 2. A master counts only if it had the same admission from the start to the end of this step.
 
-mod found;
+mod plan;
 
-use self::found::{Found, Plan};
+use self::plan::{Plan, Readings};
 use super::admission::AdmissionDriver;
 use super::repair::{Repairs, repair_reads};
 use crate::engine::Engine;
@@ -84,7 +84,9 @@ impl Restorer {
     async fn restore_with(&self, keys: &Keys, timeout: Duration, grace: Duration) -> Counters {
         let (now, voters) = (clock::now(), self.engine.voters());
         let readmission = |master| self.admission.readmission(master);
-        let admissions = (0..self.engine.terms.masters).map(readmission).collect();
+        let admissions = (0..self.engine.quorum_config.masters)
+            .map(readmission)
+            .collect();
         let run = Run {
             restorer: self,
             keys,
@@ -109,13 +111,13 @@ impl Restorer {
         if counters.intact == voters {
             return counters;
         }
-        let found = run.read(voters, trusted).await;
-        for master in found.noted.iter() {
+        let readings = run.read(voters, trusted).await;
+        for master in readings.noted.iter() {
             run.accept(master, false, &mut counters);
         }
-        if let Some(plan) = found.plan() {
-            let lost = found.answered.without(counters.intact);
-            for master in run.raise(&plan, lost, &found).await.iter() {
+        if let Some(plan) = readings.plan() {
+            let lost = readings.answered.without(counters.intact);
+            for master in run.raise(&plan, lost, &readings).await.iter() {
                 run.accept(master, plan.may_repeat, &mut counters);
             }
         }
@@ -169,10 +171,10 @@ impl Run<'_> {
     }
 
     /// Reads the counters on all `voters`, and the notes on those that are not `trusted`.
-    async fn read(&self, voters: Members, trusted: Members) -> Found {
+    async fn read(&self, voters: Members, trusted: Members) -> Readings {
         let (restorer, engine) = (self.restorer, &self.restorer.engine);
         let check = |master| restorer.admission.grant_check(master);
-        let checks = Vec::from_iter((0..engine.terms.masters).map(check));
+        let checks = Vec::from_iter((0..engine.quorum_config.masters).map(check));
         let mut replies = engine.send(voters, Replay::Never, self.timeout, |master| {
             let locks = self.keys.iter().map(|key| &**key);
             let floors = engine.links()[master].floors;
@@ -185,7 +187,7 @@ impl Run<'_> {
             reads.extend(checks[master].iter().flat_map(|check| check.commands()));
             Command::Many(reads)
         });
-        let mut found = Found::new(engine.terms.masters, self.keys.len());
+        let mut readings = Readings::new(engine.quorum_config.masters, self.keys.len());
         let mut deadline = self.deadline;
         while let Some((master, result)) = replies.next(deadline).await {
             let Ok(Value::Array(mut values)) = result else {
@@ -203,11 +205,11 @@ impl Run<'_> {
             {
                 let records = values.split_off(values.len().saturating_sub(2));
                 let notes = values.split_off(values.len().saturating_sub(self.keys.len()));
-                let scopes = restorer.repairs.learn(master, admission, &records);
-                intact = found.record_notes(master, &notes, admission, scopes.contains(&true));
+                let scopes = restorer.repairs.handle_records(master, admission, &records);
+                intact = readings.record_notes(master, &notes, admission, scopes.contains(&true));
             }
-            found.record(master, &values, &intact);
-            if let Some(plan) = found.plan() {
+            readings.record(master, &values, &intact);
+            if let Some(plan) = readings.plan() {
                 // If tokens may repeat, the highest surviving counter is worth a longer wait.
                 let wait = match plan.may_repeat {
                     true => self.timeout / 2,
@@ -216,20 +218,24 @@ impl Run<'_> {
                 deadline = deadline.min(clock::now().plus(wait));
             }
         }
-        found
+        readings
     }
 
     /// Raises the counters on the `lost` masters, and returns those that confirmed it.
-    async fn raise(&self, plan: &Plan, lost: Members, found: &Found) -> Members {
+    async fn raise(&self, plan: &Plan, lost: Members, readings: &Readings) -> Members {
         let engine = &self.restorer.engine;
         let targets = lost.iter().filter(|master| self.is_unchanged(*master));
         let mut replies = engine.send(targets.collect(), Replay::Never, self.timeout, |master| {
             let note = self.admissions[master].as_deref();
-            Command::one(plan.raise(self.keys, note.filter(|_| found.may_note.contains(master))))
+            Command::one(plan.raise(
+                self.keys,
+                note.filter(|_| readings.may_note.contains(master)),
+            ))
         });
         let (mut raised, mut deadline) = (Members::NONE, self.deadline);
         loop {
-            if found.answered.without(lost).len() + raised.len() >= engine.terms.quorum() {
+            if readings.answered.without(lost).len() + raised.len() >= engine.quorum_config.quorum()
+            {
                 deadline = deadline.min(clock::now().plus(self.grace));
             }
             match replies.next(deadline).await {

@@ -62,7 +62,9 @@ impl Subscriptions {
         Self {
             engine: Rc::clone(engine),
             channels: RefCell::default(),
-            feeds: (0..engine.terms.masters).map(|_| Feed::default()).collect(),
+            feeds: (0..engine.quorum_config.masters)
+                .map(|_| Feed::default())
+                .collect(),
         }
     }
 

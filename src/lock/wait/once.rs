@@ -26,7 +26,7 @@ impl Acquisition<'_> {
 
     async fn resolve(&mut self, mut refusal: Box<Refusal>) -> Result<Arc<LockState>, Error> {
         let (mut split, mut retried) = (SplitRetry::default(), false);
-        let mut census = Census::new(self.core.settings.terms.masters);
+        let mut census = Census::new(self.core.settings.quorum_config.masters);
         let error = loop {
             let summary = refusal.summary;
             let found = match refusal.kind {
@@ -54,10 +54,10 @@ impl Acquisition<'_> {
                         break self.error(&refusal, refusal.kind);
                     }
                     SplitAction::ReportSplit => break self.error(&refusal, refusal.kind).split(),
-                    SplitAction::Retry(pause, approach) => {
+                    SplitAction::Retry(pause, fanout) => {
                         tokio::time::sleep(pause).await;
                         self.core.check_open()?;
-                        self.request.approach = approach;
+                        self.request.fanout = fanout;
                     }
                 }
             }

@@ -33,7 +33,7 @@ impl Acquisition<'_> {
         policy: WaitPolicy,
     ) -> Result<Arc<LockState>, Error> {
         let (core, began) = (self.core, clock::now());
-        let (retry, masters) = (core.settings.retry, core.settings.terms.masters);
+        let (retry, masters) = (core.settings.retry, core.settings.quorum_config.masters);
         let waiter = Waiter::begin(retry, policy, masters, began);
         self.request.deadline = Some(waiter.deadline()).filter(|end| *end != Moment::MAX);
         let mut last_error = None;
@@ -173,9 +173,9 @@ impl Queued<'_, '_> {
             match self.waiter.poll(now) {
                 Step::GiveUp => return Ok(false),
                 Step::SleepUntil(due) => Box::pin(self.sleep_until(due.min(renew_at))).await?,
-                Step::Attempt(approach) => {
+                Step::Attempt(fanout) => {
                     self.entry.block(self.acquisition.request.keys.as_slice());
-                    self.acquisition.request.approach = approach;
+                    self.acquisition.request.fanout = fanout;
                     self.acquisition.request.skips_slow = self.waiter.may_skip_slow();
                     return Ok(true);
                 }

@@ -9,7 +9,7 @@ impl<R: Rules> Admission<R> {
     /// The operation to send to this master, if any.
     pub(super) fn next_operation(&self, master: usize, now: Moment) -> Option<Write> {
         let next_operation = self.needed_operation(master, now)?;
-        let may_write = self.terms.policy != RestartPolicy::ReadOnly;
+        let may_write = self.config.policy != RestartPolicy::ReadOnly;
         (may_write || next_operation == Write::Look).then_some(next_operation)
     }
 
@@ -76,7 +76,7 @@ impl<R: Rules> Admission<R> {
 
     fn reaches_a_quorum(&self) -> bool {
         let connected = self.masters.iter().filter(|m| m.view.known != Known::Away);
-        connected.count() >= self.terms.quorum()
+        connected.count() >= self.config.quorum()
     }
 
     /// Whether *fresh* masters can become members.
@@ -106,8 +106,8 @@ impl<R: Rules> Admission<R> {
     /// Whether the policy and the number of replies allow treating the deployment as new.
     fn may_be_new(&self) -> bool {
         let answered = self.masters.iter().filter(|m| m.view.has_answered());
-        match self.terms.policy {
-            RestartPolicy::Usual => answered.count() >= self.terms.enough_for_fresh::<R>(),
+        match self.config.policy {
+            RestartPolicy::Usual => answered.count() >= self.config.enough_for_fresh::<R>(),
             RestartPolicy::Strict | RestartPolicy::ReadOnly | RestartPolicy::Off => false,
         }
     }
@@ -123,7 +123,7 @@ impl<R: Rules> Admission<R> {
             }
         };
         let ready = self.masters.iter().filter(|m| is_ready(&m.view));
-        ready.count() >= self.terms.quorum()
+        ready.count() >= self.config.quorum()
     }
 
     fn has_aged_seen(&self, now: Moment) -> bool {

@@ -222,7 +222,7 @@ mod tests {
     const RUN: &str = "0123456789abcdef0123456789abcdef01234567";
 
     #[test]
-    fn text_and_marker_are_the_same() {
+    fn a_marker_round_trips_through_text() {
         for state in [MarkerState::Seen, MarkerState::Fresh, MarkerState::Member] {
             let marker = Marker {
                 state,
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_marker_says_why() {
+    fn invalid_markers_are_rejected_with_the_reason() {
         let check = |text: &str, expected| {
             assert_eq!(Marker::parse(text.as_bytes()), Err(expected), "{text:?}");
         };

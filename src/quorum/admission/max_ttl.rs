@@ -57,12 +57,12 @@ impl<R: Rules> MarkerEditor<R> {
         let is_live = |ttl| {
             answered
                 .iter()
-                .filter_map(|of| of.seen.live_marker())
+                .filter_map(|evidence| evidence.seen.live_marker())
                 .any(|marker| marker.longest_ttl == ttl)
         };
         let mut earlier = answered
             .iter()
-            .map(|of| of.seen.marker)
+            .map(|evidence| evidence.seen.marker)
             .chain(witnessed.iter().copied())
             .flatten();
         if is_live(next) || !is_live(current) && earlier.any(|marker| marker.longest_ttl == next) {

@@ -116,7 +116,7 @@ impl Master {
 /// The admission of one handle's masters.
 #[derive(Clone, Debug)]
 pub struct Admission<R: Rules = Full> {
-    terms: AdmissionConfig,
+    config: AdmissionConfig,
     masters: Vec<Master>,
     rules: PhantomData<R>,
 }
@@ -126,14 +126,14 @@ impl<R: Rules> Admission<R> {
     ///
     /// # Panics
     /// If the number of masters is zero or above [`MAX_MASTERS`].
-    pub fn new(terms: AdmissionConfig) -> Self {
+    pub fn new(config: AdmissionConfig) -> Self {
         assert!(
-            (1..=MAX_MASTERS).contains(&terms.masters),
+            (1..=MAX_MASTERS).contains(&config.masters),
             "a lock has 1 to {MAX_MASTERS} masters"
         );
         Self {
-            masters: vec![Master::AWAY; terms.masters],
-            terms,
+            masters: vec![Master::AWAY; config.masters],
+            config,
             rules: PhantomData,
         }
     }
@@ -185,7 +185,7 @@ impl<R: Rules> Admission<R> {
             return;
         }
         let current = !self.is_overtaken(master);
-        self.replace(master, Known::of(reading, &self.terms));
+        self.replace(master, Known::of(reading, &self.config));
         self.set_current(master, current);
         if let Some(entry) = self.masters.get_mut(master) {
             entry.run_id = Some(reading.server.run_id);
@@ -208,7 +208,7 @@ impl<R: Rules> Admission<R> {
                 entry.run_id
             }
         };
-        Some(Order::new(write, run_id, &self.terms))
+        Some(Order::new(write, run_id, &self.config))
     }
 
     /// The masters whose grants count for an attempt that sends its SETs now.
@@ -218,7 +218,7 @@ impl<R: Rules> Admission<R> {
         let counting: Members = (0..self.masters.len())
             .filter(|master| self.may_vote(*master, now))
             .collect();
-        if counting.len() < self.terms.quorum() {
+        if counting.len() < self.config.quorum() {
             Members::NONE
         } else {
             counting
@@ -228,7 +228,7 @@ impl<R: Rules> Admission<R> {
     /// The future moment at which a quorum may vote, if waiting is enough.
     pub fn votes_from(&self, now: Moment) -> Option<Moment> {
         let verdicts = (0..self.masters.len()).map(|master| self.verdict(master, now));
-        Verdict::votes_from(verdicts, self.terms.quorum(), now)
+        Verdict::votes_from(verdicts, self.config.quorum(), now)
     }
 
     /// Whether this master may vote, and if not, why.
@@ -299,7 +299,7 @@ impl<R: Rules> Admission<R> {
     }
 
     fn is_off(&self) -> bool {
-        match self.terms.policy {
+        match self.config.policy {
             RestartPolicy::Off => true,
             RestartPolicy::Usual | RestartPolicy::Strict | RestartPolicy::ReadOnly => false,
         }

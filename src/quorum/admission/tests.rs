@@ -13,7 +13,7 @@ const T: Duration = Duration::from_secs(60);
 const QUARANTINE: Duration = Duration::from_millis(60_602);
 const NOW: Moment = Moment::from_nanos(5_000_000_000_000);
 
-fn terms(masters: usize, policy: RestartPolicy) -> AdmissionConfig {
+fn config(masters: usize, policy: RestartPolicy) -> AdmissionConfig {
     AdmissionConfig {
         masters,
         longest_ttl: T,
@@ -49,7 +49,7 @@ struct Fixture {
 
 impl Fixture {
     fn new(masters: usize, policy: RestartPolicy, markers: Vec<Option<Marker>>) -> Self {
-        let mut admission = Admission::new(terms(masters, policy));
+        let mut admission = Admission::new(config(masters, policy));
         for master in 0..markers.len() {
             admission.handle_connected(master);
         }
@@ -71,7 +71,7 @@ impl Fixture {
     /// Runs all pending operations and returns the writes by master.
     fn settle(&mut self, now: Moment) -> Vec<(usize, Write)> {
         let mut written = Vec::new();
-        let (mut asked, mut questions) = (true, 0);
+        let (mut asked, mut requests) = (true, 0);
         while asked {
             asked = false;
             for master in 0..self.servers.len() {
@@ -81,8 +81,8 @@ impl Fixture {
                     }
                     self.answer(master, &order, now);
                     asked = true;
-                    questions += 1;
-                    assert!(questions < 100, "it asks without end");
+                    requests += 1;
+                    assert!(requests < 100, "it asks without end");
                 }
             }
         }
@@ -149,9 +149,9 @@ fn an_old_deployment_is_used_after_one_reading_and_no_write() {
 
 #[test]
 fn a_restarted_master_waits_for_t_and_the_drift_by_the_clients_clock() {
-    let whole = Some(member("now", ServerTime::ZERO));
-    for left in [None, Some(member("before", ServerTime::ZERO))] {
-        let mut fixture = Fixture::new(3, RestartPolicy::Usual, vec![whole, whole, left]);
+    let intact = Some(member("now", ServerTime::ZERO));
+    for leftover in [None, Some(member("before", ServerTime::ZERO))] {
+        let mut fixture = Fixture::new(3, RestartPolicy::Usual, vec![intact, intact, leftover]);
         assert_eq!(fixture.settle(NOW), [(2, Write::Quarantine)]);
         assert_eq!(fixture.votes(NOW), [0, 1]);
         // The server's clock may be slower, so drift is added to the remaining time.
@@ -205,7 +205,7 @@ fn strict_waits_until_the_processes_are_old() {
 }
 
 #[test]
-fn a_server_clock_that_was_set_back_makes_a_seen_wait_longer_not_for_ever() {
+fn a_server_clock_set_back_only_delays_the_admission_of_a_seen_master() {
     let mut fixture = Fixture::new(3, RestartPolicy::Strict, vec![None; 3]);
     fixture.settle(NOW);
     let due = fixture.admission.next_due(NOW).unwrap();
@@ -217,7 +217,7 @@ fn a_server_clock_that_was_set_back_makes_a_seen_wait_longer_not_for_ever() {
 }
 
 #[test]
-fn off_asks_nothing_and_counts_all() {
+fn with_the_policy_off_nothing_is_sent_and_all_masters_vote() {
     let mut fixture = Fixture::new(3, RestartPolicy::Off, vec![None; 3]);
     assert_eq!(fixture.settle(NOW), []);
     assert_eq!(fixture.votes(NOW), [0, 1, 2]);
@@ -225,7 +225,7 @@ fn off_asks_nothing_and_counts_all() {
 }
 
 #[test]
-fn where_it_is_forbidden_it_is_off_for_that_master_alone() {
+fn a_forbidden_marker_disables_detection_only_for_that_master() {
     let mut fixture = Fixture::new(3, RestartPolicy::Usual, vec![None; 3]);
     fixture.admission.handle_unreadable(2);
     assert_eq!(fixture.admission.verdict(2, NOW), Verdict::Unwatched);
@@ -283,12 +283,12 @@ fn fewer_than_a_quorum_is_no_vote_at_all() {
 }
 
 #[test]
-fn a_longest_ttl_beyond_the_servers_whole_time_keeps_no_new_deployment_out() {
+fn a_max_ttl_longer_than_the_time_since_1970_does_not_quarantine_a_new_deployment() {
     let century = Duration::from_secs(100 * 365 * 24 * 60 * 60);
     let mut fixture = Fixture::new(3, RestartPolicy::Usual, vec![None; 3]);
     fixture.admission = Admission::new(AdmissionConfig {
         longest_ttl: century,
-        ..terms(3, RestartPolicy::Usual)
+        ..config(3, RestartPolicy::Usual)
     });
     for master in 0..3 {
         fixture.admission.handle_connected(master);
@@ -298,10 +298,10 @@ fn a_longest_ttl_beyond_the_servers_whole_time_keeps_no_new_deployment_out() {
 }
 
 #[test]
-fn a_since_in_the_future_is_brought_to_now() {
+fn a_marker_timestamp_in_the_future_is_clamped_to_now() {
     let server = facts("now");
     let ahead = member("now", server.time.plus(Duration::from_secs(3_600)));
-    let look = Order::new(Write::Look, None, &terms(3, RestartPolicy::Usual));
+    let look = Order::new(Write::Look, None, &config(3, RestartPolicy::Usual));
     assert_eq!(
         look.result(Some(ahead), &server),
         Some(member("now", server.time))
@@ -310,10 +310,10 @@ fn a_since_in_the_future_is_brought_to_now() {
 
 /// It votes at once under any maximum TTL, but its counters remain suspect.
 #[test]
-fn by_hand_a_master_is_a_member_and_nothing_is_said_of_its_counters() {
+fn a_manual_admission_does_not_vouch_for_fencing_counters() {
     let server = facts("now");
     let check = |current: Option<Marker>, since| {
-        let order = Order::new(Write::AdmitByHand, None, &terms(3, RestartPolicy::Strict));
+        let order = Order::new(Write::AdmitByHand, None, &config(3, RestartPolicy::Strict));
         let admitted = order.result(current, &server);
         assert_eq!(admitted, Some(member("now", since)), "{current:?}");
         let fixture = &mut Fixture::new(1, RestartPolicy::Usual, vec![admitted]);
@@ -336,20 +336,20 @@ fn by_hand_a_master_is_a_member_and_nothing_is_said_of_its_counters() {
 
 /// A handle that acquires nothing sees who votes, and leaves every master as it was.
 #[test]
-fn who_only_reads_writes_nothing() {
-    let whole = Some(member("now", ServerTime::ZERO));
-    let left = Some(member("before", ServerTime::ZERO));
+fn the_read_only_policy_writes_no_marker() {
+    let intact = Some(member("now", ServerTime::ZERO));
+    let leftover = Some(member("before", ServerTime::ZERO));
     for markers in [
         vec![None; 3],
-        vec![whole, whole, None],
-        vec![whole, left, whole],
+        vec![intact, intact, None],
+        vec![intact, leftover, intact],
     ] {
         let mut fixture = Fixture::new(3, RestartPolicy::ReadOnly, markers);
         assert_eq!(fixture.settle(NOW), []);
         let votes = fixture
             .servers
             .iter()
-            .filter(|(_, of)| *of == whole)
+            .filter(|(_, marker)| *marker == intact)
             .count();
         assert_eq!(fixture.votes(NOW).len(), votes);
     }

@@ -158,18 +158,18 @@ impl View {
 
 impl Known {
     /// Interprets a reading.
-    pub(super) fn of(reading: &Reading, terms: &AdmissionConfig) -> Self {
+    pub(super) fn of(reading: &Reading, config: &AdmissionConfig) -> Self {
         let Some(marker) = reading.marker else {
             return Self::Missing;
         };
-        if marker.longest_ttl != terms.longest_ttl {
+        if marker.longest_ttl != config.longest_ttl {
             return Self::Spoilt(InvalidMarker::OtherTtl(marker.longest_ttl));
         }
         let own = marker.run_id == reading.server.run_id;
         match marker.state {
-            MarkerState::Seen if own => Self::Seen(past_quarantine(reading, &marker, terms)),
+            MarkerState::Seen if own => Self::Seen(past_quarantine(reading, &marker, config)),
             MarkerState::Fresh if own => Self::Fresh,
-            MarkerState::Member if own => Self::Member(past_quarantine(reading, &marker, terms)),
+            MarkerState::Member if own => Self::Member(past_quarantine(reading, &marker, config)),
             MarkerState::Member => Self::Inherited,
             MarkerState::Seen | MarkerState::Fresh => Self::Missing,
         }
@@ -180,16 +180,16 @@ impl Known {
 ///
 /// The client's clock may run faster, so drift is added to the remaining time. Later jumps of the
 /// server's clock have no effect.
-fn past_quarantine(reading: &Reading, marker: &Marker, terms: &AdmissionConfig) -> Moment {
+fn past_quarantine(reading: &Reading, marker: &Marker, config: &AdmissionConfig) -> Moment {
     let left = reading
         .server
         .time
-        .until(marker.since.plus(terms.quarantine()));
+        .until(marker.since.plus(config.quarantine()));
     // The two sentinel values skip the quarantine even if it is longer than the time since 1970.
     if marker.since <= ServerTime::LONG_AGO || left.is_zero() {
         Moment::ZERO
     } else {
-        let span = left.saturating_add(terms.drift.of(left));
+        let span = left.saturating_add(config.drift.of(left));
         reading.at.plus(span)
     }
 }

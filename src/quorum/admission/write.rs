@@ -97,12 +97,12 @@ enum Own {
 
 impl Order {
     /// Creates a request with the deployment's settings.
-    pub fn new(write: Write, run_id: Option<RunId>, terms: &AdmissionConfig) -> Self {
+    pub fn new(write: Write, run_id: Option<RunId>, config: &AdmissionConfig) -> Self {
         Self {
             write,
             run_id,
-            longest_ttl: terms.longest_ttl,
-            quarantine: terms.quarantine(),
+            longest_ttl: config.longest_ttl,
+            quarantine: config.quarantine(),
         }
     }
 

@@ -58,25 +58,25 @@ impl Restoration {
     /// `MayRepeat` requires a quorum to have lost data, so that further replies cannot help.
     pub fn step(&self) -> RestoreStep {
         let masters = self.readings.len();
-        let (mut whole, mut forgot) = (0, 0);
+        let (mut intact, mut lost) = (0, 0);
         let (mut max_intact, mut max_overall) = (None, None);
         for reading in self.readings.iter().flatten() {
             match *reading {
                 CounterReading::Whole(counter) => {
-                    whole += 1;
+                    intact += 1;
                     max_intact = max_intact.max(counter);
                     max_overall = max_overall.max(counter);
                 }
                 CounterReading::Forgot(counter) => {
-                    forgot += 1;
+                    lost += 1;
                     max_overall = max_overall.max(counter);
                 }
             }
         }
         let meets_every_quorum = RepairStep::sources_needed(masters);
-        if whole >= meets_every_quorum {
+        if intact >= meets_every_quorum {
             RestoreStep::Raise(max_intact)
-        } else if masters.saturating_sub(forgot) >= meets_every_quorum {
+        } else if masters.saturating_sub(lost) >= meets_every_quorum {
             RestoreStep::Wait
         } else {
             RestoreStep::MayRepeat(max_overall)
@@ -94,9 +94,9 @@ mod tests {
     fn check(readings: &[Option<(bool, u64)>], expected: RestoreStep) {
         let mut restoration = Restoration::new(readings.len());
         for (master, reading) in readings.iter().enumerate() {
-            if let Some((is_whole, counter)) = reading {
+            if let Some((is_intact, counter)) = reading {
                 let counter = Fence::new(*counter);
-                let reading = if *is_whole {
+                let reading = if *is_intact {
                     Whole(counter)
                 } else {
                     Forgot(counter)
@@ -111,20 +111,23 @@ mod tests {
         Fence::new(counter)
     }
 
-    const WHOLE_5: Option<(bool, u64)> = Some((true, 5));
-    const WHOLE_7: Option<(bool, u64)> = Some((true, 7));
-    const FORGOT_0: Option<(bool, u64)> = Some((false, 0));
-    const FORGOT_9: Option<(bool, u64)> = Some((false, 9));
+    const INTACT_5: Option<(bool, u64)> = Some((true, 5));
+    const INTACT_7: Option<(bool, u64)> = Some((true, 7));
+    const LOST_0: Option<(bool, u64)> = Some((false, 0));
+    const LOST_9: Option<(bool, u64)> = Some((false, 9));
 
     #[test]
-    fn one_that_forgot_is_raised_to_the_most_of_a_quorum_of_others() {
-        check(&[FORGOT_0, WHOLE_5, WHOLE_7], Raise(some(7)));
-        check(&[FORGOT_0, WHOLE_5, None], Wait);
-        check(&[FORGOT_0, None, None], Wait);
-        check(&[FORGOT_0, WHOLE_5, WHOLE_7, WHOLE_5, None], Raise(some(7)));
-        check(&[FORGOT_0, FORGOT_9, WHOLE_7, WHOLE_5, None], Wait);
+    fn a_lost_counter_is_raised_to_the_maximum_of_enough_intact_ones() {
+        check(&[LOST_0, INTACT_5, INTACT_7], Raise(some(7)));
+        check(&[LOST_0, INTACT_5, None], Wait);
+        check(&[LOST_0, None, None], Wait);
         check(
-            &[FORGOT_0, FORGOT_9, WHOLE_7, WHOLE_5, WHOLE_5],
+            &[LOST_0, INTACT_5, INTACT_7, INTACT_5, None],
+            Raise(some(7)),
+        );
+        check(&[LOST_0, LOST_9, INTACT_7, INTACT_5, None], Wait);
+        check(
+            &[LOST_0, LOST_9, INTACT_7, INTACT_5, INTACT_5],
             Raise(some(7)),
         );
     }
@@ -132,26 +135,23 @@ mod tests {
     #[test]
     fn a_resource_that_was_never_fenced_is_restored_to_nothing() {
         let none = Some((true, 0));
-        check(&[FORGOT_0, none, none], Raise(None));
+        check(&[LOST_0, none, none], Raise(None));
     }
 
     #[test]
-    fn where_a_quorum_forgot_the_most_that_is_left_may_repeat() {
-        check(&[FORGOT_0, FORGOT_9, WHOLE_7], MayRepeat(some(9)));
-        check(&[FORGOT_0, FORGOT_0, WHOLE_7], MayRepeat(some(7)));
-        check(&[FORGOT_0, FORGOT_9, None], MayRepeat(some(9)));
-        check(&[FORGOT_0], MayRepeat(None));
-        check(
-            &[FORGOT_0, FORGOT_0, FORGOT_9, None, None],
-            MayRepeat(some(9)),
-        );
-        check(&[FORGOT_0, FORGOT_0, None, None, None], Wait);
+    fn tokens_may_repeat_if_a_quorum_lost_its_counters() {
+        check(&[LOST_0, LOST_9, INTACT_7], MayRepeat(some(9)));
+        check(&[LOST_0, LOST_0, INTACT_7], MayRepeat(some(7)));
+        check(&[LOST_0, LOST_9, None], MayRepeat(some(9)));
+        check(&[LOST_0], MayRepeat(None));
+        check(&[LOST_0, LOST_0, LOST_9, None, None], MayRepeat(some(9)));
+        check(&[LOST_0, LOST_0, None, None, None], Wait);
     }
 
     #[test]
     fn with_two_masters_the_other_one_is_enough() {
-        check(&[FORGOT_0, WHOLE_5], Raise(some(5)));
-        check(&[FORGOT_0, FORGOT_9], MayRepeat(some(9)));
+        check(&[LOST_0, INTACT_5], Raise(some(5)));
+        check(&[LOST_0, LOST_9], MayRepeat(some(9)));
     }
 
     /// For every quorum that stored a token and every minority that lost it, `Raise` covers the
@@ -164,14 +164,14 @@ mod tests {
                 if (holding.count_ones() as usize) < quorum_of(masters) {
                     continue;
                 }
-                for forgot in 1..1_u32 << masters {
+                for lost in 1..1_u32 << masters {
                     for silent in 0..1_u32 << masters {
                         let mut restoration = Restoration::new(masters);
                         for master in (0..masters).filter(|m| silent & (1 << m) == 0) {
                             let has = |set: u32| set & (1 << master) != 0;
                             restoration.handle_reading(
                                 master,
-                                match (has(forgot), has(holding)) {
+                                match (has(lost), has(holding)) {
                                     (true, _) => Forgot(None),
                                     (false, true) => Whole(some(8)),
                                     (false, false) => Whole(some(3)),
@@ -181,7 +181,7 @@ mod tests {
                         match restoration.step() {
                             Raise(counter) => {
                                 raised += 1;
-                                assert_eq!(counter, some(8), "{masters} {holding:b} {forgot:b}");
+                                assert_eq!(counter, some(8), "{masters} {holding:b} {lost:b}");
                             }
                             MayRepeat(_) => repeated += 1,
                             Wait => {}

@@ -43,7 +43,7 @@ pub struct FencedRound<R: FenceRules = AllFenceRules> {
     /// state does not depend on arrival order.
     grants: Vec<(usize, Vec<Fence>)>,
     /// The maximum of each resource; empty until a quorum has granted.
-    numbers: Vec<Fence>,
+    fences: Vec<Fence>,
     /// When the second round times out, once it has begun.
     raise_by: Moment,
     /// Masters that have to be raised before the numbers are valid.
@@ -53,7 +53,7 @@ pub struct FencedRound<R: FenceRules = AllFenceRules> {
     refused: Members,
     failed: Members,
     /// Masters on which this attempt moved every counter to its token; the basis of durability.
-    holders: Members,
+    durable_on: Members,
     /// Masters whose late grant was already above the token, and which cannot add durability.
     passed: Members,
     spread_sent: Members,
@@ -67,7 +67,7 @@ impl<R: FenceRules> FencedRound<R> {
     /// `may_count` holds the masters whose counters for these resources are intact or restored. The
     /// other arguments are as for [`AcquireRound::begin`].
     pub fn begin(
-        terms: &QuorumConfig,
+        config: &QuorumConfig,
         lease: &Lease,
         min_validity: Duration,
         give_up_at: Option<Moment>,
@@ -76,21 +76,21 @@ impl<R: FenceRules> FencedRound<R> {
         now: Moment,
     ) -> Self {
         Self {
-            acquire: AcquireRound::begin(terms, lease, min_validity, give_up_at, now),
+            acquire: AcquireRound::begin(config, lease, min_validity, give_up_at, now),
             resources,
             may_count,
             min_validity,
-            timeout: terms.timeout_for(lease.ttl()),
+            timeout: config.timeout_for(lease.ttl()),
             give_up_at,
             grants: Vec::new(),
-            numbers: Vec::new(),
+            fences: Vec::new(),
             raise_by: Moment::ZERO,
             low: Members::NONE,
             raise_sent: Members::NONE,
             accepted: Members::NONE,
             refused: Members::NONE,
             failed: Members::NONE,
-            holders: Members::NONE,
+            durable_on: Members::NONE,
             passed: Members::NONE,
             spread_sent: Members::NONE,
             outcome: None,
@@ -126,7 +126,7 @@ impl<R: FenceRules> FencedRound<R> {
         let takes_part = self.acquire.outcome().is_none();
         self.acquire.handle_vote(master, Vote::Granted, now);
         if takes_part {
-            self.keep(master, counters);
+            self.store_grant(master, counters);
         } else {
             self.handle_late_grant(master, counters);
         }
@@ -168,7 +168,7 @@ impl<R: FenceRules> FencedRound<R> {
         match answer {
             Some(Raised::Raised) => {
                 self.accepted.insert(master);
-                self.holders.insert(master);
+                self.durable_on.insert(master);
             }
             Some(Raised::NotOurs | Raised::Passed) => self.refused.insert(master),
             None => self.failed.insert(master),
@@ -205,7 +205,7 @@ impl<R: FenceRules> FencedRound<R> {
 
     /// The fencing tokens in resource order, once granted.
     pub fn fences(&self) -> Option<&[Fence]> {
-        self.is_granted().then_some(&self.numbers)
+        self.is_granted().then_some(&self.fences)
     }
 
     /// The votes of the first round.
@@ -236,7 +236,7 @@ impl<R: FenceRules> FencedRound<R> {
     /// Counters that already have their value are omitted.
     pub fn raise_for(&self, master: usize) -> Vec<(usize, Fence)> {
         let counters = self.counters_of(master).unwrap_or_default();
-        self.numbers
+        self.fences
             .iter()
             .zip(counters)
             .enumerate()
@@ -267,7 +267,7 @@ impl<R: FenceRules> FencedRound<R> {
     /// after another master loses its data.
     pub fn handle_spread(&mut self, master: usize, answer: Raised) {
         if answer == Raised::Raised && self.spread_sent.contains(master) {
-            self.holders.insert(master);
+            self.durable_on.insert(master);
         }
     }
 
@@ -281,7 +281,7 @@ impl<R: FenceRules> FencedRound<R> {
             return Members::NONE;
         }
         let late = now >= self.acquire.deadline();
-        let settled = [self.holders, self.passed, self.spread_sent];
+        let settled = [self.durable_on, self.passed, self.spread_sent];
         self.may_count
             .iter()
             .filter(|master| *master < self.tally().masters())
@@ -297,7 +297,7 @@ impl<R: FenceRules> FencedRound<R> {
         if self.counters_of(master).is_some() {
             return self.raise_for(master);
         }
-        self.numbers.iter().copied().enumerate().collect()
+        self.fences.iter().copied().enumerate().collect()
     }
 
     /// How many masters can lose their data while fencing tokens stay unique and increasing.
@@ -306,25 +306,25 @@ impl<R: FenceRules> FencedRound<R> {
     /// counter to its token; `None` until granted. It grows as late grants and background raises
     /// are confirmed, and covers only data losses *after* those confirmations.
     pub fn durability(&self) -> Option<usize> {
-        let reach = self.holders.len() + self.tally().quorum();
+        let reach = self.durable_on.len() + self.tally().quorum();
         self.is_granted()
             .then(|| reach.saturating_sub(self.tally().masters() + 1))
     }
 
     fn handle_late_grant(&mut self, master: usize, counters: &[Fence]) {
-        if self.numbers.is_empty() {
+        if self.fences.is_empty() {
             return;
         }
-        if counters == self.numbers {
-            self.holders.insert(master);
+        if counters == self.fences {
+            self.durable_on.insert(master);
         } else if counters
             .iter()
-            .zip(&self.numbers)
-            .any(|(has, number)| has > number)
+            .zip(&self.fences)
+            .any(|(counter, fence)| counter > fence)
         {
             self.passed.insert(master);
         } else {
-            self.keep(master, counters);
+            self.store_grant(master, counters);
             if !R::RAISE_ONLY_USED {
                 self.low.insert(master);
             }
@@ -336,7 +336,7 @@ impl<R: FenceRules> FencedRound<R> {
         granted.map(|(_, counters)| &counters[..])
     }
 
-    fn keep(&mut self, master: usize, counters: &[Fence]) {
+    fn store_grant(&mut self, master: usize, counters: &[Fence]) {
         let index = self.grants.partition_point(|(other, _)| *other < master);
         self.grants.insert(index, (master, counters.to_vec()));
     }
@@ -348,10 +348,10 @@ impl<R: FenceRules> FencedRound<R> {
         match self.acquire.outcome() {
             None => {}
             Some(AcquireOutcome::Granted { valid_until }) => {
-                if self.numbers.is_empty() {
-                    self.number(now);
+                if self.fences.is_empty() {
+                    self.choose_fences(now);
                 }
-                self.judge(valid_until, now);
+                self.decide_second_round(valid_until, now);
             }
             Some(
                 ended @ (AcquireOutcome::Refused
@@ -363,21 +363,21 @@ impl<R: FenceRules> FencedRound<R> {
     }
 
     /// Fixes the tokens once a quorum has granted.
-    fn number(&mut self, now: Moment) {
+    fn choose_fences(&mut self, now: Moment) {
         let highest = |index: usize| {
             let counters = self.grants.iter().filter_map(|(_, all)| all.get(index));
             counters.max().copied().unwrap_or(Fence::FIRST)
         };
-        self.numbers = (0..self.resources).map(highest).collect();
+        self.fences = (0..self.resources).map(highest).collect();
         let used: Members = self.grants.iter().map(|(master, _)| *master).collect();
         let low = self.grants.iter().filter(|(_, all)| self.is_below(all));
         self.low = low.map(|(master, _)| *master).collect();
         self.accepted = used.without(self.low);
-        self.holders = self.accepted;
+        self.durable_on = self.accepted;
         self.raise_by = now.plus(self.timeout);
     }
 
-    fn judge(&mut self, valid_until: Moment, now: Moment) {
+    fn decide_second_round(&mut self, valid_until: Moment, now: Moment) {
         let quorum = self.tally().quorum();
         let late = now >= valid_until.minus(self.min_validity);
         let open = self.low.without(self.answered()).len();
@@ -398,8 +398,8 @@ impl<R: FenceRules> FencedRound<R> {
     fn is_below(&self, counters: &[Fence]) -> bool {
         counters
             .iter()
-            .zip(&self.numbers)
-            .any(|(has, number)| has < number)
+            .zip(&self.fences)
+            .any(|(counter, fence)| counter < fence)
     }
 
     fn is_granted(&self) -> bool {

@@ -105,7 +105,7 @@ pub(crate) enum Step {
 pub(crate) struct Waiter {
     waiting: Waiting,
     probing: bool,
-    approach: Fanout,
+    fanout: Fanout,
     position: Position,
     /// Other clients are in the way, as far as is known, and nothing else is.
     competes: bool,
@@ -122,7 +122,7 @@ impl Waiter {
         Self {
             waiting: Waiting::begin(retry, policy, masters, now),
             probing: retry.probes(),
-            approach: Fanout::All,
+            fanout: Fanout::All,
             position: Position::Unknown,
             competes: false,
             behind_own: false,
@@ -195,7 +195,7 @@ impl Waiter {
         self.skipped_slow =
             undecided && refused.outcome == AcquireOutcome::Refused && !refused.denied_by_probe;
         self.waiting
-            .handle_votes(&refused.tally, self.approach, refused.denied_by_probe, now);
+            .handle_votes(&refused.tally, self.fanout, refused.denied_by_probe, now);
         match !refused.tally.denied().is_empty() && self.waiting.wants_hint() {
             true => Review::ReadConflicts,
             false => Review::Continue,
@@ -250,12 +250,12 @@ impl Waiter {
             Next::PauseUntil(due) if due > now => Step::SleepUntil(due),
             Next::PauseUntil(_) => {
                 self.behind_own = false;
-                self.approach = self.waiting.begin_try(now);
+                self.fanout = self.waiting.begin_try(now);
                 // The first in line has no rivals to probe for.
                 if self.position == Position::First {
-                    self.approach = Fanout::All;
+                    self.fanout = Fanout::All;
                 }
-                Step::Attempt(self.approach)
+                Step::Attempt(self.fanout)
             }
         }
     }

@@ -45,7 +45,7 @@ fn release(waiting: &mut Waiting, name: u64, now: Moment) {
 
 /// A master's recovery sends no notification.
 #[test]
-fn after_failures_the_pause_stays_short_although_releases_would_be_told() {
+fn after_failures_the_backoff_stays_short_even_while_subscribed() {
     let longest = |failed: bool| {
         let mut waiting = subscribed();
         let mut longest = Duration::ZERO;
@@ -69,7 +69,7 @@ fn after_failures_the_pause_stays_short_although_releases_would_be_told() {
 
 /// The end of a quarantine sends no notification.
 #[test]
-fn who_is_barred_tries_as_soon_as_votes_count_again() {
+fn retries_as_soon_as_the_quarantine_ends() {
     let mut waiting = subscribed();
     waiting.begin_try(at(10));
     waiting.handle_quarantined_until(at(1_000), 0);
@@ -138,7 +138,7 @@ fn a_wait_of_nothing_ends_with_its_first_refusal() {
 }
 
 #[test]
-fn pauses_grow_to_the_long_cap_only_while_a_quorum_would_tell() {
+fn pauses_grow_to_the_long_cap_only_while_subscribed_on_a_quorum() {
     let pause = |waiting: &mut Waiting| {
         let mut next = Next::GiveUp;
         for _ in 0..20 {
@@ -159,7 +159,7 @@ fn pauses_grow_to_the_long_cap_only_while_a_quorum_would_tell() {
 
 /// The largest random draw approaches each bound.
 #[test]
-fn pauses_double_up_to_the_cap_and_grow_fourfold_while_a_quorum_would_tell() {
+fn pauses_double_up_to_the_cap_and_grow_fourfold_while_subscribed() {
     let check = |mut waiting: Waiting, bounds: &[u64]| {
         for bound in bounds {
             waiting.begin_try(at(10));
@@ -176,7 +176,7 @@ fn pauses_double_up_to_the_cap_and_grow_fourfold_while_a_quorum_would_tell() {
 }
 
 #[test]
-fn a_long_pause_is_cut_short_when_nobody_would_tell_any_more() {
+fn a_long_pause_is_cut_short_when_the_quorum_of_subscriptions_is_lost() {
     let mut waiting = subscribed();
     for _ in 0..20 {
         waiting.begin_try(at(1));
@@ -234,12 +234,12 @@ fn a_hint_brings_the_next_try_nearer_and_is_used_once() {
     waiting.handle_hint(None, wake, 0);
     assert!(!waiting.wants_hint(), "no TTL was read");
     release(&mut waiting, 1, at(600));
-    for (now, looks) in [(at(600), false), (at(605), true)] {
+    for (now, wants_hint) in [(at(600), false), (at(605), true)] {
         waiting.begin_try(now);
         waiting.handle_refusal(now, 0);
         assert_eq!(
             waiting.wants_hint(),
-            looks,
+            wants_hint,
             "somebody else may hold it since"
         );
     }
@@ -332,7 +332,7 @@ fn a_wait_is_not_over_early_because_a_round_was_slow_before() {
 
 /// After a futile wake-up, the new holder's TTL is unknown.
 #[test]
-fn who_was_woken_in_vain_looks_again_soon_however_long_its_pauses_are() {
+fn a_futile_wake_up_is_followed_by_a_short_pause() {
     let long = Duration::from_secs(60);
     let mut waiting = Waiting::begin(Retry::new(long, long), WaitPolicy::Forever, MASTERS, at(0));
     waiting.begin_try(at(0));

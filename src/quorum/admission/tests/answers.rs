@@ -63,7 +63,7 @@ fn what_was_admitted_can_be_compared_with_what_is_stored() {
 }
 
 #[test]
-fn what_comes_through_a_broken_connection_is_not_heard() {
+fn a_reply_after_a_disconnect_is_ignored() {
     let markers = vec![Some(member("now", ServerTime::ZERO)); 3];
     let mut fixture = Fixture::new(3, RestartPolicy::Usual, markers);
     let look = fixture.admission.poll(0, NOW).unwrap();
@@ -73,7 +73,7 @@ fn what_comes_through_a_broken_connection_is_not_heard() {
 }
 
 #[test]
-fn what_another_longest_ttl_stands_in_is_left_as_it_is() {
+fn a_marker_with_another_max_ttl_is_not_changed() {
     let theirs = Marker {
         longest_ttl: Duration::from_secs(1),
         ..member("before", ServerTime::ZERO)
@@ -85,7 +85,7 @@ fn what_another_longest_ttl_stands_in_is_left_as_it_is() {
         Write::Quarantine,
         Write::Seen,
     ] {
-        let order = Order::new(write, None, &terms(3, RestartPolicy::Usual));
+        let order = Order::new(write, None, &config(3, RestartPolicy::Usual));
         let left = order.result(Some(theirs), &facts("now"));
         assert_eq!(left, Some(theirs), "{write:?}");
     }

@@ -3,7 +3,7 @@
 use super::super::super::{Drift, MAX_TTL};
 use super::*;
 
-const LEAST: Duration = Duration::ZERO;
+const NO_MIN_VALIDITY: Duration = Duration::ZERO;
 
 fn at(ms: u64) -> Moment {
     Moment::from_nanos(1_000_000_000).plus(Duration::from_millis(ms))
@@ -29,12 +29,20 @@ fn begun(
     give_up: Option<u64>,
 ) -> FencedRound {
     let lease = Lease::new(Duration::from_secs(1), Drift::default(), MAX_TTL).unwrap();
-    let terms = QuorumConfig {
+    let config = QuorumConfig {
         masters,
         timeout: None,
     };
     let give_up = give_up.map(at);
-    let mut round = FencedRound::begin(&terms, &lease, LEAST, give_up, resources, may_count, at(0));
+    let mut round = FencedRound::begin(
+        &config,
+        &lease,
+        NO_MIN_VALIDITY,
+        give_up,
+        resources,
+        may_count,
+        at(0),
+    );
     for master in 0..masters {
         round.handle_sent(master);
     }
@@ -139,7 +147,7 @@ fn each_resource_has_a_number_of_its_own() {
 }
 
 #[test]
-fn an_answer_of_other_counters_than_ours_is_no_grant() {
+fn a_grant_with_the_wrong_number_of_counters_fails() {
     let mut round = begun(3, 2, members([0, 1, 2]), None);
     round.handle_grant(0, &fences(&[5]), at(1));
     round.handle_grant(1, &[], at(1));
@@ -155,7 +163,7 @@ fn an_answer_of_other_counters_than_ours_is_no_grant() {
 }
 
 #[test]
-fn grants_of_strangers_and_second_answers_take_no_part() {
+fn grants_from_unknown_masters_and_repeated_grants_are_ignored() {
     let mut round = begun(3, 1, members([0, 1, 2, 3]), None);
     round.handle_grant(3, &fences(&[9]), at(1));
     round.handle_grant(0, &fences(&[4]), at(1));
@@ -202,16 +210,17 @@ fn the_second_round_has_the_per_master_timeout_again() {
 }
 
 #[test]
-fn a_number_that_is_valid_after_the_lock_has_ended_is_no_lock() {
+fn a_second_round_that_outlasts_the_validity_is_too_slow() {
     let lease = Lease::new(Duration::from_millis(100), Drift::default(), MAX_TTL).unwrap();
-    let terms = QuorumConfig {
+    let config = QuorumConfig {
         masters: 3,
         timeout: Some(Duration::from_secs(1)),
     };
     let least = Duration::from_millis(10);
     let begin = || {
         let all = members([0, 1, 2]);
-        let mut round: FencedRound = FencedRound::begin(&terms, &lease, least, None, 1, all, at(0));
+        let mut round: FencedRound =
+            FencedRound::begin(&config, &lease, least, None, 1, all, at(0));
         round.handle_grant(0, &fences(&[4]), at(1));
         round.handle_grant(1, &fences(&[2]), at(1));
         round
@@ -331,7 +340,7 @@ fn a_silent_master_is_spread_to_when_the_first_rounds_time_is_over() {
 
 /// Holders + quorum − N − 1, for every number of masters and holders.
 #[test]
-fn durability_is_what_the_table_says() {
+fn durability_grows_with_the_masters_that_store_the_token() {
     for (masters, holders, expected) in [
         (1, 1, 0),
         (2, 2, 1),

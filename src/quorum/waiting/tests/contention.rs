@@ -4,21 +4,21 @@ use super::super::super::Members;
 use super::*;
 
 #[test]
-fn every_second_try_that_nothing_woke_asks_all_together() {
+fn every_second_timer_driven_attempt_asks_all_masters() {
     let mut waiting = subscribed();
-    let approaches: Vec<_> = (0..4)
+    let fanouts: Vec<_> = (0..4)
         .map(|_| {
-            let approach = waiting.begin_try(at(40));
+            let fanout = waiting.begin_try(at(40));
             waiting.handle_refusal(at(40), 0);
-            approach
+            fanout
         })
         .collect();
     let (one, all) = (Fanout::ProbeFirst, Fanout::All);
-    assert_eq!(approaches, [one, all, one, all]);
+    assert_eq!(fanouts, [one, all, one, all]);
 }
 
 #[test]
-fn one_in_many_asks_all_together_whatever_woke_it() {
+fn a_long_run_of_probes_ends_with_an_attempt_on_all_masters() {
     let check = |step: u64, draw: u64, expected: &[u64]| {
         let mut waiting = subscribed();
         let mut together = Vec::new();
@@ -40,23 +40,23 @@ fn one_in_many_asks_all_together_whatever_woke_it() {
 
 /// After 50 ms of probes, one attempt goes to all masters and a new run begins.
 #[test]
-fn a_try_that_asked_all_together_or_was_not_woken_ends_the_row() {
-    for lead_lost in [false, true] {
+fn a_full_or_timer_driven_attempt_resets_the_run_of_probes() {
+    for outvoted in [false, true] {
         let mut waiting = subscribed();
         for (name, now) in [(1, at(1_000)), (2, at(1_030))] {
             release(&mut waiting, name, now);
             assert_eq!(waiting.begin_try(now), Fanout::ProbeFirst);
             waiting.handle_refusal(now, 0);
         }
-        if lead_lost {
+        if outvoted {
             waiting.handle_probe_outvoted();
             release(&mut waiting, 3, at(1_040));
         }
         waiting.begin_try(at(1_040));
         waiting.handle_refusal(at(1_040), 0);
         release(&mut waiting, 4, at(1_055));
-        let approach = waiting.begin_try(at(1_055));
-        assert_eq!(approach, Fanout::ProbeFirst, "{lead_lost}");
+        let fanout = waiting.begin_try(at(1_055));
+        assert_eq!(fanout, Fanout::ProbeFirst, "{outvoted}");
     }
 }
 
@@ -96,32 +96,32 @@ fn a_queue_leaves_time_for_the_first_and_last_attempts() {
 }
 
 #[test]
-fn who_got_the_first_and_lost_the_others_asks_all_together_once() {
+fn an_outvoted_probe_is_followed_by_one_attempt_on_all_masters() {
     let mut waiting = subscribed();
     release(&mut waiting, 1, at(100));
     assert_eq!(waiting.begin_try(at(100)), Fanout::ProbeFirst);
     waiting.handle_probe_outvoted();
     waiting.handle_refusal(at(101), 0);
-    for (name, approach) in [(2, Fanout::All), (3, Fanout::ProbeFirst)] {
+    for (name, fanout) in [(2, Fanout::All), (3, Fanout::ProbeFirst)] {
         release(&mut waiting, name, at(100 + name));
-        assert_eq!(waiting.begin_try(at(100 + name)), approach);
+        assert_eq!(waiting.begin_try(at(100 + name)), fanout);
         waiting.handle_refusal(at(100 + name), 0);
     }
 }
 
 /// Only the probe master's subscriber count matters.
 #[test]
-fn the_only_one_to_be_told_asks_all_together() {
-    for (lead, told_after, expected) in [
+fn the_only_subscriber_does_not_probe() {
+    for (probe, released_again, expected) in [
         (0, false, Fanout::All),
         (1, false, Fanout::ProbeFirst),
         (0, true, Fanout::ProbeFirst),
     ] {
         let mut waiting = subscribed();
-        waiting.release_tracker().set_probe_master(Some(lead));
+        waiting.release_tracker().set_probe_master(Some(probe));
         release(&mut waiting, 1, at(100));
         waiting.release_tracker().handle_alone(0);
-        if told_after {
+        if released_again {
             release(&mut waiting, 2, at(100));
         }
         assert_eq!(waiting.begin_try(at(100)), expected);
@@ -132,7 +132,7 @@ fn the_only_one_to_be_told_asks_all_together() {
 }
 
 #[test]
-fn who_does_not_ask_one_first_asks_all_together() {
+fn without_probing_attempts_ask_all_masters() {
     let retry = Retry::default().with_probing(false);
     let mut waiting = Waiting::begin(retry, WaitPolicy::Forever, MASTERS, at(0));
     waiting.begin_try(at(0));
@@ -142,7 +142,7 @@ fn who_does_not_ask_one_first_asks_all_together() {
 }
 
 #[test]
-fn the_first_asked_follows_from_the_key_and_from_who_is_there() {
+fn the_probe_master_depends_on_the_key_and_the_available_masters() {
     let all: Members = (0..5).collect();
     let mut seen = Members::NONE;
     for number in 0..100_u32 {

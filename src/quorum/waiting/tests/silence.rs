@@ -24,7 +24,7 @@ fn refuse(waiting: &mut Waiting, now: &mut Moment, times: usize, holders: &[u64]
 }
 
 #[test]
-fn a_lock_that_changes_hands_without_a_word_is_asked_for_as_often_as_others_do() {
+fn a_silent_change_of_holder_selects_the_short_backoff() {
     let mut now = at(10);
     let mut waiting = subscribed();
     assert!(refuse(&mut waiting, &mut now, 12, &[7, 7]) > ms(4_900));
@@ -36,7 +36,7 @@ fn a_lock_that_changes_hands_without_a_word_is_asked_for_as_often_as_others_do()
 
 /// The new holder publishes, although the previous one did not.
 #[test]
-fn a_release_that_is_told_is_counted_on_again() {
+fn a_notification_restores_the_long_backoff() {
     let (mut waiting, mut now) = (subscribed(), at(10));
     refuse(&mut waiting, &mut now, 12, &[7, 8]);
     release(&mut waiting, 1, now);
@@ -60,22 +60,22 @@ fn a_change_of_hands_that_is_explained_leaves_the_pauses_long() {
 
 /// An expiry sends no notification, so the hint must survive.
 #[test]
-fn a_look_that_nobody_answers_leaves_what_an_earlier_one_told() {
+fn an_unanswered_read_keeps_the_earlier_expiry_hint() {
     let (mut waiting, mut now) = (subscribed(), at(10));
     let expires = at(20_000);
-    let mut told = [Some(expires), None].into_iter();
+    let mut hints = [Some(expires), None].into_iter();
     while now < expires {
         waiting.begin_try(now);
         if waiting.wants_hint()
-            && let Some(told) = told.next()
+            && let Some(hint) = hints.next()
         {
-            waiting.handle_hint(told, now, 0);
+            waiting.handle_hint(hint, now, 0);
         }
         let Next::PauseUntil(wake) = waiting.handle_refusal(now, u64::MAX) else {
             panic!("gave up");
         };
         now = wake;
     }
-    assert_eq!(told.next(), None, "it did not look as often");
+    assert_eq!(hints.next(), None, "it did not look as often");
     assert!(now.since(expires) < ms(10), "it tries late: {now:?}");
 }

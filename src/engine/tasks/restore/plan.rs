@@ -8,7 +8,7 @@ use crate::quorum::{CounterReading, Fence, Members, Restoration, RestoreStep};
 use redis::{Cmd, Value};
 
 /// The counters read so far.
-pub(super) struct Found {
+pub(super) struct Readings {
     /// Whether any master has a floor for these keys.
     bounded: bool,
     pub(super) answered: Members,
@@ -29,7 +29,7 @@ pub(super) struct Plan {
     pub(super) may_repeat: bool,
 }
 
-impl Found {
+impl Readings {
     pub(super) fn new(masters: usize, keys: usize) -> Self {
         Self {
             bounded: false,
@@ -136,16 +136,17 @@ mod tests {
         let text = |text: &str| Value::BulkString(text.into());
 
         let check = |notes: [Value; 2], expected: Option<(u64, bool)>| {
-            let mut found = Found::new(3, 1);
+            let mut readings = Readings::new(3, 1);
             for (master, note) in notes.iter().enumerate() {
-                let intact = found.record_notes(master, std::slice::from_ref(note), "run 7", false);
-                found.record(master, &[text("5")], &intact);
+                let intact =
+                    readings.record_notes(master, std::slice::from_ref(note), "run 7", false);
+                readings.record(master, &[text("5")], &intact);
             }
-            found.record(2, &[text("8")], &[true]);
-            let plan = found.plan().unwrap();
+            readings.record(2, &[text("8")], &[true]);
+            let plan = readings.plan().unwrap();
             let number = plan.numbers[0].map(Fence::number);
-            let told = number.map(|number| (number, plan.may_repeat));
-            assert_eq!(told, expected, "{notes:?}");
+            let planned = number.map(|number| (number, plan.may_repeat));
+            assert_eq!(planned, expected, "{notes:?}");
         };
         let (noted, earlier) = (text("run 7"), text("run 1"));
         check([noted.clone(), Value::Nil], Some((8, false)));
