@@ -20,7 +20,7 @@ pub(crate) struct Claim {
     pub(super) granted: AtomicMembers,
     /// Masters for which a delete was queued.
     pub(super) deleting: AtomicMembers,
-    /// Masters that confirmed deleting them. A repeated release finds nothing there.
+    /// Masters that confirmed deleting the keys. A repeated release finds nothing there.
     pub(super) deleted: AtomicMembers,
     /// Set when the lock is handed to another process, which could release it before our last SET
     /// arrives. `close` therefore waits for those SETs.

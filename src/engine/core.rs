@@ -93,6 +93,7 @@ impl Core {
             settings,
             queue: WaitQueues::default(),
             contended: Arc::default(),
+            // 16 random hex digits. The queue's script relies on all IDs having this length.
             queue_id: Tokens::default().draw().as_str()[16..].to_owned(),
             disabled: Mutex::default(),
             telemetry: Telemetry::new(addresses.iter().cloned()),

@@ -1,7 +1,7 @@
 //! The engine's main loop. It feeds requests and time to the [`Client`], and wakes the sockets.
 //!
 //! Only this loop lets operations advance. One turn queues the same requests for every master
-//! before any socket writes, which keeps the masters in step.
+//! before any socket writes, so that the masters get the same batch and can share its encoding.
 
 use super::client::{Client, Event};
 use super::request::Message;
@@ -26,7 +26,8 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 /// How many requests are handled before the sockets get their turn.
 const REQUESTS_PER_TURN: usize = 512;
 
-/// Runs the engine until it is stopped. The result must be dropped once the sockets are closed.
+/// Runs the engine until it is stopped. Drop the returned sender once the sockets are closed: the
+/// last handle's `drop` waits for that.
 pub(super) async fn serve(
     core: Arc<Core>,
     endpoints: Vec<Endpoint>,
@@ -77,6 +78,7 @@ impl Driver {
                 1.. = channel.recv_many(&mut requests, REQUESTS_PER_TURN) => {}
                 () = engine.changed.notified() => {}
             }
+            // Under load the channel is always ready, so yield to let the sockets write.
             let busy = requests.len() > 1;
             self.turn(&mut requests, (due <= now).then_some(now));
             if busy {
@@ -94,6 +96,7 @@ impl Driver {
             }
         };
         let mut requests = requests.drain(..);
+        // After a panic, continue with the next request.
         while requests.len() > 0 {
             guarded(&mut || {
                 for request in &mut requests {

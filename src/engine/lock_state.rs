@@ -1,6 +1,6 @@
 //! The state of one held lock, shared by its guard, its `Held` views and the engine.
 //!
-//! Readers compare the deadline with the clock themselves, so they are right even if the engine
+//! The getters compare the deadline with the clock themselves, so they are right even if the engine
 //! thread is stuck (R15). In a forked child they touch no mutex and report a loss (R30).
 
 use super::{Claim, Core};
@@ -70,7 +70,8 @@ impl LockState {
     /// Records that the caller has the lock. The watchdog extends it only from now on.
     pub(crate) fn activate(&self) {
         self.trace.held(self.fence_may_repeat);
-        // A reader must not hold up local waiters: readers may join it, and writers must mark the key.
+        // A read lock is not registered, since local waiters would then wait without asking the
+        // masters. Other readers could join it, and writers must get their mark onto the masters.
         if !self.claim.token.is_shared() {
             self.core.queue.begin_hold(&self.claim.keys);
         }
@@ -196,7 +197,7 @@ impl LockState {
     }
 
     pub(super) fn handle_extension(&self, outcome: ExtendOutcome, by: By) {
-        // The clock is read under the mutex, so that a lock that a reader saw expire stays lost.
+        // The clock is read under the mutex, so that a lock that a getter saw expire stays lost.
         let validity = self.update(|hold| {
             let now = clock::now();
             match by {

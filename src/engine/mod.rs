@@ -8,6 +8,8 @@
 //! | this file, `replies.rs` | the engine thread | the client, on behalf of tasks |
 //! | the rest | any thread | [`Core`], through which callers send a [`Request`](request::Request) |
 //!
+//! Labels such as R9, here and in the submodules, refer to the rules in `docs/guarantees.md`.
+//!
 //! Invariants:
 //! 1. There is one command connection per master, so a delete follows its SET, and a later SET
 //!    follows that delete (R9, R21).
@@ -131,7 +133,7 @@ impl Engine {
         }
     }
 
-    /// When to stop waiting for an advisory request that is sent now.
+    /// When to stop waiting for an advisory request (one whose failure fails no lock) sent now.
     fn advisory_deadline(&self) -> Moment {
         self.client.borrow().advisory_deadline(clock::now())
     }
@@ -163,8 +165,8 @@ impl Engine {
         self.links().voters(clock::now())
     }
 
-    /// Waits until a quorum may vote, and up to `grace` for the other masters. Returns two entries
-    /// that reach one server, if there are any.
+    /// Waits until a quorum may vote, and up to `grace` for the other masters. Returns the indexes
+    /// of two masters that turn out to be the same server, if there are any.
     async fn connected(&self, grace: Duration) -> Option<(usize, usize)> {
         let deadline = self.connect_deadline();
         let done = || self.links().is_ready(clock::now());
@@ -174,7 +176,8 @@ impl Engine {
         (0..links.len()).find_map(|master| Some((master, links.duplicate_of(master)?)))
     }
 
-    /// Queues a request for each of `masters`. A socket that is silent for a good part of `timeout` is suspect.
+    /// Queues a request for each of `masters`. `timeout` does not end the wait; it only decides
+    /// when a silent socket is suspected of being dead.
     fn send(
         &self,
         masters: Members,

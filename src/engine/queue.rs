@@ -1,8 +1,12 @@
 //! First-come, first-served queues of one handle's waiters, one per key (R12).
 //!
-//! Only the head of a queue asks the masters, and those for whom it has left room. A waiter for
-//! several keys goes when no earlier waiter blocks any of them, and then blocks only the keys that it
-//! is asking or waiting for. Otherwise it could keep a free key from the task whose lock it waits for.
+//! Only the head of a queue asks the masters. When it gets a read lock or a permit, it also invites
+//! the waiters behind it that can hold the lock too.
+//!
+//! A waiter *blocks* a key if later waiters for that key must wait for it. A waiter for several
+//! keys is *parked* while an earlier waiter blocks any of them. Once it is its turn, it blocks only
+//! the keys that it is asking or waiting for. Otherwise it could keep a free key from the very task
+//! whose lock it waits for, and deadlock.
 //!
 //! Callers use the queues directly, so that any number of waiters costs the engine thread nothing.
 //!
@@ -20,7 +24,8 @@ use crate::sys::lock;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex};
 
-/// A tree would compare a dozen keys for each of the eight lookups of an acquisition.
+/// A hash map for speed: each acquisition makes eight lookups, and a B-tree would compare a dozen
+/// keys in each.
 #[expect(clippy::disallowed_types, reason = "it is never iterated")]
 type ByKey<T> = std::collections::HashMap<Key, T>;
 
@@ -316,7 +321,7 @@ impl Drop for QueueEntry<'_> {
     }
 }
 
-/// Returns the memory of a burst.
+/// Frees the capacity that a burst has left behind, with enough slack to avoid reallocating often.
 fn shrink<T>(map: &mut ByKey<T>) {
     map.shrink_to(2 * map.len() + 1_024);
 }

@@ -68,7 +68,8 @@ queries! {
     Settled = settled(limit: Duration) -> Members;
     /// Waits until a quorum is connected, or all masters have been tried.
     Reachable = reachable() -> ();
-    /// Waits until a quorum may vote, and up to `grace` for the rest. Returns any duplicate entries.
+    /// Waits until a quorum may vote, and up to `grace` for the rest. Returns two masters that are
+    /// the same server, if there are any.
     Connected = connected(grace: Duration) -> Option<(usize, usize)>;
     /// Waits until no cleanup is pending, at most for `limit`.
     Drain = drain(limit: Duration) -> PendingCleanup;
@@ -80,7 +81,7 @@ queries! {
     FindExisting = find_existing(keys: Vec<Key>, masters: Members) -> Vec<Result<Vec<usize>, Fault>>;
     /// Looks up the holder of `key` within a few round trips, and by `deadline`.
     FindHolder = find_holder(key: Key, deadline: Moment) -> Lookup;
-    /// The same, with a full timeout.
+    /// As `find_holder`, with a full timeout.
     FindLeader = find_leader(key: Key) -> Lookup;
     ForceRelease = force_release(key: Key) -> Vec<MasterAnswer>;
     RaiseCounter = raise_counter(key: Key, value: Fence) -> Vec<Answer>;

@@ -1,5 +1,8 @@
 //! A waiter's place in the queue that handles share on the masters that `QueueMasters` chooses.
 //!
+//! A waiter that is behind others subscribes to a channel of its own, on which the queue announces
+//! its turn. That message arrives as a `Released` event.
+//!
 //! Invariants:
 //! 1. The queue only ever delays an attempt. Without a usable answer, the waiter goes ahead.
 //! 2. The waiting future renews the place, so one that is stuck or dead drops out.
@@ -46,11 +49,13 @@ pub(crate) struct Ticket<'a> {
     arrived: Moment,
     renew_at: Moment,
     position: Position,
-    /// The position on the key's home, if that is too slow to be followed.
+    /// The position on the key's home master, if that is too slow to be the one that is followed.
     at_home: Position,
-    /// The masters that announced a turn before their answer. It may have been an earlier ticket's.
+    /// The masters that announced a turn before they reported our position. The turn may have been
+    /// meant for an earlier ticket of this handle, so it only prompts a renewal.
     announced: Members,
-    /// How many waiters of the same kind may go when this one leaves; `None` if it was such a one.
+    /// How many waiters that can share the lock to wake on leaving. `None` if this one was itself
+    /// woken that way, and so wakes no more.
     room: Option<usize>,
     mailbox: Arc<Mailbox>,
     turn: Option<Subscription<'a>>,
@@ -60,6 +65,7 @@ pub(crate) struct Ticket<'a> {
 pub(crate) struct Entry {
     pub(super) key: Key,
     pub(super) id: String,
+    /// The masters that the latest update chose to queue on.
     pub(super) joined: Mutex<Members>,
 }
 
@@ -94,6 +100,7 @@ impl<'a> Ticket<'a> {
                 WaiterEvent::QueuedAtHome(position) => self.at_home = position,
                 WaiterEvent::Released(master, message) if self.is_behind_on(master) => {
                     // The reply to an earlier renewal may still arrive, on the other connection.
+                    // A new mailbox discards it.
                     (self.mailbox, self.turn) = (Arc::default(), None);
                     (self.position, self.at_home) = (Position::First, Position::Unknown);
                     self.room = (message != stable_hash(queue::ROOM)).then_some(0);

@@ -67,7 +67,8 @@ impl Election {
     pub async fn campaign(&self, label: impl AsRef<str>) -> Result<Leadership, Error> {
         let mut lock = self.lock.clone().label(label);
         lock.validate()?;
-        // Without the permission, this candidate would lead unseen.
+        // Read the leader first, only to learn whether the ACL allows holder records: without them,
+        // observers could not see this candidate lead. The check gets at most half of the wait.
         let (began, limit) = (clock::now(), self.wait.unwrap_or(Duration::MAX));
         if let Ok(Err(error)) = tokio::time::timeout(limit / 2, self.leader()).await
             && error.is_bad_configuration()

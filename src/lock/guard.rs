@@ -81,7 +81,8 @@ impl Guard {
         Ok(guard)
     }
 
-    /// Makes this a guard of a reentrant lock, for which it asked by `names`.
+    /// Makes this one of the guards of a reentrant lock. `names` are the resources that it asked
+    /// for.
     pub(super) fn with_share(mut self, share: Share, names: &Keys) -> Self {
         self.view.names = (self.state().resources != *names).then(|| names.clone());
         self.share = Some(Box::new(share));

@@ -2,7 +2,8 @@
 //!
 //! Invariants:
 //! 1. A job is reported as due only if its lock is still held after the check.
-//! 2. Records are repaired and deleted only under the lock, so a deleted one is not copied back.
+//! 2. A record is copied to the masters that lack it, or deleted, only under the lock. So a deleted
+//!    one is not copied back.
 
 use super::guard::Guard;
 use super::held::Held;

@@ -1,4 +1,6 @@
 //! The public API of the Redis client: a thin facade that submits requests to the engine.
+//!
+//! Labels such as R19 in the submodules refer to the rules in `docs/guarantees.md`.
 
 mod builder;
 mod election;

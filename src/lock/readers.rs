@@ -1,5 +1,6 @@
-//! Waiting between readers and writers: a writer marks the keys on which it finds readers, and a
-//! refused reader waits for that mark as it would for a holder.
+//! Keeps readers from starving writers. A waiting writer puts a *mark* on each key on which it
+//! finds readers. New readers are then refused, and wait for the mark to go as they would for a
+//! holder.
 
 use crate::engine::{Core, WriterMark};
 use crate::error::Blocker;
@@ -15,7 +16,8 @@ pub(super) struct WriterMarks<'a>(BTreeMap<Key, Option<WriterMark<'a>>>);
 impl<'a> WriterMarks<'a> {
     /// Takes in the `conflicts` of a refusal, and their values if they were read.
     pub(super) fn handle_conflicts(&mut self, conflicts: &[(usize, Key)], found: &[KeyState]) {
-        // A set closes its keys in sorted order, so it cannot deadlock with readers that keep that order.
+        // A writer of several keys keeps no mark beyond the key that it waits for, in sorted order.
+        // So it cannot deadlock with readers that lock in that order.
         if let Some(last) = conflicts.iter().map(|(_, key)| key).max() {
             self.0.retain(|key, _| key <= last);
         }
@@ -41,7 +43,8 @@ impl<'a> WriterMarks<'a> {
     }
 }
 
-/// Names the cause of a refusal, if most of the locks `found` in its way are lists.
+/// Names the cause of a refusal, if most of the locks `found` in its way are lists of readers or of
+/// waiting writers, which have the same format.
 pub(super) fn blocker(found: &[KeyState], is_reader: bool) -> Option<Blocker> {
     let is_lock = |state: &&KeyState| matches!(state, KeyState::Held { .. });
     let lists = || found.iter().filter_map(KeyState::live_readers);

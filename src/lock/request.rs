@@ -181,7 +181,8 @@ impl Lock {
         if let Some(owner) = self.owner.clone() {
             return Box::pin(self.acquire_reentrant(&owner)).await;
         }
-        // The rest is not split up: each nested future is copied twice, and these take kilobytes.
+        // This stays one function for speed: a nested future is copied twice, and these are
+        // kilobytes.
         let core = self.engine.core();
         let ttl = core.ttl(self.ttl);
         let mut trace = AcquireTrace::begin(&core.telemetry, &self.resources, ttl, self.fenced);

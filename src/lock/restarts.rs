@@ -114,10 +114,12 @@ impl Redlock {
     /// Waits for quarantines to end, then restores all fencing counters on the masters that restarted.
     ///
     /// A repaired master is as good as one that never restarted. A handle that acquires fenced
-    /// locks does this by itself. Only this call then copies the highest counters to all masters,
-    /// which each change of the master list needs. Both need the permission for `SCAN`, and enough
-    /// intact masters: two of three, or three of five. A user who may not read all counters repairs
-    /// those of the handle's prefix.
+    /// locks repairs in the background by itself. This call also copies the highest counters to all
+    /// masters, which is needed after each change of the master list.
+    ///
+    /// Either kind of repair needs the permission for `SCAN`, and enough intact masters: two of
+    /// three, or three of five. An ACL user who may not read all counters repairs those of the
+    /// handle's prefix.
     ///
     /// # Errors
     /// - [`ErrorKind::Unreachable`]: a master is down or could not be repaired; the others were.
@@ -182,9 +184,10 @@ impl Redlock {
 
     /// Migrates the masters to bounded storage of fencing counters. **There is no way back.**
     ///
-    /// Afterwards counters expire, and unrelated names share 4,096 floors from which their tokens
-    /// continue. A fenced client from the first release of 0.1.0, or one without the permission
-    /// `~quorumlock:floor:*`, would start again at 1, so none may remain. Other clients keep running.
+    /// Afterwards counters expire. Each name is hashed to one of 4,096 permanent *floors*, which
+    /// keeps the highest token of its names, and new tokens continue above it. A fenced client from
+    /// the first release of 0.1.0, or one without the permission `~quorumlock:floor:*`, would start
+    /// again at 1, so none may remain. Other clients keep running.
     ///
     /// This applies to every prefix, but clears only the existing counters of this handle's.
     ///

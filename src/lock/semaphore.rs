@@ -73,7 +73,7 @@ impl Acquisition<'_> {
                 Err(error) if error.kind() == ErrorKind::Held => error,
                 result => return result,
             };
-            // A slot that nobody holds must not be reported as taken.
+            // Prefer to report a split vote: that slot has no holder, so not all permits are taken.
             split = split.or_else(|| error.is_split().then(|| error.clone()));
             if !self.select_slot(slots, &mut search).await? {
                 return Err(split.unwrap_or(error));

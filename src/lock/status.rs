@@ -62,6 +62,7 @@ impl Redlock {
                 writers_of(key),
                 period_record_of(key),
                 queue::key_of(key),
+                // Waiters for a semaphore's permits queue under this name.
                 queue::key_of(&[key, &b"#slots"[..]].concat()),
             ];
             targets.extend(
@@ -217,7 +218,7 @@ impl Status {
 
     /// The highest fencing counter for the resource on any master.
     ///
-    /// Refused attempts also increment counters, so no holder may have had this token.
+    /// Refused attempts also increment counters, so it may be that no holder ever had this token.
     pub fn fence(&self) -> Option<Fence> {
         self.masters.iter().filter_map(MasterStatus::fence).max()
     }

@@ -53,7 +53,7 @@ pub(super) struct Acquisition<'a> {
     pub(super) blocker: Option<Blocker>,
 }
 
-/// What a successful request of a kind with several holders has left for others.
+/// The room for further holders that remains after a read lock or a permit was acquired.
 pub(super) struct Room {
     /// For permits, the slots that may be free.
     pub(super) slots: Option<Vec<usize>>,
@@ -165,8 +165,8 @@ impl Acquisition<'_> {
         }
     }
 
-    /// Adds the holder, for a labelled request, and the features that are off. If the holder cannot be
-    /// read in time, that of the `previous` error stays.
+    /// Adds details to `error`: the disabled features and, for a labelled request, who holds the
+    /// lock. If the holder cannot be read in time, that of the `previous` error is kept.
     async fn explain(&self, mut error: Error, previous: Option<&Error>) -> Result<Error, Error> {
         if let (Some(_), Some(resource)) = (&self.request.label, error.conflicting_resource()) {
             let key = self.core.key_of(&resource.into())?;

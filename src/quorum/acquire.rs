@@ -1,6 +1,7 @@
 //! Counts the votes of one acquisition attempt, and tracks what must be rolled back.
 //!
-//! It does not know commands, connections or tokens; the driver names masters by index.
+//! It does not know commands, connections or tokens. Its driver, the code that does the I/O, names
+//! masters by index.
 //!
 //! Invariants:
 //! 1. The outcome is decided as early as possible and never changes (R7).

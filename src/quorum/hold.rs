@@ -104,6 +104,7 @@ impl Hold {
                 self.lost = Some(Loss::NotOurs { missing, foreign });
             }
             ExtendOutcome::Unsure => {
+                // A twentieth of the TTL leaves time for several retries within the validity.
                 self.reschedule(now.plus((self.lease.ttl() / 20).max(MIN_RETRY_DELAY)));
             }
         }

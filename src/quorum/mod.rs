@@ -6,6 +6,8 @@
 //! There is no `async`, clock or source of randomness here. Time is passed in as a [`Moment`] and
 //! random numbers as integers; requests and decisions are returned.
 //!
+//! Labels such as R7, here and in the submodules, refer to the rules in `docs/guarantees.md`.
+//!
 //! | state machine | scope | decides |
 //! |---|---|---|
 //! | [`AcquireRound`] | one attempt | the outcome, and what to roll back |

@@ -40,6 +40,7 @@ pub struct ReleaseTracker {
 
 #[derive(Clone, Copy, Debug)]
 struct Release {
+    /// Identifies the release across masters: a hash of the released token.
     name: u64,
     masters: Members,
     /// This release triggers no further attempt.

@@ -13,7 +13,8 @@ use super::{BadInput, Marker, MarkerState, ServerTime, quorum_of};
 use std::time::Duration;
 
 /// A job that starts up to this long before a boundary belongs to the next period. Schedulers fire
-/// on whole minutes, so half a minute is farthest from any of them.
+/// on whole minutes, so a cut-off at half a minute tolerates the most clock skew in both
+/// directions.
 pub(crate) const EARLY_START: Duration = Duration::from_secs(30);
 
 /// How far a period's start may be ahead of a master's clock: an early start, and a minute of skew.
@@ -57,8 +58,9 @@ pub enum PeriodReply {
 impl PeriodReply {
     /// Judges an admitted master that has no record of the period at `start`, by its restart marker.
     ///
-    /// By invariant 1, this needs no agreement between clocks. The `quarantine` is added because a
-    /// manual admission backdates the marker by that much.
+    /// No master accepts a record earlier than [`MAX_CLOCK_LEAD`] before `start` by its own clock.
+    /// One that has been intact since before then cannot have lost it, whatever other clocks say.
+    /// The `quarantine` is added because a manual admission backdates the marker by that much.
     pub fn without_record(marker: Option<Marker>, start: ServerTime, quarantine: Duration) -> Self {
         let is_witness = marker.is_some_and(|Marker { state, since, .. }| {
             state == MarkerState::Member
@@ -89,9 +91,10 @@ pub enum PeriodVerdict {
     Done,
     /// Run the job.
     Due,
-    /// Run the job, although it may have run: too few masters are witnesses.
+    /// Run the job, although it may have run: too few masters are sure to have lost no record.
     Unknown,
-    /// Fail: no quorum answered or, for at most once, no quorum of witnesses. Nothing was written.
+    /// Fail: no quorum answered or, for at most once, none is sure to have lost no record. Nothing
+    /// was written.
     Refused,
     /// Fail: the at-most-once record was not confirmed, and may make other clients skip the period.
     Unconfirmed,
@@ -141,6 +144,7 @@ impl PeriodCheck {
                 (witnesses < quorum).then_some(PeriodVerdict::Refused)
             }
             PeriodStep::Read if !PeriodReply::is_quorum(replies) => Some(PeriodVerdict::Refused),
+            // Every quorum includes one of these witnesses, so no quorum has the record.
             PeriodStep::Read if witnesses + quorum > replies.len() => Some(PeriodVerdict::Due),
             PeriodStep::Read => Some(PeriodVerdict::Unknown),
             PeriodStep::Write => Some(PeriodVerdict::Done),

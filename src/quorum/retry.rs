@@ -71,7 +71,8 @@ impl Retry {
 
     /// As [`pause`](Self::pause), while subscribed to releases on a quorum.
     pub fn long_pause(&self, refusals: u32, draw: u64) -> Duration {
-        // Grows fourfold: the first retry resolves split votes, and later ones are only a fallback.
+        // The bound grows fourfold per refusal, or two doublings: the first retry resolves split
+        // votes, and later ones are only a fallback.
         let doublings = refusals.saturating_mul(2).saturating_sub(1);
         self.backoff(doublings, self.long_cap, draw)
     }

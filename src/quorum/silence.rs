@@ -1,4 +1,5 @@
-//! Decides when a socket that owes replies is suspect, and when its master counts as stalled.
+//! Times a socket whose replies are overdue, in two stages: first it is *suspect*, and a second
+//! socket is tried; then its master counts as *stalled*.
 
 use super::{MAX_TIMEOUT, Moment, RttEstimator};
 use std::time::Duration;

@@ -34,7 +34,7 @@ pub enum SlotStep {
 /// One pass over a semaphore's slots. It tries at least one slot, and surveys at most once.
 #[derive(Clone, Debug, Default)]
 pub struct SlotSearch {
-    /// The slots left to try, last first.
+    /// The slots left to try. The next one is at the end.
     candidates: Vec<usize>,
     guessed: bool,
     surveyed: bool,
@@ -81,7 +81,8 @@ impl SlotSearch {
             self.candidates.rotate_left(start);
             self.candidates.sort_by_key(|slot| Reverse(slots[*slot].0));
         } else if !self.guessed {
-            // Its refusal tells a waiter when a crashed holder's permit is free again.
+            // All are held. Try the one that expires first: its refusal tells a waiter when a
+            // crashed holder's permit is free again.
             self.candidates
                 .extend(all.min_by_key(|slot| slots[*slot].1));
         }

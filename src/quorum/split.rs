@@ -82,7 +82,8 @@ impl SplitRetry {
         self.retries = self.retries.saturating_add(1);
         match found {
             Occupancy::Held => SplitAction::ReportHeld,
-            // The first read confirmed our rollback. If this is a contender, it will see that and retry.
+            // Our own keys were gone by the first read. A mere contender would find that and retry
+            // with a new token, so one that stays is taken for a holder.
             Occupancy::Possible(_) if unchanged => SplitAction::ReportHeld,
             Occupancy::Split(_) if unchanged && timed_out => SplitAction::ReportSplit,
             _ if self.retries > MAX_RETRIES => SplitAction::ReportSplit,

@@ -1,5 +1,9 @@
 //! One caller's wait: when to try next, how to ask, and when to give up (R11, R13, R14).
 //!
+//! To *probe* is to ask one master first, the same for all clients of a key, and the others only if
+//! it grants. An *expiry hint* is the time at which the conflicting keys will have expired, from
+//! their TTLs.
+//!
 //! Invariants:
 //! 1. No delay extends past the caller's deadline or follows the last attempt.
 //! 2. Notifications and expiry hints can only bring the next attempt forward.
@@ -203,14 +207,15 @@ impl Waiting {
             return Fanout::All;
         }
         if !contended {
-            // A full attempt costs every master a command, and the slower ones a rollback. One
-            // denial usually gives the same information.
+            // Timer-driven attempts alternate. A full attempt costs every master a command, and the
+            // slower ones a rollback; one denial usually gives the same information.
             return if self.probed {
                 Fanout::ProbeFirst
             } else {
                 Fanout::All
             };
         }
+        // After a wake-up or an expiry, probe, unless the run of probes has lasted too long.
         let recent = |(_, latest): &(Moment, Moment)| now.since(*latest) < MAX_PROBE_RUN;
         let first = self
             .probe_run
@@ -380,6 +385,8 @@ impl Waiting {
             .is_some_and(|end| now.until(end) > self.margin)
     }
 
+    /// Schedules the next attempt. A `backoff_step` of `u32::MAX` means that this process holds the
+    /// lock.
     fn pause(&mut self, now: Moment, backoff_step: u32, draw: u64) -> Next {
         if self.deadline.is_some_and(|end| now >= end) {
             return Next::GiveUp;

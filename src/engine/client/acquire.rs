@@ -1,8 +1,9 @@
 //! Runs one acquisition [`Attempt`], and after a grant takes the late votes (R10) and raises the
 //! fencing counters that are behind (R23).
 //!
-//! An attempt that cannot win would keep its keys from those who can. So while too few masters answer
-//! in time, it begins with a *roll call* of reads, and sets no key unless a quorum replies to that.
+//! The keys of an attempt that cannot reach a quorum would only block other clients. So while too
+//! few masters answer in time, it begins with a *roll call*: it sends a read to each, and sets no
+//! key unless a quorum replies in time.
 
 use super::batch::{Command, Replay, Reply};
 use super::operations::{Id, Operation, Requests};
@@ -42,12 +43,16 @@ pub(super) struct Run {
     /// Set from the grant until the follow-up is over.
     lock: Option<Arc<LockState>>,
     attempt: Attempt,
+    /// Which masters have intact fencing counters; `None` unless the attempt is fenced.
     counters: Option<Counters>,
     began: Moment,
+    /// Some master was still connecting or being admitted, so a retry may have more voters.
     incomplete: bool,
     requests: Requests,
     faults: Vec<(usize, Fault)>,
+    /// The masters that denied, each with the conflicting key.
     conflicts: Vec<(usize, Key)>,
+    /// Background raises of fencing counters that are in flight.
     unanswered_spreads: usize,
     phase: Phase,
 }
@@ -98,7 +103,7 @@ impl Run {
             }
             (Phase::New, false) => self.open_vote(cx, now),
             (Phase::RollCall, false) => {
-                // What was known of a master's counters does not outlast its socket.
+                // A master that reconnected during the roll call may have lost its counters.
                 if let Some(counters) = &mut self.counters {
                     let replaced = cx
                         .links
@@ -116,7 +121,8 @@ impl Run {
 
     fn open_vote(&mut self, cx: &Context, now: Moment) {
         self.phase = Phase::Voting;
-        // A master without its counter still gets the key, unless no quorum has counters.
+        // A master whose fencing counter is lost still gets the key, although its grant does not
+        // count. But if too few counters are intact for a quorum, it is not asked.
         let countable = self
             .counters
             .is_none_or(|counters| counters.intact.len() >= cx.quorum_config.quorum());
@@ -149,7 +155,7 @@ impl Run {
         (0..tally.masters()).all(|master| tally.has_voted(master) || slow.contains(master))
     }
 
-    /// The answers to a roll call that failed.
+    /// After a failed roll call, replaces the answers so that they blame only the masters at fault.
     fn report_roll_call_failures(&self, answers: &mut [Answer], cx: &Context, now: Moment) {
         let timeout = self.requests.timeout;
         for (master, answer) in answers.iter_mut().enumerate() {

@@ -1,4 +1,5 @@
-//! Holder records and places in the fair queue. Their failure never fails a lock.
+//! Writes holder records, which say who holds a lock, and places in the fair queue. Both are
+//! advisory: their failure never fails a lock.
 //!
 //! They are commands of their own, so that an ACL may forbid their keys. Closing the handle waits
 //! for them.
@@ -17,8 +18,8 @@ use redis::Cmd;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Added to a few round trips for the timeout: above a busy host's scheduling delays, and all that a
-/// hung master costs a waiter.
+/// An advisory request times out after a few round trips plus this. It exceeds a busy host's
+/// scheduling delays, yet keeps short the time that a hung master costs a waiter.
 pub(super) const SLACK: Duration = Duration::from_millis(100);
 
 /// A change of a ticket's place in the queue.
@@ -44,7 +45,7 @@ pub(super) struct Run {
 }
 
 impl Run {
-    /// Makes the claim's holder records follow its keys.
+    /// Writes, extends or deletes the claim's holder records, to match its keys on each master.
     pub(super) fn sync_record(id: Id, claim: &Claim, cx: &mut Context, now: Moment) -> Self {
         let feature = DisabledFeature::HolderIdentity;
         let mut run = Self::new(id, feature, cx.advisory_deadline(now));
@@ -69,6 +70,7 @@ impl Run {
             return run;
         };
         let before = std::mem::replace(&mut *lock(&entry.joined), chosen.all);
+        // Update the chosen masters, and leave the queues of those that are no longer chosen.
         let concerned = |master: &usize| before.contains(*master) || chosen.all.contains(*master);
         for master in usable.iter().filter(concerned) {
             // A waiter that cannot be notified of its turn would hold up everyone behind it.

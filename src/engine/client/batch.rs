@@ -1,8 +1,11 @@
 //! Encodes queued requests as one pipeline, and splits its replies among them.
 //!
-//! Consecutive deletes, and consecutive extensions, of single-key locks share one script. What
-//! decides whether replies count comes once, at the end: a replicated master's confirmation (R31),
-//! and then the admission check of the grants (R25).
+//! Consecutive deletes, and consecutive extensions, of single-key locks share one script. A
+//! pipeline may end with two checks that decide whether its replies count:
+//! 1. The *confirmation*, on a replicated master: a write and a `WAIT`, which prove that the
+//!    primary still leads a majority of its group (R31).
+//! 2. The *admission check*: a read of the restart marker and the replication ID, which reveals a
+//!    flush or a failover on an open connection (R25).
 
 use super::Claim;
 use super::operations::Id;
@@ -29,9 +32,11 @@ pub(crate) enum Command {
         ttl_ms: u64,
         /// A grant counts only if this check succeeds after it (R25).
         check: Option<Arc<AdmissionCheck>>,
-        /// The attempt is fenced, and the connection may access floors.
+        /// The attempt is fenced, and the connection may access the floors of bounded fencing
+        /// storage (see `master::counters`).
         floored: bool,
     },
+    /// Sets the keys on a master that lacks them, without a vote. Also writes a writer's mark.
     Recreate {
         claim: Arc<Claim>,
         ttl_ms: u64,
@@ -47,7 +52,9 @@ pub(crate) enum Command {
         /// Its key in the cleanup queue.
         id: u64,
     },
+    /// Raises fencing counters in the second round of an attempt.
     Raise(Box<Cmd>),
+    /// Raises fencing counters in the background, after the grant.
     Spread(Box<Cmd>),
     One(Box<Cmd>),
     /// Answered by an array, with each error in its command's position.
@@ -93,7 +100,7 @@ pub(crate) enum Replay {
 pub(super) struct Request {
     pub(super) command: Command,
     pub(super) reply_to: ReplyTo,
-    /// How long its sender waits. A socket that is silent for a good part of that is suspect.
+    /// How long its sender waits, which decides when a silent socket is suspected of being dead.
     pub(super) timeout: Option<Duration>,
     pub(super) replay: Replay,
     /// Keeps the request out of shared scripts, after one was rejected as a whole.
@@ -178,7 +185,8 @@ impl Request {
         }
     }
 
-    /// Whether a stale primary must not answer it. Deletes, recreations and hints decide nothing.
+    /// Whether its reply counts only with a confirmation, because a stale primary's would be
+    /// unsafe. That is not so for deletes, recreations and advisory requests.
     fn needs_confirmation(&self) -> bool {
         match self.command {
             Command::Acquire { .. }
@@ -190,7 +198,7 @@ impl Request {
         }
     }
 
-    /// Whether `reply` is a denial, which needs no admission.
+    /// Whether `reply` is a denial, which counts even if the admission check fails.
     fn is_denied(&self, reply: &Result<Value, Fault>) -> bool {
         matches!(
             self.parse(reply.clone()),
@@ -243,7 +251,8 @@ impl Request {
             return Ok(Value::Array(values.collect()));
         }
         let result = into_result(values.next());
-        // A native delete and its PUBLISH give the same result as the release script.
+        // A native delete and its PUBLISH are combined into the release script's result: one plus
+        // the number of subscribers.
         match (&result, values.last()) {
             (Ok(Value::Int(1)), Some(Value::Int(subscribers @ 1..))) => {
                 Ok(Value::Int(subscribers.saturating_add(1)))
@@ -366,6 +375,8 @@ impl Encoded {
     }
 }
 
+/// One script call for all `requests`. A batch of deletes ends with an argument that has one digit
+/// per key: 1 to publish its release, 0 not to.
 fn merge(script: Script, requests: &[Request]) -> Cmd {
     let claims = requests.iter().filter_map(Request::claim);
     let mut cmd = script.eval(claims.map(|claim| claim.keys.first()));

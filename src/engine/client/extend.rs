@@ -26,10 +26,11 @@ pub(super) struct Run {
     round: ExtendRound,
     requests: Requests,
     faults: Vec<(usize, Fault)>,
-    /// The groups whose extension does not count, and why.
+    /// The replicated masters that are not admitted, so that their extension does not count.
     unadmitted: Vec<(usize, Fault)>,
     /// Another client's key is in the way on some master.
     contested: bool,
+    /// The outcome has been applied to the lock.
     reported: bool,
     timed_out: bool,
 }
@@ -41,8 +42,9 @@ impl Run {
         let mut requests = Requests::new(id, cx.quorum_config.timeout_for(extend.lease.ttl()));
         let mut unadmitted = Vec::new();
         for master in 0..cx.quorum_config.masters {
-            // A promoted replica may have our key although its group has just voted for another
-            // client, whose attempt the other masters can still complete (R31).
+            // An extension usually needs no admission, but a replicated master's does (R31). A
+            // promoted replica may still have our key although the old primary has just granted the
+            // lock to another client, who can complete a quorum on the other masters.
             let is_checked = cx.quorum_config.masters > 1 && cx.links[master].group.confirms();
             let voter = is_checked.then(|| cx.links.voter(master));
             unadmitted.extend(voter.and_then(|voter| Some((master, voter.check(now).err()?))));
@@ -70,7 +72,8 @@ impl Run {
 
     /// Applies the outcome to the lock.
     fn report(&mut self, outcome: ExtendOutcome, cx: &mut Context, now: Moment) {
-        // These explain a silence better than a timeout does.
+        // A refused reconnect or a failed confirmation explains a missing reply better than a
+        // timeout.
         let links = cx.links.iter();
         self.faults.extend(links.filter_map(|link| {
             Some((

@@ -1,7 +1,7 @@
 //! Backpressure: new work waits here, in order, instead of timing out on the connections.
 //!
-//! Work passes when a quorum may vote and has capacity. It waits for the first at most for the
-//! connect timeout, and for both at most until its own deadline.
+//! Work passes when a quorum may vote and has capacity. After the connect timeout, capacity alone
+//! is enough. At its own deadline, work passes in any case.
 
 use super::{Acquire, Extend, HIGH_WATER_MARK, Links};
 use crate::quorum::Moment;

@@ -1,5 +1,8 @@
 //! The request queue of one master. It outlives sockets, which `tasks/supervisor.rs` opens and replaces.
 //!
+//! A request waits in `queued`, is written as part of a batch, and stays in `in_flight` until the
+//! batch is answered. Deletes wait in `cleanup` instead. `batch.rs` explains confirmations.
+//!
 //! Invariants:
 //! 1. A batch starts with the deletes that are due; other requests keep their order. A delete never
 //!    overtakes its own SET, because ending a claim withdraws its unwritten SETs.
@@ -30,8 +33,8 @@ const MAX_BACKLOG: usize = 4 * HIGH_WATER_MARK;
 const MAX_STALLED_BACKLOG: usize = 64;
 /// Replies are delivered per batch, so a huge one would delay its first requests.
 const MAX_BATCH: usize = HIGH_WATER_MARK / 2;
-/// A server confirms one batch at a time. More than one behind it would each wait a further round
-/// trip to the replicas, which they share if they wait here.
+/// The most batches in flight that end with a `WAIT`. A server runs them one at a time, each with a
+/// round trip to its replicas, so further requests are better collected into one batch here.
 const MAX_CONFIRMING: usize = 2;
 
 pub(crate) struct Link {
@@ -42,9 +45,9 @@ pub(crate) struct Link {
     /// Whether the latest handshake found the floors of fencing counters accessible.
     pub(crate) floors: bool,
     pub(crate) delete_command: DeleteCommand,
-    /// The error with which the server refused to replace the socket, while that stays silent.
+    /// The error with which the server refused a second socket, opened because this one is silent.
     pub(crate) reopen_fault: Option<Fault>,
-    /// Why the latest confirmation failed. The requests behind one that fails often time out.
+    /// Why the latest confirmation failed. It explains the timeouts of the requests behind it.
     pub(super) unconfirmed: Option<Fault>,
     status: Status,
     queued: VecDeque<Request>,
@@ -58,12 +61,14 @@ pub(crate) struct Link {
     /// The moving average of a batch's round trip on this socket.
     rtt: RttEstimator,
     pub(super) latency: Latency,
+    /// Times the wait for the oldest batch in flight.
     silence: Option<Silence>,
     /// Whether the queued requests may be written.
     flushing: bool,
     /// Whether the socket has something to do.
     wake: bool,
     disconnected_at: Moment,
+    /// Receives the keys whose release had subscribers.
     contended: Arc<Contended>,
 }
 
@@ -147,7 +152,8 @@ impl Link {
         self.disconnected_at >= moment
     }
 
-    /// Whether its latest reply took less than `timeout`, and none has been due for as long.
+    /// Whether its latest reply took less than `timeout`, and no batch has been unanswered that
+    /// long.
     pub(super) fn is_timely(&self, timeout: Duration, now: Moment) -> bool {
         let is_recent = |sent: &InFlight| now.since(sent.sent_at) < timeout;
         self.latency.latest() < timeout && self.in_flight.front().is_none_or(is_recent)
@@ -278,7 +284,7 @@ impl Link {
         (!requests.is_empty()).then_some(requests)
     }
 
-    /// The pipeline for `requests`, which `other` is to be sent, if this master's latest batch is the same.
+    /// This link's latest pipeline, if `other` can reuse it to send `requests`.
     pub(super) fn encoded(&self, requests: &[Request], other: &Self) -> Option<Arc<Encoded>> {
         let latest = self.in_flight.back()?;
         let same = self.delete_command == other.delete_command
@@ -365,7 +371,8 @@ impl Link {
         }
         self.backlog = 0;
         let queued = mem::take(&mut self.queued);
-        // Another request's error reply must not read as proof that these did not run.
+        // An error reply proves that a request did not run. This one answered another request, so
+        // those in flight fail as a lost connection instead.
         let lost = match fault.is_server_answer() {
             true => Fault::with_detail(FaultKind::ConnectionLost, fault.to_string()),
             false => fault.clone(),
@@ -522,6 +529,7 @@ impl Link {
         let Some(delete) = self.cleanup.get_mut(id) else {
             return;
         };
+        // Without a result, its shared script failed as a whole. Send it again on its own.
         let Some(result) = result else {
             delete.repeated = true;
             return self.cleanup.handle_inconclusive(id);
@@ -529,6 +537,7 @@ impl Link {
         let (claim, release) = (&delete.claim, &mut delete.release);
         match parse::delete(&result) {
             Ok(Deletion::Deleted) => {
+                // The reply is one plus the number of subscribers, so other handles are waiting.
                 if let Ok(Value::Int(2..)) = result {
                     self.contended.insert(claim.keys.first());
                 }
@@ -541,6 +550,8 @@ impl Link {
                 let lost = delete.fault.take();
                 let reply = lost.map_or(Ok(deletion), |fault| parse::delete(&Err(*fault)));
                 report(&mut self.replies, release, reply);
+                // The key should have been there, so the delete may have overtaken its SET
+                // (invariant 3).
                 let expected = claim.granted.get().without(claim.deleted.get());
                 if expected.contains(self.index)
                     && overlaps

@@ -1,4 +1,4 @@
-//! All masters together: which of them may vote, which have capacity, and which are in step.
+//! The links to all masters: which may vote, which have capacity, and which can share a pipeline.
 
 use super::batch::{Encoded, Replay};
 use super::operations::Id;
@@ -19,6 +19,7 @@ pub(crate) struct Links {
     links: Vec<Link>,
     /// Admission's verdict on each master's current socket.
     voters: Vec<Voter>,
+    /// Whether admission has no request pending, so that only time can change a verdict.
     admission_idle: bool,
     quorum: usize,
     /// The master whose socket is served first.
@@ -53,7 +54,7 @@ impl Links {
         self.matching(|link| link.is_up() && self.voters[link.index].is_admitted(now))
     }
 
-    /// Those of them that are not stalled.
+    /// The [voters](Self::voters) that are not stalled.
     pub(crate) fn usable(&self, now: Moment) -> Members {
         self.matching(|link| link.is_responsive() && self.voters[link.index].is_admitted(now))
     }

@@ -46,7 +46,8 @@ use watchdog::Watchdog;
 /// New work waits while a quorum has this many requests outstanding. A busy machine answers that
 /// many within the shortest timeout, and at a 50 ms round trip they allow 10,000 locks a second.
 const HIGH_WATER_MARK: usize = 1_024;
-/// Above the limit for acquisitions, so that a burst of those cannot hold up the watchdog.
+/// The backlog limit for the watchdog's extensions. It is higher, so that a burst of acquisitions
+/// cannot hold them up.
 const WATCHDOG_MARK: usize = 2 * HIGH_WATER_MARK;
 
 /// What the client needs from the background tasks.
@@ -71,7 +72,7 @@ struct Context {
     watchdog: Watchdog,
     /// The moving average of an attempt's duration.
     rtt: RttEstimator,
-    /// The claims whose holder records must follow a grant, an extension or a release.
+    /// The claims whose holder records must be updated after a grant, an extension or a release.
     stale_records: VecDeque<Arc<Claim>>,
     events: VecDeque<Event>,
 }
@@ -157,8 +158,8 @@ impl Client {
         }
     }
 
-    /// Returns `None` if there is capacity for a task's queries. Otherwise the result resolves in
-    /// its turn, or at `deadline`.
+    /// Returns `None` if there is capacity for a task's queries. Otherwise the task joins the gate,
+    /// and the receiver resolves when it may pass, at `deadline` at the latest.
     pub(super) fn reserve(&mut self, deadline: Moment) -> Option<oneshot::Receiver<()>> {
         if self.gate.has_capacity(&self.cx.links) {
             return None;
@@ -228,7 +229,8 @@ impl Client {
         self.cx.links.flush(now);
     }
 
-    /// Ends what was due by `now`. The replies that had reached the sockets by then come first.
+    /// Handles the deadlines up to `now`. Call [`advance`](Self::advance) first, so that replies
+    /// that arrived in time count.
     pub(super) fn handle_time(&mut self, now: Moment) {
         while let Some(id) = self.operations.poll_expired(now) {
             self.operations.handle_time(id, &mut self.cx, now);
@@ -319,7 +321,7 @@ impl Context {
             .plus(self.rtt.probe_timeout(Duration::MAX))
     }
 
-    /// Makes the claim's holder records follow its keys, if it has any.
+    /// Schedules an update of the claim's holder records, if it may have any.
     fn sync_record(&mut self, claim: &Arc<Claim>) {
         let recorded = claim.record.get().is_some() || self.core.settings.identify;
         if recorded && !claim.token.is_shared() {

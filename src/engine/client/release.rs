@@ -15,7 +15,8 @@ pub(crate) struct Release {
     pub(crate) claim: Arc<Claim>,
     /// Selects the timeout.
     pub(crate) ttl: Duration,
-    /// Whether the timeout starts only when a quorum is connected, as a new handle needs.
+    /// Whether the timeout starts only once a quorum is connected. A release by token may be the
+    /// first request of a handle that is still connecting.
     pub(crate) patient: bool,
     pub(crate) caller: oneshot::Sender<Report>,
 }
@@ -65,7 +66,8 @@ impl Run {
             .handle_answer(master, deletion.unwrap_or(Deletion::Failed));
     }
 
-    /// This includes what an earlier, cancelled or unconfirmed release has deleted.
+    /// Counts every master that has deleted the keys, also for an earlier release that was
+    /// cancelled or unconfirmed.
     fn count_deleted(&mut self) {
         let counted = self.round.tally().granted();
         for master in self.claim.deleted.get().without(counted).iter() {
@@ -89,6 +91,7 @@ impl Operation for Run {
     }
 
     fn poll(&mut self, cx: &mut Context, now: Moment) -> Option<Moment> {
+        // Without a caller there is nothing to report. The links repeat the deletes by themselves.
         self.caller.as_ref()?;
         self.count_deleted();
         if let Some(outcome) = self.round.outcome() {

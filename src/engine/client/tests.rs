@@ -324,6 +324,7 @@ fn a_delete_that_overtook_its_set_is_sent_again() {
     }
 }
 
+/// A client of replicated masters, whose pipelines end with a write and a `WAIT`.
 fn connected_groups(masters: usize) -> Fixture {
     let config = GroupConfig {
         replicas: Some(2),

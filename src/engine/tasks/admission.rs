@@ -1,5 +1,8 @@
 //! Drives the [`Admission`] state machine, which quarantines restarted masters (R25).
 //!
+//! A master's *admission* is the text `run_id since` from its *member* marker. It changes whenever
+//! the master may have lost data, so other records use it to name the data that they are about.
+//!
 //! Invariant: a verdict is always about the current socket. A new socket resets it before any
 //! request is accepted, and requests that depend on it are never replayed.
 
@@ -77,7 +80,7 @@ pub(crate) struct AdmissionDriver {
     wake: Notify,
 }
 
-/// The machine and what it has been told.
+/// The state machine, and the readings that it was given.
 pub(super) struct State {
     pub(super) machine: Admission,
     editor: MarkerEditor,
@@ -147,7 +150,8 @@ impl AdmissionDriver {
         self.state.borrow().admission(master)
     }
 
-    /// The same, only if the master may have lost counters before it.
+    /// The master's current admission, if it followed a possible loss of fencing counters. `None`
+    /// for one that was admitted as part of a new deployment.
     pub(super) fn readmission(&self, master: usize) -> Option<Arc<str>> {
         self.state.borrow().readmission(master)
     }
@@ -229,7 +233,8 @@ impl AdmissionDriver {
     /// Carries out one order, and returns the marker that results.
     async fn apply(&self, master: usize, generation: u64, order: Order) -> Result<Snapshot, Fault> {
         let state = &self.state;
-        // The steps of a new deployment do not depend on the time, and so save a round trip.
+        // The steps of a new deployment do not depend on the server's current time, so they reuse
+        // the latest reading and save a round trip.
         let undated = matches!(order.write, Write::Claim | Write::Commit)
             && !self.engine.group(master).can_fail_over()
             && state.borrow().witnessed[master].is_none();
@@ -252,6 +257,7 @@ impl AdmissionDriver {
             new = self.with_agreed_max_ttl(new, &witnessed).await?;
         }
         let is_current = || may_write && state.borrow().masters[master].generation == generation;
+        // A new marker's maximum TTL may be wrong if some master could not be compared with it.
         if let Some(marker) = new.observation().marker
             && is_current()
             && seen.live_marker().is_none()
@@ -260,6 +266,8 @@ impl AdmissionDriver {
         {
             self.note_if_unconfirmed(master, marker).await;
         }
+        // Nothing is written under the read-only policy, or for a cancelled order. If another
+        // client's write came first, its marker is read back.
         if !is_current() || self.write_marker(master, &old, &new).await? {
             return Ok(new);
         }
@@ -310,8 +318,10 @@ impl State {
     pub(super) fn voter(&self, master: usize) -> Voter {
         let fault = self.fault(master);
         Voter {
-            // As of time zero, so that a quarantine shows its end.
+            // Asking at time zero returns a quarantine with its end, which `Voter` compares with
+            // the clock.
             verdict: match self.machine.verdict(master, Moment::ZERO) {
+                // Its lineage record is not accessible, so failovers would go unnoticed.
                 Verdict::Counts if fault.is_some() => Verdict::Unwatched,
                 verdict => verdict,
             },

@@ -1,5 +1,8 @@
 //! Scans a master's fencing keys, and migrates them to bounded storage.
 //!
+//! In bounded storage, counters expire, and permanent *floors* keep the highest token of the names
+//! that hash to each. A *note* records that one counter was restored (see `restore.rs`).
+//!
 //! Every step of the migration preserves the invariants of `master::counters`, so it can be
 //! interrupted anywhere, repeated, and run beside clients.
 
@@ -63,15 +66,17 @@ impl Repairs {
 
     async fn bound(&self, master: usize) -> Result<(), Fault> {
         let (engine, settings) = (&self.engine, &self.engine.core.settings);
-        // Attempts that are under way still need their counters.
+        // Counters expire only after the maximum TTL, since attempts under way still need them.
         let ttl = settings.markers.config().longest_ttl;
         let run = async |mut script: redis::Cmd| {
             script.arg(ttl.as_millis().to_string());
             engine.query(master, script).await
         };
-        // Floors come first, so that no permanent counter appears behind the scan.
+        // Create the floors first, so that no permanent counter appears behind the scan. The script
+        // takes a counter for each floor; `floor_key(FLOORS)` never exists, and so counts as zero.
         let no_counters = (0..FLOORS).map(|_| floor_key(FLOORS));
         run(Script::Bound.eval(no_counters.chain((0..FLOORS).map(floor_key)))).await?;
+        // Notes are obsolete on a master that is known to have all its counters.
         let needs_notes = match self.admission.readmission(master) {
             Some(admission) => !self.is_repaired(master, &admission).await,
             None => self.admission.admission(master).is_none(),

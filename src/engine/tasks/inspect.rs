@@ -22,7 +22,7 @@ async fn gather(
     command: impl Fn(usize) -> Command,
 ) -> Vec<Result<Value, Fault>> {
     let deadline = clock::now().plus(timeout);
-    // `timeout` may be the last moments of a caller's wait, which say nothing about a socket.
+    // `timeout` may be only what is left of a caller's wait: too short to suspect a socket by.
     let mut replies = engine.send(masters, replay, timeout.max(MAX_TIMEOUT), command);
     let mut results = vec![Err(Fault::new(FaultKind::Timeout)); engine.quorum_config.masters];
     while let Some((master, result)) = replies.next(deadline).await {

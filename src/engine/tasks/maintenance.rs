@@ -152,7 +152,8 @@ impl Maintenance {
         if !changed.iter().all(Answer::is_granted) {
             return changed;
         }
-        // A master that restarted meanwhile can still get the old value from one that was not changed yet.
+        // Read all markers again: a master that restarted meanwhile may have been given the old
+        // value, copied from one that was not changed yet.
         let confirm = async |master| {
             if self.admission.read_marker(master, false).await?.max_ttl() == Some(max_ttl) {
                 return Ok(());
@@ -163,6 +164,7 @@ impl Maintenance {
         self.engine.on_each(all, confirm).await
     }
 
+    /// Applies `change` to the marker of each of `masters`, until its compare-and-set succeeds.
     async fn rewrite(
         &self,
         masters: Members,

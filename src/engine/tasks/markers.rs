@@ -1,4 +1,7 @@
 //! Reads and writes one master's restart marker.
+//!
+//! A failover changes a server's replication ID, but not its `run_id`. So a promoted server also
+//! stores its *lineage*: the replication ID that it had when the marker was written.
 
 use super::admission::AdmissionDriver;
 use crate::master::snapshot::Snapshot;
@@ -7,7 +10,8 @@ use crate::quorum::GroupEvidence;
 use futures_util::future::try_join;
 
 impl AdmissionDriver {
-    /// Reads the marker, with the `statistics` that can date a missing one.
+    /// Reads the marker. With `statistics`, also reads the `INFO` sections that show whether a
+    /// server without a marker may have been flushed.
     pub(super) async fn read_marker(
         &self,
         master: usize,
@@ -16,8 +20,9 @@ impl AdmissionDriver {
         if !self.engine.group(master).confirms() {
             return self.read_with_lineage(master, statistics).await;
         }
-        // A quarantine may start at the second reading's time, since the first one was confirmed
-        // before that, and a replication ID never comes back (R31).
+        // A replicated master is read twice (R31). Its replicas confirm the first reading before
+        // the second is taken, and a replication ID is never reused. So if the ID is unchanged, the
+        // server led its group before the second reading, and a quarantine may start at that time.
         let read = async {
             let first = self.read_with_lineage(master, false).await?;
             first.lineage_key.clone()?;
@@ -30,7 +35,8 @@ impl AdmissionDriver {
             same.then_some(second)
                 .ok_or_else(|| Fault::with_detail(FaultKind::Unconfirmed, detail))
         };
-        // Unlike an independent master, it must not vote unwatched.
+        // A plain server that forbids these commands votes without restart detection. A replicated
+        // master must not, so the fault is changed to one that keeps it out.
         read.await
             .map_err(|fault: Fault| match fault.is_unsupported() {
                 true => Fault::with_detail(
@@ -43,8 +49,9 @@ impl AdmissionDriver {
 
     async fn read_with_lineage(&self, master: usize, statistics: bool) -> Result<Snapshot, Fault> {
         let mut snapshot = self.read_with(master, None, statistics).await?;
-        // Other servers also change their replication ID, as when a backup tool attaches. In a group,
-        // a promoted replica that was never in sync forgets its promotion at that point.
+        // Not every server is checked, because a replication ID also changes harmlessly, as when a
+        // backup tool attaches as the first replica. A group always is: a promoted replica that was
+        // never in sync loses the trace of its promotion when its own first replica attaches.
         if snapshot.report.has_lineage || self.engine.group(master).confirms() {
             let prefix = &self.engine.core.settings.prefix;
             for key in self.engine.group(master).record_keys(LINEAGE_KEY, prefix) {
@@ -57,7 +64,7 @@ impl AdmissionDriver {
         Ok(snapshot)
     }
 
-    /// Reading through the script that writes shows whether a later write would be allowed.
+    /// Reads with the compare-and-set script, which also shows whether the ACL would allow a write.
     async fn read_with(
         &self,
         master: usize,
@@ -91,6 +98,7 @@ impl AdmissionDriver {
     ) -> Result<bool, Fault> {
         let lineage_key = old.lineage_key.as_ref().ok().and_then(Option::as_ref);
         let keys = self.keys(master, lineage_key);
+        // The expected marker, the new marker and, if there is a second key, the new lineage.
         let arguments = [&*old.stored[0], &new.stored[0], &new.stored[1]];
         let write = swap(&keys, &arguments[..=keys.len()]);
         Ok(swapped(&self.engine.query(master, write).await?)?.0)

@@ -1,7 +1,9 @@
 //! Gathers the evidence by which a client chooses or corrects the maximum TTL of a marker.
 //!
-//! An unconfirmed marker is noted in the master's repair record, which every released ACL allows
-//! and earlier releases read as a repair that has not begun.
+//! A marker is *unconfirmed* if its writer could not check its maximum TTL against another master;
+//! `quorum/admission/max_ttl.rs` has the rules. That fact is stored under the key of the master's
+//! repair record, because existing ACLs allow that key, and earlier releases read the note as a
+//! repair that has not begun.
 
 use super::admission::AdmissionDriver;
 use super::repair::{repair_keys, repair_reads};
@@ -54,8 +56,8 @@ impl AdmissionDriver {
         })
     }
 
-    /// Notes that `marker` is unconfirmed, unless some master confirms it. Without the note it merely
-    /// cannot be corrected.
+    /// Notes that `marker` is unconfirmed, unless some master confirms it. A failure is ignored: it
+    /// only means that a wrong maximum TTL is not corrected automatically.
     pub(super) async fn note_if_unconfirmed(&self, master: usize, marker: Marker) {
         let confirms = |(_, evidence): &(_, TtlEvidence)| {
             evidence.confirmed_max_ttl() == Some(marker.longest_ttl)
@@ -95,7 +97,7 @@ impl AdmissionDriver {
     }
 }
 
-/// The note names the maximum TTL, so that changing or correcting that voids it.
+/// The text of the note. It includes the maximum TTL, so it no longer matches once that is changed.
 fn unconfirmed(marker: Marker) -> String {
     let (since, max_ttl) = (marker.since.as_millis(), marker.longest_ttl.as_millis());
     format!("{} {since};unconfirmed {max_ttl}", marker.run_id)

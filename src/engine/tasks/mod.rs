@@ -82,7 +82,8 @@ impl Tasks {
         tasks
     }
 
-    /// Begins a fenced attempt once its counters are restored. Usually they are, and it needs no task.
+    /// Begins a fenced attempt once its counters are restored. Usually none is lost, so the future
+    /// completes on its first poll and no task is spawned.
     pub(super) fn restore(self: &Rc<Self>, acquire: Acquire, now: Moment) {
         let tasks = Rc::clone(self);
         let mut restore = Box::pin(async move {

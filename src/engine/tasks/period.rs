@@ -24,7 +24,8 @@ pub(super) async fn period_round(
 ) -> Results {
     let was_settled = engine.links().is_settled();
     let results = ask_period(engine, key, start, check).await;
-    // A second claim would find the first one's record.
+    // If masters were still connecting, ask once more. A claim cannot be repeated: it would find
+    // its own record and take the period for done.
     if was_settled || check.step() == PeriodStep::Claim || is_decided(check, &results) {
         return results;
     }
@@ -40,7 +41,8 @@ async fn ask_period(
 ) -> Results {
     let (core, reads) = (&engine.core, check.step() == PeriodStep::Read);
     let (memberships, timeout) = (core.memberships(), core.timeout());
-    // The memberships describe the present sockets, and only a plain write does without them.
+    // A new socket may lead to a restarted server, for which `memberships` is out of date. Only a
+    // plain write, which does not depend on them, may be replayed there.
     let replay = match check.step() {
         PeriodStep::Write => Replay::Always,
         PeriodStep::Read | PeriodStep::Claim => Replay::Never,

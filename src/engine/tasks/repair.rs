@@ -1,7 +1,8 @@
 //! Repairs a master that lost its fencing counters, by copying all of them from the others.
 //!
 //! A record on that master holds the progress, so any client can continue where another stopped.
-//! A user who may read only the counters of its own prefix repairs those, under a record of its own.
+//! An ACL user who may read only the counters of its own prefix repairs those, under a separate
+//! record. An *admission* identifies a master's data since its last loss (see `admission.rs`).
 //!
 //! Invariants:
 //! 1. A record names the target's admission and each source's, so a further data loss voids it.
@@ -42,7 +43,7 @@ enum Scope {
 pub(super) struct Repairs {
     pub(super) engine: Rc<Engine>,
     pub(super) admission: Rc<AdmissionDriver>,
-    /// The admission for which each master is known to be repaired.
+    /// For each master that is known to be repaired, its admission at that time.
     complete: RefCell<BTreeMap<usize, Arc<str>>>,
     enabled: Cell<bool>,
     pub(super) running: Cell<bool>,
@@ -68,7 +69,7 @@ impl Repairs {
         }
     }
 
-    /// Takes the replies to [`repair_reads`], and returns which scopes are complete.
+    /// Takes the replies to [`repair_reads`], and returns whether each [`Scope`] is complete.
     pub(super) fn handle_records(
         &self,
         master: usize,
@@ -152,8 +153,8 @@ impl Repairs {
         if all.len() == 1 || !repaired.iter().all(Answer::is_granted) {
             return repaired;
         }
-        // After a change of the list, a token may be on fewer masters than a quorum. No record shows
-        // that, and any quorum has it.
+        // After a change of the master list, a token may be on fewer masters than a quorum, and no
+        // record shows that. Any quorum still includes one of them, so copy from the first quorum.
         let copy_to_all = async |source| match source < self.engine.quorum_config.quorum() {
             true => match self.copy_to_all(source, self.widest_scope()).await {
                 Err(fault) if fault.kind() == FaultKind::NoPermission => {
@@ -228,6 +229,7 @@ impl Repairs {
             return check_voter().map(|()| true);
         }
         let copy = async |scope| {
+            // A source that is intact for all names is also intact for the narrower scope.
             let usable = |(master, source): (usize, &Option<Source>)| {
                 let source = source.as_ref().filter(|_| master != target)?;
                 (accept_loss || source.intact[..=scope as usize].contains(&true))
@@ -275,7 +277,7 @@ impl Repairs {
 
 struct Source {
     id: Arc<str>,
-    /// Whether it has all counters, for each scope.
+    /// Whether it has all counters, indexed by [`Scope`].
     intact: [bool; 2],
 }
 
@@ -327,6 +329,8 @@ impl Transfer<'_> {
         Ok(self.repairs.admission.admission(self.target).as_ref() == Some(self.admission))
     }
 
+    /// Compare-and-set of the target's record; `arguments` is `[expected, new]`, or empty to read.
+    /// Returns whether it wrote, and the record afterwards.
     async fn swap_record(&self, arguments: &[&[u8]]) -> Result<(bool, Vec<u8>), Fault> {
         let engine = &self.repairs.engine;
         let key = &repair_keys(&engine.core, self.target)[self.scope as usize];

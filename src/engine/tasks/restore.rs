@@ -1,7 +1,9 @@
 //! Restores the fencing counters of restarted masters before their grants count again (R25).
 //!
 //! Until a master is [repaired](super::repair), this happens per resource, when a fenced attempt
-//! needs it. A restoration that is certain leaves a note on the master, so that other clients can trust the counter too.
+//! needs it. Unless tokens may repeat, a restoration leaves a *note* on the master: a key that
+//! holds the master's admission (see `admission.rs`), so that other clients can trust the counter
+//! too.
 //!
 //! Invariants:
 //! 1. Only masters whose quarantine is over are restored, so every attempt from before the data
@@ -143,7 +145,7 @@ impl Run<'_> {
         self.restorer.admission.readmission(master) == self.admissions[master]
     }
 
-    /// Whether this master's tokens may repeat, or `None` if it still needs restoring.
+    /// `None` if this master's counters still need restoring; otherwise whether tokens may repeat.
     fn cached(&self, master: usize) -> Option<bool> {
         let Some(admission) = &self.restorer.repairs.unrepaired(master) else {
             return Some(false);
@@ -203,6 +205,8 @@ impl Run<'_> {
             if !trusted.contains(master)
                 && let Some(admission) = &self.admissions[master]
             {
+                // The replies are the counters, any floors, one note per key, and two repair
+                // records.
                 let records = values.split_off(values.len().saturating_sub(2));
                 let notes = values.split_off(values.len().saturating_sub(self.keys.len()));
                 let scopes = restorer.repairs.handle_records(master, admission, &records);

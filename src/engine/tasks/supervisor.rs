@@ -64,6 +64,7 @@ impl Supervisor {
         let (engine, master) = (&self.engine, self.master);
         let (mut failures, mut flaps) = (0_u32, 0_u32);
         let mut replacement = None;
+        // Before this moment, an error that suggests the wrong server does not replace the socket.
         let mut retire_from = Moment::ZERO;
         loop {
             let socket = match self.establish(replacement.take()).await {
@@ -72,6 +73,8 @@ impl Supervisor {
                     failures = failures.saturating_add(1);
                     let pause = backoff(failures, &fault);
                     self.set_status(master, Status::Down(fault));
+                    // If it was refused as a duplicate of another master, retry as soon as that
+                    // ends.
                     let has_twin = || engine.links().duplicate_of(master).is_some();
                     let had_twin = has_twin();
                     let done = || had_twin && !has_twin();
@@ -118,6 +121,7 @@ impl Supervisor {
             return;
         };
         self.engine.spawn(async move |engine| {
+            // Any command will do: its reply proves that the SETs before it have run.
             let barrier = ask(&[b"GET", &engine.group(master).marker_key()]);
             let arrived = socket.connected.connection.send_packed_command(&barrier);
             if let Some(Ok(_)) = until(clock::now().plus(ttl), arrived).await {
@@ -173,7 +177,8 @@ impl Supervisor {
         if engine.links()[twin].is_up() {
             self.set_status(twin, Status::Down(same_as(master)));
         }
-        // This fails everything but deletes, which may never get another socket.
+        // This fails all requests but deletes. Send those now, as there may never be another
+        // socket.
         self.set_status(master, Status::Down(same_as(twin)));
         while let Some(deletes) = self.poll_batch()
             && let Some(Ok(values)) = until(engine.connect_deadline(), socket.write(deletes)).await

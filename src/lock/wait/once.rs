@@ -24,6 +24,7 @@ impl Acquisition<'_> {
         }
     }
 
+    /// After a refusal, retries for as long as `SplitRetry` asks for it or a new voter may help.
     async fn resolve(&mut self, mut refusal: Box<Refusal>) -> Result<Arc<LockState>, Error> {
         let (mut split, mut retried) = (SplitRetry::default(), false);
         let mut census = Census::new(self.core.settings.quorum_config.masters);

@@ -1,4 +1,5 @@
-//! A request that waits: it carries out the decisions of a [`Waiter`], and owns what that holds.
+//! A request that waits. It carries out the decisions of a [`Waiter`], and owns the queue places,
+//! the subscription and the writer marks that those call for.
 
 use super::super::readers::WriterMarks;
 use super::{Acquisition, conflicting_keys};
@@ -16,7 +17,7 @@ struct Queued<'a, 'b> {
     acquisition: &'b mut Acquisition<'a>,
     waiter: Waiter,
     began: Moment,
-    /// Dropped first, so that the next waiter is not refused by them.
+    /// Dropped first, so that the marks do not refuse the next waiter.
     marks: WriterMarks<'a>,
     /// Dropped before `entry`, because the next local waiter joins under the same id.
     ticket: Option<Ticket<'a>>,
@@ -66,7 +67,8 @@ impl Queued<'_, '_> {
     async fn run(&mut self) -> Result<Option<Arc<LockState>>, Error> {
         while !self.entry.is_head() {
             Box::pin(self.sleep_until(self.waiter.deadline())).await?;
-            // Also for a new head: waiters that expire together must not each make an attempt.
+            // This applies even to a waiter that has just become the head. Otherwise waiters with
+            // the same deadline would each make an attempt in turn.
             if clock::now() >= self.waiter.deadline() {
                 return Ok(None);
             }
@@ -246,6 +248,8 @@ impl Queued<'_, '_> {
 
 impl Drop for Queued<'_, '_> {
     fn drop(&mut self) {
+        // Under contention the next releases concern other handles, so do not let the subscription
+        // linger.
         if self.ticket.is_some() {
             self.stop_listening();
         }

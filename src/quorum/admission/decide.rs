@@ -1,6 +1,7 @@
 //! Chooses the next marker operation for each master (R25).
 //!
-//! These functions are pure; `mod.rs` stores the readings and the in-flight requests.
+//! These functions are pure; `mod.rs` stores the readings and the in-flight requests. *seen*,
+//! *fresh* and *member* are the [states of a marker](super::MarkerState).
 
 use super::{Admission, InvalidMarker, Known, RestartPolicy, Rules, View, Write};
 use crate::quorum::Moment;
@@ -58,7 +59,8 @@ impl<R: Rules> Admission<R> {
         }
     }
 
-    /// The maximum TTL of other markers, if at least half of them disagree with this client's.
+    /// The conflicting maximum TTL, if the markers that disagree with this client's are at least as
+    /// many as the members that agree.
     pub(super) fn disputed_ttl(&self) -> Option<InvalidMarker> {
         let (mut agreeing, mut disagreeing, mut other) = (0, 0, None);
         for master in &self.masters {
@@ -126,6 +128,7 @@ impl<R: Rules> Admission<R> {
         ready.count() >= self.config.quorum()
     }
 
+    /// Whether some *seen* marker has outlasted the quarantine period.
     fn has_aged_seen(&self, now: Moment) -> bool {
         self.masters.iter().any(|master| match master.view.known {
             Known::Seen(due) => now >= due,

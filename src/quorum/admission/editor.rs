@@ -32,7 +32,7 @@ pub struct Observation {
 /// What a primary's statistics show about its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct GroupEvidence {
-    /// A replica has come to it with the history of another primary.
+    /// It has refused a partial resynchronization, so a replica may have followed another primary.
     pub(crate) has_foreign_replica: bool,
 }
 
@@ -108,6 +108,7 @@ impl<R: Rules> MarkerEditor<R> {
             return None;
         }
         if R::LINEAGE && seen.lineage_changed {
+            // No process has this ID, so the machine treats the failover as a restart.
             marker.run_id = "demoted".parse().ok()?;
         }
         marker.longest_ttl = self.config.longest_ttl;
@@ -123,10 +124,11 @@ impl<R: Rules> MarkerEditor<R> {
         seen.marker.filter(|_| admits)
     }
 
-    /// Weighs `seen` against the latest observations of the `others`, before an [`edit`](Self::edit).
+    /// Clears [`never_deleted`](Observation::never_deleted) in `seen` if one of the `others` may
+    /// hold a lock, so that an [`edit`](Self::edit) does not trust the server's uptime.
     ///
-    /// An empty server may have taken over its address only now, whatever its uptime. A lock that its
-    /// predecessor voted for would still have a key on another master.
+    /// An empty server may have taken over its address only now, whatever its uptime. That matters
+    /// only if its predecessor voted for a lock, which would still have a key on another master.
     pub fn corroborate(
         &self,
         mut seen: Observation,
@@ -200,8 +202,9 @@ impl<R: Rules> MarkerEditor<R> {
     }
 }
 
-/// Whether a master that was admitted by `before` can rightly store `marker` later. Anything else
-/// was written by a client that mistook it for a new server.
+/// Whether `marker` is a legitimate successor of the membership `before`: the same admission, or
+/// one that records a possible data loss. Anything else was written by a client that mistook the
+/// master for a new server.
 fn may_follow(marker: &Marker, before: &Marker) -> bool {
     let unchanged = (marker.run_id, marker.since) == (before.run_id, before.since);
     marker.state == MarkerState::Member && (unchanged || marker.since != ServerTime::ZERO)

@@ -1,11 +1,13 @@
 //! Decides which maximum TTL is the deployment's, when markers may disagree.
 //!
-//! Markers rank as evidence. That of a running process outranks one from an earlier process, which
-//! may come from an old snapshot. An *unconfirmed* one ranks lowest: its client found no confirmed
-//! marker while some master was away, and so could not check its own setting.
+//! When markers disagree, the more reliable one wins. A *live* marker, written for the running
+//! process, outranks one from an earlier process, which may come from an old snapshot. An
+//! *unconfirmed* marker ranks lowest: its writer found no confirmed marker while some master was
+//! unreachable, and so could not check its own setting.
 //!
 //! Invariant: once every marker has been changed to a new maximum TTL, no client that accepts both
-//! values writes the old one, provided that it reads the others after connecting to its target.
+//! values writes the old one, provided that it reads the other masters after connecting to the one
+//! that it writes to.
 
 use super::{Admission, Known, Marker, MarkerEditor, MarkerState, Observation, Rules};
 use std::time::Duration;

@@ -7,6 +7,11 @@
 //!
 //! Only new attempts are restricted. Extensions, deletes, denials and existing grants are not.
 //!
+//! A marker is in one of three [states](MarkerState). *member*: admitted, and votes once its
+//! quarantine is over. *fresh*: claimed for a new deployment, and becomes a member without a
+//! quarantine. *seen*: its history is unknown, so it can become a member only by outlasting the
+//! quarantine period. `docs/restarts.md` describes the protocol.
+//!
 //! # Calling order
 //! 1. [`Admission::new`].
 //! 2. [`handle_connected`](Admission::handle_connected) as soon as a connection opens, *before*
@@ -72,7 +77,7 @@ pub enum Verdict {
     },
     /// It is not connected.
     Away,
-    /// Its marker is unusable, which an operator must fix.
+    /// Its marker is invalid or has another maximum TTL, which an operator must fix.
     Spoilt(InvalidMarker),
 }
 

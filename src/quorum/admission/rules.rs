@@ -21,11 +21,11 @@ pub trait Rules: Copy + Debug {
     const FRESH_BY_ALL: bool = true;
     /// A promoted replica's age counts from when it is first seen, regardless of its uptime.
     const PROMOTED_IS_YOUNG: bool = true;
-    /// So does the age of a process without a marker that may have been flushed.
+    /// The uptime is ignored for a process without a marker that may have been flushed.
     const FLUSHED_IS_YOUNG: bool = true;
-    /// And that of a process without a marker, while another master may have a lock.
+    /// The uptime is ignored for a process without a marker while another master may have a lock.
     const REPLACED_IS_YOUNG: bool = true;
-    /// Otherwise a quarantine counts from the start of the process.
+    /// Where the uptime is trusted, a quarantine counts from the start of the process.
     const QUARANTINE_FROM_START: bool = true;
     /// A marker from before a server's latest promotion does not admit it.
     const LINEAGE: bool = true;

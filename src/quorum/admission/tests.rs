@@ -8,6 +8,7 @@ mod answers;
 use super::super::Drift;
 use super::*;
 
+/// The maximum TTL.
 const T: Duration = Duration::from_secs(60);
 /// T and the default drift, 1 % and 2 ms.
 const QUARANTINE: Duration = Duration::from_millis(60_602);
@@ -22,7 +23,8 @@ fn config(masters: usize, policy: RestartPolicy) -> AdmissionConfig {
     }
 }
 
-/// A server that has been up for ten seconds.
+/// A server that has been up for ten seconds. In these tests, the `run_id` of the running process
+/// is "now", and that of its predecessor is "before".
 fn facts(run_id: &str) -> ServerFacts {
     ServerFacts {
         run_id: run_id.parse().unwrap(),
@@ -82,7 +84,7 @@ impl Fixture {
                     self.answer(master, &order, now);
                     asked = true;
                     requests += 1;
-                    assert!(requests < 100, "it asks without end");
+                    assert!(requests < 100, "the machine never stops sending requests");
                 }
             }
         }
@@ -308,7 +310,7 @@ fn a_marker_timestamp_in_the_future_is_clamped_to_now() {
     );
 }
 
-/// It votes at once under any maximum TTL, but its counters remain suspect.
+/// The master votes at once under any maximum TTL, but its counters remain suspect.
 #[test]
 fn a_manual_admission_does_not_vouch_for_fencing_counters() {
     let server = facts("now");

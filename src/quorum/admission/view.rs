@@ -26,17 +26,17 @@ pub enum Known {
     Unread,
     /// INFO, TIME, scripts or the marker are forbidden there: admission is off for it.
     Unreadable,
-    /// The marker is unusable.
+    /// The marker is invalid or has another maximum TTL.
     Spoilt(InvalidMarker),
     /// No marker, or one from an earlier process that was never admitted.
     Missing,
-    /// *seen*: old enough to be admitted at this moment; [`Moment::ZERO`] if it already was.
+    /// A *seen* marker, which can be admitted from this moment on; [`Moment::ZERO`] if already.
     Seen(Moment),
-    /// *fresh*, to be committed.
+    /// A *fresh* marker: claimed for a new deployment, and not yet committed.
     Fresh,
-    /// A *member* before its restart.
+    /// A *member* marker of an earlier process: the master has restarted since its admission.
     Inherited,
-    /// *member*: may vote from this moment on; [`Moment::ZERO`] if it already could.
+    /// A *member* marker: the master may vote from this moment on; [`Moment::ZERO`] if already.
     Member(Moment),
 }
 

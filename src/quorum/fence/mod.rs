@@ -1,5 +1,9 @@
 //! Fencing tokens: how they are issued, and how a resource rejects stale ones.
 //!
+//! Each master keeps a counter per resource, which a grant increments. The token is the highest
+//! counter in the granting quorum. A second round *raises* the lower counters of that quorum to it,
+//! and a background raise, or *spread*, then does the same on the other masters.
+//!
 //! The Lua scripts are in `master`. [`Stored`] models them for the model checker.
 //!
 //! Invariants:

@@ -7,7 +7,9 @@ use super::super::quorum_of;
 
 /// How far one source has been copied.
 ///
-/// Floors come last: a counter that expires before the scan reaches it is in its floor by then.
+/// In bounded storage, counters expire, and a *floor* keeps the highest token of a group of names.
+/// Floors are copied last: a counter that expires before the scan reaches it is in its floor by
+/// then.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum CopyStage {
     /// The counters are next, from this `SCAN` cursor.

@@ -11,9 +11,9 @@ use super::{Fence, RepairStep};
 /// One master's counter for one resource, and whether it is intact.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CounterReading {
-    /// The master never lost it, or it was restored since.
+    /// Intact: the master never lost the counter, or it was restored since.
     Whole(Option<Fence>),
-    /// The master lost its data, and the counter has not been restored.
+    /// Lost: the master lost its data, and the counter has not been restored.
     Forgot(Option<Fence>),
 }
 
@@ -91,6 +91,7 @@ mod tests {
     use CounterReading::{Forgot, Whole};
     use RestoreStep::{MayRepeat, Raise, Wait};
 
+    /// Each reading is `(is_intact, counter)`, or `None` for a master that has not replied.
     fn check(readings: &[Option<(bool, u64)>], expected: RestoreStep) {
         let mut restoration = Restoration::new(readings.len());
         for (master, reading) in readings.iter().enumerate() {

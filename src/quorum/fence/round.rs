@@ -42,15 +42,19 @@ pub struct FencedRound<R: FenceRules = AllFenceRules> {
     /// Each grant's counters, including late grants that are too low. Sorted by master, so that the
     /// state does not depend on arrival order.
     grants: Vec<(usize, Vec<Fence>)>,
-    /// The maximum of each resource; empty until a quorum has granted.
+    /// The fencing token of each resource: its highest counter. Empty until a quorum has granted.
     fences: Vec<Fence>,
     /// When the second round times out, once it has begun.
     raise_by: Moment,
-    /// Masters that have to be raised before the numbers are valid.
+    /// Masters that have to be raised before the tokens are valid.
     low: Members,
     raise_sent: Members,
+    /// Masters that count towards the second round's quorum: they granted the tokens or were
+    /// raised.
     accepted: Members,
+    /// Masters that rejected the raise.
     refused: Members,
+    /// Masters that gave no usable answer to the raise.
     failed: Members,
     /// Masters on which this attempt moved every counter to its token; the basis of durability.
     durable_on: Members,

@@ -9,7 +9,7 @@ use std::fmt::Debug;
 pub trait FenceRules: Clone + Debug + 'static {
     /// Only masters whose grant was used in the maximum are raised and counted.
     const RAISE_ONLY_USED: bool;
-    /// A master accepts a number only where its counter is below it.
+    /// A master accepts a raise only if its counter is below the token.
     const COMPARE_COUNTER: bool;
     /// A master accepts a raise only from the client that holds the key there.
     const COMPARE_LOCK: bool;

@@ -7,7 +7,7 @@ use super::{Fence, FenceRules};
 /// One resource's lock and fencing counter on one master.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Stored<T> {
-    /// The token under the resource's key.
+    /// The owner token under the resource's key.
     pub holder: Option<T>,
     /// The fencing counter, if it exists.
     pub counter: Option<Fence>,

@@ -29,7 +29,7 @@ impl Found {
 /// How long a read waits for its replies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReadTimeout {
-    /// A usual round.
+    /// The usual duration of an attempt.
     Brief,
     /// The per-master timeout, in case the answer of a distant master decides.
     Full,
@@ -41,7 +41,7 @@ pub(crate) enum ReadTimeout {
 /// that denied, and then for those that [`poll`](Self::poll) asks for until it returns `None`.
 pub(crate) struct Census {
     found: Vec<Found>,
-    /// The latest read after that of the masters that denied.
+    /// The timeout of the latest read that `poll` asked for; `None` before the first.
     read: Option<ReadTimeout>,
     /// The masters that have used up a full timeout, and are not waited for again.
     silent: Members,

@@ -11,7 +11,8 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// If so, a waiter ahead proves no conflict, and one that succeeds may leave room for more.
+    /// With several holders, a waiter ahead in the queue does not prove that the lock is
+    /// unavailable, and one that succeeds may leave room for more.
     pub(crate) fn has_several_holders(self) -> bool {
         self != Self::Exclusive
     }
@@ -22,7 +23,8 @@ impl Kind {
         self == Self::Shared
     }
 
-    /// Whether a waiting writer's mark keeps it out. The other kinds write such marks.
+    /// Whether it is refused while a writer waits for the lock. The other kinds announce that they
+    /// are waiting with a *writer mark* on the masters.
     pub(crate) fn yields_to_writers(self) -> bool {
         self == Self::Shared
     }

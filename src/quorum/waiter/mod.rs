@@ -1,6 +1,8 @@
 //! The decisions of one caller's wait for a lock of any kind (R11, R12, R14).
 //!
-//! [`Waiter`] composes [`Waiting`], which times the attempts, with the queues and the writer marks.
+//! [`Waiter`] composes [`Waiting`], which times the attempts, with two queues and the *writer
+//! marks*, by which a waiting writer keeps new readers out. The handle's own queue orders its
+//! tasks; the task at its head may also join the queue on the masters, which orders handles.
 //!
 //! # Calling order
 //! 1. [`begin`](Waiter::begin), and [`handle_local_holder`](Waiter::handle_local_holder) if that applies at
@@ -30,7 +32,7 @@ use std::time::Duration;
 /// Where a waiter stands in the queue that handles share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Position {
-    /// The first request is unanswered.
+    /// The request to join is unanswered.
     Joining,
     /// Others are ahead in the queue on this master.
     Behind(usize),
@@ -48,9 +50,10 @@ pub(crate) enum WaiterEvent {
     Unsubscribed(usize),
     /// This master published a release, of the token with this hash.
     Released(usize, u64),
-    /// The queue that the handle follows has answered.
+    /// The queue on the [followed](QueueMasters::followed) master has answered.
     Queued(Position),
-    /// The queue on the key's slow home has answered.
+    /// The queue on the key's [home](QueueMasters::home) master, which is too slow to be followed,
+    /// has answered.
     QueuedAtHome(Position),
     /// This handle released the lock, and the deletes are queued.
     ReleasedLocally,
@@ -107,11 +110,11 @@ pub(crate) struct Waiter {
     probing: bool,
     fanout: Fanout,
     position: Position,
-    /// Other clients are in the way, as far as is known, and nothing else is.
+    /// As far as is known, only other clients keep it from the lock, and not failed masters.
     competes: bool,
     /// No master was asked, because this handle holds the lock.
     behind_own: bool,
-    /// A permanent error was already put down to a replaced socket.
+    /// A permanent error was already retried once, because a socket had been replaced.
     reconnected: bool,
     /// The latest attempt ended without the votes of slow masters, which may be needed after all.
     skipped_slow: bool,
@@ -202,7 +205,8 @@ impl Waiter {
         }
     }
 
-    /// Derives from what is in the way when the lock will expire and, for `one_key`, who holds it.
+    /// Estimates from the conflicting keys when the lock will expire. If the waiter watches only
+    /// `one_key`, also notes who holds it.
     pub(crate) fn handle_conflicts(
         &mut self,
         refused: &Refused,
@@ -234,6 +238,7 @@ impl Waiter {
     pub(crate) fn schedule(&mut self, refused: &Refused, now: Moment, draw: u64) -> bool {
         if let Some(quorum_at) = refused.quorum_at {
             self.waiting
+                // The rotation gives this jitter other random bits than the backoff's.
                 .handle_quarantined_until(quorum_at, draw.rotate_left(32));
         }
         self.waiting.handle_attempt_duration(refused.round_time);
@@ -278,7 +283,8 @@ impl Waiter {
         self.waiting.wants_subscription()
     }
 
-    /// Whether to keep new readers out. Not from behind, because readers may be ahead in the queue.
+    /// Whether to keep new readers out. A waiter that is behind others does not, since they may be
+    /// readers.
     pub(crate) fn wants_marks(&self) -> bool {
         self.competes && self.is_next()
     }

@@ -5,8 +5,8 @@
 //! queues on the next masters, and follows the first of them that is not.
 //!
 //! Invariants:
-//! 1. Every handle queues at home, and whoever is first there goes. So queues that disagree on the
-//!    order cannot block each other.
+//! 1. Every handle joins the home queue, and the first there makes its attempt whatever its other
+//!    queues say. So queues that disagree on the order cannot block each other.
 //! 2. A handle that is far from a quorum cannot tell which master the others follow. It queues on all
 //!    candidates, so that they do not overtake it.
 
@@ -64,9 +64,11 @@ pub(crate) fn slow_masters(usable: Members, latencies: &[Duration]) -> Members {
 /// Where a handle queues for one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct QueueMasters {
+    /// The master whose queue every handle joins.
     pub(crate) home: usize,
     /// The master whose answer says where the handle stands.
     pub(crate) followed: usize,
+    /// All masters on which the handle queues.
     pub(crate) all: Members,
 }
 
@@ -78,6 +80,7 @@ impl QueueMasters {
         let order = (home..masters)
             .chain(0..home)
             .filter(|master| usable.contains(*master));
+        // At most `masters - quorum` are slow, so one of this many is not.
         let candidates = || order.clone().take(masters + 1 - quorum);
         let slow = slow_masters(usable, latencies);
         let followed = candidates()

@@ -1,4 +1,7 @@
 //! Unit tests of one caller's wait, in virtual time.
+//!
+//! The last argument of `handle_refusal` and `handle_hint` is the random draw: 0 gives the shortest
+//! pause, and `u64::MAX` the longest.
 
 mod contention;
 mod silence;
@@ -30,7 +33,7 @@ fn subscribed() -> Waiting {
     assert_eq!(
         waiting.poll_next(),
         Next::PauseUntil(at(1)),
-        "once more after it"
+        "a new subscription triggers an attempt"
     );
     waiting.begin_try(at(1));
     waiting.handle_refusal(at(1), u64::MAX);
@@ -75,7 +78,7 @@ fn retries_as_soon_as_the_quarantine_ends() {
     waiting.handle_quarantined_until(at(1_000), 0);
     waiting.handle_refusal(at(10), u64::MAX);
     for refusals in 0..6 {
-        assert!(refusals < 5, "the pause never came to lie beyond the end");
+        assert!(refusals < 5, "the backoff never outgrew the quarantine");
         let Next::PauseUntil(next) = waiting.poll_next() else {
             panic!("a wait without end gave up");
         };

@@ -1,4 +1,6 @@
 //! Copies one master's fencing counters and floors to others, page by page. It only ever raises them.
+//!
+//! `master::counters` explains floors.
 
 use super::{Repairs, Scope};
 use crate::master::counters::{FLOORS, floor_key, parse_counter, raise_floors};
@@ -35,6 +37,7 @@ impl Copier<'_> {
         let reads = counters.flat_map(|key| entry::read(&key));
         let replies = self.read(reads.collect()).await?;
         let mut values = Vec::new();
+        // Each counter has two replies: to GET and to PTTL.
         for (index, reply) in replies.chunks_exact(2).enumerate() {
             let name = |fault: Fault| {
                 let (key, master) = (counter_of(&page.locks[index]), source + 1);
@@ -42,7 +45,7 @@ impl Copier<'_> {
                 fault.explained(&format!("set or delete {key} on master {master}"))
             };
             let value = parse_counter(&reply[0]).map_err(name)?.and_then(Fence::new);
-            // A counter that expires is covered by its floor.
+            // Copy only permanent counters (PTTL is -1). One that expires is covered by its floor.
             if into_result(Some(reply[1].clone()))? == Value::Int(-1) {
                 values.extend(value.map(|value| (index, value)));
             }
@@ -54,7 +57,7 @@ impl Copier<'_> {
     }
 
     async fn copy_floors(&self) -> Result<(), Fault> {
-        // Without access to floors, the scan has failed if there are any.
+        // If the source had floors that we may not access, the scan would have failed.
         if !self.repairs.engine.links()[self.source].floors {
             return Ok(());
         }
@@ -68,6 +71,7 @@ impl Copier<'_> {
         self.write(|_| raise_floors(&floors)).await
     }
 
+    /// Runs `commands` on the source. Fails if it may have lost data since the copy began.
     async fn read(&self, mut commands: Vec<Cmd>) -> Result<Vec<Value>, Fault> {
         let (repairs, source) = (self.repairs, self.source);
         let check = repairs.admission.continuity_check(source);

@@ -1,6 +1,7 @@
 //! Collects the masters' fencing counters and plans the restoration of lost ones.
 //!
-//! It does no I/O; `quorum::Restoration` decides the values.
+//! It does no I/O; `quorum::Restoration` decides the values. The parent module explains notes, and
+//! `master::counters` floors.
 
 use crate::master::counters::{floor_of, parse_counter, raise_floors};
 use crate::master::{Keys, parse, restore, spread};

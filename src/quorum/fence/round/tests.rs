@@ -53,6 +53,7 @@ fn round() -> FencedRound {
     begun(3, 1, members([0, 1, 2]), None)
 }
 
+/// A grant that is valid until `valid_ms`. For one second, that is 988: the TTL minus the drift.
 fn granted(valid_ms: u64) -> Option<AcquireOutcome> {
     Some(AcquireOutcome::Granted {
         valid_until: at(valid_ms),
@@ -183,7 +184,7 @@ fn a_master_that_may_not_count_is_undone_and_never_raised() {
     assert_eq!(round.fences(), Some(&fences(&[4])[..]));
     assert!(
         round.to_roll_back().contains(2),
-        "its key is ours to take away"
+        "its key must still be rolled back"
     );
     assert!(round.due_spreads(at(900)).is_empty());
     assert_eq!(round.durability(), Some(0));
@@ -273,7 +274,7 @@ fn a_late_grant_of_the_same_number_makes_it_durable_without_a_command() {
     assert_eq!(round.durability(), Some(0));
     assert!(
         round.due_spreads(at(2)).is_empty(),
-        "its own vote may still bring it"
+        "its own grant may still reach the token"
     );
     round.handle_grant(2, &fences(&[4]), at(3));
     assert_eq!(round.durability(), Some(1));
@@ -338,7 +339,7 @@ fn a_silent_master_is_spread_to_when_the_first_rounds_time_is_over() {
     assert_eq!(round.spread_for(2), [(0, fence(4)), (1, fence(1))]);
 }
 
-/// Holders + quorum − N − 1, for every number of masters and holders.
+/// `holders + quorum − N − 1`, where `holders` counts the masters that store the token.
 #[test]
 fn durability_grows_with_the_masters_that_store_the_token() {
     for (masters, holders, expected) in [

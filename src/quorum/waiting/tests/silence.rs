@@ -19,7 +19,7 @@ fn refuse(waiting: &mut Waiting, now: &mut Moment, times: usize, holders: &[u64]
         last = wake.since(*now);
         *now = wake;
     }
-    assert_eq!(holders.next(), None, "it did not look as often");
+    assert_eq!(holders.next(), None, "too few samples were taken");
     last
 }
 
@@ -76,6 +76,6 @@ fn an_unanswered_read_keeps_the_earlier_expiry_hint() {
         };
         now = wake;
     }
-    assert_eq!(hints.next(), None, "it did not look as often");
+    assert_eq!(hints.next(), None, "too few hints were requested");
     assert!(now.since(expires) < ms(10), "it tries late: {now:?}");
 }
