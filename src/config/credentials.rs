@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// When a call is cancelled, so that one lost request does not prevent all later ones.
+/// A call is cancelled after this time, so that a hung one does not prevent all later ones.
 const PROVIDER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What a connection logs in with; see [`Builder::credentials`](crate::Builder::credentials).
@@ -154,10 +154,11 @@ impl CredentialsCache {
         info: &ConnectionInfo,
     ) -> Self {
         let latest = Some(Credentials::of(info)).filter(|given| given.password.is_some());
-        Self::at(provider, index, address, latest)
+        Self::with_latest(provider, index, address, latest)
     }
 
-    pub(crate) fn at(
+    /// Starts out with `latest`, which is tried if the provider is slow or fails.
+    pub(crate) fn with_latest(
         provider: Provider,
         index: usize,
         address: String,

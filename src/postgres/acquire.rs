@@ -21,8 +21,9 @@ use tokio::time::{sleep, timeout};
 
 /// Longer TTLs are reduced to this, which keeps TCP keepalive settings within system limits.
 const MAX_TTL: Duration = Duration::from_secs(3_600);
-/// One statement waits as long as the whole wait has lasted, within these bounds. Its snapshot
-/// blocks `VACUUM` and `CREATE INDEX CONCURRENTLY`, but ending it forfeits the queue position.
+/// The minimum and maximum time that one statement waits for the lock. In between, it waits as long as
+/// the acquisition has lasted so far. A long statement's snapshot blocks `VACUUM` and
+/// `CREATE INDEX CONCURRENTLY`, but ending it forfeits the position in the server's queue.
 const STATEMENT_WAIT: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(60)];
 /// Lets a very short wait reach a nearby server.
 const MIN_TIMEOUT: Duration = Duration::from_millis(10);
@@ -110,9 +111,10 @@ impl<'a> Acquisition<'a> {
     }
 
     async fn run(mut self) -> Result<Guard, Error> {
-        let (mut entry, mut last, mut retries) = (None, Answer::Unanswered, 0);
+        // Only the head of the handle's local queue waits on the server.
+        let (mut queue_head, mut last_answer, mut retries) = (None, Answer::Unanswered, 0);
         loop {
-            last = match (self.attempt(entry.is_some()).await, last) {
+            last_answer = match (self.attempt(queue_head.is_some()).await, last_answer) {
                 (Ok(guard), _) => return Ok(guard),
                 // A timeout caused by our own deadline says less than the failure before it.
                 (Err(Answer::Failed(fault)), earlier @ Answer::Failed(_))
@@ -123,23 +125,26 @@ impl<'a> Acquisition<'a> {
                 (Err(answer), _) => answer,
             };
             if self.request.wait.is_zero()
-                || matches!(&last, Answer::Failed(fault) if is_permanent(fault))
+                || matches!(&last_answer, Answer::Failed(fault) if is_permanent(fault))
             {
-                return Err(self.explain(last).await);
+                return Err(self.explain(last_answer).await);
             }
-            if entry.is_none() || !self.time_left().is_zero() {
-                self.report(&last).await;
+            if queue_head.is_none() || !self.time_left().is_zero() {
+                self.report(&last_answer).await;
             }
-            if entry.is_none() {
-                entry = timeout(self.time_left(), self.pool.queues.enter(self.key.id))
+            if queue_head.is_none() {
+                queue_head = timeout(self.time_left(), self.pool.queues.enter(self.key.id))
                     .await
                     .ok();
             }
-            if entry.is_none() || self.time_left().is_zero() {
+            if queue_head.is_none() || self.time_left().is_zero() {
                 let waited = self.waited();
-                return Err(self.explain(last).await.gave_up(waited, self.attempts));
+                return Err(self
+                    .explain(last_answer)
+                    .await
+                    .gave_up(waited, self.attempts));
             }
-            if !matches!(last, Answer::Denied) {
+            if !matches!(last_answer, Answer::Denied) {
                 let backoff = Retry::default().pause(retries, random::draw());
                 sleep(backoff.min(self.time_left())).await;
                 retries += 1;
@@ -208,7 +213,7 @@ impl<'a> Acquisition<'a> {
             };
             match self.lock(&session, lease, blocking).await {
                 Ok(mut state) => {
-                    // Never retried in another session, which this one's lock would deny.
+                    // A failure here is not retried in another session: this one holds the lock.
                     if self.request.fenced
                         && let Some(state) = &mut state
                     {
@@ -341,6 +346,7 @@ impl<'a> Acquisition<'a> {
         error
     }
 
+    /// Whether the one warning about a long wait is due: a TTL has passed, and the wait goes on.
     fn may_warn(&self) -> bool {
         cfg!(feature = "tracing")
             && !self.warned

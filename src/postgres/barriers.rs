@@ -146,6 +146,7 @@ impl From<Error> for Refused {
         let Some(db_error) = error.as_db_error() else {
             return Self::Server(error);
         };
+        // The `QL` codes are raised by the functions in `barriers.sql`.
         match db_error.code().code() {
             "QL001" => {
                 seen_in(db_error).map_or(Self::Server(error), |seen| Self::Stale(Stale { seen }))

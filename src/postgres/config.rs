@@ -147,6 +147,7 @@ impl Sources<'_> {
         }
     }
 
+    /// Enforces invariant 1: the environment must not change the server or the database.
     fn check_location(&self) -> Result<(), String> {
         if !self.has("host") && !self.has("hostaddr") {
             return Err("no host: write postgres://USER@HOST/DATABASE (PGHOST is not used)".into());
@@ -162,6 +163,7 @@ impl Sources<'_> {
         }
         // The default database is named after the user.
         let user = self.get("user").filter(|_| self.has("user"));
+        // A variable is harmless if the string overrides it, or if it equals the default.
         for (name, is_given, default, what) in [
             (
                 "PGHOSTADDR",
@@ -243,10 +245,10 @@ impl Sources<'_> {
                 .get_hosts()
                 .iter()
                 .any(|host| matches!(host, Host::Tcp(_)));
-        let old_style = self
+        let requiressl = self
             .get("requiressl")
             .is_some_and(|value| value.starts_with('1'));
-        if mode == "disable" && old_style && self.has("requiressl") {
+        if mode == "disable" && requiressl && self.has("requiressl") {
             let origin = self.origin("sslmode");
             return Err(format!(
                 "requiressl=1 contradicts {origin}=disable: remove one of them"
@@ -266,13 +268,13 @@ impl Sources<'_> {
             }
             return Ok(SslMode::Disable);
         }
-        let required = modes[3..].contains(&&*mode)
+        let required = matches!(&*mode, "require" | "verify-ca" | "verify-full")
             || binding
             || self.has("sslrootcert")
             || self.has("sslcert")
             || self.get("sslrootcert").is_some_and(|root| root == "system")
             || self.has(FINGERPRINT)
-            || old_style
+            || requiressl
             || config.get_ssl_negotiation() == SslNegotiation::Direct;
         Ok(if required {
             SslMode::Require

@@ -99,7 +99,7 @@ impl Connector {
     }
 
     async fn connect_to(&self, target: Target, login: &Credentials) -> Result<Session, Fault> {
-        // A backend that lacks this startup option was not started by us: a pooler lent it.
+        // The nonce is sent as a startup option and read back. A backend without it is a pooler's.
         let nonce = uuid::Uuid::new_v4().simple().to_string();
         let mut session = with_timeout(self.timeout(), self.log_in(target, login, &nonce)).await?;
         with_timeout(RESPONSE_TIMEOUT, self.prepare(&mut session, &nonce)).await?;

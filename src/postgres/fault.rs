@@ -1,4 +1,7 @@
 //! Classifies server and connection errors as [`Fault`]s. The connection string is never quoted.
+//!
+//! The kinds are shared with Redis. Here `BadMarker` stands for a server setting that rules out the
+//! request.
 
 use crate::ErrorKind;
 use crate::config::without_verifier_prefix;
@@ -65,10 +68,15 @@ pub(super) fn from_postgres(error: tokio_postgres::Error) -> Fault {
         return Fault::with_detail(*kind, format!("{text}; hint: {hint}"));
     }
     let kind = match error.code().map(|code| code.code()) {
+        // insufficient_privilege
         Some("42501") => FaultKind::NoPermission,
+        // invalid_catalog_name: no such database
         Some("3D000") => FaultKind::WrongPlace,
+        // read_only_sql_transaction
         Some("25006") => FaultKind::ReadOnly,
+        // cannot_connect_now
         Some("57P03") => FaultKind::Loading,
+        // A shutdown, a crash, a dropped database or an idle timeout.
         Some("57P01" | "57P02" | "57P04" | "57P05") => FaultKind::Terminated,
         Some("53200") => FaultKind::OutOfMemory,
         Some(code) if code.starts_with("28") => FaultKind::Auth,

@@ -225,7 +225,7 @@ impl Builder {
                     "PostgreSQL URL: with a credentials provider, put the database in the URL",
                 ));
             }
-            let cache = CredentialsCache::at(provider, 0, connector.address(), None);
+            let cache = CredentialsCache::with_latest(provider, 0, connector.address(), None);
             connector.credentials = Some(Arc::new(cache));
         }
         let pool = Pool::start(connector, self.prefix, self.idle_timeout)?;

@@ -53,16 +53,16 @@ mod session;
 mod state;
 #[cfg(feature = "tls")]
 mod tls;
+mod transaction;
 mod transport;
-mod within;
 
 pub use guard::{Guard, Held};
 pub use handle::{Builder, Locks};
 pub use key::Key;
 pub use request::Lock;
 pub use session::Holder;
+pub use transaction::{TransactionLock, within};
 pub use transport::Socket;
-pub use within::{TransactionLock, within};
 
 // The earlier name, kept for compatibility.
 #[doc(hidden)]

@@ -8,12 +8,15 @@ use crate::quorum::Moment;
 use std::sync::Mutex;
 use std::time::Duration;
 
-/// The end computed for the latest start, so that a server clock set back cannot postpone it.
+/// The latest `((start time, maximum TTL), end of quarantine)`. It is remembered so that setting the
+/// server's clock back cannot postpone the end.
 #[derive(Default)]
 pub(super) struct Quarantine(Mutex<Option<((i64, Duration), Moment)>>);
 
 impl Quarantine {
     /// Returns when the server that started at `started`, by its own clock, may grant locks.
+    ///
+    /// `age_at_start` is the time from `initdb` to that start.
     pub(super) fn end(
         &self,
         started: i64,

@@ -160,8 +160,8 @@ impl LockState {
 
     /// Ends the hold and starts its release, whose result appears in `released`. Idempotent.
     pub(super) fn begin_release(self: &Arc<Self>) {
-        // Under one guard: either the lock is lost and its session gets closed, or it can never be
-        // lost and the session is safe to reuse.
+        // Check and end the hold without unlocking its mutex. Then either the lock is lost and its
+        // session gets closed, or it can never be lost and the session is safe to reuse.
         let mut hold = self.current();
         if hold.is_ended() {
             return;

@@ -220,7 +220,7 @@ mod tests {
     async fn check(
         candidates: &[(u64, Option<FaultKind>)],
         expected: Result<usize, FaultKind>,
-        within: u64,
+        limit_ms: u64,
     ) {
         let candidates = candidates.iter().copied().enumerate();
         let found = first_success(
@@ -231,7 +231,7 @@ mod tests {
                 })
                 .collect(),
         );
-        let found = timeout(Duration::from_millis(within + 1), found)
+        let found = timeout(Duration::from_millis(limit_ms + 1), found)
             .await
             .unwrap();
         assert_eq!(found.map_err(|fault| fault.kind()), expected);
@@ -247,9 +247,9 @@ mod tests {
         check(&[(5, Some(Unreachable)), (10, None)], Ok(1), 15).await;
         check(&[(5, Some(Replica))], Err(Replica), 5).await;
         check(&[], Err(FaultKind::NotConnected), 0).await;
-        let away = [(5, Some(Unreachable)), (5, Some(Replica))];
-        check(&away, Err(Unreachable), 10).await;
-        let away = [(5, Some(Replica)), (5, Some(Unreachable))];
-        check(&away, Err(Unreachable), 10).await;
+        let both_fail = [(5, Some(Unreachable)), (5, Some(Replica))];
+        check(&both_fail, Err(Unreachable), 10).await;
+        let both_fail = [(5, Some(Replica)), (5, Some(Unreachable))];
+        check(&both_fail, Err(Unreachable), 10).await;
     }
 }
