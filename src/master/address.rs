@@ -1,4 +1,4 @@
-//! A master's address, and its display form without credentials (R29).
+//! A master's address, and its display form without credentials (rule R29 in `docs/guarantees.md`).
 
 use super::{Endpoint, Fault, FaultKind, Group};
 use crate::config::features::supports_insecure_tls;
@@ -357,7 +357,7 @@ mod tests {
 
     #[cfg(not(feature = "tls"))]
     #[test]
-    fn without_tls_that_is_what_is_said() {
+    fn a_tls_url_names_the_missing_feature() {
         for url in ["rediss://host:6379", "valkeys://host", "REDISS://host"] {
             let reason = MasterAddress::from(url).resolve().unwrap_err();
             assert!(
@@ -368,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn a_place_is_the_same_whoever_logs_in_there() {
+    fn same_address_ignores_the_login_and_database() {
         let info = |url: &str| MasterAddress::from(url).resolve().unwrap().0;
         let check = |one, other, same| assert_eq!(info(one).is_same(&info(other)), same);
         check("redis://a:1", "redis://u:p@A:1/3", true);

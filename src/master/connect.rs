@@ -1,7 +1,8 @@
 //! The handshake, which identifies a server before it may vote.
 //!
 //! It detects replicas, Sentinels, cluster nodes and old versions, and reads the `run_id` that
-//! exposes duplicates (R2). Checks that need a forbidden command (`INFO`, `HELLO`) are skipped.
+//! exposes a server that is listed twice (rule R2 in `docs/guarantees.md`). Checks that need a
+//! forbidden command (`INFO`, `HELLO`) are skipped.
 
 use super::counters::floor_key;
 use super::open::open;
@@ -49,7 +50,7 @@ pub(crate) struct Connected {
     pub(crate) connection: Connection,
     pub(crate) delete_command: DeleteCommand,
     pub(crate) identity: Identity,
-    /// Whether scripts may access the floors of fencing counters.
+    /// Whether scripts may access the floors of fencing counters; see `counters.rs`.
     pub(crate) floors: bool,
 }
 
@@ -80,7 +81,8 @@ pub(crate) async fn connect(
             if identity.objection().is_none() {
                 check_confirmation(&mut connection, group).await?;
             }
-            let delete_command = probe(&mut connection, &identity, &group.marker_key()).await;
+            let delete_command =
+                probe_delete_command(&mut connection, &identity, &group.marker_key()).await;
             Ok(Connected {
                 connection,
                 delete_command,
@@ -118,7 +120,7 @@ async fn check_mode(
     }
 }
 
-/// Refuses a server that could never confirm a write.
+/// Refuses a server of a replicated group that could never confirm a write with `WAIT`.
 async fn check_confirmation(
     connection: &mut MultiplexedConnection,
     group: &Group,
@@ -191,20 +193,20 @@ async fn info_section(
 ///
 /// The ACL must allow that key for restart detection anyway. Another key could cause a NOPERM,
 /// which the server would log at every connect.
-async fn probe(
+async fn probe_delete_command(
     connection: &mut MultiplexedConnection,
     identity: &Identity,
     marker: &[u8],
 ) -> DeleteCommand {
     let version = identity.version.as_deref().unwrap_or_default();
     // Skip commands that the reported version lacks, to keep the server's error statistics clean.
-    let hides = version.is_empty();
-    let number = version
+    let version_unknown = version.is_empty();
+    let major_minor = version
         .split(' ')
         .nth(1)
         .map(version_number)
         .unwrap_or_default();
-    if (hides || version.starts_with("valkey") && number >= (9, 0))
+    if (version_unknown || version.starts_with("valkey") && major_minor >= (9, 0))
         && matches!(
             send(connection, &[b"DELIFEQ", marker, b"-"]).await,
             Ok(Value::Int(0))
@@ -212,7 +214,7 @@ async fn probe(
     {
         return DeleteCommand::DelIfEq;
     }
-    if (hides || version.starts_with("redis") && number >= (8, 4))
+    if (version_unknown || version.starts_with("redis") && major_minor >= (8, 4))
         && matches!(
             send(connection, &[b"DELEX", marker, b"IFEQ", b"-"]).await,
             Ok(Value::Int(0))
@@ -223,8 +225,9 @@ async fn probe(
     DeleteCommand::Script
 }
 
-/// Asks the ACL, then declares two floors, which a sharded server refuses. Any doubt fails the
-/// handshake, because ignoring floors that exist would repeat fencing tokens.
+/// Whether scripts may use the floor keys. The first probe asks the ACL. The second declares two
+/// floors as keys, which a sharded server refuses. Any doubt fails the handshake, because ignoring
+/// floors that exist would repeat fencing tokens.
 async fn may_use_floors(mut connection: Connection, group: &Group) -> Result<bool, Fault> {
     if group.is_cluster() {
         return Ok(false);
@@ -259,6 +262,7 @@ pub(super) async fn send(
         .map_err(Fault::from_redis)
 }
 
+/// The value of the line `name:value` in a reply to `INFO`.
 pub(crate) fn field(section: &str, name: &str) -> Option<String> {
     section
         .lines()

@@ -1,6 +1,13 @@
-//! Commands for fencing counters (R23). [`Stored`](crate::quorum::Stored) models their meaning.
+//! Commands for fencing counters (rule R23 in `docs/guarantees.md`).
+//! [`Stored`](crate::quorum::Stored) models their meaning.
 //!
-//! Each name has a counter, and shares one of [`FLOORS`] floors with other names. A grant exceeds both.
+//! Each resource name has a counter. With bounded storage, counters expire, and each name hashes to
+//! one of [`FLOORS`] permanent *floors*, which keeps the highest token of its names. A new token
+//! exceeds both the counter and the floor.
+//!
+//! A master that may have lost its counters has them restored from the others. A *note* records that
+//! for one name. It holds the master's *admission*, the `run_id` and timestamp of its restart marker,
+//! so it is void after the next restart.
 //!
 //! Invariants:
 //! 1. Without its floor a counter never expires. Only the migration to bounded storage creates

@@ -104,7 +104,7 @@ impl Endpoint {
         })
     }
 
-    /// Whether two endpoints are one master for certain, whatever user they log in as.
+    /// Whether two endpoints have the same address, whatever user they log in as.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Server(one), Self::Server(other)) => same_address(&one.info, &other.info),
@@ -286,7 +286,7 @@ async fn bounded<T>(
     })
 }
 
-/// Shows only the address, never credentials (R29).
+/// Shows only the address, never credentials (rule R29 in `docs/guarantees.md`).
 impl fmt::Debug for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -52,7 +52,7 @@ impl KeyState {
         let (mut readers, Self::Held { ttl_left, .. }) = (self.readers()?, self) else {
             return None;
         };
-        // The key expires with its last reader, which gives the master's time.
+        // The key expires with its last reader, so that expiry minus the TTL is the master's time.
         readers.expire(readers.expiry()?.minus(*ttl_left));
         Some(readers)
     }
@@ -96,12 +96,12 @@ pub(crate) fn parse(replies: &mut impl Iterator<Item = Value>) -> Entry {
 
 /// Parses the reply to [`Script::Existing`](super::Script::Existing): the indexes of the keys that exist.
 pub(crate) fn parse_existing(reply: Option<Value>) -> Result<Vec<usize>, Fault> {
-    let index = |place| match place {
-        Value::Int(place @ 1..) => usize::try_from(place - 1).ok(),
+    let index = |value| match value {
+        Value::Int(one_based @ 1..) => usize::try_from(one_based - 1).ok(),
         _ => None,
     };
-    let places = into_result(reply)?.into_sequence().ok();
-    let indexes = places.and_then(|places| places.into_iter().map(index).collect());
+    let values = into_result(reply)?.into_sequence().ok();
+    let indexes = values.and_then(|values| values.into_iter().map(index).collect());
     indexes.ok_or_else(|| unexpected("EVAL"))
 }
 

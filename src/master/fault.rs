@@ -133,7 +133,7 @@ impl FaultKind {
         }
     }
 
-    fn words(self) -> &'static str {
+    fn description(self) -> &'static str {
         match self {
             Self::NotConnected => "not connected yet",
             Self::Unreachable => "connection failed",
@@ -297,7 +297,7 @@ impl Fault {
         self
     }
 
-    /// Reclassifies the fault of a master that is known to be a Cluster, where redirects pass.
+    /// Reclassifies the fault of a master that is known to be a Cluster, where a redirect is transient.
     pub(super) fn in_cluster(mut self) -> Self {
         let Some(error) = &self.source else {
             return self;
@@ -310,7 +310,8 @@ impl Fault {
         self
     }
 
-    /// Whether a script may have written before failing. State errors precede the first write.
+    /// Whether a script may have written before failing. An error about the server's state, such as
+    /// `LOADING` or `OOM`, comes before the first write.
     pub(crate) fn may_follow_a_write(&self) -> bool {
         match self.kind {
             FaultKind::Loading
@@ -368,7 +369,7 @@ impl From<redis::RedisError> for Fault {
 
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.kind.words())?;
+        f.write_str(self.kind.description())?;
         match &self.detail {
             Some(detail) => write!(f, " ({detail})"),
             None => Ok(()),

@@ -101,12 +101,13 @@ pub(crate) fn record_of(key: &[u8]) -> Key {
     [b"quorumlock:holder:", key].concat().into()
 }
 
-/// The name whose [`channel`](super::channel) reports that this record was written or deleted.
+/// A pseudo-key, whose release [`channel`](super::channel) reports that the record was written or deleted.
 pub(crate) fn changes_of(key: &[u8]) -> Key {
     [key, b"#holder"].concat().into()
 }
 
-/// Makes the records of `token` follow its locks. Without a `record`, none is created.
+/// Gives the records of `token` the expiry of its locks, or deletes them if the locks are gone.
+/// A missing record is created only if `record` is given.
 pub(crate) fn sync(keys: &Keys, token: &Token, record: Option<&str>) -> Cmd {
     let records = keys.iter().map(|key| record_of(key));
     let mut cmd = Script::Holder.eval(keys.iter().cloned().chain(records));

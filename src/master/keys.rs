@@ -12,7 +12,7 @@ pub(crate) type Key = Arc<[u8]>;
 pub(crate) enum Keys {
     /// One resource, locked with the standard Redlock commands.
     One(Key),
-    /// A set, locked atomically by scripts (R20).
+    /// A set, locked atomically by scripts (rule R20 in `docs/guarantees.md`).
     Set(Arc<[Key]>),
 }
 
@@ -49,7 +49,7 @@ impl Keys {
         self.as_slice().first().map_or(&[], |key| &**key)
     }
 
-    /// The approximate encoded size, for sizing buffers.
+    /// The approximate encoded size, for sizing buffers: 16 bytes per key are for RESP framing.
     pub(crate) fn bytes(&self) -> usize {
         self.iter().map(|key| key.len() + 16).sum()
     }
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_is_no_set_and_a_set_keeps_its_order() {
+    fn a_single_key_is_not_a_set_and_a_set_keeps_its_order() {
         let key = |text: &str| Key::from(text.as_bytes());
         assert_eq!(Keys::of(vec![key("a")]), Keys::One(key("a")));
         let set = Keys::of(vec![key("b"), key("a")]);

@@ -1,4 +1,8 @@
-//! Commands and replies of restart detection (R25); `quorum::MarkerEditor` interprets them.
+//! Commands and replies of restart detection (rule R25 in `docs/guarantees.md`).
+//!
+//! Each master stores a *marker* key with the `run_id` of the process that was admitted to vote. A
+//! missing marker or another `run_id` reveals a restart. A promotion keeps the `run_id`, so a promoted
+//! server also records its replication ID, its *lineage*. `quorum::MarkerEditor` judges the replies.
 //!
 //! The server's identity is read beside the marker and not inside a script, where some services
 //! refuse `INFO`. A write that reaches another process is harmless, because it names the `run_id`.
@@ -38,14 +42,17 @@ pub(crate) struct ServerReport {
     pub(crate) has_lineage: bool,
     /// It has a replica, or was one.
     pub(crate) replicated: bool,
+    /// Its statistics prove that no key was evicted, and that no command in `DELETING` was called.
     pub(crate) never_deleted: bool,
     /// It has keys with an expiry, which may be locks.
     pub(crate) has_expiring_keys: bool,
-    /// A replica has come to it with the history of another primary.
+    /// A replica may have followed another primary: `sync_partial_err` is above zero, or unknown.
     pub(crate) has_foreign_replica: bool,
 }
 
 impl ServerReport {
+    /// The commands whose replies [`parse`](Self::parse) reads by position.
+    ///
     /// `TIME` follows the uptime, so that a delay between them makes the process look younger.
     pub(crate) fn commands(statistics: bool) -> Vec<Cmd> {
         let mut commands = vec![
@@ -160,11 +167,11 @@ fn server_time(reply: &Value) -> Option<ServerTime> {
     ))
 }
 
-/// What a master must still report for the commands before the check to count.
+/// Reads the marker again after a lock's commands. Their replies count only if it is unchanged.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct AdmissionCheck {
     pub(crate) key: Vec<u8>,
-    /// The marker up to its maximum TTL, which may change.
+    /// The marker's text without its last field, the maximum TTL, which may change.
     pub(crate) marker: String,
     pub(crate) replication_id: Option<String>,
 }

@@ -79,8 +79,9 @@ async fn negotiate(
         Ok::<(), ()>(())
     });
     match endpoint.dial(&resp3).await {
-        // RESP2 does as well, but the end of an idle connection is only noticed at the next request.
-        // A Valkey without HELLO answers it with NOAUTH; one with it would have checked the password.
+        // Fall back to RESP2, where the end of an idle connection is only noticed at the next request.
+        // NOAUTH despite a password comes from a Valkey whose HELLO is disabled: a working HELLO
+        // would have checked the password.
         Err(error)
             if lacks_resp3(&error)
                 || endpoint.password().is_some() && error.code() == Some("NOAUTH") =>

@@ -72,7 +72,7 @@ pub(crate) fn raised(answer: &Result<Value, Fault>) -> Result<Raised, Fault> {
     }
 }
 
-/// Parses the reply to a delete. A release adds the number of notified subscribers to its 1.
+/// Parses the reply to a delete. The release script returns 1 plus the number of notified subscribers.
 pub(crate) fn delete(answer: &Result<Value, Fault>) -> Result<Deletion, Fault> {
     match answer {
         Ok(Value::Int(1..)) => Ok(Deletion::Deleted),
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_denial_of_several_names_the_key_in_the_way() {
+    fn a_denied_set_reports_the_conflicting_key() {
         let check = |number, expected| {
             let answer = acquired(&Ok(Value::Int(number)), &two()).ok();
             assert_eq!(answer, expected, "{number}");

@@ -4,7 +4,7 @@ use super::{Fault, FaultKind, Key, Script, parse};
 use crate::quorum::{MAX_CLOCK_LEAD, ServerTime};
 use redis::{Cmd, Value};
 
-/// The key of the record of the job under `key`.
+/// The key that stores the start of the last recorded period of the job whose lock is `key`.
 pub(crate) fn period_record_of(key: &[u8]) -> Key {
     [b"quorumlock:done:", key].concat().into()
 }

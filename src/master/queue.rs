@@ -21,7 +21,7 @@ pub(crate) const RENEW_EVERY: Duration = Duration::from_millis(900);
 /// Bounds the script's run time. Later arrivals enter at a renewal, once there is room.
 const MAX_ENTRIES: usize = 128;
 
-/// The name whose [`channel`] tells waiter `id` that it has become the first in line.
+/// A pseudo-key, on whose release [`channel`] waiter `id` is told that it is the first in line.
 pub(crate) fn turn_of(key: &[u8], id: &str) -> Key {
     [key, b"#turn:", id.as_bytes()].concat().into()
 }

@@ -15,7 +15,7 @@ impl fmt::Display for Quoted<'_> {
                 // A mark in the first place would merge with the quote.
                 _ if index == 0 => c.escape_debug().fmt(f)?,
                 '\u{200c}' | '\u{200d}' => f.write_char(c)?,
-                // A string escapes a combining mark only at its start.
+                // `str::escape_debug` escapes a combining mark only at the start, hence the space.
                 _ => (format!(" {c}").escape_debug().skip(1)).try_for_each(|c| f.write_char(c))?,
             }
         }

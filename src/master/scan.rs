@@ -1,4 +1,4 @@
-//! Scans a master for fencing counters, floors and restoration notes.
+//! Scans a master for fencing counters, floors and restoration notes; `counters.rs` explains them.
 
 use super::repair::REPAIR_KEY;
 use super::{Fault, Key, LINEAGE_KEY, counter_of, note_of, parse};
@@ -23,6 +23,7 @@ pub(crate) struct Page {
 impl Page {
     pub(crate) fn scan(cursor: u64) -> Cmd {
         let mut scan = redis::cmd("SCAN");
+        // The pattern covers both `quorumlock:fence:` and `quorumlock:floor:`.
         scan.arg(cursor).arg("MATCH").arg("quorumlock:f*");
         scan.arg("COUNT").arg(PAGE);
         scan
@@ -38,6 +39,7 @@ impl Page {
         };
         let (counters, notes) = (counter_of(&[]), note_of(prefix));
         for key in keys {
+            // Under a narrow ACL, these two records are stored under keys that look like notes.
             let is_record = [REPAIR_KEY, LINEAGE_KEY]
                 .iter()
                 .any(|name| key.ends_with(name.as_bytes()));

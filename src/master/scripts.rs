@@ -2,6 +2,7 @@
 //!
 //! Scripts are sent as text with every call, so that none depends on the server's script cache.
 //! That is why they are documented here and not in their files. Each declares every key it touches.
+//! `counters.rs` explains the counters, floors and notes of fencing.
 
 use redis::Cmd;
 
@@ -61,7 +62,8 @@ scripts! {
     /// of each key whose release is published. Returns a result or error per key.
     DeleteBatch = "delete_batch",
     /// KEYS: queue. ARGV: id, channel prefix, lease, maximum length, and the time waited unless the
-    /// caller leaves; then optionally how many may go together. Notifies a new first in line. Returns how many are ahead, or remain.
+    /// caller leaves; then optionally how many waiters may share the lock. Notifies a new first in line.
+    /// Returns the number of waiters ahead of the caller or, if it leaves, the number that remain.
     Queue = "queue",
     /// KEYS: locks, then holder records. ARGV: token, and optionally the rest of a new record. Gives
     /// the token's record the expiry of its lock, or deletes it. Publishes creations and deletions.
@@ -87,7 +89,8 @@ scripts! {
     /// TTL for the notes after that, the first keys are floors, which are created even for zero.
     Restore = "restore",
     /// KEYS: counters, then floors. ARGV: TTL. Moves each valid counter into its floor, which it
-    /// creates. PEXPIRE comes first, because a full server then lets the script finish.
+    /// creates. PEXPIRE comes first, because a server that is out of memory rejects only a script's
+    /// first write.
     Bound = "bound",
     /// ARGV: a key. Returns 0 if the ACL is known to forbid setting it, without an ACL log entry.
     MaySet = "may_set",

@@ -1,4 +1,6 @@
 //! One reading of a master's restart marker: what the replies say, and what an edit would store.
+//!
+//! `marker.rs` explains the marker and the lineage.
 
 use super::{Fault, ServerReport};
 use crate::quorum::{GroupEvidence, Marker, Observation};
@@ -52,7 +54,8 @@ impl Snapshot {
         }
     }
 
-    /// The same with only the maximum TTL changed, which vouches for nothing.
+    /// The snapshot with only the marker's maximum TTL changed. Unlike `with_marker`, this keeps the
+    /// recorded replication ID, so it does not hide a promotion.
     pub(crate) fn with_max_ttl(&self, longest_ttl: Duration) -> Option<Self> {
         let mut changed = self.clone();
         changed.stored[0] = Marker {

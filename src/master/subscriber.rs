@@ -1,6 +1,7 @@
-//! The pub/sub connection to one master, which carries release notifications (R11).
+//! The pub/sub connection to one master, which carries release notifications.
 //!
-//! A notification is only a hint: it may be lost, and anyone may send one. It needs RESP3.
+//! A notification is only a hint (rule R11 in `docs/guarantees.md`): it may be lost, and anyone may
+//! send one. It needs RESP3.
 
 use super::open::config;
 use super::transport::Connection;
@@ -85,7 +86,7 @@ pub(crate) fn parse_push(push: PushInfo) -> Option<Push> {
         PushKind::Message => {
             let key = key_of(&data.next()?)?;
             match data.next()? {
-                // The first release also publishes an empty message, and may append `!` to the token.
+                // Older quorumlock clients also publish empty messages, and may append `!` to the token.
                 Value::BulkString(payload) if !payload.is_empty() => {
                     let token = payload.strip_suffix(b"!").unwrap_or(&payload);
                     Some(Push::Released(key, stable_hash(token)))
@@ -139,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn odd_pushes_are_left_alone() {
+    fn malformed_pushes_are_ignored() {
         for kind in [PushKind::Message, PushKind::Subscribe, PushKind::Invalidate] {
             let push = PushInfo {
                 kind,

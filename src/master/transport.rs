@@ -93,13 +93,15 @@ pub(super) enum Framing {
 /// Sends bytes that are both a malformed TLS handshake and an unknown inline command, so that either
 /// kind of port answers at once. A real `ClientHello` would leave Redis waiting for a line end.
 pub(super) async fn probe_framing(info: &ConnectionInfo) -> Option<Framing> {
-    // A handshake record of 257 bytes; Redis stops reading a line at a zero byte.
+    // A TLS record header: type 0x16 (handshake), version 3.1, length 257. That length avoids a zero
+    // byte, at which Redis would stop reading the line.
     let probe = [&[0x16, 3, 1, 1, 1][..], &[b'?'; 255], b"\r\n"].concat();
     let (mut stream, _) = connect_tcp(info).await.ok()?;
     stream.write_all(&probe).await.ok()?;
     let mut reply = [0; 7];
     stream.read_exact(&mut reply).await.ok()?;
     match &reply {
+        // A TLS alert.
         [0x15, 3, ..] => Some(Framing::Tls),
         b"-ERR un" | b"-NOAUTH" | b"-DENIED" => Some(Framing::Plaintext),
         _ => None,

@@ -51,7 +51,8 @@ impl Confirmation {
 
     /// Removes the replies to [`commands`](Self::commands) from the end of `replies`, and verifies them.
     ///
-    /// The fault is never a server's answer, which would mean that the commands before did not run.
+    /// The fault is always `Unconfirmed`, even after an error reply. Passing on the server's own
+    /// error would tell the caller that the earlier commands did not run.
     pub(crate) fn verify(&self, replies: &mut Vec<Value>) -> Result<(), Fault> {
         let mut pop = || parse::into_result(replies.pop());
         let (waited, written) = (pop(), pop());

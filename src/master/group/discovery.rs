@@ -26,8 +26,8 @@ const WATCH_EVERY: Duration = Duration::from_millis(500);
 pub(super) struct Found {
     /// The primary, then the replicas that a cluster node has named.
     nodes: Vec<Node>,
-    /// It had no majority, so the next one waits for every informant.
-    guessed: bool,
+    /// No majority named that primary, so the next search waits for every informant.
+    lacked_majority: bool,
 }
 
 /// The latest answer of each informant: the primary, and any replicas.
@@ -46,7 +46,7 @@ impl Group {
         if self.config.topology == Topology::Single {
             return Ok(endpoint.clone());
         }
-        let (informants, patient) = (self.informants(), self.found().guessed);
+        let (informants, wait_for_all) = (self.informants(), self.found().lacked_majority);
         let mut answers = Answers(vec![None; informants.len()]);
         let mut replies = self.ask_all(endpoint, &informants, timeout);
         let mut grace = None;
@@ -56,8 +56,9 @@ impl Group {
                 Some(reply) = replies.next() => reply,
                 Some(()) = OptionFuture::from(grace.as_mut()) => break,
             };
-            // The majority may be hung, and the primary needs the rest of the time.
-            if answer.is_ok() && !patient {
+            // After the first answer, wait only half the timeout for a majority. The others may be
+            // hung, and connecting to the primary needs the rest of the time.
+            if answer.is_ok() && !wait_for_all {
                 grace.get_or_insert_with(|| Box::pin(sleep(timeout / 2)));
             }
             answers.0[index] = Some(answer);
@@ -67,12 +68,12 @@ impl Group {
         };
         *self.found() = Found {
             nodes: nodes.to_vec(),
-            guessed: answers.majority().is_none(),
+            lacked_majority: answers.majority().is_none(),
         };
         Ok(endpoint.at(&nodes[0]))
     }
 
-    /// As [`locate`](Self::locate), but content with the result of the latest search.
+    /// As [`locate`](Self::locate), but reuses the result of the latest search if there is one.
     pub(crate) async fn recall(
         &self,
         endpoint: &Endpoint,
@@ -117,7 +118,7 @@ impl Group {
         self.found.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The URL's hosts, and the nodes that serve the slot, which outlive those of the URL.
+    /// The URL's hosts and, in a Cluster, the nodes last seen serving the slot, in case the former are gone.
     fn informants(&self) -> Vec<Node> {
         let (seeds, found) = (&self.config.seeds, self.found());
         let learned = found.nodes.iter().filter(|node| !seeds.contains(node));
@@ -133,13 +134,13 @@ impl Group {
         timeout: Duration,
     ) -> impl Stream<Item = (usize, Result<Vec<Node>, Fault>)> + Unpin + 'a {
         let ask = move |(index, node): (usize, &'a Node)| {
-            let round = move |(kept, pause): (Option<Connection>, Duration)| async move {
+            let round = move |(reusable, pause): (Option<Connection>, Duration)| async move {
                 sleep(pause).await;
-                let (kept, answer) = match self.ask(endpoint, node, kept, timeout).await {
+                let (reusable, answer) = match self.ask(endpoint, node, reusable, timeout).await {
                     Ok((connection, nodes)) => (Some(connection), Ok(nodes)),
                     Err(fault) => (None, Err(fault)),
                 };
-                Some(((index, answer), (kept, WATCH_EVERY)))
+                Some(((index, answer), (reusable, WATCH_EVERY)))
             };
             Box::pin(stream::unfold((None, Duration::ZERO), round))
         };
@@ -150,7 +151,7 @@ impl Group {
         &self,
         endpoint: &Endpoint,
         node: &Node,
-        kept: Option<Connection>,
+        reusable: Option<Connection>,
         timeout: Duration,
     ) -> Result<(Connection, Vec<Node>), Fault> {
         let informant = match self.is_cluster() {
@@ -158,9 +159,9 @@ impl Group {
             false => endpoint.at(node).as_sentinel(&self.config.sentinel_login),
         };
         let exchange = |informant: Endpoint| {
-            let kept = kept.clone();
+            let reusable = reusable.clone();
             async move {
-                let mut connection = match kept {
+                let mut connection = match reusable {
                     Some(connection) => connection,
                     None => open(&informant, timeout, || ()).await?,
                 };

@@ -1,4 +1,4 @@
-//! A replicated group that acts as one master (R31).
+//! A replicated group that acts as one master (rule R31 in `docs/guarantees.md`).
 //!
 //! Safety rests on [confirmed writes](confirm) and the quarantine alone. [Discovery](discovery) only
 //! finds an address, and a wrong one costs time.
@@ -65,8 +65,8 @@ impl Group {
         self.key(MARKER_KEY)
     }
 
-    /// The two places of a record: its own key, and one among the notes of `prefix`, for a user
-    /// whose ACL does not allow the first.
+    /// The two keys under which a record about the whole master may be stored. The second is for a
+    /// user whose ACL forbids the first; it has the form of a restoration note under `prefix`.
     pub(crate) fn record_keys(&self, name: &str, prefix: &[u8]) -> [Vec<u8>; 2] {
         [self.key(name), note_of(&[prefix, name.as_bytes()].concat())]
     }

@@ -45,6 +45,7 @@ pub(super) fn answer(
     }
 }
 
+/// Executes a plain keyspace command; `None` if it is unknown.
 fn on_keys(store: &mut Store, words: &[Vec<u8>]) -> Option<Answer> {
     let key = word(words, 1);
     let keys = words.get(1..).unwrap_or_default();
@@ -54,17 +55,19 @@ fn on_keys(store: &mut Store, words: &[Vec<u8>]) -> Option<Answer> {
             .map(|value| value.map_or(Value::Nil, |value| bulk(value.to_vec()))),
         b"SET" => set(store, words),
         b"PTTL" => Ok(Value::Int(store.ms_left(key))),
-        b"PEXPIRE" => ms(words, 2).map(|ttl| Value::Int(i64::from(store.expire_in(key, ttl)))),
+        b"PEXPIRE" => {
+            unsigned(words, 2).map(|ttl| Value::Int(i64::from(store.expire_in(key, ttl))))
+        }
         b"DEL" => {
-            let gone = keys.iter().filter(|key| store.delete(key)).count();
-            Ok(number(gone))
+            let deleted = keys.iter().filter(|key| store.delete(key)).count();
+            Ok(number(deleted))
         }
         b"EXISTS" => Ok(number(keys.iter().filter(|key| store.has(key)).count())),
         b"DELIFEQ" => store
             .get(key)
             .map(|value| value == Some(word(words, 2)))
             .map(|ours| Value::Int(i64::from(ours && store.delete(key)))),
-        b"INCR" => store.count(key).map(Value::Int),
+        b"INCR" => store.increment(key).map(Value::Int),
         b"RPUSH" => store
             .append(key, keys.len().saturating_sub(1))
             .map(Value::Int),
@@ -81,13 +84,13 @@ fn on_keys(store: &mut Store, words: &[Vec<u8>]) -> Option<Answer> {
 
 /// `SET key value [NX] [PX ttl]`.
 fn set(store: &mut Store, words: &[Vec<u8>]) -> Answer {
-    let (mut ttl, mut absent, mut at) = (None, false, 3);
+    let (mut ttl, mut only_if_absent, mut at) = (None, false, 3);
     while let Some(option) = words.get(at) {
         match option.to_ascii_uppercase().as_slice() {
-            b"NX" => absent = true,
+            b"NX" => only_if_absent = true,
             b"PX" => {
                 at += 1;
-                ttl = Some(ms(words, at)?);
+                ttl = Some(unsigned(words, at)?);
             }
             _ => return Err(ErrorReply::new("ERR this SET knows only NX and PX")),
         }
@@ -99,7 +102,7 @@ fn set(store: &mut Store, words: &[Vec<u8>]) -> Answer {
             "ERR SET needs a key, a value and no TTL of zero",
         ));
     }
-    if absent && store.has(key) {
+    if only_if_absent && store.has(key) {
         return Ok(Value::Nil);
     }
     store.set(key, value, ttl);
@@ -153,7 +156,7 @@ fn scan(store: &Store, words: &[Vec<u8>]) -> Answer {
             "ERR this SCAN needs MATCH prefix* and COUNT",
         ));
     };
-    let (cursor, count) = (ms(words, 1)?, ms(words, 5)?);
+    let (cursor, count) = (unsigned(words, 1)?, unsigned(words, 5)?);
     let hashed = store.keys().map(|key| (quorum::stable_hash(key) >> 1, key));
     let mut keys: Vec<_> = hashed.filter(|(hash, _)| *hash >= cursor).collect();
     keys.sort_unstable();
@@ -211,8 +214,8 @@ fn time(now: Moment) -> Value {
     Value::Array(vec![seconds, text(time.subsec_micros().to_string())])
 }
 
-/// A time in milliseconds.
-fn ms(words: &[Vec<u8>], index: usize) -> Result<u64, ErrorReply> {
+/// The argument at `index`, as a non-negative integer.
+fn unsigned(words: &[Vec<u8>], index: usize) -> Result<u64, ErrorReply> {
     u64::try_from(number_of(word(words, index))?).map_err(|_| ErrorReply::not_a_number())
 }
 

@@ -22,10 +22,10 @@ impl PartialEq for Snapshot {
     }
 }
 
-/// Sees every command of a master that is part of a replicated group.
+/// Intercepts a master's commands, so that the simulation can add replication and Cluster behaviour.
 pub(crate) trait Front: Send + Sync {
-    /// The encoded reply, which `run` gets from the master. `None` blocks the connection until
-    /// [`Memory::retry_blocked`].
+    /// Returns the encoded reply; `run` executes the command on the master itself. `None` blocks the
+    /// connection until [`Memory::retry_blocked`].
     fn answer(&self, session: u64, words: &[Vec<u8>], run: &dyn Fn() -> Vec<u8>)
     -> Option<Vec<u8>>;
 }
@@ -75,12 +75,12 @@ impl Memory {
         Next::Read
     }
 
-    /// Ends the process, and leaves it a snapshot or nothing to start from.
+    /// Ends the process. The next one starts from `snapshot`, or empty.
     pub(crate) fn crash(&self, snapshot: Option<Snapshot>) {
         self.fail();
         let (mut state, now) = (self.lock(), (self.clock)());
         state.store = snapshot.map_or_else(|| Store::new(now), |snapshot| snapshot.0);
-        // The marker must not look valid in the meantime.
+        // Change the `run_id` now, so that the restart marker does not look valid while it is down.
         state.process.restart(now);
     }
 

@@ -1,15 +1,18 @@
 //! Rust equivalents of the scripts that use the floors of fencing counters.
+//!
+//! `master/counters.rs` explains floors. Each `pub(super)` function mirrors one script, whose keys,
+//! arguments and replies are documented in `master/scripts.rs`.
 
-use super::scripts::{Call, counter_overflow, place};
+use super::scripts::{Call, counter_overflow, one_based};
 use super::store::{Answer, ErrorReply, Store, number_of};
 use crate::quorum::Fence;
 use redis::Value;
 
-fn largest() -> i64 {
+fn largest_token() -> i64 {
     i64::try_from(Fence::LARGEST.number()).unwrap_or(i64::MAX)
 }
 
-fn natural(store: &Store, key: &[u8]) -> Result<Option<i64>, ErrorReply> {
+fn non_negative(store: &Store, key: &[u8]) -> Result<Option<i64>, ErrorReply> {
     match store.number(key)? {
         Some(..0) => Err(ErrorReply::not_a_number()),
         number => Ok(number),
@@ -28,17 +31,22 @@ fn set_counter(store: &mut Store, key: &[u8], number: i64, floored: bool) {
     }
 }
 
+/// `Script::AcquireFloored`. The keys are locks, then their counters, then their floors.
 pub(super) fn acquire(store: &mut Store, call: &Call<'_>) -> Answer {
     let count = call.keys.len() / 3;
     let locks = &call.keys[..count];
     if let Some(index) = locks.iter().position(|key| store.has(key)) {
-        return Ok(if count > 1 { place(index) } else { Value::Nil });
+        return Ok(if count > 1 {
+            one_based(index)
+        } else {
+            Value::Nil
+        });
     }
     let (ttl, mut tokens) = (call.ttl_ms()?, Vec::new());
     for (counter, floor_key) in call.keys[count..].iter().zip(&call.keys[2 * count..]) {
-        let floor = natural(store, floor_key)?;
-        let latest = natural(store, counter)?.max(floor).unwrap_or(0);
-        if latest >= largest() {
+        let floor = non_negative(store, floor_key)?;
+        let latest = non_negative(store, counter)?.max(floor).unwrap_or(0);
+        if latest >= largest_token() {
             return Err(counter_overflow());
         }
         if floor.is_some() {
@@ -103,24 +111,27 @@ pub(super) fn restore(store: &mut Store, call: &Call<'_>) -> Answer {
         return Err(ErrorReply::new("ERR too few arguments"));
     };
     let ttl = ttl.first().map(|ttl| number_of(ttl)).transpose()?;
+    // With a TTL, the keys are floors, and a missing one is created even for the value zero.
     let missing = if ttl.is_some() { -1 } else { 0 };
-    for ((counter, _), value) in call.with_counters().zip(call.args) {
+    for ((counter, _), value) in call.key_pairs().zip(call.args) {
         let value = number_of(value)?;
         if store.number(counter)?.unwrap_or(missing) < value {
             set(store, counter, value, None);
         }
     }
-    for (_, note) in call.with_counters() {
+    for (_, note) in call.key_pairs() {
         store.set(note, admission, ttl.map(i64::unsigned_abs));
     }
     Ok(Value::Int(1))
 }
 
+/// `Script::Bound`: the migration to bounded storage, which moves counters into their floors.
 pub(super) fn bound(store: &mut Store, call: &Call<'_>) -> Answer {
+    // This script's first argument is a TTL, not a token.
     let ttl = number_of(call.token())?.unsigned_abs();
-    for (counter, floor) in call.with_counters() {
-        let value = natural(store, counter).map(Option::unwrap_or_default);
-        if let Some(value) = value.ok().filter(|value| *value < largest()) {
+    for (counter, floor) in call.key_pairs() {
+        let value = non_negative(store, counter).map(Option::unwrap_or_default);
+        if let Some(value) = value.ok().filter(|value| *value < largest_token()) {
             let higher = Some(value) > store.number(floor)?;
             store.expire_in(counter, ttl);
             if higher {

@@ -75,7 +75,7 @@ pub(super) async fn connect(
 
 /// A master in this process.
 pub(crate) struct Memory {
-    /// Its one-based position in the list of masters.
+    /// Identifies it in its name and its `run_id`.
     number: usize,
     clock: fn() -> Moment,
     state: Mutex<State>,

@@ -3,8 +3,8 @@
 use crate::quorum::{Moment, ServerFacts, ServerTime};
 use std::time::Duration;
 
-/// The wall clock's offset from the monotonic clock. It makes a zero timestamp older than any
-/// realistic TTL, even on a host that has just booted.
+/// The wall clock's offset from the monotonic clock: 2026-01-01. It makes a zero timestamp older
+/// than any realistic TTL, even on a host that has just booted.
 const WALL_CLOCK: Duration = Duration::from_secs(1_767_225_600);
 
 /// The simulated server process, for restart detection.

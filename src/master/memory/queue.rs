@@ -1,4 +1,4 @@
-//! The Rust equivalent of `queue.lua`.
+//! The Rust equivalent of `queue.lua`; `master/queue.rs` explains the queue.
 
 use super::super::{channel, queue::ROOM};
 use super::scripts::Call;
@@ -18,39 +18,42 @@ pub(super) fn update(
             .parse::<u64>()
             .ok()
     };
-    let ([key], [id, turns, ..], Some(lease), Some(limit), waited) =
+    let ([key], [id, turn_prefix, ..], Some(lease), Some(limit), waited) =
         (call.keys, call.args, number(2), number(3), number(4))
     else {
         return Err(ErrorReply::new("ERR invalid arguments"));
     };
     let id = &*String::from_utf8_lossy(id);
     let text = String::from_utf8_lossy(store.get(key)?.unwrap_or_default()).into_owned();
-    let (mut line, mut place, mut older) = (Vec::new(), None, 0);
+    // Drop expired entries. A newcomer goes behind the first in line and those who have waited longer.
+    let (mut queue, mut place, mut insert_at) = (Vec::new(), None, 0);
     let mut since = None;
     for entry @ (other, arrived, renewed) in text.split(' ').filter_map(parse) {
         if other == id {
-            (place, since) = (Some(line.len()), Some(arrived));
+            (place, since) = (Some(queue.len()), Some(arrived));
         } else if now.abs_diff(renewed) < lease {
-            line.push(entry);
-            if line.len() == 1 || waited.is_some_and(|waited| arrived.saturating_add(waited) <= now)
+            queue.push(entry);
+            if queue.len() == 1
+                || waited.is_some_and(|waited| arrived.saturating_add(waited) <= now)
             {
-                older = line.len();
+                insert_at = queue.len();
             }
         }
     }
-    let place = waited.map_or(line.len(), |_| place.unwrap_or(older));
+    // Without `waited`, the caller leaves, and the reply is the number of waiters that remain.
+    let place = waited.map_or(queue.len(), |_| place.unwrap_or(insert_at));
     if let Some(waited) = waited {
-        line.insert(
+        queue.insert(
             place,
             (id, since.unwrap_or(now.saturating_sub(waited)), now),
         );
     }
-    line.truncate(usize::try_from(limit).unwrap_or(usize::MAX));
-    let Some((first, ..)) = line.first() else {
+    queue.truncate(usize::try_from(limit).unwrap_or(usize::MAX));
+    let Some((first, ..)) = queue.first() else {
         store.delete(key);
         return Ok(Value::Int(0));
     };
-    let entries = line
+    let entries = queue
         .iter()
         .map(|(id, arrived, renewed)| format!("{id}:{arrived}:{renewed}"));
     store.set(
@@ -58,16 +61,20 @@ pub(super) fn update(
         entries.collect::<Vec<_>>().join(" ").as_bytes(),
         Some(lease),
     );
-    let turns = turns.strip_prefix(&*channel(b"")).unwrap_or(turns);
+    let turn_prefix = turn_prefix
+        .strip_prefix(&*channel(b""))
+        .unwrap_or(turn_prefix);
+    // Wake a new first in line.
     if *first != id && text.split(':').next() != Some(first) {
-        published.push(([turns, first.as_bytes()].concat(), id.into()));
+        published.push(([turn_prefix, first.as_bytes()].concat(), id.into()));
     }
+    // Wake those behind it that can share the lock, which the length of their ID shows.
     let room = number(5).and_then(|room| usize::try_from(room).ok());
-    let alike = line
+    let same_kind = queue
         .iter()
         .take_while(|(other, ..)| other.len() == id.len());
-    for (other, ..) in alike.take(room.unwrap_or(0)).skip(1) {
-        published.push(([turns, other.as_bytes()].concat(), ROOM.into()));
+    for (other, ..) in same_kind.take(room.unwrap_or(0)).skip(1) {
+        published.push(([turn_prefix, other.as_bytes()].concat(), ROOM.into()));
     }
     Ok(Value::Int(i64::try_from(place).unwrap_or(i64::MAX)))
 }

@@ -13,6 +13,7 @@ pub(super) fn change(
     now: ServerTime,
     mut publish: impl FnMut(&[u8]),
 ) -> Answer {
+    // The list of waiting writers, and the key to publish for, are both optional.
     let ([key, writers @ ..], [token, _, operation, _, wakes @ ..]) = (call.keys, call.args) else {
         return Err(ErrorReply::new("ERR too few arguments"));
     };

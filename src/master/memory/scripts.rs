@@ -1,5 +1,6 @@
 //! Rust equivalents of the Lua scripts, for the in-memory master.
 //!
+//! `master/scripts.rs` documents their keys, arguments and replies.
 //! Scripts are atomic because the store is locked while they run.
 
 use super::super::{Script, holder};
@@ -25,8 +26,8 @@ impl Call<'_> {
         u64::try_from(number_of(text)?).map_err(|_| ErrorReply::not_a_number())
     }
 
-    /// Keys and their counters, which are the second half.
-    pub(super) fn with_counters(&self) -> impl Iterator<Item = (&Vec<u8>, &Vec<u8>)> {
+    /// Pairs each key of the first half with its partner in the second, such as a lock with its counter.
+    pub(super) fn key_pairs(&self) -> impl Iterator<Item = (&Vec<u8>, &Vec<u8>)> {
         let (keys, counters) = self.keys.split_at(self.keys.len() / 2);
         keys.iter().zip(counters)
     }
@@ -93,7 +94,7 @@ pub(super) fn run(
         Script::Existing => {
             let existing = (call.keys.iter().enumerate()).filter(|(_, key)| store.has(key));
             Ok(Value::Array(
-                existing.map(|(index, _)| place(index)).collect(),
+                existing.map(|(index, _)| one_based(index)).collect(),
             ))
         }
         Script::AcquireFenced => acquire_one_fenced(store, call),
@@ -121,13 +122,13 @@ fn period(store: &mut Store, call: &Call<'_>) -> Answer {
 }
 
 /// The reply for a conflicting key: its one-based index.
-pub(super) fn place(index: usize) -> Value {
+pub(super) fn one_based(index: usize) -> Value {
     Value::Int(i64::try_from(index).unwrap_or(i64::MAX).saturating_add(1))
 }
 
 fn acquire_all(store: &mut Store, call: &Call<'_>) -> Answer {
     if let Some(index) = call.keys.iter().position(|key| store.has(key)) {
-        return Ok(place(index));
+        return Ok(one_based(index));
     }
     let ttl = call.ttl_ms()?;
     for key in call.keys {
@@ -139,13 +140,13 @@ fn acquire_all(store: &mut Store, call: &Call<'_>) -> Answer {
 fn recreate_all(store: &mut Store, call: &Call<'_>) -> Answer {
     for (index, key) in call.keys.iter().enumerate() {
         if store.get(key)?.is_some_and(|value| value != call.token()) {
-            return Ok(place(index));
+            return Ok(one_based(index));
         }
     }
     let ttl = call.ttl_ms()?;
     for key in call.keys {
         if store.has(key) {
-            push(store, key, ttl);
+            extend_expiry(store, key, ttl);
         } else {
             store.set(key, call.token(), Some(ttl));
         }
@@ -186,14 +187,14 @@ fn extend(store: &mut Store, call: &Call<'_>) -> Answer {
     }
     let ttl = call.ttl_ms()?;
     for key in call.keys {
-        push(store, key, ttl);
+        extend_expiry(store, key, ttl);
     }
     Ok(Value::Int(1))
 }
 
 fn sync_holder(store: &mut Store, call: &Call<'_>, mut on_change: impl FnMut(&[u8])) -> Answer {
     let own = [call.token(), b" "].concat();
-    for (key, record) in call.with_counters() {
+    for (key, record) in call.key_pairs() {
         let recorded = store
             .get(record)?
             .is_some_and(|text| text.starts_with(&own));
@@ -220,7 +221,7 @@ fn sync_holder(store: &mut Store, call: &Call<'_>, mut on_change: impl FnMut(&[u
 }
 
 /// Extends an expiry but never shortens it. A key without one gets one.
-fn push(store: &mut Store, key: &[u8], ttl_ms: u64) {
+fn extend_expiry(store: &mut Store, key: &[u8], ttl_ms: u64) {
     let left = u64::try_from(store.ms_left(key));
     if left.is_ok_and(|left| left < ttl_ms) || left.is_err() {
         store.expire_in(key, ttl_ms);
@@ -229,11 +230,11 @@ fn push(store: &mut Store, key: &[u8], ttl_ms: u64) {
 
 fn acquire_fenced(store: &mut Store, call: &Call<'_>) -> Answer {
     let taken = |(key, _): (&Vec<u8>, &Vec<u8>)| store.has(key);
-    if let Some(index) = call.with_counters().position(taken) {
-        return Ok(place(index));
+    if let Some(index) = call.key_pairs().position(taken) {
+        return Ok(one_based(index));
     }
     let mut all = Vec::new();
-    for (_, counter) in call.with_counters() {
+    for (_, counter) in call.key_pairs() {
         let current = store.number(counter)?.unwrap_or_default();
         let counter = fence(current);
         if counter.is_none() && current != 0 {
@@ -247,7 +248,7 @@ fn acquire_fenced(store: &mut Store, call: &Call<'_>) -> Answer {
     let token = call.token().to_vec();
     let numbers = Stored::grant(&mut all, &token).ok_or_else(counter_overflow)?;
     let ttl = call.ttl_ms()?;
-    for ((key, counter), number) in call.with_counters().zip(&numbers) {
+    for ((key, counter), number) in call.key_pairs().zip(&numbers) {
         store.set(key, &token, Some(ttl));
         set_counter(store, counter, *number);
     }
@@ -257,7 +258,7 @@ fn acquire_fenced(store: &mut Store, call: &Call<'_>) -> Answer {
 
 /// As in Lua, the key is set first and stays if `INCR` fails.
 fn acquire_one_fenced(store: &mut Store, call: &Call<'_>) -> Answer {
-    let Some((key, counter)) = call.with_counters().next() else {
+    let Some((key, counter)) = call.key_pairs().next() else {
         return Err(ErrorReply::new(
             "ERR a fenced key was to be taken without its counter",
         ));
@@ -266,7 +267,7 @@ fn acquire_one_fenced(store: &mut Store, call: &Call<'_>) -> Answer {
         return Ok(Value::Nil);
     }
     store.set(key, call.token(), Some(call.ttl_ms()?));
-    store.count(counter).map(Value::Int)
+    store.increment(counter).map(Value::Int)
 }
 
 fn swap(store: &mut Store, call: &Call<'_>) -> Answer {

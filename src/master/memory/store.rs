@@ -53,7 +53,7 @@ pub(super) struct Store {
     entries: BTreeMap<Vec<u8>, Entry>,
     /// No key expires earlier.
     next_expiry: Moment,
-    /// Whether a command has removed a key, which the server's statistics show.
+    /// Whether a deleting command has run, which `INFO commandstats` shows.
     pub(super) has_deleted: bool,
 }
 
@@ -106,7 +106,7 @@ impl Store {
     }
 
     /// `INCR`.
-    pub(super) fn count(&mut self, key: &[u8]) -> Result<i64, ErrorReply> {
+    pub(super) fn increment(&mut self, key: &[u8]) -> Result<i64, ErrorReply> {
         let next = self.number(key)?.unwrap_or_default().checked_add(1);
         let next = next.ok_or_else(ErrorReply::not_a_number)?;
         let until = self.entries.get(key).and_then(|entry| entry.until);
@@ -220,16 +220,20 @@ mod tests {
     }
 
     #[test]
-    fn a_count_keeps_the_expiry_and_refuses_what_is_no_number() {
+    fn increment_keeps_the_expiry_and_rejects_invalid_numbers() {
         let mut store = Store::new(Moment::ZERO);
-        assert_eq!(store.count(b"n"), Ok(1));
+        assert_eq!(store.increment(b"n"), Ok(1));
         assert!(store.expire_in(b"n", 50));
-        assert_eq!((store.count(b"n"), store.ms_left(b"n")), (Ok(2), 50));
+        assert_eq!((store.increment(b"n"), store.ms_left(b"n")), (Ok(2), 50));
         for odd in ["x", "", "9223372036854775807"] {
             store.set(b"n", odd.as_bytes(), None);
-            assert_eq!(store.count(b"n"), Err(ErrorReply::not_a_number()), "{odd}");
+            assert_eq!(
+                store.increment(b"n"),
+                Err(ErrorReply::not_a_number()),
+                "{odd}"
+            );
         }
         assert_eq!(store.append(b"l", 2), Ok(2));
-        assert_eq!(store.count(b"l"), Err(ErrorReply::wrong_type()));
+        assert_eq!(store.increment(b"l"), Err(ErrorReply::wrong_type()));
     }
 }

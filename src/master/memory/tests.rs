@@ -59,7 +59,7 @@ fn flush(memory: &Memory, wire: &mut Wire) {
 }
 
 /// A random command for each side. The real server gets a script in place of the native delete.
-fn drawn(draw: &mut Draw) -> (Cmd, Cmd) {
+fn random_command(draw: &mut Draw) -> (Cmd, Cmd) {
     let set = keys(draw.of(&[&["a"][..], &["b"], &["a", "b"]]));
     let token = Token::from_text(draw.of(&["one", "two"]));
     let ttl = draw.of(&[40_000, 80_000]);
@@ -67,12 +67,12 @@ fn drawn(draw: &mut Draw) -> (Cmd, Cmd) {
         .map(|(place, number)| (place, Fence::new(number).unwrap()));
     let restored = numbers.map(|(_, number)| Some(number));
     let numbers = &numbers[..set.len()];
-    let send_release = draw.of(&[NotifyMode::Publish, NotifyMode::Silent]);
+    let notify = draw.of(&[NotifyMode::Publish, NotifyMode::Silent]);
     let name = draw.of(&["a", "b"]).as_bytes();
     let counter = draw
         .of(&["quorumlock:fence:a", "quorumlock:fence:b"])
         .as_bytes();
-    let stood = draw.of(&["x", "-3", "0", "2", "9007199254740991", "9007199254740992"]);
+    let stored_value = draw.of(&["x", "-3", "0", "2", "9007199254740991", "9007199254740992"]);
     let same = |cmd: Cmd| (cmd.clone(), cmd);
     let floors = draw.of(&[false, true]);
     match draw.below(22) {
@@ -103,7 +103,7 @@ fn drawn(draw: &mut Draw) -> (Cmd, Cmd) {
         ),
         0..=2 => same(primitive_for(&set, &token, false).acquire(&set, &token, ttl)),
         3 => same(primitive_for(&set, &token, false).recreate(&set, &token, ttl)),
-        4 => same(delete(DeleteCommand::Script, &set, &token, send_release).remove(0)),
+        4 => same(delete(DeleteCommand::Script, &set, &token, notify).remove(0)),
         5 => (
             delete(DeleteCommand::DelIfEq, &set, &token, NotifyMode::Silent).remove(0),
             delete(DeleteCommand::Script, &set, &token, NotifyMode::Silent).remove(0),
@@ -121,7 +121,7 @@ fn drawn(draw: &mut Draw) -> (Cmd, Cmd) {
             2 => ask(&[b"INCR", name]),
             _ => ask(&[b"PEXPIRE", name, b"120000"]),
         }),
-        _ => same(ask(&[b"SET", counter, stood.as_bytes()])),
+        _ => same(ask(&[b"SET", counter, stored_value.as_bytes()])),
     }
 }
 
@@ -134,7 +134,7 @@ fn words(cmd: &Cmd) -> Vec<Vec<u8>> {
 }
 
 /// Normalizes a reply. Errors are compared by code, since their wording differs.
-fn form(reply: &Reply) -> String {
+fn normalized(reply: &Reply) -> String {
     match reply {
         Reply::Error(text) => format!("error {}", text.split(' ').next().unwrap()),
         // Lua's doubles are inexact above the largest fencing token.
@@ -173,9 +173,9 @@ fn the_queue_orders_waiters_as_on_a_real_server() {
     for round in 0..300 {
         let id = draw.below(6);
         let stay = Change::Stay(Duration::from_secs(3_600 * id));
-        let waited = draw.of(&[stay, stay, stay, Change::Leave(0), Change::Leave(3)]);
-        let mut cmd = words(&crate::master::queue::update(b"a", &id.to_string(), waited));
-        // A lease that outlasts the test, and room for only four.
+        let change = draw.of(&[stay, stay, stay, Change::Leave(0), Change::Leave(3)]);
+        let mut cmd = words(&crate::master::queue::update(b"a", &id.to_string(), change));
+        // Replace two of the script's arguments: a lease that outlasts the test, and at most four entries.
         (cmd[6], cmd[7]) = (b"600000".into(), b"4".into());
         assert_eq!(
             call(&memory, &cmd),
@@ -194,7 +194,7 @@ fn every_command_does_what_it_does_on_a_real_server() {
     let mut seen = std::collections::BTreeSet::new();
     let floor = String::from_utf8(floor_of(b"a")).unwrap();
     for round in 0..ROUNDS {
-        let (ours, theirs) = drawn(&mut draw);
+        let (ours, theirs) = random_command(&mut draw);
         let (ours, theirs) = (words(&ours), words(&theirs));
         let shown = || {
             theirs
@@ -203,7 +203,7 @@ fn every_command_does_what_it_does_on_a_real_server() {
         };
         let context = || format!("round {round}: {:?}", shown().collect::<Vec<_>>());
         let answers = [call(&memory, &ours), ask_server(&mut wire, &theirs)];
-        let [ours, theirs] = [&answers[0], &answers[1]].map(form);
+        let [ours, theirs] = [&answers[0], &answers[1]].map(normalized);
         // Where a batch script fails for one key, the in-memory one fails whole, and the client splits it.
         if ours == "error WRONGTYPE" && theirs.starts_with("Array") && theirs.contains("WRONGTYPE")
         {
@@ -226,19 +226,19 @@ fn every_command_does_what_it_does_on_a_real_server() {
             if refused && is_counter {
                 continue;
             }
-            for look in ["GET", "PTTL"] {
-                let words = [look, name].map(|word| word.as_bytes().to_vec());
+            for command in ["GET", "PTTL"] {
+                let words = [command, name].map(|word| word.as_bytes().to_vec());
                 let ours = call(&memory, &words);
                 let theirs = ask_server(&mut wire, &words);
-                let near = match (ours.as_int(), theirs.as_int()) {
-                    (Some(ours), Some(theirs)) if ours > 0 && look == "PTTL" => {
+                let agrees = match (ours.as_int(), theirs.as_int()) {
+                    (Some(ours), Some(theirs)) if ours > 0 && command == "PTTL" => {
                         (theirs..=theirs + TTL_TOLERANCE_MS).contains(&ours)
                     }
-                    _ => form(&ours) == form(&theirs),
+                    _ => normalized(&ours) == normalized(&theirs),
                 };
                 assert!(
-                    near,
-                    "{} then {look} {name}: {ours:?}, {theirs:?}",
+                    agrees,
+                    "{} then {command} {name}: {ours:?}, {theirs:?}",
                     context()
                 );
             }
@@ -322,7 +322,7 @@ fn readers_behave_as_on_a_real_server() {
             std::collections::BTreeSet::from_iter(readers.tokens())
         ),
         (_, Some(ttl @ 2..)) => format!("TTL {}", (ttl + TTL_TOLERANCE_MS) / 40_000),
-        _ => form(&reply),
+        _ => normalized(&reply),
     };
     for round in 0..ROUNDS / 2 {
         let token = Token::from_text(draw.of(&["one", "two", "three"]));
@@ -368,21 +368,23 @@ async fn next(pushes: &mut UnboundedReceiver<Push>) -> Option<Push> {
 
 /// A subscriber is notified by every form of release, until it unsubscribes.
 #[tokio::test]
-async fn releases_are_told_to_those_who_listen() {
+async fn subscribers_are_notified_of_releases() {
     let memory = Memory::new(1, || Moment::ZERO);
     let (sender, mut pushes) = unbounded_channel();
     let endpoint = Endpoint::Memory(memory.clone());
-    let hear = move |news| sender.send(news).unwrap_or_default();
+    let on_push = move |push| sender.send(push).unwrap_or_default();
     let timeout = Duration::from_secs(3);
-    let subscriber = Subscriber::connect(&endpoint, timeout, hear).await.unwrap();
+    let subscriber = Subscriber::connect(&endpoint, timeout, on_push)
+        .await
+        .unwrap();
     let token = Token::from_text("one");
-    let release = |delete_command, names: &[&str], send_release| {
+    let release = |delete_command, names: &[&str], notify| {
         let set = keys(names);
         call(
             &memory,
             &words(&primitive_for(&set, &token, false).acquire(&set, &token, 40_000)),
         );
-        for cmd in delete(delete_command, &set, &token, send_release) {
+        for cmd in delete(delete_command, &set, &token, notify) {
             call(&memory, &words(&cmd));
         }
     };
@@ -398,8 +400,8 @@ async fn releases_are_told_to_those_who_listen() {
         &|| release(DeleteCommand::Script, &["a"], NotifyMode::Publish),
         &|| release(DeleteCommand::DelIfEq, &["a", "b"], NotifyMode::Publish),
     ];
-    for send_release in releases {
-        send_release();
+    for release_once in releases {
+        release_once();
         assert!(matches!(next(&mut pushes).await, Some(Push::Released(key, _)) if &*key == b"a"));
     }
     // Neither silent deletes nor unsubscribed keys produce a message before the connection closes.
