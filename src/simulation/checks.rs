@@ -1,4 +1,5 @@
-//! The properties of every history. `history.rs` has those that are decided at a grant.
+//! The properties that every history (one simulated run) must have. `history.rs` checks those that
+//! are decided at a grant.
 
 use super::health::{Health, RECOVERY};
 use super::history::{Demand, History, Request};
@@ -19,7 +20,7 @@ const CLEANUP_LIMIT: Millis = 750;
 pub(super) enum Check {
     /// No lock has more holders than its kind allows.
     Holders,
-    /// Fencing tokens grow, unless they are flagged.
+    /// Fencing tokens grow, unless they are flagged with `fence_may_repeat`.
     Fences,
     /// A recorded period does not run again, unless that is flagged.
     Periods,
@@ -54,6 +55,7 @@ pub(super) fn call_limit(wait: Millis) -> Millis {
     }
 }
 
+/// The health of the deployment during the last `span`.
 fn recently<'a>(plan: &'a Plan, history: &'a History, span: Millis) -> Health<'a> {
     let until = now();
     Health {
@@ -64,6 +66,7 @@ fn recently<'a>(plan: &'a Plan, history: &'a History, span: Millis) -> Health<'a
     }
 }
 
+/// Fails `Lockout` unless contention, the network or a disputed maximum TTL explains the error.
 pub(super) fn judge_error(world: &World<'_>, request: &Request, error: &Error) {
     let history = &mut *world.history.borrow_mut();
     // An invalid marker is read again every two seconds.
@@ -72,7 +75,7 @@ pub(super) fn judge_error(world: &World<'_>, request: &Request, error: &Error) {
         ErrorKind::Held | ErrorKind::GaveUp | ErrorKind::Unreachable | ErrorKind::TooSlow => true,
         ErrorKind::BadConfiguration => {
             health.is_max_ttl_in_doubt()
-                && !(health.knows_max_ttl(request) && health.of_quorum(request))
+                && !(health.knows_max_ttl(request) && health.has_healthy_quorum(request))
         }
         _ => false,
     };
@@ -81,9 +84,10 @@ pub(super) fn judge_error(world: &World<'_>, request: &Request, error: &Error) {
     }
 }
 
+/// Fails `Lease` if the holder could reach all its masters during the last two TTLs.
 pub(super) fn judge_loss(world: &World<'_>, request: &Request, loss: Loss) {
     let history = &mut *world.history.borrow_mut();
-    if recently(world.plan, history, 2 * TTL).of_all(request) {
+    if recently(world.plan, history, 2 * TTL).are_all_healthy(request) {
         history.fail(Check::Lease, format!("{request:?}: {loss:?}"));
     }
 }
@@ -106,7 +110,7 @@ pub(super) async fn watch_masters(world: &World<'_>) {
         for ((master, token), since) in &strays {
             if now() - since == CLEANUP_LIMIT
                 && let Some(client) = world.network.sender_of(token.as_bytes())
-                && recently(world.plan, history, CLEANUP_LIMIT).of_route(client, *master)
+                && recently(world.plan, history, CLEANUP_LIMIT).is_route_healthy(client, *master)
             {
                 history.fail(
                     Check::Cleanup,
@@ -179,6 +183,7 @@ pub(super) fn after(plan: &Plan, history: &History) -> Vec<Violation> {
     )
 }
 
+/// Finds an interval of `PROGRESS_LIMIT` in which the lock was free and the waiter had a healthy quorum.
 fn starvation(plan: &Plan, history: &History, demand: &Demand) -> Option<Violation> {
     if demand.until - demand.from < PROGRESS_LIMIT {
         return None;
@@ -200,7 +205,7 @@ fn starvation(plan: &Plan, history: &History, demand: &Demand) -> Option<Violati
                 from,
                 until,
             }
-            .of_quorum(&demand.request)
+            .has_healthy_quorum(&demand.request)
         })?;
     Some(Violation {
         check: Check::Progress,
@@ -218,6 +223,7 @@ fn high_latency(plan: &Plan, history: &History) -> Option<Violation> {
         .clients
         .iter()
         .all(|client| client.wait == FOREVER && !client.cancels && client.lifetime == FOREVER);
+    // The base latency is 1 or 2 ms each way. A delay on only one master does not slow the quorum.
     let round_trip = 3 + master.map_or(2 * delay, |_| 0);
     let idle = |demand: &Demand| {
         let holds = history
@@ -236,11 +242,11 @@ fn high_latency(plan: &Plan, history: &History) -> Option<Violation> {
             .max()
             .unwrap_or(0)
     };
-    let warm = history
+    let after_warm_up = history
         .demands
         .iter()
         .filter(|demand| demand.from > RECOVERY);
-    let idle = Vec::from_iter(warm.map(idle));
+    let idle = Vec::from_iter(after_warm_up.map(idle));
     let mean = idle.iter().sum::<Millis>().checked_div(idle.len() as u64)?;
     (steady && plan.procedure.is_none() && mean > 5 * round_trip).then(|| Violation {
         check: Check::Latency,
@@ -251,7 +257,7 @@ fn high_latency(plan: &Plan, history: &History) -> Option<Violation> {
     })
 }
 
-/// The parts of a demand in which the `others` left room for it.
+/// The intervals of a demand in which the holds in `others` would have allowed a grant.
 fn free_stretches<'a>(
     demand: &Demand,
     others: impl Iterator<Item = (&'a Request, Millis, Millis)>,

@@ -1,4 +1,6 @@
 //! Draws a random plan from a seed.
+//!
+//! Times are in milliseconds and chances in percent. A value that is repeated in a `pick` is more likely.
 
 use super::group::{NODES, OTHERS};
 use super::plan::{
@@ -21,6 +23,7 @@ const JOBS: [Job; 9] = [
     Job::AtMostOnce,
 ];
 
+/// A seeded random generator, with the methods that fill in a plan.
 struct Dice(u64);
 
 pub(super) fn plan(seed: u64) -> Plan {
@@ -66,7 +69,7 @@ impl Dice {
         choices[self.index(choices.len())]
     }
 
-    /// Patient clients on a network that never changes, where the latency of hand-overs is checked.
+    /// Clients without a wait limit, on a network with constant delays, for the `Latency` check.
     fn fill_steady(&mut self, plan: &mut Plan) {
         plan.duration = 6_000;
         let client = |job, tasks, hold, pause| Client {
@@ -81,7 +84,8 @@ impl Dice {
         };
         let (handles, tasks) = self.pick(&[(1, 40), (4, 10), (24, 1)]);
         let crowd = |job| vec![client(job, tasks, 300, 1_000); handles];
-        let (clients, distance) = match self.below(4) {
+        // The delay of every link. With zero, one master is slow instead.
+        let (clients, link_delay) = match self.below(4) {
             0 => (crowd(Job::Permit(50)), 20),
             1 => (
                 [
@@ -98,9 +102,9 @@ impl Dice {
         };
         plan.clients = clients;
         let slow = Link(None, Some(self.index(plan.masters)));
-        let delay = match distance {
+        let delay = match link_delay {
             0 => Kind::Delay(slow, 40),
-            _ => Kind::Delay(Link(None, None), distance),
+            _ => Kind::Delay(Link(None, None), link_delay),
         };
         plan.faults.push(Fault(delay, 0, FOREVER));
     }
@@ -283,20 +287,21 @@ impl Dice {
             _ => Kind::Death(client),
         };
         let from = self.below(DURATION * 2 / 3);
-        let permanent = match kind {
+        let percent_permanent = match kind {
             Kind::Delay(..) | Kind::Cut(..) => 40,
             Kind::Restart(..) | Kind::Hang(_) => 10,
             Kind::Death(_) => 100,
             _ => return Fault(kind, from, from),
         };
         let span = self.pick(&[100, 1_000, 6_000]);
-        match self.chance(permanent) {
+        match self.chance(percent_permanent) {
             true => Fault(kind, from, FOREVER),
             false => Fault(kind, from, from + self.below(span)),
         }
     }
 
-    /// The first client loses this many masters to the end, and the others may lose a minority.
+    /// Cuts or slows the first client's links to this many masters for good. The other clients may
+    /// lose a minority of the masters.
     fn isolate(&mut self, plan: &mut Plan, masters: usize, from: Millis) {
         let (first, is_slow) = (self.index(plan.masters), self.chance(60));
         for step in 0..masters {

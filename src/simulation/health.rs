@@ -11,6 +11,7 @@ pub(super) const RECOVERY: Millis = 1_500;
 /// A round trip with more delay than this in each direction leaves a fenced attempt too little time.
 const TOLERATED_DELAY: Millis = TIMEOUT / 5;
 
+/// The state of the deployment in the interval `from..=until`.
 #[derive(Clone, Copy)]
 pub(super) struct Health<'a> {
     pub(super) plan: &'a Plan,
@@ -21,21 +22,22 @@ pub(super) struct Health<'a> {
 
 impl Health<'_> {
     /// Whether `client` could use `master` throughout, and the master could vote.
-    pub(super) fn of_link(self, client: usize, master: usize) -> bool {
+    pub(super) fn is_link_healthy(self, client: usize, master: usize) -> bool {
         let mut faults =
             self.plan.faults.iter().filter(|fault| {
                 (self.from.saturating_sub(RECOVERY)..=self.until).contains(&fault.1)
             });
         let server = self.server_of(master);
-        self.of_route(client, master)
+        self.is_route_healthy(client, master)
             && !faults
                 .any(|fault| matches!(fault.0, Kind::Reset(link) if link.covers(client, server)))
     }
 
     /// The same, except that sockets may have been reset, after which a client reconnects at once.
-    pub(super) fn of_route(self, client: usize, master: usize) -> bool {
+    pub(super) fn is_route_healthy(self, client: usize, master: usize) -> bool {
         let group = self.plan.group.filter(|_| master == 0);
-        self.of_server(client, master) && group.is_none_or(|group| self.of_group(client, group))
+        self.is_server_healthy(client, master)
+            && group.is_none_or(|group| self.is_group_healthy(client, group))
     }
 
     /// The primary of a group at the end of the interval, or else the master itself.
@@ -53,13 +55,13 @@ impl Health<'_> {
 
     /// Whether `client` could find and reach the primary, and a replica could confirm. A quarantine
     /// starts only then.
-    fn of_group(self, client: usize, group: Replicated) -> bool {
+    fn is_group_healthy(self, client: usize, group: Replicated) -> bool {
         let primary = self.server_of(0);
         let health = Self {
             from: self.from.saturating_sub(TTL),
             ..self
         };
-        let is_spared = |kind| {
+        let is_free_of = |kind| {
             let mut faults = self.plan.faults.iter().filter(|fault| fault.0 == kind);
             faults.all(|fault| {
                 fault.1 > health.until || fault.2.saturating_add(RECOVERY) < health.from
@@ -73,26 +75,30 @@ impl Health<'_> {
         };
         // No client has this index, so a fault of one client's links does not count.
         let confirms = |node| {
-            follows(node) && is_spared(Kind::Lag(node)) && health.of_server(usize::MAX, node)
+            follows(node)
+                && is_free_of(Kind::Lag(node))
+                && health.is_server_healthy(usize::MAX, node)
         };
         let informs = |node: &&usize| {
             let knows =
                 !group.shard_of(primary).contains(*node) || **node == primary || follows(**node);
-            knows && is_spared(Kind::Mislead(**node)) && health.of_server(client, **node)
+            knows && is_free_of(Kind::Mislead(**node)) && health.is_server_healthy(client, **node)
         };
         let (seeds, needed) = (
             group.seeds(),
             match group.topology {
                 Topology::Single => 0,
+                // A majority of the three Sentinels, or both cluster nodes in the URL.
                 Topology::Sentinel | Topology::Cluster => 2,
             },
         );
-        health.of_server(client, primary)
+        health.is_server_healthy(client, primary)
             && group.shard_of(primary).any(confirms)
             && seeds.iter().filter(informs).count() >= needed
     }
 
-    fn of_server(self, client: usize, master: usize) -> bool {
+    /// Whether no partition, long delay, outage or quarantine kept `client` from this one server.
+    fn is_server_healthy(self, client: usize, master: usize) -> bool {
         let overlaps = |from: Millis, until: Millis, after: Millis| {
             from <= self.until && until.saturating_add(after) >= self.from
         };
@@ -128,20 +134,20 @@ impl Health<'_> {
             })
     }
 
-    pub(super) fn of_all(self, request: &Request) -> bool {
+    pub(super) fn are_all_healthy(self, request: &Request) -> bool {
         request
             .list
             .iter()
-            .all(|master| self.of_link(request.client, *master))
+            .all(|master| self.is_link_healthy(request.client, *master))
     }
 
     /// Whether the client had all that the manual requires for this request.
-    pub(super) fn of_quorum(self, request: &Request) -> bool {
+    pub(super) fn has_healthy_quorum(self, request: &Request) -> bool {
         let healthy = request
             .list
             .iter()
             .copied()
-            .filter(|master| self.of_link(request.client, *master));
+            .filter(|master| self.is_link_healthy(request.client, *master));
         let healthy = Vec::from_iter(healthy);
         // A lost counter is restored only while enough intact masters are up.
         let needs_counters = request.job.is_fenced() && healthy.len() < request.list.len();
@@ -155,7 +161,7 @@ impl Health<'_> {
     /// Whether the client reached a master whose marker certainly has the right maximum TTL.
     pub(super) fn knows_max_ttl(self, request: &Request) -> bool {
         let knows = |master: &usize| {
-            self.of_link(request.client, *master) && self.restarted(*master).is_none()
+            self.is_link_healthy(request.client, *master) && self.restarted(*master).is_none()
         };
         request.list.iter().any(knows)
     }
@@ -166,6 +172,7 @@ impl Health<'_> {
             || self.plan.faults.iter().any(misconfigured)
     }
 
+    /// Whether the master has never lost its fencing counters, or was repaired long enough ago.
     fn is_intact(self, master: usize) -> bool {
         let listed = |steps: &[usize]| steps.contains(&master);
         if matches!(&self.plan.procedure, Some(Procedure::ChangeList(steps)) if listed(steps)) {
@@ -177,8 +184,9 @@ impl Health<'_> {
             until: RECOVERY,
             ..self
         };
-        let late = !(0..self.plan.clients.len())
-            .all(|client| (0..self.plan.masters).all(|master| start.of_link(client, master)));
+        let late = !(0..self.plan.clients.len()).all(|client| {
+            (0..self.plan.masters).all(|master| start.is_link_healthy(client, master))
+        });
         let lost = self.restarted(master).or(late.then_some(0));
         lost.is_none_or(|lost| {
             self.history.repairs.iter().any(|began| {

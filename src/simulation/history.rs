@@ -14,7 +14,7 @@ pub(super) struct History {
     pub(super) outages: Vec<Outage>,
     /// When each later primary of the group took over.
     pub(super) primaries: Vec<(Millis, usize)>,
-    /// When which node began to follow which primary.
+    /// `(time, node, primary)`: the node began to replicate from that primary.
     pub(super) followers: Vec<(Millis, usize, usize)>,
     /// When `masters repair` began, for each run that succeeded.
     pub(super) repairs: Vec<Millis>,
@@ -26,7 +26,7 @@ pub(super) struct History {
     pub(super) violations: Vec<Violation>,
     /// The holds that have not ended, by index.
     pub(super) open: BTreeMap<usize, Held>,
-    /// The largest fencing token of each resource that was not flagged.
+    /// The largest fencing token of each resource that was not flagged with `fence_may_repeat`.
     pub(super) fences: BTreeMap<Vec<u8>, u64>,
     /// The periods in which each job must not run again.
     pub(super) periods: BTreeSet<(Job, SystemTime)>,
@@ -42,7 +42,7 @@ pub(super) struct Request {
     pub(super) list: Vec<usize>,
 }
 
-/// The time in which a task wants a lock, over any number of failed calls.
+/// The interval in which a task waits for a lock, over any number of failed calls.
 #[derive(Debug)]
 pub(super) struct Demand {
     pub(super) request: Request,
@@ -107,7 +107,7 @@ impl History {
         self.holds[index].until = now();
     }
 
-    /// A validity only ever begins at a grant, so every overlap begins at one.
+    /// Checks the number of valid holders. Doing so at each grant suffices, since only a grant adds one.
     fn check_limit(&mut self, request: &Request, held: &Held) {
         let valid = self.open.iter().filter(|(_, other)| other.is_held());
         let rivals = Vec::from_iter(

@@ -77,7 +77,7 @@ impl Path {
         })
     }
 
-    /// When bytes that are sent now arrive, on a socket that was `opened` then.
+    /// The arrival time of bytes that are sent now. `opened` is when their socket was opened.
     fn arrival(&self, direction: Direction, opened: Millis) -> Millis {
         let sent = now();
         let (mut leaves, mut latency) = (sent, 1 + random::draw() % 2);
@@ -104,7 +104,7 @@ impl Path {
         leaves.saturating_add(latency)
     }
 
-    /// When a socket that was `opened` then breaks, even if it is idle.
+    /// The time at which a socket breaks even if it is idle. `opened` is when it was opened.
     fn breaks(&self, opened: Millis) -> Millis {
         let end = |Fault(kind, from, _): &Fault| match kind {
             Kind::Reset(link) if link.covers(self.client, self.master) => *from,

@@ -91,7 +91,7 @@ async fn repair(world: &World<'_>) {
     world.history.borrow_mut().repairs.push(began);
 }
 
-/// Runs a command in a new process until it succeeds.
+/// Runs a command until it succeeds, each time with a new handle, as a new process would.
 async fn run<T>(world: &World<'_>, command: impl AsyncFn(&Redlock) -> Result<T, Error>) -> T {
     loop {
         let builder = world.builder(world.plan.clients.len(), &world.current_settings());

@@ -91,6 +91,7 @@ fn random_histories_pass_every_check() {
     if seeds().count() >= DEFAULT_SEEDS.count() {
         assert_eq!(
             covered.len(),
+            // Nine jobs, five procedures and three topologies.
             9 + 5 + 3,
             "every job and procedure must run, and every kind of group must fail over"
         );

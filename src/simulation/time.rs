@@ -27,7 +27,7 @@ pub(super) async fn sleep_until(moment: Millis) {
     }
 }
 
-/// A random span of at least 1 ms. [`FOREVER`] stays.
+/// A random span from 1 ms to `longest`; [`FOREVER`] if `longest` is.
 pub(super) fn up_to(longest: Millis) -> Millis {
     match longest {
         FOREVER => FOREVER,
@@ -35,7 +35,7 @@ pub(super) fn up_to(longest: Millis) -> Millis {
     }
 }
 
-/// Runs `work` until `limit` completes.
+/// Runs `work`, unless `limit` completes first, which cancels it and returns `None`.
 pub(super) async fn unless<T>(limit: impl Future, work: impl Future<Output = T>) -> Option<T> {
     tokio::select! {
         biased;

@@ -13,7 +13,7 @@ use std::cell::Cell;
 use std::pin::pin;
 use std::time::Duration;
 
-/// How much later half of the clients follow new settings: more than a quarantine.
+/// Half of the clients adopt new settings this much later, which is longer than a quarantine.
 const ROLLOUT: Millis = 3_500;
 /// The longest pause before a failed call is repeated.
 const RETRY: Millis = 100;
@@ -166,7 +166,7 @@ impl Task<'_> {
             }
         };
         let guard = unless(self.cancellation(), Box::pin(self.repeat(request, acquire))).await?;
-        let beside = async {
+        let work = async {
             match request.job {
                 Job::Reentrant => self.check_nested(&guard, owner.lock(name)).await,
                 Job::Leader => self.check_leader(&guard, name).await,
@@ -174,7 +174,7 @@ impl Task<'_> {
             }
             sleep(up_to(self.client.hold)).await;
         };
-        self.hold(request, guard.held(), beside).await;
+        self.hold(request, guard.held(), work).await;
         unless(self.cancellation(), guard.release()).await.map(drop)
     }
 
@@ -282,7 +282,8 @@ impl Task<'_> {
             Ok(None) | Err(_) => {}
         }
         let history = &mut *history.borrow_mut();
-        // The lock was also held while the record was read, which no work observes.
+        // The lock was also held while the period's record was read, even if no work ran. An empty
+        // hold records that for the liveness checks.
         let (request, from) = (request.clone(), now());
         if repeats.get() && !excused {
             history.fail(

@@ -1,4 +1,4 @@
-//! Failovers and slot migrations, within the assumptions A7 and A8.
+//! Failovers and slot migrations, within the assumptions A7 and A8 of `docs/replicas.md`.
 
 use super::super::history::Outage;
 use super::super::plan::{Fault, Kind, Millis, TTL};

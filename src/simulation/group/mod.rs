@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
-/// The servers of the group. The first starts as its primary.
+/// The server indexes of the group, after those of three masters. The first starts as its primary.
 pub(super) const NODES: Range<usize> = 3..6;
 /// The Sentinels, or the second shard of a Cluster.
 pub(super) const OTHERS: Range<usize> = 6..9;
@@ -34,7 +34,7 @@ pub(super) struct Group {
 
 struct State {
     nodes: BTreeMap<usize, Node>,
-    /// The primary that serves the locks, as the address and the informants have it.
+    /// The primary that serves the locks, to which the group's address and discovery lead.
     primary: usize,
     /// The primary that the slot is being moved to.
     migrating_to: Option<usize>,
@@ -53,7 +53,7 @@ struct Node {
     offset: u64,
     /// How far each replica has acknowledged. As in Redis, a dead link keeps its last offset.
     acknowledged: BTreeMap<usize, u64>,
-    /// How many replicas have come with another history.
+    /// How many replicas have attached with an unrelated replication ID: `sync_partial_err`.
     foreign_replicas: u64,
     /// The offset of each connection's latest write.
     written: BTreeMap<u64, u64>,

@@ -75,7 +75,8 @@ impl Group {
         reply
     }
 
-    /// The primary as `informant` has it. A stale primary names itself, and so do its replicas.
+    /// The primary that the Sentinel or node `informant` names. A stale primary names itself, and its
+    /// replicas name it too.
     fn named_by(&self, state: &mut State, informant: usize) -> usize {
         let is_misled = |Fault(kind, from, until): &Fault| {
             *kind == Kind::Mislead(informant) && (*from..*until).contains(&now())
@@ -93,6 +94,7 @@ impl Group {
         let primary = self.named_by(state, informant);
         let replicas = self.plan.shard_of(primary).filter(|node| *node != primary);
         let nodes = String::from_iter([primary].into_iter().chain(replicas).map(address));
+        // The reply to CLUSTER SLOTS: one range with all slots.
         format!("*1\r\n*{}\r\n:0\r\n:16383\r\n{nodes}", 2 + NODES.len())
     }
 
