@@ -27,8 +27,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let redlock = Redlock::connect(masters.split(','))?;
 
     let wait = Duration::from_secs(5);
-    let asked = redlock.lock("report:nightly").wait(wait);
-    println!("counted {}", asked.run(|held| count(held, 10))?);
+    let lock = redlock.lock("report:nightly").wait(wait);
+    println!("counted {}", lock.run(|held| count(held, 10))?);
 
     let owner = redlock.owner();
     let guard = owner.lock("account:7").acquire()?;

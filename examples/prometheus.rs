@@ -15,15 +15,15 @@ use tokio::net::{TcpListener, TcpStream};
 /// Histogram buckets in seconds, from a local round trip to a hold beyond the TTL.
 const SECONDS: [f64; 8] = [0.001, 0.005, 0.02, 0.1, 0.5, 2.0, 10.0, 60.0];
 /// Buckets for hold time divided by TTL; locks above 1 were extended.
-const SHARES: [f64; 6] = [0.01, 0.1, 0.25, 0.5, 1.0, 4.0];
+const RATIOS: [f64; 6] = [0.01, 0.1, 0.25, 0.5, 1.0, 4.0];
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let seconds = Matcher::Suffix("_seconds".to_owned());
-    let shares = Matcher::Full("quorumlock_held_ttl_ratio".to_owned());
+    let ratios = Matcher::Full("quorumlock_held_ttl_ratio".to_owned());
     let metrics = PrometheusBuilder::new()
         .set_buckets_for_metric(seconds, &SECONDS)?
-        .set_buckets_for_metric(shares, &SHARES)?
+        .set_buckets_for_metric(ratios, &RATIOS)?
         .install_recorder()?;
     let listener = TcpListener::bind("127.0.0.1:0").await?;
 

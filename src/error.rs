@@ -167,11 +167,13 @@ impl Error {
         self
     }
 
+    /// Records that the vote was [split](Self::is_split).
     pub(crate) fn split(mut self) -> Self {
         self.0.cause = Cause::Split;
         self
     }
 
+    /// Turns the last attempt's error into that of a wait that timed out.
     pub(crate) fn gave_up(mut self, waited: Duration, attempts: u32) -> Self {
         self.0.kind = ErrorKind::GaveUp;
         self.0.waited = Some((waited, attempts));
@@ -271,8 +273,8 @@ impl Error {
         match self.0.kind {
             ErrorKind::Held => true,
             ErrorKind::GaveUp => {
-                let behind = self.0.own || self.0.ahead > 0;
-                self.denied() > 0 || behind && !self.is_unreachable()
+                let queued_locally = self.0.own || self.0.ahead > 0;
+                self.denied() > 0 || queued_locally && !self.is_unreachable()
             }
             _ => false,
         }
@@ -339,9 +341,9 @@ impl Error {
     ///
     /// Affects only [`ErrorKind::GaveUp`].
     #[must_use]
-    pub fn after_waiting(mut self, in_all: Duration) -> Self {
+    pub fn after_waiting(mut self, total: Duration) -> Self {
         if let Some((waited, _)) = &mut self.0.waited {
-            *waited = in_all;
+            *waited = total;
         }
         self
     }

@@ -27,14 +27,14 @@ pub(crate) fn answer(bytes: &[u8]) {
     }
     let answer = value.extract_error().map_err(Fault::from_redis);
     let (a, b) = (Key::from(b"a".as_slice()), Key::from(b"b".as_slice()));
-    votes(&answer, &Keys::One(Key::clone(&a)), &Value::Okay);
-    votes(&answer, &Keys::of(vec![a, b]), &Value::Int(0));
-    let number = |least| matches!(answer, Ok(Value::Int(number)) if (least..=1).contains(&number));
-    assert_eq!(parse::raised(&answer).is_ok(), number(-1));
+    check_acquisition_reply(&answer, &Keys::One(Key::clone(&a)), &Value::Okay);
+    check_acquisition_reply(&answer, &Keys::of(vec![a, b]), &Value::Int(0));
+    let is_status = matches!(answer, Ok(Value::Int(-1..=1)));
+    assert_eq!(parse::raised(&answer).is_ok(), is_status);
     // These two treat WRONGTYPE as "not our lock".
-    assert!(parse::extend(&answer).is_ok() == number(-1) || answer.is_err());
-    let count = matches!(answer, Ok(Value::Int(0..)));
-    assert!(parse::delete(&answer).is_ok() == count || answer.is_err());
+    assert!(parse::extend(&answer).is_ok() == is_status || answer.is_err());
+    let is_count = matches!(answer, Ok(Value::Int(0..)));
+    assert!(parse::delete(&answer).is_ok() == is_count || answer.is_err());
     if let Err(fault) = &answer {
         let output = fault.clone().without(SECRET);
         let output = format!(
@@ -52,7 +52,7 @@ pub(crate) fn answer(bytes: &[u8]) {
 }
 
 /// Only one exact reply is a grant. A fenced grant needs a counter for each key.
-fn votes(answer: &Result<Value, Fault>, keys: &Keys, grant: &Value) {
+fn check_acquisition_reply(answer: &Result<Value, Fault>, keys: &Keys, grant: &Value) {
     let granted = matches!(parse::acquired(answer, keys), Ok(Acquired::Granted));
     assert_eq!(granted, answer.as_ref().ok() == Some(grant));
     match parse::counted(answer, keys) {
@@ -74,15 +74,15 @@ pub(crate) fn text(text: &str) {
         Err(reason) => reason,
     };
     // In a host name or socket path, the same text is not a password and may be shown.
-    let (scheme, behind) = text.split_once("://").unwrap_or(("", text));
-    let path = scheme.to_ascii_lowercase().ends_with("unix");
-    let logs_in = if path {
-        behind.split('/').next().unwrap_or_default()
+    let (scheme, rest) = text.split_once("://").unwrap_or(("", text));
+    let is_socket = scheme.to_ascii_lowercase().ends_with("unix");
+    let may_hold_login = if is_socket {
+        rest.split('/').next().unwrap_or_default()
     } else {
-        behind
+        rest
     };
-    let parts: Vec<_> = logs_in.split(SECRET).skip(1).collect();
-    let is_password = !parts.is_empty() && parts.iter().all(|behind| behind.starts_with('@'));
+    let parts: Vec<_> = may_hold_login.split(SECRET).skip(1).collect();
+    let is_password = !parts.is_empty() && parts.iter().all(|after| after.starts_with('@'));
     let output = format!("{address:?} {output}");
     assert!(!is_password || !output.contains(SECRET), "{output}");
     for field in ["run_id", "role", "redis_version"] {
@@ -99,15 +99,15 @@ mod tests {
 
     /// A fixed seed and case count, unless the environment overrides them.
     fn config() -> Config {
-        let asked = Config::default();
+        let defaults = Config::default();
         Config {
-            cases: asked.cases.saturating_mul(8),
-            rng_seed: match asked.rng_seed {
+            cases: defaults.cases.saturating_mul(8),
+            rng_seed: match defaults.rng_seed {
                 RngSeed::Random => RngSeed::Fixed(0x5eed_0002),
                 fixed @ RngSeed::Fixed(_) => fixed,
             },
             failure_persistence: None,
-            ..asked
+            ..defaults
         }
     }
 
@@ -147,10 +147,10 @@ mod tests {
             "",
         ];
         let scheme = prop::sample::select(schemes);
-        let odd = "[a-z0-9:/?#%@\\[\\] .é-]{0,8}";
-        (scheme, odd, odd, any::<bool>()).prop_map(|(scheme, before, behind, secret)| {
+        let fragment = "[a-z0-9:/?#%@\\[\\] .é-]{0,8}";
+        (scheme, fragment, fragment, any::<bool>()).prop_map(|(scheme, before, after, secret)| {
             let secret = if secret { ":s3cret@" } else { "" };
-            format!("{scheme}://{before}{secret}{behind}")
+            format!("{scheme}://{before}{secret}{after}")
         })
     }
 
@@ -158,17 +158,17 @@ mod tests {
         #![proptest_config(config())]
 
         #[test]
-        fn any_answer_is_read_for_what_it_says(bytes in wire()) {
+        fn no_reply_is_misinterpreted(bytes in wire()) {
             answer(&bytes);
         }
 
         #[test]
-        fn any_url_is_read_or_refused_and_no_password_is_told(url in url()) {
+        fn no_url_leaks_its_password(url in url()) {
             text(&url);
         }
 
         #[test]
-        fn any_text_is_read(words in "(run_id|role|redis_version)?:?\\PC{0,30}(\r\n)?\\PC{0,30}") {
+        fn no_text_causes_a_panic(words in "(run_id|role|redis_version)?:?\\PC{0,30}(\r\n)?\\PC{0,30}") {
             text(&words);
         }
     }

@@ -268,6 +268,7 @@ pub async fn seen<C: ConnectionLike>(
     Ok(number.and_then(Fence::new))
 }
 
+/// Parses the reply to the script `APPLY`.
 pub(crate) fn read(answer: Value) -> Result<Value, Refused> {
     let malformed = || {
         let text = "unexpected reply from the script";

@@ -93,15 +93,15 @@ fn at_once(round: &Round<'_>, meanwhile: impl FnOnce()) {
 /// Whether the second worker starts while the first is still working.
 fn overtakes(round: &Round<'_>, second: &mut Worker) -> bool {
     second.begin();
-    let ends = round.strategy.expires_during_work() || round.strategy == Strategy::NoLock;
-    let timeout = if ends {
+    let must_overtake = round.strategy.expires_during_work() || round.strategy == Strategy::NoLock;
+    let timeout = if must_overtake {
         TIMEOUT
     } else {
         short_ttl(round.strategy) * 2
     };
     let overtakes = second.reports(&["at work"], timeout);
     assert!(
-        overtakes || !ends,
+        overtakes || !must_overtake,
         "the lock of {:?} never ended",
         round.strategy
     );

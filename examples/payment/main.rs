@@ -109,13 +109,13 @@ fn play(ledger: &Ledger, steady: &Masters, restarting: &Masters, rounds: usize) 
     // A restart affects all locks, so these rounds run sequentially on separate masters.
     let (restarts, others): (Vec<_>, Vec<_>) =
         all.partition(|(_, fault)| *fault == Fault::Restarted);
-    let (of_three, of_one): (Vec<_>, Vec<_>) = { restarts }
+    let (redlock_restarts, single_restarts): (Vec<_>, Vec<_>) = restarts
         .into_iter()
         .partition(|(strategy, _)| strategy.uses_redlock());
     let queues = [
         (others, steady, CONCURRENCY),
-        (of_three, restarting, 1),
-        (of_one, restarting, 1),
+        (redlock_restarts, restarting, 1),
+        (single_restarts, restarting, 1),
     ]
     .map(|(rounds, masters, threads)| (Mutex::new(rounds.into_iter()), masters, threads));
 

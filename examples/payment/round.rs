@@ -38,6 +38,7 @@ impl<'a> Round<'a> {
         self.worker_for(ttl, 0)
     }
 
+    /// If `timed` is not zero, the worker times that many payments instead of stopping at checkpoints.
     fn worker_for(&self, ttl: Duration, timed: usize) -> Worker {
         let mut child = Command::new(std::env::current_exe().unwrap())
             .args(["worker", self.strategy.name(), &ttl.as_millis().to_string()])

@@ -11,10 +11,14 @@ use std::time::Duration;
 pub(crate) enum Strategy {
     NoLock,
     NoTtl,
+    /// Adds a TTL, and releases with a plain `DEL`.
     BlindDelete,
+    /// Deletes the key only if it still holds this worker's token.
     OwnToken,
     Redlock,
+    /// Redlock, with a fencing token that the database checks.
     Fence,
+    /// The same, with an idempotency key.
     Key,
 }
 

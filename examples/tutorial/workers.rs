@@ -46,26 +46,26 @@ impl Queue {
     }
 
     fn take(&self) -> Option<String> {
-        open(&self.waiting).pop_front()
+        locked(&self.waiting).pop_front()
     }
 
     fn put_back(&self, invoice: String) {
-        open(&self.waiting).push_back(invoice);
+        locked(&self.waiting).push_back(invoice);
     }
 
     fn is_sent(&self, invoice: &str) -> bool {
-        open(&self.sent).contains(invoice)
+        locked(&self.sent).contains(invoice)
     }
 
     fn note_sent(&self, invoice: &str) -> bool {
-        open(&self.sent).insert(invoice.to_owned())
+        locked(&self.sent).insert(invoice.to_owned())
     }
 
     pub(crate) fn sent(&self) -> Vec<String> {
-        open(&self.sent).iter().cloned().collect()
+        locked(&self.sent).iter().cloned().collect()
     }
 }
 
-fn open<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

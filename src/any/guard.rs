@@ -31,27 +31,27 @@ pub enum Held {
 impl Guard {
     /// The resource that is locked.
     pub fn resource(&self) -> &[u8] {
-        either!(self, of => of.resource())
+        either!(self, guard => guard.resource())
     }
 
     /// The owner token: the random value that identifies this acquisition.
     pub fn token(&self) -> &str {
-        either!(self, of => of.token())
+        either!(self, guard => guard.token())
     }
 
     /// The remaining validity: how much longer the holder may rely on the lock.
     pub fn remaining(&self) -> Duration {
-        either!(self, of => of.remaining())
+        either!(self, guard => guard.remaining())
     }
 
     /// Whether the lock is still valid. This reads the local clock and does no I/O.
     pub fn is_held(&self) -> bool {
-        either!(self, of => of.is_held())
+        either!(self, guard => guard.is_held())
     }
 
     /// Returns the reason if the lock is lost.
     pub fn loss(&self) -> Option<Loss> {
-        either!(self, of => of.loss())
+        either!(self, guard => guard.loss())
     }
 
     /// Waits until the lock is lost and returns the reason.
@@ -59,17 +59,17 @@ impl Guard {
     /// # Cancel safety
     /// Cancel safe: a later call still reports the loss.
     pub async fn lost(&self) -> Loss {
-        either!(self, of => of.lost().await)
+        either!(self, guard => guard.lost().await)
     }
 
     /// The fencing token of a fenced lock.
     pub fn fence(&self) -> Option<Fence> {
-        either!(self, of => of.fence())
+        either!(self, guard => guard.fence())
     }
 
     /// The name, fencing token and owner token of a fenced lock, for the resource to check.
     pub fn proof(&self) -> Option<Proof> {
-        either!(self, of => of.proof())
+        either!(self, guard => guard.proof())
     }
 
     /// How many masters are known to have granted; always one for PostgreSQL.
@@ -178,27 +178,27 @@ impl Held {
 
     /// The resource that is locked.
     pub fn resource(&self) -> &[u8] {
-        either!(self, of => of.resource())
+        either!(self, held => held.resource())
     }
 
     /// The owner token: the random value that identifies this acquisition.
     pub fn token(&self) -> &str {
-        either!(self, of => of.token())
+        either!(self, held => held.token())
     }
 
     /// The remaining validity: how much longer the holder may rely on the lock.
     pub fn remaining(&self) -> Duration {
-        either!(self, of => of.remaining())
+        either!(self, held => held.remaining())
     }
 
     /// Whether the lock is still valid. This reads the local clock and does no I/O.
     pub fn is_held(&self) -> bool {
-        either!(self, of => of.is_held())
+        either!(self, held => held.is_held())
     }
 
     /// Returns the reason if the lock is lost.
     pub fn loss(&self) -> Option<Loss> {
-        either!(self, of => of.loss())
+        either!(self, held => held.loss())
     }
 
     /// Waits until the lock is lost and returns the reason.
@@ -206,17 +206,17 @@ impl Held {
     /// # Cancel safety
     /// Cancel safe: a later call still reports the loss.
     pub async fn lost(&self) -> Loss {
-        either!(self, of => of.lost().await)
+        either!(self, held => held.lost().await)
     }
 
     /// The fencing token of a fenced lock.
     pub fn fence(&self) -> Option<Fence> {
-        either!(self, of => of.fence())
+        either!(self, held => held.fence())
     }
 
     /// The name, fencing token and owner token of a fenced lock, for the resource to check.
     pub fn proof(&self) -> Option<Proof> {
-        either!(self, of => of.proof())
+        either!(self, held => held.proof())
     }
 
     /// Waits until the lock is extended, lost or released.

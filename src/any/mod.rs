@@ -18,22 +18,22 @@
 
 /// Evaluates the expression on the value in either variant.
 macro_rules! either {
-    ($of:expr, $inner:ident => $do:expr) => {
-        match $of {
-            Self::Redlock($inner) => $do,
+    ($value:expr, $inner:ident => $body:expr) => {
+        match $value {
+            Self::Redlock($inner) => $body,
             #[cfg(feature = "postgres")]
-            Self::Postgres($inner) => $do,
+            Self::Postgres($inner) => $body,
         }
     };
 }
 
 /// Maps the value in either variant.
 macro_rules! each {
-    ($of:expr, $inner:ident => $do:expr) => {
-        match $of {
-            Self::Redlock($inner) => Self::Redlock($do),
+    ($value:expr, $inner:ident => $body:expr) => {
+        match $value {
+            Self::Redlock($inner) => Self::Redlock($body),
             #[cfg(feature = "postgres")]
-            Self::Postgres($inner) => Self::Postgres($do),
+            Self::Postgres($inner) => Self::Postgres($body),
         }
     };
 }

@@ -48,6 +48,7 @@ impl Election {
         std::iter::from_fn(move || election.block_on(observer.next()))
     }
 
+    /// Blocks on a future that may need Tokio's timers, which the engine's runtime provides.
     fn block_on<F: Future>(&self, future: F) -> F::Output {
         let _timers = self.0.redlock().engine().runtime().enter();
         wait(future)

@@ -1,4 +1,6 @@
 //! The blocking lock request.
+//!
+//! The caller has no runtime, so methods that wait enter the engine's to use its timers.
 
 use super::executor::wait;
 use super::guard::{Guard, Held};
@@ -161,7 +163,7 @@ impl Lock {
 }
 
 fn run_while_held<T>(guard: &Guard, work: impl FnOnce(&Held) -> T) -> Result<T, RunError<T>> {
-    // The validity may have ended since the acquisition (R8).
+    // The validity may have ended since the acquisition (rule R8 in `docs/guarantees.md`).
     if let loss @ Some(_) = guard.loss() {
         return Err(RunError::Lost { loss, output: None });
     }

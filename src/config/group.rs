@@ -50,7 +50,8 @@ pub(crate) struct GroupConfig {
 }
 
 impl GroupConfig {
-    /// Reads what follows `://`, and returns it as that of a plain URL of the first host.
+    /// Parses what follows `://`. Also returns that text with only the first host and without the
+    /// group's name, which redis-rs can parse as a plain URL.
     pub(super) fn split(topology: Topology, rest: &str) -> Result<(Self, String), ConfigError> {
         let (authority, mut tail) = split_authority(rest);
         let (login, hosts) = authority.split_at(authority.rfind('@').map_or(0, |at| at + 1));
@@ -125,7 +126,7 @@ impl GroupConfig {
         Ok(())
     }
 
-    /// The name in errors and reports, given that of the first host.
+    /// The master's name in errors and reports: its first host, and a Sentinel group's name.
     pub(crate) fn label(&self, first_host: String) -> String {
         match self.topology {
             Topology::Sentinel => format!("{first_host}/{}", self.name),

@@ -129,7 +129,7 @@ fn parse(text: &str, is_file: bool) -> Result<MasterList, ConfigError> {
         }
         parser
             .read(if may_be_indented { content } else { line })
-            .map_err(|error| at(parser.entries.len(), parser.line, error))?;
+            .map_err(|error| entry_error(parser.entries.len(), parser.line, error))?;
     }
     let Parser {
         entries,
@@ -158,7 +158,7 @@ fn parse(text: &str, is_file: bool) -> Result<MasterList, ConfigError> {
     Ok(MasterList { entries, warnings })
 }
 
-fn at(index: usize, line: usize, cause: impl fmt::Display) -> ConfigError {
+fn entry_error(index: usize, line: usize, cause: impl fmt::Display) -> ConfigError {
     ConfigError {
         message: format!("master {}: {cause}", index + 1),
         line: Some(line),
@@ -174,7 +174,7 @@ fn check_bare_entries(entries: &[Entry]) -> Result<(), ConfigError> {
         tls || settings.password().is_some() || settings.db() != 0
     });
     match entries.iter().position(|entry| entry.bare) {
-        Some(index) if has_settings => Err(at(
+        Some(index) if has_settings => Err(entry_error(
             index,
             entries[index].line,
             "HOST:PORT does not inherit the TLS, password or database of another entry; write a \
@@ -206,6 +206,7 @@ impl Parser {
                 return self.check_comment(comment);
             }
             let spaces = rest[..rest.len() - next.len()].matches([' ', '\t']).count();
+            // An empty variable in `$A $B $C` leaves a space at either end, or two in a row.
             let at_edge = rest.len() == length || self.after_entry && next.is_empty();
             let between_entries = self.after_entry && !next.starts_with([',', ';']);
             self.extra_space |= at_edge && spaces > 0 || between_entries && spaces > 1;
@@ -354,20 +355,22 @@ fn entry_length(text: &str) -> Result<usize, ConfigError> {
             end
         }
         Scheme::Tcp | Scheme::Tls | Scheme::Group(_) | Scheme::Unknown => {
-            let host = body.rfind('@').unwrap_or(0);
-            check_credentials(&body[..host])?;
+            let host_start = body.rfind('@').unwrap_or(0);
+            check_credentials(&body[..host_start])?;
+            // The comma in `redis+cluster://a:1,b:2`.
             let joins_hosts = |at: usize| {
                 matches!(scheme, Scheme::Group(_))
                     && body[at..].starts_with(',')
-                    && !body[host..at].contains(['/', '?'])
+                    && !body[host_start..at].contains(['/', '?'])
             };
+            // The semicolon in `?a=1;b=2`.
             let joins_parameters = |at: usize, after| {
                 let name = first_word(after).split_once('=').map(|(name, _)| name);
                 body[at..].starts_with(';') && name.is_some_and(url::is_word)
             };
             separators(body)
                 .find(|(at, after)| {
-                    *at >= host && !joins_hosts(*at) && !joins_parameters(*at, after)
+                    *at >= host_start && !joins_hosts(*at) && !joins_parameters(*at, after)
                 })
                 .map(|(at, _)| at)
         }

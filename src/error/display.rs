@@ -11,7 +11,7 @@ impl fmt::Display for Error {
         self.write_summary(f)?;
         match &self.0.cause {
             Cause::Answers => {}
-Cause::Split => f.write_str(": no client holds it on a quorum (hint: wait for the lock; abandoned keys expire with their TTL)")?,
+            Cause::Split => f.write_str(": no client holds it on a quorum (hint: wait for the lock; abandoned keys expire with their TTL)")?,
             Cause::Input(input) => write!(f, ": {input}")?,
             Cause::Loss(loss) => write!(f, ": {loss}")?,
             Cause::LossOfOwner(loss) => write!(
@@ -126,6 +126,7 @@ impl Error {
                 Some(blocker) => write!(f, "{} is {blocker}", self.culprit()),
                 None => write!(f, "{} is held by another client", self.culprit()),
             },
+            // An administrative operation, such as a repair, has an empty list of resources.
             ErrorKind::Unreachable
                 if self.0.resources.as_ref().is_some_and(|all| all.len() == 0) =>
             {

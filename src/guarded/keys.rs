@@ -4,8 +4,8 @@ use redis::aio::ConnectionLike;
 use redis::{RedisResult, Value};
 use std::collections::BTreeMap;
 
-/// Common commands, with how many keys they have at most and the distance between two. Their first
-/// argument is a key. Knowing them saves a round trip and the right to `COMMAND GETKEYS`.
+/// Common commands as `(names, maximum number of keys, step from one key to the next)`. Their first
+/// argument is a key. This saves a round trip, and the ACL permission for `COMMAND GETKEYS`.
 const KNOWN: [(&str, usize, usize); 4] = [
     (
         "SET SETEX PSETEX SETNX SETRANGE SETBIT BITFIELD APPEND GET GETSET GETDEL GETEX INCR INCRBY \
@@ -73,7 +73,7 @@ fn known(name: &[u8], arguments: &[&[u8]]) -> Option<Vec<Vec<u8>>> {
     )
 }
 
-/// Asks with a bare `HELLO`, which needs no right and leaves the protocol as it is.
+/// Asks with a bare `HELLO`, which needs no ACL permission and leaves the protocol as it is.
 async fn is_cluster<C: ConnectionLike>(server: &mut C) -> RedisResult<bool> {
     match redis::cmd("HELLO")
         .query_async::<BTreeMap<String, Value>>(server)

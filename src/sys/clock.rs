@@ -1,7 +1,8 @@
 //! The only file that reads a clock: monotonic, and counting the time the host was suspended.
 //!
 //! `std::time::Instant` stops during suspension on Linux and macOS; a holder that slept through
-//! its TTL would believe that it still holds. Wall-clock time never decides who holds a lock (R5).
+//! its TTL would believe that it still holds. Wall-clock time never decides who holds a lock
+//! (rule R5 in `docs/guarantees.md`).
 
 use crate::quorum::Moment;
 

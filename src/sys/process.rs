@@ -1,4 +1,5 @@
-//! The process ID, which every acquisition and release checks for a fork (R30).
+//! The process ID, which every acquisition and release checks for a fork
+//! (rule R30 in `docs/guarantees.md`).
 
 use std::sync::LazyLock;
 

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 /// The moment at which virtual time begins, which leaves room for earlier ones.
 pub(crate) const START: Moment = Moment::from_nanos(3_600_000_000_000);
-/// More readings of one instant mean that a task spins, which stops virtual time.
+/// Reading the same instant this often means that a task busy-loops, so virtual time cannot advance.
 const MAX_READINGS: u32 = 1_000_000;
 
 #[derive(Clone, Copy)]

@@ -69,17 +69,17 @@ impl AcquireTrace {
             },
             waited: now.since(self.began),
             #[cfg(feature = "tracing")]
-            within: self.span.within(),
+            parent: self.span.as_parent(),
         });
     }
 
-    /// The wait has lasted a TTL, and the holder is the same handle.
+    /// Warns of a possible self-deadlock: the wait has lasted a TTL, and the same handle is the holder.
     pub(crate) fn behind_own(&self) {
         self.record(Level::Warning, |now| Event::SelfWait {
             names: self.names.clone(),
             waited: now.since(self.began),
             #[cfg(feature = "tracing")]
-            within: self.span.within(),
+            parent: self.span.as_parent(),
         });
     }
 

@@ -21,6 +21,7 @@ pub(super) enum Level {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum By {
     Watchdog,
+    /// The application, by calling `extend`.
     Hand,
 }
 
@@ -135,7 +136,7 @@ pub(super) enum Event {
         /// Since the acquisition began.
         waited: Duration,
         #[cfg(feature = "tracing")]
-        within: super::trace::ParentSpan,
+        parent: super::trace::ParentSpan,
     },
     /// An acquisition finished.
     Completion {
@@ -151,18 +152,18 @@ pub(super) enum Event {
         names: Keys,
         waited: Duration,
         #[cfg(feature = "tracing")]
-        within: super::trace::ParentSpan,
+        parent: super::trace::ParentSpan,
     },
     /// The lock's fencing tokens may be duplicates.
-    MayRepeat { of: Subject },
+    MayRepeat { subject: Subject },
     Extended {
-        of: Subject,
+        subject: Subject,
         outcome: ExtendOutcome,
         by: By,
         validity: Duration,
     },
     Lost {
-        of: Subject,
+        subject: Subject,
         loss: Loss,
         /// Each master's last answer to a failed extension.
         answers: Vec<MasterAnswer>,
@@ -172,12 +173,12 @@ pub(super) enum Event {
     },
     /// The holder ended the hold without a loss.
     HoldEnded {
-        of: Subject,
+        subject: Subject,
         held: Duration,
         ttl: Duration,
     },
     Released {
-        of: Subject,
+        subject: Subject,
         /// `None` for a background release.
         answer: Option<ReleaseOutcome>,
     },

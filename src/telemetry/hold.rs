@@ -51,7 +51,7 @@ impl HoldTrace {
         self.phase.store(HELD, Relaxed);
         self.telemetry.acquired.fetch_add(1, Relaxed);
         if fence_may_repeat {
-            self.record(Level::Warning, |of| Event::MayRepeat { of });
+            self.record(Level::Warning, |subject| Event::MayRepeat { subject });
         }
     }
 
@@ -61,8 +61,8 @@ impl HoldTrace {
             ExtendOutcome::Extended { .. } | ExtendOutcome::NotOurs { .. } => Level::Debug,
             ExtendOutcome::Unsure => Level::Warning,
         };
-        self.record(level, |of| Event::Extended {
-            of,
+        self.record(level, |subject| Event::Extended {
+            subject,
             outcome,
             by,
             validity,
@@ -81,8 +81,8 @@ impl HoldTrace {
         let now = clock::now();
         let due = due.filter(|_| matches!(loss, Loss::Expired | Loss::HeldTooLong));
         self.telemetry.lost.fetch_add(1, Relaxed);
-        self.record(Level::Warning, |of| Event::Lost {
-            of,
+        self.record(Level::Warning, |subject| Event::Lost {
+            subject,
             loss,
             answers,
             late: due.map(|due| now.since(due)),
@@ -104,8 +104,12 @@ impl HoldTrace {
         let p99 = self
             .telemetry
             .ttl_usage()
-            .note(held, ttl, warn_percent, now);
-        self.record(Level::Debug, |of| Event::HoldEnded { of, held, ttl });
+            .record(held, ttl, warn_percent, now);
+        self.record(Level::Debug, |subject| Event::HoldEnded {
+            subject,
+            held,
+            ttl,
+        });
         if let Some(p99_percent) = p99 {
             self.record(Level::Warning, |_| Event::HeldLong {
                 p99_percent,
@@ -117,7 +121,7 @@ impl HoldTrace {
     /// A release finished; `None` for a release in the background.
     pub(crate) fn released(&self, answer: Option<ReleaseOutcome>) {
         if self.phase.load(Relaxed) != NEW {
-            self.record(Level::Debug, |of| Event::Released { of, answer });
+            self.record(Level::Debug, |subject| Event::Released { subject, answer });
         }
     }
 

@@ -172,8 +172,7 @@ impl Meter {
                 self.count(RELEASES, "answer", answer_label(*answer));
             }
             Event::MayRepeat { .. } => counter!(FENCES_MAY_REPEAT).increment(1),
-            // The ratio histogram covers the first; the second is useless without the resource
-            // name.
+            // The ratio histogram covers `HeldLong`; `SelfWait` is useless without the resource name.
             Event::HeldLong { .. } | Event::SelfWait { .. } => {}
         }
     }

@@ -46,7 +46,7 @@ struct Shared {
     /// Wakes the thread.
     wake: Condvar,
     /// Notified when the queue has been drained.
-    quiet: Notify,
+    drained: Notify,
     dropped: AtomicU64,
     /// The masters' addresses, without credentials.
     addresses: Box<[Arc<str>]>,
@@ -56,7 +56,7 @@ struct Shared {
 struct State {
     events: Vec<Event>,
     /// Spawning the thread has been attempted.
-    begun: bool,
+    spawned: bool,
     /// The thread waits for a first event.
     asleep: bool,
     /// The thread is emitting.
@@ -71,7 +71,7 @@ impl Queue {
         Self(Arc::new(Shared {
             state: Mutex::default(),
             wake: Condvar::new(),
-            quiet: Notify::new(),
+            drained: Notify::new(),
             dropped: AtomicU64::new(0),
             addresses,
         }))
@@ -85,9 +85,9 @@ impl Queue {
             return;
         }
         let mut state = self.0.lock();
-        if !state.begun {
-            state.begun = true;
-            state.ended = !begin(&self.0);
+        if !state.spawned {
+            state.spawned = true;
+            state.ended = !spawn_thread(&self.0);
         }
         if state.ended || (state.events.len() >= CAPACITY && !closes_span(&event)) {
             self.0.dropped.fetch_add(1, Ordering::Relaxed);
@@ -118,13 +118,13 @@ impl Queue {
     pub(super) async fn emitted(&self, at_most: Duration) {
         let wait = async {
             loop {
-                let quiet = self.0.quiet.notified();
-                tokio::pin!(quiet);
-                quiet.as_mut().enable();
-                if self.0.is_quiet() {
+                let drained = self.0.drained.notified();
+                tokio::pin!(drained);
+                drained.as_mut().enable();
+                if self.0.is_drained() {
                     return;
                 }
-                quiet.await;
+                drained.await;
             }
         };
         // Flushing is best-effort.
@@ -145,7 +145,7 @@ impl Shared {
     }
 
     /// Whether the queue is drained. If not, requests a flush.
-    fn is_quiet(&self) -> bool {
+    fn is_drained(&self) -> bool {
         let mut state = self.lock();
         if state.ended || (state.events.is_empty() && !state.busy) {
             return true;
@@ -162,7 +162,7 @@ impl Shared {
         state.busy = false;
         if state.events.is_empty() {
             state.flush_requested = false;
-            self.quiet.notify_waiters();
+            self.drained.notify_waiters();
         }
         while state.events.is_empty() {
             if state.ended {
@@ -180,18 +180,18 @@ impl Shared {
         Some(batch)
     }
 
-    fn rest(&self) {
-        let rests = |state: &mut State| !state.ended && !state.flush_requested;
+    fn pause_between_batches(&self) {
+        let keep_waiting = |state: &mut State| !state.ended && !state.flush_requested;
         drop(
             self.wake
-                .wait_timeout_while(self.lock(), BATCH_INTERVAL, rests)
+                .wait_timeout_while(self.lock(), BATCH_INTERVAL, keep_waiting)
                 .unwrap_or_else(PoisonError::into_inner),
         );
     }
 }
 
 /// Spawns the thread and returns whether that succeeded.
-fn begin(shared: &Arc<Shared>) -> bool {
+fn spawn_thread(shared: &Arc<Shared>) -> bool {
     let shared = Arc::clone(shared);
     thread::spawn("quorumlock-events", move || emit_all(&shared)).is_ok()
 }
@@ -212,7 +212,7 @@ fn emit_all(shared: &Shared) {
         if events.capacity() <= MAX_REUSED_CAPACITY {
             batch = events;
         }
-        shared.rest();
+        shared.pause_between_batches();
     }
 }
 

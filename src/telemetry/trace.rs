@@ -63,7 +63,7 @@ impl OpenSpan {
         Self(span.filter(|span| !span.is_disabled()))
     }
 
-    pub(super) fn within(&self) -> ParentSpan {
+    pub(super) fn as_parent(&self) -> ParentSpan {
         let span = self.0.as_ref();
         ParentSpan(span.and_then(|span| span.with_subscriber(|(id, by)| (id.clone(), by.clone()))))
     }
@@ -101,7 +101,7 @@ impl ParentSpan {
 
 pub(super) fn emit(event: &Event, addresses: &[Arc<str>]) {
     match event {
-        Event::Attempt { within, .. } => within.emit(|parent| attempt(event, parent, addresses)),
+        Event::Attempt { parent, .. } => parent.emit(|id| attempt(event, id, addresses)),
         Event::Completion {
             completion,
             attempts,
@@ -109,13 +109,13 @@ pub(super) fn emit(event: &Event, addresses: &[Arc<str>]) {
             ..
         } => {
             span.record(*completion, *attempts);
-            span.within().emit(|parent| acquisition(event, parent));
+            span.as_parent().emit(|parent| acquisition(event, parent));
         }
         Event::SelfWait {
             names,
             waited,
-            within,
-        } => within.emit(|parent| behind_own(names, *waited, parent)),
+            parent,
+        } => parent.emit(|id| self_wait(names, *waited, id)),
         Event::MayRepeat { .. }
         | Event::Extended { .. }
         | Event::Lost { .. }
@@ -182,7 +182,7 @@ fn acquisition(event: &Event, parent: Option<Id>) {
     }
 }
 
-fn behind_own(names: &Keys, waited: Duration, parent: Option<Id>) {
+fn self_wait(names: &Keys, waited: Duration, parent: Option<Id>) {
     warn!(
         target: TARGET,
         parent: parent,
@@ -195,17 +195,17 @@ fn behind_own(names: &Keys, waited: Duration, parent: Option<Id>) {
 /// Events of a held lock have no parent, because the lock may outlive any application span.
 fn hold(event: &Event) {
     match event {
-        Event::MayRepeat { of } => {
-            let (resource, lock) = (Names(Some(&of.names)), of.lock);
+        Event::MayRepeat { subject } => {
+            let (resource, lock) = (Names(Some(&subject.names)), subject.lock);
             warn!(target: TARGET, parent: ROOT, %resource, lock, "fencing tokens may repeat: too many masters lost their counters");
         }
         Event::Extended {
-            of,
+            subject,
             outcome,
             by,
             validity,
         } => {
-            let (resource, lock) = (Names(Some(&of.names)), of.lock);
+            let (resource, lock) = (Names(Some(&subject.names)), subject.lock);
             let (by, validity_ms) = (by_label(*by), millis(*validity));
             match *outcome {
                 ExtendOutcome::Extended { .. } => {
@@ -220,7 +220,7 @@ fn hold(event: &Event) {
             }
         }
         Event::Lost {
-            of,
+            subject,
             loss,
             answers,
             late,
@@ -230,17 +230,17 @@ fn hold(event: &Event) {
                 .iter()
                 .map(|master| format!("{} {}", master.address(), master.answer()));
             let answers = answers.reduce(|all, next| all + "; " + &next);
-            let (resource, lock) = (Names(Some(&of.names)), of.lock);
+            let (resource, lock) = (Names(Some(&subject.names)), subject.lock);
             let (late_ms, held_ms) = (late.map(millis), millis(*held));
             warn!(target: TARGET, parent: ROOT, %resource, lock, reason = %loss, answers, late_ms, held_ms, "lost");
         }
-        Event::HoldEnded { of, held, ttl } => {
-            let (resource, lock) = (Names(Some(&of.names)), of.lock);
+        Event::HoldEnded { subject, held, ttl } => {
+            let (resource, lock) = (Names(Some(&subject.names)), subject.lock);
             let (held_ms, ttl_ms) = (millis(*held), millis(*ttl));
             debug!(target: TARGET, parent: ROOT, %resource, lock, held_ms, ttl_ms, "hold ended");
         }
-        Event::Released { of, answer } => {
-            let (resource, lock) = (Names(Some(&of.names)), of.lock);
+        Event::Released { subject, answer } => {
+            let (resource, lock) = (Names(Some(&subject.names)), subject.lock);
             let answer = answer_label(*answer);
             debug!(target: TARGET, parent: ROOT, %resource, lock, answer, "released");
         }

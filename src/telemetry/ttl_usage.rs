@@ -6,7 +6,7 @@
 use crate::quorum::Moment;
 use std::time::Duration;
 
-/// Covers 0 to 2^20 per mille, about a thousand TTLs.
+/// Covers 0 to 2^21 per mille, about two thousand TTLs.
 const BUCKETS: usize = 152;
 /// All counts are halved when the total reaches this.
 const HALVED_AT: u32 = 4_096;
@@ -34,7 +34,7 @@ impl TtlUsageHistogram {
 
     /// Records a hold. Returns the p99 percentage if it exceeds `warn_percent` and a warning is
     /// due. Zero disables warnings.
-    pub(super) fn note(
+    pub(super) fn record(
         &mut self,
         held: Duration,
         ttl: Duration,
@@ -47,10 +47,10 @@ impl TtlUsageHistogram {
         if warn_percent == 0 || ratio <= u64::from(warn_percent).saturating_mul(10) {
             return None;
         }
-        let rests = self
+        let warned_recently = self
             .warned
             .is_some_and(|warned| now.since(warned) < WARN_EVERY);
-        if rests || self.total < MIN_SAMPLES {
+        if warned_recently || self.total < MIN_SAMPLES {
             return None;
         }
         let p99 = self.p99_percent().filter(|p99| *p99 > warn_percent)?;
@@ -119,16 +119,16 @@ mod tests {
         Moment::ZERO.plus(Duration::from_secs(secs))
     }
 
-    fn noted(holds: impl IntoIterator<Item = u64>) -> TtlUsageHistogram {
+    fn histogram_of(holds: impl IntoIterator<Item = u64>) -> TtlUsageHistogram {
         let mut histogram = TtlUsageHistogram::new();
         for ms in holds {
-            histogram.note(Duration::from_millis(ms), TTL, 0, at(0));
+            histogram.record(Duration::from_millis(ms), TTL, 0, at(0));
         }
         histogram
     }
 
     #[test]
-    fn every_share_is_in_a_bucket_that_is_at_most_an_eighth_too_great() {
+    fn a_bucket_overestimates_by_at_most_an_eighth() {
         let mut last = 0;
         for ratio in (0..5_000).chain((5_000..1 << 20).step_by(997)) {
             let bucket = bucket_of(ratio);
@@ -145,29 +145,29 @@ mod tests {
     }
 
     #[test]
-    fn one_hold_in_a_hundred_is_told() {
-        assert_eq!(noted([]).p99_percent(), None);
-        assert_eq!(noted([7]).p99_percent(), Some(1));
+    fn p99_ignores_only_the_longest_hold_in_a_hundred() {
+        assert_eq!(histogram_of([]).p99_percent(), None);
+        assert_eq!(histogram_of([7]).p99_percent(), Some(1));
         let short = || std::iter::repeat_n(10, 99);
-        assert_eq!(noted(short().chain([900])).p99_percent(), Some(1));
+        assert_eq!(histogram_of(short().chain([900])).p99_percent(), Some(1));
         let two_long = short().chain([900, 900]);
-        let p99 = noted(two_long).p99_percent().unwrap();
+        let p99 = histogram_of(two_long).p99_percent().unwrap();
         assert!((90..=101).contains(&p99), "{p99}");
     }
 
     #[test]
-    fn what_was_long_ago_is_forgotten() {
+    fn old_holds_decay() {
         let long = std::iter::repeat_n(2_000, 500);
         let short = std::iter::repeat_n(10, 30_000);
-        let p99 = noted(long.chain(short)).p99_percent().unwrap();
+        let p99 = histogram_of(long.chain(short)).p99_percent().unwrap();
         assert!(p99 <= 2, "{p99}");
     }
 
     #[test]
-    fn a_warning_is_due_once_a_minute_and_above_the_bound_alone() {
-        let mut histogram = noted(std::iter::repeat_n(10, 97));
+    fn warns_only_above_the_threshold_and_once_a_minute() {
+        let mut histogram = histogram_of(std::iter::repeat_n(10, 97));
         let long = Duration::from_millis(800);
-        let mut warned = |span, percent, secs| histogram.note(span, TTL, percent, at(secs));
+        let mut warned = |span, percent, secs| histogram.record(span, TTL, percent, at(secs));
         assert_eq!(warned(long, 50, 1), None, "98 holds are too few");
         assert_eq!(warned(long, 50, 1), None, "99 holds are too few");
         assert_eq!(warned(long, 0, 1), None, "zero never warns");
