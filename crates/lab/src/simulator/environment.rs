@@ -2,6 +2,8 @@
 //!
 //! As in TCP, each direction of a connection preserves order, and blocked messages arrive once the
 //! fault ends.
+//!
+//! A connection is addressed by a client and a `slot`, an index into that client's list of masters.
 
 use super::kinds::Kinds;
 use super::message::{Call, Command, ConnectionId, Reply, Scheduled};
@@ -16,6 +18,7 @@ use std::time::Duration;
 pub(crate) struct Connection {
     /// Whether the client considers the connection open.
     pub(crate) is_up: bool,
+    /// Incremented on each reconnect.
     pub(crate) epoch: u16,
     /// The generation of the master process at the other end.
     pub(crate) process: u16,
@@ -86,11 +89,13 @@ impl Environment {
         self.events.push(Event { at: self.now, what });
     }
 
+    /// Schedules an event at a true time, or now if that has passed.
     pub(crate) fn at(&mut self, at: Time, due: Scheduled) {
         let at = at.max(self.now);
         // Events with equal times are popped in insertion order.
         let later = self.due.iter().rposition(|(other, _)| *other > at);
-        self.due.insert(later.map_or(0, |slot| slot + 1), (at, due));
+        self.due
+            .insert(later.map_or(0, |index| index + 1), (at, due));
     }
 
     /// Pops the next event and advances true time to it.
@@ -105,13 +110,13 @@ impl Environment {
     }
 
     /// Sends a request; `false` if the client knows that there is no connection.
-    pub(crate) fn ask(
+    pub(crate) fn send(
         &mut self,
         client: u8,
         slot: usize,
         master: u8,
         call: Call,
-        ask: Command,
+        command: Command,
     ) -> bool {
         if !self.link(client, slot).is_up {
             return false;
@@ -120,39 +125,39 @@ impl Environment {
         let arrives = self.now.plus(self.delay());
         let link = self.link(client, slot);
         link.requests_from = link.requests_from.max(arrives);
-        let line = line(client, slot, link.epoch);
+        let connection = connection_id(client, slot, link.epoch);
         let (at, process) = (link.requests_from, link.process);
-        self.at(at, Scheduled::Request(line, process, call, ask));
+        self.at(at, Scheduled::Request(connection, process, call, command));
         true
     }
 
     /// Records a request's execution and schedules its reply, with `slow_by` extra latency.
     pub(crate) fn answer(
         &mut self,
-        line: ConnectionId,
+        connection: ConnectionId,
         call: Call,
         reply: Reply,
-        done: (u8, Effect),
+        (master, effect): (u8, Effect),
         slow_by: Duration,
     ) {
-        self.record(EventKind::Done(message(done.0, &call), done.1));
-        let at = self.answers_at(line, slow_by);
-        self.at(at, Scheduled::Answer(line, call, reply));
+        self.record(EventKind::Done(message(master, &call), effect));
+        let at = self.answers_at(connection, slow_by);
+        self.at(at, Scheduled::Answer(connection, call, reply));
     }
 
-    pub(crate) fn publish(&mut self, line: ConnectionId, released: TokenId) {
-        let at = self.answers_at(line, Duration::ZERO);
-        self.at(at, Scheduled::ReleaseNotice(line, released));
+    pub(crate) fn publish(&mut self, connection: ConnectionId, released: TokenId) {
+        let at = self.answers_at(connection, Duration::ZERO);
+        self.at(at, Scheduled::ReleaseNotice(connection, released));
     }
 
-    fn answers_at(&mut self, line: ConnectionId, slow_by: Duration) -> Time {
+    fn answers_at(&mut self, connection: ConnectionId, slow_by: Duration) -> Time {
         let arrives = self.now.plus(self.delay() + slow_by);
-        let link = self.link(line.client, line.slot.into());
+        let link = self.link(connection.client, connection.slot.into());
         link.answers_from = link.answers_from.max(arrives);
         link.answers_from
     }
 
-    /// Blocks requests, replies or both until `until`.
+    /// Blocks requests (`ways.0`), replies (`ways.1`) or both until `until`.
     pub(crate) fn cut(&mut self, client: u8, slot: usize, ways: (bool, bool), until: Time) {
         let link = self.link(client, slot);
         if ways.0 {
@@ -182,21 +187,23 @@ impl Environment {
     fn break_off(&mut self, client: u8, slot: usize, at: Time) {
         let link = self.link(client, slot);
         if link.is_up {
-            let line = line(client, slot, link.epoch);
-            self.at(at, Scheduled::Broken(line));
+            let connection = connection_id(client, slot, link.epoch);
+            self.at(at, Scheduled::Broken(connection));
         }
     }
 
     /// Whether this is still the client's open connection.
-    pub(crate) fn is_current(&mut self, line: ConnectionId) -> bool {
-        let link = self.link(line.client, line.slot.into());
-        link.is_up && link.epoch == line.epoch
+    pub(crate) fn is_current(&mut self, connection: ConnectionId) -> bool {
+        let link = self.link(connection.client, connection.slot.into());
+        link.is_up && link.epoch == connection.epoch
     }
 
     /// The time until which this connection's requests are held, if they are.
-    pub(crate) fn stuck_until(&mut self, line: ConnectionId) -> Option<Time> {
-        let (epoch, until) = self.link(line.client, line.slot.into()).stranded;
-        (epoch == line.epoch && self.now < until).then_some(until)
+    pub(crate) fn stuck_until(&mut self, connection: ConnectionId) -> Option<Time> {
+        let (epoch, until) = self
+            .link(connection.client, connection.slot.into())
+            .stranded;
+        (epoch == connection.epoch && self.now < until).then_some(until)
     }
 
     /// Opens a connection to the given generation of a master.
@@ -229,7 +236,7 @@ impl Environment {
     }
 }
 
-fn line(client: u8, slot: usize, epoch: u16) -> ConnectionId {
+fn connection_id(client: u8, slot: usize, epoch: u16) -> ConnectionId {
     ConnectionId {
         client,
         slot: u8::try_from(slot).unwrap_or(u8::MAX),

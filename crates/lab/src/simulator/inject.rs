@@ -10,43 +10,44 @@ use std::time::Duration;
 
 impl<R: Rules> World<'_, R> {
     /// Schedules timed faults and registers event-triggered ones.
-    pub(super) fn expect_faults(&mut self) {
-        for (slot, fault) in self.plan.faults.iter().enumerate() {
-            let slot = u8::try_from(slot).unwrap_or(u8::MAX);
+    pub(super) fn schedule_faults(&mut self) {
+        for (index, fault) in self.plan.faults.iter().enumerate() {
+            let index = u8::try_from(index).unwrap_or(u8::MAX);
             match fault.when {
-                Trigger::At(time) => self.env.at(time, Scheduled::Fault(slot)),
+                Trigger::At(time) => self.env.at(time, Scheduled::Fault(index)),
                 Trigger::Chance(per_mille) => {
                     if self.env.draws.happens(per_mille) {
-                        self.env.at(Time::ZERO, Scheduled::Fault(slot));
+                        self.env.at(Time::ZERO, Scheduled::Fault(index));
                     }
                 }
-                _ => self.expected.push(slot),
+                _ => self.pending_faults.push(index),
             }
         }
     }
 
     /// Schedules the faults that new events have triggered.
-    pub(super) fn notice_events(&mut self) {
-        if self.expected.is_empty() {
+    pub(super) fn trigger_faults(&mut self) {
+        if self.pending_faults.is_empty() {
             return;
         }
         while self.events_checked < self.env.events.len() {
             self.events_checked += 1;
-            while let Some((waits, span)) = self.awaited() {
+            while let Some((position, span)) = self.next_triggered() {
                 let at = self.env.now.plus(span);
-                let fault = self.expected.remove(waits);
+                let fault = self.pending_faults.remove(position);
                 self.env.at(at, Scheduled::Fault(fault));
             }
         }
     }
 
-    /// The first pending fault that the event being checked triggers, with its delay.
-    fn awaited(&self) -> Option<(usize, Duration)> {
-        let mut expected = self.expected.iter().enumerate();
-        expected.find_map(|(waits, fault)| {
+    /// The position of the first pending fault that the event being checked triggers, and its
+    /// delay.
+    fn next_triggered(&self) -> Option<(usize, Duration)> {
+        let mut pending = self.pending_faults.iter().enumerate();
+        pending.find_map(|(position, fault)| {
             let when = self.plan.faults[usize::from(*fault)].when;
             Some((
-                waits,
+                position,
                 when.delay_after(&self.env.events[..self.events_checked])?,
             ))
         })
@@ -76,9 +77,9 @@ impl<R: Rules> World<'_, R> {
             }
             FaultKind::Failover(master, lag) => self.fail_over(master, lag),
             FaultKind::SetClock(master, by_ms) => {
-                let clock = &mut self.masters[usize::from(master)];
-                clock.clock.step(now, by_ms);
-                clock.expire(now);
+                let server = &mut self.masters[usize::from(master)];
+                server.clock.step(now, by_ms);
+                server.expire(now);
                 self.note_key(master, self.masters[usize::from(master)].memory.key);
             }
             FaultKind::Full(master, _) => self.masters[usize::from(master)].full_until = until,
@@ -98,7 +99,7 @@ impl<R: Rules> World<'_, R> {
                 masters,
                 breaks,
                 span,
-            } => self.part(clients, masters, breaks, span),
+            } => self.partition(clients, masters, breaks, span),
             FaultKind::Break(client, master) => {
                 for slot in self.places(client, master) {
                     self.env.sever(client, slot);
@@ -153,22 +154,23 @@ impl<R: Rules> World<'_, R> {
         list.places(master)
     }
 
-    fn pause(&mut self, client: u8, until: Time, clock_stands: bool) {
+    fn pause(&mut self, client: u8, until: Time, stops_clock: bool) {
         let now = self.env.now;
         let client = &mut self.clients[usize::from(client)];
         client.paused_until = client.paused_until.max(until);
-        if clock_stands {
+        if stops_clock {
             client.clock.stand_still(now, until);
             client.clock_changed(&mut self.env);
         }
     }
 
-    fn part(&mut self, clients: u8, masters: u8, breaks: bool, span: Duration) {
+    /// Separates the clients and masters in the two bit sets from all others.
+    fn partition(&mut self, clients: u8, masters: u8, breaks: bool, span: Duration) {
         let until = self.env.now.plus(span);
         for (client, plan) in (0_u8..).zip(&self.plan.clients) {
             for slot in 0..plan.list.len() {
-                let here = masters >> plan.list.master(slot) & 1;
-                if clients >> client & 1 != here {
+                let side = masters >> plan.list.master(slot) & 1;
+                if clients >> client & 1 != side {
                     if breaks {
                         self.env.sever(client, slot);
                     }

@@ -1,4 +1,7 @@
 //! The masters' side of shared locks, semaphores and periodic jobs.
+//!
+//! A semaphore has one exclusive key, a *slot*, for each permit. A periodic job has an ordinary
+//! lock, and a *record* of the latest period that is done.
 
 use super::message::{Command, Reply};
 use crate::history::TokenId;
@@ -7,7 +10,7 @@ use quorumlock::quorum::{MAX_CLOCK_LEAD, Marker, Readers, ServerTime};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The additional state of such a run.
+/// The masters' data for a lock that is not an ordinary exclusive one.
 pub(crate) struct Kinds {
     model: LockModel,
     /// The slot that each attempt's commands name.
@@ -22,13 +25,16 @@ struct Data {
     /// Exclusive keys, as lists of one entry. The first is the lock's own key.
     slots: [Readers<TokenId>; MAX_PERMITS],
     readers: Readers<TokenId>,
+    /// The start of the latest recorded period.
     record: Option<ServerTime>,
 }
 
 /// A request that concerns no single attempt.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Query {
+    /// Reads each slot's holder and remaining TTL.
     Slots,
+    /// Checks whether the period that begins at `start` is recorded, and records it if `writes`.
     Period { start: ServerTime, writes: bool },
 }
 
@@ -58,7 +64,8 @@ impl Kinds {
         }
     }
 
-    /// Executes a command on the data at `version`; `None` if it does not concern those.
+    /// Executes a command on the data at `version`, and updates that index if the data changes.
+    /// Returns `None` for a command that an ordinary lock's code handles.
     pub(super) fn execute(
         &mut self,
         version: &mut usize,

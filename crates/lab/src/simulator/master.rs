@@ -15,7 +15,7 @@ use quorumlock::quorum::{
 };
 use std::time::Duration;
 
-/// The initial reading of a correct wall clock, larger than any uptime.
+/// The initial reading of a correct wall clock in nanoseconds, larger than any uptime.
 pub(super) const INITIAL_WALL_CLOCK: u64 = 1_000_000_000_000_000;
 
 /// What a master stores.
@@ -25,6 +25,7 @@ pub(crate) struct Memory {
     kinds: usize,
     pub(crate) key: Option<Key>,
     counter: Option<Fence>,
+    /// The admission marker, by which clients detect a restart or failover.
     marker: Option<Marker>,
     /// The replication ID at the last reading of the marker.
     replication_id: u16,
@@ -50,15 +51,17 @@ pub(crate) struct Master {
     saved: (Memory, u64),
     /// Earlier snapshots for a lagging replica, kept only if the plan has a failover.
     past: Option<Vec<(Time, Memory)>>,
-    /// Incremented on each start and promotion, like `master_replid`. No request on a connection
-    /// to an earlier generation counts, and its client reconnects.
+    /// The generation: incremented on each start and promotion, like `master_replid`. Requests sent
+    /// to an earlier generation are dropped, and their client reconnects.
     pub(crate) process: u16,
     /// The generation in which the serving process began, which determines its run ID.
     run: u16,
     /// The time of the last failover, and the `run` of the primary that it demoted.
     demoted: Option<(Time, u16)>,
     pub(crate) is_up: bool,
+    /// When the process started, in milliseconds of its wall clock.
     started: u64,
+    /// Whether the process became the primary through a failover.
     promoted: bool,
     pub(crate) full_until: Time,
     /// Whether the compare-and-delete script is cached for EVALSHA.
@@ -70,11 +73,11 @@ pub(crate) struct Master {
 impl Master {
     pub(crate) fn new(index: u8, setting: &Setting, keeps_past: bool) -> Self {
         let slot = usize::from(index);
-        let ahead = i64::from(setting.clocks_ahead[slot]) * 3_600_000_000_000;
-        let shown = INITIAL_WALL_CLOCK.saturating_add_signed(ahead);
+        let ahead_ns = i64::from(setting.clocks_ahead[slot]) * 3_600_000_000_000;
+        let reading_ns = INITIAL_WALL_CLOCK.saturating_add_signed(ahead_ns);
         let mut master = Self {
             index,
-            clock: Clock::new(shown, setting.clocks_ppm[slot]),
+            clock: Clock::new(reading_ns, setting.clocks_ppm[slot]),
             slow_by: setting.slow_by[slot],
             memory: Memory::default(),
             persistence: setting.persistence,
@@ -84,7 +87,7 @@ impl Master {
             run: 0,
             demoted: None,
             is_up: true,
-            started: (shown - nanos(setting.age)) / 1_000_000,
+            started: (reading_ns - nanos(setting.age)) / 1_000_000,
             promoted: false,
             full_until: Time::ZERO,
             has_script: false,
@@ -109,14 +112,14 @@ impl Master {
     pub(crate) fn handle<R: Rules>(
         &mut self,
         token: TokenId,
-        ask: &Command,
+        command: &Command,
         now: Time,
     ) -> (Reply, Effect) {
         self.expire(now);
         self.save(now);
         let before = self.memory;
-        let (reply, effect) = self.execute::<R>(token, ask, now);
-        if now < self.full_until && self.has_written(ask, &before) {
+        let (reply, effect) = self.execute::<R>(token, command, now);
+        if now < self.full_until && self.has_written(command, &before) {
             self.memory = before;
             return (Reply::Full, Effect::Full);
         }
@@ -129,7 +132,7 @@ impl Master {
         &mut self,
         kinds: &mut Kinds,
         token: TokenId,
-        ask: &Command,
+        command: &Command,
         now: Time,
     ) -> Option<Reply> {
         self.save(now);
@@ -138,7 +141,7 @@ impl Master {
             marker: self.memory.marker,
             is_full: now < self.full_until,
         };
-        let reply = kinds.execute(&mut self.memory.kinds, token, ask, server);
+        let reply = kinds.execute(&mut self.memory.kinds, token, command, server);
         self.replicate(now);
         reply
     }
@@ -155,15 +158,21 @@ impl Master {
     /// Whether the request needs a `SET` or `INCR`, which fail with OOM on a full server.
     ///
     /// A plain `SET` fails even if the key exists. A script fails only once it reaches its write.
-    fn has_written(&self, ask: &Command, before: &Memory) -> bool {
+    fn has_written(&self, command: &Command, before: &Memory) -> bool {
         let Memory {
             counter, marker, ..
         } = self.memory;
-        matches!(ask, Command::Set { .. }) || (counter, marker) != (before.counter, before.marker)
+        matches!(command, Command::Set { .. })
+            || (counter, marker) != (before.counter, before.marker)
     }
 
-    fn execute<R: Rules>(&mut self, token: TokenId, ask: &Command, now: Time) -> (Reply, Effect) {
-        match ask {
+    fn execute<R: Rules>(
+        &mut self,
+        token: TokenId,
+        command: &Command,
+        now: Time,
+    ) -> (Reply, Effect) {
+        match command {
             Command::Set { ttl, counts } => self.set(token, *ttl, *counts, now),
             Command::Expire(ttl) => self.extend::<R>(token, *ttl, (false, false), now),
             Command::Extend {
@@ -276,7 +285,8 @@ impl Master {
     fn admit<R: Rules>(&mut self, order: &Order, now: Time) -> Reply {
         let server = self.facts(now);
         let stored_id = std::mem::replace(&mut self.memory.replication_id, self.process);
-        // The marker of another process leads to a quarantine anyway.
+        // A failover and back keeps the run ID but changes the replication ID, so start a
+        // quarantine now. A marker with another run ID leads to one anyway.
         if R::CHECKS_REPLICATION_ID
             && self.promoted
             && stored_id != self.process
@@ -304,6 +314,7 @@ impl Master {
         ServerFacts {
             run_id: self.run_id(),
             time: ServerTime::from_millis(time),
+            // The library subtracts a second too, because the reported uptime can be one too high.
             uptime: Duration::from_secs(seconds.saturating_sub(1)),
             promoted: self.promoted,
         }
@@ -403,7 +414,7 @@ impl Master {
 }
 
 /// The admission settings for a client of this deployment.
-pub(crate) fn admission_terms(setting: &Setting, masters: usize, drift: Drift) -> AdmissionConfig {
+pub(crate) fn admission_config(setting: &Setting, masters: usize, drift: Drift) -> AdmissionConfig {
     AdmissionConfig {
         masters,
         longest_ttl: setting.longest_ttl,

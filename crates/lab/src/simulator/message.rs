@@ -10,7 +10,7 @@ use std::time::Duration;
 pub(crate) struct Call {
     pub(crate) token: TokenId,
     pub(crate) kind: RequestKind,
-    /// The extension's sequence number, used to ignore stale replies.
+    /// The sequence number of an extension or query, used to ignore stale replies.
     pub(crate) round: u16,
 }
 
@@ -24,6 +24,7 @@ pub(crate) enum Command {
     },
     /// `PEXPIRE`, without checking the owner.
     Expire(Duration),
+    /// Sets a new TTL. `compares` requires the owner token to match, as it does for `Delete`.
     Extend {
         ttl: Duration,
         compares: bool,
@@ -35,10 +36,15 @@ pub(crate) enum Command {
     },
     /// A compare-and-delete through EVALSHA.
     DeleteByHash,
+    /// Raises the fencing counter to this value if the attempt holds the key.
     Raise(Fence),
+    /// Raises the fencing counter to this value, whoever holds the key.
     Spread(Fence),
+    /// Reads the fencing counter.
     Count,
+    /// Reads or writes the admission marker, by which clients detect a restart.
     Admit(Box<Order>),
+    /// Subscribes to release notifications.
     Listen,
     Query(Query),
 }
@@ -51,7 +57,9 @@ pub(crate) enum Reply {
     Denied(Option<(TokenId, Duration)>),
     /// An extension, delete or `PEXPIRE` succeeded.
     Done,
+    /// There is no key.
     Missing,
+    /// The key belongs to another attempt.
     Foreign,
     Raised(Raised),
     Counter(Option<Fence>),
@@ -76,20 +84,20 @@ pub(crate) struct ConnectionId {
 /// An entry in the event queue.
 #[derive(Debug)]
 pub(crate) enum Scheduled {
-    /// A request reaches a master, if the process that it was sent to still runs.
+    /// A request reaches a master, if the process that it was sent to (the `u16`) still runs.
     Request(ConnectionId, u16, Call, Command),
     Answer(ConnectionId, Call, Reply),
     /// A release notification reaches a client.
     ReleaseNotice(ConnectionId, TokenId),
     /// A client notices that its connection is gone.
     Broken(ConnectionId),
-    /// A client tries to connect again.
+    /// A client tries to connect to the master at this index of its list.
     Connect(u8, u8),
     /// A client's timer fires.
     Wake(u8),
     /// The application writes, after its lock check.
     Write(TokenId),
-    /// A request reaches the resource.
+    /// A request reaches the resource: a write if `charges` is set, otherwise a read.
     Resource {
         token: TokenId,
         fence: Option<Fence>,
@@ -126,9 +134,9 @@ impl Scheduled {
     /// The client that must be running to handle the event, if any.
     pub(crate) fn client(&self) -> Option<u8> {
         match self {
-            Self::Answer(line, ..) | Self::ReleaseNotice(line, _) | Self::Broken(line) => {
-                Some(line.client)
-            }
+            Self::Answer(connection, ..)
+            | Self::ReleaseNotice(connection, _)
+            | Self::Broken(connection) => Some(connection.client),
             Self::Connect(client, _) | Self::Wake(client) => Some(*client),
             Self::Write(token) | Self::Result { token, .. } => Some(token.client),
             Self::Request(..) | Self::Resource { .. } | Self::Fault(_) | Self::FaultEnd(_) => None,

@@ -48,7 +48,7 @@ pub(crate) fn simulate<R: Rules>(plan: &Plan, model: &LockModel, history: &mut H
     let mut events = std::mem::take(&mut history.events);
     events.clear();
     let mut world = World::<R>::new(plan, model, events);
-    world.go();
+    world.run_to_end();
     // Events past the time limit were not executed.
     history.ended = world.env.now.min(plan.setting.ends);
     history.events = world.env.events;
@@ -57,6 +57,7 @@ pub(crate) fn simulate<R: Rules>(plan: &Plan, model: &LockModel, history: &mut H
 /// A run with more events is stopped.
 pub(crate) const MAX_EVENTS: usize = 20_000;
 
+/// The whole state of a simulation.
 struct World<'p, R: Rules> {
     plan: &'p Plan,
     env: Environment,
@@ -64,7 +65,7 @@ struct World<'p, R: Rules> {
     clients: Vec<Client<R>>,
     resource: Resource,
     /// The indices of the faults whose trigger event has not occurred yet.
-    expected: Vec<u8>,
+    pending_faults: Vec<u8>,
     /// The number of events already checked against those triggers.
     events_checked: usize,
     /// The node of the replicated group that was promoted last.
@@ -90,11 +91,11 @@ impl<'p, R: Rules> World<'p, R> {
                 .collect(),
             masters,
             resource: Resource::for_plan(plan),
-            expected: Vec::new(),
+            pending_faults: Vec::new(),
             events_checked: 0,
             promoted: None,
         };
-        world.expect_faults();
+        world.schedule_faults();
         clients.for_each(|me| world.begin(me));
         world
     }
@@ -111,14 +112,14 @@ impl<'p, R: Rules> World<'p, R> {
         }
     }
 
-    fn go(&mut self) {
+    fn run_to_end(&mut self) {
         while let Some(due) = self.env.next() {
             if self.env.now >= self.plan.setting.ends || self.env.events.len() > MAX_EVENTS {
                 break;
             }
             if let Some(due) = self.postpone(due) {
                 self.handle(due);
-                self.notice_events();
+                self.trigger_faults();
             }
         }
     }
@@ -126,8 +127,8 @@ impl<'p, R: Rules> World<'p, R> {
     /// Returns the event if it can be handled now. Reschedules it for a paused client or a stalled
     /// connection, and drops it for a dead client.
     fn postpone(&mut self, due: Scheduled) -> Option<Scheduled> {
-        if let Scheduled::Request(line, ..) = &due
-            && let Some(until) = self.env.stuck_until(*line)
+        if let Scheduled::Request(connection, ..) = &due
+            && let Some(until) = self.env.stuck_until(*connection)
         {
             self.env.at(until, due);
             return None;
@@ -153,26 +154,29 @@ impl<'p, R: Rules> World<'p, R> {
     fn handle(&mut self, due: Scheduled) {
         let env = &mut self.env;
         match due {
-            Scheduled::Request(line, process, call, ask) => self.serve(line, process, call, &ask),
-            Scheduled::Answer(line, call, reply) => {
-                if env.is_current(line) {
-                    let master = self.plan.clients[usize::from(line.client)]
+            Scheduled::Request(connection, process, call, command) => {
+                self.serve(connection, process, call, &command)
+            }
+            Scheduled::Answer(connection, call, reply) => {
+                if env.is_current(connection) {
+                    let master = self.plan.clients[usize::from(connection.client)]
                         .list
-                        .master(line.slot.into());
+                        .master(connection.slot.into());
                     env.record(EventKind::Heard(
                         environment::message(master, &call),
                         effect_of(&reply),
                     ));
-                    self.clients[usize::from(line.client)].handle_answer(env, line, call, reply);
+                    self.clients[usize::from(connection.client)]
+                        .handle_answer(env, connection, call, reply);
                 }
             }
-            Scheduled::ReleaseNotice(line, released) => {
-                if env.is_current(line) {
-                    let client = &mut self.clients[usize::from(line.client)];
-                    client.handle_release_notice(env, line.slot.into(), released);
+            Scheduled::ReleaseNotice(connection, released) => {
+                if env.is_current(connection) {
+                    let client = &mut self.clients[usize::from(connection.client)];
+                    client.handle_release_notice(env, connection.slot.into(), released);
                 }
             }
-            Scheduled::Broken(line) => self.handle_broken(line),
+            Scheduled::Broken(connection) => self.handle_broken(connection),
             Scheduled::Connect(client, slot) => self.connect(client, slot.into()),
             Scheduled::Wake(client) => self.clients[usize::from(client)].wake(env),
             Scheduled::Write(token) => self.clients[usize::from(token.client)].write(env, token),
@@ -209,14 +213,14 @@ impl<'p, R: Rules> World<'p, R> {
     }
 
     /// Executes a request, unless the master has crashed since it was sent.
-    fn serve(&mut self, line: ConnectionId, process: u16, call: Call, ask: &Command) {
-        let index = self.plan.clients[usize::from(line.client)]
+    fn serve(&mut self, connection: ConnectionId, process: u16, call: Call, command: &Command) {
+        let index = self.plan.clients[usize::from(connection.client)]
             .list
-            .master(line.slot.into());
-        let is_confirmed = self.is_confirmed(index, ask);
+            .master(connection.slot.into());
+        let is_confirmed = self.is_confirmed(index, command);
         let master = &mut self.masters[usize::from(index)];
         // A quarantine starts only after a successful WAIT.
-        let is_held_back = !is_confirmed && matches!(ask, Command::Admit(_));
+        let is_held_back = !is_confirmed && matches!(command, Command::Admit(_));
         if !master.is_up || master.process != process || is_held_back {
             return;
         }
@@ -226,29 +230,32 @@ impl<'p, R: Rules> World<'p, R> {
             .env
             .kinds
             .as_mut()
-            .and_then(|kinds| master.handle_kind(kinds, call.token, ask, now))
+            .and_then(|kinds| master.handle_kind(kinds, call.token, command, now))
         {
             Some(reply) => (reply.clone(), effect_of(&reply)),
-            None => master.handle::<R>(call.token, ask, now),
+            None => master.handle::<R>(call.token, command, now),
         };
         let after = master.memory.key;
         let slow_by = master.slow_by;
         if is_confirmed {
-            self.env.answer(line, call, reply, (index, effect), slow_by);
+            self.env
+                .answer(connection, call, reply, (index, effect), slow_by);
         } else {
             // The write takes effect, but its WAIT blocks until the client times out.
             self.env
                 .record(EventKind::Done(environment::message(index, &call), effect));
         }
-        if let Command::Listen = ask {
-            master.listeners.retain(|other| other.client != line.client);
-            master.listeners.push(line);
+        if let Command::Listen = command {
+            master
+                .listeners
+                .retain(|other| other.client != connection.client);
+            master.listeners.push(connection);
         }
         if after != before {
             self.note_key(index, after);
         }
         let publishes =
-            self.plan.clients[usize::from(line.client)].recipe == LockStrategy::Quorumlock;
+            self.plan.clients[usize::from(connection.client)].recipe == LockStrategy::Quorumlock;
         let released = match effect {
             Effect::Yes => Some(call.token),
             Effect::ToAnother(holder) => Some(holder),
@@ -259,7 +266,7 @@ impl<'p, R: Rules> World<'p, R> {
         if let (RequestKind::Release, Some(released), true) = (call.kind, released, publishes) {
             let master = &self.masters[usize::from(index)];
             for listener in &master.listeners {
-                if listener.client != line.client {
+                if listener.client != connection.client {
                     self.env.publish(*listener, released);
                 }
             }
@@ -267,7 +274,7 @@ impl<'p, R: Rules> World<'p, R> {
     }
 
     /// Whether the request needs no replica's confirmation, or gets it.
-    fn is_confirmed(&self, master: u8, ask: &Command) -> bool {
+    fn is_confirmed(&self, master: u8, command: &Command) -> bool {
         let Some(group) = self
             .env
             .model
@@ -285,11 +292,12 @@ impl<'p, R: Rules> World<'p, R> {
             .unwrap_or(group.nodes[0]);
         master == followed
             || matches!(
-                ask,
+                command,
                 Command::Delete { .. } | Command::DeleteByHash | Command::Listen
             )
     }
 
+    /// Records the current key of the master at `index` in the history.
     fn note_key(&mut self, index: u8, key: Option<Key>) {
         let master = &self.masters[usize::from(index)];
         self.env.record(EventKind::Key {
@@ -299,12 +307,14 @@ impl<'p, R: Rules> World<'p, R> {
         });
     }
 
-    fn handle_broken(&mut self, line: ConnectionId) {
-        if self.env.is_current(line) {
-            self.env.link(line.client, line.slot.into()).is_up = false;
-            client::reconnect(&mut self.env, line.client, line.slot.into());
-            let client = &mut self.clients[usize::from(line.client)];
-            client.handle_broken(&mut self.env, line.slot.into());
+    fn handle_broken(&mut self, connection: ConnectionId) {
+        if self.env.is_current(connection) {
+            self.env
+                .link(connection.client, connection.slot.into())
+                .is_up = false;
+            client::reconnect(&mut self.env, connection.client, connection.slot.into());
+            let client = &mut self.clients[usize::from(connection.client)];
+            client.handle_broken(&mut self.env, connection.slot.into());
         }
     }
 

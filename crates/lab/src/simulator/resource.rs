@@ -1,6 +1,7 @@
 //! The protected resource: an account with configurable checks on its writers.
 //!
-//! A check applies only to requests that carry its token.
+//! The fencing check skips requests without a fencing token, and the owner check skips clients
+//! without an owner token.
 
 use crate::history::{Answer, TokenId};
 use crate::plan::{Barrier, Plan};
@@ -14,7 +15,7 @@ pub(crate) struct Resource {
     /// The newest holder that was accepted.
     seen: Option<(Fence, TokenId)>,
     /// The owner token of the last reader.
-    left: Option<TokenId>,
+    last_reader: Option<TokenId>,
     done: Vec<u8>,
 }
 
@@ -24,7 +25,7 @@ impl Resource {
             barrier,
             tokenless: Vec::new(),
             seen: None,
-            left: None,
+            last_reader: None,
             done: Vec::new(),
         }
     }
@@ -57,8 +58,8 @@ impl Resource {
         }
         if self.barrier.token && !self.tokenless.contains(&token.client) {
             if !charges {
-                self.left = Some(token);
-            } else if self.left != Some(token) {
+                self.last_reader = Some(token);
+            } else if self.last_reader != Some(token) {
                 return Answer::Stale;
             }
         }

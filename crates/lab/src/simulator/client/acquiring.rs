@@ -19,12 +19,13 @@ pub(super) struct Acquiring<R: Rules> {
     pub(super) token: TokenId,
     pub(super) attempt: Attempt<R::Fencing>,
     began: Moment,
-    counting: Members,
+    /// The masters whose grants count, because they were admitted when the attempt began.
+    admitted: Members,
     /// The number of masters reached, from which the ablated quorum is computed.
     reached: usize,
     /// After a quorum: the end of the validity, and when the application receives the lock.
     won: Option<(Moment, Moment)>,
-    pub(super) approach: Fanout,
+    pub(super) fanout: Fanout,
     /// The owners and expiries of conflicting keys, as reported by the masters.
     pub(super) conflicts: Vec<(TokenId, Moment)>,
 }
@@ -33,9 +34,9 @@ impl<R: Rules> Client<R> {
     /// Starts an attempt, restoring lost fencing counters first if needed.
     pub(super) fn begin_try(&mut self, env: &mut Environment, now: Moment) -> Stage<R> {
         if self.plan.fenced && R::RESTORES_COUNTERS {
-            let forgot = self.masters.unrestored(&self.plan.list, now);
-            if !forgot.is_empty() {
-                return Stage::Restoring(Restoring::begin(self, env, forgot, now));
+            let unrestored = self.masters.unrestored(&self.plan.list, now);
+            if !unrestored.is_empty() {
+                return Stage::Restoring(Restoring::begin(self, env, unrestored, now));
             }
         }
         self.send_try(env, Members::NONE, now)
@@ -48,7 +49,7 @@ impl<R: Rules> Client<R> {
         barred: Members,
         now: Moment,
     ) -> Stage<R> {
-        let approach = match &mut self.waiting {
+        let fanout = match &mut self.waiting {
             Some(waiting) => waiting.begin_try(now),
             None => Fanout::Together,
         };
@@ -58,12 +59,12 @@ impl<R: Rules> Client<R> {
             attempt: self.attempts,
         };
         env.record(EventKind::Tries(token));
-        let (terms, lease) = (&self.terms, &self.lease);
+        let (config, lease) = (&self.config, &self.lease);
         let mut attempt = if self.plan.fenced {
-            let may_count = (0..terms.masters).filter(|slot| !barred.contains(*slot));
+            let may_count = (0..config.masters).filter(|slot| !barred.contains(*slot));
             let may_count = may_count.collect();
             Attempt::fenced(FencedRound::begin(
-                terms,
+                config,
                 lease,
                 Duration::ZERO,
                 None,
@@ -72,18 +73,25 @@ impl<R: Rules> Client<R> {
                 now,
             ))
         } else {
-            Attempt::plain(AcquireRound::begin(terms, lease, Duration::ZERO, None, now))
+            Attempt::plain(AcquireRound::begin(
+                config,
+                lease,
+                Duration::ZERO,
+                None,
+                now,
+            ))
         };
-        let counting = self.masters.votes(now);
-        let reached = (0..terms.masters).filter(|slot| env.link(self.me, *slot).is_up);
-        // A client that miscounts its quorum sends even if the true one is out of reach.
+        let admitted = self.masters.votes(now);
+        let reached = (0..config.masters).filter(|slot| env.link(self.me, *slot).is_up);
+        // Masters that are not admitted fail at once. Without `CONFIGURED_QUORUM` that is skipped,
+        // so that the attempt is sent even if the true quorum is out of reach.
         for slot in
-            (0..terms.masters).filter(|slot| R::CONFIGURED_QUORUM && !counting.contains(*slot))
+            (0..config.masters).filter(|slot| R::CONFIGURED_QUORUM && !admitted.contains(*slot))
         {
             attempt.handle_error(slot, FAILED, now);
         }
-        if approach == Fanout::OneFirst
-            && let Some(slot) = probe_master(RESOURCE, counting, terms.masters)
+        if fanout == Fanout::OneFirst
+            && let Some(slot) = probe_master(RESOURCE, admitted, config.masters)
         {
             attempt.probe_first(slot, now.plus(self.rtt.probe_timeout(self.timeout)));
         }
@@ -91,11 +99,11 @@ impl<R: Rules> Client<R> {
             token,
             attempt,
             began: now,
-            counting,
+            admitted,
             reached: reached.count(),
 
             won: None,
-            approach,
+            fanout,
             conflicts: Vec::new(),
         };
         Stage::Acquiring(Box::new(acquiring))
@@ -110,11 +118,11 @@ impl<R: Rules> Client<R> {
         admitted: Members,
         now: Moment,
     ) {
-        let mut send = |slot, kind, ask| self.ask(env, slot, self.call(token, kind), ask);
+        let mut send = |slot, kind, command| self.send(env, slot, self.call(token, kind), command);
         while let Some(transmit) = attempt.poll_transmit(now) {
             match transmit {
-                Transmit::Set(places) => {
-                    for slot in places.iter() {
+                Transmit::Set(slots) => {
+                    for slot in slots.iter() {
                         let set = Command::Set {
                             ttl: Some(self.lease.ttl()),
                             counts: self.plan.fenced,
@@ -148,7 +156,7 @@ impl<R: Rules> Client<R> {
             env,
             &mut acquiring.attempt,
             acquiring.token,
-            acquiring.counting,
+            acquiring.admitted,
             now,
         );
         acquiring.attempt.handle_time(now);
@@ -201,13 +209,13 @@ impl<R: Rules> Client<R> {
         let granted = acquiring.tally().granted();
         for slot in acquiring.attempt.to_roll_back().iter() {
             if R::ROLLS_BACK_UNANSWERED || granted.contains(slot) {
-                self.undo(env, slot, acquiring.token, RequestKind::Undo, now);
+                self.queue_delete(env, slot, acquiring.token, RequestKind::Undo, now);
             }
         }
     }
 
     /// Queues a delete, and returns whether it was sent at once.
-    pub(super) fn undo(
+    pub(super) fn queue_delete(
         &mut self,
         env: &mut Environment,
         slot: usize,
@@ -231,7 +239,7 @@ impl<R: Rules> Client<R> {
         while env.link(self.me, slot).is_up
             && let Some((attempt, &kind)) = self.masters.cleanup[slot].poll_transmit()
         {
-            let ask = if first_try && kind == RequestKind::Undo && !R::UNDO_IS_WHOLE {
+            let command = if first_try && kind == RequestKind::Undo && !R::UNDO_IS_WHOLE {
                 Command::DeleteByHash
             } else {
                 Command::Delete {
@@ -245,14 +253,14 @@ impl<R: Rules> Client<R> {
                 },
                 if first_try { kind } else { RequestKind::Undo },
             );
-            sent |= self.ask(env, slot, call, ask);
+            sent |= self.send(env, slot, call, command);
         }
         sent
     }
 
     /// Updates the round-trip estimate from a decided attempt.
     fn note_round_trip(&mut self, acquiring: &Acquiring<R>, now: Moment) {
-        if acquiring.approach == Fanout::Together {
+        if acquiring.fanout == Fanout::Together {
             self.rtt.handle_round(now.since(acquiring.began));
         }
     }

@@ -1,7 +1,11 @@
 //! A client's connections, admission state and pending deletes.
+//!
+//! A master is *admitted* once its marker key shows that it may vote: it has not lost data, or its
+//! restart quarantine is over. The library's `Admission` machine decides that. A `slot` is an index
+//! into the client's list of masters.
 
 use super::super::environment::Environment;
-use super::super::master::{Master, admission_terms};
+use super::super::master::{Master, admission_config};
 use super::super::message::{Call, Command, Reply, Scheduled};
 use crate::history::{RequestKind, TokenId};
 use crate::plan::{ClientPlan, List, LockStrategy, MAX_MASTERS, Setting};
@@ -15,7 +19,7 @@ use std::time::Duration;
 const RECONNECT: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(50));
 
 /// What a client knows of its masters.
-pub(super) struct Members<R: Rules> {
+pub(super) struct Masters<R: Rules> {
     admission: Admission<R::Admission>,
     /// The masters to which a connection has been attempted.
     tried: quorum::Members,
@@ -24,13 +28,14 @@ pub(super) struct Members<R: Rules> {
     next_due: Moment,
     /// The deadline of each in-flight admission request.
     asked_until: [Option<Moment>; MAX_MASTERS],
-    /// The admission time for which each master's fencing counter was restored.
+    /// For each master, the admission (identified by its time) after which its fencing counter was
+    /// last restored.
     restored: [Option<ServerTime>; MAX_MASTERS],
     /// Each master's unacknowledged deletes, by attempt number.
     pub(super) cleanup: [CleanupQueue<u16, RequestKind>; MAX_MASTERS],
 }
 
-impl<R: Rules> Members<R> {
+impl<R: Rules> Masters<R> {
     /// Starts either fully connected, with all markers read, or disconnected.
     pub(super) fn new(
         setting: &Setting,
@@ -39,12 +44,12 @@ impl<R: Rules> Members<R> {
         now: Moment,
     ) -> Self {
         let list = &own.list;
-        let mut terms = admission_terms(setting, list.len(), Drift::default());
+        let mut config = admission_config(setting, list.len(), Drift::default());
         // Naive clients ignore markers.
         if !R::QUARANTINE || own.recipe != LockStrategy::Quorumlock {
-            terms.policy = RestartPolicy::Off;
+            config.policy = RestartPolicy::Off;
         }
-        let mut admission = Admission::new(terms);
+        let mut admission = Admission::new(config);
         let connected = if own.connects.is_zero() {
             list.len()
         } else {
@@ -76,8 +81,10 @@ impl<R: Rules> Members<R> {
 
     /// When a quorum will be out of quarantine, if only time is missing.
     pub(super) fn votes_from(&self, now: Moment) -> Option<Moment> {
-        let barred = self.votes(now).is_empty();
-        barred.then(|| self.admission.votes_from(now)).flatten()
+        let lacks_quorum = self.votes(now).is_empty();
+        lacks_quorum
+            .then(|| self.admission.votes_from(now))
+            .flatten()
     }
 
     /// Whether a quorum is admitted, or no connection attempt or admission request is pending.
@@ -86,7 +93,8 @@ impl<R: Rules> Members<R> {
         self.tried.len() == masters && is_idle || !self.votes(now).is_empty()
     }
 
-    /// The masters whose counters still need restoring, with their admission times.
+    /// The masters whose fencing counters still need restoring, with their admission times. A time
+    /// of zero means that the master never lost data.
     pub(super) fn unrestored(&self, list: &List, now: Moment) -> Vec<(usize, ServerTime)> {
         let since = |slot: usize| Some(self.admission.admitted(slot, now)?.since);
         (0..list.len())
@@ -147,14 +155,14 @@ impl<R: Rules> Members<R> {
     ///
     /// As in the library, a missing marker is evaluated only after every connection has been
     /// attempted. Otherwise a new deployment would look like an old one with masters down.
-    fn may_judge(&self, slot: usize, masters: usize) -> bool {
+    fn may_poll(&self, slot: usize, masters: usize) -> bool {
         let known = self.admission.view(slot).known;
-        let is_open = matches!(known, Known::Missing | Known::Seen(_) | Known::Fresh);
-        !is_open || self.tried.len() == masters
+        let is_undecided = matches!(known, Known::Missing | Known::Seen(_) | Known::Fresh);
+        !is_undecided || self.tried.len() == masters
     }
 
     /// Removes a delete from the master's cleanup queue.
-    pub(super) fn settle(&mut self, slot: usize, token: TokenId) {
+    pub(super) fn acknowledge_delete(&mut self, slot: usize, token: TokenId) {
         self.cleanup[slot].handle_acknowledged(token.attempt);
     }
 
@@ -175,11 +183,11 @@ impl<R: Rules> Members<R> {
             if self.asked_until[slot].is_some_and(|until| now >= until) {
                 self.asked_until[slot] = None;
                 self.admission.handle_disconnected(slot);
-                give_up(env, me, slot);
+                drop_connection(env, me, slot);
             }
         }
         for slot in 0..list.len() {
-            while self.may_judge(slot, list.len())
+            while self.may_poll(slot, list.len())
                 && let Some(order) = self.admission.poll(slot, now)
             {
                 let call = call(
@@ -189,7 +197,7 @@ impl<R: Rules> Members<R> {
                     },
                     RequestKind::Admit,
                 );
-                if env.ask(
+                if env.send(
                     me,
                     slot,
                     list.master(slot),
@@ -212,7 +220,7 @@ impl<R: Rules> Members<R> {
 }
 
 /// Closes the connection and schedules a reconnect.
-pub(super) fn give_up(env: &mut Environment, me: u8, slot: usize) {
+pub(super) fn drop_connection(env: &mut Environment, me: u8, slot: usize) {
     let link = env.link(me, slot);
     link.is_up = false;
     reconnect(env, me, slot);

@@ -36,14 +36,14 @@ mod tests {
             when: Trigger::At(Time::from_millis(at)),
             strike: kind,
         };
-        let apart = FaultKind::Part {
+        let partition = FaultKind::Part {
             clients: 1,
             masters: 0,
             breaks: false,
             span: ms(3_000),
         };
         let faults = [
-            (100, apart),
+            (100, partition),
             (100, FaultKind::Block(0, ms(4_000))),
             (2_000, FaultKind::Freeze(0, ms(300))),
         ];

@@ -19,7 +19,7 @@ use std::time::Duration;
 pub(super) struct Holding<R: Rules> {
     pub(super) token: TokenId,
     hold: Hold,
-    /// Kept to handle late grants and background raises.
+    /// Kept to handle late grants, and to raise fencing counters in the background.
     attempt: Attempt<R::Fencing>,
     /// Some master has another client's key.
     contested: bool,
@@ -133,10 +133,10 @@ impl<R: Rules> Holding<R> {
         }
     }
 
-    pub(super) fn handle_result(&mut self, answer: Answer, charged: bool, worked: Moment) {
+    pub(super) fn handle_result(&mut self, answer: Answer, charged: bool, work_ends: Moment) {
         if self.work == Work::Asks {
             self.work = match answer {
-                Answer::Accepted if !charged => Work::Until(worked),
+                Answer::Accepted if !charged => Work::Until(work_ends),
                 Answer::Accepted | Answer::Again => Work::Over { done: true },
                 Answer::Stale => Work::Over { done: false },
             };
@@ -260,18 +260,18 @@ impl<R: Rules> Client<R> {
     fn extend(&self, env: &mut Environment, holding: &mut Holding<R>, now: Moment) {
         holding.extensions += 1;
         holding.hold.handle_extension_begun();
-        let mut round = ExtendRound::begin(&self.terms, &self.extension, now);
-        for slot in 0..self.terms.masters {
+        let mut round = ExtendRound::begin(&self.config, &self.extension, now);
+        for slot in 0..self.config.masters {
             let call = Call {
                 round: holding.extensions,
                 ..self.call(holding.token, RequestKind::Extend)
             };
-            let ask = Command::Extend {
+            let command = Command::Extend {
                 ttl: self.extension.ttl(),
                 compares: R::EXTENSION_COMPARES,
                 lengthens: R::EXTENSION_LENGTHENS,
             };
-            if !self.ask(env, slot, call, ask) {
+            if !self.send(env, slot, call, command) {
                 round.handle_answer(slot, Extension::Failed(ErrorClass::Passing), now);
             }
         }
@@ -288,13 +288,13 @@ impl<R: Rules> Client<R> {
             extension.handle_recreate_sent(slot);
             if holding.hold.is_held(now) {
                 let call = self.call(holding.token, RequestKind::Heal);
-                self.ask(env, slot, call, self.set_again());
+                self.send(env, slot, call, self.recreate_command());
                 holding.sent.insert(slot);
             }
         }
     }
 
-    fn set_again(&self) -> Command {
+    fn recreate_command(&self) -> Command {
         Command::Set {
             ttl: Some(self.lease.ttl()),
             counts: false,
@@ -327,12 +327,12 @@ impl<R: Rules> Client<R> {
     /// Without [`Rules::LOST_IS_FINAL`], tries to reacquire with the same owner token.
     fn reacquire(&self, env: &mut Environment, holding: &mut Holding<R>, now: Moment) {
         holding.revival = Some((Members::NONE, now));
-        for slot in 0..self.terms.masters {
-            self.ask(
+        for slot in 0..self.config.masters {
+            self.send(
                 env,
                 slot,
                 self.call(holding.token, RequestKind::Heal),
-                self.set_again(),
+                self.recreate_command(),
             );
             holding.sent.insert(slot);
         }
@@ -343,7 +343,7 @@ impl<R: Rules> Client<R> {
         let Some((revived, since)) = holding.revival else {
             return Moment::MAX;
         };
-        if revived.len() < self.terms.quorum() {
+        if revived.len() < self.config.quorum() {
             if now >= self.lease.valid_until(since) {
                 self.reacquire(env, holding, now);
             }

@@ -1,4 +1,7 @@
 //! The clients' side of semaphores and periodic jobs. A reader needs nothing of its own.
+//!
+//! A semaphore has one key, a *slot*, for each permit; the client chooses which to lock. A periodic
+//! job asks the masters whether its period is recorded as done, and records it after the work.
 
 use super::super::environment::Environment;
 use super::super::kinds::{Found, Query};
@@ -17,12 +20,12 @@ use quorumlock::quorum::{
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::time::Duration;
 
-/// A step's result, or the time until which it waits for replies.
+/// `Continue` with a result, or `Break` to wait for replies until the given time.
 type Step<T = ()> = ControlFlow<Moment, T>;
 
 #[derive(Default)]
 pub(super) struct KindState {
-    /// The job's index and its pass over the slots.
+    /// The index of the current job, and its search for a free slot.
     search: Option<(u8, SlotSearch)>,
     /// The attempt whose lock the periodic job runs under, and its progress.
     job: Option<(TokenId, Job)>,
@@ -33,7 +36,11 @@ pub(super) struct KindState {
 
 #[derive(Clone, Copy)]
 enum Job {
-    Checking { check: PeriodCheck, writes: bool },
+    /// Asking whether the period is done. With `writes`, the query also records it.
+    Checking {
+        check: PeriodCheck,
+        writes: bool,
+    },
     Running,
     Recording,
     Over,
@@ -82,7 +89,7 @@ impl<R: Rules> Client<R> {
                 }
                 SlotStep::Exhausted => *search = SlotSearch::begin(None),
                 SlotStep::Survey => {
-                    let round = self.query(env, Query::Slots, self.terms.quorum(), now)?;
+                    let round = self.query(env, Query::Slots, self.config.quorum(), now)?;
                     let slots: Vec<_> = (0..permits).map(|slot| round.occupancy(slot)).collect();
                     if let Some((_, search)) = &mut self.kind.search {
                         search.handle_survey(&slots, env.draws.any());
@@ -176,7 +183,7 @@ impl<R: Rules> Client<R> {
         let round = self.query(
             env,
             Query::Period { start, writes },
-            self.terms.masters,
+            self.config.masters,
             now,
         )?;
         let replies = round
@@ -235,11 +242,11 @@ impl<R: Rules> Client<R> {
                 kind: RequestKind::Count,
                 round: self.kind.rounds,
             };
-            for master in 0..self.terms.masters {
-                self.ask(env, master, call, Command::Query(query));
+            for master in 0..self.config.masters {
+                self.send(env, master, call, Command::Query(query));
             }
             Round {
-                replies: vec![None; self.terms.masters],
+                replies: vec![None; self.config.masters],
                 admitted: self.masters.votes(now),
                 deadline: now.plus(self.timeout),
             }

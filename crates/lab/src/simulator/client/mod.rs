@@ -3,6 +3,9 @@
 //! Like the library's engine, it passes requests, replies and time between the machines and the
 //! network. Disabled [`Rules`](crate::rules::Rules) are implemented here, outside the machines.
 //!
+//! A `slot` is an index into the client's list of masters, except in `kinds.rs`. A `Moment` is a
+//! reading of the client's own clock, and a `Time` is true time.
+//!
 //! | file | phase |
 //! |---|---|
 //! | `admission.rs` | connecting and admitting masters |
@@ -26,10 +29,10 @@ mod restoring;
 mod retry;
 
 use self::acquiring::{Acquiring, RESOURCE};
-use self::admission::Members as Masters;
+use self::admission::Masters;
 use self::holding::Holding;
 use self::kinds::KindState;
-use self::naive::ByHand;
+use self::naive::Naive;
 use self::releasing::Releasing;
 use self::restoring::Restoring;
 use super::environment::Environment;
@@ -45,13 +48,14 @@ use quorumlock::quorum::{
 };
 use std::time::Duration;
 
-/// The clients' initial clock reading, as if their hosts had been up for a while.
+/// The clients' initial clock reading in nanoseconds, as if their hosts had been up for a while.
 const BOOTED: u64 = 1_000_000_000_000;
 
 pub(crate) struct Client<R: Rules> {
+    /// Its index among the clients.
     me: u8,
     plan: ClientPlan,
-    terms: QuorumConfig,
+    config: QuorumConfig,
     lease: Lease,
     /// How long it waits for a master's answer.
     timeout: Duration,
@@ -78,17 +82,19 @@ pub(crate) struct Client<R: Rules> {
 }
 
 enum Stage<R: Rules> {
-    /// Not begun yet.
+    /// Waiting for the start of its first job.
     Resting(Moment),
-    /// Waits until a quorum is connected and admitted, at most until then.
+    /// Waiting until a quorum is connected and admitted, or until this deadline.
     Readying(Moment),
     /// Backing off after a refusal.
     Pausing,
+    /// Restoring fencing counters that a master has lost.
     Restoring(Restoring),
     Acquiring(Box<Acquiring<R>>),
     Holding(Box<Holding<R>>),
     Releasing(Releasing),
-    ByHand(Box<ByHand>),
+    /// Any phase of a client that does not use the library's state machines.
+    Naive(Box<Naive>),
     /// All jobs are done.
     Finished,
 }
@@ -104,7 +110,7 @@ impl<R: Rules> Client<R> {
         };
         let clock = Clock::new(BOOTED, own.clock_ppm);
         let now = Moment::from_nanos(clock.at(Time::ZERO));
-        let terms = QuorumConfig {
+        let config = QuorumConfig {
             masters: own.list.len(),
             timeout: None,
         };
@@ -113,8 +119,8 @@ impl<R: Rules> Client<R> {
             quarantine: longest.ttl() + longest.drift(),
             me,
             plan: own.clone(),
-            terms,
-            timeout: terms.timeout_for(plan.setting.ttl),
+            config,
+            timeout: config.timeout_for(plan.setting.ttl),
             lease: lease(plan.setting.ttl),
             extension: lease(plan.setting.extension.unwrap_or(plan.setting.ttl)),
             clock,
@@ -172,19 +178,19 @@ impl<R: Rules> Client<R> {
     pub(crate) fn handle_answer(
         &mut self,
         env: &mut Environment,
-        line: ConnectionId,
+        connection: ConnectionId,
         call: Call,
         reply: Reply,
     ) {
-        let (now, slot) = (self.now(env), usize::from(line.slot));
+        let (now, slot) = (self.now(env), usize::from(connection.slot));
         if let Reply::Found(found) = reply {
             self.kind.handle_found(slot, call, *found);
             return self.advance(env);
         }
         match (call.kind, &mut self.stage) {
-            (_, Stage::ByHand(own)) => own.handle_answer(slot, call, &reply),
+            (_, Stage::Naive(naive)) => naive.handle_answer(slot, call, &reply),
             (RequestKind::Admit, _) => self.masters.handle_marker(slot, reply, now),
-            (RequestKind::Undo, _) => self.masters.settle(slot, call.token),
+            (RequestKind::Undo, _) => self.masters.acknowledge_delete(slot, call.token),
             (RequestKind::Listen, _) => {
                 if let Some(waiting) = &mut self.waiting {
                     waiting.release_tracker().handle_confirmed(slot, now);
@@ -205,10 +211,10 @@ impl<R: Rules> Client<R> {
             (RequestKind::Release, Stage::Releasing(releasing))
                 if releasing.token == call.token =>
             {
-                self.masters.settle(slot, call.token);
+                self.masters.acknowledge_delete(slot, call.token);
                 releasing.handle_answer(slot, &reply);
             }
-            (RequestKind::Release, _) => self.masters.settle(slot, call.token),
+            (RequestKind::Release, _) => self.masters.acknowledge_delete(slot, call.token),
             // A stale reply. A delete already follows any key that its request set.
             (
                 RequestKind::Set
@@ -233,8 +239,10 @@ impl<R: Rules> Client<R> {
     ) {
         let now = self.now(env);
         if let Some(waiting) = &mut self.waiting {
-            let name = u64::from(released.client) << 16 | u64::from(released.attempt);
-            waiting.release_tracker().handle_release(slot, name, now);
+            let token_id = u64::from(released.client) << 16 | u64::from(released.attempt);
+            waiting
+                .release_tracker()
+                .handle_release(slot, token_id, now);
             self.advance(env);
         }
     }
@@ -251,7 +259,7 @@ impl<R: Rules> Client<R> {
             Stage::Holding(holding) => holding.handle_broken(slot, now),
             Stage::Releasing(releasing) => releasing.handle_broken(slot),
             Stage::Restoring(restoring) => restoring.handle_broken(slot),
-            Stage::ByHand(own) => own.handle_broken(slot),
+            Stage::Naive(naive) => naive.handle_broken(slot),
             Stage::Resting(_) | Stage::Readying(_) | Stage::Pausing | Stage::Finished => {}
         }
         self.advance(env);
@@ -275,7 +283,7 @@ impl<R: Rules> Client<R> {
         let job = self.job_id(env);
         match &mut self.stage {
             Stage::Holding(holding) if holding.token == token => holding.charge(env, job),
-            Stage::ByHand(own) => own.ask_resource(env, job, true),
+            Stage::Naive(naive) => naive.ask_resource(env, job, true),
             _ => {}
         }
         self.advance(env);
@@ -289,12 +297,12 @@ impl<R: Rules> Client<R> {
         answer: Answer,
         charged: bool,
     ) {
-        let worked = self.work_ends(env);
+        let work_ends = self.work_ends(env);
         match &mut self.stage {
             Stage::Holding(holding) if holding.token == token => {
-                holding.handle_result(answer, charged, worked);
+                holding.handle_result(answer, charged, work_ends);
             }
-            Stage::ByHand(own) => own.handle_result(answer, charged, worked),
+            Stage::Naive(naive) => naive.handle_result(answer, charged, work_ends),
             _ => {}
         }
         self.advance(env);
@@ -338,7 +346,7 @@ impl<R: Rules> Client<R> {
             Stage::Resting(_) => (self.next_job(env, now), None),
             Stage::Finished => (stage, Some(Moment::MAX)),
             Stage::Readying(until)
-                if now < until && !self.masters.is_ready(self.terms.masters, now) =>
+                if now < until && !self.masters.is_ready(self.config.masters, now) =>
             {
                 (stage, Some(until))
             }
@@ -354,7 +362,7 @@ impl<R: Rules> Client<R> {
             Stage::Acquiring(acquiring) => self.step_acquiring(env, acquiring, now),
             Stage::Holding(holding) => self.step_holding(env, holding, now),
             Stage::Releasing(releasing) => self.step_releasing(env, releasing, now),
-            Stage::ByHand(own) => self.step_naive(env, own, now),
+            Stage::Naive(naive) => self.step_naive(env, naive, now),
         }
     }
 
@@ -373,7 +381,7 @@ impl<R: Rules> Client<R> {
             true => WaitPolicy::Once,
             false => WaitPolicy::Forever,
         };
-        let masters = self.terms.masters;
+        let masters = self.config.masters;
         let mut waiting = Waiting::begin(Retry::default(), wait_policy, masters, now);
         let lead = probe_master(RESOURCE, (0..masters).collect(), masters);
         waiting.release_tracker().set_probe_master(lead);
@@ -410,11 +418,12 @@ impl<R: Rules> Client<R> {
     }
 
     /// Sends a request to the master at index `slot` of the client's list.
-    fn ask(&self, env: &mut Environment, slot: usize, call: Call, ask: Command) -> bool {
-        env.ask(self.me, slot, self.plan.list.master(slot), call, ask)
+    fn send(&self, env: &mut Environment, slot: usize, call: Call, command: Command) -> bool {
+        env.send(self.me, slot, self.plan.list.master(slot), call, command)
     }
 }
 
+/// The value of `armed` when no timer is set.
 const NEVER: (Time, Moment) = (Time::NEVER, Moment::MAX);
 /// How long an attempt waits at most until a quorum is connected and admitted.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);

@@ -21,7 +21,7 @@ use std::time::Duration;
 const PAUSE: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(50));
 
 /// The state of one attempt, and of the job under it.
-pub(super) struct ByHand {
+pub(super) struct Naive {
     token: TokenId,
     is_plain: bool,
     step: Step,
@@ -30,7 +30,7 @@ pub(super) struct ByHand {
     extension: Option<Round>,
     /// When the watchdog extends next.
     extend_at: Moment,
-    /// Never, unless a plain client holds the lock.
+    /// The end of the validity; `Moment::MAX` unless a plain client holds the lock.
     valid_until: Moment,
 }
 
@@ -44,11 +44,10 @@ enum Step {
     Expires,
     /// Waiting for the resource, or about to write.
     Asks,
+    /// Working until this time.
     Works(Moment),
     /// The job is done, or must be tried again under a new lock.
-    Over {
-        done: bool,
-    },
+    Over { done: bool },
     /// Waiting for the replies to the delete.
     Unlocks,
 }
@@ -77,7 +76,7 @@ impl Round {
     }
 }
 
-impl ByHand {
+impl Naive {
     fn rounds(&mut self) -> impl Iterator<Item = &mut Round> {
         self.round.iter_mut().chain(&mut self.extension)
     }
@@ -93,10 +92,10 @@ impl ByHand {
         self.rounds().for_each(|round| round.note(slot, false));
     }
 
-    pub(super) fn handle_result(&mut self, answer: Answer, charged: bool, worked: Moment) {
+    pub(super) fn handle_result(&mut self, answer: Answer, charged: bool, work_ends: Moment) {
         if self.step == Step::Asks {
             self.step = match answer {
-                Answer::Accepted if !charged => Step::Works(worked),
+                Answer::Accepted if !charged => Step::Works(work_ends),
                 Answer::Stale if self.is_plain => Step::Over { done: false },
                 Answer::Accepted | Answer::Again | Answer::Stale => Step::Over { done: true },
             };
@@ -117,13 +116,13 @@ impl ByHand {
 
     /// The next timer deadline.
     fn due(&mut self) -> Moment {
-        let own = match self.step {
+        let next = match self.step {
             Step::Pauses(until) | Step::Works(until) => until.min(self.extend_at),
             _ => self.extend_at,
         };
         self.rounds()
             .map(|round| round.deadline)
-            .fold(own, Moment::min)
+            .fold(next, Moment::min)
     }
 }
 
@@ -135,7 +134,7 @@ impl<R: Rules> Client<R> {
             return self.give_up(env);
         }
         self.attempts += 1;
-        let mut own = ByHand {
+        let mut state = Naive {
             token: TokenId {
                 client: self.me,
                 attempt: self.attempts,
@@ -148,46 +147,46 @@ impl<R: Rules> Client<R> {
             valid_until: Moment::MAX,
         };
         if let Some(expiry) = self.expiry() {
-            env.record(EventKind::Tries(own.token));
+            env.record(EventKind::Tries(state.token));
             let ttl = (expiry == Expiry::AtOnce).then_some(self.lease.ttl());
-            own.round = Some(self.ask_all(
+            state.round = Some(self.send_all(
                 env,
-                &own,
+                &state,
                 RequestKind::Set,
                 &Command::Set { ttl, counts: false },
                 now,
             ));
         } else {
-            own.ask_resource(env, self.job_id(env), false);
+            state.ask_resource(env, self.job_id(env), false);
         }
-        Stage::ByHand(Box::new(own))
+        Stage::Naive(Box::new(state))
     }
 
     pub(super) fn step_naive(
         &mut self,
         env: &mut Environment,
-        mut own: Box<ByHand>,
+        mut state: Box<Naive>,
         now: Moment,
     ) -> (Stage<R>, Option<Moment>) {
-        self.extend_naive(env, &mut own, now);
-        let round = own.round.take_if(|round| round.outcome(now).is_some());
-        match (own.step, round) {
+        self.extend_naive(env, &mut state, now);
+        let round = state.round.take_if(|round| round.outcome(now).is_some());
+        match (state.step, round) {
             (Step::Pauses(until), _) if now >= until => return (self.begin_naive(env, now), None),
-            (Step::Locks | Step::Expires, Some(round)) => self.decide(env, &mut own, &round, now),
-            (Step::Works(until), _) if now >= until => self.finish_work(env, &mut own, now),
+            (Step::Locks | Step::Expires, Some(round)) => self.decide(env, &mut state, &round, now),
+            (Step::Works(until), _) if now >= until => self.finish_work(env, &mut state, now),
             (Step::Over { done }, _) => {
                 self.job += u8::from(done);
                 let LockStrategy::ByHand { compares, .. } = self.plan.recipe else {
                     return (self.next_job(env, now), None);
                 };
-                env.record(match now < own.valid_until {
-                    true => EventKind::LetsGo(own.token),
-                    false => EventKind::Lost(own.token, Loss::Expired),
+                env.record(match now < state.valid_until {
+                    true => EventKind::LetsGo(state.token),
+                    false => EventKind::Lost(state.token, Loss::Expired),
                 });
-                (own.step, own.extend_at, own.extension) = (Step::Unlocks, Moment::MAX, None);
-                own.round = Some(self.ask_all(
+                (state.step, state.extend_at, state.extension) = (Step::Unlocks, Moment::MAX, None);
+                state.round = Some(self.send_all(
                     env,
-                    &own,
+                    &state,
                     RequestKind::Release,
                     &Command::Delete { compares },
                     now,
@@ -198,137 +197,140 @@ impl<R: Rules> Client<R> {
                     0 => ReleaseOutcome::WasOurs,
                     _ => ReleaseOutcome::NoLongerOurs,
                 };
-                env.record(EventKind::Released(own.token, outcome));
+                env.record(EventKind::Released(state.token, outcome));
                 return (self.next_job(env, now), None);
             }
             _ => {
-                let due = own.due();
-                return (Stage::ByHand(own), Some(due));
+                let due = state.due();
+                return (Stage::Naive(state), Some(due));
             }
         }
-        (Stage::ByHand(own), None)
+        (Stage::Naive(state), None)
     }
 
     /// Starts the job or backs off, once the replies are in.
-    fn decide(&self, env: &mut Environment, own: &mut ByHand, round: &Round, now: Moment) {
-        let valid_until = if own.is_plain {
+    fn decide(&self, env: &mut Environment, state: &mut Naive, round: &Round, now: Moment) {
+        let valid_until = if state.is_plain {
             self.lease.valid_until(round.began)
         } else {
             Moment::MAX
         };
-        let failure = match own.step {
+        let failure = match state.step {
             Step::Locks if round.lacking > round.pending.len() => Some(AcquireOutcome::Refused),
             Step::Locks if round.lacking > 0 => Some(AcquireOutcome::TimedOut),
             _ => (now >= valid_until).then_some(AcquireOutcome::TooSlow),
         };
         if let Some(failure) = failure {
-            env.record(EventKind::Refused(own.token, failure));
-            if own.is_plain {
-                self.ask_all(
+            env.record(EventKind::Refused(state.token, failure));
+            if state.is_plain {
+                self.send_all(
                     env,
-                    own,
+                    state,
                     RequestKind::Undo,
                     &Command::Delete { compares: true },
                     now,
                 );
             }
-            own.step = Step::Pauses(now.plus(env.draws.span(PAUSE.0, PAUSE.1)));
-        } else if own.step == Step::Locks && self.expiry() == Some(Expiry::Afterwards) {
-            own.step = Step::Expires;
-            own.round = Some(self.ask_all(
+            state.step = Step::Pauses(now.plus(env.draws.span(PAUSE.0, PAUSE.1)));
+        } else if state.step == Step::Locks && self.expiry() == Some(Expiry::Afterwards) {
+            state.step = Step::Expires;
+            state.round = Some(self.send_all(
                 env,
-                own,
+                state,
                 RequestKind::Expire,
                 &Command::Expire(self.lease.ttl()),
                 now,
             ));
         } else {
             let mut until = Time::NEVER;
-            if own.is_plain {
-                env.record(EventKind::Wins(own.token));
+            if state.is_plain {
+                env.record(EventKind::Wins(state.token));
                 until = self.clock.when(valid_until.as_nanos());
             }
             env.record(EventKind::Holds {
-                token: own.token,
+                token: state.token,
                 until,
                 fence: 0,
             });
-            own.valid_until = valid_until;
+            state.valid_until = valid_until;
             // A key without a TTL has nothing to extend.
             if self.plan.watchdog && self.expiry() != Some(Expiry::Never) {
-                own.extend_at = now.plus(self.lease.ttl() / 3);
+                state.extend_at = now.plus(self.lease.ttl() / 3);
             }
-            own.ask_resource(env, self.job_id(env), false);
+            state.ask_resource(env, self.job_id(env), false);
         }
     }
 
     /// Writes. Only the plain client checks its validity first.
-    fn finish_work(&self, env: &mut Environment, own: &mut ByHand, now: Moment) {
-        if !own.is_plain {
-            own.ask_resource(env, self.job_id(env), true);
-        } else if now < own.valid_until {
-            own.step = Step::Asks;
-            env.record(EventKind::Checks(own.token));
-            env.at(env.now.plus(self.plan.gap), Scheduled::Write(own.token));
+    fn finish_work(&self, env: &mut Environment, state: &mut Naive, now: Moment) {
+        if !state.is_plain {
+            state.ask_resource(env, self.job_id(env), true);
+        } else if now < state.valid_until {
+            state.step = Step::Asks;
+            env.record(EventKind::Checks(state.token));
+            env.at(env.now.plus(self.plan.gap), Scheduled::Write(state.token));
         } else {
-            own.step = Step::Over { done: false };
+            state.step = Step::Over { done: false };
         }
     }
 
     /// Runs the watchdog. An extension counts if a majority confirms it within the validity.
-    fn extend_naive(&self, env: &mut Environment, own: &mut ByHand, now: Moment) {
-        let lease = if own.is_plain {
+    fn extend_naive(&self, env: &mut Environment, state: &mut Naive, now: Moment) {
+        let lease = if state.is_plain {
             self.extension
         } else {
             self.lease
         };
-        if now >= own.valid_until {
-            (own.extend_at, own.extension) = (Moment::MAX, None);
+        if now >= state.valid_until {
+            (state.extend_at, state.extension) = (Moment::MAX, None);
         }
-        if let Some(round) = own.extension.take_if(|round| round.outcome(now).is_some())
+        if let Some(round) = state
+            .extension
+            .take_if(|round| round.outcome(now).is_some())
             && round.lacking == 0
         {
-            own.valid_until = lease.valid_until(round.began);
+            state.valid_until = lease.valid_until(round.began);
             env.record(EventKind::Extended(
-                own.token,
-                self.clock.when(own.valid_until.as_nanos()),
+                state.token,
+                self.clock.when(state.valid_until.as_nanos()),
             ));
         }
-        if now >= own.extend_at {
-            let ask = Command::Extend {
+        if now >= state.extend_at {
+            let command = Command::Extend {
                 ttl: lease.ttl(),
                 compares: true,
                 lengthens: false,
             };
-            let round = self.ask_all(env, own, RequestKind::Extend, &ask, now);
+            let round = self.send_all(env, state, RequestKind::Extend, &command, now);
             // A naive client ignores the replies.
-            own.extension = own.is_plain.then_some(round);
-            own.extend_at = now.plus(lease.ttl() / 3);
+            state.extension = state.is_plain.then_some(round);
+            state.extend_at = now.plus(lease.ttl() / 3);
         }
     }
 
     /// Sends a request to the client's masters. It fails at once where there is no connection.
-    fn ask_all(
+    fn send_all(
         &self,
         env: &mut Environment,
-        own: &ByHand,
+        state: &Naive,
         kind: RequestKind,
-        ask: &Command,
+        command: &Command,
         now: Moment,
     ) -> Round {
-        let (masters, deadline) = match own.is_plain {
-            true => (self.terms.masters, now.plus(self.timeout)),
+        let (masters, deadline) = match state.is_plain {
+            true => (self.config.masters, now.plus(self.timeout)),
             false => (1, Moment::MAX),
         };
-        // A late reply to an earlier extension must not count for this one.
+        // The event count serves as a unique round number, so that a late reply to an earlier
+        // extension does not count for this one.
         let round = u16::try_from(env.events.len()).unwrap_or(u16::MAX);
         let call = Call {
-            token: own.token,
+            token: state.token,
             kind,
             round,
         };
         let pending = (0..masters)
-            .filter(|slot| self.ask(env, *slot, call, ask.clone()))
+            .filter(|slot| self.send(env, *slot, call, command.clone()))
             .collect();
         Round {
             call,

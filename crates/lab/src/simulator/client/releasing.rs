@@ -21,13 +21,13 @@ impl Releasing {
         sent: Members,
         now: Moment,
     ) -> Self {
-        let mut round = ReleaseRound::begin(&client.terms, client.lease.ttl(), now);
-        for slot in 0..client.terms.masters {
-            if !client.undo(env, slot, token, RequestKind::Release, now) {
+        let mut round = ReleaseRound::begin(&client.config, client.lease.ttl(), now);
+        for slot in 0..client.config.masters {
+            if !client.queue_delete(env, slot, token, RequestKind::Release, now) {
                 round.handle_answer(slot, Deletion::Failed);
             }
             if !sent.contains(slot) {
-                client.masters.settle(slot, token);
+                client.masters.acknowledge_delete(slot, token);
             }
         }
         Self { token, round }

@@ -10,7 +10,9 @@ use quorumlock::quorum::{CounterReading, Members, Moment, Restoration, RestoreSt
 /// Counters that are being read, and then raised.
 pub(super) struct Restoring {
     token: TokenId,
-    forgot: Vec<(usize, ServerTime)>,
+    /// The masters that may have lost their counters: each one's index in the client's list, and
+    /// the time of its admission.
+    unrestored: Vec<(usize, ServerTime)>,
     restoration: Restoration,
     /// The masters that acknowledged the raise; `None` while counters are still being read.
     raised: Option<Members>,
@@ -21,15 +23,16 @@ impl Restoring {
     pub(super) fn begin<R: Rules>(
         client: &Client<R>,
         env: &mut Environment,
-        forgot: Vec<(usize, ServerTime)>,
+        unrestored: Vec<(usize, ServerTime)>,
         now: Moment,
     ) -> Self {
+        // Attempt zero stands for requests that belong to no attempt.
         let token = TokenId {
             client: client.me,
             attempt: 0,
         };
         for slot in client.masters.votes(now).iter() {
-            client.ask(
+            client.send(
                 env,
                 slot,
                 client.call(token, RequestKind::Count),
@@ -38,8 +41,8 @@ impl Restoring {
         }
         Self {
             token,
-            forgot,
-            restoration: Restoration::new(client.terms.masters),
+            unrestored,
+            restoration: Restoration::new(client.config.masters),
             raised: None,
             until: now.plus(client.timeout),
         }
@@ -48,7 +51,7 @@ impl Restoring {
     pub(super) fn handle_answer(&mut self, slot: usize, reply: &Reply) {
         match (reply, &mut self.raised) {
             (Reply::Counter(counter), None) => {
-                let reading = if self.forgot.iter().any(|(of, _)| *of == slot) {
+                let reading = if self.unrestored.iter().any(|(of, _)| *of == slot) {
                     CounterReading::Forgot(*counter)
                 } else {
                     CounterReading::Whole(*counter)
@@ -62,13 +65,16 @@ impl Restoring {
 
     /// Stops waiting for a raise on a broken connection. That counter is not marked as restored.
     pub(super) fn handle_broken(&mut self, slot: usize) {
-        self.forgot
+        self.unrestored
             .retain(|(of, _)| *of != slot || self.raised.is_none());
     }
 
     fn is_done(&self) -> bool {
-        self.raised
-            .is_some_and(|raised| self.forgot.iter().all(|(slot, _)| raised.contains(*slot)))
+        self.raised.is_some_and(|raised| {
+            self.unrestored
+                .iter()
+                .all(|(slot, _)| raised.contains(*slot))
+        })
     }
 }
 
@@ -86,11 +92,11 @@ impl<R: Rules> Client<R> {
             };
             if let Some(number) = number {
                 let mut raised = Members::NONE;
-                for (slot, _) in &restoring.forgot {
+                for (slot, _) in &restoring.unrestored {
                     match number {
                         Some(number) => {
                             let call = self.call(restoring.token, RequestKind::Spread);
-                            self.ask(env, *slot, call, Command::Spread(number));
+                            self.send(env, *slot, call, Command::Spread(number));
                         }
                         None => raised.insert(*slot),
                     }
@@ -104,7 +110,7 @@ impl<R: Rules> Client<R> {
         }
         let raised = restoring.raised.unwrap_or(Members::NONE);
         let mut barred = Members::NONE;
-        for (slot, since) in restoring.forgot {
+        for (slot, since) in restoring.unrestored {
             if raised.contains(slot) {
                 self.masters.note_restored(slot, since);
             } else {

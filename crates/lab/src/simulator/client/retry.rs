@@ -18,41 +18,42 @@ impl<R: Rules> Client<R> {
 
         now: Moment,
     ) -> Stage<R> {
-        let (hint, pause) = (env.draws.any(), env.draws.any());
+        let (hint_draw, backoff_draw) = (env.draws.any(), env.draws.any());
         let Some(waiting) = &mut self.waiting else {
             return Stage::Finished;
         };
         let tally = acquiring.tally();
         waiting.handle_votes(
             tally,
-            acquiring.approach,
+            acquiring.fanout,
             acquiring.attempt.denied_by_probe(),
             now,
         );
+        // The denials name their holders and remaining TTLs, which show when the lock will be free.
         if waiting.wants_hint() && !tally.denied().is_empty() {
             if let [(holder, _), others @ ..] = &acquiring.conflicts[..]
                 && others.iter().all(|(other, _)| other == holder)
             {
-                let number = u64::from(holder.client) << 16 | u64::from(holder.attempt);
-                waiting.handle_holder(number);
+                let token_id = u64::from(holder.client) << 16 | u64::from(holder.attempt);
+                waiting.handle_holder(token_id);
             }
-            let left = acquiring.conflicts.iter().map(|(_, end)| now.until(*end));
-            let left: Vec<Duration> = left.collect();
+            let remaining_ttls = acquiring.conflicts.iter().map(|(_, end)| now.until(*end));
+            let remaining_ttls: Vec<Duration> = remaining_ttls.collect();
             let free = tally.granted().len();
-            let free_at = expected_free(&left, free, self.terms.quorum(), now);
-            waiting.handle_hint(free_at, now, hint);
+            let free_at = expected_free(&remaining_ttls, free, self.config.quorum(), now);
+            waiting.handle_hint(free_at, now, hint_draw);
         }
         if let Some(from) = self.masters.votes_from(now) {
-            waiting.handle_quarantined_until(from, hint);
+            waiting.handle_quarantined_until(from, hint_draw);
         }
         waiting.handle_attempt_duration(self.rtt.probe_timeout(self.timeout));
-        if waiting.handle_refusal(now, pause) == Next::GiveUp {
+        if waiting.handle_refusal(now, backoff_draw) == Next::GiveUp {
             return self.give_up(env);
         }
         if waiting.wants_subscription() {
-            let all: Members = (0..self.terms.masters).collect();
-            let unheard = all.without(waiting.release_tracker().confirmed());
-            self.listen(env, acquiring.token, unheard);
+            let all: Members = (0..self.config.masters).collect();
+            let unsubscribed = all.without(waiting.release_tracker().confirmed());
+            self.listen(env, acquiring.token, unsubscribed);
         } else {
             waiting.handle_unsubscribed();
         }
@@ -61,7 +62,7 @@ impl<R: Rules> Client<R> {
 
     fn listen(&self, env: &mut Environment, token: TokenId, to: Members) {
         for slot in to.iter() {
-            self.ask(
+            self.send(
                 env,
                 slot,
                 self.call(token, RequestKind::Listen),
