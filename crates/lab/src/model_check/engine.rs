@@ -20,9 +20,11 @@ pub(super) trait World {
     /// Names a property that can be violated.
     type Property: Copy + Eq;
 
+    /// The initial state.
     fn first(&self) -> Self::State;
     /// Appends the enabled transitions to `found`.
     fn steps(&self, state: &Self::State, found: &mut Vec<Self::Step>);
+    /// Takes a transition.
     fn after(
         &mut self,
         state: &Self::State,
@@ -33,6 +35,7 @@ pub(super) trait World {
         None
     }
     fn key(&mut self, state: &Self::State) -> Self::Key;
+    /// One line of a counterexample.
     fn describe(&mut self, state: &Self::State, step: Self::Step) -> String;
 }
 
@@ -96,7 +99,7 @@ pub(super) fn search<W: World>(
         let mut next = Vec::new();
         for (index, state) in &level {
             search.expand(*index, state, &mut next, progress);
-            if !until.is_empty() && until.iter().all(|promise| search.has_broken(*promise)) {
+            if !until.is_empty() && until.iter().all(|property| search.has_broken(*property)) {
                 return search.found;
             }
         }
@@ -130,25 +133,25 @@ impl<W: World> Search<'_, W> {
         for step in &steps {
             let mut after = self.world.after(state, *step);
             self.found.counts.note(after.happened);
-            if let Some(promise) = after.broken.filter(|promise| !self.has_broken(*promise)) {
+            if let Some(property) = after.broken.filter(|property| !self.has_broken(*property)) {
                 let (mut path, last) = self.path_to(index);
                 walk(self.world, last, &mut path, |_, after| {
-                    after.broken == Some(promise)
+                    after.broken == Some(property)
                 });
-                self.found.broken.push((promise, path));
+                self.found.broken.push((property, path));
             }
-            let fresh = number(self.known.len());
+            let new_index = number(self.known.len());
             if let Entry::Vacant(vacant) = self.known.entry(self.world.key(&after.state)) {
                 vacant.insert(index);
-                if let Some(promise) = self.world.visit(&mut after.state)
-                    && !self.has_broken(promise)
+                if let Some(property) = self.world.visit(&mut after.state)
+                    && !self.has_broken(property)
                 {
-                    let (path, _) = self.path_to(fresh);
-                    self.found.broken.push((promise, path));
+                    let (path, _) = self.path_to(new_index);
+                    self.found.broken.push((property, path));
                 }
-                next.push((fresh, after.state));
-                if fresh.is_multiple_of(PROGRESS_INTERVAL) {
-                    progress(fresh.into());
+                next.push((new_index, after.state));
+                if new_index.is_multiple_of(PROGRESS_INTERVAL) {
+                    progress(new_index.into());
                 }
             }
         }
@@ -156,8 +159,11 @@ impl<W: World> Search<'_, W> {
         self.steps = steps;
     }
 
-    fn has_broken(&self, promise: W::Property) -> bool {
-        self.found.broken.iter().any(|(other, _)| *other == promise)
+    fn has_broken(&self, property: W::Property) -> bool {
+        self.found
+            .broken
+            .iter()
+            .any(|(other, _)| *other == property)
     }
 
     /// Describes a shortest path to state `end`, and returns that state.

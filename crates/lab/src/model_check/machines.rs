@@ -17,7 +17,7 @@ pub(super) trait Machine<R>: Clone + Debug {
     type Status: Copy;
 
     fn feed(&mut self, input: Self::Input) -> Self::Output;
-    fn facts(&self) -> Self::Status;
+    fn status(&self) -> Self::Status;
 }
 
 /// An event for a client.
@@ -44,7 +44,7 @@ pub(super) struct Machines<M: Machine<R>, R> {
 
 struct Entry<M, F, I> {
     machine: M,
-    facts: F,
+    status: F,
     /// The state and the input from which it was first reached; none for the first one.
     origin: Option<(StateId, I)>,
     /// This state under each permutation of the masters, computed lazily.
@@ -65,47 +65,47 @@ impl<M: Machine<R>, R> Machines<M, R> {
     }
 
     /// Returns the next state and the output for `input`.
-    pub(super) fn feed(&mut self, place: StateId, input: M::Input) -> (StateId, M::Output) {
-        let step = usize::from(place) * M::Input::COUNT + input.code();
+    pub(super) fn feed(&mut self, id: StateId, input: M::Input) -> (StateId, M::Output) {
+        let step = usize::from(id) * M::Input::COUNT + input.code();
         if let Some(known) = self.steps[step] {
             return known;
         }
-        let mut machine = self.all[usize::from(place)].machine.clone();
+        let mut machine = self.all[usize::from(id)].machine.clone();
         let output = machine.feed(input);
-        let after = self.intern(machine, Some((place, input)));
+        let after = self.intern(machine, Some((id, input)));
         self.steps[step] = Some((after, output));
         (after, output)
     }
 
     /// The state with the masters permuted.
-    pub(super) fn permuted(&mut self, place: StateId, permutation: Permutation) -> StateId {
-        let entry = &self.all[usize::from(place)];
+    pub(super) fn permuted(&mut self, id: StateId, permutation: Permutation) -> StateId {
+        let entry = &self.all[usize::from(id)];
         if let Some(known) = entry.permuted[permutation] {
             return known;
         }
         let permuted = match entry.origin {
-            None => place,
+            None => id,
             Some((before, input)) => {
                 let before = self.permuted(before, permutation);
                 self.feed(before, input.permuted(permutation)).0
             }
         };
-        self.all[usize::from(place)].permuted[permutation] = Some(permuted);
+        self.all[usize::from(id)].permuted[permutation] = Some(permuted);
         permuted
     }
 
-    pub(super) fn facts(&self, place: StateId) -> &M::Status {
-        &self.all[usize::from(place)].facts
+    pub(super) fn status(&self, id: StateId) -> &M::Status {
+        &self.all[usize::from(id)].status
     }
 
     fn intern(&mut self, machine: M, origin: Option<(StateId, M::Input)>) -> StateId {
         let Ok(next) = StateId::try_from(self.all.len()) else {
             unreachable!("too many machine states for a u16 index");
         };
-        let place = *self.known.entry(format!("{machine:?}")).or_insert(next);
-        if place == next {
+        let id = *self.known.entry(format!("{machine:?}")).or_insert(next);
+        if id == next {
             self.all.push(Entry {
-                facts: machine.facts(),
+                status: machine.status(),
                 machine,
                 origin,
                 permuted: [None; PERMUTATIONS.len()],
@@ -113,6 +113,6 @@ impl<M: Machine<R>, R> Machines<M, R> {
             let steps = self.all.len() * M::Input::COUNT;
             self.steps.resize(steps, None);
         }
-        place
+        id
     }
 }

@@ -55,7 +55,7 @@ impl fmt::Display for Property {
     }
 }
 
-macro_rules! sometimes {
+macro_rules! coverage_events {
     ($($(#[$doc:meta])* $name:ident = $sentence:literal,)+) => {
         /// A coverage event. Counting them shows that a property did not hold vacuously.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -77,7 +77,7 @@ macro_rules! sometimes {
     };
 }
 
-sometimes! {
+coverage_events! {
     Denied = "a SET found another client's key",
     TooSlow = "a quorum granted too late",
     Expired = "a key expired",
@@ -181,7 +181,7 @@ impl Report {
             states: found.states,
             depth: found.depth,
             is_complete: found.is_complete,
-            findings: wish.promises().iter().map(finding).collect(),
+            findings: wish.properties().iter().map(finding).collect(),
             sometimes: all
                 .map(|what| (what, counts.of(what)))
                 .filter(|(_, count)| *count > 0)

@@ -67,9 +67,11 @@ pub(super) struct FenceBounds {
     pub(super) counters: [u8; MASTERS],
     /// How many attempts there are, at most two at a time.
     pub(super) attempts: u8,
-    /// Whether a denial never arrives and a refused raise arrives at any time, instead of at once.
+    /// If set, a denial is never delivered, and the refusal of a raise is delivered at any time.
+    /// Otherwise both are delivered at once.
     pub(super) delayed_refusals: bool,
-    /// If set, only tokens that had this durability at each loss must survive it.
+    /// If set, a token must survive a data loss only if it had this durability by then: the number
+    /// of masters that can lose their data without the token being issued again.
     pub(super) durability: Option<u8>,
 }
 
@@ -112,7 +114,7 @@ impl CheckSpec {
             .expected
             .iter()
             .filter(|(_, verdict)| *verdict == Verdict::Broken);
-        let until: Vec<Property> = broken.map(|(promise, _)| *promise).collect();
+        let until: Vec<Property> = broken.map(|(property, _)| *property).collect();
         match self.space {
             Space::Lock(bounds, run) => run(bounds, &until, progress),
             Space::Fences(bounds, run) => run(bounds, &until, progress),
@@ -121,7 +123,7 @@ impl CheckSpec {
     }
 
     /// The properties that are checked in every state.
-    pub(super) fn promises(&self) -> &'static [Property] {
+    pub(super) fn properties(&self) -> &'static [Property] {
         match self.space {
             Space::Lock(..) => &[ONE_HOLDER, OWN_KEYS, KEPT, Property::LostIsFinal],
             Space::Fences(..) => &[GROW, Property::LockOrder],
@@ -156,8 +158,9 @@ pub(super) const CLOCKS: &str =
 const RESTARTS: &str = "at most one master restarts and loses its data within the maximum TTL (A2)";
 const COUNTERS: &str = "masters keep their counters (A2); no timing assumptions";
 
+/// Initial fencing counters that are equal on all masters.
 pub(super) const EVEN: [u8; MASTERS] = [0; MASTERS];
-/// Counters diverge through failed attempts and unreachable masters.
+/// Initial fencing counters that differ, as after failed attempts or unreachable masters.
 pub(super) const DIVERGED: [u8; MASTERS] = [3, 0, 1];
 
 const LOCK: LockBounds = LockBounds {

@@ -40,8 +40,8 @@ pub(super) fn to_set(members: Members) -> Set {
     members.fold(0, |all, master| all | only(master))
 }
 
-pub(super) fn master(place: u8) -> String {
-    format!("M{}", place + 1)
+pub(super) fn master(index: u8) -> String {
+    format!("M{}", index + 1)
 }
 
 /// Applies a permutation to a master's index.
@@ -58,8 +58,8 @@ pub(super) fn permuted_set(set: Set, permutation: Permutation) -> Set {
 /// Applies a permutation to per-master values.
 pub(super) fn reordered<T: Copy>(of: &[T; MASTERS], permutation: Permutation) -> [T; MASTERS] {
     let mut all = *of;
-    for (master, place) in PERMUTATIONS[permutation].into_iter().enumerate() {
-        all[usize::from(place)] = of[master];
+    for (master, index) in PERMUTATIONS[permutation].into_iter().enumerate() {
+        all[usize::from(index)] = of[master];
     }
     all
 }

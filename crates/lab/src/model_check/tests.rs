@@ -93,6 +93,7 @@ fn every_search_comes_to_what_it_must() {
 
 /// Asserts that each coverage event of the lock model occurred often.
 fn assert_threatened(report: &Report) {
+    // The events up to `Returned` do not involve fencing.
     let is_possible = |what: &&CoverageEvent| **what <= CoverageEvent::Returned;
     for what in CoverageEvent::ALL.iter().filter(is_possible) {
         let count = report.sometimes.iter().find(|(other, _)| other == what);
@@ -103,11 +104,11 @@ fn assert_threatened(report: &Report) {
 
 #[test]
 fn a_promise_that_nothing_threatens_is_unknown() {
-    let mut calm = smaller(&spec_named("lock")).expect("a smaller space");
-    if let Space::Lock(bounds, _) = &mut calm.space {
+    let mut no_extensions = smaller(&spec_named("lock")).expect("a smaller space");
+    if let Space::Lock(bounds, _) = &mut no_extensions.space {
         bounds.extensions = 0;
     }
-    let report = run(&calm);
+    let report = run(&no_extensions);
     assert_eq!(report.verdict(Property::LostIsFinal), Verdict::Unknown);
     assert_eq!(
         report.verdict(Property::Of(Claim::OneHolder)),

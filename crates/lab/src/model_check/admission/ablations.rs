@@ -1,9 +1,13 @@
 //! Ablations: each check removes an admission rule and must find a counterexample.
+//!
+//! In the traces, 1 and 2 are clients, and A, B and C are masters. Each master has a marker key.
+//! For a new deployment a client *claims* the masters and then *commits* them, which makes them
+//! *members* that may vote. A master whose past is unknown is marked *seen*.
 
 use super::claims::{back_after_t, one_holder, usable_at_once};
 use super::model::{Bounds, Found, Premise, search};
 use super::world::{Action, Restart};
-use super::{NEW_DEPLOYMENT, ONE_RESTART, TWO_REACHED, is_upheld};
+use super::{NEW_DEPLOYMENT, ONE_RESTART, TWO_REACHED, assert_upheld};
 use crate::ablation::{OnePhase, OneReading};
 use quorumlock::quorum::{Rules, Write};
 
@@ -32,11 +36,12 @@ without! {
     WithoutPromotion: PROMOTED_IS_YOUNG;
 }
 
-/// [`ONE_RESTART`], limited to the given kinds of restart, and to clients that witness nothing.
+/// [`ONE_RESTART`], limited to the given kinds of restart, and to clients of the first release,
+/// which remember no earlier markers.
 const fn with(restarts: &'static [Restart]) -> Bounds {
     Bounds {
         restarts,
-        clients: [super::Version::Released; 2],
+        clients: [super::Version::FirstRelease; 2],
         ..ONE_RESTART
     }
 }
@@ -144,20 +149,20 @@ fn a_promoted_replica_is_younger_than_its_process() {
 }
 
 /// Under the full rules, a late claim can only meet the quarantine of a master that lost no data,
-/// so S holds without this rule. The weaker property S', where a quorum with no member suffices for
-/// a claim, depends on it. The search starts just before a late claim.
+/// so mutual exclusion holds without this rule. It is needed if a quorum with no member suffices
+/// for a claim. The search starts just before a late claim.
 #[test]
 fn a_claim_may_not_end_a_quarantine() {
     let bounds = Bounds {
         start: &[
             Action::Connect(0, 0),
             Action::Connect(0, 1),
-            Action::Look(0, 0),
+            Action::Read(0, 0),
             Action::Send(0, 0, Write::Claim),
             Action::Send(0, 1, Write::Claim),
             Action::Connect(1, 1),
             Action::Connect(1, 2),
-            Action::Look(1, 1),
+            Action::Read(1, 1),
             Action::Send(0, 0, Write::Commit),
         ],
         left: [1, 1, 0],
@@ -165,7 +170,7 @@ fn a_claim_may_not_end_a_quarantine() {
         ..with(&[Restart::Empty])
     };
     let spared = search::<FreshByQuorum>(&bounds, one_holder);
-    is_upheld("fresh by a quorum, S'", &spared);
+    assert_upheld("fresh by a quorum", &spared);
     breaks(
         "a claim that ends a quarantine",
         &search::<FreshByQuorumOverQuarantine>(&bounds, one_holder),

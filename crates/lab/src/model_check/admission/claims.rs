@@ -1,15 +1,17 @@
-//! The safety (S) and liveness (L) properties that are checked in every state.
+//! The safety and liveness properties that are checked in every state.
+//!
+//! T is the maximum TTL, which a quarantine lasts. `c` is a client's index, and `m` a master's.
 
 use super::model::Bounds;
-use super::world::{CLIENTS, HERE, MAX_TTL, Started, State, T};
+use super::world::{CLIENT_NOW, CLIENTS, MAX_TTL, Started, State, T, TICKS};
 use quorumlock::quorum::{Known, Rules, Verdict, Write};
 
-/// S, S': no two holders.
+/// No two clients hold the lock.
 pub(super) fn one_holder<R: Rules>(world: &State<R>, _: &Bounds) -> bool {
     !world.clients.iter().all(|client| client.holds())
 }
 
-/// L1: any client running alone, including a new one, reaches a quorum without time passing.
+/// Any client running alone, including a new one, reaches a quorum without time passing.
 pub(super) fn usable_at_once<R: Rules>(world: &State<R>, bounds: &Bounds) -> bool {
     (0..CLIENTS).all(|c| {
         let mut present = world.clone();
@@ -19,28 +21,28 @@ pub(super) fn usable_at_once<R: Rules>(world: &State<R>, bounds: &Bounds) -> boo
         run_alone(&mut new, c, bounds.reachable);
         [present, new]
             .iter()
-            .all(|world| !world.clients[c].machine.votes(HERE).is_empty())
+            .all(|world| !world.clients[c].machine.votes(CLIENT_NOW).is_empty())
     })
 }
 
-/// L2: after T, every reachable master votes, whatever its history.
+/// After T, every reachable master votes, whatever its history.
 pub(super) fn back_after_t<R: Rules>(world: &State<R>, bounds: &Bounds) -> bool {
     let mut later = world.clone();
     later.clients[0].reset();
     run_alone(&mut later, 0, bounds.reachable);
     for _ in 0..T {
-        later.left[2] = u8::MAX;
+        later.left[TICKS] = u8::MAX;
         later.tick();
         run_alone(&mut later, 0, bounds.reachable);
     }
-    later.clients[0].machine.votes(HERE).len() == bounds.reachable
+    later.clients[0].machine.votes(CLIENT_NOW).len() == bounds.reachable
 }
 
-/// L3: no client counts a voting master that restarted less than T ago.
+/// No client counts the vote of an admitted master that restarted less than T ago.
 pub(super) fn quarantine_respected<R: Rules>(world: &State<R>, bounds: &Bounds) -> bool {
     (0..CLIENTS).all(|c| {
         (0..bounds.reachable).all(|m| {
-            let verdict = world.clients[c].machine.verdict(m, HERE);
+            let verdict = world.clients[c].machine.verdict(m, CLIENT_NOW);
             verdict != Verdict::Counts || world.servers[m].barred.is_none()
         })
     })
@@ -50,11 +52,11 @@ pub(super) fn quarantine_respected<R: Rules>(world: &State<R>, bounds: &Bounds) 
 pub(super) fn witness_waits<R: Rules>(world: &State<R>, bounds: &Bounds) -> bool {
     (0..bounds.reachable).all(|m| {
         world.servers[m].forgot.is_none()
-            || world.clients[0].machine.verdict(m, HERE) != Verdict::Counts
+            || world.clients[0].machine.verdict(m, CLIENT_NOW) != Verdict::Counts
     })
 }
 
-/// No marker has another maximum TTL than the deployment's.
+/// Every marker has the deployment's maximum TTL.
 pub(super) fn not_poisoned<R: Rules>(world: &State<R>, _: &Bounds) -> bool {
     world
         .servers
@@ -74,7 +76,7 @@ pub(super) fn votes_after_uptime<R: Rules>(world: &State<R>, bounds: &Bounds) ->
             .is_some_and(|marker| marker.run_id == super::world::run_id(true));
         was_met
             || server.started != Started::Ago(T)
-            || met.clients[0].machine.verdict(m, HERE) == Verdict::Counts
+            || met.clients[0].machine.verdict(m, CLIENT_NOW) == Verdict::Counts
     })
 }
 
@@ -92,7 +94,7 @@ fn run_alone<R: Rules>(world: &mut State<R>, c: usize, reachable: usize) {
                 world.apply(c, m);
             } else if let Some(order) = world.next_request(c, m) {
                 match order.write {
-                    Write::Look => world.look(c, m),
+                    Write::Look => world.read(c, m),
                     _ => world.send(c, m),
                 }
             } else {

@@ -1,8 +1,11 @@
 //! Model checks of the restart quarantine: three masters and two clients, in every interleaving.
 //!
-//! The model runs the shipped `quorum::Admission`. Each claim must hold under all rules, and fail
-//! when a rule is removed. The ignored test has wider bounds, and needs minutes and some gigabytes;
-//! `QUORUMLOCK_SEARCH=unbounded` lifts its bounds on restarts, crashes and time:
+//! The model runs the shipped `quorum::Admission`. T is the maximum TTL, which lasts two ticks. In
+//! the bounds, `left` holds the budgets of master restarts, client crashes and ticks.
+//!
+//! Each claim must hold under all rules, and fail when a rule is removed. The ignored test has
+//! wider bounds, and needs minutes and some gigabytes; `QUORUMLOCK_SEARCH=unbounded` lifts its
+//! bounds on restarts, crashes and time:
 //!
 //! ```text
 //! cargo test --profile simulation -p quorumlock-lab --lib admission -- --include-ignored
@@ -31,7 +34,8 @@ const ALL: &[Restart] = &[
     Restart::Promoted,
 ];
 
-/// A new deployment, one restart of any kind, no ticks: the smallest bounds that threaten S.
+/// A new deployment, one restart of any kind, no ticks: the smallest bounds that threaten mutual
+/// exclusion.
 const ONE_RESTART: Bounds = Bounds {
     policy: RestartPolicy::Usual,
     clients: [Version::Current; 2],
@@ -50,8 +54,8 @@ const DEPLOYED: &[Action] = &[
     Action::Connect(0, 0),
     Action::Connect(0, 1),
     Action::Connect(0, 2),
-    Action::Look(0, 0),
-    Action::Look(0, 1),
+    Action::Read(0, 0),
+    Action::Read(0, 1),
     Action::Send(0, 0, Write::Claim),
     Action::Send(0, 1, Write::Claim),
     Action::Send(0, 2, Write::Claim),
@@ -66,8 +70,8 @@ const WAITED_FOR: &[Action] = &[
     Action::Connect(0, 0),
     Action::Connect(0, 1),
     Action::Connect(0, 2),
-    Action::Look(0, 0),
-    Action::Look(0, 1),
+    Action::Read(0, 0),
+    Action::Read(0, 1),
     Action::Send(0, 0, Write::Seen),
     Action::Send(0, 1, Write::Seen),
     Action::Send(0, 2, Write::Seen),
@@ -102,8 +106,8 @@ const TWO_REACHED: Bounds = Bounds {
     ..NEW_DEPLOYMENT
 };
 
-fn is_upheld(name: &str, found: &Found) {
-    println!("{name}: {} states, {:?}", found.states, found.sometimes);
+fn assert_upheld(name: &str, found: &Found) {
+    println!("{name}: {} states, {:?}", found.states, found.coverage);
     let path = found.broken.as_ref().map(|path| format!("{path:#?}"));
     assert!(
         found.broken.is_none(),
@@ -115,44 +119,44 @@ fn is_upheld(name: &str, found: &Found) {
 #[test]
 fn no_two_holders_after_a_restart_of_any_kind() {
     let found = search::<Full>(&ONE_RESTART, one_holder);
-    is_upheld("one restart", &found);
-    assert!(found.sometimes.contended, "never contended");
+    assert_upheld("one restart", &found);
+    assert!(found.coverage.contended, "never contended");
     assert!(
-        found.sometimes.forgot_while_held,
+        found.coverage.forgot_while_held,
         "no master lost a held key"
     );
-    assert!(found.sometimes.claim_raced, "never claimed by both");
+    assert!(found.coverage.claim_raced, "never claimed by both");
 }
 
 #[test]
 fn no_two_holders_when_restarts_follow_each_other() {
     let found = search::<Full>(&TWO_RESTARTS, one_holder);
-    is_upheld("two restarts", &found);
-    assert!(found.sometimes.contended, "never contended");
+    assert_upheld("two restarts", &found);
+    assert!(found.coverage.contended, "never contended");
     assert!(
-        found.sometimes.forgot_while_held,
+        found.coverage.forgot_while_held,
         "no master lost a held key"
     );
-    assert!(found.sometimes.came_back, "no quarantine ended");
+    assert!(found.coverage.came_back, "no quarantine ended");
 }
 
 #[test]
 fn a_new_deployment_is_usable_at_once_by_all_who_meet_it() {
     let found = search::<Full>(&NEW_DEPLOYMENT, usable_at_once);
-    is_upheld("birth", &found);
-    assert!(found.sometimes.claim_raced, "never claimed by both");
+    assert_upheld("birth", &found);
+    assert!(found.coverage.claim_raced, "never claimed by both");
 }
 
 #[test]
 fn whatever_happened_all_that_is_reached_votes_after_t() {
     let found = search::<Full>(&TWO_REACHED, back_after_t);
-    is_upheld("two reached", &found);
+    assert_upheld("two reached", &found);
     let all_reached = Bounds {
         left: [1, 0, 1],
         reachable: 3,
         ..TWO_REACHED
     };
-    is_upheld("all reached", &search::<Full>(&all_reached, back_after_t));
+    assert_upheld("all reached", &search::<Full>(&all_reached, back_after_t));
 }
 
 #[test]
@@ -162,8 +166,8 @@ fn one_shot_clients_respect_a_quarantine() {
         ..TWO_RESTARTS
     };
     let found = search::<Full>(&bounds, quarantine_respected);
-    is_upheld("one-shot clients", &found);
-    assert!(found.sometimes.came_back, "no quarantine ended");
+    assert_upheld("one-shot clients", &found);
+    assert!(found.coverage.came_back, "no quarantine ended");
 }
 
 #[test]
@@ -177,13 +181,13 @@ fn strict_holds_whatever_is_forgotten() {
         ..TWO_RESTARTS
     };
     let found = search::<Full>(&bounds, one_holder);
-    is_upheld("strict", &found);
-    assert!(found.sometimes.contended, "never contended");
+    assert_upheld("strict", &found);
+    assert!(found.coverage.contended, "never contended");
     assert!(
-        found.sometimes.forgot_while_held,
+        found.coverage.forgot_while_held,
         "no master lost a held key"
     );
-    assert!(found.sometimes.came_back, "no quarantine ended");
+    assert!(found.coverage.came_back, "no quarantine ended");
 }
 
 #[test]
@@ -199,11 +203,11 @@ fn no_two_holders_within_wider_bounds() {
         ..ONE_RESTART
     };
     let found = search::<Full>(&any_crashes, one_holder);
-    is_upheld("any number of crashes, a tick", &found);
+    assert_upheld("any number of crashes, a tick", &found);
     let late = Bounds {
         late_writes: true,
         split_connect: true,
         ..ONE_RESTART
     };
-    is_upheld("late writes", &search::<Full>(&late, one_holder));
+    assert_upheld("late writes", &search::<Full>(&late, one_holder));
 }

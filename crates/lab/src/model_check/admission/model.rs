@@ -1,9 +1,14 @@
 //! The transitions of the admission model, and their bounds.
+//!
+//! T is the maximum TTL. A *member* is a master whose marker key says that it was admitted. `c` is
+//! a client's index, and `m` a master's.
 
 use super::super::engine::{self, Successor, World};
 use super::pack::{Key, key};
 use super::version::Version;
-use super::world::{Action, CLIENTS, Client, HERE, MASTERS, Restart, Server, State};
+use super::world::{
+    Action, CLIENT_NOW, CLIENTS, CRASHES, Client, MASTERS, RESTARTS, Restart, Server, State, TICKS,
+};
 use quorumlock::quorum::{Admission, Known, Members, RestartPolicy, Rules, Verdict, View, Write};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -15,7 +20,7 @@ pub(super) struct Bounds {
     pub(super) clients: [Version; CLIENTS],
     /// Actions that lead to the initial state.
     pub(super) start: &'static [Action],
-    /// Restarts, crashes and ticks; [`UNLIMITED`] for any number.
+    /// The budgets of restarts, client crashes and ticks; [`UNLIMITED`] for any number.
     pub(super) left: [u8; 3],
     pub(super) restarts: &'static [Restart],
     /// Whether other actions can happen between sending a write and applying it.
@@ -37,9 +42,9 @@ pub(super) const UNLIMITED: u8 = u8::MAX;
 pub(super) enum Premise {
     /// No limit.
     Anything,
-    /// No two masters lose data within T (property S).
+    /// No two masters lose data within T.
     OneWithinT,
-    /// Like `OneWithinT`, but once a member exists, non-members count as having lost data (S').
+    /// Like `OneWithinT`, but once a member exists, non-members count as having lost data.
     OneWithinTOrNoMember,
     /// Like `OneWithinT`. Clients also reach all masters before they write a marker, and no master
     /// loses data during an undecided attempt.
@@ -48,10 +53,14 @@ pub(super) enum Premise {
 
 /// Coverage flags, which show that a property did not hold vacuously.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Sometimes {
+pub(super) struct Coverage {
+    /// A SET was denied while the other client held the lock.
     pub(super) contended: bool,
+    /// A master lost a holder's key.
     pub(super) forgot_while_held: bool,
+    /// A quarantine ended.
     pub(super) came_back: bool,
+    /// A client claimed a master for a new deployment after another had marked it.
     pub(super) claim_raced: bool,
 }
 
@@ -61,7 +70,7 @@ pub(super) struct Found {
     pub(super) states: u64,
     /// A shortest counterexample, if there is one.
     pub(super) broken: Option<Vec<String>>,
-    pub(super) sometimes: Sometimes,
+    pub(super) coverage: Coverage,
 }
 
 type Machines<R> = BTreeMap<(Version, [View; MASTERS]), Rc<Admission<R>>>;
@@ -72,21 +81,21 @@ pub(super) fn search<R: Rules>(bounds: &Bounds, invariant: Invariant<R>) -> Foun
     let mut model = Model {
         bounds: *bounds,
         invariant,
-        sometimes: Sometimes::default(),
+        coverage: Coverage::default(),
         machines: BTreeMap::new(),
     };
     let mut found = engine::search(&mut model, &[()], &mut |_| {});
     Found {
         states: found.states,
         broken: found.broken.pop().map(|((), trace)| trace),
-        sometimes: model.sometimes,
+        coverage: model.coverage,
     }
 }
 
 struct Model<R: Rules> {
     bounds: Bounds,
     invariant: Invariant<R>,
-    sometimes: Sometimes,
+    coverage: Coverage,
     machines: Machines<R>,
 }
 
@@ -106,7 +115,7 @@ impl<R: Rules> World for Model<R> {
 
     fn after(&mut self, state: &State<R>, step: Action) -> Successor<State<R>, ()> {
         let mut after = Successor::from(state);
-        perform(&mut after.state, step, &self.bounds, &mut self.sometimes);
+        perform(&mut after.state, step, &self.bounds, &mut self.coverage);
         // A step that contradicts the premise leads nowhere.
         if is_assumed(&after.state, self.bounds.premise) {
             after
@@ -142,7 +151,7 @@ fn share<R: Rules>(world: &mut State<R>, machines: &mut Machines<R>) {
 fn started<R: Rules>(bounds: &Bounds) -> State<R> {
     let mut world = State::new(bounds.clients, bounds.policy, [UNLIMITED; 3]);
     for action in bounds.start {
-        perform(&mut world, *action, bounds, &mut Sometimes::default());
+        perform(&mut world, *action, bounds, &mut Coverage::default());
     }
     world.left = bounds.left;
     world
@@ -152,16 +161,16 @@ fn actions<R: Rules>(world: &State<R>, bounds: &Bounds, found: &mut Vec<Action>)
     for c in 0..CLIENTS {
         let client = &world.clients[c];
         for m in 0..bounds.reachable {
-            if is_away(client, m) && client.attempt.is_none() {
+            if is_disconnected(client, m) && client.attempt.is_none() {
                 found.push(Action::Connect(c, m));
             }
             if let Some(write) = client.sent[m] {
                 found.push(Action::Apply(c, m, write));
             } else if let Some(order) = world.next_request(c, m) {
                 let waits = bounds.premise == Premise::LocksAreVisible
-                    && (0..MASTERS).any(|other| is_away(client, other));
+                    && (0..MASTERS).any(|other| is_disconnected(client, other));
                 found.extend(match order.write {
-                    Write::Look => Some(Action::Look(c, m)),
+                    Write::Look => Some(Action::Read(c, m)),
                     write => (!waits).then_some(Action::Send(c, m, write)),
                 });
             }
@@ -169,12 +178,12 @@ fn actions<R: Rules>(world: &State<R>, bounds: &Bounds, found: &mut Vec<Action>)
                 found.push(Action::Set(c, m));
             }
         }
-        let is_new = (0..MASTERS).all(|m| is_away(client, m));
-        if world.left[1] > 0 && !(is_new && client.attempt.is_none()) {
+        let is_new = (0..MASTERS).all(|m| is_disconnected(client, m));
+        if world.left[CRASHES] > 0 && !(is_new && client.attempt.is_none()) {
             found.push(Action::Crash(c));
         }
     }
-    if world.left[0] > 0 {
+    if world.left[RESTARTS] > 0 {
         for m in 0..MASTERS {
             let may_forget = may_forget(world, m, bounds.premise);
             let kinds = bounds.restarts.iter().copied();
@@ -182,7 +191,7 @@ fn actions<R: Rules>(world: &State<R>, bounds: &Bounds, found: &mut Vec<Action>)
             found.extend(kinds.map(|how| Action::Restart(m, how)));
         }
     }
-    if world.left[2] > 0 {
+    if world.left[TICKS] > 0 {
         found.push(Action::Tick);
     }
 }
@@ -191,28 +200,28 @@ fn perform<R: Rules>(
     world: &mut State<R>,
     action: Action,
     bounds: &Bounds,
-    sometimes: &mut Sometimes,
+    coverage: &mut Coverage,
 ) {
     match action {
         Action::Connect(c, m) => {
             world.connect(c, m);
             if !bounds.split_connect {
-                world.look(c, m);
+                world.read(c, m);
             }
         }
-        Action::Look(c, m) => world.look(c, m),
+        Action::Read(c, m) => world.read(c, m),
         Action::Send(c, m, write) => {
             world.send(c, m);
             let sent = world.clients[c].sent[m];
             assert_eq!(sent, Some(write), "the client sent an unexpected write");
             if !bounds.late_writes {
-                sometimes.claim_raced |= world.apply(c, m);
+                coverage.claim_raced |= world.apply(c, m);
             }
         }
-        Action::Apply(c, m, _) => sometimes.claim_raced |= world.apply(c, m),
+        Action::Apply(c, m, _) => coverage.claim_raced |= world.apply(c, m),
         Action::Set(c, m) => {
             let other_holds = world.clients[1 - c].holds();
-            sometimes.contended |= world.set(c, m) && other_holds;
+            coverage.contended |= world.set(c, m) && other_holds;
             world.give_up();
         }
         Action::Crash(c) => world.crash(c),
@@ -221,15 +230,15 @@ fn perform<R: Rules>(
                 let client = &world.clients[c];
                 client.holds() && client.attempt.is_some_and(|a| a.granted.contains(m))
             };
-            sometimes.forgot_while_held |= how != Restart::Whole && (held(0) || held(1));
+            coverage.forgot_while_held |= how != Restart::Whole && (held(0) || held(1));
             world.restart(m, how);
             world.give_up();
         }
         Action::Tick => {
             let before = quarantined(world);
             world.tick();
-            sometimes.came_back |= (0..CLIENTS).any(|c| {
-                let votes = world.clients[c].machine.votes(HERE);
+            coverage.came_back |= (0..CLIENTS).any(|c| {
+                let votes = world.clients[c].machine.votes(CLIENT_NOW);
                 before[c].iter().any(|m| votes.contains(m))
             });
         }
@@ -241,14 +250,14 @@ fn perform<R: Rules>(
     }
 }
 
-fn is_away<R: Rules>(client: &Client<R>, m: usize) -> bool {
+fn is_disconnected<R: Rules>(client: &Client<R>, m: usize) -> bool {
     client.machine.view(m).known == Known::Away
 }
 
 /// The masters whose quarantine each client waits for.
 fn quarantined<R: Rules>(world: &State<R>) -> [Members; CLIENTS] {
     let waits = |c: usize, m: &usize| {
-        let verdict = world.clients[c].machine.verdict(*m, HERE);
+        let verdict = world.clients[c].machine.verdict(*m, CLIENT_NOW);
         matches!(verdict, Verdict::QuarantinedUntil(_))
     };
     [0, 1].map(|c| (0..MASTERS).filter(|m| waits(c, m)).collect())

@@ -1,11 +1,14 @@
 //! Failovers, flushes, witnesses, mixed versions and changes of the maximum TTL.
+//!
+//! A *witness* is a client that saw a master's marker before the master lost it. `left` holds the
+//! budgets of master restarts, client crashes and ticks.
 
 use super::ablations::without;
 use super::claims::{not_poisoned, one_holder, votes_after_uptime, witness_waits};
 use super::model::{Bounds, Invariant, Premise, search};
-use super::version::Version::{Changing, Current, Misconfigured, Released};
+use super::version::Version::{Changing, Current, FirstRelease, Misconfigured};
 use super::world::Restart;
-use super::{ALL, DEPLOYED, ONE_RESTART, TWO_RESTARTS, is_upheld};
+use super::{ALL, DEPLOYED, ONE_RESTART, TWO_RESTARTS, assert_upheld};
 use quorumlock::quorum::{Full, Rules};
 
 without! {
@@ -30,7 +33,7 @@ const fn after(restarts: &'static [Restart]) -> Bounds {
 /// Asserts that a property holds under all rules, and fails under `R`.
 fn is_needed<R: Rules>(bounds: &Bounds, full: Invariant<Full>, ablated: Invariant<R>) {
     let name = std::any::type_name::<R>();
-    is_upheld(name, &search(bounds, full));
+    assert_upheld(name, &search(bounds, full));
     println!("{:?}", search(bounds, ablated).broken.expect(name));
 }
 
@@ -67,7 +70,7 @@ fn a_witness_waits_even_if_all_masters_are_emptied() {
     let bounds = Bounds {
         // The first client stays connected.
         start: &DEPLOYED[..DEPLOYED.len() - 1],
-        clients: [Current, Released],
+        clients: [Current, FirstRelease],
         left: [3, 0, 0],
         locks: false,
         premise: Premise::Anything,
@@ -90,24 +93,24 @@ fn a_misconfigured_client_writes_no_marker() {
 #[test]
 fn the_quarantine_covers_both_ttls_during_a_change() {
     let bounds = Bounds {
-        clients: [Released, Changing],
+        clients: [FirstRelease, Changing],
         ..after(&[Restart::Empty])
     };
     is_needed::<ShortQuarantine>(&bounds, one_holder, one_holder);
 }
 
-/// Without `AGREED_TTL`, a released client is modelled exactly.
+/// Without `AGREED_TTL`, a client of the first release is modelled exactly.
 #[test]
 fn released_and_current_clients_exclude_each_other() {
     for bounds in [ONE_RESTART, after(ALL)] {
         let found = search::<AnyTtl>(
             &Bounds {
-                clients: [Current, Released],
+                clients: [Current, FirstRelease],
                 ..bounds
             },
             one_holder,
         );
-        is_upheld("mixed versions", &found);
-        assert!(found.sometimes.contended && found.sometimes.forgot_while_held);
+        assert_upheld("mixed versions", &found);
+        assert!(found.coverage.contended && found.coverage.forgot_while_held);
     }
 }

@@ -7,6 +7,7 @@
 use super::world::{CLIENTS, MASTERS, MAX_TTL, NOW, Server, Started, State, T, TICK, run_id};
 use quorumlock::quorum::{Known, Marker, MarkerState, Moment, Rules, ServerTime, View, Write};
 
+/// The width of one client's view of one master, as `seen_by` packs it.
 const CLIENT_BITS: u32 = 14;
 
 pub(super) type Key = [u64; MASTERS + 1];
@@ -15,14 +16,14 @@ pub(super) type Key = [u64; MASTERS + 1];
 ///
 /// Reachable and unreachable masters are not interchangeable.
 pub(super) fn key<R: Rules>(world: &State<R>, reachable: usize) -> Key {
-    let plain = named(world, reachable, [0, 1]);
+    let plain = packed_in_order(world, reachable, [0, 1]);
     if world.clients[0].version != world.clients[1].version {
         return plain;
     }
-    plain.min(named(world, reachable, [1, 0]))
+    plain.min(packed_in_order(world, reachable, [1, 0]))
 }
 
-fn named<R: Rules>(world: &State<R>, reachable: usize, order: [usize; CLIENTS]) -> Key {
+fn packed_in_order<R: Rules>(world: &State<R>, reachable: usize, order: [usize; CLIENTS]) -> Key {
     let mut masters = [0_u64; MASTERS];
     for (m, packed) in masters.iter_mut().enumerate() {
         *packed = server(&world.servers[m]);
@@ -69,7 +70,7 @@ fn server(server: &Server) -> u64 {
     packed
 }
 
-/// Five bits: 0 for none.
+/// A code for the marker's state, whether the current process wrote it, and its age; 0 for none.
 fn marker(marker: Option<Marker>) -> u64 {
     let Some(marker) = marker else { return 0 };
     let own = marker.run_id == run_id(true);

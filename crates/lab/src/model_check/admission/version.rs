@@ -1,6 +1,6 @@
 //! The kinds of client that can share the masters.
 
-use super::world::{MAX_TTL, terms};
+use super::world::{MAX_TTL, admission_config};
 use quorumlock::quorum::{
     Admission, AdmissionConfig, Marker, MarkerEditor, Observation, Order, RestartPolicy, Rules,
 };
@@ -10,7 +10,7 @@ pub(super) enum Version {
     Current,
     /// The first release, which trusts the marker alone. Unlike that release, it leaves a master
     /// unmarked until it reaches a quorum, unless the rules disable `AGREED_TTL`.
-    Released,
+    FirstRelease,
     /// A current client with half the deployment's maximum TTL.
     Misconfigured,
     /// A current client that is prepared for halving the maximum TTL.
@@ -19,9 +19,9 @@ pub(super) enum Version {
 
 impl Version {
     pub(super) fn editor<R: Rules>(self, policy: RestartPolicy) -> MarkerEditor<R> {
-        let (config, half) = (terms(policy), MAX_TTL / 2);
+        let (config, half) = (admission_config(policy), MAX_TTL / 2);
         match self {
-            Self::Current | Self::Released => MarkerEditor::new(config, None),
+            Self::Current | Self::FirstRelease => MarkerEditor::new(config, None),
             Self::Misconfigured => MarkerEditor::new(
                 AdmissionConfig {
                     longest_ttl: half,
@@ -37,7 +37,7 @@ impl Version {
         Admission::new(self.editor::<R>(policy).config())
     }
 
-    /// Applies `order` to `seen`, and returns the marker that the client's machine is told.
+    /// Applies `order` to `seen`, and returns the marker to pass to the client's machine.
     pub(super) fn apply<R: Rules>(
         self,
         policy: RestartPolicy,
@@ -46,7 +46,7 @@ impl Version {
         seen: &mut Observation,
         witnessed: &mut [Option<Marker>],
     ) -> Option<Marker> {
-        if self == Self::Released {
+        if self == Self::FirstRelease {
             seen.marker = order.result_under::<R>(seen.marker, &seen.server);
             return seen.marker;
         }

@@ -1,13 +1,15 @@
 //! The state of the admission model: three masters and two clients that want one resource.
 //!
-//! Clients run the library's state machine, and its marker editor.
+//! Clients run the library's `Admission` machine, which reads and writes a marker key on each
+//! master to decide whether it may vote. `c` is a client's index, and `m` a master's.
+//!
 //! Connecting, reading, sending a write, applying it and each SET are separate steps that
 //! interleave freely. A crash replaces a client with a new one. Not modelled: releases (clients
 //! crash instead), extensions (quarantine does not block them) and clock steps.
 //!
 //! Invariants:
-//! 1. The current time is always [`NOW`] and [`HERE`]. A tick shifts timestamps back instead, so
-//!    states that differ only in absolute time are equal.
+//! 1. The current time is always [`NOW`] and [`CLIENT_NOW`]. A tick shifts timestamps back instead,
+//!    so states that differ only in absolute time are equal.
 //! 2. Anything older than T, the maximum TTL, is discarded.
 
 use super::version::Version;
@@ -21,16 +23,21 @@ use std::time::Duration;
 
 pub(super) const MASTERS: usize = 3;
 pub(super) const CLIENTS: usize = 2;
-/// The current time on the servers' clocks; [`HERE`] is that on the clients' clocks.
+/// The current time on the servers' clocks; [`CLIENT_NOW`] is that on the clients' clocks.
 pub(super) const NOW: ServerTime = ServerTime::from_millis(1_000_000);
-pub(super) const HERE: Moment = Moment::ZERO;
+pub(super) const CLIENT_NOW: Moment = Moment::ZERO;
 /// Two ticks just exceed T plus the drift allowance of 2 ms.
 pub(super) const TICK: Duration = Duration::from_millis(1_002);
 pub(super) const MAX_TTL: Duration = Duration::from_millis(2_000);
 /// The maximum TTL in ticks.
 pub(super) const T: u8 = 2;
 
-pub(super) fn terms(policy: RestartPolicy) -> AdmissionConfig {
+// Indices into the budgets in `State::left`.
+pub(super) const RESTARTS: usize = 0;
+pub(super) const CRASHES: usize = 1;
+pub(super) const TICKS: usize = 2;
+
+pub(super) fn admission_config(policy: RestartPolicy) -> AdmissionConfig {
     AdmissionConfig {
         masters: MASTERS,
         longest_ttl: MAX_TTL,
@@ -135,6 +142,7 @@ pub(super) struct Client<R: Rules> {
     pub(super) attempt: Option<Attempt>,
     pub(super) version: Version,
     policy: RestartPolicy,
+    /// The latest *member* marker that the client has seen on each master.
     pub(super) witnessed: [Option<Marker>; MASTERS],
     /// The masters whose latest reading showed a lock.
     pub(super) keys_seen: Members,
@@ -177,7 +185,7 @@ impl<R: Rules> Client<R> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Action {
     Connect(usize, usize),
-    Look(usize, usize),
+    Read(usize, usize),
     Send(usize, usize, Write),
     Apply(usize, usize, Write),
     Set(usize, usize),
@@ -192,7 +200,7 @@ impl fmt::Debug for Action {
         let master = |m: usize| ["A", "B", "C"][m];
         match *self {
             Self::Connect(c, m) => write!(f, "{} connects to {}", client(c), master(m)),
-            Self::Look(c, m) => write!(f, "{} reads {}", client(c), master(m)),
+            Self::Read(c, m) => write!(f, "{} reads {}", client(c), master(m)),
             Self::Send(c, m, w) => write!(f, "{} sends {} to {}", client(c), w.as_str(), master(m)),
             Self::Apply(c, m, w) => {
                 write!(
@@ -247,19 +255,19 @@ impl<R: Rules> State<R> {
 
     /// The client's next request to this master.
     pub(super) fn next_request(&self, c: usize, m: usize) -> Option<Order> {
-        Admission::clone(&self.clients[c].machine).poll(m, HERE)
+        Admission::clone(&self.clients[c].machine).poll(m, CLIENT_NOW)
     }
 
     /// Reads the marker. A read changes nothing, so request and reply are one step.
-    pub(super) fn look(&mut self, c: usize, m: usize) {
+    pub(super) fn read(&mut self, c: usize, m: usize) {
         let machine = Rc::make_mut(&mut self.clients[c].machine);
-        let order = machine.poll(m, HERE).expect("a pending read");
+        let order = machine.poll(m, CLIENT_NOW).expect("a pending read");
         self.answer(c, m, &order);
     }
 
     pub(super) fn send(&mut self, c: usize, m: usize) {
         let client = &mut self.clients[c];
-        let order = Rc::make_mut(&mut client.machine).poll(m, HERE);
+        let order = Rc::make_mut(&mut client.machine).poll(m, CLIENT_NOW);
         let order = order.expect("a write");
         assert_eq!(order, client.order(order.write));
         client.sent[m] = Some(order.write);
@@ -281,8 +289,9 @@ impl<R: Rules> State<R> {
         (seen.never_deleted, seen.lineage_changed) = (!server.flushed, server.lineage_changed);
         seen.has_expiring_keys = server.lock.is_some();
         client.keys_seen.remove(m);
-        // Only this restart makes an uptime misleading, so other searches are spared the states.
-        if self.replaced && client.version != Version::Released {
+        // Other masters' keys matter only after a `Replaced` restart, which makes the uptime
+        // misleading. Ignoring them otherwise keeps the state space small.
+        if self.replaced && client.version != Version::FirstRelease {
             let other = |other| {
                 let mut other_seen = seen;
                 other_seen.has_expiring_keys = client.keys_seen.contains(other);
@@ -302,7 +311,7 @@ impl<R: Rules> State<R> {
         let reading = Reading {
             server: server.facts(),
             marker,
-            at: HERE,
+            at: CLIENT_NOW,
         };
         Rc::make_mut(&mut self.clients[c].machine).handle_answer(m, &reading);
     }
@@ -312,7 +321,7 @@ impl<R: Rules> State<R> {
         let client = &self.clients[c];
         match client.attempt {
             Some(attempt) => attempt.pending.contains(m),
-            None => client.machine.votes(HERE).contains(m),
+            None => client.machine.votes(CLIENT_NOW).contains(m),
         }
     }
 
@@ -321,7 +330,7 @@ impl<R: Rules> State<R> {
         let client = &mut self.clients[c];
         let attempt = client.attempt.get_or_insert_with(|| Attempt {
             age: 0,
-            pending: client.machine.votes(HERE),
+            pending: client.machine.votes(CLIENT_NOW),
             granted: Members::NONE,
         });
         // Once a client starts locking, it takes no further admission steps.
@@ -351,7 +360,7 @@ impl<R: Rules> State<R> {
 
     pub(super) fn crash(&mut self, c: usize) {
         self.clients[c].reset();
-        self.left[1] -= 1;
+        self.left[CRASHES] -= 1;
     }
 
     pub(super) fn restart(&mut self, m: usize, how: Restart) {
@@ -401,7 +410,7 @@ impl<R: Rules> State<R> {
                 attempt.pending.remove(m);
             }
         }
-        self.left[0] -= 1;
+        self.left[RESTARTS] -= 1;
     }
 
     pub(super) fn tick(&mut self) {
@@ -426,7 +435,7 @@ impl<R: Rules> State<R> {
                 (age < T).then_some(Attempt { age, ..attempt })
             });
         }
-        self.left[2] -= 1;
+        self.left[TICKS] -= 1;
     }
 }
 

@@ -1,6 +1,9 @@
 //! One fenced attempt: the library's state machine with a minimal driver.
 //!
 //! Its clock never advances, so its keys can expire at any point without its knowledge.
+//!
+//! The fencing token is the highest counter among a quorum's grants. A second round *raises* the
+//! lower counters of that quorum to it. The other masters get a background raise, a *spread*.
 
 use super::super::machines::{self, Machine};
 use super::super::symmetry::{MASTERS, Permutation, Set, permuted, to_set};
@@ -27,8 +30,11 @@ pub(super) enum Input {
     /// A grant, with the counter's new value.
     Granted(u8, u8),
     Denied(u8),
+    /// The master accepted a raise.
     Raised(u8),
+    /// It refused a raise, because the attempt does not hold its key.
     NotOurs(u8),
+    /// It refused a raise, because its counter had already reached the token.
     Passed(u8),
     /// The reply to a background raise: whether it moved the counter.
     Spread(u8, bool),
@@ -73,7 +79,7 @@ impl<R: Rules> Machine<R> for Attempt<R::Fencing> {
 
     fn feed(&mut self, input: Input) -> Output {
         let round = self.round.get_or_insert_with(begin);
-        let chosen = stable_hash(round);
+        let chosen = chosen_token(round);
         match input {
             Input::Begins => {}
             Input::Granted(master, counter) => {
@@ -98,10 +104,10 @@ impl<R: Rules> Machine<R> for Attempt<R::Fencing> {
         spreads
             .iter()
             .for_each(|master| round.handle_spread_sent(master));
-        if let Some((chosen, now)) = chosen.zip(stable_hash(round)) {
+        if let Some((chosen, now)) = chosen.zip(chosen_token(round)) {
             assert_eq!(chosen, now, "a round never changes its fencing token");
         }
-        if self.used == 0 && stable_hash(round).is_some() {
+        if self.used == 0 && chosen_token(round).is_some() {
             self.used = to_set(round.tally().granted());
         }
         Output {
@@ -110,7 +116,7 @@ impl<R: Rules> Machine<R> for Attempt<R::Fencing> {
         }
     }
 
-    fn facts(&self) -> Status {
+    fn status(&self) -> Status {
         let Some(round) = &self.round else {
             return Status::default();
         };
@@ -119,7 +125,7 @@ impl<R: Rules> Machine<R> for Attempt<R::Fencing> {
             has_begun: true,
             is_over: round.outcome().is_some() && !is_valid,
             is_valid,
-            number: stable_hash(round).map_or(0, small),
+            number: chosen_token(round).map_or(0, narrow),
             used: self.used,
             durability: round.durability().unwrap_or(0),
         }
@@ -131,18 +137,18 @@ fn begin<F: FenceRules>() -> FencedRound<F> {
         Ok(lease) => lease,
         Err(wrong) => unreachable!("30 s is a valid TTL: {wrong}"),
     };
-    let terms = QuorumConfig {
+    let config = QuorumConfig {
         masters: MASTERS,
         timeout: None,
     };
     let all = (0..MASTERS).collect();
-    let mut round = FencedRound::begin(&terms, &lease, Duration::ZERO, None, 1, all, NOW);
+    let mut round = FencedRound::begin(&config, &lease, Duration::ZERO, None, 1, all, NOW);
     (0..MASTERS).for_each(|master| round.handle_sent(master));
     round
 }
 
 /// The token chosen from the grants. The round exposes it only once valid, or inside a raise.
-fn stable_hash<F: FenceRules>(round: &FencedRound<F>) -> Option<Fence> {
+fn chosen_token<F: FenceRules>(round: &FencedRound<F>) -> Option<Fence> {
     let valid = round.fences().and_then(|numbers| numbers.first().copied());
     let raised = (0..MASTERS).find_map(|master| Some(round.raise_for(master).first()?.1));
     valid.or(raised)
@@ -152,7 +158,7 @@ fn stable_hash<F: FenceRules>(round: &FencedRound<F>) -> Option<Fence> {
 const COUNTERS: u8 = 16;
 
 /// Narrows a fencing token for storage in a state.
-pub(super) fn small(fence: Fence) -> u8 {
+pub(super) fn narrow(fence: Fence) -> u8 {
     match u8::try_from(fence.number()) {
         Ok(number) if number < COUNTERS => number,
         _ => unreachable!("fencing token {fence} exceeds the model's bound"),
@@ -162,6 +168,8 @@ pub(super) fn small(fence: Fence) -> u8 {
 impl machines::Input for Input {
     const COUNT: usize = 67;
 
+    /// Numbers the inputs consecutively: 3 × 16 grants, then the others, with three codes for each
+    /// input that names a master and six for `Spread`.
     fn code(self) -> usize {
         usize::from(match self {
             Self::Granted(master, counter) => COUNTERS * master + counter,

@@ -4,6 +4,9 @@
 //! expire at any time. Masters follow [`Stored`]; attempts run the library's state machine. There
 //! are two clients, so at most two attempts are in progress or hold a token at once. A refused
 //! client retries while attempts remain.
+//!
+//! A *raise* is the second round of an attempt, which lifts a master's counter to the fencing
+//! token. A background raise is called a *spread*. `state.rs` explains *placements*.
 
 mod attempt;
 mod properties;
@@ -66,8 +69,8 @@ impl<R: Rules, const N: usize> Fences<R, N> {
         }
     }
 
-    fn facts(&self, state: &State<N>, attempt: u8) -> &Status {
-        self.machines.facts(state.attempts[usize::from(attempt)])
+    fn status(&self, state: &State<N>, attempt: u8) -> &Status {
+        self.machines.status(state.attempts[usize::from(attempt)])
     }
 
     fn attempts() -> impl Iterator<Item = u8> {
@@ -77,30 +80,30 @@ impl<R: Rules, const N: usize> Fences<R, N> {
     /// Counts the attempts that satisfy the predicate.
     fn count(&self, state: &State<N>, is: fn(&Status) -> bool) -> usize {
         Self::attempts()
-            .filter(|attempt| is(self.facts(state, *attempt)))
+            .filter(|attempt| is(self.status(state, *attempt)))
             .count()
     }
 
     fn steps_between(&self, state: &State<N>, attempt: u8, master: u8, found: &mut Vec<Step>) {
         let at = &state.masters[usize::from(master)];
-        let line = &at.lines[usize::from(attempt)];
-        match line.set {
+        let link = &at.links[usize::from(attempt)];
+        match link.set {
             Set::None | Set::Done | Set::Denied => {}
             Set::Sent => found.push(Step::Sets(attempt, master)),
             Set::Granted => found.push(Step::ReceivesGrant(attempt, master)),
         }
-        let was_carried_out = matches!(line.set, Set::Granted | Set::Done | Set::Denied);
+        let was_carried_out = matches!(link.set, Set::Granted | Set::Done | Set::Denied);
         if was_carried_out && state.late > 0 && at.holder.is_none() {
             found.push(Step::SetsLate(attempt, master));
         }
-        match line.raise {
+        match link.raise {
             Raise::None => {}
             Raise::Sent => found.push(Step::Raises(attempt, master)),
             Raise::Raised | Raise::NotOurs | Raise::Passed => {
                 found.push(Step::ReceivesRaise(attempt, master))
             }
         }
-        match line.spread {
+        match link.spread {
             Raise::None => {}
             Raise::Sent => found.push(Step::Spreads(attempt, master)),
             Raise::Raised | Raise::NotOurs | Raise::Passed => {
@@ -111,35 +114,35 @@ impl<R: Rules, const N: usize> Fences<R, N> {
 
     /// Whether the attempt has a valid token with the durability that the bounds require.
     fn is_durable(&self, state: &State<N>, attempt: u8) -> bool {
-        let facts = self.facts(state, attempt);
-        facts.is_valid && facts.durability >= self.bounds.durability.map_or(0, usize::from)
+        let status = self.status(state, attempt);
+        status.is_valid && status.durability >= self.bounds.durability.map_or(0, usize::from)
     }
 
     /// Whether the attempt has failed, or was denied by a quorum without knowing it.
     fn has_failed(&self, state: &State<N>, attempt: u8) -> bool {
-        let denied = |at: &&Master<N>| at.lines[usize::from(attempt)].set == Set::Denied;
-        self.facts(state, attempt).is_over
+        let denied = |at: &&Master<N>| at.links[usize::from(attempt)].set == Set::Denied;
+        self.status(state, attempt).is_over
             || state.masters.iter().filter(denied).count() > MASTERS / 2
     }
 
     /// Feeds an input to an attempt and sends the resulting requests.
     fn feed(&mut self, after: &mut Successor<State<N>>, attempt: u8, input: Input) {
-        let was_valid = self.facts(&after.state, attempt).is_valid;
-        let place = &mut after.state.attempts[usize::from(attempt)];
+        let was_valid = self.status(&after.state, attempt).is_valid;
+        let id = &mut after.state.attempts[usize::from(attempt)];
         let output;
-        (*place, output) = self.machines.feed(*place, input);
+        (*id, output) = self.machines.feed(*id, input);
         for master in MASTER_IDS {
-            let line = after.state.line(attempt, master);
+            let link = after.state.link(attempt, master);
             if has(output.raises, master) {
-                line.raise = Raise::Sent;
+                link.raise = Raise::Sent;
             }
             if has(output.spreads, master) {
-                line.spread = Raise::Sent;
+                link.spread = Raise::Sent;
             }
         }
         self.normalize(&mut after.state, attempt);
-        let facts = *self.facts(&after.state, attempt);
-        if facts.is_valid && !was_valid {
+        let status = *self.status(&after.state, attempt);
+        if status.is_valid && !was_valid {
             let is_second = matches!(input, Input::Raised(_));
             after.happened.note_if(is_second, CoverageEvent::Raised);
             self.judge(after, attempt);
@@ -148,23 +151,23 @@ impl<R: Rules, const N: usize> Fences<R, N> {
 
     /// Drops placements that no token can rely on and replies that will not be read.
     fn normalize(&self, state: &mut State<N>, attempt: u8) {
-        let facts = *self.facts(state, attempt);
+        let status = *self.status(state, attempt);
         for master in MASTER_IDS {
-            let line = state.line(attempt, master);
-            if facts.is_over {
-                (line.granted, line.latest, line.relies) = (None, 0, 0);
-                if line.set == Set::Granted {
-                    line.set = Set::Done;
+            let link = state.link(attempt, master);
+            if status.is_over {
+                (link.granted, link.latest, link.relies) = (None, 0, 0);
+                if link.set == Set::Granted {
+                    link.set = Set::Done;
                 }
-                if line.raise != Raise::Sent {
-                    line.raise = Raise::None;
+                if link.raise != Raise::Sent {
+                    link.raise = Raise::None;
                 }
-            } else if facts.number != 0 {
-                if line.raise != Raise::Sent {
-                    line.latest = 0;
+            } else if status.number != 0 {
+                if link.raise != Raise::Sent {
+                    link.latest = 0;
                 }
-                if !has(facts.used, master) {
-                    line.relies = 0;
+                if !has(status.used, master) {
+                    link.relies = 0;
                 }
             }
             state.master(master).renumber_placements();
@@ -177,21 +180,21 @@ impl<R: Rules, const N: usize> Fences<R, N> {
         let mut stored = at.stored();
         let counters = Stored::grant(&mut stored, &attempt)?;
         at.store(stored);
-        at.lines[usize::from(attempt)].latest = at.placements() + 1;
+        at.links[usize::from(attempt)].latest = at.placements() + 1;
         counters.first().copied()
     }
 
     fn set(&mut self, after: &mut Successor<State<N>>, attempt: u8, master: u8) {
         let granted = Self::place(&mut after.state, attempt, master);
-        let line = after.state.line(attempt, master);
+        let link = after.state.link(attempt, master);
         if granted.is_some() {
-            (line.set, line.granted, line.relies) = (Set::Granted, granted, line.latest);
+            (link.set, link.granted, link.relies) = (Set::Granted, granted, link.latest);
             self.normalize(&mut after.state, attempt);
         } else if self.bounds.delayed_refusals {
-            line.set = Set::Denied;
+            link.set = Set::Denied;
             after.happened.note(CoverageEvent::Denied);
         } else {
-            line.set = Set::Done;
+            link.set = Set::Done;
             after.happened.note(CoverageEvent::Denied);
             self.feed(after, attempt, Input::Denied(master));
         }
@@ -203,18 +206,18 @@ impl<R: Rules, const N: usize> Fences<R, N> {
         let mut stored = at.stored();
         let answer = Stored::raise::<R::Fencing>(&mut stored, &attempt, &number);
         at.store(stored);
-        let line = &mut at.lines[usize::from(attempt)];
-        line.raise = Raise::None;
+        let link = &mut at.links[usize::from(attempt)];
+        link.raise = Raise::None;
         after
             .happened
             .note_if(answer != Raised::Raised, CoverageEvent::Refused);
         match answer {
             Raised::Raised => {
-                (line.raise, line.relies) = (Raise::Raised, line.latest);
+                (link.raise, link.relies) = (Raise::Raised, link.latest);
                 self.normalize(&mut after.state, attempt);
             }
             Raised::NotOurs | Raised::Passed if self.bounds.delayed_refusals => {
-                line.raise = if answer == Raised::Passed {
+                link.raise = if answer == Raised::Passed {
                     Raise::Passed
                 } else {
                     Raise::NotOurs
@@ -226,8 +229,9 @@ impl<R: Rules, const N: usize> Fences<R, N> {
         }
     }
 
+    /// The attempt's fencing token, as the argument of a raise for its only resource.
     fn number(&self, state: &State<N>, attempt: u8) -> Vec<(usize, Fence)> {
-        let number = Fence::new(self.facts(state, attempt).number.into());
+        let number = Fence::new(self.status(state, attempt).number.into());
         number.map(|number| (0, number)).into_iter().collect()
     }
 }
@@ -242,7 +246,7 @@ impl<R: Rules, const N: usize> World for Fences<R, N> {
         let master = |counter: u8| Master {
             holder: None,
             counter: Fence::new(counter.into()),
-            lines: [InFlight::default(); N],
+            links: [InFlight::default(); N],
         };
         State {
             masters: self.bounds.counters.map(master),
@@ -258,14 +262,14 @@ impl<R: Rules, const N: usize> World for Fences<R, N> {
         let over = Self::attempts()
             .filter(|attempt| self.has_failed(state, *attempt))
             .count();
-        let decided = over + self.count(state, |facts| facts.is_valid);
+        let decided = over + self.count(state, |status| status.is_valid);
         if decided == N || N - over < 2 {
             // Every property compares two tokens, so none can be violated from here.
             return;
         }
-        let busy = self.count(state, |facts| facts.has_begun && !facts.is_over);
+        let busy = self.count(state, |status| status.has_begun && !status.is_over);
         for attempt in Self::attempts() {
-            if self.facts(state, attempt).has_begun {
+            if self.status(state, attempt).has_begun {
                 MASTER_IDS
                     .into_iter()
                     .for_each(|m| self.steps_between(state, attempt, m, found));
@@ -290,7 +294,7 @@ impl<R: Rules, const N: usize> World for Fences<R, N> {
                 let valid = Self::attempts().filter(|other| self.is_durable(state, *other));
                 after.state.earlier[usize::from(attempt)] = valid.fold(0, |all, a| all | 1 << a);
                 for master in MASTER_IDS {
-                    after.state.line(attempt, master).set = Set::Sent;
+                    after.state.link(attempt, master).set = Set::Sent;
                 }
                 self.feed(&mut after, attempt, Input::Begins);
             }
@@ -302,14 +306,14 @@ impl<R: Rules, const N: usize> World for Fences<R, N> {
                 self.normalize(&mut after.state, attempt);
             }
             Step::ReceivesGrant(attempt, master) => {
-                let line = after.state.line(attempt, master);
-                let counter = line.granted.take().map_or(0, attempt::small);
-                line.set = Set::Done;
+                let link = after.state.link(attempt, master);
+                let counter = link.granted.take().map_or(0, attempt::narrow);
+                link.set = Set::Done;
                 self.feed(&mut after, attempt, Input::Granted(master, counter));
             }
             Step::Raises(attempt, master) => self.raise(&mut after, attempt, master),
             Step::ReceivesRaise(attempt, master) => {
-                let reply = match std::mem::take(&mut after.state.line(attempt, master).raise) {
+                let reply = match std::mem::take(&mut after.state.link(attempt, master).raise) {
                     Raise::NotOurs => Input::NotOurs,
                     Raise::Passed => Input::Passed,
                     _ => Input::Raised,
@@ -322,7 +326,7 @@ impl<R: Rules, const N: usize> World for Fences<R, N> {
                 let mut stored = at.stored();
                 let reply = Stored::spread(&mut stored, &number);
                 at.store(stored);
-                at.lines[usize::from(attempt)].spread = match reply {
+                at.links[usize::from(attempt)].spread = match reply {
                     // The reply affects nothing but the durability.
                     _ if self.bounds.durability.is_none() => Raise::None,
                     Raised::Raised => Raise::Raised,
@@ -330,7 +334,7 @@ impl<R: Rules, const N: usize> World for Fences<R, N> {
                 };
             }
             Step::ReceivesSpread(attempt, master) => {
-                let reply = std::mem::take(&mut after.state.line(attempt, master).spread);
+                let reply = std::mem::take(&mut after.state.link(attempt, master).spread);
                 self.feed(
                     &mut after,
                     attempt,
@@ -361,6 +365,8 @@ impl<R: Rules, const N: usize> World for Fences<R, N> {
                 if !masters.is_sorted() || masters[..] > least[..MASTERS] {
                     continue;
                 }
+                // The budgets, then 20 bits per attempt: 16 for its machine, 3 for `earlier` and 1
+                // for `exposed`.
                 let mut rest = u64::from(state.late << 2 | state.losses);
                 for attempt in order {
                     let earlier = state.earlier[*attempt];
@@ -368,10 +374,10 @@ impl<R: Rules, const N: usize> World for Fences<R, N> {
                         .iter()
                         .rev()
                         .fold(0, |all, other| all << 1 | u64::from(earlier >> other & 1));
-                    let place = self
+                    let id = self
                         .machines
                         .permuted(state.attempts[*attempt], permutation);
-                    rest = rest << 19 | u64::from(place) << 3 | earlier;
+                    rest = rest << 19 | u64::from(id) << 3 | earlier;
                     rest = rest << 1 | u64::from(state.exposed[*attempt]);
                 }
                 let [first, second, third] = masters;

@@ -5,7 +5,7 @@
 
 use super::super::machines::StateId;
 use super::super::symmetry::MASTERS;
-use super::attempt::small;
+use super::attempt::narrow;
 use quorumlock::quorum::{Fence, Stored};
 
 /// Everything that can affect later transitions.
@@ -27,7 +27,8 @@ pub(crate) struct State<const N: usize> {
 pub(super) struct Master<const N: usize> {
     pub(super) holder: Option<u8>,
     pub(super) counter: Option<Fence>,
-    pub(super) lines: [InFlight; N],
+    /// The messages between this master and each attempt.
+    pub(super) links: [InFlight; N],
 }
 
 /// The messages in flight between an attempt and a master.
@@ -58,7 +59,8 @@ pub(super) enum Set {
     Denied,
 }
 
-/// A raise, or its reply, in flight.
+/// A request to raise the fencing counter, or its reply, in flight. The replies are those of
+/// [`Raised`](quorumlock::quorum::Raised).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Raise {
     #[default]
@@ -74,8 +76,8 @@ impl<const N: usize> State<N> {
         &mut self.masters[usize::from(master)]
     }
 
-    pub(super) fn line(&mut self, attempt: u8, master: u8) -> &mut InFlight {
-        &mut self.masters[usize::from(master)].lines[usize::from(attempt)]
+    pub(super) fn link(&mut self, attempt: u8, master: u8) -> &mut InFlight {
+        &mut self.masters[usize::from(master)].links[usize::from(attempt)]
     }
 }
 
@@ -95,8 +97,8 @@ impl<const N: usize> Master<N> {
     pub(super) fn renumber_placements(&mut self) {
         let mut next = 1;
         for old in 1..=u8::MAX {
-            let all = self.lines.iter_mut();
-            let all = all.flat_map(|line| [&mut line.latest, &mut line.relies]);
+            let all = self.links.iter_mut();
+            let all = all.flat_map(|link| [&mut link.latest, &mut link.relies]);
             let (mut is_there, mut is_last) = (false, true);
             for placement in all {
                 is_last &= *placement <= old;
@@ -114,13 +116,17 @@ impl<const N: usize> Master<N> {
 
     /// The highest placement that is still referenced.
     pub(super) fn placements(&self) -> u8 {
-        let latest = self.lines.iter().map(|line| line.latest.max(line.relies));
+        let latest = self.links.iter().map(|link| link.latest.max(link.relies));
         latest.max().unwrap_or(0)
     }
 
     /// Packs the master into an integer, with the attempts in the given order.
+    ///
+    /// The holder and the 4-bit counter come first. Each attempt then has 19 bits: 3 for the SET, 4
+    /// for the granted counter, and 3 each for the raise, the background raise and the two
+    /// placements.
     pub(super) fn packed(&self, order: &[usize; N]) -> u64 {
-        let counter = |fence: Option<Fence>| u64::from(fence.map_or(0, small));
+        let counter = |fence: Option<Fence>| u64::from(fence.map_or(0, narrow));
         let place = |holder| {
             order
                 .iter()
@@ -133,10 +139,10 @@ impl<const N: usize> Master<N> {
         order
             .iter()
             .fold(holder << 4 | counter(self.counter), |all, attempt| {
-                let line = &self.lines[*attempt];
-                let messages = (line.set as u64) << 4 | counter(line.granted);
-                let messages = messages << 6 | (line.raise as u64) << 3 | line.spread as u64;
-                all << 19 | messages << 6 | u64::from(line.latest << 3 | line.relies)
+                let link = &self.links[*attempt];
+                let messages = (link.set as u64) << 4 | counter(link.granted);
+                let messages = messages << 6 | (link.raise as u64) << 3 | link.spread as u64;
+                all << 19 | messages << 6 | u64::from(link.latest << 3 | link.relies)
             })
     }
 }

@@ -1,4 +1,6 @@
 //! Fencing with delayed refusals, repeated SETs and data loss: two attempts, three masters.
+//!
+//! In the expected traces, `M1 grants a: 4` means that the grant moved M1's counter to 4.
 
 use super::super::engine::{Found, Successor, World, search};
 use super::super::report::{CoverageEvent, Property};
@@ -51,13 +53,13 @@ impl World for Counted {
     fn after(&mut self, state: &State<2>, step: Step) -> Successor<State<2>> {
         let after = self.0.after(state, step);
         let (mut old, mut new) = (*state, after.state);
-        let [was, is] =
-            [state, &after.state].map(|state| self.0.facts(state, Fences::<All, 2>::subject(step)));
+        let [was, is] = [state, &after.state]
+            .map(|state| self.0.status(state, Fences::<All, 2>::subject(step)));
         let threat = match step {
             Step::ReceivesGrant(..) if was.number != 0 => "late grant",
             Step::ReceivesGrant(..) if is.is_valid => "valid in one round",
-            Step::Raises(a, m) if new.line(a, m).raise == Raise::NotOurs => "raise without lock",
-            Step::Raises(a, m) if new.line(a, m).raise == Raise::Passed => "raise overtaken",
+            Step::Raises(a, m) if new.link(a, m).raise == Raise::NotOurs => "raise without lock",
+            Step::Raises(a, m) if new.link(a, m).raise == Raise::Passed => "raise overtaken",
             Step::Spreads(_, m) if new.master(m).counter > old.master(m).counter => "spread",
             Step::ReceivesSpread(..) if is.durability > was.durability => "durability grew",
             Step::LosesData(_) if new.exposed.contains(&false) => "loss under a durable token",
@@ -106,11 +108,11 @@ fn assert_upheld(bounds: FenceBounds) {
     }
 }
 
-/// The first violation is of `promise`, and `trace` is a shortest path to it.
-fn assert_broken<R: Rules>(bounds: FenceBounds, promise: Property, trace: &str) {
-    let Found { broken, .. } = search(&mut Fences::<R, 2>::new(bounds), &[promise], &mut |_| {});
+/// The first violation is of `property`, and `trace` is a shortest path to it.
+fn assert_broken<R: Rules>(bounds: FenceBounds, property: Property, trace: &str) {
+    let Found { broken, .. } = search(&mut Fences::<R, 2>::new(bounds), &[property], &mut |_| {});
     let steps = trace.lines().map(|step| step.trim().to_owned()).collect();
-    assert_eq!(broken.first(), Some(&(promise, steps)));
+    assert_eq!(broken.first(), Some(&(property, steps)));
 }
 
 #[test]

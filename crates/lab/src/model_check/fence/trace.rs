@@ -11,11 +11,11 @@ use quorumlock::quorum::Fence;
 impl<R: Rules, const N: usize> Fences<R, N> {
     pub(super) fn describe_step(&mut self, state: &State<N>, step: Step) -> String {
         let mut after = self.after(state, step).state;
-        let number = self.facts(&after, Self::subject(step)).number;
+        let number = self.status(&after, Self::subject(step)).number;
         let ending = self.ending(state, &after, step);
         match step {
             Step::Begins(attempt) => format!("{} begins", name(attempt)),
-            Step::Sets(attempt, at) => match after.line(attempt, at).granted {
+            Step::Sets(attempt, at) => match after.link(attempt, at).granted {
                 Some(counter) => format!("{} grants {}: {counter}", master(at), name(attempt)),
                 None => format!("{} denies {}{ending}", master(at), name(attempt)),
             },
@@ -36,7 +36,7 @@ impl<R: Rules, const N: usize> Fences<R, N> {
                 )
             }
             Step::Raises(attempt, at) => {
-                let is_raised = after.line(attempt, at).raise == Raise::Raised;
+                let is_raised = after.link(attempt, at).raise == Raise::Raised;
                 let does = if is_raised { "accepts" } else { "refuses" };
                 format!(
                     "{} {does} {number} from {}{ending}",
@@ -45,7 +45,7 @@ impl<R: Rules, const N: usize> Fences<R, N> {
                 )
             }
             Step::ReceivesRaise(attempt, at) => {
-                let is_raised = { *state }.line(attempt, at).raise == Raise::Raised;
+                let is_raised = { *state }.link(attempt, at).raise == Raise::Raised;
                 let did = if is_raised { "accepted" } else { "refused" };
                 format!("{} learns that {} {did}{ending}", name(attempt), master(at))
             }
@@ -84,7 +84,7 @@ impl<R: Rules, const N: usize> Fences<R, N> {
 
     /// A suffix that states what the step decided.
     fn ending(&self, before: &State<N>, after: &State<N>, step: Step) -> String {
-        let [was, is] = [before, after].map(|state| self.facts(state, Self::subject(step)));
+        let [was, is] = [before, after].map(|state| self.status(state, Self::subject(step)));
         if is.is_valid && !was.is_valid {
             format!(": {} is valid", is.number)
         } else if is.is_over && !was.is_over {

@@ -1,4 +1,7 @@
 //! The checks of a replicated group: with all rules and assumptions, and without each one.
+//!
+//! R31 is the rule of confirmed writes in `docs/guarantees.md`. A7 and A8 are the assumptions in
+//! `docs/replicas.md`.
 
 use super::super::spec::{CLOCKS, CheckSpec, ONE_HOLDER, Space};
 use super::{Groups, Variant};
@@ -9,6 +12,7 @@ const MAJORITY: &str =
     "the majority does not return to a primary that was not demoted or restarted (A7)";
 const SLOT: &str = "a migration is finished or reversed, between shards with stable primaries (A8)";
 
+/// A group of three as the only master.
 pub(super) const ALONE: Groups = Groups {
     sizes: [3, 0],
     independent: 0,
@@ -16,10 +20,12 @@ pub(super) const ALONE: Groups = Groups {
     migrations: 0,
     variant: Variant::Full,
 };
+/// A group as one of three masters.
 const VOTER: Groups = Groups {
     independent: 2,
     ..ALONE
 };
+/// Two cluster shards of two nodes each, and one slot migration.
 pub(super) const SHARDS: Groups = Groups {
     sizes: [2, 2],
     migrations: 1,

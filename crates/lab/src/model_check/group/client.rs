@@ -1,4 +1,7 @@
 //! The clients' steps: confirmed grants and extensions, and the admission of a primary.
+//!
+//! A write is *confirmed* once its `WAIT` succeeds. A primary is *admitted*, and may grant locks,
+//! once it has its own marker key and its quarantine is over. T is the TTL in ticks.
 
 use super::super::engine::Successor;
 use super::super::report::{CoverageEvent, Property};
@@ -132,6 +135,8 @@ impl Groups {
         }
     }
 
+    /// Counts a server's vote, and completes the round at a quorum. Client 0 is the holder; a
+    /// violation is that client 1 wins while it holds.
     fn vote(&self, after: &mut Successor<State>, client: u8, from: Server) {
         let state = &mut after.state;
         let is_admitted = match from {
@@ -175,21 +180,22 @@ impl Groups {
         round.votes.count_ones() as usize >= quorum_of(usize::from(self.independent) + 1)
     }
 
-    fn may_admit(&self, state: &State, place: u8) -> bool {
-        let node = state.node(place);
+    fn may_admit(&self, state: &State, index: u8) -> bool {
+        let node = state.node(index);
         let is_due = match node.marker {
-            Marker::Missing => state.migrating != Some(place),
+            Marker::Missing => state.migrating != Some(index),
             Marker::Inherited => true,
-            Marker::Of { node, .. } => node != place,
+            Marker::Of { node, .. } => node != index,
         };
         let skips_wait = match self.variant {
-            Variant::QuarantineBeforeWait => !self.looks_new(state, place),
-            Variant::NewBeforeWait => self.looks_new(state, place),
+            Variant::QuarantineBeforeWait => !self.looks_new(state, index),
+            Variant::NewBeforeWait => self.looks_new(state, index),
             _ => false,
         };
         is_due && (node.confirmed || skips_wait)
     }
 
+    /// Whether the node passes for a new deployment, which needs no quarantine.
     fn looks_new(&self, state: &State, node: u8) -> bool {
         let node = state.node(node);
         let is_unused = match (self.variant, node.evidence) {

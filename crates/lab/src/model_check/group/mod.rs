@@ -2,7 +2,12 @@
 //!
 //! One replica must confirm, as in a group of two or three. Any node can be promoted, demoted or
 //! restarted, a replica can follow any primary and lag without bound, and a client can reach any
-//! primary. Time is discrete. The model states the rules itself, and runs no shipped machine.
+//! primary. Time is discrete, and T is the TTL. The model states the rules itself, and runs none of
+//! the library's state machines.
+//!
+//! A primary may grant locks once it is *admitted*: its marker key names its own *lineage*, and its
+//! quarantine is over. A lineage is one uninterrupted term as primary, which the run ID and the
+//! replication ID identify. `docs/replicas.md` has the rules, and the assumptions A7 and A8.
 //!
 //! # Reductions
 //! 1. Client a acquires first and extends; b only acquires. Each has one attempt, at any time.
@@ -30,6 +35,7 @@ use std::ops::Range;
 /// A deviation from the rules or assumptions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Variant {
+    /// No deviation.
     Full,
     UnconfirmedGrant,
     UnconfirmedExtension,
@@ -39,11 +45,12 @@ pub(super) enum Variant {
     UncheckedLineage,
     QuarantineBeforeWait,
     QuarantineFromUptime,
-    /// A sole master without a marker is always new.
+    /// A sole master without a marker is always taken for a new deployment, and skips the
+    /// quarantine.
     AlwaysNew,
-    /// The evidence that it is not new is read before `WAIT`.
+    /// Whether a deployment is new is decided before a `WAIT` has succeeded.
     NewBeforeWait,
-    /// A failed resynchronization is no evidence once the uptime is T.
+    /// Once the uptime is T, a failed resynchronization no longer shows that a deployment is old.
     NewByUptime,
     /// Beside other masters, an extension counts although the group is not admitted.
     QuarantinedExtension,
@@ -59,7 +66,7 @@ pub(super) enum Variant {
 /// The model and its bounds.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Groups {
-    /// The nodes of the group, and of the shard to which its slot can migrate.
+    /// The number of nodes in the group, and in the shard to which its slot can migrate.
     pub(super) sizes: [u8; 2],
     /// The independent masters beside it: none or two.
     pub(super) independent: u8,

@@ -1,4 +1,7 @@
 //! The servers' steps: replication, failovers, restarts and slot migration.
+//!
+//! A primary's *lineage* is one uninterrupted term as primary, which its run ID and replication ID
+//! identify. T is the TTL in ticks. A7 and A8 are the assumptions in `docs/replicas.md`.
 
 use super::state::{Evidence, History, Marker, Node, State, T};
 use super::{Groups, Restart, Step, Variant};
@@ -12,7 +15,7 @@ fn has_no_keys(node: &Node) -> bool {
     node.key.is_none() && node.marker == Marker::Missing
 }
 
-/// The node keeps its data and its connections until it synchronizes.
+/// Makes a primary a replica. It keeps its data and its connections until it synchronizes.
 pub(super) fn demote(state: &mut State, node: u8) {
     state.end_lineage(node);
     state.migrating.take_if(|source| *source == node);
@@ -36,34 +39,34 @@ impl Groups {
     pub(super) fn server_steps(&self, state: &State, found: &mut Vec<Step>) {
         let may_change =
             state.migrating.is_none() || self.variant == Variant::FailoverNearMigration;
-        for place in self.nodes() {
-            let (node, [group, _]) = (state.node(place), self.groups(place));
+        for index in self.nodes() {
+            let (node, [group, _]) = (state.node(index), self.groups(index));
             if !node.is_primary {
-                let replica = place;
+                let replica = index;
                 let all = primaries(state, group.clone());
                 let allowed = all.filter(|primary| self.may_follow(state, replica, *primary));
                 found.extend(allowed.map(|primary| Step::Sync { replica, primary }));
             } else if may_change {
-                found.push(Step::Demote(place));
+                found.push(Step::Demote(index));
             }
             if state.faults == 0 || !may_change {
                 continue;
             }
             if !node.is_primary {
-                found.push(Step::Promote(place));
+                found.push(Step::Promote(index));
             }
             if node.marker != Marker::Missing {
-                found.push(Step::Restart(place, Restart::PrimaryWithData));
+                found.push(Step::Restart(index, Restart::PrimaryWithData));
             }
-            let mut others = group.filter(|other| *other != place);
+            let mut others = group.filter(|other| *other != index);
             if others.all(|other| state.node(other).history != History::Empty) {
                 let kinds = [Restart::EmptyPrimary, Restart::EmptyReplica];
-                found.extend(kinds.map(|how| Step::Restart(place, how)));
+                found.extend(kinds.map(|how| Step::Restart(index, how)));
             }
         }
     }
 
-    /// A7: a superseded primary gains no replica.
+    /// Assumption A7: a primary gains no replica once another primary has had a write confirmed.
     fn may_follow(&self, state: &State, replica: u8, primary: u8) -> bool {
         !state.node(primary).superseded
             || state.node(replica).history == History::Of(primary)
@@ -96,17 +99,17 @@ impl Groups {
         };
     }
 
-    pub(super) fn restart(&self, state: &mut State, place: u8, how: Restart) {
-        demote(state, place);
+    pub(super) fn restart(&self, state: &mut State, index: u8, how: Restart) {
+        demote(state, index);
         state.faults -= 1;
         for round in state
             .clients
             .iter_mut()
             .flat_map(|client| &mut client.round)
         {
-            round.waits_on.take_if(|node| *node == place);
+            round.waits_on.take_if(|node| *node == index);
         }
-        let node = state.node_mut(place);
+        let node = state.node_mut(index);
         (node.is_primary, node.trusted) = (how != Restart::EmptyReplica, false);
         node.history = History::Other;
         if how != Restart::PrimaryWithData {
@@ -148,7 +151,7 @@ impl Groups {
         }
     }
 
-    /// A8: each shard has had one primary, the same, for T.
+    /// Assumption A8: each shard has exactly one primary, which has not changed for T.
     fn may_migrate(&self, state: &State) -> bool {
         let mut counts = self
             .groups(0)
@@ -165,9 +168,9 @@ impl Groups {
     pub(super) fn finish_migration(&self, state: &mut State, source: u8) {
         state.migrating = None;
         let [own, other] = self.groups(source);
-        for place in own {
-            let node = state.node_mut(place);
-            node.has_slot &= node.is_primary && place != source;
+        for index in own {
+            let node = state.node_mut(index);
+            node.has_slot &= node.is_primary && index != source;
         }
         other.for_each(|node| state.node_mut(node).has_slot = true);
     }

@@ -1,6 +1,9 @@
 //! The state of the group model, and its symmetry.
 //!
 //! Times are the ticks that remain, so states that differ only in absolute time are equal.
+//!
+//! A primary's *lineage* is one uninterrupted term as primary, which its run ID and replication ID
+//! identify.
 
 use super::super::symmetry::{PERMUTATIONS, Set};
 
@@ -16,17 +19,18 @@ pub(super) struct Key {
     pub(super) left: u8,
 }
 
+/// The key that records which primary is admitted, so that it may grant locks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Marker {
     #[default]
     Missing,
-    /// Of a lineage that has ended. A `run_id` with a `master_replid` never comes back.
+    /// It names a lineage that has ended. No lineage ever resumes.
     Inherited,
-    /// Of this node's present lineage, with the rest of its quarantine.
+    /// It names the current lineage of `node`, with the ticks left of its quarantine.
     Of { node: u8, left: u8 },
 }
 
-/// What a node offers in `PSYNC`.
+/// The replication history that a node offers in `PSYNC`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum History {
     #[default]
@@ -36,7 +40,7 @@ pub(super) enum History {
     Other,
 }
 
-/// What shows that a primary without a marker is not new, from the weakest.
+/// Evidence that a primary without a marker is not a new deployment, weakest first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Evidence {
     #[default]
@@ -55,11 +59,11 @@ pub(super) struct Node {
     pub(super) evidence: Evidence,
     /// A `WAIT` has succeeded in its present lineage.
     pub(super) confirmed: bool,
-    /// Since then, one has succeeded on another primary.
+    /// After that `WAIT`, one has succeeded on another primary.
     pub(super) superseded: bool,
     /// A client may have seen this process admitted, and still be connected.
     pub(super) trusted: bool,
-    /// It believes that its group has the lock's slot.
+    /// The node believes that its group owns the lock's cluster slot.
     pub(super) has_slot: bool,
     /// The ticks until its uptime is T; only in variants that read the uptime.
     pub(super) young: u8,
@@ -83,7 +87,7 @@ pub(super) struct Round {
     pub(super) is_extension: bool,
     /// The rest of the validity that it would give.
     pub(super) left: u8,
-    /// The group is voter 0, and the independent masters follow.
+    /// A bit set of voters: the group is bit 0, and the independent masters follow.
     pub(super) votes: Set,
     /// The node on which its `WAIT` blocks.
     pub(super) waits_on: Option<u8>,
@@ -103,7 +107,7 @@ pub(in super::super) struct State {
     pub(super) clients: [Client; 2],
     /// The primary from which the slot is being migrated.
     pub(super) migrating: Option<u8>,
-    /// The ticks until the last change of a primary is T ago; only if a migration can follow.
+    /// The ticks until T has passed since a primary last changed; zero if no migration can follow.
     pub(super) unsettled: u8,
     /// The remaining promotions and restarts.
     pub(super) faults: u8,

@@ -1,4 +1,4 @@
-//! What must be possible in the group model, so that its safety is not that of a lock never granted.
+//! Reachability tests of the group model: a model that never grants a lock would be trivially safe.
 
 use super::super::engine::{Successor, World, search};
 use super::super::{exhaust, find};
@@ -6,9 +6,11 @@ use super::checks::{ALONE, LONG, SHARDS};
 use super::state::{Evidence, Phase, State};
 use super::{Groups, Step};
 
-/// Whether an acknowledgement to this primary, which leads from one state to the other, is sought.
+/// Recognizes the transition to reach: a replica's acknowledgement to this primary, with the states
+/// before and after it.
 type Goal = fn(u8, &State, &State) -> bool;
 
+/// The model with a goal reported as a violation, so that the search returns a shortest path to it.
 struct Reach(Groups, Goal);
 
 impl World for Reach {

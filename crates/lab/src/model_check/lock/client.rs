@@ -49,7 +49,7 @@ struct Holding {
 }
 
 const BEGINNING: Moment = Moment::ZERO;
-const TERMS: QuorumConfig = QuorumConfig {
+const CONFIG: QuorumConfig = QuorumConfig {
     masters: MASTERS,
     timeout: None,
 };
@@ -61,6 +61,7 @@ fn lease() -> Lease {
     }
 }
 
+/// The end of the validity that an acquisition gives. Every attempt starts at [`BEGINNING`].
 fn first_end() -> Moment {
     lease().valid_until(BEGINNING)
 }
@@ -76,7 +77,7 @@ impl<R: Rules> Machine<R> for Client {
             Input::Granted(master) => self.on_vote::<R>(master, Vote::Granted),
             Input::Denied(master) => self.on_vote::<R>(master, Vote::Denied),
             Input::GivesUp => self.give_up::<R>(),
-            Input::Ends => self.pass_an_end(),
+            Input::Ends => self.end_next_validity(),
             Input::Extends => self.extend(),
             Input::Extended(master) => self.on_extension::<R>(master, Extension::Extended),
             Input::Missing(master) => self.on_extension::<R>(master, Extension::Missing),
@@ -92,7 +93,7 @@ impl<R: Rules> Machine<R> for Client {
         output
     }
 
-    fn facts(&self) -> Status {
+    fn status(&self) -> Status {
         let (stage, holding) = match &self.stage {
             Stage::Idle | Stage::Releasing(_) => (StageName::Idle, None),
             Stage::Trying { .. } => (StageName::Trying, None),
@@ -130,7 +131,7 @@ impl Client {
     fn begin<R: Rules>(&mut self, to: Set) -> Output {
         self.attempts += 1;
         self.now = BEGINNING;
-        let mut round = AcquireRound::begin(&TERMS, &lease(), Duration::ZERO, None, self.now);
+        let mut round = AcquireRound::begin(&CONFIG, &lease(), Duration::ZERO, None, self.now);
         for master in MASTER_IDS {
             if has(to, master) {
                 round.handle_sent(master.into());
@@ -191,7 +192,7 @@ impl Client {
                 | AcquireOutcome::CutShort,
             ) => Change::Refused,
         };
-        self.rest();
+        self.reset();
         Output {
             deletes,
             ..status_change.into_output()
@@ -207,7 +208,7 @@ impl Client {
         }
     }
 
-    fn pass_an_end(&mut self) -> Output {
+    fn end_next_validity(&mut self) -> Output {
         let mut ends = self.ends().into_iter().flatten();
         self.now = ends.find(|end| self.now < *end).unwrap_or(self.now);
         Output::default()
@@ -219,7 +220,7 @@ impl Client {
         };
         self.now = holding.last_chance();
         holding.hold.handle_extension_begun();
-        holding.extension = Some(ExtendRound::begin(&TERMS, &lease(), self.now));
+        holding.extension = Some(ExtendRound::begin(&CONFIG, &lease(), self.now));
         holding.second_end = Some(lease().valid_until(self.now));
         Output {
             extends: ALL,
@@ -253,9 +254,9 @@ impl Client {
         let in_time = holding.hold.is_held(self.now);
         holding.hold.end();
         if in_time {
-            self.stage = Stage::Releasing(ReleaseRound::begin(&TERMS, lease().ttl(), self.now));
+            self.stage = Stage::Releasing(ReleaseRound::begin(&CONFIG, lease().ttl(), self.now));
         } else {
-            self.rest();
+            self.reset();
         }
         Output {
             deletes: ALL,
@@ -274,11 +275,11 @@ impl Client {
             Some(ReleaseOutcome::NoLongerOurs) => Change::NotOurs,
             Some(ReleaseOutcome::Unconfirmed) => Change::None,
         };
-        self.rest();
+        self.reset();
         status_change.into_output()
     }
 
-    fn rest(&mut self) {
+    fn reset(&mut self) {
         self.now = BEGINNING;
         self.stage = Stage::Idle;
     }

@@ -17,18 +17,22 @@ pub(super) enum Input {
     /// The watchdog extends.
     Extends,
     Extended(u8),
+    /// An extension found no key.
     Missing(u8),
+    /// An extension found another attempt's key.
     Foreign(u8),
     /// The client is notified that its lock is about to expire.
     LossNotified,
     Releases,
     Deleted(u8),
+    /// A delete did not find the attempt's key.
     NotThere(u8),
 }
 
 impl machines::Input for Input {
     const COUNT: usize = 37;
 
+    /// `Begins` has the codes of the eight sets of masters. An input that names a master has three.
     fn code(self) -> usize {
         usize::from(match self {
             Self::Begins(to) => to,
@@ -112,6 +116,7 @@ pub(super) struct Status {
     pub(super) stage: StageName,
     /// The attempt can still succeed, or the client considers the lock held.
     pub(super) is_viable: bool,
+    /// The client considers the lock held.
     pub(super) believes: bool,
     pub(super) may_extend: bool,
     pub(super) has_extended: bool,

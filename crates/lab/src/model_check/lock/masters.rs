@@ -1,7 +1,10 @@
 //! How masters execute requests, and how clients process the replies.
 //!
-//! The documentation of [`exhaust`](super::super) explains why the state-space reductions used here
-//! preserve every property.
+//! The documentation of [`model_check`](super::super) explains why the state-space reductions used
+//! here preserve every property.
+//!
+//! A key's `protected_until` names the validity that must end before it may expire: 1 for that of
+//! the acquisition, 2 for that of the extension.
 
 use super::super::engine::Successor;
 use super::super::report::{CoverageEvent, Property};
@@ -27,41 +30,42 @@ impl Extension {
 impl<R: Rules> Locks<R> {
     /// Feeds an input to a client and sends the resulting requests.
     pub(super) fn feed(&mut self, after: &mut Successor<State>, client: u8, input: Input) {
-        let place = &mut after.state.clients[usize::from(client)];
+        let id = &mut after.state.clients[usize::from(client)];
         let output;
-        (*place, output) = self.machines.feed(*place, input);
+        (*id, output) = self.machines.feed(*id, input);
         self.send(&mut after.state, client, &output);
         self.delete(after, client, &output);
         self.normalize(&mut after.state, client);
         self.judge(after, client, &output);
     }
 
+    /// Puts a client's new requests in flight, and drops the messages that can no longer matter.
     fn send(&self, state: &mut State, client: u8, output: &Output) {
-        let facts = *self.facts(state, client);
+        let status = *self.status(state, client);
         let can_be_late = state.left.late > 0;
         for master in MASTER_IDS {
-            let line = state.line(client, master);
+            let link = state.link(client, master);
             if has(output.sets, master) {
-                line.set = Set::Sent;
-                line.sent |= u8::from(can_be_late) << facts.attempt();
+                link.set = Set::Sent;
+                link.sent |= u8::from(can_be_late) << status.attempt();
             }
             if has(output.extends, master) {
-                line.extension = Extension::Sent;
+                link.extension = Extension::Sent;
             }
-            line.recreate |= has(output.to_recreate, master);
-            if line.set == Set::Granted && facts.stage != StageName::Trying {
-                line.set = Set::None;
+            link.recreate |= has(output.to_recreate, master);
+            if link.set == Set::Granted && status.stage != StageName::Trying {
+                link.set = Set::None;
             }
-            if !facts.is_busy() {
-                line.extension = Extension::None;
+            if !status.is_busy() {
+                link.extension = Extension::None;
             }
-            if !facts.is_viable {
-                line.recreate = false;
-                if line.set == Set::Sent {
-                    line.set = Set::None;
+            if !status.is_viable {
+                link.recreate = false;
+                if link.set == Set::Sent {
+                    link.set = Set::None;
                 }
-                if line.extension == Extension::Sent {
-                    line.extension = Extension::None;
+                if link.extension == Extension::Sent {
+                    link.extension = Extension::None;
                 }
             }
         }
@@ -73,7 +77,7 @@ impl<R: Rules> Locks<R> {
             .into_iter()
             .filter(|master| has(output.deletes, *master))
         {
-            let attempt = self.facts(&after.state, client).attempt();
+            let attempt = self.status(&after.state, client).attempt();
             let key = &mut after.state.master(master).key;
             let input = if Self::is_own(*key, client, attempt) {
                 *key = Key::NONE;
@@ -85,8 +89,9 @@ impl<R: Rules> Locks<R> {
         }
     }
 
+    /// Notes the coverage events of a client's step, and any violation.
     fn judge(&self, after: &mut Successor<State>, client: u8, output: &Output) {
-        let other = self.facts(&after.state, 1 - client);
+        let other = self.status(&after.state, 1 - client);
         let (happened, status_change) = (&mut after.happened, output.status_change);
         happened.note_if(status_change == Change::TooSlow, CoverageEvent::TooSlow);
         happened.note_if(status_change == Change::Extended, CoverageEvent::Extended);
@@ -100,7 +105,7 @@ impl<R: Rules> Locks<R> {
         happened.note_if(is_own && other.is_busy(), CoverageEvent::Defended);
 
         let no_restarts = after.state.left.restarts == self.bounds.restarts;
-        if other.believes && self.facts(&after.state, client).believes {
+        if other.believes && self.status(&after.state, client).believes {
             after.broken = Some(Property::Of(Claim::OneHolder));
         } else if status_change == Change::Revived {
             after.broken = Some(Property::LostIsFinal);
@@ -111,37 +116,37 @@ impl<R: Rules> Locks<R> {
 
     /// Clears constraints on key expiry and quarantine that no longer apply.
     fn normalize(&self, state: &mut State, client: u8) {
-        let facts = *self.facts(state, client);
+        let status = *self.status(state, client);
         for master in &mut state.masters {
             if let Some((holder, attempt)) = master.key.holder()
                 && holder == client
             {
-                let is_present = facts.is_busy() && attempt == facts.attempt();
-                if !is_present || master.key.protected_until <= facts.ended {
+                let is_current = status.is_busy() && attempt == status.attempt();
+                if !is_current || master.key.protected_until <= status.ended {
                     master.key.protected_until = 0;
                 }
             }
         }
         let quarantine_until = &mut state.quarantine_until[usize::from(client)];
-        if !facts.is_busy() || *quarantine_until <= facts.ended {
+        if !status.is_busy() || *quarantine_until <= status.ended {
             *quarantine_until = 0;
         }
     }
 
     /// Executes a pending `SET NX`. A denial reaches the client at once.
     pub(super) fn set(&mut self, after: &mut Successor<State>, client: u8, master: u8) {
-        let facts = *self.facts(&after.state, client);
+        let status = *self.status(&after.state, client);
         let at = after.state.master(master);
-        at.lines[usize::from(client)].set = Set::None;
+        at.links[usize::from(client)].set = Set::None;
         if at.key != Key::NONE {
             let is_others = !at.key.is_of(client);
             after.happened.note_if(is_others, CoverageEvent::Denied);
             self.feed(after, client, Input::Denied(master));
             return;
         }
-        at.key = Key::of(client, facts.attempt(), 1);
-        if facts.stage == StageName::Trying {
-            at.lines[usize::from(client)].set = Set::Granted;
+        at.key = Key::of(client, status.attempt(), 1);
+        if status.stage == StageName::Trying {
+            at.links[usize::from(client)].set = Set::Granted;
         }
         self.normalize(&mut after.state, client);
         self.deliver_inert_replies(&mut after.state, client);
@@ -149,10 +154,10 @@ impl<R: Rules> Locks<R> {
 
     /// Executes a pending extension. Extending a foreign key is a violation.
     pub(super) fn extend(&mut self, after: &mut Successor<State>, client: u8, master: u8) {
-        let attempt = self.facts(&after.state, client).attempt();
+        let attempt = self.status(&after.state, client).attempt();
         let at = after.state.master(master);
         let is_others = at.key != Key::NONE && !at.key.is_of(client);
-        at.lines[usize::from(client)].extension = if at.key == Key::NONE {
+        at.links[usize::from(client)].extension = if at.key == Key::NONE {
             Extension::Missing
         } else if Self::is_own(at.key, client, attempt) {
             at.key.protected_until = 2;
@@ -172,9 +177,9 @@ impl<R: Rules> Locks<R> {
 
     /// Executes a pending SET that recreates the key if it is missing.
     pub(super) fn recreate(&mut self, after: &mut Successor<State>, client: u8, master: u8) {
-        let attempt = self.facts(&after.state, client).attempt();
+        let attempt = self.status(&after.state, client).attempt();
         let at = after.state.master(master);
-        at.lines[usize::from(client)].recreate = false;
+        at.links[usize::from(client)].recreate = false;
         if at.key == Key::NONE {
             at.key = Key::of(client, attempt, 2);
             after.happened.note(CoverageEvent::Healed);
@@ -224,14 +229,14 @@ impl<R: Rules> Locks<R> {
         let at = state.master(master);
         at.key = Key::NONE;
         at.is_quarantined = R::QUARANTINE;
-        for line in &mut at.lines {
-            line.sent = 0;
-            line.recreate = false;
-            if line.set == Set::Sent {
-                line.set = Set::None;
+        for link in &mut at.links {
+            link.sent = 0;
+            link.recreate = false;
+            if link.set == Set::Sent {
+                link.set = Set::None;
             }
-            if line.extension == Extension::Sent {
-                line.extension = Extension::None;
+            if link.extension == Extension::Sent {
+                link.extension = Extension::None;
             }
         }
         if state.masters.iter().all(|master| master.is_quarantined) {
@@ -243,7 +248,7 @@ impl<R: Rules> Locks<R> {
         }
         for client in [0, 1] {
             let any_quarantined = state.masters.iter().any(|master| master.is_quarantined);
-            let begun = self.facts(state, client).begun;
+            let begun = self.status(state, client).begun;
             state.quarantine_until[usize::from(client)] = if any_quarantined { begun } else { 0 };
             self.normalize(state, client);
         }
@@ -252,19 +257,19 @@ impl<R: Rules> Locks<R> {
     /// Delivers at once every reply that has no effect visible to others.
     fn deliver_inert_replies(&mut self, state: &mut State, client: u8) {
         for master in MASTER_IDS {
-            let line = *state.line(client, master);
-            let granted = (line.set == Set::Granted).then_some(Input::Granted(master));
-            let Some(answer) = granted.or(line.extension.answer(master)) else {
+            let link = *state.link(client, master);
+            let granted = (link.set == Set::Granted).then_some(Input::Granted(master));
+            let Some(answer) = granted.or(link.extension.answer(master)) else {
                 continue;
             };
-            let place = state.clients[usize::from(client)];
-            let (next, output) = self.machines.feed(place, answer);
+            let id = state.clients[usize::from(client)];
+            let (next, output) = self.machines.feed(id, answer);
             if output == Output::default() {
                 state.clients[usize::from(client)] = next;
-                let line = state.line(client, master);
+                let link = state.link(client, master);
                 match answer {
-                    Input::Granted(_) => line.set = Set::None,
-                    _ => line.extension = Extension::None,
+                    Input::Granted(_) => link.set = Set::None,
+                    _ => link.extension = Extension::None,
                 }
             }
         }
@@ -274,11 +279,11 @@ impl<R: Rules> Locks<R> {
     fn use_up_late(&self, state: &mut State) {
         state.left.late -= 1;
         if state.left.late == 0 {
-            let lines = state
+            let links = state
                 .masters
                 .iter_mut()
-                .flat_map(|master| &mut master.lines);
-            lines.for_each(|line| line.sent = 0);
+                .flat_map(|master| &mut master.links);
+            links.for_each(|link| link.sent = 0);
         }
     }
 

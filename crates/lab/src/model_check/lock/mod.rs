@@ -68,19 +68,20 @@ impl<R: Rules> Locks<R> {
         }
     }
 
-    fn facts(&self, state: &State, client: u8) -> &Status {
-        self.machines.facts(state.clients[usize::from(client)])
+    fn status(&self, state: &State, client: u8) -> &Status {
+        self.machines.status(state.clients[usize::from(client)])
     }
 
     fn steps_of(&self, state: &State, client: u8, found: &mut Vec<Step>) {
-        let facts = self.facts(state, client);
-        match facts.stage {
-            StageName::Idle if facts.attempts < self.bounds.attempts => {
+        let status = self.status(state, client);
+        match status.stage {
+            StageName::Idle if status.attempts < self.bounds.attempts => {
                 let voting = MASTER_IDS
                     .into_iter()
                     .filter(|m| !state.masters[usize::from(*m)].is_quarantined);
                 let voting = voting.fold(0, |all, master| all | only(master));
-                // An unreachable master acts like a slow one, unless the quorum rule is disabled.
+                // An unreachable master acts like a slow one, so only the set of all is tried.
+                // Without the quorum rule, every non-empty bit set from 1 to `ALL` is.
                 let reached = if R::CONFIGURED_QUORUM { ALL } else { 1 };
                 let reached = (reached..=ALL).map(|some| some & voting);
                 found.extend(
@@ -94,15 +95,15 @@ impl<R: Rules> Locks<R> {
             StageName::Holding => {
                 found.push(Step::Releases(client));
                 // Without an extension in flight, this is equivalent to a release.
-                if facts.believes && facts.has_extended {
+                if status.believes && status.has_extended {
                     found.push(Step::LossNotified(client));
                 }
             }
         }
-        if facts.ended < facts.begun {
+        if status.ended < status.begun {
             found.push(Step::Ends(client));
         }
-        if facts.may_extend && state.left.extensions > 0 {
+        if status.may_extend && state.left.extensions > 0 {
             found.push(Step::Extends(client));
         }
         for master in MASTER_IDS {
@@ -111,31 +112,31 @@ impl<R: Rules> Locks<R> {
     }
 
     fn steps_between(&self, state: &State, client: u8, master: u8, found: &mut Vec<Step>) {
-        let (at, facts) = (
+        let (at, status) = (
             &state.masters[usize::from(master)],
-            self.facts(state, client),
+            self.status(state, client),
         );
-        let line = &at.lines[usize::from(client)];
-        match line.set {
+        let link = &at.links[usize::from(client)];
+        match link.set {
             Set::None => {}
             Set::Sent => found.push(Step::Sets(client, master)),
             Set::Granted => found.push(Step::ReceivesGrant(client, master)),
         }
-        match line.extension {
+        match link.extension {
             Extension::None => {}
             Extension::Sent => found.push(Step::ExtendsAt(client, master)),
             Extension::Extended | Extension::Missing | Extension::Foreign => {
                 found.push(Step::ReceivesExtension(client, master));
             }
         }
-        if line.recreate {
+        if link.recreate {
             found.push(Step::Recreates(client, master));
         }
-        for attempt in (0..facts.attempts).filter(|attempt| line.sent & 1 << attempt != 0) {
-            let is_present = facts.is_busy() && attempt == facts.attempt();
-            if at.key == Key::NONE && !(is_present && line.set == Set::Sent) {
+        for attempt in (0..status.attempts).filter(|attempt| link.sent & 1 << attempt != 0) {
+            let is_current = status.is_busy() && attempt == status.attempt();
+            if at.key == Key::NONE && !(is_current && link.set == Set::Sent) {
                 found.push(Step::SetsLate(client, attempt, master));
-            } else if at.key != Key::NONE && !is_present {
+            } else if at.key != Key::NONE && !is_current {
                 found.push(Step::DeletesLate(client, attempt, master));
             }
         }
@@ -156,8 +157,9 @@ impl<R: Rules> Locks<R> {
             all = all << MASTER_BITS | u128::from(master);
         }
         for client in order {
-            let place = self.machines.permuted(state.clients[client], permutation);
-            all = all << 18 | u128::from(place) << 2 | u128::from(state.quarantine_until[client]);
+            let id = self.machines.permuted(state.clients[client], permutation);
+            // Each client has 16 bits for its machine and 2 for the quarantine.
+            all = all << 18 | u128::from(id) << 2 | u128::from(state.quarantine_until[client]);
         }
         all
     }
@@ -206,7 +208,7 @@ impl<R: Rules> World for Locks<R> {
             Step::Begins(client, to) => self.feed(&mut after, client, Input::Begins(to)),
             Step::Sets(client, master) => self.set(&mut after, client, master),
             Step::ReceivesGrant(client, master) => {
-                after.state.line(client, master).set = Set::None;
+                after.state.link(client, master).set = Set::None;
                 self.feed(&mut after, client, Input::Granted(master));
             }
             Step::GivesUp(client) => self.feed(&mut after, client, Input::GivesUp),
@@ -217,8 +219,8 @@ impl<R: Rules> World for Locks<R> {
             }
             Step::ExtendsAt(client, master) => self.extend(&mut after, client, master),
             Step::ReceivesExtension(client, master) => {
-                let line = after.state.line(client, master);
-                if let Some(answer) = std::mem::take(&mut line.extension).answer(master) {
+                let link = after.state.link(client, master);
+                if let Some(answer) = std::mem::take(&mut link.extension).answer(master) {
                     self.feed(&mut after, client, answer);
                 }
             }
@@ -273,12 +275,12 @@ mod tests {
     use std::collections::BTreeSet;
 
     /// The model without symmetry reduction.
-    struct Named {
+    struct Unreduced {
         world: Locks<All>,
-        without_names: BTreeSet<u128>,
+        reduced_keys: BTreeSet<u128>,
     }
 
-    impl World for Named {
+    impl World for Unreduced {
         type State = State;
         type Key = u128;
         type Step = Step;
@@ -297,7 +299,7 @@ mod tests {
         }
 
         fn key(&mut self, state: &State) -> u128 {
-            self.without_names.insert(self.world.key(state));
+            self.reduced_keys.insert(self.world.key(state));
             let masters = state.masters.map(|master| master.packed([0, 1]));
             self.world.joined(state, masters, [0, 1], 0)
         }
@@ -328,17 +330,17 @@ mod tests {
             keys_outlive_validity: true,
         };
         let found = search(&mut Locks::<All>::new(bounds), &[], &mut |_| {});
-        let mut named = Named {
+        let mut unreduced = Unreduced {
             world: Locks::new(bounds),
-            without_names: BTreeSet::new(),
+            reduced_keys: BTreeSet::new(),
         };
-        let with_names = search(&mut named, &[], &mut |_| {});
-        assert_eq!(named.without_names.len() as u64, found.states);
+        let found_unreduced = search(&mut unreduced, &[], &mut |_| {});
+        assert_eq!(unreduced.reduced_keys.len() as u64, found.states);
         assert!(
-            with_names.states > 8 * found.states,
+            found_unreduced.states > 8 * found.states,
             "{}",
-            with_names.states
+            found_unreduced.states
         );
-        assert_eq!(with_names.depth, found.depth);
+        assert_eq!(found_unreduced.depth, found.depth);
     }
 }

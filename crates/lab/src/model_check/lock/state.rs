@@ -1,4 +1,7 @@
 //! The state of the lock model: stored keys, in-flight messages and client states.
+//!
+//! Time is abstract. An attempt has up to two *validities*, the intervals in which its client may
+//! rely on the lock: number 1 from the acquisition, and number 2 from its extension.
 
 use super::super::machines::StateId;
 use super::super::symmetry::MASTERS;
@@ -8,7 +11,8 @@ use super::super::symmetry::MASTERS;
 pub(crate) struct State {
     pub(super) masters: [Master; MASTERS],
     pub(super) clients: [StateId; 2],
-    /// Per client, which validity must end before a restarted master may vote.
+    /// Per client, the number of the validity that must end before a restarted master may vote;
+    /// zero for none.
     pub(super) quarantine_until: [u8; 2],
     pub(super) left: Budget,
 }
@@ -18,6 +22,7 @@ pub(crate) struct State {
 pub(super) struct Budget {
     pub(super) extensions: u8,
     pub(super) restarts: u8,
+    /// Late or duplicate SETs and deletes.
     pub(super) late: u8,
 }
 
@@ -27,7 +32,8 @@ pub(crate) struct Master {
     pub(super) key: Key,
     /// Quarantined after a restart.
     pub(super) is_quarantined: bool,
-    pub(super) lines: [InFlight; 2],
+    /// The messages between this master and each client.
+    pub(super) links: [InFlight; 2],
 }
 
 /// The key of the lock on one master.
@@ -98,15 +104,15 @@ impl State {
         &mut self.masters[usize::from(master)]
     }
 
-    pub(super) fn line(&mut self, client: u8, master: u8) -> &mut InFlight {
-        &mut self.masters[usize::from(master)].lines[usize::from(client)]
+    pub(super) fn link(&mut self, client: u8, master: u8) -> &mut InFlight {
+        &mut self.masters[usize::from(master)].links[usize::from(client)]
     }
 }
 
 /// A permutation of the clients.
 pub(super) type Order = [usize; 2];
 
-/// The width of a packed master.
+/// The width of a packed master: 6 bits for its key and quarantine, and 8 for each client.
 pub(super) const MASTER_BITS: u32 = 22;
 
 impl Master {
@@ -119,9 +125,9 @@ impl Master {
         };
         let own = holder << 3 | self.key.protected_until << 1 | u8::from(self.is_quarantined);
         order.into_iter().fold(own.into(), |all, client| {
-            let line = &self.lines[client];
-            let set = (line.set as u32) << 6 | u32::from(line.recreate) << 5;
-            all << 8 | set | (line.extension as u32) << 2 | u32::from(line.sent)
+            let link = &self.links[client];
+            let set = (link.set as u32) << 6 | u32::from(link.recreate) << 5;
+            all << 8 | set | (link.extension as u32) << 2 | u32::from(link.sent)
         })
     }
 }

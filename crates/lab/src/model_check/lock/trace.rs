@@ -12,7 +12,7 @@ impl<R: Rules> Locks<R> {
     pub(super) fn describe_step(&mut self, state: &State, step: Step) -> String {
         let after = self.after(state, step).state;
         let key = |at: u8| state.masters[usize::from(at)].key;
-        let own = |client: u8| token(client, self.facts(state, client).attempt());
+        let own = |client: u8| token(client, self.status(state, client).attempt());
         let status_change = |client: u8| self.status_change(state, &after, client);
         match step {
             Step::Begins(client, to) => self.beginning(&after, client, to),
@@ -75,24 +75,24 @@ impl<R: Rules> Locks<R> {
     }
 
     fn beginning(&self, after: &State, client: u8, to: Set) -> String {
-        let attempt = token(client, self.facts(after, client).attempt());
-        let to = MASTER_IDS.into_iter().filter(|place| has(to, *place));
+        let attempt = token(client, self.status(after, client).attempt());
+        let to = MASTER_IDS.into_iter().filter(|index| has(to, *index));
         let to = to.map(master).collect::<Vec<_>>().join(", ");
         format!("{} begins attempt {attempt}: SET to {to}", name(client))
     }
 
     /// Describes a grant or denial. A reply that decides nothing is delivered in the same step.
     fn voting(&self, before: &State, after: &State, client: u8, at: u8) -> String {
-        let attempt = token(client, self.facts(before, client).attempt());
+        let attempt = token(client, self.status(before, client).attempt());
         let key = before.masters[usize::from(at)].key;
-        let place = usize::from(client);
+        let index = usize::from(client);
         if key != Key::NONE {
-            let (denial, status_change) = (master(at), self.status_change(before, after, client));
+            let (server, status_change) = (master(at), self.status_change(before, after, client));
             format!(
-                "{denial} denies {attempt}: it has the key of {}{status_change}",
+                "{server} denies {attempt}: it has the key of {}{status_change}",
                 holder(key)
             )
-        } else if before.clients[place] != after.clients[place] {
+        } else if before.clients[index] != after.clients[index] {
             format!("{} grants {attempt} (reply delivered)", master(at))
         } else {
             format!("{} grants {attempt}", master(at))
@@ -100,9 +100,9 @@ impl<R: Rules> Locks<R> {
     }
 
     fn ending(&self, state: &State, client: u8) -> String {
-        let facts = self.facts(state, client);
-        let which = if facts.ended == 0 { "" } else { "extended " };
-        let attempt = token(client, facts.attempt());
+        let status = self.status(state, client);
+        let which = if status.ended == 0 { "" } else { "extended " };
+        let attempt = token(client, status.attempt());
         format!(
             "the {which}validity of {attempt} ends, unnoticed by {}",
             name(client)
@@ -111,7 +111,7 @@ impl<R: Rules> Locks<R> {
 
     /// A suffix that states how the step changed the client.
     fn status_change(&self, before: &State, after: &State, client: u8) -> String {
-        let [was, is] = [before, after].map(|state| self.facts(state, client));
+        let [was, is] = [before, after].map(|state| self.status(state, client));
         let change = match (was.stage, is.stage) {
             (StageName::Trying, StageName::Holding) => ": it holds the lock",
             (StageName::Trying, StageName::Idle) if was.ended > 0 => ": too late",
@@ -120,7 +120,7 @@ impl<R: Rules> Locks<R> {
             _ if is.believes && !was.believes => ": it considers the lock held again",
             _ => "",
         };
-        if is.believes && self.facts(after, 1 - client).believes {
+        if is.believes && self.status(after, 1 - client).believes {
             format!("{change}, and so does {}", name(1 - client))
         } else {
             change.to_owned()

@@ -1,4 +1,7 @@
-//! One name's counter and floor on one master.
+//! One resource's fencing counter and floor on one master.
+//!
+//! In bounded storage a counter expires. Its *floor* is a permanent key, shared by several
+//! resources, that remembers their highest token.
 
 use super::Flaw;
 
@@ -10,6 +13,7 @@ pub(super) struct Counter {
 }
 
 impl Counter {
+    /// A fenced SET: returns the next token.
     pub(super) fn grant(&mut self, flaw: Flaw) -> u8 {
         let last = match flaw {
             Flaw::GrantIgnoresCounter => self.floor.or(self.value),
@@ -24,7 +28,7 @@ impl Counter {
         token
     }
 
-    /// The second round; `false` if it is refused.
+    /// The second round, which raises the counter to `token`; `false` if it is already that high.
     pub(super) fn raise(&mut self, token: u8, flaw: Flaw) -> bool {
         let floor = self.floor;
         let is_below = self.value.or(floor.filter(|_| flaw != Flaw::ExpiredIsZero)) < Some(token);
@@ -37,6 +41,7 @@ impl Counter {
         is_below
     }
 
+    /// A background raise. It never lowers the counter or the floor.
     pub(super) fn spread(&mut self, token: u8) {
         if self.value.is_some() || self.floor.is_none() {
             self.value = self.value.max(Some(token));
@@ -44,6 +49,7 @@ impl Counter {
         self.floor = self.floor.map(|floor| floor.max(token));
     }
 
+    /// The migration to bounded storage: copies the counter into the floor, and lets it expire.
     pub(super) fn bound(&mut self, flaw: Flaw) {
         let kept = self.value.filter(|_| flaw != Flaw::MigrationSkipsFloor);
         self.floor = self.floor.max(kept).or(Some(0));

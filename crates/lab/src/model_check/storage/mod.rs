@@ -4,6 +4,10 @@
 //! neighbour's grant, and the steps of migration and repair interleave freely. Tokens must differ,
 //! and exceed those issued before the attempt began. The lock key is left out, which only adds
 //! behaviours; the quarantine is assumed, so no attempt spans a data loss.
+//!
+//! In bounded storage (`docs/fencing.md`) a counter expires, and a permanent *floor* remembers the
+//! highest token of several resources. A *neighbour* is another resource with the same floor. A
+//! *repair* copies counters and floors to a master that lost its data.
 #![expect(clippy::print_stdout, reason = "state counts, for `--nocapture`")]
 
 mod counter;
@@ -20,11 +24,14 @@ enum Flaw {
     None,
     GrantIgnoresCounter,
     RaiseSkipsFloor,
+    /// A raise treats an expired counter as zero, instead of reading the floor.
     ExpiredIsZero,
     MigrationSkipsFloor,
+    /// A repair copies the floors before the counters.
     FloorsFirst,
     TooFewSources,
     UnrepairedSource,
+    /// A repair resumes where it was after another data loss.
     ProgressSurvivesLoss,
 }
 
@@ -32,9 +39,10 @@ enum Flaw {
 struct Model {
     flaw: Flaw,
     migrates: bool,
-    /// Whether the first attempt is by a released client, which ignores floors.
-    released: bool,
+    /// Whether the first attempt is by a client of the first release, which ignores floors.
+    has_old_client: bool,
     losses: u8,
+    /// The number of grants for neighbours; `losses` is that of data losses.
     neighbours: u8,
 }
 
@@ -74,6 +82,7 @@ enum Action {
     Neighbour,
     Expire,
     CreateFloor,
+    /// Migrates the counter to bounded storage.
     Bound,
     LoseData,
     Repair,
@@ -83,14 +92,15 @@ enum Action {
 const ISSUED: u8 = 2;
 
 impl Model {
-    /// Returns `None` if the attempt sends this master nothing now.
+    /// Executes the next request of attempt `index` on master `to`. Returns whether that violates a
+    /// property, or `None` if the attempt sends this master nothing now.
     fn request(&self, state: &mut State, index: usize, to: u8) -> Option<bool> {
         let issued = match state.attempts[1 - index] {
             Attempt::Issued(token) => token,
             _ => ISSUED,
         };
         let counter = &mut state.counters[usize::from(to)];
-        let hidden = counter.floor.take_if(|_| self.released && index == 0);
+        let hidden = counter.floor.take_if(|_| self.has_old_client && index == 0);
         let mut violated = false;
         let mut issue = |token, after| {
             violated = token <= after || token == issued;
@@ -249,7 +259,7 @@ impl World for Model {
 const MIGRATION: Model = Model {
     flaw: Flaw::None,
     migrates: true,
-    released: false,
+    has_old_client: false,
     losses: 0,
     neighbours: 1,
 };
@@ -282,7 +292,7 @@ fn tokens_grow_at_every_point_of_the_migration() {
 fn tokens_grow_across_repairs_beside_a_released_client() {
     let model = Model {
         migrates: false,
-        released: true,
+        has_old_client: true,
         losses: 3,
         ..MIGRATION
     };
@@ -312,7 +322,7 @@ fn a_repair_can_overlap_the_migration() {
 fn a_released_client_is_unsafe_after_the_migration() {
     assert!(
         Model {
-            released: true,
+            has_old_client: true,
             ..MIGRATION
         }
         .counterexample()

@@ -4,7 +4,8 @@ use super::{Counter, Flaw};
 
 type Operation = fn(&mut Counter) -> Option<i64>;
 
-/// Each script with its arguments and its model.
+/// Each script's name, its arguments to EVAL and its model. The lock key `free` is absent, and
+/// `held` contains `token`.
 const OPERATIONS: [(&str, &str, Operation); 4] = [
     (
         "acquire_floored",
@@ -29,6 +30,7 @@ const OPERATIONS: [(&str, &str, Operation); 4] = [
 fn the_scripts_match_the_model() {
     use quorumlock_masters::{Flavour, Server};
     let values = [None, Some(1), Some(2), Some(3)];
+    // Every combination of counter, floor and expiry.
     let states = (0..32).map(|n| Counter {
         value: values[n % 4],
         floor: values[n / 4 % 4],
