@@ -26,7 +26,7 @@ pub struct Exchange {
     pub until: Option<Time>,
     /// The master's process ended before the request arrived.
     is_lost: bool,
-    /// Its reads concern permits or a period, rather than the fencing counter.
+    /// A `Count` request queries permits or a period in this run, rather than the fencing counter.
     reads_state: bool,
 }
 
@@ -35,7 +35,7 @@ pub struct Exchange {
 pub(super) struct Exchanges {
     pub(super) all: Vec<Exchange>,
     /// The exchange index of each event.
-    pub(super) of: Vec<Option<usize>>,
+    pub(super) by_event: Vec<Option<usize>>,
     /// Each master's key and expiry after the events so far.
     keys: Vec<Option<(TokenId, Time)>>,
     /// The (client, master) pairs that currently have stranded requests.
@@ -52,18 +52,19 @@ impl Exchanges {
         };
         for event in &history.events {
             let exchange = paired.take(plan, event.at, event.what);
-            paired.of.push(exchange);
+            paired.by_event.push(exchange);
         }
         paired
     }
 
+    /// Applies one event, and returns the index of the exchange that it belongs to.
     fn take(&mut self, plan: &Plan, at: Time, what: EventKind) -> Option<usize> {
         match what {
             EventKind::Sent(message) => Some(self.begin(message, Some(at))),
             EventKind::Done(message, effect) => {
                 let open = |exchange: &Exchange| exchange.done.is_none() && !exchange.is_lost;
-                let way = (message.token.client, message.master);
-                let index = match self.stranded.contains(&way) {
+                let link = (message.token.client, message.master);
+                let index = match self.stranded.contains(&link) {
                     true => self.find_newest(message, open),
                     false => self.find(message, open),
                 };
@@ -90,7 +91,7 @@ impl Exchanges {
                     *key = holder.map(|holder| (holder, until));
                 }
                 // A key change directly follows the request that caused it.
-                let cause = self.of.last().copied().flatten()?;
+                let cause = self.by_event.last().copied().flatten()?;
                 let exchange = &mut self.all[cause];
                 let is_cause = exchange.message.master == master
                     && exchange.heard.is_none()
@@ -113,7 +114,7 @@ impl Exchanges {
             }
             EventKind::Mended(fault) => {
                 if let Some(FaultKind::Strand(client, master, _)) = kind_of(plan, fault) {
-                    self.stranded.retain(|way| *way != (client, master));
+                    self.stranded.retain(|link| *link != (client, master));
                 }
                 None
             }

@@ -1,7 +1,7 @@
 //! Groups related events, such as an attempt and its votes or a release and its deletes.
 //!
-//! Every event belongs to exactly one bundle. A request that arrives long after its bundle ended
-//! starts a new one, so that the trace stays chronological.
+//! Every event belongs to exactly one such group, a *bundle*. A request that arrives long after its
+//! bundle ended starts a new one, so that the trace stays chronological.
 
 use super::exchange::Exchanges;
 use crate::history::{Event, EventKind, History, Message, RequestKind, TokenId};
@@ -34,7 +34,7 @@ pub(super) enum Topic {
     Charge(TokenId),
     /// A check of which masters may vote.
     Admission(u8),
-    /// Lost fencing counters are restored.
+    /// Lost fencing counters are restored, or the masters are asked about permits or a period.
     Restoring(u8),
     /// A fault, or several simultaneous faults of the same kind.
     Fault,
@@ -102,7 +102,7 @@ pub(super) fn bundle(plan: &Plan, history: &History, exchanges: &Exchanges) -> V
         plan,
     };
     for (index, event) in history.events.iter().enumerate() {
-        let bundle = match exchanges.of[index] {
+        let bundle = match exchanges.by_event[index] {
             Some(exchange) => bundler.place_message(exchange, event),
             None => bundler.place_event(event),
         };
@@ -139,6 +139,7 @@ impl Bundler<'_> {
             .unwrap_or_else(|| self.open(topic, at))
     }
 
+    /// Assigns a request, its execution or its reply to a bundle, and returns the index of that.
     fn place_message(&mut self, exchange: usize, event: &Event) -> usize {
         let message = self.exchanges.all[exchange].message;
         let assigned = match (self.assigned[exchange], event.what) {
@@ -167,6 +168,7 @@ impl Bundler<'_> {
         match message.kind {
             RequestKind::Admit => self.recent(Topic::Admission(token.client), at),
             RequestKind::Count => self.recent(Topic::Restoring(token.client), at),
+            // Attempt zero marks a request that belongs to no attempt.
             RequestKind::Spread if token.attempt == 0 => {
                 self.recent(Topic::Restoring(token.client), at)
             }

@@ -18,7 +18,7 @@ pub(super) struct Reported {
 /// Why a bundle can be collapsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Repeat {
-    /// The same client has the lock as before.
+    /// An attempt was refused because of this holder, like the client's previous one.
     Refused(u8),
     /// An attempt failed in the same way as an earlier one.
     Failed,
@@ -47,6 +47,7 @@ impl Reported {
         }
     }
 
+    /// How `bundle` repeats what the trace has reported, if it does.
     fn again(&self, narrator: &Narrator<'_>, bundle: &Bundle) -> Option<Repeat> {
         match bundle.topic {
             Topic::Attempt(token) => {

@@ -14,6 +14,7 @@ enum Vote {
     Granted,
     /// Granted, but the reply did not arrive in time.
     GrantedLate,
+    /// Denied, with the key's owner if known.
     Denied(Option<u8>),
     Full,
     Silent,
@@ -25,6 +26,7 @@ enum Deletion {
     Deleted,
     DeletedAnothers(u8),
     Missing,
+    /// The key stays, because it has another owner.
     Kept(Option<u8>),
     Silent,
 }

@@ -123,12 +123,12 @@ pub fn span(span: Duration) -> String {
         _ => (1_000_000, "s"),
     };
     let hundredths = micros * 100 / unit;
-    let indices = format!("{:02}", hundredths % 100);
-    let (whole, indices) = (grouped(hundredths / 100), indices.trim_end_matches('0'));
-    match (indices, hundredths) {
+    let decimals = format!("{:02}", hundredths % 100);
+    let (whole, decimals) = (grouped(hundredths / 100), decimals.trim_end_matches('0'));
+    match (decimals, hundredths) {
         // Omit the decimals from 100 upwards.
         ("", _) | (_, 10_000..) => format!("{whole} {name}"),
-        _ => format!("{whole}.{indices} {name}"),
+        _ => format!("{whole}.{decimals} {name}"),
     }
 }
 

@@ -28,10 +28,13 @@ pub fn setting(plan: &Plan) -> String {
     };
     push_if(true, format!("one-way latency {delay} ms"));
     let barrier = setting.resource;
-    let (fences, remembers) = (barrier.fence, barrier.idempotency_key);
+    let (fences, deduplicates) = (barrier.fence, barrier.idempotency_key);
     push_if(fences, "the account checks fencing tokens".to_owned());
     push_if(barrier.token, "the account checks owner tokens".to_owned());
-    push_if(remembers, "the account checks idempotency keys".to_owned());
+    push_if(
+        deduplicates,
+        "the account checks idempotency keys".to_owned(),
+    );
     let ends = setting.ends;
     let latest = span(ends.since(Time::ZERO));
     push_if(ends != default.ends, format!("time limit {latest}"));
@@ -53,12 +56,12 @@ fn masters(plan: &Plan) -> Vec<String> {
     if let Some(extension) = setting.extension {
         push_if(true, format!("extension TTL {}", span(extension)));
     }
-    let kept = match setting.persistence {
+    let persistence = match setting.persistence {
         Persistence::None => "no persistence",
         Persistence::EverySecond => "appendfsync everysec",
         Persistence::Always => "appendfsync always",
     };
-    push_if(true, kept.to_owned());
+    push_if(true, persistence.to_owned());
     let restarts = match setting.restarts {
         RestartPolicy::Usual => "",
         RestartPolicy::Strict => "strict restart policy",
@@ -68,11 +71,11 @@ fn masters(plan: &Plan) -> Vec<String> {
     push_if(!restarts.is_empty(), restarts.to_owned());
     push_if(setting.is_new, "new deployment".to_owned());
     let age = setting.age;
-    let run = match age.is_zero() {
+    let uptime = match age.is_zero() {
         true => "masters have just started".to_owned(),
         false => format!("master uptime {}", span(age)),
     };
-    push_if(age != default.age, run);
+    push_if(age != default.age, uptime);
     let clocks = &setting.clocks_ppm[..setting.masters];
     let rates = match clocks.windows(2).all(|two| two[0] == two[1]) {
         true => clocks.first().map_or_else(String::new, |ppm| rate(*ppm)),
@@ -81,13 +84,13 @@ fn masters(plan: &Plan) -> Vec<String> {
             format!("{} % fast", each.join("/"))
         }
     };
-    let is_off = clocks.iter().any(|ppm| *ppm != 0);
-    push_if(is_off, format!("masters' clocks {rates}"));
+    let drifts = clocks.iter().any(|ppm| *ppm != 0);
+    push_if(drifts, format!("masters' clocks {rates}"));
     let ahead = &setting.clocks_ahead[..setting.masters];
     let hours: Vec<String> = ahead.iter().map(ToString::to_string).collect();
-    let is_apart = ahead.iter().any(|hours| *hours != 0);
+    let has_offsets = ahead.iter().any(|hours| *hours != 0);
     push_if(
-        is_apart,
+        has_offsets,
         format!("masters' clocks {} h ahead", hours.join("/")),
     );
     for (index, by) in (1..).zip(&setting.slow_by[..setting.masters]) {
@@ -95,9 +98,9 @@ fn masters(plan: &Plan) -> Vec<String> {
         push_if(!by.is_zero(), late);
     }
     let counters = &setting.counters[..setting.masters];
-    let stand: Vec<String> = counters.iter().map(ToString::to_string).collect();
+    let values: Vec<String> = counters.iter().map(ToString::to_string).collect();
     let is_used = counters.iter().any(|counter| *counter != 0);
-    push_if(is_used, format!("fencing counters at {}", stand.join("/")));
+    push_if(is_used, format!("fencing counters at {}", values.join("/")));
     parts
 }
 
@@ -190,7 +193,7 @@ fn trigger(when: Trigger) -> String {
     };
     match when {
         Trigger::At(time) => format!("at {}", super::moment(time)),
-        Trigger::Chance(often) => format!("at the start, in {often} of 1000 runs"),
+        Trigger::Chance(per_mille) => format!("at the start, in {per_mille} of 1000 runs"),
         Trigger::Holds(of, span) => after(span, format!("{} acquires the lock", client(of))),
         Trigger::Tries(of, span) => after(span, format!("{} starts its first attempt", client(of))),
         Trigger::Checks(of) => format!("when {} has checked its lock", client(of)),
@@ -241,8 +244,8 @@ pub(super) fn describe_quorum(plan: &Plan) -> Option<String> {
         return Some(match plan.setting.masters {
             1 => format!("One master grants it {lasts}"),
             all => {
-                let (all, most) = (capital_number(all), votes(all));
-                format!("{all} masters grant it {lasts}; the quorum is {most}")
+                let (all, quorum) = (capital_number(all), votes(all));
+                format!("{all} masters grant it {lasts}; the quorum is {quorum}")
             }
         });
     }

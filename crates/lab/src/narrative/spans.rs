@@ -113,7 +113,7 @@ fn end(hold_intervals: &mut [HoldInterval], at: Time, whose: impl Fn(TokenId) ->
 
 pub(super) fn keys(plan: &Plan, history: &History) -> Vec<KeyInterval> {
     let mut open: Vec<Option<KeyInterval>> = vec![None; plan.setting.masters];
-    let mut kept = Vec::new();
+    let mut intervals = Vec::new();
     for event in &history.events {
         let EventKind::Key {
             master,
@@ -123,17 +123,17 @@ pub(super) fn keys(plan: &Plan, history: &History) -> Vec<KeyInterval> {
         else {
             continue;
         };
-        let Some(index) = open.get_mut(usize::from(master)) else {
+        let Some(current) = open.get_mut(usize::from(master)) else {
             continue;
         };
-        match (index.as_mut(), holder) {
+        match (current.as_mut(), holder) {
             (Some(key), Some(holder)) if key.holder == holder && event.at <= key.until => {
                 key.until = until;
                 continue;
             }
-            _ => kept.extend(index.take().map(|key| close(key, event.at))),
+            _ => intervals.extend(current.take().map(|key| close(key, event.at))),
         }
-        *index = holder.map(|holder| KeyInterval {
+        *current = holder.map(|holder| KeyInterval {
             master,
             holder,
             from: event.at,
@@ -142,9 +142,9 @@ pub(super) fn keys(plan: &Plan, history: &History) -> Vec<KeyInterval> {
         });
     }
     let left = open.into_iter().flatten();
-    kept.extend(left.map(|key| close(key, history.ended)));
-    kept.sort_by_key(|key| (key.from, key.master));
-    kept
+    intervals.extend(left.map(|key| close(key, history.ended)));
+    intervals.sort_by_key(|key| (key.from, key.master));
+    intervals
 }
 
 fn close(key: KeyInterval, at: Time) -> KeyInterval {
@@ -164,7 +164,7 @@ pub(super) fn fault_intervals(plan: &Plan, history: &History) -> Vec<FaultInterv
                     .faults
                     .get(usize::from(fault))
                     .map(|fault| fault.strike);
-                let at_once = matches!(
+                let is_instant = matches!(
                     kind,
                     Some(FaultKind::Failover(..) | FaultKind::SetClock(..) | FaultKind::Break(..))
                         | None
@@ -172,7 +172,7 @@ pub(super) fn fault_intervals(plan: &Plan, history: &History) -> Vec<FaultInterv
                 fault_intervals.push(FaultInterval {
                     fault,
                     from: event.at,
-                    until: if at_once { event.at } else { history.ended },
+                    until: if is_instant { event.at } else { history.ended },
                 });
             }
             EventKind::Mended(fault) => {

@@ -1,4 +1,4 @@
-//! Orders bundles into the steps of a trace and collapses repetition.
+//! Orders bundles of related events into the steps of a trace and collapses repetition.
 
 use super::exchange::Exchanges;
 use super::grouping::{Bundle, Topic, bundle, late_threshold};
@@ -25,7 +25,7 @@ pub struct Step {
     pub aside: bool,
     /// The claims that this step violates.
     pub breaks: Vec<Claim>,
-    /// The claims that are violated by a conflict with this step.
+    /// The claims that a later step violates by conflicting with this one.
     pub collides: Vec<Claim>,
     /// Indices into the history's events.
     pub events: Vec<usize>,
@@ -64,10 +64,10 @@ pub(super) fn steps(
             .flat_map(|bundle| &bundle.events)
             .copied()
             .collect();
-        let claims = |index: &dyn Fn(usize, Option<usize>) -> bool| {
+        let claims = |selects: &dyn Fn(usize, Option<usize>) -> bool| {
             let here = broken
                 .iter()
-                .filter(|(_, broken)| index(broken.at, broken.with));
+                .filter(|(_, broken)| selects(broken.at, broken.with));
             here.map(|(claim, _)| *claim).collect()
         };
         steps.push(Step {
@@ -142,8 +142,9 @@ fn groups<'b>(
     let mut reported = Reported::default();
     while let Some(first) = rest.first() {
         let is_marked = |bundle: &Bundle| bundle.events.iter().any(|event| marked.contains(event));
-        let free = &rest[..rest.iter().position(is_marked).unwrap_or(rest.len())];
-        let (count, sentence, aside) = match reported.repeated(narrator, free) {
+        // A step that takes part in a violation is never collapsed.
+        let unmarked = &rest[..rest.iter().position(is_marked).unwrap_or(rest.len())];
+        let (count, sentence, aside) = match reported.repeated(narrator, unmarked) {
             Some((count, sentence)) => (count, Sentence::read(&sentence), true),
             None => (1, narrator.sentence(first), is_aside(first.topic)),
         };

@@ -105,8 +105,8 @@ impl Narrator<'_> {
     /// The participants and injected faults.
     fn run(&self) -> Vec<Sentence> {
         let clients = self.plan.clients.len();
-        let kept = describe_quorum(self.plan);
-        let who = match (clients, &kept) {
+        let quorum = describe_quorum(self.plan);
+        let who = match (clients, &quorum) {
             (_, None) => format!("{} clients work without a lock", capital_number(clients)),
             (_, _) if self.model.permits.is_some() => {
                 format!(
@@ -136,7 +136,7 @@ impl Narrator<'_> {
                 format!("{count} faults were injected{text}")
             }
         };
-        let text = [Some(who), kept, Some(faults)];
+        let text = [Some(who), quorum, Some(faults)];
         text.iter()
             .flatten()
             .map(|text| Sentence::read(text))
@@ -199,7 +199,7 @@ impl Narrator<'_> {
                 }
                 _ => format!("{at} modifies a key that it does not own"),
             },
-            (Claim::NothingLeft, _) => self.left(event.at, event.what),
+            (Claim::NothingLeft, _) => self.orphaned_key(event.at, event.what),
             (Claim::Kept, _) => format!("{at} loses the lock, although it was being extended"),
             (Claim::AtOnce, _) => {
                 "No client acquires the lock for half a TTL, although all masters are up".to_owned()
@@ -217,11 +217,11 @@ impl Narrator<'_> {
             let until = moment(self.history.events[index].at);
             return format!("No client makes progress until {until}, although no fault is active");
         }
-        let (end, late) = (moment(self.history.ended), list(unfinished));
-        format!("Progress is overdue when the run ends at {end}, with work left for {late}")
+        let (end, unfinished) = (moment(self.history.ended), list(unfinished));
+        format!("Progress is overdue when the run ends at {end}, with work left for {unfinished}")
     }
 
-    fn left(&self, at: Time, what: EventKind) -> String {
+    fn orphaned_key(&self, at: Time, what: EventKind) -> String {
         let key = self.keys.iter().find(|key| match what {
             EventKind::Key { master, .. } => key.master == master && key.from == at,
             _ => false,

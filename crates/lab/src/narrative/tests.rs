@@ -120,8 +120,8 @@ fn who_has_connected_again_is_not_told_to_be_cut_off() {
         !lines.iter().any(|line| line.contains("can reach")),
         "{narrative}"
     );
-    let trace = "The old connection between a and M1 delivers any delayed requests";
-    assert!(lines.iter().any(|line| line == trace), "{narrative}");
+    let expected = "The old connection between a and M1 delivers any delayed requests";
+    assert!(lines.iter().any(|line| line == expected), "{narrative}");
 }
 
 #[test]
@@ -143,8 +143,8 @@ fn what_strikes_all_masters_is_told_of_many() {
         "All five masters crash and are down for 5 ms",
         "All five masters are back",
     ] {
-        let trace = lines(&narrative).iter().any(|line| line.starts_with(begin));
-        assert!(trace, "{begin}\n{narrative}");
+        let is_found = lines(&narrative).iter().any(|line| line.starts_with(begin));
+        assert!(is_found, "{begin}\n{narrative}");
     }
 }
 

@@ -70,14 +70,17 @@ struct Charts<'a> {
 /// A laid-out chart. Coordinates are percentages from the top left.
 struct Drawn<'a> {
     of: &'a Chart<'a>,
+    /// The x axis's tick positions and labels; `up` has those of the y axis.
     across: Vec<(f64, String)>,
     up: Vec<(f64, String)>,
     lines: Vec<DrawnLine<'a>>,
+    /// The table: an x value, and each line's y value.
     rows: Vec<(String, Vec<String>)>,
 }
 
 struct DrawnLine<'a> {
     name: &'a str,
+    /// The coordinates and tooltip of each point.
     points: Vec<(f64, f64, String)>,
 }
 
@@ -93,16 +96,16 @@ pub fn charts(title: &str, intro: &str, charts: &[Chart<'_>]) -> String {
 
 fn draw<'a>(chart: &'a Chart<'a>) -> Drawn<'a> {
     let points = || chart.lines.iter().flat_map(|line| &line.points);
-    let mut varied: Vec<f64> = points().map(|(across, _)| *across).collect();
-    varied.sort_by(f64::total_cmp);
-    varied.dedup();
+    let mut x_values: Vec<f64> = points().map(|(across, _)| *across).collect();
+    x_values.sort_by(f64::total_cmp);
+    x_values.dedup();
     let highest = points().map(|(_, up)| *up).fold(0.0, f64::max);
-    let measured = round_numbers(highest);
-    let (left, right) = (varied.first().copied(), varied.last().copied());
+    let y_ticks = round_numbers(highest);
+    let (left, right) = (x_values.first().copied(), x_values.last().copied());
     let across = |value| place(chart.across.spacing, value, left, right);
-    let top = measured.last().copied();
+    let top = y_ticks.last().copied();
     let up = |value| 100.0 - place(Spacing::Even, value, Some(0.0), top);
-    let written = |(x, y)| {
+    let tooltip = |(x, y)| {
         let (x, y) = (chart.across.numbers.write(x), chart.up.numbers.write(y));
         format!("{}: {x}; {}: {y}", chart.across.name, chart.up.name)
     };
@@ -111,7 +114,7 @@ fn draw<'a>(chart: &'a Chart<'a>) -> Drawn<'a> {
         points: line
             .points
             .iter()
-            .map(|(x, y)| (across(*x), up(*y), written((*x, *y))))
+            .map(|(x, y)| (across(*x), up(*y), tooltip((*x, *y))))
             .collect(),
     };
     let row = |x: &f64| {
@@ -129,14 +132,14 @@ fn draw<'a>(chart: &'a Chart<'a>) -> Drawn<'a> {
                 let inside = round.filter(|value| (left..=right).contains(&Some(*value)));
                 named(inside, across, chart.across.numbers)
             }
-            Spacing::Doubling => named(varied.iter().copied(), across, chart.across.numbers),
+            Spacing::Doubling => named(x_values.iter().copied(), across, chart.across.numbers),
         },
-        up: measured
+        up: y_ticks
             .iter()
             .map(|value| (up(*value), chart.up.numbers.write(*value)))
             .collect(),
         lines: chart.lines.iter().map(line).collect(),
-        rows: varied.iter().map(row).collect(),
+        rows: x_values.iter().map(row).collect(),
     }
 }
 

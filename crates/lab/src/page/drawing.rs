@@ -38,8 +38,8 @@ pub(super) struct Bar {
     /// The CSS class for its colour.
     pub(super) tone: String,
     pub(super) text: String,
-    /// The tooltip.
     pub(super) tooltip: String,
+    /// The index of the trace's step that it belongs to.
     pub(super) step: usize,
 }
 
@@ -138,7 +138,7 @@ impl Drawing<'_> {
                 .iter()
                 .any(|step| !step.breaks.is_empty() && step.events.contains(&event))
         };
-        for (place, event) in self.history.events.iter().enumerate() {
+        for (index, event) in self.history.events.iter().enumerate() {
             let EventKind::Charged { token, job, answer } = event.what else {
                 continue;
             };
@@ -150,7 +150,7 @@ impl Drawing<'_> {
                 Answer::Again => "is ignored: duplicate",
                 Answer::Stale => "is rejected",
             };
-            if broken(place) {
+            if broken(index) {
                 bar.kind = "pays wrong";
             } else if answer != Answer::Accepted {
                 bar.kind = "pays refused";
@@ -168,11 +168,11 @@ impl Drawing<'_> {
         let mut ends: Vec<u64> = Vec::new();
         for bar in bars {
             let half = width_of(&bar.text) / 2;
-            let place = bar.from.pixels(self.scale.width());
+            let position = bar.from.pixels(self.scale.width());
             let middle = match bar.side {
-                "before" => place.saturating_sub(half),
-                "after" => place + half,
-                _ => place,
+                "before" => position.saturating_sub(half),
+                "after" => position + half,
+                _ => position,
             };
             let free = ends.iter().position(|end| middle >= end + half);
             let row = free.unwrap_or(ends.len());
@@ -185,23 +185,23 @@ impl Drawing<'_> {
     fn client(&self, client: u8) -> Vec<Bar> {
         let who = Who::Client(client);
         let mut bars = Vec::new();
-        for (place, event) in self.history.events.iter().enumerate() {
+        for (index, event) in self.history.events.iter().enumerate() {
             let EventKind::Tries(token) = event.what else {
                 continue;
             };
-            let mut later = self.history.events[place..].iter();
-            let over = later.find_map(|event| match event.what {
+            let mut later = self.history.events[index..].iter();
+            let end = later.find_map(|event| match event.what {
                 EventKind::Refused(of, _) if of == token => Some((event.at, "tries")),
                 EventKind::Holds { token: of, .. } if of == token => Some((event.at, "wins")),
                 _ => None,
             });
-            let (over, kind) = over.unwrap_or((self.history.ended, "tries"));
+            let (end, kind) = end.unwrap_or((self.history.ended, "tries"));
             if token.client == client {
-                let mut bar = self.bar(event.at, over, kind, who);
+                let mut bar = self.bar(event.at, end, kind, who);
                 bar.tooltip = format!(
                     "{who} tries to acquire the lock from {} to {}",
                     exact(event.at),
-                    exact(over)
+                    exact(end)
                 );
                 bars.push(bar);
             }
@@ -256,7 +256,7 @@ impl Drawing<'_> {
             bar.tooltip = format!("{who} stores {holder}'s key from {from}; it {end} {until}");
             bars.push(bar);
         }
-        for (place, exchange) in self.narrative.exchanges.iter().enumerate() {
+        for (index, exchange) in self.narrative.exchanges.iter().enumerate() {
             if let (true, Some((done, effect))) = (exchange.message.master == master, exchange.done)
             {
                 let mut bar = self.bar(
@@ -266,7 +266,7 @@ impl Drawing<'_> {
                     Who::Client(exchange.message.token.client),
                 );
                 bar.tooltip = exchange.sentence().to_string();
-                bar.step = self.step_of(place).unwrap_or(bar.step);
+                bar.step = self.step_of(index).unwrap_or(bar.step);
                 bars.push(bar);
             }
         }
@@ -297,7 +297,7 @@ impl Drawing<'_> {
             bar.tooltip = format!("{who}: {}, from {from} to {until}", bar.text);
             let start = bar.from.pixels(self.scale.width());
             let (width, words) = (bar.width.pixels(self.scale.width()), width_of(&bar.text));
-            // A short bar has its label beside it.
+            // A bar below 96 pixels has its label beside it; see `@container` in `style.css`.
             let end = start + if width < 96 { width + words } else { width };
             let free = ends.iter().position(|end| start > *end);
             let row = free.unwrap_or(ends.len());
@@ -346,8 +346,8 @@ impl Drawing<'_> {
             lane.map_or(0, |lane| lane.top + middle)
         };
         let mut arrows = Vec::new();
-        for (place, exchange) in self.narrative.exchanges.iter().enumerate() {
-            let Some(step) = self.step_of(place) else {
+        for (index, exchange) in self.narrative.exchanges.iter().enumerate() {
+            let Some(step) = self.step_of(index) else {
                 continue;
             };
             let client = exchange.message.token.client;
@@ -403,12 +403,13 @@ fn height_of(kind: &str) -> u64 {
     }
 }
 
-/// Estimates a label's width in pixels.
+/// Estimates a label's width in pixels: 7 per character, plus padding.
 fn width_of(words: &str) -> u64 {
     u64::try_from(words.chars().count()).unwrap_or(0) * 7 + 20
 }
 
-/// Joins `words` with non-breaking spaces, so that they are shown whole or not at all.
+/// A name followed by `words`. Their spaces are non-breaking, so that a narrow bar shows all of
+/// them or none.
 fn whole(name: &Who, words: &str) -> String {
     format!("{name} {}", words.replace(' ', "\u{a0}"))
 }

@@ -39,6 +39,7 @@ pub struct PageOf<'a> {
     pub replay: &'a str,
 }
 
+/// The variables of the template `run.html`.
 #[derive(Template)]
 #[template(path = "run.html")]
 struct Run<'a> {
@@ -51,11 +52,13 @@ struct Run<'a> {
     as_expected: bool,
     claims: Vec<(Claim, Verdict)>,
     untested: Vec<(Claim, Verdict)>,
+    /// The time scale as JSON; see `Scale::to_json`.
     knots: String,
     /// The timeline's minimum width, in pixels.
     min_width: u64,
     height: u64,
     ticks: Vec<Mark>,
+    /// The compressed parts of the axis.
     folds: Vec<Mark>,
     marks: Vec<Mark>,
     lanes: Vec<Lane>,
@@ -105,7 +108,7 @@ pub fn page(of: &PageOf<'_>) -> String {
     };
     let lanes = drawing.lanes();
     let is_met = |(claim, verdict): &(Claim, Verdict)| of.findings.verdict(*claim) == *verdict;
-    // The headline describes the first violation.
+    // The headline describes the first violation, which must therefore be an expected one.
     let leads = |(claim, _): &(Claim, _)| of.expected.contains(&(*claim, Verdict::Broken));
     let claims = Claim::ALL.map(|claim| (claim, of.findings.verdict(claim)));
     let (untested, mut claims): (Vec<_>, Vec<_>) =
@@ -201,7 +204,7 @@ fn line<'a>(
             .map(|claim| findings.headline(*claim))
             .collect(),
         messages: messages
-            .map(|place| narrative.exchanges[*place].sentence())
+            .map(|index| narrative.exchanges[*index].sentence())
             .collect(),
     }
 }
@@ -220,6 +223,7 @@ fn ticks(narrative: &Narrative, scale: &Scale) -> Vec<Mark> {
             continue;
         }
         let at = scale.at(step.at);
+        // Half of the label's width in pixels, at 8 per character plus padding.
         let half = u64::try_from(text.len()).unwrap_or(0) * 4 + 4;
         // A printout cannot scroll, so it has space for fewer labels.
         let paper = scale.width().min(PAPER);
@@ -270,8 +274,8 @@ fn folds(scale: &Scale) -> Vec<Mark> {
 /// Marks violations and the intervals with two holders.
 fn marks(narrative: &Narrative, scale: &Scale, model: &LockModel) -> Vec<Mark> {
     let mut marks = Vec::new();
-    for (place, one) in narrative.beliefs.iter().enumerate() {
-        for other in &narrative.beliefs[place + 1..] {
+    for (index, one) in narrative.beliefs.iter().enumerate() {
+        for other in &narrative.beliefs[index + 1..] {
             let (from, until) = (one.from.max(other.from), one.until.min(other.until));
             let (client, rival) = (one.token.client, other.token.client);
             if client != rival && from < until && model.conflicts(client, [rival].into_iter()) {
@@ -293,11 +297,11 @@ fn marks(narrative: &Narrative, scale: &Scale, model: &LockModel) -> Vec<Mark> {
             (true, true) => continue,
         };
         let at = scale.at(step.at);
-        let place = at.pixels(scale.width());
-        let has_flag = kind == "breaks" && (flag_ends == 0 || place > flag_ends);
+        let position = at.pixels(scale.width());
+        let has_flag = kind == "breaks" && (flag_ends == 0 || position > flag_ends);
         if has_flag {
             // Reserve twice the label's width, because it may be drawn on either side.
-            flag_ends = place + 240;
+            flag_ends = position + 240;
         }
         marks.push(Mark {
             at,

@@ -1,6 +1,7 @@
 //! Maps time to position, compressing idle periods so that milliseconds and minutes fit together.
 //!
-//! The scale is piecewise linear. A segment's width grows with the logarithm of its duration.
+//! The scale is linear between points called *knots*. A segment's width grows with the logarithm of
+//! its duration.
 
 use crate::time::Time;
 use std::fmt;
@@ -30,12 +31,12 @@ impl Scale {
             match knots.last() {
                 None => knots.push((moment, 0)),
                 Some((last, _)) if moment - last < SAME => {}
-                Some((last, room)) => {
+                Some((last, position)) => {
                     let is_busy = busy.iter().any(|(from, until)| {
                         from.as_nanos() <= *last && moment <= until.as_nanos()
                     });
-                    let times = if is_busy { 3 } else { 1 };
-                    knots.push((moment, room + width_of(moment - last) * times));
+                    let factor = if is_busy { 3 } else { 1 };
+                    knots.push((moment, position + width_of(moment - last) * factor));
                 }
             }
         }
@@ -44,33 +45,37 @@ impl Scale {
 
     /// The minimum width in pixels.
     pub(super) fn width(&self) -> u64 {
-        self.knots.last().map_or(1, |(_, room)| *room).max(1)
+        self.knots
+            .last()
+            .map_or(1, |(_, position)| *position)
+            .max(1)
     }
 
     /// The position of `time`, clamped to the scale.
     pub(super) fn at(&self, time: Time) -> Fraction {
         let time = time.as_nanos();
         let next = self.knots.partition_point(|(moment, _)| *moment <= time);
-        let room = match (
+        let position = match (
             next.checked_sub(1).map(|last| self.knots[last]),
             self.knots.get(next),
         ) {
             (None, _) => 0,
-            (Some((_, room)), None) => room,
-            (Some((from, room)), Some((to, more))) => {
-                let part =
-                    u128::from(time - from) * u128::from(more - room) / u128::from(to - from);
-                room + u64::try_from(part).unwrap_or(0)
+            (Some((_, position)), None) => position,
+            (Some((from, position)), Some((to, next_position))) => {
+                let part = u128::from(time - from) * u128::from(next_position - position)
+                    / u128::from(to - from);
+                position + u64::try_from(part).unwrap_or(0)
             }
         };
-        Fraction(room * WHOLE / self.width())
+        Fraction(position * WHOLE / self.width())
     }
 
     /// The segments compressed to more than 5 ms per pixel.
     pub(super) fn folds(&self) -> Vec<(Time, Time)> {
         let stretches = self.knots.windows(2).map(|ends| (ends[0], ends[1]));
-        let folded =
-            stretches.filter(|((from, room), (to, more))| to - from > (more - room) * 5_000_000);
+        let folded = stretches.filter(|((from, position), (to, next_position))| {
+            to - from > (next_position - position) * 5_000_000
+        });
         let folded =
             folded.map(|((from, _), (to, _))| (Time::from_nanos(from), Time::from_nanos(to)));
         folded.collect()
