@@ -15,7 +15,7 @@ use quorumlock::quorum::{self, AllFenceRules, FenceRules, Full};
 pub struct Ablation {
     /// Its name on the command line.
     pub name: &'static str,
-    /// Its number in the guarantees.
+    /// Its ID in `docs/guarantees.md`, such as `R8`.
     pub rule: &'static str,
     /// A short description of the behaviour without it.
     pub without: &'static str,
@@ -30,11 +30,11 @@ pub struct Ablation {
 pub enum Place {
     /// Random search over all faults that the assumptions allow.
     Search,
-    /// Random search in a specialized world, and the reason that one is needed.
+    /// Random search over a special distribution of plans, and the reason that one is needed.
     Among(World, &'static str),
     /// The model check named after the ablation, and the reason that random search fails.
     Exhaustive(&'static str),
-    /// The named scenario, whose twin has the rule enabled.
+    /// The named scenario. Its [twin](crate::scenario::Scenario::twin) has the rule enabled.
     Scenario(&'static str),
 }
 
@@ -66,7 +66,8 @@ impl Ablation {
     }
 }
 
-/// Defines a rule set with the given rules disabled.
+/// Defines a rule set: either with the given constants of [`Rules`] disabled, or with other rules
+/// for fencing or admission.
 macro_rules! without {
     ($name:ident, $($constant:ident),+) => {
         pub(crate) enum $name {}
@@ -152,6 +153,7 @@ impl FenceRules for AnyLock {
     const COMPARE_LOCK: bool = false;
 }
 
+/// An entry of `ROWS` whose violation the default random search finds.
 const fn row<R: Rules>(name: &'static str, rule: &'static str, without: &'static str) -> Row {
     rare::<R>(name, rule, without, Place::Search)
 }
@@ -192,7 +194,8 @@ pub(crate) fn simulator(without: Option<&Ablation>) -> Simulator {
     row.map_or(simulate::<All>, |row| row.1)
 }
 
-/// The first 25 of [`all`] rules.
+/// The first 25 of [`all`] rules. The length is part of the public type, so later rules are only in
+/// [`all`].
 pub const ABLATIONS: [Ablation; 25] = {
     let (mut first, mut index) = ([ROWS[0].0; 25], 0);
     while index < first.len() {

@@ -140,9 +140,10 @@ pub enum RequestKind {
     Raise,
     /// Raise the fencing counter in the background.
     Spread,
-    /// Read the fencing counter.
+    /// Read the fencing counter. Queries about a semaphore's permits or a periodic job's record
+    /// have this kind too.
     Count,
-    /// Read or write the admission marker.
+    /// Read or write the admission marker, the key by which clients detect a restarted master.
     Admit,
     /// Subscribe to release notifications.
     Listen,
@@ -159,7 +160,7 @@ pub enum Effect {
     Foreign,
     /// There was no key.
     Missing,
-    /// The request modified the key of this other attempt.
+    /// The request extended or deleted the key of this other attempt.
     ToAnother(TokenId),
     /// An OOM error.
     Full,

@@ -71,7 +71,8 @@ impl Run {
     /// Describes the first violation of an invariant, if there is one.
     pub fn violation(&self) -> Option<&'static str> {
         let findings = &self.0.findings;
-        // Random holders pause before unfenced writes, so only a period keeps a job from repeating.
+        // A random holder can pause before an unfenced write and so repeat a job. `Once` is
+        // therefore required only of periodic jobs.
         let once = findings.model.period.map(|_| Claim::Once);
         let claims = [Claim::OneHolder, Claim::Progress].into_iter().chain(once);
         let first = claims

@@ -40,8 +40,8 @@ impl SeededRng {
     /// A duration from `least` to `most` inclusive, in steps of a microsecond.
     pub fn span(&mut self, least: Duration, most: Duration) -> Duration {
         let micros = |span: Duration| u64::try_from(span.as_micros()).unwrap_or(u64::MAX);
-        let room = micros(most).saturating_sub(micros(least));
-        least + Duration::from_micros(self.below(room.saturating_add(1)))
+        let range = micros(most).saturating_sub(micros(least));
+        least + Duration::from_micros(self.below(range.saturating_add(1)))
     }
 
     /// Picks a random element.
@@ -49,8 +49,8 @@ impl SeededRng {
     /// # Panics
     /// If `choices` is empty.
     pub fn one_of<T: Copy>(&mut self, choices: &[T]) -> T {
-        let place = self.below(u64::try_from(choices.len()).unwrap_or(u64::MAX));
-        choices[usize::try_from(place).unwrap_or(0)]
+        let index = self.below(u64::try_from(choices.len()).unwrap_or(u64::MAX));
+        choices[usize::try_from(index).unwrap_or(0)]
     }
 }
 

@@ -31,6 +31,7 @@ pub struct Sweep {
     lines: &'static [&'static str],
     /// Builds the plan for a line and parameter value. The caller sets its seed.
     plan: fn(usize, u32, &mut SeededRng) -> Plan,
+    /// The simulator for a line, instantiated with its rule set.
     run: fn(usize) -> fn(&Plan, &mut History),
     measure: Measure,
 }
@@ -160,21 +161,22 @@ impl Tally {
 
 /// How long each client waited for its first lock.
 fn waits(history: &History) -> Vec<Duration> {
-    let mut wanted: Vec<(u8, Time, bool)> = Vec::new();
+    // Per client: its index, the start of its first attempt, and whether it has acquired.
+    let mut clients: Vec<(u8, Time, bool)> = Vec::new();
     let mut waits = Vec::new();
     for event in &history.events {
         match event.what {
             EventKind::Tries(token)
-                if !wanted.iter().any(|(client, ..)| *client == token.client) =>
+                if !clients.iter().any(|(client, ..)| *client == token.client) =>
             {
-                wanted.push((token.client, event.at, false));
+                clients.push((token.client, event.at, false));
             }
             EventKind::Holds { token, .. } => {
-                let first = wanted
+                let first = clients
                     .iter_mut()
-                    .find(|(client, _, has)| *client == token.client && !has);
-                if let Some((_, since, has)) = first {
-                    *has = true;
+                    .find(|(client, _, has_acquired)| *client == token.client && !has_acquired);
+                if let Some((_, since, has_acquired)) = first {
+                    *has_acquired = true;
                     waits.push(event.at.since(*since));
                 }
             }
@@ -232,8 +234,8 @@ mod tests {
             "{at_once:?} {half:?}"
         );
         assert!(whole.iter().all(|share| *share == 0.0), "{whole:?}");
-        let kept_out = line("crashes", 3);
-        assert!(kept_out[last] < at_once[last] / 2.0, "{kept_out:?}");
+        let quarantined = line("crashes", 3);
+        assert!(quarantined[last] < at_once[last] / 2.0, "{quarantined:?}");
     }
 
     #[test]

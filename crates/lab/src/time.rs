@@ -62,7 +62,7 @@ pub(crate) fn nanos(span: Duration) -> u64 {
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
     /// The reading at `from`.
-    shown: u64,
+    reading: u64,
     from: Time,
     /// Clock microseconds per true second.
     rate: u64,
@@ -71,10 +71,10 @@ pub struct Clock {
 const MILLION: u64 = 1_000_000;
 
 impl Clock {
-    /// A clock that starts at `shown` and runs fast by `ppm` parts per million.
-    pub fn new(shown: u64, ppm: i32) -> Self {
+    /// A clock that starts at `reading` and runs fast by `ppm` parts per million.
+    pub fn new(reading: u64, ppm: i32) -> Self {
         Self {
-            shown,
+            reading,
             from: Time::ZERO,
             rate: MILLION.saturating_add_signed(ppm.into()),
         }
@@ -83,25 +83,25 @@ impl Clock {
     /// The reading at a true time.
     pub fn at(&self, time: Time) -> u64 {
         let passed = time.0.saturating_sub(self.from.0);
-        self.shown + passed.saturating_mul(self.rate) / MILLION
+        self.reading + passed.saturating_mul(self.rate) / MILLION
     }
 
-    /// The first true time at which the clock reads `shown`, unless it is changed before.
-    pub fn when(&self, shown: u64) -> Time {
-        let left = shown.saturating_sub(self.shown);
+    /// The first true time at which the clock shows `reading`, unless it is changed before.
+    pub fn when(&self, reading: u64) -> Time {
+        let left = reading.saturating_sub(self.reading);
         Time((left.saturating_mul(MILLION).div_ceil(self.rate)).saturating_add(self.from.0))
     }
 
     /// Steps the clock by `by_ms` milliseconds.
     pub fn step(&mut self, now: Time, by_ms: i64) {
-        let shown = self.at(now);
-        self.shown = shown.saturating_add_signed(by_ms.saturating_mul(1_000_000));
+        let reading = self.at(now);
+        self.reading = reading.saturating_add_signed(by_ms.saturating_mul(1_000_000));
         self.from = now;
     }
 
     /// Freezes the clock until the true time `until`.
     pub fn stand_still(&mut self, now: Time, until: Time) {
-        self.shown = self.at(now);
+        self.reading = self.at(now);
         self.from = until;
     }
 }
@@ -114,13 +114,13 @@ mod tests {
     fn a_fast_clock_reaches_a_reading_early_and_never_before_it_shows_it() {
         for ppm in [-10_000, -3, 0, 7, 10_000] {
             let clock = Clock::new(5_000, ppm);
-            for shown in [5_000, 5_001, 1_000_000_000, 30_000_000_007] {
-                let when = clock.when(shown);
-                assert!(clock.at(when) >= shown, "{ppm} {shown}");
+            for reading in [5_000, 5_001, 1_000_000_000, 30_000_000_007] {
+                let when = clock.when(reading);
+                assert!(clock.at(when) >= reading, "{ppm} {reading}");
                 let before = Time::from_nanos(when.as_nanos().saturating_sub(2));
                 assert!(
-                    when <= Time::from_nanos(2) || clock.at(before) < shown,
-                    "{ppm} {shown}"
+                    when <= Time::from_nanos(2) || clock.at(before) < reading,
+                    "{ppm} {reading}"
                 );
             }
         }

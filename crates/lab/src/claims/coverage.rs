@@ -13,10 +13,10 @@ use quorumlock::quorum::AcquireOutcome;
 /// Whether every planned fault was injected, ignoring probabilistic ones.
 pub(super) fn all_faults_injected(plan: &Plan, history: &History) -> bool {
     let mut faults = (0_u8..).zip(&plan.faults);
-    faults.all(|(place, fault)| {
+    faults.all(|(index, fault)| {
         let mut events = history.events.iter();
         matches!(fault.when, Trigger::Chance(_))
-            || events.any(|event| event.what == EventKind::Struck(place))
+            || events.any(|event| event.what == EventKind::Struck(index))
     })
 }
 
@@ -57,9 +57,9 @@ impl Coverage {
                     self.contend(findings, now);
                 }
                 EventKind::Refused(_, outcome) => {
-                    findings.test(Claim::Progress);
+                    findings.mark_tested(Claim::Progress);
                     if outcome == AcquireOutcome::TooSlow {
-                        findings.test(Claim::Alive);
+                        findings.mark_tested(Claim::Alive);
                     }
                 }
                 EventKind::Holds {
@@ -84,7 +84,7 @@ impl Coverage {
                         RequestKind::Extend | RequestKind::Release | RequestKind::Undo
                     ) =>
                 {
-                    findings.test(Claim::OwnKeysOnly);
+                    findings.mark_tested(Claim::OwnKeysOnly);
                 }
                 EventKind::Looked { token, job, answer }
                 | EventKind::Charged { token, job, answer } => {
@@ -94,7 +94,7 @@ impl Coverage {
                     self.wants[usize::from(client)] = false;
                 }
                 EventKind::Struck(fault) => {
-                    findings.test(Claim::Progress);
+                    findings.mark_tested(Claim::Progress);
                     if let FaultKind::Crash(client) = plan.faults[usize::from(fault)].strike {
                         self.note_crash(client);
                     }
@@ -129,7 +129,7 @@ impl Coverage {
                     .conflicts(client, holders.clone().filter(|holder| *holder != client))
         };
         if (0..).zip(&self.wants).any(is_excluded) {
-            findings.test(Claim::OneHolder);
+            findings.mark_tested(Claim::OneHolder);
         }
     }
 
@@ -143,7 +143,7 @@ impl Coverage {
         self.wants[usize::from(token.client)] = false;
         // Acquiring consumed more than half the TTL.
         if until.since(now) < plan.setting.ttl / 2 {
-            findings.test(Claim::Alive);
+            findings.mark_tested(Claim::Alive);
         }
         let others = || {
             self.holds
@@ -151,10 +151,10 @@ impl Coverage {
                 .filter(|hold| hold.token.client != token.client)
         };
         if others().any(|hold| !hold.is_over && !findings.model.is_reader(hold.token.client)) {
-            findings.test(Claim::InOrder);
+            findings.mark_tested(Claim::InOrder);
         }
         if is_fenced && self.holds.iter().any(|hold| hold.is_fenced) {
-            findings.test(Claim::FencesGrow);
+            findings.mark_tested(Claim::FencesGrow);
         }
         self.holds.push(Hold {
             token,
@@ -185,14 +185,14 @@ impl Coverage {
         if findings.model.is_reader(token.client) {
             return;
         }
-        let place = self.holds.iter().position(|hold| hold.token == token);
-        let is_late = place.is_some_and(|place| place + 1 < self.holds.len());
+        let index = self.holds.iter().position(|hold| hold.token == token);
+        let is_late = index.is_some_and(|index| index + 1 < self.holds.len());
         if is_late || answer == Answer::Stale && findings.model.period.is_none() {
-            findings.test(Claim::InOrder);
+            findings.mark_tested(Claim::InOrder);
         }
         if !self.accesses.contains(&(job, token)) {
             if self.accesses.iter().any(|(other, _)| *other == job) {
-                findings.test(Claim::Once);
+                findings.mark_tested(Claim::Once);
             }
             self.accesses.push((job, token));
         }

@@ -32,7 +32,7 @@ impl FaultLog {
         self.0.push(InjectedFault { kind, began, ended });
     }
 
-    /// The faults that had not ended before `from`.
+    /// The faults that ended at or after `from`, or never.
     pub(super) fn since(&self, from: Time) -> impl Iterator<Item = &InjectedFault> {
         self.0.iter().filter(move |fault| fault.ended >= from)
     }

@@ -4,6 +4,8 @@
 //! a detected loss, a release or a crash. The interval is half-open, because a guard reports "not
 //! held" at its deadline, so adjacent holds do not overlap. Simultaneous events count in recorded
 //! order.
+//!
+//! Throughout, `at` is the index of an event and `now` is its true time.
 
 use super::faults::{FaultLog, InjectedFault};
 use super::progress::{Progress, judge_first_use};
@@ -19,13 +21,14 @@ use std::time::Duration;
 #[derive(Debug, Default)]
 pub struct Judge {
     model: LockModel,
-    /// Whether a periodic job may repeat where its documentation says so.
+    /// See [`tolerating_repeats`](Self::tolerating_repeats).
     tolerates_repeats: bool,
-    /// Histories come from real servers, so that no limit has stopped them.
+    /// Whether the histories come from real servers, where the simulator's limits do not apply.
     is_real: bool,
     /// A lower event limit than the simulator's.
     max_events: Option<usize>,
     holds: Vec<Hold>,
+    /// The jobs that are done, each with the index of its first accepted write.
     jobs: Vec<(u8, usize)>,
     /// The highest fencing token issued before this history.
     first_fence: u64,
@@ -45,11 +48,12 @@ pub struct Judge {
 #[derive(Clone, Copy, Debug)]
 struct Hold {
     token: TokenId,
+    /// The index of the acquisition event.
     event: usize,
     began: Time,
     until: Time,
     /// The validity at acquisition.
-    given: Duration,
+    initial_validity: Duration,
     /// The holder has not released or lost it. It may still have expired.
     is_claimed: bool,
     /// The holder has finished. An extension that completes during the release claims nothing.
@@ -105,6 +109,7 @@ impl Judge {
             model: self.model,
             ..Findings::default()
         };
+        // The index of the newest hold that has accessed the resource.
         let mut newest = 0;
         for (at, event) in history.events.iter().enumerate() {
             if is_progress(&event.what) {
@@ -127,12 +132,12 @@ impl Judge {
                 EventKind::Lost(token, _) => {
                     self.end_hold(token);
                     if !self.is_excused(plan, token) {
-                        findings.break_at(Claim::Kept, at, None);
+                        findings.mark_broken(Claim::Kept, at, None);
                     }
                 }
                 EventKind::LetsGo(token) => self.release_hold(token),
                 EventKind::Done(_, Effect::ToAnother(_)) => {
-                    findings.break_at(Claim::OwnKeysOnly, at, None);
+                    findings.mark_broken(Claim::OwnKeysOnly, at, None);
                 }
                 EventKind::Looked { .. } if self.model.period.is_some() => {}
                 EventKind::Looked { token, answer, .. } => {
@@ -178,7 +183,7 @@ impl Judge {
             judge_first_use(findings, plan, history, limit.is_some());
         }
         if self.outlived {
-            findings.test(Claim::Kept);
+            findings.mark_tested(Claim::Kept);
         }
         self.orphans
             .judge(plan, history, &self.faults, limit.is_some(), findings);
@@ -209,7 +214,8 @@ impl Judge {
         }
     }
 
-    /// Like [`judge`](Self::judge), but upholds no claim if a planned fault was never injected.
+    /// Like [`judge`](Self::judge), but for a scripted scenario: upholds no claim if a planned
+    /// fault was never injected.
     pub fn judge_story(&mut self, plan: &Plan, history: &History) -> Findings {
         let mut findings = self.judge(plan, history);
         if !coverage::all_faults_injected(plan, history) {
@@ -239,7 +245,7 @@ impl Judge {
             FaultKind::SetClock(_, by_ms) if self.is_real => {
                 Duration::from_millis(by_ms.min(0).unsigned_abs())
             }
-            // A waiter that reads the TTL on this master may sleep for one whole backoff.
+            // A step back lengthens the TTL that a waiter reads, but it sleeps one backoff at most.
             FaultKind::SetClock(_, by_ms) => Duration::from_millis(by_ms.min(0).unsigned_abs())
                 .min(quorumlock::quorum::Retry::default().long_pause(u32::MAX, u64::MAX)),
             _ if !self.is_real && limits::is_permanent(kind, now, plan.setting.ends) => {
@@ -302,16 +308,16 @@ impl Judge {
         newest: usize,
     ) -> usize {
         // A client without a lock has no position in the order of holds.
-        let place = self.holds.iter().position(|hold| hold.token == token);
+        let index = self.holds.iter().position(|hold| hold.token == token);
         match answer {
             Answer::Stale => return newest,
-            Answer::Accepted if is_write && place.is_some_and(|place| place < newest) => {
+            Answer::Accepted if is_write && index.is_some_and(|index| index < newest) => {
                 let newer = self.holds[newest].event;
-                findings.break_at(Claim::InOrder, at, Some(newer));
+                findings.mark_broken(Claim::InOrder, at, Some(newer));
             }
             Answer::Accepted | Answer::Again => {}
         }
-        newest.max(place.unwrap_or(newest))
+        newest.max(index.unwrap_or(newest))
     }
 
     fn begin_hold(
@@ -325,14 +331,14 @@ impl Judge {
         if now < until {
             self.check_overlap(findings, at, now, token);
         } else {
-            findings.break_at(Claim::Alive, at, None);
+            findings.mark_broken(Claim::Alive, at, None);
         }
         if fence > 0 {
             let same = self.holds.iter().find(|other| other.fence == fence);
             if let Some(other) = same {
-                findings.break_at(Claim::FencesGrow, at, Some(other.event));
+                findings.mark_broken(Claim::FencesGrow, at, Some(other.event));
             } else if fence <= self.fences_before[usize::from(token.client)] {
-                findings.break_at(Claim::FencesGrow, at, None);
+                findings.mark_broken(Claim::FencesGrow, at, None);
             }
         }
         self.holds.push(Hold {
@@ -340,7 +346,7 @@ impl Judge {
             event: at,
             began: now,
             until,
-            given: until.since(now),
+            initial_validity: until.since(now),
             is_claimed: true,
             is_released: false,
             fence,
@@ -365,11 +371,11 @@ impl Judge {
         (token, until): (TokenId, Time),
     ) {
         let hold = self.holds.iter().rposition(|hold| hold.token == token);
-        if let Some(place) = hold.filter(|place| !self.holds[*place].is_released) {
-            let span = (self.holds[place].began, until);
+        if let Some(index) = hold.filter(|index| !self.holds[*index].is_released) {
+            let span = (self.holds[index].began, until);
             let stored_by = self.stored_by(plan, token, span, now);
-            let hold = &mut self.holds[place];
-            let is_old = now >= hold.began.plus(hold.given);
+            let hold = &mut self.holds[index];
+            let is_old = now >= hold.began.plus(hold.initial_validity);
             self.outlived |= now < hold.until && (is_old || hold.saw_restart);
             (hold.until, hold.since, hold.stored_by) = (until, now, stored_by);
             hold.is_claimed = true;
@@ -386,7 +392,7 @@ impl Judge {
             .model
             .conflicts(token.client, others.clone().map(|hold| hold.token.client))
         {
-            findings.break_at(Claim::OneHolder, at, others.next().map(|other| other.event));
+            findings.mark_broken(Claim::OneHolder, at, others.next().map(|other| other.event));
         }
     }
 
@@ -413,9 +419,9 @@ impl Judge {
 
     /// Whether a loss is legitimate.
     ///
-    /// It is if there was no watchdog or too little validity to extend. It also is if, since the
-    /// last extension, the holder was paused for a quarter of the TTL, or fewer than a quorum of
-    /// the masters with its key stayed healthy.
+    /// It is if there was no watchdog, or if the last acquisition or extension gave a validity of
+    /// at most 80% of the TTL. It also is if, since then, the holder was paused for a quarter of
+    /// the TTL, or fewer than a quorum of the masters with its key stayed healthy.
     fn is_excused(&self, plan: &Plan, token: TokenId) -> bool {
         let client = &plan.clients[usize::from(token.client)];
         let hold = self.holds.iter().rev().find(|hold| hold.token == token);
@@ -452,7 +458,7 @@ impl Judge {
     fn do_job(&mut self, findings: &mut Findings, at: usize, job: u8) {
         match self.jobs.iter().find(|(done, _)| *done == job) {
             Some(_) if self.tolerates_repeats && self.model.period.is_some() => {}
-            Some((_, first)) => findings.break_at(Claim::Once, at, Some(*first)),
+            Some((_, first)) => findings.mark_broken(Claim::Once, at, Some(*first)),
             None => self.jobs.push((job, at)),
         }
     }

@@ -29,8 +29,8 @@ impl Reason {
     }
 }
 
-/// Whether a fault stands for an outage that never ends. A stopped client or a delayed write does
-/// not: its harm comes at its end.
+/// Whether a fault stands for an outage that never ends. A paused client or a delayed write never
+/// does, because it causes harm only when it ends.
 pub(super) fn is_permanent(kind: FaultKind, began: Time, limit: Time) -> bool {
     let is_outage = matches!(
         kind,

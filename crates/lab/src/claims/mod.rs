@@ -134,6 +134,7 @@ impl fmt::Display for Verdict {
 /// The verdicts for one history.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Findings {
+    /// A bit for each claim that something threatened.
     tested: u16,
     broken: [Option<Break>; Claim::ALL.len()],
     /// Why each claim cannot be upheld, even if it was tested.
@@ -226,12 +227,13 @@ impl Findings {
         }
     }
 
-    fn test(&mut self, claim: Claim) {
+    fn mark_tested(&mut self, claim: Claim) {
         self.tested |= 1 << claim as usize;
     }
 
-    fn break_at(&mut self, claim: Claim, at: usize, with: Option<usize>) {
-        self.test(claim);
+    /// Records a violation at the event with index `at`, unless the claim has an earlier one.
+    fn mark_broken(&mut self, claim: Claim, at: usize, with: Option<usize>) {
+        self.mark_tested(claim);
         self.broken[claim as usize].get_or_insert(Break { at, with });
     }
 }

@@ -1,9 +1,9 @@
 //! Checks for orphaned keys.
 //!
-//! A key must be deleted [soon](crate::plan::Setting::soon) after its attempt or hold ends. It may
-//! remain until its TTL if the client crashed, the master restarted or the connection broke. A
-//! partition or pause only postpones the deadline. A fault counts only if it was active between the
-//! first request for the key and that deadline.
+//! A key must be deleted within a [grace period](crate::plan::Setting::soon) after its attempt or
+//! hold ends. It may remain until its TTL if the client crashed, the master restarted or the
+//! connection broke. A partition or pause only postpones the deadline. A fault counts only if it
+//! was active between the first request for the key and that deadline.
 //!
 //! A lost hold ends when its holder sends the first delete, because the work must stop first.
 
@@ -17,11 +17,11 @@ use crate::time::Time;
 #[derive(Debug, Default)]
 pub(super) struct Orphans {
     /// Ended attempts and holds, with their end times.
-    over: Vec<(TokenId, Time, End)>,
+    endings: Vec<(TokenId, Time, End)>,
     /// Each master's key: owner, index of the creating event, and expiry.
     keys: Vec<Option<(TokenId, usize, Time)>>,
     /// Past keys: owner, master, index of the creating event, and time of removal or expiry.
-    gone: Vec<(TokenId, u8, usize, Time)>,
+    past_keys: Vec<(TokenId, u8, usize, Time)>,
 }
 
 /// How an attempt or a hold ended.
@@ -36,95 +36,105 @@ enum End {
 }
 
 impl Orphans {
+    /// Checks the lifetime of every key. `is_cut_short` means that a time or event limit stopped
+    /// the run.
     pub(super) fn judge(
         &mut self,
         plan: &Plan,
         history: &History,
         faults: &FaultLog,
-        is_stopped: bool,
+        is_cut_short: bool,
         findings: &mut Findings,
     ) {
         self.collect(plan, history);
-        for (token, master, at, gone) in &self.gone {
-            let over = self.over.iter().find(|(other, ..)| other == token);
-            let Some((_, over, end)) = over else {
+        for (token, master, index, removed) in &self.past_keys {
+            let ending = self.endings.iter().find(|(other, ..)| other == token);
+            let Some((_, ended, end)) = ending else {
                 // A running client may still delete its key.
-                if *gone == Time::NEVER && (!is_stopped || has_crashed(faults, token.client)) {
-                    findings.break_at(Claim::NothingLeft, *at, None);
+                if *removed == Time::NEVER && (!is_cut_short || has_crashed(faults, token.client)) {
+                    findings.mark_broken(Claim::NothingLeft, *index, None);
                 } else if has_crashed(faults, token.client) {
-                    findings.test(Claim::NothingLeft);
+                    findings.mark_tested(Claim::NothingLeft);
                 }
                 continue;
             };
-            let soon = plan.setting.soon;
-            let due = history.events[*at].at.max(*over).plus(soon);
-            if due.min(*gone) > history.ended {
+            let grace = plan.setting.soon;
+            let due = history.events[*index].at.max(*ended).plus(grace);
+            if due.min(*removed) > history.ended {
                 // The history ends before the outcome is known.
                 continue;
             }
             let mut allowed = due;
-            if *gone > due {
-                let asked = first_asked(&history.events[..*at], *token, *master);
-                let window = (asked.unwrap_or(history.events[*at].at), due);
+            if *removed > due {
+                let asked = first_asked(&history.events[..*index], *token, *master);
+                let window = (asked.unwrap_or(history.events[*index].at), due);
                 allowed = excused_until(plan, faults, (token.client, *master), window);
-                if *gone <= allowed || is_stopped && allowed > history.ended {
+                if *removed <= allowed || is_cut_short && allowed > history.ended {
                     continue;
                 }
             }
-            // An ordinary release is no test: the hard case is a key that the client may not know
-            // about.
+            // An ordinary release does not test the claim: the hard case is a key that the client
+            // may not know about.
             if *end != End::Released {
-                findings.test(Claim::NothingLeft);
+                findings.mark_tested(Claim::NothingLeft);
             }
-            if *gone > allowed {
-                findings.break_at(Claim::NothingLeft, *at, None);
+            if *removed > allowed {
+                findings.mark_broken(Claim::NothingLeft, *index, None);
             }
         }
     }
 
     /// Finds the end of each attempt and the lifetime of each key.
     fn collect(&mut self, plan: &Plan, history: &History) {
-        self.over.clear();
-        self.gone.clear();
+        self.endings.clear();
+        self.past_keys.clear();
         self.keys.clear();
         self.keys.resize(plan.setting.masters, None);
-        for (at, event) in history.events.iter().enumerate() {
+        for (index, event) in history.events.iter().enumerate() {
             match event.what {
-                EventKind::Refused(token, _) => self.over.push((token, event.at, End::Refused)),
-                EventKind::Lost(token, _) => self.over.push((token, event.at, End::Lost)),
-                EventKind::LetsGo(token) => self.over.push((token, event.at, End::Released)),
+                EventKind::Refused(token, _) => self.endings.push((token, event.at, End::Refused)),
+                EventKind::Lost(token, _) => self.endings.push((token, event.at, End::Lost)),
+                EventKind::LetsGo(token) => self.endings.push((token, event.at, End::Released)),
                 EventKind::Sent(message) if message.kind == RequestKind::Release => {
-                    let mut over = self.over.iter_mut().rev();
-                    let lost = over.find(|(token, ..)| *token == message.token);
-                    if let Some((_, over, end @ End::Lost)) = lost {
-                        (*over, *end) = (event.at, End::Deleted);
+                    let mut endings = self.endings.iter_mut().rev();
+                    let lost = endings.find(|(token, ..)| *token == message.token);
+                    if let Some((_, ended, end @ End::Lost)) = lost {
+                        (*ended, *end) = (event.at, End::Deleted);
                     }
                 }
                 EventKind::Key {
                     master,
                     holder,
                     until,
-                } => self.note_key(master, holder, until, at, event.at),
+                } => self.note_key(master, holder, until, index, event.at),
                 _ => {}
             }
         }
         for (master, key) in (0_u8..).zip(std::mem::take(&mut self.keys)) {
-            if let Some((token, at, until)) = key {
-                self.gone.push((token, master, at, until));
+            if let Some((token, index, until)) = key {
+                self.past_keys.push((token, master, index, until));
             }
         }
     }
 
-    fn note_key(&mut self, master: u8, holder: Option<TokenId>, until: Time, at: usize, now: Time) {
-        let place = &mut self.keys[usize::from(master)];
-        if let Some((token, since, expires)) = place.take() {
+    fn note_key(
+        &mut self,
+        master: u8,
+        holder: Option<TokenId>,
+        until: Time,
+        index: usize,
+        now: Time,
+    ) {
+        let key = &mut self.keys[usize::from(master)];
+        if let Some((token, since, expires)) = key.take() {
             if holder == Some(token) {
-                *place = Some((token, since, until));
+                *key = Some((token, since, until));
                 return;
             }
-            self.gone.push((token, master, since, expires.min(now)));
+            self.past_keys
+                .push((token, master, since, expires.min(now)));
         }
-        *place = holder.map(|holder| (holder, at, until));
+        *key = holder.map(|holder| (holder, index, until));
     }
 }
 
@@ -152,14 +162,14 @@ fn excused_until(
     (client, master): (u8, u8),
     (asked, mut due): (Time, Time),
 ) -> Time {
-    let soon = plan.setting.soon;
+    let grace = plan.setting.soon;
     for fault in faults.since(asked) {
         if fault.began > due {
             break;
         }
         match obstructs(plan, fault, client, master) {
             Some(Obstruction::Permanent) => return Time::NEVER,
-            Some(Obstruction::Transient) => due = due.max(fault.ended.plus(soon)),
+            Some(Obstruction::Transient) => due = due.max(fault.ended.plus(grace)),
             None => {}
         }
     }

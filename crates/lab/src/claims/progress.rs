@@ -30,10 +30,11 @@ impl Progress {
         self.max_stall = work.max().unwrap_or_default() + setting.ttl * 2 + setting.longest_ttl;
     }
 
-    /// Records progress, such as an acquisition, a write or a release.
+    /// Records progress, such as an acquisition, a write or a release. `at` is the index of the
+    /// event.
     pub(super) fn note_step(&mut self, findings: &mut Findings, at: usize, now: Time) {
         if now > self.since.plus(self.max_stall) {
-            findings.break_at(Claim::Progress, at, None);
+            findings.mark_broken(Claim::Progress, at, None);
         }
         self.since = self.since.max(now);
     }
@@ -51,15 +52,17 @@ impl Progress {
         self.ended[usize::from(client)] = true;
     }
 
-    pub(super) fn judge(&self, history: &History, is_stopped: bool, findings: &mut Findings) {
-        if is_stopped && history.ended <= self.since.plus(self.max_stall) {
+    /// Requires that every client has ended, unless a limit cut the run short before progress was
+    /// overdue.
+    pub(super) fn judge(&self, history: &History, is_cut_short: bool, findings: &mut Findings) {
+        if is_cut_short && history.ended <= self.since.plus(self.max_stall) {
             return;
         }
         // Without events, the run ended before any client started.
         if self.ended.contains(&false)
             && let Some(last) = history.events.len().checked_sub(1)
         {
-            findings.break_at(Claim::Progress, last, None);
+            findings.mark_broken(Claim::Progress, last, None);
         }
     }
 }
@@ -69,26 +72,26 @@ pub(super) fn judge_first_use(
     findings: &mut Findings,
     plan: &Plan,
     history: &History,
-    is_stopped: bool,
+    is_cut_short: bool,
 ) {
     let first = |wanted: fn(&EventKind) -> bool| {
         let event = history.events.iter().position(|event| wanted(&event.what));
         event.map(|at| (at, history.events[at].at))
     };
-    let Some((_, wanted)) = first(|what| matches!(what, EventKind::Tries(_))) else {
+    let Some((_, first_attempt)) = first(|what| matches!(what, EventKind::Tries(_))) else {
         return;
     };
-    let late = wanted.plus(plan.setting.longest_ttl / 2);
-    let wrong = first(|what| matches!(what, EventKind::Struck(_)));
+    let deadline = first_attempt.plus(plan.setting.longest_ttl / 2);
+    let first_fault = first(|what| matches!(what, EventKind::Struck(_)));
     let held = first(|what| matches!(what, EventKind::Holds { .. }));
-    if wrong.is_some_and(|(_, wrong)| wrong < late) {
+    if first_fault.is_some_and(|(_, began)| began < deadline) {
         return;
     }
-    findings.test(Claim::AtOnce);
+    findings.mark_tested(Claim::AtOnce);
     match held {
-        Some((at, held)) if held > late => findings.break_at(Claim::AtOnce, at, None),
+        Some((at, held)) if held > deadline => findings.mark_broken(Claim::AtOnce, at, None),
         Some(_) => {}
-        None if is_stopped && history.ended <= late => {}
-        None => findings.break_at(Claim::AtOnce, history.events.len().saturating_sub(1), None),
+        None if is_cut_short && history.ended <= deadline => {}
+        None => findings.mark_broken(Claim::AtOnce, history.events.len().saturating_sub(1), None),
     }
 }

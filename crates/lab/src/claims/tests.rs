@@ -1,4 +1,7 @@
 //! Checks the verdicts for small constructed histories.
+//!
+//! Events and faults are given with their times in milliseconds. Faults name a client, a master or
+//! both by index.
 
 use super::{Claim, Judge, Verdict};
 use crate::history::{Event, EventKind, History, Message, RequestKind, TokenId};
@@ -34,10 +37,16 @@ fn plan(faults: &[(u64, FaultKind)]) -> Plan {
     }
 }
 
-fn judge(claim: Claim, faults: &[(u64, FaultKind)], happens: &[(u64, EventKind)]) -> Verdict {
+/// The verdict for `claim` on a history of five seconds with these faults and events.
+fn judge(
+    claim: Claim,
+    faults: &[(u64, FaultKind)],
+    history_events: &[(u64, EventKind)],
+) -> Verdict {
     let injected = (0..).zip(faults);
-    let injected = injected.map(|(place, (at, _))| (*at, EventKind::Struck(place)));
-    let mut events: Vec<(u64, EventKind)> = happens.iter().copied().chain(injected).collect();
+    let injected = injected.map(|(index, (at, _))| (*at, EventKind::Struck(index)));
+    let mut events: Vec<(u64, EventKind)> =
+        history_events.iter().copied().chain(injected).collect();
     events.sort_by_key(|(at, _)| *at);
     let event = |(at, what)| Event {
         at: Time::from_millis(at),
@@ -61,6 +70,7 @@ fn cut(client: u8, master: u8, span: u64) -> FaultKind {
     }
 }
 
+/// A master stores the key of `A`, to expire at `until`.
 fn key(master: u8, until: u64) -> EventKind {
     EventKind::Key {
         master,
@@ -69,7 +79,7 @@ fn key(master: u8, until: u64) -> EventKind {
     }
 }
 
-fn gone(master: u8) -> EventKind {
+fn key_removed(master: u8) -> EventKind {
     EventKind::Key {
         master,
         holder: None,
@@ -77,7 +87,8 @@ fn gone(master: u8) -> EventKind {
     }
 }
 
-fn asked(kind: RequestKind) -> EventKind {
+/// `A` sends a request to the first master.
+fn sent(kind: RequestKind) -> EventKind {
     EventKind::Sent(Message {
         token: A,
         master: 0,
@@ -89,7 +100,7 @@ fn asked(kind: RequestKind) -> EventKind {
 fn a_history_says_nothing_of_keys_whose_time_comes_after_it() {
     let check = |at: u64, expected| {
         let left = [
-            (at, asked(RequestKind::Set)),
+            (at, sent(RequestKind::Set)),
             (at + 1, EventKind::Refused(A, AcquireOutcome::Refused)),
             (at + 2, key(0, at + 1_002)),
         ];
@@ -103,7 +114,7 @@ fn a_history_says_nothing_of_keys_whose_time_comes_after_it() {
 fn a_fault_excuses_only_keys_that_it_can_have_touched() {
     // The attempt is over at 1010 ms, and the key lives until 2005 ms.
     let left = [
-        (1_000, asked(RequestKind::Set)),
+        (1_000, sent(RequestKind::Set)),
         (1_005, key(0, 2_005)),
         (1_010, EventKind::Refused(A, AcquireOutcome::Refused)),
     ];
@@ -130,17 +141,17 @@ fn a_fault_excuses_only_keys_that_it_can_have_touched() {
 
 #[test]
 fn a_lost_lock_is_deleted_when_the_work_under_it_has_ended() {
-    let until = |deleted: u64| {
+    let deleted_at = |deleted: u64| {
         let lost = [
             (10, key(0, 1_000)),
             (100, EventKind::Lost(A, Loss::Expired)),
-            (800, asked(RequestKind::Release)),
-            (deleted, gone(0)),
+            (800, sent(RequestKind::Release)),
+            (deleted, key_removed(0)),
         ];
         judge(Claim::NothingLeft, &[], &lost)
     };
-    assert_eq!(until(801), Verdict::Upheld);
-    assert_eq!(until(950), Verdict::Broken);
+    assert_eq!(deleted_at(801), Verdict::Upheld);
+    assert_eq!(deleted_at(950), Verdict::Broken);
 }
 
 /// A lock that is extended at 400 ms, and lost at 1300 ms.
@@ -161,9 +172,9 @@ fn lost() -> Vec<(u64, EventKind)> {
 
 #[test]
 fn a_loss_is_excused_by_what_struck_its_own_holder_since_it_was_extended() {
-    let check = |faults: &[(u64, FaultKind)], expected| {
+    let check = |faults: &[(u64, FaultKind)], is_broken| {
         let verdict = judge(Claim::Kept, faults, &lost());
-        assert_eq!(verdict == Verdict::Broken, expected, "{faults:?}");
+        assert_eq!(verdict == Verdict::Broken, is_broken, "{faults:?}");
     };
     check(&[], true);
     check(&[(500, cut(0, 0, 1))], true);
@@ -188,9 +199,9 @@ fn a_master_that_missed_the_extension_does_not_help_with_its_old_key() {
         event.0 == 395 && matches!(event.1, EventKind::Key { master: 0 | 1, .. })
     };
     events.retain(|event| !extends(event));
-    let check = |faults: &[(u64, FaultKind)], expected| {
+    let check = |faults: &[(u64, FaultKind)], is_broken| {
         let verdict = judge(Claim::Kept, faults, &events);
-        assert_eq!(verdict == Verdict::Broken, expected, "{faults:?}");
+        assert_eq!(verdict == Verdict::Broken, is_broken, "{faults:?}");
     };
     let missed = [0, 1].map(|master| (50, cut(0, master, 340)));
     let restart = (900, FaultKind::Restart(3, ms(100)));
@@ -217,9 +228,9 @@ fn a_full_master_is_not_blamed_for_the_key_that_it_could_not_take() {
     events.push((2_000, EventKind::Lost(A, Loss::Expired)));
     let full = [3, 4].map(|master| (1, FaultKind::Full(master, ms(1_000))));
     let restart = (1_500, FaultKind::Restart(2, ms(100)));
-    let check = |faults: &[(u64, FaultKind)], expected| {
+    let check = |faults: &[(u64, FaultKind)], is_broken| {
         let verdict = judge(Claim::Kept, faults, &events);
-        assert_eq!(verdict == Verdict::Broken, expected, "{faults:?}");
+        assert_eq!(verdict == Verdict::Broken, is_broken, "{faults:?}");
     };
     check(&[full[0], full[1], restart], false);
     check(&[full[0], restart], true);
@@ -246,9 +257,9 @@ fn somebody_gets_on_soon_after_all_is_well_again() {
         let ends = [(at, EventKind::Finished(0)), (at, EventKind::Finished(1))];
         [vec![(at, what)], ends.to_vec()].concat()
     };
-    let check = |faults: &[(u64, FaultKind)], at, expected| {
+    let check = |faults: &[(u64, FaultKind)], at, is_broken| {
         let verdict = judge(Claim::Progress, faults, &holds(at));
-        assert_eq!(verdict == Verdict::Broken, expected, "{faults:?} {at}");
+        assert_eq!(verdict == Verdict::Broken, is_broken, "{faults:?} {at}");
     };
     let max_stall = Setting::default().ttl * 2 + Setting::default().longest_ttl;
     let most = u64::try_from(max_stall.as_millis()).unwrap();

@@ -106,7 +106,8 @@ impl Jobs {
     /// The ID of the client's job at index `place`.
     pub fn id(self, client: u8, place: u8) -> u8 {
         match self {
-            // The sixteenth client wraps around to the IDs that otherwise only shared jobs use.
+            // Each client has a block of 16 IDs. Block 0 is for shared jobs, and for the sixteenth
+            // client, whose block wraps around.
             Self::Own(_) => (client + 1).wrapping_mul(16).wrapping_add(place),
             Self::Shared(_) => place,
         }

@@ -13,7 +13,8 @@ pub struct Fault {
     pub strike: FaultKind,
 }
 
-/// A fault's trigger: a time, or the first occurrence of an event. The first `u8` is a client.
+/// A fault's trigger: a time, or the first occurrence of an event. The first `u8` is a client's
+/// index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trigger {
     /// At this time.

@@ -51,7 +51,8 @@ pub struct Setting {
     pub slow_by: [Duration; MAX_MASTERS],
     /// The data that survives a master's crash.
     pub persistence: Persistence,
-    /// Whether the deployment is new, rather than admitted long ago.
+    /// Whether the deployment is new. Otherwise every master starts with an admission marker and
+    /// may vote at once.
     pub is_new: bool,
     /// The masters' uptime at the start.
     pub age: Duration,

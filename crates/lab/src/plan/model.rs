@@ -1,5 +1,7 @@
-//! The part of a run's input that only scenario files can set, because [`Plan`](super::Plan) cannot
-//! gain fields.
+//! The part of a run's input that only scenario files can set.
+//!
+//! It is separate from [`Plan`](super::Plan), whose fields are all public: adding one would break
+//! code that constructs a plan.
 
 use super::ClientPlan;
 use std::time::Duration;
@@ -10,7 +12,8 @@ pub(crate) const MAX_PERMITS: usize = 4;
 /// The kind of lock, and how each client uses it. The default is an exclusive lock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LockModel {
-    /// A bit for each client that runs the specification's algorithm on all its masters.
+    /// A bit for each *plain* client: one that follows the Redlock specification, without the
+    /// library's state machines.
     pub(crate) plain: u8,
     /// A bit for each client that takes a read lock.
     pub(crate) readers: u8,
@@ -33,7 +36,7 @@ pub(crate) struct Group {
     pub(crate) replica_returns: Option<Duration>,
 }
 
-/// The schedule of a periodic job. A history starts at a boundary.
+/// The schedule of a periodic job. A history starts at the beginning of a period.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Period {
     pub(crate) length: Duration,
@@ -43,11 +46,17 @@ pub(crate) struct Period {
 /// A deviation from the library, implemented outside its state machines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Flaw {
+    /// Each master admits as many holders as there are permits, instead of one per slot.
     CountsPerMaster,
+    /// Readers are listed in a separate key, which a writer's SET does not check.
     ReadersInSideKey,
+    /// One reader's release removes all readers.
     ReaderDeletesKey,
+    /// The masters do not record that a period is done.
     NoRecord,
+    /// A missing record is believed even on a master that may have lost it in a restart.
     NoWitnesses,
+    /// A start just before a period begins belongs to the previous period.
     ExactBoundary,
 }
 

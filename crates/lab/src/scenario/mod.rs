@@ -27,7 +27,7 @@ pub struct Scenario {
     pub story: &'static str,
     /// The assumption that holds or is violated.
     pub assumption: &'static str,
-    /// The source of the scenario.
+    /// Where the scenario comes from, such as an article.
     pub told_by: &'static str,
     /// Builds its plan.
     pub plan: fn() -> Plan,
@@ -42,7 +42,7 @@ pub struct Scenario {
 pub enum Family {
     /// Two workers and one payment, under progressively safer locks.
     Payment,
-    /// Kleppmann's six schedules and the replies.
+    /// The six failure schedules in Kleppmann's 2016 critique of Redlock, and the replies to it.
     Debate,
     /// Masters that lose data in a restart.
     Restarts,

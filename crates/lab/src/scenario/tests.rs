@@ -46,9 +46,9 @@ fn what_a_story_says_of_a_rule_is_wrong_without_the_rule() {
 /// Covers every claim, not only those that the scenario lists.
 #[test]
 fn where_all_assumptions_are_kept_nothing_at_all_breaks() {
-    let kept = all().filter(|scenario| scenario.assumption.starts_with("all hold"));
+    let within_assumptions = all().filter(|scenario| scenario.assumption.starts_with("all hold"));
     let mut count = 0;
-    for scenario in kept {
+    for scenario in within_assumptions {
         for seed in 0..50 {
             let findings = scenario.run(Some(seed)).findings;
             let broken: Vec<Claim> = findings.all_broken().collect();
@@ -67,17 +67,17 @@ fn what_nothing_threatened_is_unknown() {
         run_into::<All>(plan, &mut history);
         Judge::default().judge_story(plan, &history).verdict(claim)
     };
-    let met = b"version = 1
+    let contended = b"version = 1
         client = [{}, { start = '50ms' }]
         fault = [{ kind = 'restart', master = 1, for = '5ms', when = 'a holds', after = '10ms' }]";
-    let met = ScenarioFile::parse(met).unwrap().plan();
-    let mut alone = met.clone();
+    let contended = ScenarioFile::parse(contended).unwrap().plan();
+    let mut alone = contended.clone();
     alone.clients[1].starts = std::time::Duration::from_secs(1);
-    let mut calm = met.clone();
-    calm.faults[0].when = Trigger::Loses(0);
+    let mut untriggered = contended.clone();
+    untriggered.faults[0].when = Trigger::Loses(0);
     for claim in [Claim::OneHolder, Claim::Once, Claim::Progress] {
-        assert_eq!(verdict(&met, claim), Verdict::Upheld, "{claim}");
-        assert_eq!(verdict(&calm, claim), Verdict::Unknown, "{claim}");
+        assert_eq!(verdict(&contended, claim), Verdict::Upheld, "{claim}");
+        assert_eq!(verdict(&untriggered, claim), Verdict::Unknown, "{claim}");
     }
     assert_eq!(verdict(&alone, Claim::OneHolder), Verdict::Unknown);
     for claim in [

@@ -10,10 +10,10 @@ use crate::scenario::{FileError, Override};
 use crate::time::Time;
 use std::time::Duration;
 
-/// A world's plans after a list of overrides.
+/// The random plans of a [`World`], with overrides applied.
 ///
-/// Work and faults are stretched with the TTL. They thus still reach every expiry, and restarts stay
-/// as far apart as the assumptions require.
+/// If the TTL is overridden, the durations of work and faults are scaled with it. They thus still
+/// outlast a lock as often, and restarts stay as far apart as the assumptions require.
 #[derive(Clone, Debug)]
 pub struct Plans<'a> {
     world: World,
@@ -21,6 +21,7 @@ pub struct Plans<'a> {
     changes: &'a [Override],
     masters: u8,
     ttl: Duration,
+    /// Whether the clients follow the Redlock specification instead of using the library.
     is_plain: bool,
 }
 

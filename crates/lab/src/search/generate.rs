@@ -1,4 +1,7 @@
 //! Generates random plans from seeds.
+//!
+//! `draws.happens(n)` is true with a probability of `n` per thousand. Changing the order or number
+//! of draws changes the plan of every seed.
 
 use crate::history::RequestKind;
 use crate::plan::{
@@ -106,8 +109,8 @@ pub(super) fn draw_on(world: World, masters: u8, faults: u8, seed: u64) -> Plan 
         faults: Vec::new(),
     };
     let pauses = fenced || world == World::Careless;
-    let calm = if world == World::Births { 500 } else { 200 };
-    let count = if draws.happens(calm) {
+    let fault_free = if world == World::Births { 500 } else { 200 };
+    let count = if draws.happens(fault_free) {
         0
     } else {
         draws.below(u64::from(faults) + 1)
@@ -133,7 +136,7 @@ pub(super) fn draw_on(world: World, masters: u8, faults: u8, seed: u64) -> Plan 
 
 fn setting(draws: &mut SeededRng, world: World, masters: u8, fenced: bool) -> Setting {
     // Identical hardware drifts alike, so sometimes give all masters the same extreme rate.
-    let alike = draws
+    let common_rate = draws
         .happens(200)
         .then(|| draws.one_of(&[-MAX_PPM, MAX_PPM]));
     let mut setting = Setting {
@@ -156,7 +159,7 @@ fn setting(draws: &mut SeededRng, world: World, masters: u8, fenced: bool) -> Se
         ..Setting::default()
     };
     for ppm in &mut setting.clocks_ppm {
-        *ppm = alike.unwrap_or_else(|| rate(draws));
+        *ppm = common_rate.unwrap_or_else(|| rate(draws));
     }
     // The lock assumes neither synchronized wall clocks nor equally fast masters.
     if draws.happens(100) {
@@ -198,7 +201,7 @@ fn client(
     jobs: fn(u8) -> Jobs,
 ) -> ClientPlan {
     let watchdog = draws.happens(500);
-    let longest = if watchdog { 1_000 } else { 500 };
+    let max_work_ms = if watchdog { 1_000 } else { 500 };
     // Clients reach a new deployment either almost simultaneously or far apart.
     let connects = match world {
         World::Births => draws.one_of(&[2, 10, 10, 1_500]),
@@ -210,7 +213,7 @@ fn client(
         connects,
         starts: connects + draws.span(Duration::ZERO, Duration::from_millis(20)),
         jobs: jobs(draws.one_of(&[1, 1, 2])),
-        work: draws.span(Duration::ZERO, Duration::from_millis(longest)),
+        work: draws.span(Duration::ZERO, Duration::from_millis(max_work_ms)),
         // The work sometimes outlasts an unextended TTL.
         more_work: Duration::from_millis(700),
         clock_ppm: rate(draws),
@@ -237,6 +240,7 @@ fn late_connections(draws: &mut SeededRng, plan: &mut Plan) {
     }
 }
 
+/// Draws a fault other than a restart. Clients are paused, suspended or crashed only if `pauses`.
 fn fault(draws: &mut SeededRng, plan: &Plan, pauses: bool) -> Fault {
     let clients = u64::try_from(plan.clients.len()).unwrap_or(1);
     let masters = u64::try_from(plan.setting.masters).unwrap_or(1);
@@ -250,8 +254,8 @@ fn fault(draws: &mut SeededRng, plan: &Plan, pauses: bool) -> Fault {
             way: draws.one_of(&[Direction::Requests, Direction::Answers, Direction::Both]),
             span,
         },
-        3 | 4 => part(draws, span),
-        5 => broken(draws, client, master, span),
+        3 | 4 => partition(draws, span),
+        5 => broken_connection(draws, client, master, span),
         6 => FaultKind::Full(master, span),
         7 | 8 => FaultKind::Block(client, span),
         9 => FaultKind::Pause(client, span),
@@ -287,7 +291,7 @@ fn when(draws: &mut SeededRng, client: u8, after: Duration) -> Trigger {
 }
 
 /// Draws a connection break whose in-flight requests arrive, are lost, or arrive late.
-fn broken(draws: &mut SeededRng, client: u8, master: u8, span: Duration) -> FaultKind {
+fn broken_connection(draws: &mut SeededRng, client: u8, master: u8, span: Duration) -> FaultKind {
     match draws.below(3) {
         0 => FaultKind::Break(client, master),
         1 => FaultKind::Strand(client, master, FOREVER),
@@ -296,8 +300,9 @@ fn broken(draws: &mut SeededRng, client: u8, master: u8, span: Duration) -> Faul
 }
 
 /// Draws a partition: either long, or short enough for an attempt to survive it.
-fn part(draws: &mut SeededRng, span: Duration) -> FaultKind {
+fn partition(draws: &mut SeededRng, span: Duration) -> FaultKind {
     let mut side = |bits: u32| u8::try_from(draws.below(1 << bits)).unwrap_or(0);
+    // Bit sets of the first three clients and the first five masters.
     let (clients, masters) = (side(3), side(5));
     let breaks = draws.happens(500);
     FaultKind::Part {
@@ -308,7 +313,7 @@ fn part(draws: &mut SeededRng, span: Duration) -> FaultKind {
     }
 }
 
-/// Adds restarts and failovers, never two within the maximum TTL (A2).
+/// Adds up to `most` restarts and failovers, never two within the maximum TTL (assumption A2).
 fn restarts(draws: &mut SeededRng, plan: &mut Plan, most: u64) {
     let mut at = Time::ZERO.plus(draws.span(Duration::ZERO, Duration::from_millis(1_500)));
     for _ in 0..draws.below(most + 1) {

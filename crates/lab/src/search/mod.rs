@@ -321,12 +321,12 @@ mod tests {
     fn one_thread_and_three_find_the_same() {
         let all = run_into::<All>;
         assert_eq!(search(1, all, false), search(3, all, false));
-        let blind = ABLATIONS.iter().find(|row| row.name == "rollback");
-        let blind = blind.expect("a row").run;
-        let found = search(1, blind, true);
+        let without_rollback = ABLATIONS.iter().find(|row| row.name == "rollback");
+        let without_rollback = without_rollback.expect("a row").run;
+        let found = search(1, without_rollback, true);
         let (seed, _) = found.first_break().expect("it breaks");
         assert_eq!(found.histories, seed + 1, "later seeds must not count");
-        assert_eq!(found, search(3, blind, true));
+        assert_eq!(found, search(3, without_rollback, true));
     }
 
     #[test]

@@ -202,6 +202,7 @@ fn drop_client(plan: &mut Plan, gone: usize) {
             | FaultKind::Strand(client, ..)
             | FaultKind::DelayWrites(client, _) => clients.push(client),
             FaultKind::Part { clients, .. } => {
+                // Remove the client's bit, and shift the higher ones down.
                 let below = (1 << gone) - 1;
                 *clients = *clients & below | *clients >> 1 & !below;
             }
@@ -263,7 +264,7 @@ mod tests {
         assert!(shrunk.findings.broken(Claim::InOrder).is_some());
         assert_eq!(shrunk.plan.clients.len(), 2, "{:#?}", shrunk.plan);
         assert_eq!(shrunk.plan.faults.len(), 1, "{:#?}", shrunk.plan);
-        let chance = shrunk.plan.clients.iter().map(|client| client.more_work);
-        assert!(chance.sum::<Duration>().is_zero(), "{:#?}", shrunk.plan);
+        let jitter = shrunk.plan.clients.iter().map(|client| client.more_work);
+        assert!(jitter.sum::<Duration>().is_zero(), "{:#?}", shrunk.plan);
     }
 }

@@ -1,4 +1,7 @@
 //! The sweep definitions and their plans.
+//!
+//! A plan function takes the index of a line in its sweep's `lines`, one of the sweep's `values`,
+//! and a random generator.
 
 use super::{Measure, Sweep};
 use crate::ablation::StoppingClock;
@@ -146,6 +149,7 @@ fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
+/// A client with this start time and length of work, in milliseconds.
 fn client(starts: u64, work: u64) -> ClientPlan {
     ClientPlan {
         starts: ms(starts),
@@ -164,7 +168,7 @@ fn plan(clients: Vec<ClientPlan>, faults: Vec<Fault>) -> Plan {
 }
 
 /// A percentage of the TTL.
-fn share(per_cent: u32) -> Duration {
+fn percent_of_ttl(per_cent: u32) -> Duration {
     ms(TTL_MS) * per_cent / 100
 }
 
@@ -177,7 +181,7 @@ fn pause(line: usize, per_cent: u32, _: &mut SeededRng) -> Plan {
     }
     let fault = Fault {
         when: Trigger::Checks(0),
-        strike: FaultKind::Pause(0, share(per_cent)),
+        strike: FaultKind::Pause(0, percent_of_ttl(per_cent)),
     };
     let mut plan = plan(clients, vec![fault]);
     plan.setting.resource = Barrier {
@@ -190,7 +194,7 @@ fn pause(line: usize, per_cent: u32, _: &mut SeededRng) -> Plan {
 fn suspension(_: usize, per_cent: u32, _: &mut SeededRng) -> Plan {
     let fault = Fault {
         when: Trigger::Holds(0, ms(100)),
-        strike: FaultKind::Suspend(0, share(per_cent)),
+        strike: FaultKind::Suspend(0, percent_of_ttl(per_cent)),
     };
     plan(vec![client(0, 300), client(5, 300)], vec![fault])
 }
@@ -208,7 +212,7 @@ fn restart(line: usize, per_cent: u32, _: &mut SeededRng) -> Plan {
     };
     let restart = Fault {
         when: Trigger::Holds(0, ms(10)),
-        strike: FaultKind::Restart(2, share(per_cent)),
+        strike: FaultKind::Restart(2, percent_of_ttl(per_cent)),
     };
     let faults = vec![cut(0, 3), cut(0, 4), cut(1, 0), cut(1, 1), restart];
     let mut plan = plan(vec![client(5, 950), client(8, 100)], faults);
@@ -220,14 +224,14 @@ fn restart(line: usize, per_cent: u32, _: &mut SeededRng) -> Plan {
 
 /// Each master may crash once, at a random time within one TTL of the acquisition.
 fn crashes(line: usize, per_cent: u32, draws: &mut SeededRng) -> Plan {
-    let away = [1, TTL_MS / 2, TTL_MS, 1][line];
+    let downtime_ms = [1, TTL_MS / 2, TTL_MS, 1][line];
     let mut faults = Vec::new();
     for master in 0..5 {
         let after = draws.span(Duration::ZERO, ms(TTL_MS));
         if draws.happens(per_cent * 10) {
             faults.push(Fault {
                 when: Trigger::Holds(0, after),
-                strike: FaultKind::Restart(master, ms(away)),
+                strike: FaultKind::Restart(master, ms(downtime_ms)),
             });
         }
     }

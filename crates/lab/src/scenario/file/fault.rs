@@ -90,7 +90,7 @@ impl Kind {
     }
 }
 
-/// The fields that the kind does not use keep their defaults.
+/// A parsed `[[fault]]` table. The fields that its kind does not use keep their defaults.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct FaultSpec {
     pub(super) kind: Kind,
@@ -116,7 +116,7 @@ pub struct FaultSummary {
     pub length: Option<(&'static str, String)>,
 }
 
-/// A moment at which a fault can begin.
+/// A moment at which a fault can begin. In the playground, a dragged fault snaps to these.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct SnapPoint {
@@ -257,11 +257,12 @@ impl FaultSpec {
     /// The inverse of [`expand`](Self::expand). Neighbours that differ only in the master merge.
     pub(super) fn group(faults: &[Fault], size: Size) -> Vec<Self> {
         let merges = |one: &Fault, next: &Fault| {
-            let (ones, nexts) = (targets_of(one.strike), targets_of(next.strike));
+            let ((clients, masters), (next_clients, next_masters)) =
+                (targets_of(one.strike), targets_of(next.strike));
             one.when == next.when
                 && is_alike(one.strike, next.strike)
-                && ones.0 == nexts.0
-                && ones.1 < nexts.1
+                && clients == next_clients
+                && masters < next_masters
         };
         let spec = |group: &[Fault]| {
             let clients = targets_of(group[0].strike).0.into_iter();
@@ -310,7 +311,7 @@ impl FaultSpec {
     }
 }
 
-/// A fault without a duration would never end.
+/// The range of `for`. It excludes zero, because a fault without a duration would never end.
 pub(super) const LENGTH: Span = Span(Duration::from_micros(1), HOUR);
 
 const PARAMETERS: &[Key<FaultSpec>] = &[

@@ -1,4 +1,4 @@
-//! The keys of a scenario and of its clients. They are read in the order of these tables.
+//! The TOML keys of a scenario and of its clients. They are read in the order of these tables.
 
 use super::ScenarioFile;
 use super::lock::{ClientSpec, LOCK};
@@ -22,7 +22,7 @@ pub(super) struct Key<T> {
     pub(super) write: fn(&T, Size) -> Option<Value>,
 }
 
-/// Declares a key that stands for one field.
+/// Declares a key that stands for one field: `key!("toml-name", path.to.field, codec)`.
 macro_rules! key {
     ($name:literal, $($field:ident).+, $codec:expr) => {
         Key {
@@ -75,7 +75,7 @@ pub(super) const HEADER: &[Key<ScenarioFile>] = &[
     },
 ];
 
-/// Read before [`SETTING`], whose arrays have one value per master.
+/// The number of masters. It is read before [`SETTING`], whose arrays have one value per master.
 pub(super) const MASTERS: Key<Setting> = key!("masters", masters, Integer(1, MAX_MASTERS));
 
 pub(super) const SETTING: &[Key<Setting>] = &[
@@ -84,6 +84,7 @@ pub(super) const SETTING: &[Key<Setting>] = &[
         name: "ttl",
         read: |setting, value, size| {
             let ttl = TTL.read(value, size)?;
+            // The maximum TTL follows the TTL, unless it was set to another value.
             if setting.longest_ttl == setting.ttl {
                 setting.longest_ttl = ttl;
             }

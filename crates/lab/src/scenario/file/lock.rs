@@ -10,7 +10,7 @@ use std::time::Duration;
 #[derive(Clone, Debug, Default)]
 pub(super) struct ClientSpec {
     pub(super) plan: ClientPlan,
-    /// Whether it locks all its masters, as the specification describes.
+    /// Whether it is the plain client of the Redlock specification, which locks all its masters.
     pub(super) is_plain: bool,
     pub(super) is_reader: bool,
     pub(super) clock_ahead_ms: i64,
@@ -34,6 +34,7 @@ const fn naive(expiry: Expiry, compares: bool) -> (LockStrategy, bool) {
     (LockStrategy::ByHand { expiry, compares }, false)
 }
 
+/// The values of `lock`, each with its strategy and [`ClientSpec::is_plain`].
 const LOCKS: Choice<'_, (LockStrategy, bool)> = Choice(&[
     ("quorumlock", (LockStrategy::Quorumlock, false)),
     ("redlock", (naive(Expiry::AtOnce, true).0, true)),
@@ -66,7 +67,7 @@ pub(super) struct KindSpec {
     replica_returns: Option<Duration>,
 }
 
-/// A job's ID is a `u8`, which numbers the periods of an hour.
+/// A job's ID is a `u8` that numbers its period, so an hour may have at most 256 periods.
 const PERIOD: Span = Span(Duration::from_secs(15), HOUR);
 
 const FLAWS: Choice<'_, Option<Flaw>> = Choice(&[

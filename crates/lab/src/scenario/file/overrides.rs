@@ -240,7 +240,8 @@ impl ScenarioFile {
         self.setting.ends = self.setting.ends.plus(by).min(Time::ZERO.plus(HOUR));
     }
 
-    /// Adapts clients and faults to a new number of masters. What named all of them still does.
+    /// Adapts clients and faults to a new number of masters. A list that named all the masters
+    /// `before` the change names all of them afterwards.
     fn follow_masters(&mut self, before: u8) -> Result<(), String> {
         let now = self.size().masters;
         for client in self.clients.iter_mut().map(|client| &mut client.plan) {

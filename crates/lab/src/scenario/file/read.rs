@@ -184,11 +184,12 @@ impl<'a> Table<'a> {
         Ok(())
     }
 
-    /// Rejects all other keys.
+    /// Rejects every key that is not `valid`, with a hint if it is a misplaced top-level key.
     fn only(&self, valid: impl Iterator<Item = &'static str> + Clone) -> Result<(), Invalid> {
         let mut given = self.entries.iter().map(|(name, _)| name);
         match given.find(|name| !valid.clone().any(|valid| valid == *name)) {
             None => Ok(()),
+            // `SETTING[0]` is `masters`, which is also a key of a client.
             Some(name)
                 if names(HEADER)
                     .chain(names(&SETTING[1..]))

@@ -14,6 +14,7 @@ fn reparse(file: &ScenarioFile) -> ScenarioFile {
         .unwrap_or_else(|error| panic!("{error}\n{file}"))
 }
 
+/// A built-in scenario after overrides that are separated by spaces, and their warnings or error.
 pub(super) fn changed(name: &str, changes: &str) -> (ScenarioFile, Result<Vec<String>, FileError>) {
     let changes: Vec<Override> = changes.split(' ').map(|one| one.parse().unwrap()).collect();
     let mut file = file(name).unwrap().clone();

@@ -13,7 +13,7 @@ use crate::search::{Found, search_seeds};
 use std::ops::Range;
 use std::time::Duration;
 
-/// Lower seeds add no fault, so that a counterexample needs one only if those find none.
+/// Seeds below this only change timings, so a counterexample without added faults is found first.
 const TIMING_ONLY: u64 = 500;
 
 /// The random variations of a scenario.
