@@ -13,7 +13,7 @@ use std::time::Duration;
 pub(super) struct Captured {
     pub(super) client: u8,
     pub(super) master: u8,
-    pub(super) asked: LockRequest,
+    pub(super) request: LockRequest,
     /// When the request reached the relay.
     pub(super) sent: Timestamp,
     /// When the reply reached the relay, and its meaning.
@@ -35,17 +35,17 @@ pub(super) struct LockRequest {
 /// The lock requests that passed through a relay, in order.
 pub(super) fn exchanges(client: u8, master: u8, relay: &Relay) -> Vec<Captured> {
     let began = Timestamp::now().minus(relay.elapsed());
-    let read = |Exchange { request, answer }: Exchange| {
-        let asked = read(&request)?;
+    let capture = |Exchange { request, answer }: Exchange| {
+        let decoded = decode(&request)?;
         let done = answer.as_ref().and_then(|answer| {
-            let effect = effect_of(&asked, &answer.reply)?;
+            let effect = effect_of(&decoded, &answer.reply)?;
             Some((began.plus(answer.at), effect))
         });
         let heard = answer.and_then(|answer| answer.passed_on);
         Some(Captured {
             client,
             master,
-            asked,
+            request: decoded,
             sent: began.plus(request.at),
             done,
             heard: heard.map(|heard| began.plus(heard)),
@@ -55,7 +55,7 @@ pub(super) fn exchanges(client: u8, master: u8, relay: &Relay) -> Vec<Captured> 
         .exchanges()
         .into_iter()
         .flat_map(unbatch)
-        .filter_map(read)
+        .filter_map(capture)
         .collect()
 }
 
@@ -69,6 +69,8 @@ fn unbatch(exchange: Exchange) -> Vec<Exchange> {
     let Some(count) = count.filter(|_| request.mentions("ipairs(KEYS)")) else {
         return vec![exchange];
     };
+    // EVAL script numkeys key… arg…, with a token per key and, for an extension, a TTL. Each copy
+    // drops the arguments of the earlier keys, so that `decode` finds its own first.
     let per_key = if request.mentions("PEXPIRE") { 2 } else { 1 };
     let single = |index: usize| {
         let mut single = exchange.clone();
@@ -89,22 +91,23 @@ fn unbatch(exchange: Exchange) -> Vec<Exchange> {
 impl Captured {
     /// Whether this is a SET that was denied.
     pub(super) fn is_denied(&self) -> bool {
-        self.asked.kind == RequestKind::Set && matches!(self.done, Some((_, Effect::Foreign)))
+        self.request.kind == RequestKind::Set && matches!(self.done, Some((_, Effect::Foreign)))
     }
 
     /// Whether this is a SET that was granted.
     pub(super) fn is_granted(&self) -> bool {
-        self.asked.kind == RequestKind::Set && matches!(self.done, Some((_, Effect::Yes)))
+        self.request.kind == RequestKind::Set && matches!(self.done, Some((_, Effect::Yes)))
     }
 }
 
-fn read(request: &Request) -> Option<LockRequest> {
-    let word = |place: usize| {
-        let word = request.args.get(place)?;
+/// Decodes a lock request. Returns `None` for others, such as those for the waiters' queue.
+fn decode(request: &Request) -> Option<LockRequest> {
+    let word = |index: usize| {
+        let word = request.args.get(index)?;
         Some(String::from_utf8_lossy(word).into_owned())
     };
-    let ttl = |place: usize| Some(Duration::from_millis(word(place)?.parse().ok()?));
-    let asked = |kind, token, ttl| Some(LockRequest { kind, token, ttl });
+    let ttl = |index: usize| Some(Duration::from_millis(word(index)?.parse().ok()?));
+    let decoded = |kind, token, ttl| Some(LockRequest { kind, token, ttl });
     match request.name().as_str() {
         "EVAL"
             if request.mentions("quorumlock:queue:") || request.mentions("quorumlock:holder:") =>
@@ -112,54 +115,59 @@ fn read(request: &Request) -> Option<LockRequest> {
             None
         }
         "SET" if request.mentions("quorumlock:repair") => None,
-        "SET" => asked(RequestKind::Set, word(2), ttl(5)),
-        "SETNX" => asked(RequestKind::Set, word(2), None),
-        "PEXPIRE" => asked(RequestKind::Expire, None, ttl(2)),
-        "DEL" => asked(RequestKind::Release, None, None),
-        "DELIFEQ" => asked(RequestKind::Release, word(2), None),
-        "DELEX" => asked(RequestKind::Release, word(3), None),
+        "SET" => decoded(RequestKind::Set, word(2), ttl(5)),
+        "SETNX" => decoded(RequestKind::Set, word(2), None),
+        "PEXPIRE" => decoded(RequestKind::Expire, None, ttl(2)),
+        "DEL" => decoded(RequestKind::Release, None, None),
+        "DELIFEQ" => decoded(RequestKind::Release, word(2), None),
+        "DELEX" => decoded(RequestKind::Release, word(3), None),
         "EVAL" => {
+            // EVAL script numkeys key… token ttl
             let arguments = 3 + word(2)?.parse::<usize>().ok()?;
             let kind = match word(3)? == quorumlock::quorum::MARKER_KEY {
                 true => RequestKind::Admit,
-                false => script(&word(1)?)?,
+                false => script_kind(&word(1)?)?,
             };
             let token = (kind != RequestKind::Admit)
                 .then(|| word(arguments))
                 .flatten();
-            asked(kind, token, ttl(arguments + 1))
+            decoded(kind, token, ttl(arguments + 1))
         }
         _ => None,
     }
 }
 
-/// Classifies a script. Returns `None` for one that only reads or writes counters.
-fn script(text: &str) -> Option<RequestKind> {
+/// Classifies a script by fragments of its Lua text; the first match counts.
+///
+/// Returns `None` for one that only reads or writes counters.
+fn script_kind(text: &str) -> Option<RequestKind> {
     let text = text.to_ascii_uppercase();
     let has = |word: &str| text.contains(word);
     let kinds = [
         (
+            // A fenced acquisition. One of its scripts has no INCR, but has this error text.
             has("'INCR'") || has("THE FENCING COUNTER"),
             RequestKind::Set,
         ),
         (has("'PEXPIRE'"), RequestKind::Extend),
         (has("'DEL'"), RequestKind::Release),
+        // It compares the owner token, but neither extends nor deletes.
         (has("~=ARGV[1]"), RequestKind::Raise),
     ];
     kinds
         .into_iter()
-        .find_map(|(is_it, kind)| is_it.then_some(kind))
+        .find_map(|(matches, kind)| matches.then_some(kind))
 }
 
 /// Interprets a reply, which does not reveal the key's owner.
-fn effect_of(asked: &LockRequest, reply: &Reply) -> Option<Effect> {
+fn effect_of(decoded: &LockRequest, reply: &Reply) -> Option<Effect> {
     let number = match reply {
         Reply::Error(text) if text.starts_with("OOM") => return Some(Effect::Full),
         Reply::Error(_) => return None,
         Reply::Nil => 0,
         _ => reply.as_int().unwrap_or(1),
     };
-    Some(match (asked.kind, number) {
+    Some(match (decoded.kind, number) {
         (RequestKind::Admit, _) => Effect::Yes,
         (_, 1..) => Effect::Yes,
         (RequestKind::Set | RequestKind::Extend, 0) | (RequestKind::Raise, _) => Effect::Foreign,
@@ -183,12 +191,12 @@ mod tests {
     #[test]
     fn commands_are_known_by_their_words() {
         let check = |words: &[&str], kind, token: Option<&str>, ttl: Option<u64>| {
-            let asked = LockRequest {
+            let decoded = LockRequest {
                 kind,
                 token: token.map(str::to_owned),
                 ttl: ttl.map(Duration::from_millis),
             };
-            assert_eq!(read(&request(words)), Some(asked), "{words:?}");
+            assert_eq!(decode(&request(words)), Some(decoded), "{words:?}");
         };
         check(
             &["SET", "k", "t", "NX", "PX", "900"],
@@ -214,9 +222,9 @@ mod tests {
             "quorumlock:queue:k",
             "id",
         ];
-        assert_eq!(read(&request(&queue)), None);
-        assert_eq!(read(&request(&["HELLO", "3"])), None);
-        assert_eq!(read(&request(&["SUBSCRIBE", "quorumlock:free:k"])), None);
+        assert_eq!(decode(&request(&queue)), None);
+        assert_eq!(decode(&request(&["HELLO", "3"])), None);
+        assert_eq!(decode(&request(&["SUBSCRIBE", "quorumlock:free:k"])), None);
     }
 
     #[test]
@@ -228,16 +236,16 @@ mod tests {
             answer: None,
         })
         .into_iter()
-        .map(|single| read(&single.request).unwrap().token.unwrap());
+        .map(|single| decode(&single.request).unwrap().token.unwrap());
         assert!(tokens.eq(["one", "two"]));
     }
 
     #[test]
-    fn answers_say_what_was_done() {
+    fn replies_are_mapped_to_effects() {
         let check = |words: &[&str], reply: Reply, expected| {
             let request = request(words);
-            let asked = read(&request).expect("it belongs to a lock");
-            assert_eq!(effect_of(&asked, &reply), expected, "{words:?} {reply:?}");
+            let decoded = decode(&request).expect("it belongs to a lock");
+            assert_eq!(effect_of(&decoded, &reply), expected, "{words:?} {reply:?}");
         };
         let set = ["SET", "k", "t", "NX", "PX", "900"];
         check(&set, Reply::ok(), Some(Effect::Yes));

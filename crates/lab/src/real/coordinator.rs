@@ -21,14 +21,14 @@ pub(super) struct Coordinator {
 }
 
 struct State {
-    notes: Vec<LogEntry>,
-    actors: Vec<ClientState>,
+    log: Vec<LogEntry>,
+    clients: Vec<ClientState>,
     account: Resource,
     /// The jobs to hand out, or `None` if clients take theirs from the plan.
     queue: Option<Queue>,
     /// The times from assigning a job to acquiring the lock.
     waits: Vec<Duration>,
-    /// The highest fencing token issued before the last call to `open`.
+    /// The highest fencing token issued before the last call to `start_jobs`.
     fence_before: u64,
 }
 
@@ -54,7 +54,7 @@ impl Queue {
 pub(super) struct LogEntry {
     pub(super) at: Timestamp,
     pub(super) client: u8,
-    pub(super) said: ClientMessage,
+    pub(super) message: ClientMessage,
     /// The account's reply, for an account operation.
     pub(super) answer: Option<Answer>,
 }
@@ -79,8 +79,8 @@ impl Coordinator {
     pub(super) fn new(barrier: Barrier) -> Arc<Self> {
         Arc::new(Self {
             state: Mutex::new(State {
-                notes: Vec::new(),
-                actors: Vec::new(),
+                log: Vec::new(),
+                clients: Vec::new(),
                 account: Resource::new(barrier),
                 queue: None,
                 waits: Vec::new(),
@@ -97,7 +97,7 @@ impl Coordinator {
     /// Registers a client, sends it its masters, and starts a thread that reads its messages.
     ///
     /// `client` is either the next index or that of a client that [has exited](Self::is_gone).
-    pub(super) fn admit(
+    pub(super) fn register(
         self: &Arc<Self>,
         client: u8,
         stream: UnixStream,
@@ -105,7 +105,7 @@ impl Coordinator {
     ) -> std::io::Result<()> {
         let mut to = stream.try_clone()?;
         write_line(&mut to, &masters)?;
-        let mut actor = ClientState {
+        let mut client_state = ClientState {
             to,
             pending: None,
             breakpoint: Some(Step::Wants),
@@ -115,12 +115,12 @@ impl Coordinator {
             is_gone: false,
         };
         let mut state = self.state();
-        match state.actors.get_mut(usize::from(client)) {
-            Some(place) => {
-                actor.holds = place.holds;
-                *place = actor;
+        match state.clients.get_mut(usize::from(client)) {
+            Some(previous) => {
+                client_state.holds = previous.holds;
+                *previous = client_state;
             }
-            None => state.actors.push(actor),
+            None => state.clients.push(client_state),
         }
         drop(state);
         let coordinator = Arc::clone(self);
@@ -137,14 +137,14 @@ impl Coordinator {
                 self.changed.notify_all();
             }
         }
-        self.state().actor(client).is_gone = true;
+        self.state().client_state(client).is_gone = true;
         self.changed.notify_all();
     }
 
     /// Resumes a client until `up_to`, or to the end.
     pub(super) fn resume(&self, client: u8, up_to: Option<Step>) {
         let mut state = self.state();
-        state.actor(client).breakpoint = up_to;
+        state.client_state(client).breakpoint = up_to;
         state.answer(client, None);
     }
 
@@ -153,45 +153,48 @@ impl Coordinator {
         self.state().answer(client, Some(reply));
     }
 
-    /// Resets the log and the job queue, and resumes all clients.
-    pub(super) fn open(&self) {
+    /// Starts a part of a soak test: resets the log and the job queue, and resumes all clients.
+    pub(super) fn start_jobs(&self) {
         let mut state = self.state();
-        state.notes.clear();
+        state.log.clear();
         state.waits.clear();
         state.account.forget_jobs();
         state.queue = Some(Queue::default());
-        let fences = state.actors.iter().filter_map(|actor| actor.holds.1);
+        let fences = state
+            .clients
+            .iter()
+            .filter_map(|client_state| client_state.holds.1);
         state.fence_before = fences.map(Fence::number).max().unwrap_or(0);
         for client in state.client_ids() {
-            state.actor(client).breakpoint = None;
+            state.client_state(client).breakpoint = None;
             state.answer(client, None);
         }
     }
 
-    /// The highest fencing token issued before the last call to `open`.
+    /// The highest fencing token issued before the last call to `start_jobs`.
     pub(super) fn fence_before(&self) -> u64 {
         self.state().fence_before
     }
 
     /// Stops handing out jobs. Each client finishes its current one and waits before acquiring.
-    pub(super) fn close(&self) {
+    pub(super) fn stop_jobs(&self) {
         let mut state = self.state();
         for client in state.client_ids() {
-            state.actor(client).breakpoint = Some(Step::Wants);
+            state.client_state(client).breakpoint = Some(Step::Wants);
         }
     }
 
-    /// The acquisition latencies since the last call to `open`.
+    /// The acquisition latencies since the last call to `start_jobs`.
     pub(super) fn waits(&self) -> Vec<Duration> {
         self.state().waits.clone()
     }
 
     /// Logs that the client has finished its assigned jobs.
     pub(super) fn note_finished(&self, client: u8) {
-        self.state().notes.push(LogEntry {
+        self.state().log.push(LogEntry {
             at: Timestamp::now(),
             client,
-            said: ClientMessage::Finished,
+            message: ClientMessage::Finished,
             answer: None,
         });
     }
@@ -211,7 +214,7 @@ impl Coordinator {
     pub(super) fn is_at(&self, client: u8, step: Step) -> bool {
         let mut state = self.state();
         let pending = state
-            .actor(client)
+            .client_state(client)
             .pending
             .as_ref()
             .and_then(ClientMessage::step);
@@ -220,126 +223,128 @@ impl Coordinator {
 
     /// Whether the client's socket has closed.
     pub(super) fn is_gone(&self, client: u8) -> bool {
-        self.state().actor(client).is_gone
+        self.state().client_state(client).is_gone
     }
 
     /// Whether a client has done all its jobs.
     pub(super) fn has_finished(&self, client: u8) -> bool {
-        self.state().actor(client).has_finished
+        self.state().client_state(client).has_finished
     }
 
     /// Whether a client's process ended before it was done.
     pub(super) fn has_failed(&self, client: u8) -> bool {
         let mut state = self.state();
-        let actor = state.actor(client);
-        actor.is_gone && !actor.has_finished
+        let client_state = state.client_state(client);
+        client_state.is_gone && !client_state.has_finished
     }
 
     /// Describes the client's position for an error message.
-    pub(super) fn place(&self, client: u8) -> String {
+    pub(super) fn position(&self, client: u8) -> String {
         let mut state = self.state();
-        let actor = state.actor(client);
-        match (&actor.pending, actor.has_finished) {
+        let client_state = state.client_state(client);
+        match (&client_state.pending, client_state.has_finished) {
             (_, true) => "has finished".to_owned(),
-            (Some(said), _) => format!("waits at {said:?}"),
+            (Some(message), _) => format!("waits at {message:?}"),
             (None, _) => "is running".to_owned(),
         }
     }
 
     /// The log so far.
-    pub(super) fn notes(&self) -> Vec<LogEntry> {
-        self.state().notes.clone()
+    pub(super) fn log(&self) -> Vec<LogEntry> {
+        self.state().log.clone()
     }
 }
 
 impl State {
     fn client_ids(&self) -> std::ops::Range<u8> {
-        0..u8::try_from(self.actors.len()).unwrap_or(u8::MAX)
+        0..u8::try_from(self.clients.len()).unwrap_or(u8::MAX)
     }
 
-    fn actor(&mut self, client: u8) -> &mut ClientState {
-        &mut self.actors[usize::from(client)]
+    fn client_state(&mut self, client: u8) -> &mut ClientState {
+        &mut self.clients[usize::from(client)]
     }
 
-    fn receive(&mut self, client: u8, Line { at, said }: Line) {
-        let actor = &mut self.actors[usize::from(client)];
-        if let ClientMessage::Holds { fence, .. } = said {
-            actor.holds = (actor.holds.0.wrapping_add(1), Fence::new(fence));
-            let assigned_at = actor.assigned_at.take();
+    fn receive(&mut self, client: u8, Line { at, said: message }: Line) {
+        let client_state = &mut self.clients[usize::from(client)];
+        if let ClientMessage::Holds { fence, .. } = message {
+            client_state.holds = (client_state.holds.0.wrapping_add(1), Fence::new(fence));
+            let assigned_at = client_state.assigned_at.take();
             self.waits
                 .extend(assigned_at.map(|assigned_at| at.since(assigned_at)));
         }
-        actor.has_finished |= said == ClientMessage::Finished;
-        let step = said.step();
+        client_state.has_finished |= message == ClientMessage::Finished;
+        let step = message.step();
         if step.is_some() {
-            actor.pending = Some(said.clone());
+            client_state.pending = Some(message.clone());
         }
-        let stops = match (actor.breakpoint, step) {
+        let is_at_breakpoint = match (client_state.breakpoint, step) {
             (Some(stop), Some(step)) => stop.is_like(step),
             _ => false,
         };
-        self.notes.push(LogEntry {
+        self.log.push(LogEntry {
             at,
             client,
-            said,
+            message,
             answer: None,
         });
-        if step.is_some() && !stops {
+        if step.is_some() && !is_at_breakpoint {
             self.answer(client, None);
         }
     }
 
     /// Replies to the client's pending message. An account operation takes effect at this point.
+    ///
+    /// Without `reply`, the client gets the account's answer or is told to continue.
     fn answer(&mut self, client: u8, mut reply: Option<Reply>) {
-        let actor = self.actor(client);
+        let client_state = self.client_state(client);
         if reply == Some(Reply::Failed) {
-            // The client keeps waiting.
-            return send(actor, Reply::Failed);
+            // This reply only blocks the client's threads, so its message stays pending.
+            return send(client_state, Reply::Failed);
         }
-        let Some(said) = actor.pending.take() else {
+        let Some(message) = client_state.pending.take() else {
             return;
         };
-        if let (ClientMessage::At(Step::Wants), Some(queue)) = (&said, &mut self.queue) {
+        if let (ClientMessage::At(Step::Wants), Some(queue)) = (&message, &mut self.queue) {
             let Some(job) = queue.next() else {
                 // The client waits until there are more jobs.
-                self.actor(client).pending = Some(said);
+                self.client_state(client).pending = Some(message);
                 return;
             };
-            self.actor(client).assigned_at = Some(Timestamp::now());
+            self.client_state(client).assigned_at = Some(Timestamp::now());
             reply = Some(Reply::Do(job));
         }
-        let answer = match said {
+        let answer = match message {
             ClientMessage::At(Step::Looks(job)) => Some(self.ask_account(client, job, false)),
             ClientMessage::At(Step::Charges(job)) => Some(self.ask_account(client, job, true)),
             _ => None,
         };
         // Log the first step again on resuming, because the acquisition only starts now.
-        if answer.is_some() || said == ClientMessage::At(Step::Wants) {
-            self.notes.push(LogEntry {
+        if answer.is_some() || message == ClientMessage::At(Step::Wants) {
+            self.log.push(LogEntry {
                 at: Timestamp::now(),
                 client,
-                said,
+                message,
                 answer,
             });
         }
-        let own = answer.map_or(Reply::GoOn, |answer| match answer {
+        let default_reply = answer.map_or(Reply::GoOn, |answer| match answer {
             Answer::Accepted => Reply::Accepted,
             Answer::Again => Reply::Again,
             Answer::Stale => Reply::Stale,
         });
-        send(self.actor(client), reply.unwrap_or(own));
+        send(self.client_state(client), reply.unwrap_or(default_reply));
     }
 
     fn ask_account(&mut self, client: u8, job: u8, charges: bool) -> Answer {
-        let (attempt, fence) = self.actor(client).holds;
+        let (attempt, fence) = self.client_state(client).holds;
         self.account
             .handle(TokenId { client, attempt }, fence, job, charges)
     }
 }
 
-fn send(actor: &mut ClientState, reply: Reply) {
+fn send(client_state: &mut ClientState, reply: Reply) {
     // The client may have exited.
-    let _sent = write_line(&mut actor.to, &reply);
+    let _sent = write_line(&mut client_state.to, &reply);
 }
 
 fn write_line(to: &mut UnixStream, what: &impl serde::Serialize) -> std::io::Result<()> {

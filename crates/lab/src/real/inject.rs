@@ -3,7 +3,7 @@
 use super::RunError;
 use super::clock::Timestamp;
 use super::protocol::Reply;
-use super::testbed::{Found, Testbed};
+use super::testbed::{KeyLookup, Testbed};
 use crate::plan::{Direction, Fault, FaultKind, LockStrategy};
 use quorumlock_masters::{Close, Relay, Rule, Shift};
 use std::time::Duration;
@@ -34,11 +34,12 @@ impl Testbed {
         self.inject_at(Timestamp::now(), faults)
     }
 
+    /// As `inject`, and logs the faults as starting at `at`.
     pub(super) fn inject_at(&mut self, at: Timestamp, faults: &[u8]) -> Result<(), RunError> {
         self.fault_log
             .extend(faults.iter().map(|fault| (at, *fault, true)));
         let mut down = Vec::new();
-        for kind in self.named(faults) {
+        for kind in self.fault_kinds(faults) {
             match kind {
                 FaultKind::Pause(client, _) if self.has_crashed(client) => {}
                 FaultKind::Pause(client, _) => self.clients[usize::from(client)].pause()?,
@@ -79,18 +80,18 @@ impl Testbed {
                 | FaultKind::Break(..) => {}
             }
         }
-        let gone = down.into_iter().map(|master| Found {
+        let gone = down.into_iter().map(|master| KeyLookup {
             at,
             master,
             key: None,
         });
-        self.found.extend(gone);
+        self.lookups.extend(gone);
         Ok(())
     }
 
     /// Ends these faults, all at once.
     pub(super) fn clear_faults(&mut self, faults: &[u8]) -> Result<(), RunError> {
-        let kinds = self.named(faults);
+        let kinds = self.fault_kinds(faults);
         let restarted: Vec<u8> = kinds
             .iter()
             .filter_map(|kind| match kind {
@@ -106,8 +107,8 @@ impl Testbed {
             match kind {
                 FaultKind::Pause(client, _) if self.has_crashed(client) => {}
                 FaultKind::Pause(client, _) => {
-                    let stops = |other| matches!(other, FaultKind::Pause(of, _) if of == client);
-                    if !self.open().any(stops) {
+                    let pauses = |other| matches!(other, FaultKind::Pause(of, _) if of == client);
+                    if !self.active_faults().any(pauses) {
                         self.clients[usize::from(client)].resume()?;
                     }
                 }
@@ -116,7 +117,7 @@ impl Testbed {
                     match isolated_master(kind) {
                         Some(master) => {
                             if !self
-                                .open()
+                                .active_faults()
                                 .any(|other| isolated_master(other) == Some(master))
                             {
                                 self.masters[usize::from(master)].resume();
@@ -155,8 +156,8 @@ impl Testbed {
                 scope.spawn(|| server.try_restart())
             };
             let starting: Vec<_> = masters.iter().map(start).collect();
-            for one in starting {
-                match one.join() {
+            for thread in starting {
+                match thread.join() {
                     Ok(started) => started.map_err(|error| RunError::new(error.to_string()))?,
                     Err(panic) => std::panic::resume_unwind(panic),
                 }
@@ -165,7 +166,7 @@ impl Testbed {
         })
     }
 
-    fn named(&self, faults: &[u8]) -> Vec<FaultKind> {
+    fn fault_kinds(&self, faults: &[u8]) -> Vec<FaultKind> {
         let kind = |fault: &u8| self.plan.faults[usize::from(*fault)].strike;
         faults.iter().map(kind).collect()
     }
@@ -180,55 +181,61 @@ impl Testbed {
         }
     }
 
+    /// Looks up the lock's key on a master, and records the result for the history.
     fn note_key(&mut self, at: Timestamp, master: u8) {
         let key = self.look_up(master);
-        self.found.push(Found { at, master, key });
+        self.lookups.push(KeyLookup { at, master, key });
     }
 
     /// The faults that are still active.
-    fn open(&self) -> impl Iterator<Item = FaultKind> {
-        open(&self.plan.faults, &self.fault_log)
+    fn active_faults(&self) -> impl Iterator<Item = FaultKind> {
+        active_faults(&self.plan.faults, &self.fault_log)
     }
 
     /// Restores a relay to the master's usual latency, except where another fault is still active.
-    pub(super) fn heal(&self, between: (u8, u8), relay: &Relay) {
-        let usual = match self.latency[usize::from(between.1)] {
+    ///
+    /// `pair` is its client and master.
+    pub(super) fn heal(&self, pair: (u8, u8), relay: &Relay) {
+        let usual = match self.latency[usize::from(pair.1)] {
             Duration::ZERO => Rule::Pass,
             latency => Rule::Delay(latency),
         };
-        let is_held = |way| self.open().any(|kind| holds(kind, between, way));
+        let is_held = |way| self.active_faults().any(|kind| blocks(kind, pair, way));
         let rule = |way| if is_held(way) { Rule::Hold } else { usual };
         relay.requests(rule(Direction::Requests));
         relay.answers(rule(Direction::Answers));
-        let strands = |kind| matches!(kind, FaultKind::Strand(..)) && concerns(kind, between);
-        if !self.open().any(strands) {
+        let strands = |kind| matches!(kind, FaultKind::Strand(..)) && affects(kind, pair);
+        if !self.active_faults().any(strands) {
             relay.deliver_stranded();
         }
     }
 
     /// Calls `act` for every relay that a network fault affects.
     fn for_each_relay(&self, kind: FaultKind, act: impl Fn((u8, u8), &Relay)) {
-        for (between, relay) in &self.relays {
-            if concerns(kind, *between) {
-                act(*between, relay);
+        for (pair, relay) in &self.relays {
+            if affects(kind, *pair) {
+                act(*pair, relay);
             }
         }
     }
 }
 
 /// The faults that are still active.
-fn open(faults: &[Fault], log: &[(Timestamp, u8, bool)]) -> impl Iterator<Item = FaultKind> {
-    let lasts = |fault: u8| {
+fn active_faults(
+    faults: &[Fault],
+    log: &[(Timestamp, u8, bool)],
+) -> impl Iterator<Item = FaultKind> {
+    let is_active = |fault: u8| {
         let mut entries = log.iter().rev();
         let last = entries.find(|(_, of, _)| *of == fault);
         last.is_some_and(|(_, _, is_start)| *is_start)
     };
     let faults = (0_u8..).zip(faults);
-    faults.filter_map(move |(place, fault)| lasts(place).then_some(fault.strike))
+    faults.filter_map(move |(index, fault)| is_active(index).then_some(fault.strike))
 }
 
 /// Whether a network fault affects this pair of client and master.
-fn concerns(kind: FaultKind, (client, master): (u8, u8)) -> bool {
+fn affects(kind: FaultKind, (client, master): (u8, u8)) -> bool {
     match kind {
         FaultKind::Cut {
             client: of,
@@ -236,6 +243,7 @@ fn concerns(kind: FaultKind, (client, master): (u8, u8)) -> bool {
             ..
         }
         | FaultKind::Strand(of, at, _) => (of, at) == (client, master),
+        // The fields are bit sets of one side. The pair is separated if only one of them is on it.
         FaultKind::Part {
             clients, masters, ..
         } => clients >> client & 1 != masters >> master & 1,
@@ -244,13 +252,13 @@ fn concerns(kind: FaultKind, (client, master): (u8, u8)) -> bool {
 }
 
 /// Whether a fault blocks this direction between the pair.
-fn holds(kind: FaultKind, between: (u8, u8), way: Direction) -> bool {
+fn blocks(kind: FaultKind, pair: (u8, u8), way: Direction) -> bool {
     let is_held = match kind {
         FaultKind::Cut { way: held, .. } => held == Direction::Both || held == way,
         FaultKind::Part { .. } => isolated_master(kind).is_none(),
         _ => false,
     };
-    is_held && concerns(kind, between)
+    is_held && affects(kind, pair)
 }
 
 /// The master that a partition isolates, if it is just one. Pausing its process is equivalent.
@@ -280,7 +288,7 @@ mod tests {
     use crate::time::Time;
 
     #[test]
-    fn a_way_stays_held_up_until_the_last_fault_on_it_is_over() {
+    fn a_direction_stays_blocked_until_its_last_fault_ends() {
         let span = Duration::from_secs(1);
         let cut = |master, way| FaultKind::Cut {
             client: 0,
@@ -299,21 +307,22 @@ mod tests {
             when: Trigger::At(Time::ZERO),
             strike: kind,
         });
-        let is_held = |over: &[u8], way| {
-            let mut past: Vec<_> = (0..3)
+        let is_held = |ended: &[u8], way| {
+            let mut log: Vec<_> = (0..3)
                 .map(|fault| (Timestamp::default(), fault, true))
                 .collect();
-            past.extend(
-                over.iter()
+            log.extend(
+                ended
+                    .iter()
                     .map(|fault| (Timestamp::default(), *fault, false)),
             );
-            open(&faults, &past).any(|kind| holds(kind, (0, 0), way))
+            active_faults(&faults, &log).any(|kind| blocks(kind, (0, 0), way))
         };
         assert!(is_held(&[0], Direction::Requests) && is_held(&[0], Direction::Answers));
         assert!(is_held(&[1], Direction::Requests) && !is_held(&[1], Direction::Answers));
         assert!(
             !is_held(&[1, 0], Direction::Requests),
-            "the third is elsewhere"
+            "the third fault is on another master"
         );
     }
 }

@@ -12,15 +12,15 @@ use std::time::Duration;
 /// The plan as it was carried out.
 pub(super) fn measured(plan: &Plan, history: &History) -> Plan {
     let mut measured = plan.clone();
-    for (place, fault) in (0_u8..).zip(&mut measured.faults) {
+    for (index, fault) in (0_u8..).zip(&mut measured.faults) {
         let at = |wanted: EventKind| {
             let event = history.events.iter().find(|event| event.what == wanted);
             event.map(|event| event.at)
         };
-        if let Some(injected) = at(EventKind::Struck(place)) {
-            let lifted = at(EventKind::Mended(place)).unwrap_or(history.ended);
+        if let Some(injected) = at(EventKind::Struck(index)) {
+            let lifted = at(EventKind::Mended(index)).unwrap_or(history.ended);
             fault.when = Trigger::At(injected);
-            fault.strike = lasting(fault.strike, whole_millis(lifted.since(injected)));
+            fault.strike = with_duration(fault.strike, whole_millis(lifted.since(injected)));
         }
     }
     for (me, client) in (0_u8..).zip(&mut measured.clients) {
@@ -32,7 +32,7 @@ pub(super) fn measured(plan: &Plan, history: &History) -> Plan {
             whole_millis(event.at.since(Time::ZERO))
         });
         client.work = match client.jobs {
-            Jobs::Own(1) | Jobs::Shared(1) => worked(history, me, client.recipe),
+            Jobs::Own(1) | Jobs::Shared(1) => work_time(history, me, client.recipe),
             // Several jobs have no single duration.
             Jobs::Own(_) | Jobs::Shared(_) => Duration::ZERO,
         };
@@ -42,21 +42,22 @@ pub(super) fn measured(plan: &Plan, history: &History) -> Plan {
 
 /// Sets the plan's one-way delays to half of the measured response times.
 pub(super) fn measure_delays(plan: &mut Plan, exchanges: &[Exchange]) {
-    let taken = |one: &Exchange| Some(one.done?.0.since(one.sent?) / 2);
-    let mut taken: Vec<Duration> = exchanges.iter().filter_map(taken).collect();
-    taken.sort_unstable();
+    let one_way = |one: &Exchange| Some(one.done?.0.since(one.sent?) / 2);
+    let mut one_way: Vec<Duration> = exchanges.iter().filter_map(one_way).collect();
+    one_way.sort_unstable();
     // The median ignores injected delays.
-    let usual = taken.get(taken.len() / 2).copied().unwrap_or_default();
-    let tenth = |span: Duration| {
+    let median = one_way.get(one_way.len() / 2).copied().unwrap_or_default();
+    // To a multiple of 100 µs.
+    let round_up = |span: Duration| {
         let tenths = span.as_micros().div_ceil(100).max(1);
         Duration::from_micros(u64::try_from(tenths * 100).unwrap_or(u64::MAX))
     };
-    plan.setting.least_delay = tenth(taken.first().copied().unwrap_or_default());
-    plan.setting.most_delay = tenth(usual).max(plan.setting.least_delay);
+    plan.setting.least_delay = round_up(one_way.first().copied().unwrap_or_default());
+    plan.setting.most_delay = round_up(median).max(plan.setting.least_delay);
 }
 
 /// The time from the first read that found a pending job to the end of the work.
-fn worked(history: &History, me: u8, recipe: LockStrategy) -> Duration {
+fn work_time(history: &History, me: u8, strategy: LockStrategy) -> Duration {
     let looked = history.events.iter().find(|event| {
         matches!(event.what, EventKind::Looked { token, answer: Answer::Accepted, .. } if token.client == me)
     });
@@ -67,7 +68,7 @@ fn worked(history: &History, me: u8, recipe: LockStrategy) -> Duration {
         EventKind::Checks(token) => token.client == me,
         // A naive client does not check its lock before writing.
         EventKind::Charged { token, .. } => {
-            token.client == me && recipe != LockStrategy::Quorumlock
+            token.client == me && strategy != LockStrategy::Quorumlock
         }
         _ => false,
     });
@@ -77,7 +78,7 @@ fn worked(history: &History, me: u8, recipe: LockStrategy) -> Duration {
 }
 
 /// The fault with its duration replaced by `span`.
-fn lasting(kind: FaultKind, span: Duration) -> FaultKind {
+fn with_duration(kind: FaultKind, span: Duration) -> FaultKind {
     match kind {
         FaultKind::Pause(client, _) => FaultKind::Pause(client, span),
         FaultKind::Block(client, _) => FaultKind::Block(client, span),

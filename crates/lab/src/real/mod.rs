@@ -6,6 +6,9 @@
 //! simulated one. Scenarios that disable a rule, suspend a host or change a clock's rate can only
 //! be simulated.
 //!
+//! In every scenario, a job reads an account and charges it unless that has been done. The account
+//! is the resource that the lock protects.
+//!
 //! | file | job |
 //! |---|---|
 //! | `scripts.rs`, `scripts/` | the script for each supported scenario |
@@ -82,14 +85,14 @@ pub fn all() -> impl Iterator<Item = &'static Scenario> {
 /// The scenario is not in [`all`], a program is missing, or an expected event did not occur. An
 /// error is not a verdict on the lock.
 pub fn run(scenario: &Scenario) -> Result<Outcome, RunError> {
-    let staged = find(scenario.name).ok_or_else(|| {
+    let script = find(scenario.name).ok_or_else(|| {
         RunError::new(format!(
             "{} cannot run on real servers; it can only be simulated",
             scenario.name
         ))
     })?;
-    let mut testbed = Testbed::set(staged.name, staged.plan())?;
-    (staged.play)(&mut testbed)?;
+    let mut testbed = Testbed::start(script.name, script.plan())?;
+    (script.steps)(&mut testbed)?;
     let history = record::history(&testbed);
     let mut plan = measured::measured(&testbed.plan, &history);
     drop(testbed);
@@ -128,7 +131,7 @@ pub fn run_each(
 }
 
 fn find(name: &str) -> Option<&'static Script> {
-    scripts::all().find(|staged| staged.name == name)
+    scripts::all().find(|script| script.name == name)
 }
 
 impl Script {

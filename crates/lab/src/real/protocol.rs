@@ -3,6 +3,8 @@
 //! A client takes its timestamps after acquiring and before releasing, so holds that overlap in the
 //! history really overlapped. At each [`Step`] it waits for a reply, which the coordinator can
 //! withhold as a breakpoint.
+//!
+//! The account is the resource that the lock protects; the coordinator hosts it.
 
 use super::clock::Timestamp;
 use quorumlock::quorum::{Loss, ReleaseOutcome};
@@ -64,7 +66,7 @@ pub(super) enum Step {
 pub(super) enum Reply {
     /// Continue.
     GoOn,
-    /// Block all application threads until the next reply.
+    /// A `FaultKind::Block` has started: block all application threads until the next reply.
     Failed,
     /// Extend the lock, then wait at the same step again.
     Extend,

@@ -12,7 +12,7 @@ use super::capture::Captured;
 use super::clock::Timestamp;
 use super::coordinator::LogEntry;
 use super::protocol::{ClientMessage, Step};
-use super::testbed::{Found, Testbed};
+use super::testbed::{KeyLookup, Testbed};
 use crate::history::{Effect, Event, EventKind, History, Message, RequestKind, TokenId};
 use crate::plan::LockStrategy;
 use crate::time::Time;
@@ -50,21 +50,21 @@ enum Rank {
 /// The history of the run so far.
 pub(super) fn history(testbed: &Testbed) -> History {
     let ended = Timestamp::now();
-    let mut seen: Vec<Captured> = testbed
+    let mut traffic: Vec<Captured> = testbed
         .client_ids()
         .flat_map(|client| testbed.requests_of(client))
-        .filter(|seen| seen.sent >= testbed.began)
+        .filter(|captured| captured.sent >= testbed.began)
         .collect();
-    seen.sort_by_key(|seen| seen.sent);
+    traffic.sort_by_key(|captured| captured.sent);
     let mut record = Record {
         testbed,
-        tokens: Tokens::new(&seen, &testbed.coordinator.notes()),
+        tokens: Tokens::new(&traffic, &testbed.coordinator.log()),
         events: Vec::new(),
     };
     record.note_faults();
     record.note_client_messages();
-    record.note_attempts(&seen);
-    record.note_messages(&seen);
+    record.note_attempts(&traffic);
+    record.note_messages(&traffic);
     record.into_history(ended)
 }
 
@@ -103,15 +103,15 @@ impl Record<'_> {
     /// Records client messages and account operations.
     fn note_client_messages(&mut self) {
         let mut holds: Vec<Option<TokenId>> = vec![None; self.testbed.plan.clients.len()];
-        for note in self.testbed.coordinator.notes() {
-            let client = note.client;
+        for entry in self.testbed.coordinator.log() {
+            let client = entry.client;
             let held = &mut holds[usize::from(client)];
-            if let ClientMessage::Holds { token, .. } = &note.said {
+            if let ClientMessage::Holds { token, .. } = &entry.message {
                 *held = self.tokens.id(token);
             }
             // A client without a lock has no owner token and counts as attempt 1.
             let token = held.unwrap_or(TokenId { client, attempt: 1 });
-            let what = match (&note.said, note.answer) {
+            let what = match (&entry.message, entry.answer) {
                 (ClientMessage::Holds { until, fence, .. }, _) => EventKind::Holds {
                     token,
                     until: until.map_or(Time::NEVER, |until| self.time(until)),
@@ -141,13 +141,13 @@ impl Record<'_> {
                 },
                 (ClientMessage::At(_), _) => continue,
             };
-            self.add(note.at, Rank::Other, what);
+            self.add(entry.at, Rank::Other, what);
         }
     }
 
     /// Records the start of each attempt and the end of each failed one.
-    fn note_attempts(&mut self, seen: &[Captured]) {
-        for attempt in self.tokens.attempts(seen) {
+    fn note_attempts(&mut self, traffic: &[Captured]) {
+        for attempt in self.tokens.attempts(traffic) {
             let own = &self.testbed.plan.clients[usize::from(attempt.token.client)];
             if attempt.token.attempt == 1 {
                 self.note_quarantine(attempt.token.client, attempt.began);
@@ -167,12 +167,15 @@ impl Record<'_> {
         }
     }
 
-    /// Records a refused attempt without requests if the client's first request was long delayed.
+    /// Records a long delay before a client's first request as its attempt 0, which was refused.
+    ///
+    /// A client that waits out a quarantine sends no lock request, so the traffic does not show it.
     fn note_quarantine(&mut self, client: u8, asked: Timestamp) {
-        let wants =
-            |note: &&LogEntry| note.client == client && note.said == ClientMessage::At(Step::Wants);
-        let notes = self.testbed.coordinator.notes();
-        let wanted = notes.iter().rfind(wants).map(|note| note.at);
+        let wants = |entry: &&LogEntry| {
+            entry.client == client && entry.message == ClientMessage::At(Step::Wants)
+        };
+        let log = self.testbed.coordinator.log();
+        let wanted = log.iter().rfind(wants).map(|entry| entry.at);
         if let Some(wanted) = wanted.filter(|wanted| asked.since(*wanted) > QUARANTINE_THRESHOLD) {
             let token = TokenId { client, attempt: 0 };
             let refused = EventKind::Refused(token, AcquireOutcome::Refused);
@@ -182,14 +185,15 @@ impl Record<'_> {
     }
 
     /// Records requests, replies and key changes.
-    fn note_messages(&mut self, seen: &[Captured]) {
+    fn note_messages(&mut self, traffic: &[Captured]) {
+        // When each round of extensions began. All its requests are recorded at that time.
         let mut round: Vec<(TokenId, Timestamp)> = Vec::new();
         let mut done = Vec::new();
-        for one in without_repeats(seen) {
-            let Some(message) = self.message(one) else {
+        for captured in without_repeats(traffic) {
+            let Some(message) = self.message(captured) else {
                 continue;
             };
-            let mut sent = one.sent;
+            let mut sent = captured.sent;
             if message.kind == RequestKind::Extend {
                 let is_same = |(token, began): &&(TokenId, Timestamp)| {
                     *token == message.token && sent.since(*began) < ROUND
@@ -200,9 +204,9 @@ impl Record<'_> {
                 }
             }
             self.add(sent, Rank::Request, EventKind::Sent(message));
-            if let Some((at, effect)) = one.done {
-                done.push((at, message, effect, one));
-                if let Some(heard) = one.heard {
+            if let Some((at, effect)) = captured.done {
+                done.push((at, message, effect, captured));
+                if let Some(heard) = captured.heard {
                     // Order the reply after the execution even if their timestamps are equal.
                     let heard = heard.max(at).plus(Duration::from_nanos(1));
                     self.add(heard, Rank::Other, EventKind::Heard(message, effect));
@@ -211,29 +215,29 @@ impl Record<'_> {
         }
         done.sort_by_key(|(at, ..)| *at);
         let mut keys = Keys::new(self.testbed.plan.setting.masters);
-        let mut found = self.testbed.found.iter().peekable();
-        for (at, message, effect, one) in done {
-            while let Some(found) = found.next_if(|found| found.at <= at) {
-                self.note_found(&mut keys, found);
+        let mut lookups = self.testbed.lookups.iter().peekable();
+        for (at, message, effect, captured) in done {
+            while let Some(lookup) = lookups.next_if(|lookup| lookup.at <= at) {
+                self.note_lookup(&mut keys, lookup);
             }
-            let (effect, key) = keys.apply(at, message, effect, one);
+            let (effect, key) = keys.apply(at, message, effect, captured);
             self.add(at, Rank::Effect, EventKind::Done(message, effect));
             if let Some((holder, until)) = key {
                 self.note_key(at, message.master, holder, until);
             }
         }
-        found.for_each(|found| self.note_found(&mut keys, found));
+        lookups.for_each(|lookup| self.note_lookup(&mut keys, lookup));
     }
 
-    fn note_found(&mut self, keys: &mut Keys, found: &Found) {
-        let key = found.key.as_ref().and_then(|(token, left)| {
-            let until = left.map(|left| found.at.plus(left));
+    fn note_lookup(&mut self, keys: &mut Keys, lookup: &KeyLookup) {
+        let key = lookup.key.as_ref().and_then(|(token, left)| {
+            let until = left.map(|left| lookup.at.plus(left));
             Some((self.tokens.id(token)?, until))
         });
-        if keys.replace(found.at, found.master, key) {
+        if keys.replace(lookup.at, lookup.master, key) {
             let holder = key.map(|(holder, _)| holder);
-            let until = key.map_or(Some(found.at), |(_, until)| until);
-            self.note_key(found.at, found.master, holder, until);
+            let until = key.map_or(Some(lookup.at), |(_, until)| until);
+            self.note_key(lookup.at, lookup.master, holder, until);
         }
     }
 
@@ -254,28 +258,28 @@ impl Record<'_> {
     }
 
     /// Converts a captured request to a history message.
-    fn message(&self, seen: &Captured) -> Option<Message> {
-        let is_naive =
-            self.testbed.plan.clients[usize::from(seen.client)].recipe != LockStrategy::Quorumlock;
-        let token = match &seen.asked.token {
+    fn message(&self, captured: &Captured) -> Option<Message> {
+        let is_naive = self.testbed.plan.clients[usize::from(captured.client)].recipe
+            != LockStrategy::Quorumlock;
+        let token = match &captured.request.token {
             Some(token) => self.tokens.id(token)?,
-            None if seen.asked.kind == RequestKind::Admit => TokenId {
-                client: seen.client,
+            None if captured.request.kind == RequestKind::Admit => TokenId {
+                client: captured.client,
                 attempt: 0,
             },
-            None => self.tokens.latest(seen.client, seen.sent)?,
+            None => self.tokens.latest(captured.client, captured.sent)?,
         };
-        let kind = match seen.asked.kind {
+        let kind = match captured.request.kind {
             // A SET after an extension recreates a missing key.
-            RequestKind::Set if self.tokens.was_extended(token, seen.sent) => RequestKind::Heal,
-            RequestKind::Release if !is_naive && !self.tokens.was_held(token, seen.sent) => {
+            RequestKind::Set if self.tokens.was_extended(token, captured.sent) => RequestKind::Heal,
+            RequestKind::Release if !is_naive && !self.tokens.was_held(token, captured.sent) => {
                 RequestKind::Undo
             }
             kind => kind,
         };
         Some(Message {
             token,
-            master: seen.master,
+            master: captured.master,
             kind,
         })
     }
@@ -285,25 +289,28 @@ impl Record<'_> {
 ///
 /// For each token and master, keeps the delete that removed the key, or else the first one
 /// answered.
-fn without_repeats(seen: &[Captured]) -> impl Iterator<Item = &Captured> {
-    let delete = |one: &Captured| {
-        let token = one.asked.token.clone()?;
-        (one.asked.kind == RequestKind::Release).then_some((one.master, token))
+fn without_repeats(traffic: &[Captured]) -> impl Iterator<Item = &Captured> {
+    let delete = |captured: &Captured| {
+        let token = captured.request.token.clone()?;
+        (captured.request.kind == RequestKind::Release).then_some((captured.master, token))
     };
-    let worth = |one: &Captured| match one.done {
+    // The lowest value is kept.
+    let preference = |captured: &Captured| match captured.done {
         Some((at, Effect::Yes)) => (0, at),
         Some((at, _)) => (1, at),
-        None => (2, one.sent),
+        None => (2, captured.sent),
     };
     let mut best: BTreeMap<(u8, String), (i32, Timestamp)> = BTreeMap::new();
-    for one in seen {
-        if let Some(delete) = delete(one) {
-            let best = best.entry(delete).or_insert(worth(one));
-            *best = worth(one).min(*best);
+    for captured in traffic {
+        if let Some(delete) = delete(captured) {
+            let best = best.entry(delete).or_insert(preference(captured));
+            *best = preference(captured).min(*best);
         }
     }
-    seen.iter().filter(move |one| match delete(one) {
-        Some(delete) => best.get(&delete) == Some(&worth(one)),
-        None => true,
-    })
+    traffic
+        .iter()
+        .filter(move |captured| match delete(captured) {
+            Some(delete) => best.get(&delete) == Some(&preference(captured)),
+            None => true,
+        })
 }

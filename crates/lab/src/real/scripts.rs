@@ -1,5 +1,9 @@
 //! The scripts that drive scenarios on real servers: breakpoints, faults and awaited events.
 //!
+//! A script has the name of a scenario in `crates/lab/scenarios`, which tells the story and defines
+//! the clients and faults. The script decides when each fault starts and ends, and refers to it by
+//! its index in the scenario's plan, as in `inject(&[0])`. Faults at time zero are already active.
+//!
 //! Where a lock must not expire, its TTL is [`LONG`] and the script ends well before that. Where it
 //! must expire, its TTL is [`SHORT`], which leaves at least a second for the preceding steps.
 
@@ -22,7 +26,7 @@ pub(super) struct Script {
     /// The TTL of its locks, also used as the maximum TTL.
     pub(super) ttl: Duration,
     /// The script, which starts once every client is ready.
-    pub(super) play: fn(&mut Testbed) -> Result<(), RunError>,
+    pub(super) steps: fn(&mut Testbed) -> Result<(), RunError>,
 }
 
 /// The TTL of locks that must not expire.
@@ -30,12 +34,13 @@ const LONG: Duration = Duration::from_secs(30);
 /// The TTL of locks that must expire.
 const SHORT: Duration = Duration::from_secs(2);
 /// The TTL for scripts that wait out a quarantine or a late key.
-const KEPT: Duration = Duration::from_secs(3);
+const MEDIUM: Duration = Duration::from_secs(3);
 /// The TTL of extended locks. It leaves four seconds for each extension.
 const EXTENDED: Duration = Duration::from_secs(6);
 /// The time allowed for a rollback. It is below every TTL, so expiry cannot hide a leaked key.
 pub(super) const SOON: Duration = Duration::from_secs(1);
 
+// The clients' indices.
 const A: u8 = 0;
 const B: u8 = 1;
 const C: u8 = 2;
@@ -53,7 +58,7 @@ pub(super) fn all() -> impl Iterator<Item = &'static Script> {
 
 impl Testbed {
     /// The indices of the faults that are triggered by an event rather than a time.
-    fn later(&self) -> Vec<u8> {
+    fn event_faults(&self) -> Vec<u8> {
         self.faults(|when| !matches!(when, Trigger::At(_)))
     }
 
@@ -66,41 +71,43 @@ impl Testbed {
     ) -> Result<(), RunError> {
         let from = Timestamp::now();
         self.run(client);
-        let has_asked = || {
-            let asked = self.requests_of(client);
-            asked.iter().any(|seen| seen.sent >= from && like(seen))
+        let has_sent = || {
+            let requests = self.requests_of(client);
+            requests
+                .iter()
+                .any(|captured| captured.sent >= from && like(captured))
         };
         self.wait_for(what, |testbed| {
-            has_asked() || testbed.coordinator.has_finished(client)
+            has_sent() || testbed.coordinator.has_finished(client)
         })?;
         // A finished client sends no further requests.
-        match has_asked() {
+        match has_sent() {
             true => Ok(()),
-            false => Err(self.stuck(what)),
+            false => Err(self.wait_error(what)),
         }
     }
 
     /// Resumes a client and waits until a master denies its SET.
-    fn refuse(&self, client: u8) -> Result<(), RunError> {
+    fn run_until_denied(&self, client: u8) -> Result<(), RunError> {
         self.run_until(client, "a refusal", Captured::is_denied)
     }
 
     /// Waits for a denial at least `span` from now, which shows that the lock stayed taken.
-    fn refuse_for(&self, client: u8, span: Duration) -> Result<(), RunError> {
+    fn run_until_denied_after(&self, client: u8, span: Duration) -> Result<(), RunError> {
         let from = Timestamp::now().plus(span);
-        self.run_until(client, "a late refusal", |seen| {
-            seen.sent >= from && seen.is_denied()
+        self.run_until(client, "a late refusal", |captured| {
+            captured.sent >= from && captured.is_denied()
         })
     }
 
     /// Starts a client's first attempt and waits for its rollback.
-    fn give_up(&self, client: u8) -> Result<(), RunError> {
+    fn run_until_rollback(&self, client: u8) -> Result<(), RunError> {
         self.run(client);
         self.wait_for("a rollback", |testbed| {
-            let asked = testbed.requests_of(client);
-            asked
+            let requests = testbed.requests_of(client);
+            requests
                 .iter()
-                .any(|seen| seen.asked.kind == RequestKind::Release)
+                .any(|captured| captured.request.kind == RequestKind::Release)
         })
     }
 
@@ -118,17 +125,17 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn every_play_is_a_scenario_whose_faults_can_be_staged() {
-        let names: BTreeSet<&str> = all().map(|staged| staged.name).collect();
+    fn every_script_has_a_scenario_whose_faults_can_be_injected() {
+        let names: BTreeSet<&str> = all().map(|script| script.name).collect();
         assert_eq!(names.len(), all().count());
-        for staged in all() {
-            let scenario = crate::scenario::find(staged.name).expect(staged.name);
+        for script in all() {
+            let scenario = crate::scenario::find(script.name).expect(script.name);
             let plan = (scenario.plan)();
             let mut faults = plan.faults.iter();
             assert!(
                 faults.all(|fault| can_inject(fault.strike)),
                 "{}",
-                staged.name
+                script.name
             );
         }
     }

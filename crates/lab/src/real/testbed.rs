@@ -49,7 +49,7 @@ pub(super) struct Testbed {
     /// How far each master's wall clock is ahead of the host's, in milliseconds.
     pub(super) shifts: Vec<i64>,
     /// The results of direct key lookups on the masters.
-    pub(super) found: Vec<Found>,
+    pub(super) lookups: Vec<KeyLookup>,
     /// The extra latency of each master.
     pub(super) latency: Vec<Duration>,
     /// The scenario name passed to clients.
@@ -60,7 +60,7 @@ pub(super) struct Testbed {
 
 /// A key lookup: the owner token and remaining TTL, or `None` if the key is absent.
 #[derive(Clone, Debug)]
-pub(super) struct Found {
+pub(super) struct KeyLookup {
     pub(super) at: Timestamp,
     pub(super) master: u8,
     pub(super) key: Option<(String, Option<Duration>)>,
@@ -68,7 +68,7 @@ pub(super) struct Found {
 
 impl Testbed {
     /// Starts servers, relays and clients. The history begins once all clients are ready.
-    pub(super) fn set(name: &str, plan: Plan) -> Result<Self, RunError> {
+    pub(super) fn start(name: &str, plan: Plan) -> Result<Self, RunError> {
         let mut kinds = plan.faults.iter().map(|fault| fault.strike);
         if let Some(kind) = kinds.find(|kind| !can_inject(*kind)) {
             return Err(RunError::new(format!(
@@ -80,8 +80,8 @@ impl Testbed {
         admit(&plan, &masters)?;
         let mut relays = BTreeMap::new();
         for (client, own) in (0_u8..).zip(&plan.clients) {
-            for place in 0..own.list.len() {
-                let master = own.list.master(place);
+            for index in 0..own.list.len() {
+                let master = own.list.master(index);
                 let relay = Relay::try_to(masters[usize::from(master)].address())?;
                 relay.keep_answers();
                 relays.insert((client, master), relay);
@@ -96,7 +96,7 @@ impl Testbed {
             fault_log: Vec::new(),
             killed: BTreeSet::new(),
             shifts: vec![0; plan.setting.masters],
-            found: Vec::new(),
+            lookups: Vec::new(),
             latency: vec![Duration::ZERO; plan.setting.masters],
             name: name.to_owned(),
             folder: tempfile::Builder::new().prefix("quorumlock-").tempdir()?,
@@ -120,21 +120,22 @@ impl Testbed {
 
     /// Starts a client process, which connects and waits at its first breakpoint.
     pub(super) fn start_client(&self, client: u8) -> Result<Process, RunError> {
-        let (here, there) = UnixStream::pair()?;
+        let (coordinator_end, client_end) = UnixStream::pair()?;
         let log = File::create(self.log_of(client))?;
         let mut command = Command::new(std::env::current_exe()?);
         command
             .args([HIDDEN, &self.name, &client.to_string()])
-            .stdin(Stdio::from(OwnedFd::from(there)))
+            .stdin(Stdio::from(OwnedFd::from(client_end)))
             .stdout(Stdio::null())
             .stderr(log);
         let process = Process::spawn(&mut command, Some(self.folder.path()))?;
         let list = self.plan.clients[usize::from(client)].list;
-        let places = (0..list.len()).map(|place| list.master(place));
-        let addresses: Vec<String> = places
+        let listed = (0..list.len()).map(|index| list.master(index));
+        let addresses: Vec<String> = listed
             .map(|master| self.relays[&(client, master)].address().to_string())
             .collect();
-        self.coordinator.admit(client, here, &addresses)?;
+        self.coordinator
+            .register(client, coordinator_end, &addresses)?;
         Ok(process)
     }
 
@@ -162,20 +163,20 @@ impl Testbed {
     pub(super) fn faults(&self, when: impl Fn(Trigger) -> bool) -> Vec<u8> {
         let faults = (0_u8..).zip(&self.plan.faults);
         let due = faults.filter(|(_, fault)| when(fault.when));
-        due.map(|(place, _)| place).collect()
+        due.map(|(index, _)| index).collect()
     }
 
     /// Waits for a condition. Fails on timeout or if a client exits unexpectedly.
     pub(super) fn wait_for(
         &self,
         what: &str,
-        is_so: impl Fn(&Self) -> bool,
+        condition: impl Fn(&Self) -> bool,
     ) -> Result<(), RunError> {
         let watch = Stopwatch::start();
-        while !is_so(self) {
+        while !condition(self) {
             let failed = self.client_ids().find(|client| self.has_failed(*client));
             if failed.is_some() || watch.elapsed() > WAIT_TIMEOUT {
-                return Err(self.stuck(what));
+                return Err(self.wait_error(what));
             }
             self.coordinator.wait(POLL_INTERVAL);
         }
@@ -193,11 +194,15 @@ impl Testbed {
     }
 
     /// An error that names the awaited event, with each client's position and log.
-    pub(super) fn stuck(&self, what: &str) -> RunError {
+    pub(super) fn wait_error(&self, what: &str) -> RunError {
         let clients = self.client_ids().map(|client| {
             let log = fs::read_to_string(self.log_of(client)).unwrap_or_default();
-            let place = self.coordinator.place(client);
-            format!("{} {place}. {}", crate::history::name(client), log.trim())
+            let position = self.coordinator.position(client);
+            format!(
+                "{} {position}. {}",
+                crate::history::name(client),
+                log.trim()
+            )
         });
         let clients: Vec<String> = clients.collect();
         RunError::new(format!(
@@ -270,10 +275,10 @@ impl Testbed {
 
 /// The server settings for one master of the plan.
 fn server(plan: &Plan, master: usize) -> ServerBuilder {
-    let is_set =
+    let steps_clock =
         |kind: FaultKind| matches!(kind, FaultKind::SetClock(of, _) if usize::from(of) == master);
     let mut server = Server::builder();
-    if plan.faults.iter().any(|fault| is_set(fault.strike)) {
+    if plan.faults.iter().any(|fault| steps_clock(fault.strike)) {
         server = server.shifted_clock();
     }
     if plan.setting.persistence == Persistence::Always {

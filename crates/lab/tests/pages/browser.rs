@@ -1,7 +1,7 @@
-//! A headless Chromium, driven over a pipe: no port and no network, and it ends with its test.
+//! A headless Chromium, driven over a pipe. It needs no port or network, and exits with its test.
 //!
-//! Only what these tests need of the `DevTools` protocol: a page at a size of a device, a script in
-//! it, keys, a picture of it.
+//! It implements only what the tests need of the `DevTools` protocol: emulating a device, evaluating
+//! scripts, pressing keys and taking screenshots.
 
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};
@@ -50,18 +50,18 @@ pub(crate) struct Browser {
     from: Receiver<Value>,
     session: Option<String>,
     calls: u64,
-    /// Its profile; gone with it.
+    /// The profile directory, removed on drop.
     _folder: TempDir,
 }
 
-/// Where Chromium is; `None` where it may be missing and is.
+/// The path of Chromium, or `None` if it is not installed. In CI, that is a panic instead.
 pub(crate) fn find() -> Option<PathBuf> {
     if let Some(named) = std::env::var_os("QUORUMLOCK_CHROMIUM") {
         return Some(named.into());
     }
     let folders = std::env::var_os("PATH").unwrap_or_default();
-    let mut places = std::env::split_paths(&folders).map(|folder| folder.join("chromium"));
-    let found = places.find(|place| place.is_file());
+    let mut candidates = std::env::split_paths(&folders).map(|folder| folder.join("chromium"));
+    let found = candidates.find(|path| path.is_file());
     assert!(
         found.is_some() || std::env::var("CI").as_deref() != Ok("true"),
         "no chromium in PATH: .ci/install chromium=chromium"
@@ -72,7 +72,7 @@ pub(crate) fn find() -> Option<PathBuf> {
 impl Browser {
     pub(crate) fn start(program: &Path) -> Self {
         let folder = tempfile::tempdir().expect("a folder for the profile");
-        // The browser reads its third file and writes its fourth; a shell puts them there.
+        // Chromium reads commands from descriptor 3 and replies on 4. A shell redirects the pipes.
         let mut process = Command::new("sh")
             .args([
                 "-c",
@@ -162,7 +162,7 @@ impl Browser {
         }
     }
 
-    /// Opens a file as this device shows it.
+    /// Opens a file on an emulated device.
     pub(crate) fn open(&mut self, file: &Path, device: Device) {
         self.visit(&format!("file://{}", file.display()), device);
     }
@@ -180,7 +180,7 @@ impl Browser {
         let scheme = if device.is_dark { "dark" } else { "light" };
         let features = json!([
             { "name": "prefers-color-scheme", "value": scheme },
-            // Scrolling that takes its time is nothing to wait for.
+            // Disables smooth scrolling, so that tests need not wait for it.
             { "name": "prefers-reduced-motion", "value": "reduce" },
         ]);
         self.call(
@@ -195,12 +195,12 @@ impl Browser {
     pub(crate) fn ask(&mut self, script: &str) -> Value {
         let call = json!({ "expression": script, "returnByValue": true, "awaitPromise": true });
         let answer = self.call("Runtime.evaluate", call);
-        let wrong = &answer["exceptionDetails"];
-        assert!(wrong.is_null(), "{script}: {wrong}");
+        let exception = &answer["exceptionDetails"];
+        assert!(exception.is_null(), "{script}: {exception}");
         answer["result"]["value"].clone()
     }
 
-    /// Presses a key and lets it go, wherever the focus is.
+    /// Presses and releases a key on the focused element.
     pub(crate) fn press(&mut self, key: &str) {
         // Native controls react to the key code and the text, not to the name.
         let (code, text) = match key {
@@ -222,18 +222,18 @@ impl Browser {
         }
     }
 
-    /// What a screen reader is given: roles and names, in order.
+    /// The roles and names in the accessibility tree, which a screen reader gets, in order.
     pub(crate) fn read_aloud(&mut self) -> Vec<(String, String)> {
         let tree = self.call("Accessibility.getFullAXTree", json!({}));
         let nodes = tree["nodes"].as_array().expect("a list of nodes").iter();
-        let heard = nodes.filter(|node| node["ignored"] == false);
+        let exposed = nodes.filter(|node| node["ignored"] == false);
         let text = |value: &Value| value["value"].as_str().unwrap_or_default().to_owned();
-        heard
+        exposed
             .map(|node| (text(&node["role"]), text(&node["name"])))
             .collect()
     }
 
-    /// Writes a picture of the whole page as a PNG.
+    /// Writes a screenshot of the whole page as a PNG.
     pub(crate) fn photograph(&mut self, file: &Path) {
         let picture = json!({ "format": "png", "captureBeyondViewport": true });
         let picture = self.call("Page.captureScreenshot", picture);
@@ -246,7 +246,7 @@ impl Browser {
 }
 
 impl Drop for Browser {
-    /// Asks it to end, and waits until all of it has: its helpers hold the pipe, too.
+    /// Closes the browser and waits for the pipe to close, which its child processes also hold.
     fn drop(&mut self) {
         self.session = None;
         if let Some(mut to) = self.to.take() {

@@ -23,12 +23,12 @@ fn pages_are_readable_on_every_screen_and_can_be_walked_through() {
             browser.open(&file, device);
             photograph(&mut browser, &file, device);
             check_fit(&mut browser, name, device);
-            check_picture(&mut browser, name, device);
+            check_timeline(&mut browser, name, device);
         }
         check_text(&mut browser, headline);
         check_keys(&mut browser);
         check_marks(&mut browser);
-        check_reader(&mut browser);
+        check_screen_reader(&mut browser);
     }
     let file = write("sweep", &sweep());
     for device in [PHONE, DESKTOP, DARK] {
@@ -39,7 +39,7 @@ fn pages_are_readable_on_every_screen_and_can_be_walked_through() {
     check_chart(&mut browser);
 }
 
-/// Pictures take longer than all checks together: they are made for who wants them.
+/// Takes a screenshot only on request, because screenshots take longer than all checks together.
 fn photograph(browser: &mut Browser, page: &Path, device: Device) {
     if std::env::var_os("QUORUMLOCK_PICTURES").is_some() {
         browser.photograph(&page.with_extension(format!("{}.png", device.name)));
@@ -58,7 +58,7 @@ fn write(name: &str, text: &str) -> PathBuf {
     file
 }
 
-/// Scenarios whose pages are looked at, and the headline that each must have.
+/// Scenarios whose pages are checked, and the headline that each must have.
 const RUNS: [(&str, &str); 3] = [
     (
         "payment-paused-holder",
@@ -107,7 +107,7 @@ fn sweep() -> String {
     )
 }
 
-/// Nothing is wider than the screen, and nothing that is to be pressed is too small for a finger.
+/// The page fits the screen, buttons are large enough to tap (44 px), and the colour scheme applies.
 fn check_fit(browser: &mut Browser, name: &str, device: Device) {
     let widths = browser.ask("[innerWidth, document.documentElement.scrollWidth]");
     let width = device.width;
@@ -125,14 +125,14 @@ fn check_fit(browser: &mut Browser, name: &str, device: Device) {
     );
     assert_eq!(small, 0, "{name} on {}", device.name);
     let wanted = if device.is_dark { "dark" } else { "light" };
-    let paper = browser.ask(
+    let background = browser.ask(
         "getComputedStyle(document.body).backgroundColor.match(/\\d+/g).map(Number)[0] > 128 ? 'light' : 'dark'",
     );
-    assert_eq!(paper, wanted, "{name} on {}", device.name);
+    assert_eq!(background, wanted, "{name} on {}", device.name);
 }
 
-/// Labels do not overlap, and the moment that matters is in sight without a scroll of the picture.
-fn check_picture(browser: &mut Browser, name: &str, device: Device) {
+/// Labels do not overlap, and the marker of the current step is visible without scrolling the timeline.
+fn check_timeline(browser: &mut Browser, name: &str, device: Device) {
     let overlaps = browser.ask(
         "(() => {
             const meet = (query) => {
@@ -174,27 +174,27 @@ fn check_text(browser: &mut Browser, headline: &str) {
     assert_eq!(files, 0, "the page is complete in itself");
 }
 
-/// The arrow keys move the step that is described, in the words of the list.
+/// The arrow keys select the next or previous step, whose caption has the text of its list item.
 fn check_keys(browser: &mut Browser) {
     browser.ask("document.querySelector('[data-go=start]').click()");
-    let told = |browser: &mut Browser| {
-        let told = browser.ask(
+    let caption = |browser: &mut Browser| {
+        let caption = browser.ask(
             "[document.querySelector('#told').innerText, document.querySelector('[aria-current] .text').innerText]",
         );
-        let text = |place: usize| told[place].as_str().expect("a text").to_owned();
-        assert!(text(0).contains(&text(1)), "{told}");
+        let text = |index: usize| caption[index].as_str().expect("a text").to_owned();
+        assert!(text(0).contains(&text(1)), "{caption}");
         text(0)
     };
-    let first = told(browser);
+    let first = caption(browser);
     assert!(first.starts_with("Step 1 of"), "{first}");
     browser.press("ArrowRight");
-    let second = told(browser);
+    let second = caption(browser);
     assert!(second.starts_with("Step 2 of"), "{second}");
     browser.press("ArrowLeft");
-    assert_eq!(told(browser), first);
+    assert_eq!(caption(browser), first);
 }
 
-/// A mark that is tapped says which message it is.
+/// Clicking a mark on the timeline shows which message it stands for.
 fn check_marks(browser: &mut Browser) {
     browser.ask("document.querySelector('.dot.yes').click()");
     // Showing the step scrolls the page, which takes effect in the next frames.
@@ -202,14 +202,20 @@ fn check_marks(browser: &mut Browser) {
         "new Promise(done => requestAnimationFrame(() => requestAnimationFrame(() => done(1))))";
     browser.ask(frames);
     let hidden = browser.ask("document.querySelector('#say').hidden");
-    assert_eq!(hidden, false, "what was pointed at is still explained");
-    let said = browser.ask("document.querySelector('#say').innerText");
-    let said = said.as_str().expect("a text");
-    assert!(said.starts_with("a asks M1 for the lock. At "), "{said}");
+    assert_eq!(
+        hidden, false,
+        "the explanation stays visible after the scroll"
+    );
+    let explanation = browser.ask("document.querySelector('#say').innerText");
+    let explanation = explanation.as_str().expect("a text");
+    assert!(
+        explanation.starts_with("a asks M1 for the lock. At "),
+        "{explanation}"
+    );
 }
 
-/// A screen reader gets the steps as a list, and nothing of the picture.
-fn check_reader(browser: &mut Browser) {
+/// A screen reader gets the steps as a list, and nothing of the timeline.
+fn check_screen_reader(browser: &mut Browser) {
     let read = browser.read_aloud();
     let steps = browser.ask("document.querySelectorAll('#steps > li').length");
     let items = read.iter().filter(|(role, _)| role == "listitem").count();

@@ -1,7 +1,7 @@
 //! Scenarios reach the same verdicts on real servers as in simulation.
 //!
 //! This binary also runs the client processes ([`real::hidden_mode`]), so it has its own `main`.
-//! Arguments filter scenarios by substring.
+//! It imitates libtest's arguments and output for nextest. Arguments filter scenarios by substring.
 #![expect(clippy::print_stdout, reason = "it says what a test runner says")]
 
 use quorumlock_lab::claims::{Claim, Verdict};
@@ -20,6 +20,7 @@ fn main() -> ExitCode {
         return status;
     }
     let words = arguments.iter().skip(1).filter_map(|word| word.to_str());
+    // `terse` is the value of `--format`, not a filter.
     let words: Vec<&str> = words
         .filter(|word| !word.starts_with('-') && *word != "terse")
         .collect();
@@ -42,12 +43,12 @@ fn main() -> ExitCode {
         .filter(|scenario| is_wanted(scenario.name))
         .collect();
     let failed = AtomicUsize::new(0);
-    real::run_each(&scenarios, |scenario, staged| {
-        match compare(scenario, staged) {
+    real::run_each(&scenarios, |scenario, outcome| {
+        match compare(scenario, outcome) {
             Ok(()) => println!("test {} ... ok", scenario.name),
-            Err(wrong) => {
+            Err(why) => {
                 failed.fetch_add(1, Ordering::Relaxed);
-                println!("test {} ... FAILED\n{wrong}", scenario.name);
+                println!("test {} ... FAILED\n{why}", scenario.name);
             }
         }
     });
@@ -57,9 +58,9 @@ fn main() -> ExitCode {
         all += 1;
         match a_short_soak() {
             Ok(()) => println!("test a_short_soak ... ok"),
-            Err(wrong) => {
+            Err(why) => {
                 failed += 1;
-                println!("test a_short_soak ... FAILED\n{wrong}");
+                println!("test a_short_soak ... FAILED\n{why}");
             }
         }
     }
@@ -68,24 +69,24 @@ fn main() -> ExitCode {
     ExitCode::from(u8::from(failed > 0))
 }
 
-/// Some seconds of what `quorumlock study soak` does for hours: nothing breaks, and everything was tried.
+/// A short run of `quorumlock study soak`: no claim is violated, and the main ones are tested.
 fn a_short_soak() -> Result<(), String> {
     let soaked = soak::run(3, Duration::from_secs(12), |_| {});
-    let report = soaked.map_err(|stuck| stuck.to_string())?;
-    if let Some(broke) = &report.broke {
-        let part = &broke.part;
+    let report = soaked.map_err(|error| error.to_string())?;
+    if let Some(failure) = &report.broke {
+        let part = &failure.part;
         let trace = narrate(&part.plan, &part.history, &part.findings);
-        return Err(format!("{}\n{trace}", broke.why));
+        return Err(format!("{}\n{trace}", failure.why));
     }
-    let tried = [
+    let main_claims = [
         Claim::OneHolder,
         Claim::Once,
         Claim::FencesGrow,
         Claim::Progress,
     ];
-    let is_idle = |claim: &&Claim| report.of(**claim).tested == 0;
-    if let Some(idle) = tried.iter().find(is_idle) {
-        return Err(format!("{idle} was never put to the test"));
+    let is_untested = |claim: &&Claim| report.of(**claim).tested == 0;
+    if let Some(untested) = main_claims.iter().find(is_untested) {
+        return Err(format!("{untested} was never put to the test"));
     }
     let injected: u64 = report.faults.values().sum();
     if injected < 10 || report.hand_overs < 10 || !report.is_good() {
@@ -94,9 +95,9 @@ fn a_short_soak() -> Result<(), String> {
     Ok(())
 }
 
-/// The verdicts that were expected, on real servers and simulated.
-fn compare(scenario: &Scenario, staged: Result<Outcome, RunError>) -> Result<(), String> {
-    let real = staged.map_err(|stuck| stuck.to_string())?;
+/// Checks that both the real run and a simulation reach the scenario's expected verdicts.
+fn compare(scenario: &Scenario, outcome: Result<Outcome, RunError>) -> Result<(), String> {
+    let real = outcome.map_err(|error| error.to_string())?;
     write_page(scenario, &real).map_err(|error| error.to_string())?;
     let simulated = scenario.run(None).findings;
     let differs = |(claim, expected): &&(Claim, Verdict)| {
@@ -113,7 +114,7 @@ fn compare(scenario: &Scenario, staged: Result<Outcome, RunError>) -> Result<(),
     ))
 }
 
-/// Each run's page stays beside those of the simulations, for people to look at.
+/// Saves the run's HTML page next to those of the simulations, for manual inspection.
 fn write_page(scenario: &Scenario, real: &Outcome) -> std::io::Result<()> {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("pages/real");
     std::fs::create_dir_all(&folder)?;

@@ -1,4 +1,7 @@
 //! The client's end of the control socket.
+//!
+//! The coordinator, at the other end, holds the client at breakpoints and hosts the account that
+//! jobs read and charge. `protocol.rs` describes the steps and replies.
 
 use super::Failure;
 use crate::real::clock::Timestamp;
@@ -12,7 +15,7 @@ use std::time::Duration;
 /// Sends messages to the coordinator and reads its replies.
 pub(super) struct Control {
     reporter: Reporter,
-    answers: BufReader<UnixStream>,
+    replies: BufReader<UnixStream>,
 }
 
 /// The sending half, for threads that expect no reply.
@@ -21,13 +24,13 @@ pub(super) struct Reporter(Arc<Mutex<UnixStream>>);
 
 impl Reporter {
     /// Sends a message with the current time.
-    pub(super) fn send(&self, said: ClientMessage) -> Result<(), Failure> {
-        self.send_at(Timestamp::now(), said)
+    pub(super) fn send(&self, message: ClientMessage) -> Result<(), Failure> {
+        self.send_at(Timestamp::now(), message)
     }
 
     /// Sends a message with the given timestamp.
-    pub(super) fn send_at(&self, at: Timestamp, said: ClientMessage) -> Result<(), Failure> {
-        let mut line = serde_json::to_vec(&Line { at, said })?;
+    pub(super) fn send_at(&self, at: Timestamp, message: ClientMessage) -> Result<(), Failure> {
+        let mut line = serde_json::to_vec(&Line { at, said: message })?;
         line.push(b'\n');
         let mut stream = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         stream.write_all(&line)?;
@@ -42,14 +45,14 @@ impl Control {
         let stream = UnixStream::from(socket);
         Ok(Self {
             reporter: Reporter(Arc::new(Mutex::new(stream.try_clone()?))),
-            answers: BufReader::new(stream),
+            replies: BufReader::new(stream),
         })
     }
 
     /// Reads the masters' addresses, which the coordinator sends first.
     pub(super) fn masters(&mut self) -> Result<Vec<String>, Failure> {
         let mut line = String::new();
-        self.answers.read_line(&mut line)?;
+        self.replies.read_line(&mut line)?;
         Ok(serde_json::from_str(&line)?)
     }
 
@@ -59,8 +62,8 @@ impl Control {
     }
 
     /// Sends a message without waiting for a reply.
-    pub(super) fn send(&self, said: ClientMessage) -> Result<(), Failure> {
-        self.reporter.send(said)
+    pub(super) fn send(&self, message: ClientMessage) -> Result<(), Failure> {
+        self.reporter.send(message)
     }
 
     /// Reports a step and blocks until the coordinator replies.
@@ -69,22 +72,29 @@ impl Control {
     }
 
     /// Sends a message and blocks until the reply.
-    pub(super) fn ask(&mut self, said: ClientMessage) -> Result<Reply, Failure> {
-        self.ask_at(Timestamp::now(), said)
+    pub(super) fn ask(&mut self, message: ClientMessage) -> Result<Reply, Failure> {
+        self.ask_at(Timestamp::now(), message)
     }
 
     /// Sends a message with the given timestamp and blocks until the reply.
-    pub(super) fn ask_at(&mut self, at: Timestamp, said: ClientMessage) -> Result<Reply, Failure> {
-        self.reporter.send_at(at, said)?;
+    pub(super) fn ask_at(
+        &mut self,
+        at: Timestamp,
+        message: ClientMessage,
+    ) -> Result<Reply, Failure> {
+        self.reporter.send_at(at, message)?;
         loop {
-            match self.answer(None)? {
+            match self.read_reply(None)? {
+                // `Failed` asks the client to block, which it does here anyway.
                 Some(Reply::Failed) | None => {}
                 Some(reply) => return Ok(reply),
             }
         }
     }
 
-    /// Waits at a step, calling `act` periodically until the coordinator sends [`Reply::Failed`].
+    /// Waits at a step, and calls `act` periodically meanwhile.
+    ///
+    /// [`Reply::Failed`] stands for a blocked thread: it stops the calls, but does not end the wait.
     pub(super) fn wait_at_with_timer(
         &mut self,
         step: Step,
@@ -94,7 +104,7 @@ impl Control {
         self.send(ClientMessage::At(step))?;
         let mut every = Some(every);
         loop {
-            match self.answer(every)? {
+            match self.read_reply(every)? {
                 Some(Reply::Failed) => every = None,
                 Some(reply) => return Ok(reply),
                 None => act()?,
@@ -103,7 +113,7 @@ impl Control {
     }
 
     /// Asks the account whether the job is still pending.
-    pub(super) fn is_to_be_done(&mut self, job: u8) -> Result<bool, Failure> {
+    pub(super) fn is_job_pending(&mut self, job: u8) -> Result<bool, Failure> {
         Ok(self.wait_at(Step::Looks(job))? == Reply::Accepted)
     }
 
@@ -113,10 +123,10 @@ impl Control {
     }
 
     /// Reads the next reply, or returns `None` on timeout.
-    fn answer(&mut self, within: Option<Duration>) -> Result<Option<Reply>, Failure> {
-        self.answers.get_ref().set_read_timeout(within)?;
+    fn read_reply(&mut self, within: Option<Duration>) -> Result<Option<Reply>, Failure> {
+        self.replies.get_ref().set_read_timeout(within)?;
         let mut line = String::new();
-        match self.answers.read_line(&mut line) {
+        match self.replies.read_line(&mut line) {
             Ok(0) => Err("the coordinator closed the control socket".into()),
             Ok(_) => Ok(Some(serde_json::from_str(&line)?)),
             // A reply is one small write, so a timeout never splits it.

@@ -21,17 +21,19 @@ type Failure = Box<dyn Error + Send + Sync>;
 
 /// Runs a client. The arguments are the scenario's name and the client's index in the plan.
 pub(super) fn main(arguments: &[OsString]) -> Result<(), Failure> {
-    let word = |place: usize| arguments.get(place).and_then(|word| word.to_str());
-    let me: u8 = word(1).ok_or("missing client index")?.parse()?;
-    if let Some(seed) = word(0).and_then(|name| name.strip_prefix(super::soak::NAME)) {
+    let argument = |index: usize| arguments.get(index).and_then(|argument| argument.to_str());
+    let me: u8 = argument(1).ok_or("missing client index")?.parse()?;
+    if let Some(seed) = argument(0).and_then(|name| name.strip_prefix(super::soak::NAME)) {
         return soak::work(Control::new()?, seed.parse()?, me);
     }
-    let staged = word(0).and_then(super::find).ok_or("no such scenario")?;
-    let plan = staged.plan();
-    let recipe = plan.clients.get(usize::from(me)).map(|own| own.recipe);
+    let script = argument(0)
+        .and_then(super::find)
+        .ok_or("no such scenario")?;
+    let plan = script.plan();
+    let strategy = plan.clients.get(usize::from(me)).map(|own| own.recipe);
     let mut control = Control::new()?;
     let masters = control.masters()?;
-    match recipe.ok_or("no such client")? {
+    match strategy.ok_or("no such client")? {
         LockStrategy::Quorumlock => quorum::work(&mut control, &plan, me, &masters)?,
         LockStrategy::ByHand { expiry, compares } => {
             naive::work(&mut control, &plan, me, &masters, (expiry, compares))?;
@@ -46,7 +48,7 @@ pub(super) fn main(arguments: &[OsString]) -> Result<(), Failure> {
 fn without_a_lock(control: &mut Control, plan: &Plan, me: u8) -> Result<(), Failure> {
     control.wait_at(Step::Wants)?;
     for job in jobs(plan, me) {
-        if control.is_to_be_done(job)? {
+        if control.is_job_pending(job)? {
             control.wait_at(Step::Works)?;
             control.charge(job)?;
         }
@@ -57,7 +59,7 @@ fn without_a_lock(control: &mut Control, plan: &Plan, me: u8) -> Result<(), Fail
 /// The IDs of a client's jobs.
 fn jobs(plan: &Plan, me: u8) -> impl Iterator<Item = u8> + use<> {
     let jobs = plan.clients[usize::from(me)].jobs;
-    (0..jobs.count()).map(move |place| jobs.id(me, place))
+    (0..jobs.count()).map(move |index| jobs.id(me, index))
 }
 
 /// The message for the result of a naive lock's delete.

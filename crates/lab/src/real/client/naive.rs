@@ -21,6 +21,8 @@ const EXTEND: &str = "if redis.call('get',KEYS[1])==ARGV[1] then \
     return redis.call('pexpire',KEYS[1],ARGV[2]) end return 0";
 
 /// Does every job under a key on the first master of the list.
+///
+/// `expiry` says how the key gets its TTL, and `compares` whether the release checks the token.
 pub(super) fn work(
     control: &mut Control,
     plan: &Plan,
@@ -52,7 +54,7 @@ pub(super) fn work(
             until: None,
             fence: 0,
         })?;
-        if control.is_to_be_done(job)? {
+        if control.is_job_pending(job)? {
             if plan.clients[usize::from(me)].watchdog {
                 control.wait_at_with_timer(Step::Works, ttl / 3, || {
                     server.call(&["EVAL", EXTEND, "1", RESOURCE, &token, &millis])?;

@@ -100,7 +100,7 @@ pub(super) async fn one_job(
     (job, workload): (u8, Workload),
 ) -> Result<bool, Failure> {
     let own = &plan.clients[usize::from(me)];
-    let guard = ask_for(redlock, plan, own).acquire().await?;
+    let guard = lock_request(redlock, plan, own).acquire().await?;
     let (now, left) = (Timestamp::now(), guard.remaining());
     if left.is_zero() {
         // The process was paused right after acquiring, so it never considered the lock held.
@@ -128,7 +128,7 @@ pub(super) async fn one_job(
     Ok(done)
 }
 
-pub(super) fn ask_for(redlock: &Redlock, plan: &Plan, own: &ClientPlan) -> quorumlock::Lock {
+pub(super) fn lock_request(redlock: &Redlock, plan: &Plan, own: &ClientPlan) -> quorumlock::Lock {
     let mut lock = redlock.lock(RESOURCE).ttl(plan.setting.ttl);
     if !own.watchdog || plan.setting.extension.is_some() {
         lock = lock.without_watchdog();
@@ -137,6 +137,8 @@ pub(super) fn ask_for(redlock: &Redlock, plan: &Plan, own: &ClientPlan) -> quoru
 }
 
 /// Reads the account, works, checks the lock and writes. Each step blocks the thread.
+///
+/// Returns whether the job is now done.
 async fn do_job(
     control: &mut Control,
     guard: &Guard,
@@ -150,7 +152,7 @@ async fn do_job(
     while control.wait_at(Step::Works)? == Reply::Extend {
         let span = plan.setting.extension.unwrap_or(plan.setting.ttl);
         // If the replies are lost, the validity stays unchanged.
-        let _unheard = guard.extend(span).await;
+        let _may_fail = guard.extend(span).await;
     }
     workload.perform().await;
     if !guard.is_held() {

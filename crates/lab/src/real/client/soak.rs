@@ -4,13 +4,18 @@
 
 use super::Failure;
 use super::control::Control;
-use super::quorum::{CLOSE_TIMEOUT, Workload, ask_for, connect, one_job, runtime};
+use super::quorum::{CLOSE_TIMEOUT, Workload, connect, lock_request, one_job, runtime};
 use crate::plan::Plan;
 use crate::real::protocol::{ClientMessage, Reply, Step};
 use crate::real::soak;
 use crate::rng::SeededRng;
 use quorumlock::Redlock;
 use std::time::Duration;
+
+/// How many of 1,000 jobs start with a cancelled acquisition.
+const CANCELLED_PER_MILLE: u32 = 150;
+/// How many of 1,000 workloads block the application's thread.
+const BLOCKING_PER_MILLE: u32 = 300;
 
 /// Runs jobs until the coordinator has no more.
 pub(super) fn work(mut control: Control, seed: u64, me: u8) -> Result<(), Failure> {
@@ -20,7 +25,7 @@ pub(super) fn work(mut control: Control, seed: u64, me: u8) -> Result<(), Failur
     runtime()?.block_on(async {
         let redlock = connect(&plan, &masters).await?;
         while let Reply::Do(job) = control.wait_at(Step::Wants)? {
-            if draws.happens(150) {
+            if draws.happens(CANCELLED_PER_MILLE) {
                 cancel_acquisition(&redlock, &plan, me, &mut draws).await;
             }
             // Retry after a lost lock or a rejected write. Draw a new duration each time, because
@@ -49,8 +54,8 @@ pub(super) fn work(mut control: Control, seed: u64, me: u8) -> Result<(), Failur
 async fn cancel_acquisition(redlock: &Redlock, plan: &Plan, me: u8, draws: &mut SeededRng) {
     let own = &plan.clients[usize::from(me)];
     let cancel_after = draws.span(Duration::ZERO, Duration::from_millis(20));
-    let asked = ask_for(redlock, plan, own).acquire();
-    drop(tokio::time::timeout(cancel_after, asked).await);
+    let acquisition = lock_request(redlock, plan, own).acquire();
+    drop(tokio::time::timeout(cancel_after, acquisition).await);
 }
 
 /// Draws work that is usually short but occasionally exceeds the TTL.
@@ -62,6 +67,6 @@ fn workload(draws: &mut SeededRng) -> Workload {
     };
     Workload {
         span: draws.span(Duration::ZERO, most),
-        blocks: draws.happens(300),
+        blocks: draws.happens(BLOCKING_PER_MILLE),
     }
 }

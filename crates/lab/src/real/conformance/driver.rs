@@ -1,4 +1,6 @@
 //! A driver process and its pipes. Whatever it prints, memory use and waiting are bounded.
+//!
+//! A driver wraps the client under test in the line protocol of `docs/clients.md`.
 
 use quorumlock_masters::Process;
 use rustix::process::{Pid, Signal, kill_process_group};

@@ -1,4 +1,7 @@
-//! Five masters behind relays, the conversation with drivers, and the timeline of both.
+//! The fixture of one check: five masters behind relays, and a timeline for the report.
+//!
+//! It sends commands to drivers, the processes that wrap the client under test. A `verb` is `try`,
+//! `validity`, `extend` or `release`; see `docs/clients.md`. M1 to M5 are the masters 0 to 4.
 
 use super::Grade;
 use super::driver::Driver;
@@ -56,7 +59,7 @@ impl<'a> Harness<'a> {
         })
     }
 
-    /// Switches to another resource, which no late request can affect.
+    /// Switches to another resource, so that late requests for the previous one have no effect.
     pub(super) fn use_resource(&mut self, name: &str) {
         name.clone_into(&mut self.name);
     }
@@ -300,7 +303,7 @@ impl<'a> Harness<'a> {
         self.network.iter().map(value).collect()
     }
 
-    /// The values once requests have arrived that a client does not wait for after its quorum.
+    /// As `values`, after a short wait for the key on all masters: a client may return at its quorum.
     pub(super) fn settled_values(&self) -> Vec<Option<Vec<u8>>> {
         let _all = eventually(GRACE, || self.count(ALL) == ALL.len());
         self.values()

@@ -1,7 +1,8 @@
 //! Tests any Redlock client on real masters, through the line protocol in `docs/clients.md`.
 //!
-//! Each check gets its own masters and driver processes. A driver must first acquire a free lock,
-//! so that it cannot pass by refusing everything.
+//! A driver is a small program that wraps the client in that protocol. Each check gets its own
+//! masters and drivers. A driver must first acquire a free lock, so that it cannot pass by refusing
+//! everything.
 
 mod checks;
 mod driver;

@@ -1,4 +1,6 @@
-//! The driver for quorumlock itself, with its default settings.
+//! The conformance driver for quorumlock itself, with its default settings.
+//!
+//! It answers the line protocol of `docs/clients.md` on standard input and output.
 
 use quorumlock::blocking::{Guard, Redlock};
 use std::error::Error;

@@ -7,6 +7,7 @@ use crate::history::{Effect, Message, RequestKind, TokenId};
 use crate::real::capture::Captured;
 use crate::real::clock::Timestamp;
 
+/// The lock's key on each master, if it exists.
 pub(super) struct Keys(Vec<Option<Key>>);
 
 #[derive(Clone, Copy)]
@@ -33,14 +34,14 @@ impl Keys {
         master: u8,
         key: Option<(TokenId, Option<Timestamp>)>,
     ) -> bool {
-        let place = &mut self.0[usize::from(master)];
-        let is_news = place.is_some() || key.is_some();
-        *place = key.map(|(holder, until)| Key {
+        let slot = &mut self.0[usize::from(master)];
+        let has_changed = slot.is_some() || key.is_some();
+        *slot = key.map(|(holder, until)| Key {
             holder,
             since: at,
             until,
         });
-        is_news
+        has_changed
     }
 
     /// Applies an executed request. Returns its effect given the key's owner, and any key change.
@@ -49,25 +50,25 @@ impl Keys {
         at: Timestamp,
         message: Message,
         effect: Effect,
-        seen: &Captured,
+        captured: &Captured,
     ) -> (Effect, Option<Change>) {
-        let place = &mut self.0[usize::from(message.master)];
+        let slot = &mut self.0[usize::from(message.master)];
         let own = message.token;
         let lives = |key: &Key| key.until.is_none_or(|until| at < until);
-        let foreign = place.filter(|key| key.holder != own && lives(key));
+        let foreign = slot.filter(|key| key.holder != own && lives(key));
         // A key that was set after the request was sent may also postdate its execution.
-        let surely = foreign.filter(|key| key.since < seen.sent);
-        let until = seen.asked.ttl.map(|ttl| at.plus(ttl));
+        let certainly_foreign = foreign.filter(|key| key.since < captured.sent);
+        let until = captured.request.ttl.map(|ttl| at.plus(ttl));
         match (message.kind, effect) {
             (RequestKind::Set | RequestKind::Heal, Effect::Yes) => {
-                *place = Some(Key {
+                *slot = Some(Key {
                     holder: own,
                     since: at,
                     until,
                 });
                 (effect, Some((Some(own), until)))
             }
-            (RequestKind::Extend | RequestKind::Expire, Effect::Yes) => match place {
+            (RequestKind::Extend | RequestKind::Expire, Effect::Yes) => match slot {
                 Some(key) if key.holder == own => {
                     // An extension never shortens the expiry.
                     let later = key.until.max(until);
@@ -77,20 +78,22 @@ impl Keys {
                 _ => (effect, None),
             },
             (RequestKind::Release | RequestKind::Undo, Effect::Yes) => {
-                match (surely, seen.asked.token.is_none()) {
+                match (certainly_foreign, captured.request.token.is_none()) {
                     // Only an unconditional delete removes another client's key.
                     (Some(key), true) => {
-                        *place = None;
+                        *slot = None;
                         (Effect::ToAnother(key.holder), Some((None, Some(at))))
                     }
                     _ if foreign.is_some() => (effect, None),
                     _ => {
-                        *place = None;
+                        *slot = None;
                         (effect, Some((None, Some(at))))
                     }
                 }
             }
-            (RequestKind::Release | RequestKind::Undo, Effect::Missing) if surely.is_some() => {
+            (RequestKind::Release | RequestKind::Undo, Effect::Missing)
+                if certainly_foreign.is_some() =>
+            {
                 (Effect::Foreign, None)
             }
             _ => (effect, None),
@@ -120,7 +123,7 @@ mod tests {
     /// Applies a request with the given send and reply times.
     fn apply(
         keys: &mut Keys,
-        (token, kind, blind): (TokenId, RequestKind, bool),
+        (token, kind, is_unconditional): (TokenId, RequestKind, bool),
         effect: Effect,
         (sent, done): (u64, u64),
     ) -> (Effect, Option<Option<TokenId>>) {
@@ -129,25 +132,25 @@ mod tests {
             master: 0,
             kind,
         };
-        let asked = LockRequest {
+        let request = LockRequest {
             kind,
-            token: (!blind).then(|| token.to_string()),
+            token: (!is_unconditional).then(|| token.to_string()),
             ttl: Some(Duration::from_millis(1_000)),
         };
-        let seen = Captured {
+        let captured = Captured {
             client: token.client,
             master: 0,
-            asked,
+            request,
             sent: at(sent),
             done: Some((at(done), effect)),
             heard: None,
         };
-        let (effect, change) = keys.apply(at(done), message, effect, &seen);
+        let (effect, change) = keys.apply(at(done), message, effect, &captured);
         (effect, change.map(|(holder, _)| holder))
     }
 
     #[test]
-    fn a_blind_delete_takes_the_key_of_who_had_it_for_certain() {
+    fn an_unconditional_delete_removes_another_clients_key() {
         let mut keys = Keys::new(1);
         let (set, delete) = (
             (B, RequestKind::Set, false),
@@ -166,7 +169,7 @@ mod tests {
     /// The master deletes the key of `a` and then sets that of `b`, but the replies are observed in
     /// reverse.
     #[test]
-    fn answers_that_are_seen_in_another_order_take_no_key_away() {
+    fn replies_observed_out_of_order_do_not_remove_the_new_key() {
         let mut keys = Keys::new(1);
         apply(&mut keys, (A, RequestKind::Set, false), Effect::Yes, (1, 2));
         apply(&mut keys, (B, RequestKind::Set, false), Effect::Yes, (5, 7));
@@ -181,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_was_left_alone_is_anothers_or_missing() {
+    fn a_delete_without_effect_finds_a_foreign_or_missing_key() {
         let mut keys = Keys::new(1);
         let delete = (A, RequestKind::Release, false);
         let left = apply(&mut keys, delete, Effect::Missing, (1, 2));

@@ -35,7 +35,7 @@ pub(super) struct Attempt {
 
 impl Tokens {
     /// Numbers each client's tokens in the order in which they were first sent.
-    pub(super) fn new(seen: &[Captured], notes: &[LogEntry]) -> Self {
+    pub(super) fn new(traffic: &[Captured], log: &[LogEntry]) -> Self {
         let mut tokens = Self {
             by_text: BTreeMap::new(),
             held: BTreeMap::new(),
@@ -43,29 +43,29 @@ impl Tokens {
             began: BTreeMap::new(),
         };
         let mut attempts: BTreeMap<u8, u16> = BTreeMap::new();
-        for one in seen {
-            let Some(text) = &one.asked.token else {
+        for captured in traffic {
+            let Some(text) = &captured.request.token else {
                 continue;
             };
-            if one.asked.kind == RequestKind::Set && !tokens.by_text.contains_key(text) {
-                let attempt = attempts.entry(one.client).or_default();
+            if captured.request.kind == RequestKind::Set && !tokens.by_text.contains_key(text) {
+                let attempt = attempts.entry(captured.client).or_default();
                 *attempt += 1;
                 let token = TokenId {
-                    client: one.client,
+                    client: captured.client,
                     attempt: *attempt,
                 };
                 tokens.by_text.insert(text.clone(), token);
-                tokens.began.insert(token, one.sent);
+                tokens.began.insert(token, captured.sent);
             }
-            if let (RequestKind::Extend, Some(token)) = (one.asked.kind, tokens.id(text)) {
-                tokens.extended.entry(token).or_insert(one.sent);
+            if let (RequestKind::Extend, Some(token)) = (captured.request.kind, tokens.id(text)) {
+                tokens.extended.entry(token).or_insert(captured.sent);
             }
         }
-        for note in notes {
-            if let ClientMessage::Holds { token, .. } = &note.said
+        for entry in log {
+            if let ClientMessage::Holds { token, .. } = &entry.message
                 && let Some(token) = tokens.id(token)
             {
-                tokens.held.insert(token, note.at);
+                tokens.held.insert(token, entry.at);
             }
         }
         tokens
@@ -92,7 +92,7 @@ impl Tokens {
     }
 
     /// All attempts with their vote counts.
-    pub(super) fn attempts(&self, seen: &[Captured]) -> Vec<Attempt> {
+    pub(super) fn attempts(&self, traffic: &[Captured]) -> Vec<Attempt> {
         let attempt = |(token, began): (&TokenId, &Timestamp)| {
             let next = TokenId {
                 attempt: token.attempt + 1,
@@ -114,16 +114,20 @@ impl Tokens {
             .iter()
             .map(|entry| (*entry.0, attempt(entry)))
             .collect();
-        for one in seen {
-            let token = one.asked.token.as_ref().and_then(|text| self.id(text));
+        for captured in traffic {
+            let token = captured
+                .request
+                .token
+                .as_ref()
+                .and_then(|text| self.id(text));
             let Some(attempt) = token.and_then(|token| attempts.get_mut(&token)) else {
                 continue;
             };
-            match one.asked.kind {
-                RequestKind::Set => attempt.count(one),
+            match captured.request.kind {
+                RequestKind::Set => attempt.count(captured),
                 RequestKind::Release => {
-                    let over = attempt.over.unwrap_or(one.sent);
-                    attempt.over = Some(over.min(one.sent));
+                    let over = attempt.over.unwrap_or(captured.sent);
+                    attempt.over = Some(over.min(captured.sent));
                 }
                 _ => {}
             }

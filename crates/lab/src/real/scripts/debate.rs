@@ -1,6 +1,9 @@
 //! The scenarios of the 2016 debate between Kleppmann and antirez.
+//!
+//! Each script drives the scenario of the same name in `crates/lab/scenarios`. A number, as in
+//! `inject(&[0])`, is the index of a fault in that scenario's plan.
 
-use super::{A, B, KEPT, LONG, SHORT, Script};
+use super::{A, B, LONG, MEDIUM, SHORT, Script};
 use crate::history::RequestKind;
 use crate::real::RunError;
 use crate::real::protocol::Step;
@@ -28,9 +31,9 @@ fn late_write(testbed: &mut Testbed) -> Result<(), RunError> {
 }
 
 /// Restarts M3, the only master that both clients reach, while `a` holds the lock.
-fn on_m3(testbed: &mut Testbed) -> Result<(), RunError> {
+fn restart_m3(testbed: &mut Testbed) -> Result<(), RunError> {
     testbed.run_to(A, Step::Works)?;
-    let faults = testbed.later();
+    let faults = testbed.event_faults();
     testbed.restart(&faults)
 }
 
@@ -38,29 +41,29 @@ pub(super) const SCRIPTS: &[Script] = &[
     Script {
         name: "kleppmann-1-pause",
         ttl: SHORT,
-        play: paused,
+        steps: paused,
     },
     Script {
         name: "kleppmann-1-fenced",
         ttl: SHORT,
-        play: paused,
+        steps: paused,
     },
     Script {
         name: "kleppmann-2-packet",
         ttl: SHORT,
-        play: late_write,
+        steps: late_write,
     },
     Script {
         name: "kleppmann-2-fenced",
         ttl: SHORT,
-        play: late_write,
+        steps: late_write,
     },
     Script {
         name: "kleppmann-3-clock",
         ttl: LONG,
-        play: |testbed| {
+        steps: |testbed| {
             testbed.run_to(A, Step::Works)?;
-            let jump = testbed.later();
+            let jump = testbed.event_faults();
             testbed.inject(&jump)?;
             testbed.run_to(B, Step::Works)?;
             testbed.finish()
@@ -69,8 +72,8 @@ pub(super) const SCRIPTS: &[Script] = &[
     Script {
         name: "kleppmann-4-restart",
         ttl: LONG,
-        play: |testbed| {
-            on_m3(testbed)?;
+        steps: |testbed| {
+            restart_m3(testbed)?;
             testbed.run_to(B, Step::Works)?;
             testbed.finish()
         },
@@ -78,33 +81,38 @@ pub(super) const SCRIPTS: &[Script] = &[
     Script {
         name: "antirez-4-fsync",
         ttl: LONG,
-        play: |testbed| {
-            on_m3(testbed)?;
-            testbed.refuse(B)?;
+        steps: |testbed| {
+            restart_m3(testbed)?;
+            testbed.run_until_denied(B)?;
             testbed.finish()
         },
     },
     Script {
         name: "antirez-4-delayed",
-        ttl: KEPT,
-        play: |testbed| {
-            on_m3(testbed)?;
-            testbed.run_until(B, "an attempt", |seen| seen.asked.kind == RequestKind::Set)?;
+        ttl: MEDIUM,
+        steps: |testbed| {
+            restart_m3(testbed)?;
+            testbed.run_until(B, "an attempt", |captured| {
+                captured.request.kind == RequestKind::Set
+            })?;
             testbed.finish()
         },
     },
     Script {
         name: "antirez-5-clock",
         ttl: SHORT,
-        play: |testbed| {
+        steps: |testbed| {
             // Hold the replies, so that the client is paused before it reads any.
             testbed
                 .relays_of(A)
                 .for_each(|relay| relay.answers(Rule::Hold));
             testbed.run(A);
             testbed.wait_for("a majority of grants", |testbed| {
-                let asked = testbed.requests_of(A);
-                let granted = asked.iter().filter(|seen| seen.is_granted()).count();
+                let requests = testbed.requests_of(A);
+                let granted = requests
+                    .iter()
+                    .filter(|captured| captured.is_granted())
+                    .count();
                 granted >= quorum_of(testbed.plan.setting.masters)
             })?;
             testbed.inject(&[0])?;
@@ -113,17 +121,17 @@ pub(super) const SCRIPTS: &[Script] = &[
                 .for_each(|relay| relay.answers(Rule::Pass));
             testbed.run_to(B, Step::Works)?;
             testbed.clear_faults(&[0])?;
-            testbed.give_up(A)?;
+            testbed.run_until_rollback(A)?;
             testbed.finish()
         },
     },
     Script {
         name: "antirez-6-clock",
         ttl: SHORT,
-        play: |testbed| {
-            let slow = testbed.later();
+        steps: |testbed| {
+            let slow = testbed.event_faults();
             testbed.inject(&slow)?;
-            testbed.give_up(A)?;
+            testbed.run_until_rollback(A)?;
             testbed.run_to(B, Step::Works)?;
             testbed.clear_faults(&slow)?;
             testbed.finish()

@@ -1,6 +1,8 @@
 //! Scenarios with network delays and inconsistent master lists.
+//!
+//! Each script drives the scenario of the same name in `crates/lab/scenarios`.
 
-use super::{A, B, C, EXTENDED, KEPT, LONG, SHORT, Script};
+use super::{A, B, C, EXTENDED, LONG, MEDIUM, SHORT, Script};
 use crate::history::RequestKind;
 use crate::plan::Trigger;
 use crate::real::RunError;
@@ -16,9 +18,9 @@ fn both_hold(testbed: &mut Testbed) -> Result<(), RunError> {
     testbed.finish()
 }
 
-/// Delays the traffic of `a` until it rolls back, then runs all clients.
-fn held_up(testbed: &mut Testbed) -> Result<(), RunError> {
-    testbed.give_up(A)?;
+/// Keeps the active faults until `a` rolls back, then runs all clients.
+fn clear_faults_after_rollback(testbed: &mut Testbed) -> Result<(), RunError> {
+    testbed.run_until_rollback(A)?;
     let all = testbed.faults(|_| true);
     testbed.clear_faults(&all)?;
     testbed.finish()
@@ -27,15 +29,15 @@ fn held_up(testbed: &mut Testbed) -> Result<(), RunError> {
 pub(super) const SCRIPTS: &[Script] = &[
     Script {
         name: "split-votes",
-        ttl: KEPT,
-        play: |testbed| {
+        ttl: MEDIUM,
+        steps: |testbed| {
             testbed.client_ids().for_each(|client| testbed.run(client));
             testbed.wait_for("one vote for each", |testbed| {
                 let has_vote = |client| {
                     testbed
                         .requests_of(client)
                         .iter()
-                        .any(|seen| seen.is_granted())
+                        .any(|captured| captured.is_granted())
                 };
                 [A, B, C].into_iter().all(has_vote)
             })?;
@@ -46,24 +48,24 @@ pub(super) const SCRIPTS: &[Script] = &[
     },
     Script {
         name: "late-set",
-        ttl: KEPT,
-        play: |testbed| {
+        ttl: MEDIUM,
+        steps: |testbed| {
             // Hold the requests, so that none arrives before the connections break.
             testbed
                 .relays_of(A)
                 .for_each(|relay| relay.requests(Rule::Hold));
             testbed.run(A);
             testbed.wait_for("a request to each master", |testbed| {
-                let asked = testbed.requests_of(A);
+                let requests = testbed.requests_of(A);
                 let is_asked = |master| {
-                    let mut asked = asked
+                    let mut requests = requests
                         .iter()
-                        .filter(|seen| seen.asked.kind == RequestKind::Set);
-                    asked.any(|seen| seen.master == master)
+                        .filter(|captured| captured.request.kind == RequestKind::Set);
+                    requests.any(|captured| captured.master == master)
                 };
                 (0..3).all(is_asked)
             })?;
-            let late = testbed.later();
+            let late = testbed.event_faults();
             testbed.inject(&late)?;
             testbed
                 .relays_of(A)
@@ -74,28 +76,28 @@ pub(super) const SCRIPTS: &[Script] = &[
             testbed.wait_for("a late key", |testbed| {
                 (0..3).any(|master| testbed.look_up(master).is_some())
             })?;
-            testbed.refuse(B)?;
+            testbed.run_until_denied(B)?;
             testbed.finish()
         },
     },
     Script {
         name: "late-set-in-order",
-        ttl: KEPT,
-        play: held_up,
+        ttl: MEDIUM,
+        steps: clear_faults_after_rollback,
     },
     Script {
         name: "ghost-script-whole",
-        ttl: KEPT,
-        play: |testbed| {
-            let unheard = testbed.later();
-            testbed.inject(&unheard)?;
-            held_up(testbed)
+        ttl: MEDIUM,
+        steps: |testbed| {
+            let lost_replies = testbed.event_faults();
+            testbed.inject(&lost_replies)?;
+            clear_faults_after_rollback(testbed)
         },
     },
     Script {
         name: "short-extension-kept",
-        ttl: KEPT,
-        play: |testbed| {
+        ttl: MEDIUM,
+        steps: |testbed| {
             testbed.run_to(A, Step::Works)?;
             let answers = testbed.faults(|when| matches!(when, Trigger::Holds(..)));
             let requests = testbed.faults(|when| matches!(when, Trigger::Sends(..)));
@@ -103,8 +105,8 @@ pub(super) const SCRIPTS: &[Script] = &[
             testbed.extend(A)?;
             testbed.inject(&requests)?;
             let extension = testbed.plan.setting.extension.unwrap_or(Duration::ZERO);
-            testbed.refuse_for(B, extension)?;
-            let all = testbed.later();
+            testbed.run_until_denied_after(B, extension)?;
+            let all = testbed.event_faults();
             testbed.clear_faults(&all)?;
             testbed.finish()
         },
@@ -112,49 +114,49 @@ pub(super) const SCRIPTS: &[Script] = &[
     Script {
         name: "majority-cut",
         ttl: SHORT,
-        play: |testbed| {
-            testbed.give_up(A)?;
-            testbed.give_up(B)?;
+        steps: |testbed| {
+            testbed.run_until_rollback(A)?;
+            testbed.run_until_rollback(B)?;
             testbed.let_pass(SHORT)
         },
     },
     Script {
         name: "minority-cut",
         ttl: LONG,
-        play: |testbed| testbed.finish(),
+        steps: |testbed| testbed.finish(),
     },
     Script {
         name: "listed-once",
         ttl: LONG,
-        play: |testbed| testbed.finish(),
+        steps: |testbed| testbed.finish(),
     },
     Script {
         name: "listed-once-extended",
         ttl: EXTENDED,
-        play: |testbed| {
+        steps: |testbed| {
             testbed.run_to(A, Step::Works)?;
-            let unseen = testbed.later();
-            testbed.inject(&unseen)?;
-            testbed.refuse_for(B, EXTENDED * 5 / 4)?;
+            let cut = testbed.event_faults();
+            testbed.inject(&cut)?;
+            testbed.run_until_denied_after(B, EXTENDED * 5 / 4)?;
             testbed.finish()
         },
     },
     Script {
         name: "list-swapped",
         ttl: LONG,
-        play: both_hold,
+        steps: both_hold,
     },
     Script {
         name: "list-two-added",
         ttl: LONG,
-        play: both_hold,
+        steps: both_hold,
     },
     Script {
         name: "list-one-added",
         ttl: LONG,
-        play: |testbed| {
+        steps: |testbed| {
             testbed.run_to(A, Step::Works)?;
-            testbed.refuse(B)?;
+            testbed.run_until_denied(B)?;
             testbed.finish()
         },
     },

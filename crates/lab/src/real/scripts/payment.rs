@@ -1,4 +1,7 @@
 //! The payment scenarios.
+//!
+//! Each script drives the scenario of the same name in `crates/lab/scenarios`. A number, as in
+//! `inject(&[0])`, is the index of a fault in that scenario's plan.
 
 use super::{A, B, C, EXTENDED, LONG, SHORT, Script};
 use crate::real::RunError;
@@ -18,14 +21,14 @@ fn paused(testbed: &mut Testbed) -> Result<(), RunError> {
 fn blocked_forever(testbed: &mut Testbed, dies_at: Step) -> Result<(), RunError> {
     testbed.run_to(A, dies_at)?;
     testbed.inject(&[0])?;
-    testbed.refuse_for(B, SHORT * 3 / 2)
+    testbed.run_until_denied_after(B, SHORT * 3 / 2)
 }
 
 pub(super) const SCRIPTS: &[Script] = &[
     Script {
         name: "payment-no-lock",
         ttl: LONG,
-        play: |testbed| {
+        steps: |testbed| {
             testbed.run_to(A, Step::Works)?;
             testbed.run_to(B, Step::Works)?;
             testbed.finish()
@@ -34,17 +37,17 @@ pub(super) const SCRIPTS: &[Script] = &[
     Script {
         name: "payment-no-ttl",
         ttl: SHORT,
-        play: |testbed| blocked_forever(testbed, Step::Works),
+        steps: |testbed| blocked_forever(testbed, Step::Works),
     },
     Script {
         name: "payment-two-commands",
         ttl: SHORT,
-        play: |testbed| blocked_forever(testbed, Step::Granted),
+        steps: |testbed| blocked_forever(testbed, Step::Granted),
     },
     Script {
         name: "payment-one-command",
         ttl: SHORT,
-        play: |testbed| {
+        steps: |testbed| {
             testbed.run_to(A, Step::Granted)?;
             testbed.inject(&[0])?;
             testbed.finish()
@@ -53,7 +56,7 @@ pub(super) const SCRIPTS: &[Script] = &[
     Script {
         name: "payment-blind-delete",
         ttl: SHORT,
-        play: |testbed| {
+        steps: |testbed| {
             testbed.run_to(A, Step::Works)?;
             testbed.run_to(B, Step::Works)?;
             testbed.finish_one(A)?;
@@ -64,7 +67,7 @@ pub(super) const SCRIPTS: &[Script] = &[
     Script {
         name: "payment-token",
         ttl: SHORT,
-        play: |testbed| {
+        steps: |testbed| {
             testbed.run_to(A, Step::Works)?;
             testbed.run_to(B, Step::Works)?;
             testbed.finish_one(A)?;
@@ -74,16 +77,16 @@ pub(super) const SCRIPTS: &[Script] = &[
     Script {
         name: "payment-watchdog",
         ttl: EXTENDED,
-        play: |testbed| {
+        steps: |testbed| {
             testbed.run_to(A, Step::Works)?;
-            testbed.refuse_for(B, EXTENDED * 5 / 4)?;
+            testbed.run_until_denied_after(B, EXTENDED * 5 / 4)?;
             testbed.finish()
         },
     },
     Script {
         name: "payment-watchdog-starved",
         ttl: SHORT,
-        play: |testbed| {
+        steps: |testbed| {
             testbed.run_to(A, Step::Works)?;
             testbed.inject(&[0])?;
             testbed.run_to(B, Step::Works)?;
@@ -94,10 +97,10 @@ pub(super) const SCRIPTS: &[Script] = &[
     Script {
         name: "payment-watchdog-apart",
         ttl: EXTENDED,
-        play: |testbed| {
+        steps: |testbed| {
             testbed.run_to(A, Step::Works)?;
             testbed.inject(&[0])?;
-            testbed.refuse_for(B, EXTENDED * 5 / 4)?;
+            testbed.run_until_denied_after(B, EXTENDED * 5 / 4)?;
             testbed.clear_faults(&[0])?;
             testbed.finish()
         },
@@ -105,16 +108,16 @@ pub(super) const SCRIPTS: &[Script] = &[
     Script {
         name: "payment-paused-holder",
         ttl: SHORT,
-        play: paused,
+        steps: paused,
     },
     Script {
         name: "payment-fenced",
         ttl: SHORT,
-        play: paused,
+        steps: paused,
     },
     Script {
         name: "payment-idempotency-key",
         ttl: SHORT,
-        play: paused,
+        steps: paused,
     },
 ];

@@ -1,19 +1,22 @@
 //! Scenarios with master restarts and clock steps.
+//!
+//! Each script drives the scenario of the same name in `crates/lab/scenarios`. A number, as in
+//! `restart(&[0])`, is the index of a fault in that scenario's plan.
 
-use super::{A, B, EXTENDED, KEPT, LONG, SHORT, Script};
+use super::{A, B, EXTENDED, LONG, MEDIUM, SHORT, Script};
 use crate::real::RunError;
 use crate::real::protocol::Step;
 use crate::real::testbed::Testbed;
 
-/// M1 restarts, and then M2, while a holds the lock.
-fn rolling(testbed: &mut Testbed) -> Result<(), RunError> {
+/// M1 restarts, and then M2, while `a` holds the lock.
+fn rolling_restart(testbed: &mut Testbed) -> Result<(), RunError> {
     testbed.run_to(A, Step::Works)?;
     testbed.restart(&[0])?;
     testbed.restart(&[1])
 }
 
 /// All masters restart at once.
-fn together(testbed: &mut Testbed) -> Result<(), RunError> {
+fn restart_all(testbed: &mut Testbed) -> Result<(), RunError> {
     testbed.run_to(A, Step::Works)?;
     testbed.restart(&[0, 1, 2])
 }
@@ -21,7 +24,7 @@ fn together(testbed: &mut Testbed) -> Result<(), RunError> {
 /// Steps the clocks while `a` holds the lock.
 fn set_clocks(testbed: &mut Testbed) -> Result<(), RunError> {
     testbed.run_to(A, Step::Works)?;
-    let all = testbed.later();
+    let all = testbed.event_faults();
     testbed.inject(&all)
 }
 
@@ -29,17 +32,17 @@ pub(super) const SCRIPTS: &[Script] = &[
     Script {
         name: "restart-without-quarantine",
         ttl: LONG,
-        play: |testbed| {
-            rolling(testbed)?;
+        steps: |testbed| {
+            rolling_restart(testbed)?;
             testbed.run_to(B, Step::Works)?;
             testbed.finish()
         },
     },
     Script {
         name: "restart-with-quarantine",
-        ttl: KEPT,
-        play: |testbed| {
-            rolling(testbed)?;
+        ttl: MEDIUM,
+        steps: |testbed| {
+            rolling_restart(testbed)?;
             testbed.run(B);
             testbed.finish()
         },
@@ -47,10 +50,10 @@ pub(super) const SCRIPTS: &[Script] = &[
     Script {
         name: "restart-of-all",
         ttl: LONG,
-        play: |testbed| {
+        steps: |testbed| {
             testbed.run_to(A, Step::Works)?;
-            // A handle that saw the restart would quarantine the masters, so b is a new process
-            // and a reconnects only after it.
+            // A handle that saw the restart would quarantine the masters, so `b` is a new process
+            // and `a` reconnects only after `b` has finished.
             testbed.relays_of(A).for_each(|relay| relay.refuse(true));
             testbed.killed.insert(B);
             testbed.clients[usize::from(B)].kill();
@@ -64,9 +67,9 @@ pub(super) const SCRIPTS: &[Script] = &[
     },
     Script {
         name: "restart-of-all-strict",
-        ttl: KEPT,
-        play: |testbed| {
-            together(testbed)?;
+        ttl: MEDIUM,
+        steps: |testbed| {
+            restart_all(testbed)?;
             testbed.run(B);
             testbed.finish()
         },
@@ -74,7 +77,7 @@ pub(super) const SCRIPTS: &[Script] = &[
     Script {
         name: "two-lost-with-healing",
         ttl: EXTENDED,
-        play: |testbed| {
+        steps: |testbed| {
             testbed.run_to(A, Step::Works)?;
             for (fault, master) in [(0, 0), (1, 1)] {
                 testbed.restart(&[fault])?;
@@ -88,7 +91,7 @@ pub(super) const SCRIPTS: &[Script] = &[
     Script {
         name: "clock-forward",
         ttl: LONG,
-        play: |testbed| {
+        steps: |testbed| {
             set_clocks(testbed)?;
             testbed.run_to(B, Step::Works)?;
             testbed.finish()
@@ -97,24 +100,24 @@ pub(super) const SCRIPTS: &[Script] = &[
     Script {
         name: "clock-forward-one",
         ttl: LONG,
-        play: |testbed| {
+        steps: |testbed| {
             set_clocks(testbed)?;
-            testbed.refuse(B)?;
+            testbed.run_until_denied(B)?;
             testbed.finish()
         },
     },
     Script {
         name: "clock-back",
         ttl: SHORT,
-        play: |testbed| {
+        steps: |testbed| {
             set_clocks(testbed)?;
-            testbed.refuse_for(B, SHORT * 3 / 2)
+            testbed.run_until_denied_after(B, SHORT * 3 / 2)
         },
     },
     Script {
         name: "clock-back-one",
         ttl: SHORT,
-        play: |testbed| {
+        steps: |testbed| {
             set_clocks(testbed)?;
             testbed.finish()
         },

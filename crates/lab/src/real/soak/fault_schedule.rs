@@ -1,7 +1,9 @@
 //! Generates a soak test's faults from a seed, within quorumlock's assumptions.
 //!
 //! Client and network faults are unrestricted. No two masters lose data within the maximum TTL
-//! (A2), and clocks step forward only while no lock is held (A3).
+//! (assumption A2 in `docs/guarantees.md`), and clocks step forward only while no lock is held (A3).
+//!
+//! The test runs in parts, each of which starts without locks and has its own list of faults.
 
 use super::{CLIENTS, MASTERS, TTL};
 use crate::plan::{Direction, Fault, FaultKind, Trigger};
@@ -10,11 +12,11 @@ use crate::time::Time;
 use std::time::Duration;
 
 /// The maximum offset of a master's clock at the start of a part.
-const AHEAD: Duration = Duration::from_millis(3_000);
+const MAX_CLOCK_OFFSET: Duration = Duration::from_millis(3_000);
 /// The maximum backward clock step.
-const BACK: Duration = Duration::from_millis(1_500);
+const MAX_STEP_BACK: Duration = Duration::from_millis(1_500);
 /// The maximum duration of a client or network fault.
-const LONGEST: Duration = Duration::from_millis(4_000);
+const MAX_FAULT: Duration = Duration::from_millis(4_000);
 
 /// Generates the faults of successive parts.
 pub(super) struct FaultSchedule {
@@ -22,7 +24,7 @@ pub(super) struct FaultSchedule {
     /// How far the masters' clocks are ahead of the host's, in milliseconds.
     clocks: [i64; MASTERS as usize],
     /// How long into the next part no master may restart, because one did in the previous part.
-    spared: Duration,
+    quiet_until: Duration,
 }
 
 impl FaultSchedule {
@@ -30,7 +32,7 @@ impl FaultSchedule {
         Self {
             draws: SeededRng::new(seed),
             clocks: [0; MASTERS as usize],
-            spared: Duration::ZERO,
+            quiet_until: Duration::ZERO,
         }
     }
 
@@ -38,7 +40,10 @@ impl FaultSchedule {
     pub(super) fn set_clocks(&mut self) -> Vec<Fault> {
         let set = |master: u8| {
             let clock = &mut self.clocks[usize::from(master)];
-            let was = std::mem::replace(clock, millis(self.draws.span(Duration::ZERO, AHEAD)));
+            let was = std::mem::replace(
+                clock,
+                millis(self.draws.span(Duration::ZERO, MAX_CLOCK_OFFSET)),
+            );
             at(Duration::ZERO, FaultKind::SetClock(master, *clock - was))
         };
         (0..MASTERS).map(set).collect()
@@ -54,21 +59,25 @@ impl FaultSchedule {
     pub(super) fn draw(&mut self, length: Duration) -> Vec<Fault> {
         let mut faults = self.set_clocks();
         loop {
-            let now = self.spared + self.draws.span(Duration::ZERO, TTL);
+            let now = self.quiet_until + self.draws.span(Duration::ZERO, TTL);
             if now >= length {
                 break;
             }
-            let (kind, after) = self.of_master(length.saturating_sub(now));
+            let (kind, after) = self.master_fault(length.saturating_sub(now));
             faults.push(at(now, kind));
-            self.spared = now + kind.lasts() + after;
+            self.quiet_until = now + kind.lasts() + after;
         }
-        self.spared = self.spared.saturating_sub(length);
+        self.quiet_until = self.quiet_until.saturating_sub(length);
         let draws = &mut self.draws;
-        let mut now = draws.span(Duration::ZERO, LONGEST / 4);
+        let mut now = draws.span(Duration::ZERO, MAX_FAULT / 4);
         while now < length {
-            faults.push(at(now, of_others(draws, length.saturating_sub(now))));
-            now += draws.span(Duration::from_millis(50), LONGEST / 2);
+            faults.push(at(
+                now,
+                client_or_network_fault(draws, length.saturating_sub(now)),
+            ));
+            now += draws.span(Duration::from_millis(50), MAX_FAULT / 2);
         }
+        // A client crashes in half of the parts.
         if draws.happens(500) {
             // Client 0 is never killed, so that leaks accumulate in it.
             let client = 1 + below(draws, CLIENTS - 1);
@@ -79,18 +88,18 @@ impl FaultSchedule {
     }
 
     /// Draws a master fault and the time that must pass before the next one.
-    fn of_master(&mut self, left: Duration) -> (FaultKind, Duration) {
+    fn master_fault(&mut self, left: Duration) -> (FaultKind, Duration) {
         let draws = &mut self.draws;
         let master = below(draws, MASTERS);
         match draws.below(4) {
             0 => {
-                let back = millis(draws.span(Duration::from_millis(1), BACK));
+                let back = millis(draws.span(Duration::from_millis(1), MAX_STEP_BACK));
                 self.clocks[usize::from(master)] -= back;
                 (FaultKind::SetClock(master, -back), Duration::ZERO)
             }
             1 => {
-                let span = draws.span(Duration::from_millis(1), LONGEST).min(left);
-                (part(0, 1 << master, span), Duration::ZERO)
+                let span = draws.span(Duration::from_millis(1), MAX_FAULT).min(left);
+                (partition(0, 1 << master, span), Duration::ZERO)
             }
             _ => {
                 let down = draws.span(Duration::ZERO, Duration::from_secs(1));
@@ -108,9 +117,9 @@ fn at(when: Duration, kind: FaultKind) -> Fault {
 }
 
 /// Draws a client or network fault.
-fn of_others(draws: &mut SeededRng, left: Duration) -> FaultKind {
+fn client_or_network_fault(draws: &mut SeededRng, left: Duration) -> FaultKind {
     let (client, master) = (below(draws, CLIENTS), below(draws, MASTERS));
-    let span = draws.span(Duration::from_millis(1), LONGEST).min(left);
+    let span = draws.span(Duration::from_millis(1), MAX_FAULT).min(left);
     match draws.below(10) {
         0..3 => FaultKind::Pause(client, span),
         3..7 => FaultKind::Cut {
@@ -123,12 +132,13 @@ fn of_others(draws: &mut SeededRng, left: Duration) -> FaultKind {
         _ => {
             // Include at least one client, because isolating a lone master means pausing it.
             let clients = 1 + below(draws, (1 << CLIENTS) - 1);
-            part(clients, below(draws, 1 << MASTERS), span / 2)
+            partition(clients, below(draws, 1 << MASTERS), span / 2)
         }
     }
 }
 
-fn part(clients: u8, masters: u8, span: Duration) -> FaultKind {
+/// Separates these clients and masters, given as bit sets, from all others.
+fn partition(clients: u8, masters: u8, span: Duration) -> FaultKind {
     FaultKind::Part {
         clients,
         masters,
@@ -153,11 +163,11 @@ mod tests {
     const LENGTH: Duration = Duration::from_secs(20);
 
     #[test]
-    fn masters_forget_one_at_a_time_and_clocks_only_go_back_while_locks_are_held() {
+    fn restarts_are_a_ttl_apart_and_clocks_step_forward_only_at_the_start() {
         let mut restarts = 0;
         for seed in 0..250 {
             let mut schedule = FaultSchedule::new(seed);
-            let (mut free, mut clocks) = (Time::ZERO, [0; MASTERS as usize]);
+            let (mut next_allowed, mut clocks) = (Time::ZERO, [0; MASTERS as usize]);
             // Parts never overlap.
             for part in 0..2 {
                 let faults = schedule.draw(LENGTH);
@@ -171,8 +181,8 @@ mod tests {
                     match fault.strike {
                         FaultKind::Restart(_, down) => {
                             let when = when.plus(LENGTH * part);
-                            assert!(when >= free, "seed {seed}: {faults:?}");
-                            free = when.plus(down + TTL);
+                            assert!(when >= next_allowed, "seed {seed}: {faults:?}");
+                            next_allowed = when.plus(down + TTL);
                             restarts += 1;
                         }
                         FaultKind::SetClock(master, by) => {

@@ -41,6 +41,7 @@ pub(super) fn plan(seed: u64) -> Plan {
     let client = |me: u8| ClientPlan {
         // Jobs are assigned one at a time, each to two clients.
         jobs: Jobs::Shared(u8::MAX),
+        // One client runs without a watchdog, so that long work outlasts its lock.
         watchdog: me != 1,
         fenced: true,
         ..ClientPlan::default()
@@ -78,14 +79,14 @@ pub fn run(
     let mut plan = plan(seed);
     // Only servers whose clock the initial plan steps are started with an adjustable clock.
     plan.faults = schedule.set_clocks();
-    let mut testbed = Testbed::set(&format!("{NAME}{seed}"), plan)?;
+    let mut testbed = Testbed::start(&format!("{NAME}{seed}"), plan)?;
     let mut report = Report::default();
     let began = Timestamp::now();
     while let left = span.saturating_sub(Timestamp::now().since(began))
         && !left.is_zero()
         && report.broke.is_none()
     {
-        testbed.play_part(&mut schedule, left.min(PART), &mut report)?;
+        testbed.run_part(&mut schedule, left.min(PART), &mut report)?;
         report.length = Timestamp::now().since(began);
         callback(&report);
     }

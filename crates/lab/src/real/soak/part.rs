@@ -22,7 +22,7 @@ impl Testbed {
     /// Injects faults for `length`, drains the clients and adds the results to `report`.
     ///
     /// Only harness failures, such as a process that does not start, are returned as errors.
-    pub(super) fn play_part(
+    pub(super) fn run_part(
         &mut self,
         schedule: &mut FaultSchedule,
         length: Duration,
@@ -30,13 +30,13 @@ impl Testbed {
     ) -> Result<(), RunError> {
         self.begin(schedule, length)?;
         self.run_faults(length)?;
-        let unfinished = self.drain_clients().err().map(|stuck| stuck.to_string());
-        let wrong = unfinished.or_else(|| self.leaked_key());
-        let part = self.judged();
+        let unfinished = self.drain_clients().err().map(|error| error.to_string());
+        let failure = unfinished.or_else(|| self.leaked_key());
+        let part = self.outcome();
         report.add(&part, &self.coordinator.waits());
         let broken = part.findings.all_broken().map(Claim::sentence).next();
         let broken = broken.map(|claim| format!("claim violated: {claim}"));
-        if let Some(why) = wrong.or(broken) {
+        if let Some(why) = failure.or(broken) {
             report.broke = Some(Failure { why, part });
             return Ok(());
         }
@@ -47,7 +47,7 @@ impl Testbed {
     }
 
     /// The history of the current part, with its verdicts.
-    fn judged(&self) -> Outcome {
+    fn outcome(&self) -> Outcome {
         let history = record::history(self);
         let plan = measured::measured(&self.plan, &history);
         let findings = Judge::after(self.coordinator.fence_before()).judge(&plan, &history);
@@ -59,49 +59,49 @@ impl Testbed {
     }
 
     /// Fails the soak test if a client made no progress although no fault was active.
-    fn note_stuck(&self, came: Result<(), RunError>, report: &mut Report) {
-        report.broke = came.err().map(|stuck| Failure {
-            why: stuck.to_string(),
-            part: self.judged(),
+    fn note_stuck(&self, waited: Result<(), RunError>, report: &mut Report) {
+        report.broke = waited.err().map(|error| Failure {
+            why: error.to_string(),
+            part: self.outcome(),
         });
     }
 
     fn begin(&mut self, schedule: &mut FaultSchedule, length: Duration) -> Result<(), RunError> {
         self.plan.faults = schedule.draw(length);
         self.fault_log.clear();
-        self.found.clear();
+        self.lookups.clear();
         self.latency.fill_with(|| schedule.latency());
-        for (between, relay) in &self.relays {
+        for (pair, relay) in &self.relays {
             relay.forget_exchanges();
-            self.heal(*between, relay);
+            self.heal(*pair, relay);
         }
         self.began = Timestamp::now();
         let clocks = self.faults(|when| when == Trigger::At(Time::ZERO));
         self.inject_at(self.began, &clocks)?;
-        self.coordinator.open();
+        self.coordinator.start_jobs();
         Ok(())
     }
 
     /// Injects and clears each fault on schedule.
     fn run_faults(&mut self, length: Duration) -> Result<(), RunError> {
         let mut due = Vec::new();
-        for (place, fault) in (0_u8..).zip(&self.plan.faults) {
+        for (index, fault) in (0_u8..).zip(&self.plan.faults) {
             let Trigger::At(at) = fault.when else {
                 continue;
             };
             let at = at.since(Time::ZERO);
             if !at.is_zero() {
                 // Starts sort before ends, because a fault can have zero duration.
-                due.push((at, false, place));
-                due.push((at + fault.strike.lasts(), true, place));
+                due.push((at, false, index));
+                due.push((at + fault.strike.lasts(), true, index));
             }
         }
         due.sort_unstable();
-        for (at, is_over, place) in due {
+        for (at, is_over, index) in due {
             self.sleep_until(at);
             match is_over {
-                false => self.inject(&[place])?,
-                true => self.clear_faults(&[place])?,
+                false => self.inject(&[index])?,
+                true => self.clear_faults(&[index])?,
             }
         }
         self.sleep_until(length);
@@ -115,7 +115,7 @@ impl Testbed {
 
     /// Waits for every live client to finish its job, after all faults have ended.
     fn drain_clients(&self) -> Result<(), RunError> {
-        self.coordinator.close();
+        self.coordinator.stop_jobs();
         for client in self
             .client_ids()
             .filter(|client| !self.has_crashed(*client))

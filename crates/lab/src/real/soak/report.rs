@@ -13,7 +13,7 @@ use std::time::Duration;
 pub struct Report {
     /// The elapsed time.
     pub length: Duration,
-    /// The number of completed parts.
+    /// The number of completed parts. A part is one period of faults, followed by the checks.
     pub parts: u64,
     /// The number of acquisitions.
     pub holds: u64,
@@ -46,8 +46,8 @@ impl Report {
 
     /// The given percentile (0 to 100) of the acquisition latency.
     pub fn wait(&self, percentile: usize) -> Duration {
-        let place = (self.waits.len() * percentile).div_ceil(100);
-        let wait = self.waits.get(place.saturating_sub(1));
+        let rank = (self.waits.len() * percentile).div_ceil(100);
+        let wait = self.waits.get(rank.saturating_sub(1));
         wait.copied().unwrap_or_default()
     }
 

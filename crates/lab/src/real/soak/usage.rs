@@ -32,12 +32,12 @@ impl Usage {
     /// Whether usage has not grown since `earlier`, apart from normal fluctuation.
     pub fn is_steady_since(&self, earlier: &Self) -> bool {
         /// Slack for memory that the allocator retains after a burst, on top of 25% growth.
-        const KEPT_KIB: u64 = 16 * 1024;
+        const MEMORY_SLACK_KIB: u64 = 16 * 1024;
         /// Slack for reconnects and pub/sub connections.
-        const CHANGING: usize = 16;
-        self.resident_kib <= earlier.resident_kib * 5 / 4 + KEPT_KIB
-            && self.descriptors <= earlier.descriptors + CHANGING
-            && self.threads <= earlier.threads + CHANGING
+        const COUNT_SLACK: usize = 16;
+        self.resident_kib <= earlier.resident_kib * 5 / 4 + MEMORY_SLACK_KIB
+            && self.descriptors <= earlier.descriptors + COUNT_SLACK
+            && self.threads <= earlier.threads + COUNT_SLACK
     }
 }
 

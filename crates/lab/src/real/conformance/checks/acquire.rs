@@ -1,16 +1,18 @@
 //! Checks of what an acquisition sets, and when it may succeed.
+//!
+//! `CHECKS` in `mod.rs` states what each requires. `a` and `b` are instances of the client under test.
 
 use super::super::harness::{ALL, Harness, TTL};
 use super::super::wire::{Action, Recording};
 use super::{
-    DEADLINE, Driver, Grade, MAJORITY, MINORITY, Outcome, hold_narrowly, needs_majority, require,
-    require_ttl, skip_unless,
+    DEADLINE, Driver, Grade, MAJORITY, MINORITY, Outcome, hold_on_bare_quorum, needs_majority,
+    require, require_ttl, skip_unless,
 };
 use quorumlock_masters::{Rule, Stopwatch};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Frees the masters that were occupied, and requires that `b` is refused nevertheless.
+/// Frees the masters that `hold_on_bare_quorum` occupied, and requires that `b` is still refused.
 fn require_refusal(harness: &mut Harness<'_>, b: &mut Driver) -> Outcome {
     if harness.uses(MAJORITY) {
         harness.expire(MINORITY)?;
@@ -39,7 +41,7 @@ fn require_untouched(harness: &mut Harness<'_>, b: &mut Driver) -> Outcome {
 
 pub(super) fn exclusion(harness: &mut Harness<'_>) -> Outcome {
     let (mut a, mut b) = (harness.client('a')?, harness.client('b')?);
-    hold_narrowly(harness, &mut a)?;
+    hold_on_bare_quorum(harness, &mut a)?;
     require_refusal(harness, &mut b)?;
     require_untouched(harness, &mut b)?;
     harness.ask(&mut a, "release", TTL)?;
@@ -61,7 +63,8 @@ pub(super) fn exclusion(harness: &mut Harness<'_>) -> Outcome {
 pub(super) fn quorum(harness: &mut Harness<'_>) -> Outcome {
     const WRONG: &str = "it acquired the lock with two of five masters up";
     let mut a = harness.client('a')?;
-    // The survivors include masters that it uses, or a refusal would prove nothing.
+    // Take down unused masters first. If none that the client uses stayed up, a refusal would prove
+    // nothing.
     let mut masters: Vec<usize> = ALL.rev().collect();
     masters.sort_by_key(|index| harness.used.contains(index));
     harness.take_down(&masters[MAJORITY]);
@@ -119,14 +122,14 @@ pub(super) fn unique_token(harness: &mut Harness<'_>) -> Outcome {
 pub(super) fn expiry(harness: &mut Harness<'_>) -> Outcome {
     let mut a = harness.client('a')?;
     let watch = Stopwatch::start();
-    hold_narrowly(harness, &mut a)?;
+    hold_on_bare_quorum(harness, &mut a)?;
     require_ttl(harness, TTL, &watch)
 }
 
 pub(super) fn atomic(harness: &mut Harness<'_>) -> Outcome {
     let mut a = harness.client('a')?;
     let recording = Recording::start(harness)?;
-    hold_narrowly(harness, &mut a)?;
+    hold_on_bare_quorum(harness, &mut a)?;
     let step = recording.find(harness, Action::Create)?;
     require(
         step.does(Action::Test),
@@ -141,7 +144,7 @@ pub(super) fn atomic(harness: &mut Harness<'_>) -> Outcome {
 pub(super) fn empty_restart(harness: &mut Harness<'_>) -> Outcome {
     let mut a = harness.client('a')?;
     needs_majority(harness)?;
-    hold_narrowly(harness, &mut a)?;
+    hold_on_bare_quorum(harness, &mut a)?;
     harness.note("M3 crashes and restarts without its data");
     harness.network[2].kill();
     harness.network[2].try_restart().map_err(Grade::error)?;

@@ -1,12 +1,15 @@
 //! Checks of extensions. They are skipped for a client that cannot extend.
+//!
+//! `CHECKS` in `mod.rs` states what each requires. `a` and `b` are instances of the client under test.
 
 use super::super::harness::{ALL, Answer, Harness, TTL};
 use super::super::wire::{Action, Recording};
 use super::timing::require_subtracted;
-use super::{Driver, Grade, MAJORITY, Outcome, hold_narrowly, require, require_ttl};
+use super::{Driver, Grade, MAJORITY, Outcome, hold_on_bare_quorum, require, require_ttl};
 use quorumlock_masters::Stopwatch;
 use std::time::Duration;
 
+/// The TTL that extensions ask for. It exceeds `TTL`.
 const LONGER: Duration = Duration::from_secs(50);
 
 /// Extends a lock that the client holds. A single attempt may time out on a busy host.
@@ -25,7 +28,7 @@ fn extend(harness: &mut Harness<'_>, client: &mut Driver) -> Outcome {
 
 pub(super) fn takes_effect(harness: &mut Harness<'_>) -> Outcome {
     let mut a = harness.client('a')?;
-    hold_narrowly(harness, &mut a)?;
+    hold_on_bare_quorum(harness, &mut a)?;
     let watch = Stopwatch::start();
     extend(harness, &mut a)?;
     require_ttl(harness, LONGER, &watch)
@@ -36,6 +39,7 @@ pub(super) fn late(harness: &mut Harness<'_>) -> Outcome {
     harness.acquire(&mut a)?;
     extend(harness, &mut a)?;
     harness.ask(&mut a, "release", TTL)?;
+    // The resource, the masters on which the key of `a` expires, and whether `b` then acquires it.
     let cases = match harness.uses(MAJORITY) {
         true => vec![
             ("job2", MAJORITY, true),
@@ -46,7 +50,7 @@ pub(super) fn late(harness: &mut Harness<'_>) -> Outcome {
     };
     for (resource, expired, is_taken) in cases {
         harness.use_resource(resource);
-        hold_narrowly(harness, &mut a)?;
+        hold_on_bare_quorum(harness, &mut a)?;
         harness.expire(expired)?;
         if is_taken {
             harness.acquire(&mut b)?;
@@ -75,7 +79,7 @@ pub(super) fn slow(harness: &mut Harness<'_>) -> Outcome {
 
 pub(super) fn atomic(harness: &mut Harness<'_>) -> Outcome {
     let mut a = harness.client('a')?;
-    hold_narrowly(harness, &mut a)?;
+    hold_on_bare_quorum(harness, &mut a)?;
     let recording = Recording::start(harness)?;
     extend(harness, &mut a)?;
     let step = recording.find(harness, Action::Expire)?;

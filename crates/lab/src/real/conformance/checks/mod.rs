@@ -150,7 +150,9 @@ pub const CHECKS: &[Check] = &[
     ),
 ];
 
+/// The indices of the masters M1, M2 and M3.
 const MAJORITY: Range<usize> = 0..3;
+/// The indices of M4 and M5.
 const MINORITY: Range<usize> = 3..5;
 
 /// How long a client may take for a request that it must send.
@@ -180,7 +182,7 @@ fn needs_majority(harness: &Harness<'_>) -> Outcome {
 /// Makes a client hold the lock on as few masters as it accepts: M1, M2 and M3 if it uses those.
 ///
 /// None of its requests can then still be on its way to a free master.
-fn hold_narrowly(harness: &mut Harness<'_>, client: &mut Driver) -> Outcome {
+fn hold_on_bare_quorum(harness: &mut Harness<'_>, client: &mut Driver) -> Outcome {
     if harness.uses(MAJORITY) {
         harness.occupy(MINORITY)?;
     }

@@ -1,8 +1,12 @@
-//! Checks of how a client deletes its keys, after a failed attempt or a hold.
+//! Checks of how a client deletes its keys, after a failed attempt or on release.
+//!
+//! `CHECKS` in `mod.rs` states what each requires. `a` and `b` are instances of the client under test.
 
 use super::super::harness::{ALL, Answer, GRACE, Harness, TTL};
 use super::super::wire::{Action, Recording};
-use super::{DEADLINE, MAJORITY, Outcome, hold_narrowly, needs_majority, require, skip_unless};
+use super::{
+    DEADLINE, MAJORITY, Outcome, hold_on_bare_quorum, needs_majority, require, skip_unless,
+};
 use quorumlock_masters::eventually;
 use std::ops::Range;
 
@@ -16,7 +20,7 @@ pub(super) fn rollback(harness: &mut Harness<'_>) -> Outcome {
     let mut a = harness.client('a')?;
     needs_majority(harness)?;
     let recording = Recording::start(harness)?;
-    // The free masters come first, for clients that ask in turn and stop early.
+    // M1 and M2 stay free, so that a client that asks in order and stops early still sets a key.
     harness.occupy(2..5)?;
     require(
         harness.ask(&mut a, "try", TTL)? == Answer::No,
@@ -62,7 +66,7 @@ pub(super) fn everywhere(harness: &mut Harness<'_>) -> Outcome {
 
 pub(super) fn foreign(harness: &mut Harness<'_>) -> Outcome {
     let (mut a, mut b) = (harness.client('a')?, harness.client('b')?);
-    hold_narrowly(harness, &mut a)?;
+    hold_on_bare_quorum(harness, &mut a)?;
     harness.expire(if harness.uses(MAJORITY) {
         MAJORITY
     } else {
@@ -90,7 +94,7 @@ pub(super) fn foreign(harness: &mut Harness<'_>) -> Outcome {
 
 pub(super) fn atomic(harness: &mut Harness<'_>) -> Outcome {
     let mut a = harness.client('a')?;
-    hold_narrowly(harness, &mut a)?;
+    hold_on_bare_quorum(harness, &mut a)?;
     let recording = Recording::start(harness)?;
     harness.ask(&mut a, "release", TTL)?;
     let step = recording.find(harness, Action::Delete)?;

@@ -1,4 +1,6 @@
 //! Checks of validity, and of clients that meet slow or missing masters.
+//!
+//! `CHECKS` in `mod.rs` states what each requires. `a` and `b` are instances of the client under test.
 
 use super::super::harness::{Answer, Harness, TTL};
 use super::super::wire::Recording;
