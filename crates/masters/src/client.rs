@@ -52,7 +52,7 @@ impl ClientProcess {
         let mut process = Process::spawn(&mut command, None)?;
         let output = process.take_output().ok_or(io::ErrorKind::BrokenPipe)?;
         let stdin = process.take_input().ok_or(io::ErrorKind::BrokenPipe)?;
-        let (tell, received) = channel();
+        let (sender, received) = channel();
         thread::Builder::new()
             .name("client's output".into())
             .spawn(move || {
@@ -61,7 +61,7 @@ impl ClientProcess {
                     let Some(line) = line.strip_prefix(LINE_PREFIX) else {
                         continue;
                     };
-                    if tell.send(line.to_owned()).is_err() {
+                    if sender.send(line.to_owned()).is_err() {
                         break;
                     }
                 }

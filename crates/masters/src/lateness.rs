@@ -40,7 +40,7 @@ fn start() -> &'static Meter {
         loop {
             let watch = Stopwatch::start();
             pause(SAMPLE_INTERVAL);
-            meter.note(watch.elapsed().saturating_sub(SAMPLE_INTERVAL));
+            meter.record(watch.elapsed().saturating_sub(SAMPLE_INTERVAL));
         }
     };
     // Without the thread the latency stays zero, which gives the tightest limits.
@@ -58,10 +58,10 @@ impl Meter {
         self.since.elapsed().as_secs() / SLOT.as_secs()
     }
 
-    fn note(&self, late: Duration) {
+    fn record(&self, late: Duration) {
         let slot = self.slot();
         let late = u64::from(u32::try_from(late.as_micros()).unwrap_or(u32::MAX));
-        self.place(slot)
+        self.entry(slot)
             .fetch_max(slot << 32 | late, Ordering::Relaxed);
     }
 
@@ -75,9 +75,9 @@ impl Meter {
         Duration::from_micros(worst.unwrap_or_default())
     }
 
-    fn place(&self, slot: u64) -> &AtomicU64 {
-        let place = usize::try_from(slot).unwrap_or_default() % SLOTS;
-        &self.worst[place]
+    fn entry(&self, slot: u64) -> &AtomicU64 {
+        let index = usize::try_from(slot).unwrap_or_default() % SLOTS;
+        &self.worst[index]
     }
 }
 
@@ -91,9 +91,9 @@ mod tests {
             since: Stopwatch::start(),
             worst: [const { AtomicU64::new(0) }; SLOTS],
         };
-        meter.note(Duration::from_millis(3));
-        meter.note(Duration::from_millis(70));
-        meter.note(Duration::from_millis(5));
+        meter.record(Duration::from_millis(3));
+        meter.record(Duration::from_millis(70));
+        meter.record(Duration::from_millis(5));
         assert_eq!(meter.worst(), Duration::from_millis(70));
     }
 

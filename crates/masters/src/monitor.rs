@@ -14,8 +14,9 @@ use crate::lock;
 use crate::resp::Reply;
 use crate::wire::{CommandError, Wire};
 
+/// The prefix of the text that `catch_up` echoes.
 const MARK: &str = "quorumlock-monitor-mark";
-const SYNC: Duration = Duration::from_secs(5);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
 static MARKS: AtomicU64 = AtomicU64::new(0);
 
@@ -84,11 +85,12 @@ impl Monitor {
         self.lines()
     }
 
+    /// Waits until the feed has all earlier commands: it sends an ECHO and waits for that to appear.
     fn catch_up(&self) {
         let mark = format!("{MARK}-{}", MARKS.fetch_add(1, Ordering::Relaxed));
         if lock(&self.side).call(&["ECHO", &mark]).is_ok() {
             // If the barrier never arrives, the server is gone and no more lines will follow.
-            let _came = eventually(SYNC, || {
+            let _arrived = eventually(CATCH_UP_TIMEOUT, || {
                 lock(&self.lines)
                     .iter()
                     .rev()

@@ -35,7 +35,8 @@ impl Network {
         lateness();
         let relays = fleet.iter().map(|server| {
             let relay = Relay::to(server.address());
-            // Move a delay to the outer relay, so that its log and rules see requests late too.
+            // `QUORUMLOCK_TEST_DELAY_MS` gives a server a relay of its own; see `Fleet`. Move that
+            // delay to this relay, so that its log and rules see requests late too.
             if let Some(inner) = &server.delay {
                 relay.replace_lag(inner.replace_lag(Duration::ZERO));
             }

@@ -18,6 +18,7 @@ use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
 use crate::clock::eventually;
 
+/// The watcher's script. `read` returns when the pipe closes; `$1` is the PID, `$2` the directory.
 const WATCH: &str = r#"read line; kill -9 "$1"; rm -rf "$2""#;
 
 /// A child process that cannot outlive the one that started it; killed when dropped.

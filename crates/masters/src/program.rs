@@ -69,6 +69,7 @@ fn on_path(name: &str) -> Option<PathBuf> {
         .find(|path| path.is_file())
 }
 
+/// The binary that `variable` names or, if that is unset, `file` in the nearest `target/servers`.
 fn named(variable: &str, file: &str) -> Option<PathBuf> {
     if let Some(path) = env::var_os(variable).filter(|value| !value.is_empty()) {
         return Some(PathBuf::from(path)).filter(|path| path.is_file());

@@ -318,7 +318,7 @@ mod tests {
 
     /// The peer need not be a Redis server, so announced lengths cannot be trusted.
     #[test]
-    fn what_is_announced_and_never_comes_costs_nothing() {
+    fn huge_lengths_and_deep_nesting_are_not_trusted() {
         let deep = b"*1\r\n".repeat(100_000);
         for bytes in [
             b"$9223372036854775807\r\nab".as_slice(),
@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_are_found_however_the_bytes_are_cut() {
+    fn commands_parse_the_same_for_any_chunk_size() {
         let odd: &[u8] = b"k\r\n \x00\xff";
         let mut stream = encode_command(&[b"SET".as_slice(), odd, b""]);
         stream.extend_from_slice(b"*5\r\nmalformed\r\nPING hello\r\n");
@@ -345,8 +345,8 @@ mod tests {
                 .chunks(cut)
                 .flat_map(|part| parser.push(part))
                 .collect();
-            let names: Vec<_> = found.iter().map(|command| command.len()).collect();
-            assert_eq!(names, [3, 2, 2], "cut at {cut}");
+            let lengths: Vec<_> = found.iter().map(|command| command.len()).collect();
+            assert_eq!(lengths, [3, 2, 2], "cut at {cut}");
             assert_eq!(found[0][1], odd);
         }
     }

@@ -34,7 +34,7 @@ pub struct Server {
     config: LaunchConfig,
     process: Mutex<Process>,
     folder: ScratchDir,
-    /// Stands between clients and a delayed server. The harness's own commands bypass it.
+    /// The relay that applies `QUORUMLOCK_TEST_DELAY_MS`, if any. The harness's own commands bypass it.
     pub(crate) delay: Option<AssertUnwindSafe<Relay>>,
 }
 

@@ -176,6 +176,7 @@ impl ServerBuilder {
         let program = program.ok_or(StartError::NoProgram(flavour))?;
         let folder = ScratchDir::new()?;
         let mut taken = StartError::PortTaken(self.port.unwrap_or_default());
+        // Another program can take a free port before the server binds it, so try several.
         for _ in 0..20 {
             let config = self.config(program.clone(), folder.path())?;
             match config.launch() {

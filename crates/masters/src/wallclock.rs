@@ -63,7 +63,7 @@ impl WallClock {
         let path = folder.join("wallclock");
         let context = |error: io::Error| format!("{}: {error}", path.display());
         let file = File::create(&path).map_err(context)?;
-        // The library maps 24 bytes: two slots, the change counter and padding.
+        // The library maps 24 bytes: slots at 0 and 8, the change counter at 16, and padding.
         file.write_all_at(&[0; 24], 0).map_err(context)?;
         let program = std::env::current_exe().ok();
         let library = library(program.as_deref().and_then(Path::parent), folder)?;
@@ -105,8 +105,8 @@ impl WallClock {
 ///
 /// Falls back to the server's directory if that location is not writable.
 fn library(beside: Option<&Path>, folder: &Path) -> Result<PathBuf, String> {
-    let kept = beside.filter(|beside| tempfile::tempfile_in(beside).is_ok());
-    let library = build(COMPILER, kept.unwrap_or(folder))?;
+    let writable = beside.filter(|beside| tempfile::tempfile_in(beside).is_ok());
+    let library = build(COMPILER, writable.unwrap_or(folder))?;
     let shown = library.to_string_lossy();
     // The loader would split such a path and only log a warning.
     if shown.contains([':', ' ', char::REPLACEMENT_CHARACTER]) {
@@ -120,8 +120,8 @@ fn library(beside: Option<&Path>, folder: &Path) -> Result<PathBuf, String> {
 /// Compiles the library unless it exists. Safe to call from concurrent threads and processes.
 fn build(compiler: &str, folder: &Path) -> Result<PathBuf, String> {
     /// Avoids one compilation per server when a fleet starts.
-    static ONE: Mutex<()> = Mutex::new(());
-    let _one = lock(&ONE);
+    static BUILD_LOCK: Mutex<()> = Mutex::new(());
+    let _guard = lock(&BUILD_LOCK);
     let hash = sha1_smol::Sha1::from(SOURCE).digest().to_string();
     let library = folder.join(format!("quorumlock-wallclock-{hash}.so"));
     if library.is_file() {
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn each_shift_goes_to_the_slot_that_does_not_count() {
+    fn each_shift_is_written_to_the_inactive_slot() {
         let folder = tempfile::tempdir().unwrap();
         let clock = WallClock::set_up(folder.path()).unwrap();
         for count in 1..=600_u64 {

@@ -62,6 +62,7 @@ pub(super) fn start(dir: &Path, mut state: State, count: usize) -> Result<State,
 }
 
 fn start_one(dir: &Path, state: &mut State) -> Result<(), LocalError> {
+    // Another program can take the port before the server binds it, so try several.
     for last_try in (0..20).rev().map(|left| left == 0) {
         let port = free_port().ok_or_else(|| LocalError::NotReady {
             port: 0,
@@ -167,6 +168,7 @@ fn launch(
             text()
         )));
     }
+    // `Some(None)` ends the wait early, because the port is taken.
     let up = poll(START_TIMEOUT, || match recognise(port, home) {
         Some(process) => Some(Some(process)),
         None => text().contains("Address already in use").then_some(None),
@@ -283,6 +285,7 @@ fn start_time(pid: u32) -> Option<String> {
     if ["Z", "X"].contains(&fields.next()?) {
         return None;
     }
+    // The start time, in clock ticks since boot.
     let tick = fields.nth(18)?;
     let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     Some(format!("{}/{tick}", boot.trim()))
@@ -293,15 +296,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_start_time_is_of_one_process() {
+    fn a_start_time_identifies_one_process() {
         let own = start_time(std::process::id()).unwrap();
         assert_eq!(start_time(std::process::id()).unwrap(), own);
         assert_eq!(start_time(u32::MAX), None);
-        let stranger = Identity {
+        let reused_pid = Identity {
             pid: std::process::id(),
             started: "another boot/1".to_owned(),
         };
-        assert!(!is_alive(&stranger));
-        signal(&stranger, Signal::KILL);
+        assert!(!is_alive(&reused_pid));
+        signal(&reused_pid, Signal::KILL);
     }
 }

@@ -43,6 +43,7 @@ pub(super) struct Folder {
 impl Folder {
     /// Locks the directory, creating it first if `make` is set. Returns `None` if it is missing.
     pub(super) fn lock(path: &Path, make: bool) -> Result<Option<Self>, LocalError> {
+        // Start over if a concurrent stop removes the directory.
         for _ in 0..100 {
             if make {
                 create(path)?;
@@ -129,6 +130,7 @@ fn make_private(path: &Path) -> Result<(), LocalError> {
     let mode = fs::symlink_metadata(path)
         .map_err(LocalError::io(path))?
         .mode();
+    // If others could write to it, they may have planted its contents.
     if mode & 0o022 != 0 && !empty {
         return Err(LocalError::NotPrivate(path.to_owned()));
     }
@@ -138,6 +140,7 @@ fn make_private(path: &Path) -> Result<(), LocalError> {
     Ok(())
 }
 
+/// Whether `path` still names the open directory.
 fn same(locked: &File, path: &Path) -> bool {
     match (locked.metadata(), fs::symlink_metadata(path)) {
         (Ok(locked), Ok(named)) => (locked.dev(), locked.ino()) == (named.dev(), named.ino()),

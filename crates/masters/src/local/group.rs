@@ -1,6 +1,7 @@
 //! The servers of a local Sentinel group: one primary, two replicas and three Sentinels.
 //!
-//! Together they are one master. Data nodes are recorded before Sentinels, the first primary first.
+//! Together they count as one master. The state file lists the initial primary, then the replicas,
+//! then the Sentinels.
 
 use std::ffi::OsString;
 use std::fs;
@@ -17,9 +18,11 @@ use crate::clock::eventually;
 use crate::replicated::{SENTINEL_NAME, sentinel_configuration};
 
 const REPLICAS: usize = 2;
+/// The data nodes.
 const NODES: usize = 1 + REPLICAS;
+/// The data nodes and the Sentinels.
 pub(super) const SERVERS: usize = NODES + 3;
-/// Short, so that a failover is quick to try. Sentinel's default is 30 s.
+/// Sentinel's `down-after-milliseconds`. The default of 30 s would make trying a failover slow.
 const DOWN_AFTER_MS: u32 = 2000;
 const SYNC_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -55,7 +58,8 @@ pub(super) fn arguments(
     let mut args = vec!["--repl-diskless-sync-delay".into(), "0".into()];
     let primary = named_primary(state).or_else(|| acting_primary(state));
     let primary = primary.unwrap_or(ports[0]);
-    // Unlike the command REPLICAOF, this leaves no sign of an earlier history, which clients would quarantine.
+    // Start as a replica. A later REPLICAOF would leave traces of an earlier replication history, for
+    // which clients would quarantine the node.
     if primary != ports[index] {
         args.extend(["--replicaof", "127.0.0.1", &primary.to_string()].map(Into::into));
     }
@@ -118,6 +122,7 @@ fn named_primary(state: &State) -> Option<u16> {
     })
 }
 
+/// The port of the first data node that reports being a primary.
 fn acting_primary(state: &State) -> Option<u16> {
     let mut nodes = ports(&state.masters).into_iter().take(NODES);
     nodes.find(|port| replication(*port).contains("role:master"))

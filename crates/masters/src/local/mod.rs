@@ -96,8 +96,8 @@ fn start_program(
             most: COUNT_MAX,
         });
     }
-    let folder =
-        Folder::lock(&chosen(dir), true)?.ok_or_else(|| LocalError::Missing(chosen(dir)))?;
+    let folder = Folder::lock(&dir_or_default(dir), true)?
+        .ok_or_else(|| LocalError::Missing(dir_or_default(dir)))?;
     let dir = folder.path().to_owned();
     if let Some(mut state) = State::read(&dir)? {
         let servers = daemon::statuses(&dir, &state);
@@ -142,7 +142,7 @@ fn start_program(
 /// * another start or stop takes longer than a minute;
 /// * a process does not exit, or a file operation fails.
 pub fn stop(dir: Option<&Path>) -> Result<Vec<LocalMaster>, LocalError> {
-    let Some(folder) = Folder::lock(&chosen(dir), false)? else {
+    let Some(folder) = Folder::lock(&dir_or_default(dir), false)? else {
         return Ok(Vec::new());
     };
     let Some(state) = State::read(folder.path())? else {
@@ -162,7 +162,7 @@ pub fn stop(dir: Option<&Path>) -> Result<Vec<LocalMaster>, LocalError> {
 /// * the directory is another user's or a symbolic link;
 /// * its state file cannot be read.
 pub fn status(dir: Option<&Path>) -> Result<Vec<LocalMaster>, LocalError> {
-    let path = chosen(dir);
+    let path = dir_or_default(dir);
     if !folder::is_ours(&path)? {
         return Ok(Vec::new());
     }
@@ -176,7 +176,7 @@ pub fn status(dir: Option<&Path>) -> Result<Vec<LocalMaster>, LocalError> {
 /// # Errors
 /// As [`status`].
 pub fn group_servers(dir: Option<&Path>) -> Result<Vec<(Role, LocalMaster)>, LocalError> {
-    let path = chosen(dir);
+    let path = dir_or_default(dir);
     if !folder::is_ours(&path)? {
         return Ok(Vec::new());
     }
@@ -200,7 +200,7 @@ fn masters(dir: &Path, state: &State) -> Vec<LocalMaster> {
     }
 }
 
-fn chosen(dir: Option<&Path>) -> PathBuf {
+fn dir_or_default(dir: Option<&Path>) -> PathBuf {
     dir.map_or_else(default_dir, Path::to_owned)
 }
 

@@ -11,10 +11,12 @@ use super::folder::owned;
 
 pub(super) const STATE: &str = "masters.json";
 const STATE_NEW: &str = "masters.json.new";
+/// The file's `version` for independent masters.
 const INDEPENDENT: u32 = 1;
-/// A version of its own, so that earlier releases reject it instead of listing six masters.
+/// Its `version` for a Sentinel group. Earlier releases reject it instead of listing six masters.
 const SENTINEL_GROUP: u32 = 2;
 
+/// One server in the state file.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Record {
     pub(super) port: u16,

@@ -14,6 +14,7 @@ use rustix::fs::FlockOperation;
 
 use crate::start::StartError;
 
+/// The arguments of `initdb`. The data directory follows the last one.
 const INITDB: [&str; 8] = [
     "--username=postgres",
     "--auth=trust",
@@ -90,6 +91,7 @@ fn debian() -> Vec<PathBuf> {
 pub(crate) struct User {
     uid: u32,
     gid: u32,
+    /// Whether it differs from the current user.
     is_other: bool,
 }
 
@@ -121,6 +123,7 @@ impl User {
         }
     }
 
+    /// Makes this user the owner of `path`.
     pub(crate) fn own(self, path: &Path) -> io::Result<()> {
         if self.is_other {
             std::os::unix::fs::chown(path, Some(self.uid), Some(self.gid))?;
@@ -129,6 +132,7 @@ impl User {
     }
 }
 
+/// Finds a user in the text of `/etc/passwd`.
 fn entry(users: &str, name: &str) -> Option<User> {
     let mut fields = users.lines().map(|line| line.split(':'));
     let mut found = fields.find(|fields| fields.clone().next() == Some(name))?;
@@ -142,27 +146,27 @@ fn entry(users: &str, name: &str) -> Option<User> {
 /// Puts a new cluster's data at `folder/data`.
 pub(crate) fn make(programs: &Programs, user: User, folder: &Path) -> Result<(), StartError> {
     let data = folder.join("data");
-    let Some(store) = store() else {
+    let Some(cache_dir) = cache_dir() else {
         return initdb(programs, user, folder);
     };
-    let kept = store.join(format!("postgres-{}-{}", programs.version()?, user.uid));
+    let cached = cache_dir.join(format!("postgres-{}-{}", programs.version()?, user.uid));
     // Test binaries start concurrently, and only one should fill the cache.
-    let guard = File::create(store.join("postgres.lock"))?;
+    let guard = File::create(cache_dir.join("postgres.lock"))?;
     rustix::fs::flock(&guard, FlockOperation::LockExclusive).map_err(io::Error::from)?;
-    if !kept.join("PG_VERSION").is_file() {
+    if !cached.join("PG_VERSION").is_file() {
         initdb(programs, user, folder)?;
-        let half = kept.with_extension("new");
-        drop(fs::remove_dir_all(&half));
-        copy(&data, &half)?;
-        fs::rename(&half, &kept)?;
+        let partial = cached.with_extension("new");
+        drop(fs::remove_dir_all(&partial));
+        copy(&data, &partial)?;
+        fs::rename(&partial, &cached)?;
         return Ok(());
     }
     drop(guard);
-    copy(&kept, &data)
+    copy(&cached, &data)
 }
 
 /// The cache directory `target/servers`, if an ancestor has a `target` owned by this user.
-fn store() -> Option<PathBuf> {
+fn cache_dir() -> Option<PathBuf> {
     let here = env::var_os("CARGO_MANIFEST_DIR").map(PathBuf::from);
     let starts = here
         .into_iter()
@@ -179,7 +183,7 @@ fn store() -> Option<PathBuf> {
             fs::metadata(target).is_ok_and(|found| found.is_dir() && found.uid() == ours)
         })
         .map(|target| target.join("servers"))
-        .filter(|store| fs::create_dir_all(store).is_ok())
+        .filter(|cache_dir| fs::create_dir_all(cache_dir).is_ok())
 }
 
 fn initdb(programs: &Programs, user: User, folder: &Path) -> Result<(), StartError> {

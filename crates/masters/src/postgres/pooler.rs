@@ -55,6 +55,7 @@ impl PgBouncer {
         let folder = tempfile::Builder::new().prefix("quorumlock-").tempdir()?;
         user.own(folder.path())?;
         let mut taken = StartError::PortTaken(0);
+        // Another program can take a free port before the server binds it, so try several.
         for _ in 0..20 {
             let port = free_port().ok_or(StartError::PortTaken(0))?;
             let file = folder.path().join("pgbouncer.ini");

@@ -28,7 +28,7 @@ rm -rf "$2"
 "#;
 
 /// How long processes may take to stop or to end.
-const DONE: Duration = Duration::from_secs(10);
+const SIGNAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) fn signal_children(parent: u32, signal: Signal) {
     for child in children(parent) {
@@ -41,8 +41,9 @@ pub(crate) fn signal_children(parent: u32, signal: Signal) {
 pub(crate) fn stop_children(parent: u32) {
     let children = children(parent);
     signal_children(parent, Signal::STOP);
+    // In `/proc`, the state `T` is stopped and `Z` is a zombie.
     let stopped = |child: &Pid| matches!(state(*child), None | Some('T' | 'Z'));
-    let _all_of_them = eventually(DONE, || children.iter().all(stopped));
+    let _all_of_them = eventually(SIGNAL_TIMEOUT, || children.iter().all(stopped));
 }
 
 /// Kills the whole tree without letting the postmaster react to a backend's death.
@@ -55,12 +56,13 @@ pub(crate) fn kill(process: &mut Process) {
     signal_children(process.id(), Signal::KILL);
     let gone = |child: &Pid| matches!(state(*child), None | Some('Z'));
     // A restart fails while a backend is still attached to the shared memory.
-    let _all_of_them = eventually(DONE, || children.iter().all(gone));
+    let _all_of_them = eventually(SIGNAL_TIMEOUT, || children.iter().all(gone));
     process.kill();
 }
 
 /// Removes the System V shared memory segment that a killed server leaks.
 pub(crate) fn free_memory(folder: &Path) {
+    // Line 7 of `postmaster.pid` has the segment's key and ID.
     let record = fs::read_to_string(folder.join("data/postmaster.pid")).unwrap_or_default();
     let id = record
         .lines()

@@ -74,6 +74,7 @@ impl PostgresBuilder {
         user.own(folder.path())?;
         cluster::make(&programs, user, folder.path())?;
         let mut taken = StartError::PortTaken(self.port.unwrap_or_default());
+        // Another program can take a free port before the server binds it, so try several.
         for _ in 0..20 {
             let port = self.port.or_else(free_port);
             let config = LaunchConfig {

@@ -89,7 +89,7 @@ async fn connection(
         return;
     };
     let how = tokio::select! {
-        ended = joined(id, &client, &target, &shared, &rules, open) => ended.unwrap_or(Close::Finish),
+        ended = forward(id, &client, &target, &shared, &rules, open) => ended.unwrap_or(Close::Finish),
         how = &mut cut => how,
         never = strand(id, &client, rules.clone()) => match never {},
     };
@@ -111,7 +111,7 @@ async fn strand(id: u64, client: &TcpStream, mut rules: watch::Receiver<Rules>) 
 }
 
 /// Forwards both directions to their end. Returns `Some` if the connection must be cut.
-async fn joined(
+async fn forward(
     id: u64,
     client: &TcpStream,
     target: &TcpStream,
@@ -119,8 +119,8 @@ async fn joined(
     rules: &watch::Receiver<Rules>,
     open: Open,
 ) -> Option<Close> {
-    let eager = |stream: &TcpStream| -> io::Result<()> { stream.set_nodelay(true) };
-    if eager(client).and_then(|()| eager(target)).is_err() {
+    let no_delay = |stream: &TcpStream| -> io::Result<()> { stream.set_nodelay(true) };
+    if no_delay(client).and_then(|()| no_delay(target)).is_err() {
         return Some(Close::Reset);
     }
     let requests = pipe(
@@ -152,6 +152,7 @@ fn close(stream: &TcpStream, how: Close) {
     }
 }
 
+/// Keeps the connection's ID in the `live` set until its task ends.
 struct Live {
     id: u64,
     shared: Arc<Shared>,

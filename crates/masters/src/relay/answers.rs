@@ -94,13 +94,13 @@ impl Answers {
 
     /// Pairs each request with its reply.
     pub(super) fn pair(&self, requests: &[Request]) -> Vec<Exchange> {
-        let mut places: BTreeMap<u64, usize> = BTreeMap::new();
+        let mut next_reply: BTreeMap<u64, usize> = BTreeMap::new();
         let pair = |request: &Request| {
             let answer = is_answered(request).then(|| {
-                let place = places.entry(request.connection).or_default();
-                *place += 1;
+                let position = next_reply.entry(request.connection).or_default();
+                *position += 1;
                 let stream = self.connections.get(&request.connection)?;
-                stream.answers.get(*place - 1)
+                stream.answers.get(*position - 1)
             });
             Exchange {
                 request: request.clone(),
@@ -122,10 +122,10 @@ impl Answers {
         }
         requests.retain(|request| {
             let is_live = live.contains(&request.connection);
-            let left = answered.entry(request.connection).or_default();
-            let is_over = *left == 0;
-            *left = left.saturating_sub(usize::from(is_answered(request)));
-            is_live && is_over && is_answered(request)
+            let replies_left = answered.entry(request.connection).or_default();
+            let is_pending = *replies_left == 0;
+            *replies_left = replies_left.saturating_sub(usize::from(is_answered(request)));
+            is_live && is_pending && is_answered(request)
         });
     }
 }
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_find_their_requests_however_the_bytes_are_cut() {
+    fn replies_pair_with_their_requests_for_any_chunk_size() {
         let wire = b"+OK\r\n>2\r\n$1\r\na\r\n:7\r\n:1\r\n$-1\r\n";
         let requests = ["SET", "SUBSCRIBE", "INCR", "GET"].map(|name| request(3, name));
         for cut in 1..wire.len() {
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_forgotten_takes_no_answer_from_what_is_left() {
+    fn pending_requests_still_pair_after_forget() {
         let mut answers = Answers {
             enabled: true,
             ..Answers::default()

@@ -34,6 +34,7 @@ pub(super) async fn pipe(
     open: Option<Open>,
 ) -> Result<(), Close> {
     let (queue, queued) = mpsc::unbounded_channel();
+    // Set once bytes were dropped, after which this direction delivers nothing.
     let lost = AtomicBool::new(false);
     let reader = async {
         read(id, from, direction, shared, &rules, queue, &lost).await;
@@ -119,7 +120,7 @@ async fn write(
     while let Some((due, part)) = queue.recv().await {
         tokio::time::sleep_until(due).await;
         let Ok(rule) = rules
-            .wait_for(|rules| !rules.keep(id, direction))
+            .wait_for(|rules| !rules.is_held(id, direction))
             .await
             .map(|rules| rules.of(direction))
         else {

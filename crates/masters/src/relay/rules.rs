@@ -1,4 +1,7 @@
 //! A relay's fault rules and shared state.
+//!
+//! Connection IDs count up from 1, so "up to this ID" selects the connections that existed when a
+//! rule was set.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -46,6 +49,7 @@ pub struct Connections {
 pub(super) struct Rules {
     pub(super) requests: Rule,
     pub(super) answers: Rule,
+    /// The listening port must be closed.
     pub(super) refuse: bool,
     /// How long requests stay unread, before the log and the other rules see them.
     pub(super) lag: Duration,
@@ -54,6 +58,7 @@ pub(super) struct Rules {
     pub(super) cut_how: Close,
     /// Connections up to this ID are closed on the client's side, and their requests are held.
     pub(super) stranded_through: u64,
+    /// The relay is shutting down.
     pub(super) end: bool,
 }
 
@@ -72,7 +77,7 @@ impl Rules {
     }
 
     /// Whether this direction of the connection is currently held.
-    pub(super) fn keep(&self, id: u64, direction: Direction) -> bool {
+    pub(super) fn is_held(&self, id: u64, direction: Direction) -> bool {
         self.of(direction) == Rule::Hold
             || (direction == Direction::Requests && id <= self.stranded_through)
     }
@@ -93,6 +98,7 @@ pub(super) struct Shared {
     pub(super) log: Mutex<RequestLog>,
     pub(super) answers: Mutex<Answers>,
     pub(super) connections: Mutex<ConnectionTable>,
+    /// How many more bytes of replies may pass before a connection is closed.
     pub(super) answer_budget: Mutex<Option<usize>>,
     pub(super) listening: Mutex<bool>,
 }
@@ -109,6 +115,7 @@ impl Shared {
         }
     }
 
+    /// Registers a new connection and returns its ID.
     pub(super) fn opened(&self) -> u64 {
         let mut known = lock(&self.connections);
         known.total += 1;

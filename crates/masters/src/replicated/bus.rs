@@ -1,7 +1,8 @@
 //! A proxy in front of one node's cluster bus, which can cut a node off in both directions.
 //!
-//! A [`Relay`](crate::Relay) cannot, because the node's own links end at the other nodes' proxies.
-//! This one reads the sender's ID from the first message of each link.
+//! A [`Relay`](crate::Relay) would cut only incoming links, because a node's outgoing links go to the
+//! other nodes' proxies. This proxy reads the sender's ID from the first message of each link, and
+//! closes the link if either end is isolated.
 
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
@@ -50,6 +51,7 @@ impl BusProxy {
 impl Drop for BusProxy {
     fn drop(&mut self) {
         self.ended.store(true, Ordering::SeqCst);
+        // Unblock the accepting thread.
         drop(TcpStream::connect((Ipv4Addr::LOCALHOST, self.port)));
     }
 }

@@ -1,4 +1,4 @@
-//! A primary with replicas, and nothing that fails it over.
+//! A primary with replicas, without automatic failover.
 
 use std::ops::Deref;
 
@@ -65,7 +65,7 @@ impl Group {
 
     /// Promotes a replica, and waits until the other replicas follow it.
     ///
-    /// The old primary is not told, and must not be paused.
+    /// The old primary is not reconfigured, and must not be paused.
     #[track_caller]
     pub fn promote(&self, index: usize) {
         run(&self[index], "REPLICAOF NO ONE");

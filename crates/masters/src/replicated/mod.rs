@@ -19,7 +19,7 @@ use crate::server::Server;
 use crate::start::{ServerBuilder, StartError};
 use crate::{Stopwatch, fail};
 
-/// The user and password of replicas and Sentinels. Revoking its rights cuts them off, but no client.
+/// The ACL user and password of replicas and Sentinels. Revoking its rights cuts off only them.
 const PEER: &str = "peer";
 /// Generous, because Sentinel 6 polls only every 10 s.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);

@@ -10,9 +10,12 @@ use crate::server::Server;
 use crate::start::ServerBuilder;
 
 pub(crate) const NAME: &str = "locks";
-/// Longer than any test, so that only [`SentinelGroup::await_failover`] starts a failover.
+/// The usual `down-after-milliseconds`.
+///
+/// It is longer than any test, so that only [`SentinelGroup::await_failover`] starts a failover.
 const NEVER_DOWN_MS: u32 = 600_000;
-/// It applies to the replicas too, which must not seem down on a busy host.
+/// `down-after-milliseconds` during a failover. It also applies to the replicas, which must not
+/// seem down on a busy host.
 const DOWN_AFTER_MS: u32 = 1000;
 
 /// A Sentinel's configuration file. Listing the replicas saves the 10 s that discovery can take.

@@ -1,4 +1,7 @@
-//! Runs a command on the real server, unless it concerns the identity or features that a test can set.
+//! Produces the normal reply to a command, when no fault applies.
+//!
+//! Most commands go to the real server. The handshake, INFO, the script cache, DELIFEQ and DELEX are
+//! emulated here, so that a test can choose the server's identity and features.
 
 use super::state::State;
 use super::store::Store;
@@ -103,6 +106,7 @@ fn command_info(state: &State, name: &[u8]) -> Reply {
     if !known {
         return Reply::Nil;
     }
+    // The fields are: name, arity, flags, first key, last key and key step.
     let lists = || Reply::Array(Vec::new());
     Reply::Array(vec![
         Reply::bulk(name.to_ascii_lowercase()),

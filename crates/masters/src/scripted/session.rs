@@ -14,7 +14,7 @@ use crate::lock;
 use crate::resp::CommandParser;
 
 /// The write timeout, so that a client that does not read cannot block others for long.
-const WRITE: Duration = Duration::from_secs(2);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 
 struct Session {
     id: u64,
@@ -40,7 +40,7 @@ pub(super) fn start(
 ) -> Result<(), TcpStream> {
     let ready = client
         .set_nodelay(true)
-        .and_then(|()| client.set_write_timeout(Some(WRITE)));
+        .and_then(|()| client.set_write_timeout(Some(WRITE_TIMEOUT)));
     let (Ok(()), Ok(writer), Ok(socket)) = (ready, client.try_clone(), client.try_clone()) else {
         return Err(client);
     };

@@ -26,11 +26,15 @@ pub(super) struct State {
     pub(super) rules: BTreeMap<u64, FaultRule>,
     next_rule: u64,
     pub(super) on_connect: Option<ConnectFault>,
+    /// Whether the command DELIFEQ is offered.
     pub(super) delifeq: bool,
+    /// Whether the command DELEX is offered.
     pub(super) delex: bool,
+    /// The section, name and value of each INFO field.
     info: Vec<(&'static str, String, String)>,
     pub(super) connections: BTreeMap<u64, Peer>,
     pub(super) last_connection: u64,
+    /// The master is shutting down.
     pub(super) end: bool,
 }
 
@@ -111,6 +115,7 @@ impl State {
     }
 }
 
+/// The initial INFO fields: a primary that has been up for a day, with a run ID of its own.
 fn info_of(port: u16) -> Vec<(&'static str, String, String)> {
     let run_id = format!(
         "{:040x}",

@@ -58,6 +58,7 @@ impl Store {
 
     /// Sets the expiry; returns whether the key existed.
     pub fn pexpire(&mut self, key: &[u8], ttl: Duration) -> bool {
+        // The cap keeps the server's absolute expiry time from overflowing.
         let millis = ttl.as_millis().min(1 << 62).to_string();
         self.call(&[b"PEXPIRE", key, millis.as_bytes()]) == Reply::Int(1)
     }

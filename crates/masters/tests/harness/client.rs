@@ -3,7 +3,7 @@
 use quorumlock_masters::{Relay, ScriptedMaster, Server};
 use redis::Commands;
 
-/// Sets, reads and deletes, plainly and by a script.
+/// Sets and reads a key, and deletes it with a script.
 fn check(url: &str) {
     let client = redis::Client::open(url).unwrap();
     let mut connection = client.get_connection().unwrap();

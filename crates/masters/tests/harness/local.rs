@@ -1,4 +1,4 @@
-//! Local masters: started, found again, stopped; and every folder that must be refused.
+//! Starting, finding and stopping local masters, and the state directories that must be rejected.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
@@ -11,7 +11,7 @@ use quorumlock_masters::{Server, Wire, eventually};
 
 const SOON: Duration = Duration::from_secs(10);
 
-/// Stops what a failing test has left.
+/// Stops the masters on drop, so that a failing test leaves none running.
 struct Stop<'a>(&'a Path);
 
 impl Drop for Stop<'_> {
@@ -96,7 +96,7 @@ fn a_dead_master_is_started_again_and_a_dead_set_is_replaced() {
     let dir = parent.path().join("masters");
     let _stop = Stop(&dir);
     let first = start(2, Some(&dir)).unwrap();
-    let shut = |port: u16| {
+    let shut_down = |port: u16| {
         drop(
             Wire::connect(([127, 0, 0, 1], port).into(), SOON)
                 .unwrap()
@@ -107,25 +107,31 @@ fn a_dead_master_is_started_again_and_a_dead_set_is_replaced() {
             .iter()
             .any(|master| master.port == port && master.alive)));
     };
-    shut(first.masters[0].port);
-    assert!(!status(Some(&dir)).unwrap()[0].alive, "a dead one is told");
+    shut_down(first.masters[0].port);
+    assert!(
+        !status(Some(&dir)).unwrap()[0].alive,
+        "a dead master is reported"
+    );
     let found = start(2, Some(&dir)).unwrap();
     assert!(!found.fresh && found.masters.iter().all(|master| master.answering));
     assert_eq!(found.revived, [first.masters[0].port]);
     assert_ne!(found.masters[0].pid, first.masters[0].pid);
     assert_eq!(
         found.masters[1], first.masters[1],
-        "who lives is left alone"
+        "a running master is not restarted"
     );
-    assert_eq!(found.masters[0].url, first.masters[0].url, "the list stays");
-    shut(first.masters[0].port);
-    shut(first.masters[1].port);
+    assert_eq!(
+        found.masters[0].url, first.masters[0].url,
+        "the URL is unchanged"
+    );
+    shut_down(first.masters[0].port);
+    shut_down(first.masters[1].port);
     let fresh = start(2, Some(&dir)).unwrap();
     assert!(fresh.fresh && fresh.masters.iter().all(|master| master.answering));
     assert_eq!(stop(Some(&dir)).unwrap().len(), 2);
 }
 
-/// When a process was started, as the kernel counts.
+/// A process's start time in clock ticks: field 22 of `/proc/PID/stat`.
 fn start_time(pid: u32) -> Option<String> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let fields = stat.rsplit(')').next()?;
@@ -133,16 +139,16 @@ fn start_time(pid: u32) -> Option<String> {
 }
 
 #[test]
-fn a_stranger_with_the_recorded_number_is_left_alone() {
+fn an_unrelated_process_with_the_recorded_pid_is_not_stopped() {
     let parent = tempfile::tempdir().unwrap();
     let dir = parent.path().join("masters");
     let _stop = Stop(&dir);
     let ours = start(1, Some(&dir)).unwrap().masters[0].clone();
     // Start times have a resolution of 10 ms, and the unrelated process must not share ours.
-    let stranger = loop {
-        let stranger = Server::start();
-        if start_time(stranger.pid()) != start_time(ours.pid) {
-            break stranger;
+    let unrelated = loop {
+        let unrelated = Server::start();
+        if start_time(unrelated.pid()) != start_time(ours.pid) {
+            break unrelated;
         }
     };
     let file = dir.join("masters.json");
@@ -150,11 +156,11 @@ fn a_stranger_with_the_recorded_number_is_left_alone() {
     let forged = genuine
         .replace(
             &format!("\"pid\": {}", ours.pid),
-            &format!("\"pid\": {}", stranger.pid()),
+            &format!("\"pid\": {}", unrelated.pid()),
         )
         .replace(
             &format!("\"port\": {}", ours.port),
-            &format!("\"port\": {}", stranger.port()),
+            &format!("\"port\": {}", unrelated.port()),
         );
     assert_ne!(forged, genuine);
     fs::write(&file, forged).unwrap();
@@ -163,12 +169,12 @@ fn a_stranger_with_the_recorded_number_is_left_alone() {
         &file,
         genuine.replace(
             &format!("\"pid\": {}", ours.pid),
-            &format!("\"pid\": {}", stranger.pid()),
+            &format!("\"pid\": {}", unrelated.pid()),
         ),
     )
     .unwrap();
     assert!(stop(Some(&dir)).unwrap().is_empty());
-    assert!(stranger.is_running() && answers(stranger.port()));
+    assert!(unrelated.is_running() && answers(unrelated.port()));
     drop(
         Wire::connect(([127, 0, 0, 1], ours.port).into(), SOON)
             .unwrap()
@@ -184,6 +190,7 @@ fn a_start_that_was_killed_half_way_is_cleaned_up() {
     let ours = start(1, Some(&dir)).unwrap().masters[0].clone();
     let file = dir.join("masters.json");
     let state = fs::read_to_string(&file).unwrap();
+    // Restore the record as it is written before the server starts: without a process.
     let (before, after) = state.split_once("\"process\": {").unwrap();
     let after = after.split_once('}').unwrap().1;
     fs::write(&file, format!("{before}\"process\": null{after}")).unwrap();
@@ -232,7 +239,7 @@ fn folders_that_are_not_ours_are_refused_untouched() {
 
 #[test]
 fn a_folder_of_another_user_is_refused() {
-    // Only root can make one; anybody else finds one in the root of the file system.
+    // Only root can give a directory to `nobody` (65534). For other users, `/` has another owner.
     let parent = tempfile::tempdir().unwrap();
     let given = parent.path().join("given");
     fs::create_dir(&given).unwrap();

@@ -1,4 +1,4 @@
-//! Real PostgreSQL servers: started, asked, paused, killed and restarted; and a PgBouncer before one.
+//! Starting, querying, pausing, killing and restarting PostgreSQL servers, and PgBouncer.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
@@ -21,7 +21,7 @@ fn processes(server: &Postgres) -> Vec<String> {
 }
 
 #[test]
-fn databases_of_the_shared_server_are_apart() {
+fn databases_of_the_shared_server_are_isolated() {
     let (one, other) = (Postgres::shared().database(), Postgres::shared().database());
     assert_ne!(one.url(), other.url());
     one.sql("CREATE TABLE t (x text); INSERT INTO t VALUES ('a|b'), (NULL)")
@@ -69,19 +69,19 @@ fn a_paused_server_keeps_its_sessions_and_is_silent() {
         .unwrap();
     let mut input = psql.stdin.take().unwrap();
     let output = BufReader::new(psql.stdout.take().unwrap());
-    let (tell, told) = mpsc::channel();
+    let (sender, rows_read) = mpsc::channel();
     let reader = std::thread::spawn(move || {
         for line in output.lines() {
-            tell.send(line.unwrap()).unwrap();
+            sender.send(line.unwrap()).unwrap();
         }
     });
     writeln!(input, "SELECT 1;").unwrap();
-    assert_eq!(told.recv_timeout(SOON).unwrap(), "1");
+    assert_eq!(rows_read.recv_timeout(SOON).unwrap(), "1");
     server.pause();
     writeln!(input, "SELECT 2;").unwrap();
-    assert!(told.recv_timeout(Duration::from_millis(200)).is_err());
+    assert!(rows_read.recv_timeout(Duration::from_millis(200)).is_err());
     server.resume();
-    assert_eq!(told.recv_timeout(SOON).unwrap(), "2");
+    assert_eq!(rows_read.recv_timeout(SOON).unwrap(), "2");
     server.pause();
     drop(server);
     drop(input);
@@ -141,18 +141,18 @@ fn a_killed_test_process_leaves_no_server() {
         .stdout(Stdio::null())
         .spawn()
         .unwrap();
-    let mut said = String::new();
+    let mut report = String::new();
     assert!(eventually(SOON, || {
-        said = std::fs::read_to_string(&file).unwrap_or_default();
-        said.ends_with("\n.")
+        report = std::fs::read_to_string(&file).unwrap_or_default();
+        report.ends_with("\n.")
     }));
-    let mut lines = said.lines();
+    let mut lines = report.lines();
     let data = std::path::PathBuf::from(lines.next().unwrap());
     let processes: Vec<_> = lines.filter(|line| *line != ".").collect();
-    // One has ended: the session that was asked for the others.
+    // Not all are alive: the session that listed them has ended.
     assert!(data.is_dir() && processes.iter().filter(|pid| alive(pid)).count() > 3);
     child.kill().unwrap();
     child.wait().unwrap();
     let gone = || !data.exists() && !processes.iter().any(|pid| alive(pid));
-    assert!(eventually(SOON, gone), "{said}");
+    assert!(eventually(SOON, gone), "{report}");
 }

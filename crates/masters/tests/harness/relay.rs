@@ -23,11 +23,11 @@ fn it_passes_and_logs() {
     let relay = Relay::to(server.address());
     let mut first = wire(&relay, SOON);
     let mut second = wire(&relay, SOON);
-    let odd: &[u8] = b"\x00\xff\r\n ";
+    let binary_key: &[u8] = b"\x00\xff\r\n ";
     let big = vec![b'x'; 1 << 20];
-    first.call(&[b"SET", odd, &big]).unwrap();
+    first.call(&[b"SET", binary_key, &big]).unwrap();
     assert_eq!(
-        second.call(&[b"GET".as_slice(), odd]).unwrap(),
+        second.call(&[b"GET".as_slice(), binary_key]).unwrap(),
         Reply::Bulk(big)
     );
     let log = relay.log();
@@ -37,7 +37,7 @@ fn it_passes_and_logs() {
             .collect::<Vec<_>>(),
         [(0, "SET".into()), (1, "GET".into())]
     );
-    assert_eq!(log[0].args[1], odd);
+    assert_eq!(log[0].args[1], binary_key);
     assert!(log[0].at <= log[1].at && log[1].at <= relay.elapsed());
     assert_ne!(log[0].connection, log[1].connection);
     assert_eq!(
@@ -119,7 +119,7 @@ fn a_connection_that_lost_bytes_stays_silent_and_a_new_one_works() {
 }
 
 #[test]
-fn cuts_close_now() {
+fn a_cut_closes_connections_at_once() {
     let server = Server::start();
     let relay = Relay::to(server.address());
     for how in [Close::Finish, Close::Reset] {
@@ -182,7 +182,7 @@ fn a_master_that_is_gone_and_back() {
 }
 
 #[test]
-fn what_is_stranded_arrives_behind_the_next_connection() {
+fn stranded_requests_arrive_after_those_of_the_next_connection() {
     let server = Server::start();
     let relay = Relay::to(server.address());
     let mut old = wire(&relay, SOON);

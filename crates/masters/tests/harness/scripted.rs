@@ -18,14 +18,14 @@ fn wire(master: &ScriptedMaster, timeout: Duration) -> Wire {
     Wire::connect(master.address(), timeout).unwrap()
 }
 
-fn refused(answer: Result<Reply, CommandError>) -> String {
+fn error_text(answer: Result<Reply, CommandError>) -> String {
     match answer.unwrap_err() {
         CommandError::Server(text) => text,
         CommandError::Io(error) => error.to_string(),
     }
 }
 
-/// The same commands to a real server and to a scripted one have the same answers.
+/// A scripted master and a real server give the same replies to the same commands.
 #[test]
 fn it_answers_as_a_real_master() {
     let (server, master) = (Server::start(), ScriptedMaster::start());
@@ -98,8 +98,8 @@ fn keys_expire_and_types_differ() {
     assert_eq!(wire.call(&["GET", "k"]).unwrap(), Reply::Nil);
     assert!(master.keys().is_empty());
     master.with_store(|store| store.set_other_type(b"list"));
-    assert!(refused(wire.call(&["GET", "list"])).starts_with("WRONGTYPE"));
-    assert!(refused(wire.call(&["EVAL", DELETE, "1", "list", "v"])).starts_with("WRONGTYPE"));
+    assert!(error_text(wire.call(&["GET", "list"])).starts_with("WRONGTYPE"));
+    assert!(error_text(wire.call(&["EVAL", DELETE, "1", "list", "v"])).starts_with("WRONGTYPE"));
     assert_eq!(wire.call(&["SET", "list", "v", "NX"]).unwrap(), Reply::Nil);
 }
 
@@ -141,7 +141,7 @@ fn hello_speaks_resp3_and_info_can_be_changed() {
             .text()
             .contains("run_id:")
     );
-    assert!(refused(wire.call(&["HELLO", "4"])).starts_with("NOPROTO"));
+    assert!(error_text(wire.call(&["HELLO", "4"])).starts_with("NOPROTO"));
 }
 
 #[test]
@@ -189,11 +189,11 @@ fn registered_scripts_run_over_the_store() {
         Reply::Int(2)
     );
     wire.call(&["SCRIPT", "FLUSH"]).unwrap();
-    assert!(refused(wire.call(&["EVALSHA", &hash, "1", "c"])).starts_with("NOSCRIPT"));
+    assert!(error_text(wire.call(&["EVALSHA", &hash, "1", "c"])).starts_with("NOSCRIPT"));
 }
 
 #[test]
-fn errors_strike_as_often_as_told_and_leave_no_effect() {
+fn error_rules_trigger_as_configured_and_prevent_execution() {
     let master = ScriptedMaster::start();
     let mut wire = wire(&master, SOON);
     let busy = master.rule(
@@ -209,9 +209,9 @@ fn errors_strike_as_often_as_told_and_leave_no_effect() {
     assert_eq!(master.keys(), [b"a", b"d"]);
     assert_eq!(master.times_triggered(busy), 2);
     master.rule(FaultRule::on("EVAL", Fault::error("NOPERM no")).containing("pexpire"));
-    assert!(refused(wire.call(&["EVAL", EXTEND, "1", "a", "v", "9"])).starts_with("NOPERM"));
+    assert!(error_text(wire.call(&["EVAL", EXTEND, "1", "a", "v", "9"])).starts_with("NOPERM"));
     let hash = wire.call(&["SCRIPT", "LOAD", EXTEND]).unwrap().text();
-    assert!(refused(wire.call(&["EVALSHA", &hash, "1", "a", "v", "9"])).starts_with("NOPERM"));
+    assert!(error_text(wire.call(&["EVALSHA", &hash, "1", "a", "v", "9"])).starts_with("NOPERM"));
     assert_eq!(
         wire.call(&["EVAL", DELETE, "1", "a", "v"]).unwrap(),
         Reply::Int(1)
@@ -219,7 +219,7 @@ fn errors_strike_as_often_as_told_and_leave_no_effect() {
     let all = master.rule(FaultRule::any(Fault::error(
         "LOADING Redis is loading the dataset in memory",
     )));
-    assert!(refused(wire.call(&["PING"])).starts_with("LOADING"));
+    assert!(error_text(wire.call(&["PING"])).starts_with("LOADING"));
     master.lift(all);
     assert!(wire.call(&["PING"]).is_ok());
     master.lift_all();
@@ -227,8 +227,9 @@ fn errors_strike_as_often_as_told_and_leave_no_effect() {
 }
 
 #[test]
-fn answers_are_spoilt_in_every_way() {
-    for (fault, after_effect, effect) in [
+fn each_fault_affects_the_reply_the_key_and_the_connection() {
+    // The fault, whether its rule runs the command first, and whether the key then exists.
+    for (fault, after_effect, is_executed) in [
         (Fault::error("OOM no"), true, true),
         (Fault::Garbage(b"hello\r\n".to_vec()), false, false),
         (Fault::Answer(Reply::Nil), false, false),
@@ -254,7 +255,7 @@ fn answers_are_spoilt_in_every_way() {
         );
         assert_eq!(
             master.exists("k"),
-            effect,
+            is_executed,
             "{fault:?} after effect: {after_effect}"
         );
         let quiet = matches!(fault, Fault::HalfThenSilence | Fault::Silence);
@@ -300,7 +301,7 @@ fn a_delay_comes_before_or_after_the_effect() {
 #[test]
 fn connections_can_be_closed_silent_or_garbage() {
     let master = ScriptedMaster::start();
-    for (fault, said) in [
+    for (fault, expected) in [
         (ConnectFault::Close, ""),
         (ConnectFault::Silence, ""),
         (
@@ -311,7 +312,7 @@ fn connections_can_be_closed_silent_or_garbage() {
         master.on_connect(Some(fault.clone()));
         let error = wire(&master, MS_100).call(&["PING"]).unwrap_err();
         assert!(
-            matches!(&error, CommandError::Io(error) if error.to_string().contains(said)),
+            matches!(&error, CommandError::Io(error) if error.to_string().contains(expected)),
             "{fault:?}: {error}"
         );
     }
@@ -325,16 +326,16 @@ fn connections_can_be_closed_silent_or_garbage() {
 #[test]
 fn messages_reach_subscribers() {
     let master = ScriptedMaster::start();
-    let (mut listener, mut speaker) = (wire(&master, SOON), wire(&master, SOON));
-    listener.call(&["SUBSCRIBE", "free"]).unwrap();
+    let (mut subscriber, mut publisher) = (wire(&master, SOON), wire(&master, SOON));
+    subscriber.call(&["SUBSCRIBE", "free"]).unwrap();
     assert_eq!(
-        speaker.call(&["PUBLISH", "free", "now"]).unwrap(),
+        publisher.call(&["PUBLISH", "free", "now"]).unwrap(),
         Reply::Int(1)
     );
-    assert_eq!(listener.receive().unwrap().text(), "message free now");
-    listener.call(&["UNSUBSCRIBE"]).unwrap();
+    assert_eq!(subscriber.receive().unwrap().text(), "message free now");
+    subscriber.call(&["UNSUBSCRIBE"]).unwrap();
     assert_eq!(
-        speaker.call(&["PUBLISH", "free", "now"]).unwrap(),
+        publisher.call(&["PUBLISH", "free", "now"]).unwrap(),
         Reply::Int(0)
     );
 }

@@ -1,4 +1,4 @@
-//! Real servers: started, looked into, paused, killed and restarted.
+//! Starting, inspecting, pausing, killing and restarting real servers.
 
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -149,7 +149,7 @@ fn every_flavour_starts() {
     }
 }
 
-/// The variable, as a whole run of tests has it, is set for a process of its own.
+/// `QUORUMLOCK_TEST_SERVER` applies to a whole process, so each case runs this test in a child.
 #[test]
 fn a_variable_says_which_server_is_meant() {
     const CLIENT: &str = "QUORUMLOCK_TEST_SAYS_ITS_SERVER";
@@ -167,8 +167,8 @@ fn a_variable_says_which_server_is_meant() {
         let variables = [("QUORUMLOCK_TEST_SERVER", name), (CLIENT, "1")];
         let own = "servers::a_variable_says_which_server_is_meant";
         let mut client = ClientProcess::start(own, &variables);
-        let said: String = std::iter::from_fn(|| client.line()).collect();
-        assert!(said.contains(expected), "{name}: {said}");
+        let output: String = std::iter::from_fn(|| client.line()).collect();
+        assert!(output.contains(expected), "{name}: {output}");
     };
     check("/no/such/server", "no server program");
     check("", "redis_version:");
@@ -209,10 +209,10 @@ fn a_fleet_knows_who_has_a_key() {
     let refused = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
         fleet.assert_no_key("k", Duration::from_millis(200))
     }));
-    let said = *refused.unwrap_err().downcast::<String>().unwrap();
+    let output = *refused.unwrap_err().downcast::<String>().unwrap();
     assert!(
-        said.contains("server 3") && !said.contains("server 1"),
-        "{said}"
+        output.contains("server 3") && !output.contains("server 1"),
+        "{output}"
     );
     fleet[3].kill();
     fleet.assert_no_key("k", Duration::from_secs(1));

@@ -1,4 +1,4 @@
-//! A server whose wall clock is stepped while it runs: what follows the step, and what does not.
+//! Stepping a running server's wall clock: TIME and key expiry follow the step, but timers do not.
 
 use std::fmt::Debug;
 use std::fs;
@@ -16,11 +16,11 @@ const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3_600);
 
 /// The host's wall clock in microseconds, the resolution of `TIME`.
-fn machine() -> u128 {
+fn host_time() -> u128 {
     SystemTime::UNIX_EPOCH.elapsed().unwrap().as_micros()
 }
 
-/// What TIME says, in microseconds.
+/// The server's `TIME`, in microseconds.
 fn time(server: &Server) -> u128 {
     let Reply::Array(parts) = server.command(&["TIME"]).unwrap() else {
         panic!("TIME is answered by a pair");
@@ -29,23 +29,24 @@ fn time(server: &Server) -> u128 {
     part(0) * 1_000_000 + part(1)
 }
 
-/// What a server may be wrong by that reckons for a millisecond by itself; others are exact.
-const RECKONED: u128 = 100;
+/// The allowed error in microseconds, for a server that reads the wall clock only once per
+/// millisecond and extrapolates in between.
+const TOLERANCE_MICROS: u128 = 100;
 
 /// Asserts the server's clock offset, by reading it between two readings of the host's clock.
 #[track_caller]
 fn assert_shifted(server: &Server, shift: Shift) {
-    let before = machine();
-    let told = time(server);
-    let after = machine();
+    let before = host_time();
+    let reported = time(server);
+    let after = host_time();
     let (from, to) = match shift {
         Shift::None => (before, after),
         Shift::Ahead(by) => (before + by.as_micros(), after + by.as_micros()),
         Shift::Behind(by) => (before - by.as_micros(), after - by.as_micros()),
     };
     assert!(
-        (from - RECKONED..=to + RECKONED).contains(&told),
-        "{told} for {shift:?}, which is {from} to {to}"
+        (from - TOLERANCE_MICROS..=to + TOLERANCE_MICROS).contains(&reported),
+        "{reported} for {shift:?}, which is {from} to {to}"
     );
 }
 
@@ -98,7 +99,7 @@ fn keys_expire_by_the_shifted_clock_on_every_flavour() {
         let left = server.pttl("long").unwrap();
         assert!(left <= MINUTE * 30 && left > MINUTE * 29, "{left:?}");
         server.shift_clock(Shift::None);
-        assert!(!server.exists("short"), "what has expired is gone");
+        assert!(!server.exists("short"), "an expired key does not return");
         server.shift_clock(Shift::Behind(HOUR));
         let left = server.pttl("long").unwrap();
         assert!(left > MINUTE * 149 && left <= MINUTE * 150, "{left:?}");
@@ -109,30 +110,36 @@ fn keys_expire_by_the_shifted_clock_on_every_flavour() {
 fn a_step_back_does_not_stop_the_timers_of_any_flavour() {
     for flavour in Flavour::all_available() {
         let server = shifted(&flavour);
-        // Short, or a timer's clock that was shifted by it would wrap around on a machine that has just started.
+        // A small step: if it wrongly shifted the timers' clock too, a large one would make that clock
+        // wrap around on a host that has just booted.
         server.shift_clock(Shift::Behind(MINUTE));
-        // The clock for eviction, the last 24 bits of the seconds, is set by a timer and by nothing else.
-        let late = || {
+        // `lru_clock` is the low 24 bits of the time in seconds. Only a timer updates it, so it
+        // catches up with the step only if timers still run.
+        let lag_seconds = || {
             let clock: u128 = info(&server, "server", "lru_clock");
             let seconds = time(&server) / 1_000_000;
             (seconds % (1 << 24) + (1 << 24) - clock) % (1 << 24)
         };
-        assert!(eventually(SOON, || late() <= 1), "{flavour:?}: {}", late());
+        assert!(
+            eventually(SOON, || lag_seconds() <= 1),
+            "{flavour:?}: {}",
+            lag_seconds()
+        );
     }
 }
 
-/// An allocator's thread that waits until a moment of the wall clock would not wait at all after a step back.
+/// jemalloc's background thread sleeps until wall-clock deadlines, and would spin after a step back.
 #[test]
-fn a_step_back_keeps_no_flavour_busy() {
+fn a_step_back_does_not_make_any_flavour_spin() {
     for flavour in Flavour::all_available() {
         let server = shifted(&flavour);
-        let freed = || {
+        let allocate_and_free = || {
             server.command(&["SETRANGE", "k", "2000000", "v"]).unwrap();
             server.command(&["FLUSHALL"]).unwrap();
         };
-        freed();
+        allocate_and_free();
         server.shift_clock(Shift::Behind(HOUR));
-        freed();
+        allocate_and_free();
         let processor_time =
             || cpu_time(&server, "used_cpu_sys") + cpu_time(&server, "used_cpu_user");
         let before = processor_time();
@@ -142,21 +149,22 @@ fn a_step_back_keeps_no_flavour_busy() {
     }
 }
 
-/// The default server reads `CLOCK_MONOTONIC` for it; newer ones may read the processor's counter.
+/// A forward step must not add to a script's running time. The default server measures that with
+/// `CLOCK_MONOTONIC`; newer ones may read the processor's counter.
 #[test]
-fn a_step_ahead_does_not_count_for_what_is_timed() {
+fn a_forward_step_does_not_count_as_script_time() {
     let busy_threshold = ["--busy-reply-threshold", "60000"];
     let builder = Server::builder().shifted_clock().args(busy_threshold);
     let server = builder.start().unwrap();
-    let ask = |within| Wire::connect(server.address(), within).unwrap();
+    let connect = |within| Wire::connect(server.address(), within).unwrap();
     let endless = ["EVAL", "while true do end", "0"];
     assert!(matches!(
-        ask(Duration::from_millis(100)).call(&endless),
+        connect(Duration::from_millis(100)).call(&endless),
         Err(CommandError::Io(_))
     ));
     server.shift_clock(Shift::Ahead(HOUR));
-    // A script that has run for over a minute causes BUSY replies.
-    let answer = ask(Duration::from_millis(500)).call(&["PING"]);
+    // Had the step counted, the script would be past the threshold, and the PING would get BUSY.
+    let answer = connect(Duration::from_millis(500)).call(&["PING"]);
     assert!(matches!(answer, Err(CommandError::Io(_))), "{answer:?}");
     server.kill();
 }
@@ -183,8 +191,8 @@ fn a_fleet_has_a_clock_for_each_of_its_servers() {
     assert_shifted(&fleet[1], Shift::None);
     assert_shifted(&fleet[2], Shift::None);
     let refused = catch_unwind(AssertUnwindSafe(|| fleet[2].shift_clock(Shift::None)));
-    let said = *refused.unwrap_err().downcast::<String>().unwrap();
-    assert!(said.contains("shifted_clock()"), "{said}");
+    let message = *refused.unwrap_err().downcast::<String>().unwrap();
+    assert!(message.contains("shifted_clock()"), "{message}");
 }
 
 #[test]
