@@ -1,4 +1,4 @@
-//! A wait for a lock, which Python can inspect, and undo at any point.
+//! An acquisition in progress. Python can read its latest refusal, and cancel it at any point.
 
 use crate::error::Failure;
 use crate::guard::Guard;
@@ -37,6 +37,7 @@ impl Progress {
         self.guard.get_or_init(|| guard).share()
     }
 
+    /// Acquires the lock, but fails at the first outage instead of waiting for the masters to return.
     pub(crate) async fn acquire_unless_down(
         self: &Arc<Self>,
         request: Request,

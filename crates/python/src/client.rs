@@ -20,7 +20,8 @@ use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// Any caller can drive it, so a cancelled or blocked one does not hold up the others.
+/// The future that connects. Any caller can drive it, so a cancelled or blocked one does not hold up
+/// the others.
 type Connection = Shared<BoxFuture<'static, Result<(Locks, Option<Box<InMemory>>), Error>>>;
 
 #[pyclass(frozen)]
@@ -42,7 +43,7 @@ impl Client {
     fn acquire(&self, py: Python<'_>, request: Request) -> PyResult<Acquisition> {
         let connection = self.connection();
         Acquisition::new(py, |progress| async move {
-            // First, since connecting and waiting may cross a period's boundary.
+            // Determine the period first, since connecting and waiting may cross its boundary.
             let period = request.period()?;
             let (locks, _) = connection.await?;
             let guard = request
@@ -52,8 +53,9 @@ impl Client {
         })
     }
 
-    /// Acquires without waiting for masters that are down, and returns the token of a lock that
-    /// nothing extends or releases.
+    /// Acquires for `quorumlock.compat`, without waiting for masters that are down.
+    ///
+    /// Returns only the owner token. Nothing extends or releases the lock until it is adopted.
     fn claim(&self, py: Python<'_>, request: Request) -> PyResult<Acquisition> {
         let connection = self.connection();
         Acquisition::new(py, |progress| async move {
@@ -78,7 +80,7 @@ impl Client {
         })
     }
 
-    /// Takes over a claim, and extends it from now on.
+    /// Takes over a lock by its owner token, as after `claim`, and extends it from now on.
     fn adopt(&self, py: Python<'_>, resource: Vec<u8>, token: String) -> PyResult<Acquisition> {
         let redlock = self.redlock("adopting a lock");
         Acquisition::new(py, |progress| async move {
@@ -177,6 +179,7 @@ impl Client {
         }))
     }
 
+    // This method and the following ones serve `quorumlock.testing.InMemory`.
     fn steal(&self, resource: Vec<u8>) -> Operation {
         self.in_memory(|masters| masters.steal(resource))
     }
@@ -195,6 +198,7 @@ impl Client {
 }
 
 impl Client {
+    /// This process's connection. A failed one is replaced.
     fn connection(&self) -> Connection {
         let mut current = locked(&self.connection);
         if let Some(connection) = current.get()
@@ -254,6 +258,7 @@ impl Client {
     }
 }
 
+/// Fails with `NoQuorum` if too few masters answered for a verdict.
 fn decided(status: Status) -> Result<Status, Failure> {
     match status.verdict() {
         Verdict::Unknown => Err(Failure::no_quorum(&status)),

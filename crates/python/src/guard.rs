@@ -17,7 +17,8 @@ pub(crate) struct Guard {
     job: Option<Job>,
     /// Whether a release has begun.
     ending: Arc<AtomicBool>,
-    /// Leaking this reference keeps the destructor from releasing the lock at exit.
+    /// A second reference to `inner`. It is leaked at exit and in a forked child, so that the guard's
+    /// destructor does not release the lock there.
     owner: ProcessLocal<Arc<any::Guard>>,
 }
 
@@ -118,7 +119,8 @@ impl Guard {
 
     /// Starts the release, which fails unless the lock was held until now.
     ///
-    /// A periodic job that has `finished` is recorded first. The result says why that failed, if so.
+    /// If a periodic job has `finished`, its period is recorded first. If that fails but the lock
+    /// was not lost, the operation's value is the error text.
     #[pyo3(signature = (*, finished = false))]
     fn release(&self, finished: bool) -> PyResult<Operation> {
         let guard = Arc::clone(&self.inner);
@@ -144,7 +146,9 @@ impl Guard {
         Ok(operation)
     }
 
-    /// Releases in the background, unless that has begun. At exit, work may still be running.
+    /// Releases in the background, unless a release has begun.
+    ///
+    /// Does nothing in a forked child, or at exit, when a daemon thread may still be working.
     pub(crate) fn abandon(&self) {
         if self.owner.peek().is_some() && !self.ending.load(Ordering::Relaxed) && !is_exiting() {
             drop(self.release(false));
@@ -156,7 +160,7 @@ impl Guard {
     }
 }
 
-/// Abandons the lock when it is deallocated, which no signal handler can interrupt.
+/// A drop guard for Python: deallocating it calls `abandon`, which no signal handler can interrupt.
 #[pyclass(frozen)]
 pub(crate) struct Tether(Guard);
 

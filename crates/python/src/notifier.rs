@@ -1,7 +1,7 @@
 //! Tells Python which operations to poll again.
 //!
 //! A thread blocks on a condition variable, which needs no descriptor. An event loop watches one socket
-//! for all of its operations.
+//! for all of its operations. A key is the number by which Python identifies an operation.
 
 use crate::process::{ProcessLocal, locked};
 use pyo3::prelude::*;
@@ -12,7 +12,8 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::task::{Wake, Waker};
 use std::time::Duration;
 
-/// A forked child leaks its parent's, because a daemon goes on to reuse the descriptors' numbers.
+/// A forked child leaks the notifiers of its parent instead of closing their sockets: a process that
+/// daemonizes closes all descriptors itself, and may have reused their numbers.
 #[pyclass(frozen)]
 pub(crate) struct Notifier(ProcessLocal<Arc<Channel>>);
 

@@ -46,7 +46,9 @@ impl Operation {
 
 #[pymethods]
 impl Operation {
-    /// Returns `(value, failure)`, or `None` and reports `key` to the notifier when there is progress.
+    /// Returns `(value, failure)` if the future is ready.
+    ///
+    /// Otherwise returns `None`, and the notifier gets `key` once it is worth polling again.
     fn poll(&self, py: Python<'_>, notifier: &Notifier, key: usize) -> PyResult<Option<Py<PyAny>>> {
         let waker = notifier.waker(key);
         let polled = {

@@ -36,7 +36,7 @@ impl<T> ProcessLocal<T> {
         (*owner == process::id()).then_some(value)
     }
 
-    /// As [`peek`](Self::peek).
+    /// As [`peek`](Self::peek), but mutable.
     pub(crate) fn get(&mut self) -> Option<&mut T> {
         let (owner, value) = self.0.as_mut()?;
         (*owner == process::id()).then_some(value)

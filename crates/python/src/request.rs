@@ -10,7 +10,7 @@ use quorumlock::{Election, Period, Schedule};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// `quorumlock._request.Request`.
+/// The attributes of a `quorumlock._request.Request`. `Redlock.lock` documents the options.
 #[derive(FromPyObject)]
 pub(crate) struct Request {
     resources: Vec<Vec<u8>>,
@@ -24,10 +24,12 @@ pub(crate) struct Request {
     permits: Option<usize>,
     label: Option<String>,
     once_per: Option<Duration>,
+    /// `once_per` if it was given as `day`, `week` or `month`.
     calendar: Option<String>,
     time_zone: Option<String>,
     offset: Option<Duration>,
     at_most_once: bool,
+    /// Whether the request is a candidacy in an election.
     campaign: bool,
 }
 

@@ -8,10 +8,11 @@ use quorumlock::{Builder, Error, InMemory, Redlock, Restarts, postgres};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// `quorumlock._settings.Settings`.
+/// The attributes of a `quorumlock._settings.Settings`.
 #[derive(Clone, FromPyObject)]
 pub(crate) struct Settings {
     urls: Vec<String>,
+    /// The number of in-memory masters to use instead of `urls`.
     in_memory: Option<usize>,
     credentials_file: Option<PathBuf>,
     prefix: Vec<u8>,
@@ -20,8 +21,11 @@ pub(crate) struct Settings {
     restarts: String,
     timeout: Option<Duration>,
     connect_timeout: Option<Duration>,
+    /// The longest delay between attempts.
     max_pause: Option<Duration>,
+    /// The CA certificates, as PEM.
     authorities: Option<String>,
+    /// The client certificate and its key, as PEM.
     identity: Option<(String, String)>,
 }
 

@@ -1,4 +1,7 @@
-"""The end of a `with` block: its release, and what the caller gets to see of a loss."""
+"""Releases the lock at the end of a `with` block, and reports a loss to the caller.
+
+`raised` is the exception that left the block's body, if any.
+"""
 
 import asyncio
 import contextlib
@@ -26,7 +29,7 @@ class Block:
         self._interrupt = _Interrupt(task, self.held)
 
     def stop_cancelling(self) -> bool:
-        """Returns whether the loss alone has cancelled the task."""
+        """Returns whether the task was cancelled by the loss and by nothing else."""
         return self._interrupt is not None and self._interrupt.stop()
 
     def leave(self, raised: BaseException | None) -> None:
@@ -57,7 +60,10 @@ class Block:
     def _start_release(
         self, raised: BaseException | None
     ) -> tuple[Operation[str | None], BaseException | None]:
-        """Treats the holder's `sys.exit(0)` as success, so it hides no loss and repeats no job."""
+        """Returns the release and `raised`, in which the job's own `sys.exit(0)` counts as `None`.
+
+        Such an exit is a success: a loss is still raised, and a periodic job is recorded.
+        """
         try:
             if raised is not None and self._pid == os.getpid() and is_own_success(raised):
                 raised = None
@@ -76,11 +82,12 @@ class Block:
         if raised is None:
             raise error
         if not isinstance(raised, LockLost):
-            with contextlib.suppress(AttributeError, TypeError):  # It may be frozen.
+            with contextlib.suppress(AttributeError, TypeError):  # It may be immutable.
                 raised.add_note(f"quorumlock: {error}")
 
 
 def _log_unrecorded(cause: str | None) -> None:
+    """Logs why a finished periodic job could not be recorded, if that happened."""
     if cause:
         log.warning("%s", cause)
 
@@ -95,7 +102,8 @@ class _Interrupt:
         self._dispatcher = loop_dispatcher()
         self._earlier_cancellations = task.cancelling()
         self._fired = False
-        # Only a suspended task is cancelled, so that the cancellation arrives before `stop`.
+        # Poll from the loop, not from the task. A task that is cancelled while suspended gets the
+        # exception before it can call `stop`.
         self._first_poll = task.get_loop().call_soon(self._poll)
 
     def _poll(self) -> None:
@@ -104,11 +112,12 @@ class _Interrupt:
         self._dispatcher.close(self._ended)
         if (failure := ready[1]) and isinstance(loss := from_native(failure), LockLost):
             self._fired = self._task.cancel(str(loss))
-            # Outside a generator that holds the lock, nothing turns this into `LockLost`.
+            # Report it now. If the block is in a suspended generator, the cancellation hits the
+            # generator's consumer, where no `__aexit__` turns it into `LockLost`.
             self._watch.report(loss)
 
     def stop(self) -> bool:
-        """Stops watching, and returns whether this alone has cancelled the task."""
+        """Stops watching, and returns whether the loss was the task's only new cancellation."""
         self._first_poll.cancel()
         self._dispatcher.close(self._ended)
         return self._fired and self._task.uncancel() <= self._earlier_cancellations

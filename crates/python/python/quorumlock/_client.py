@@ -1,4 +1,4 @@
-"""The client."""
+"""`Redlock`, the client from which locks and elections are created."""
 
 from collections.abc import Callable, Iterable
 from datetime import datetime

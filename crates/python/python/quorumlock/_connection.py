@@ -42,7 +42,7 @@ class Connection:
         return self._client
 
     def wait(self, operation: _native.Operation[T]) -> T:
-        """Waits for an operation that a daemon thread may still be in at exit."""
+        """Waits for an operation. A daemon thread that still waits at exit ends silently."""
         try:
             return wait(operation)
         except Closed:

@@ -68,7 +68,8 @@ def decorate(function: Callable[P, T], lock_for: Callable[..., "Lock"]) -> Calla
     return cast(Callable[P, T], functools.wraps(function)(wrapper))
 
 
-# These are not part of the wrappers, which cloudpickle copies along with the globals that they use.
+# These two are separate from the wrappers above, because cloudpickle copies a wrapper with the
+# globals that it uses, and `_current` cannot be pickled.
 def _call(lock: "Lock", function: Any, args: Any, kwargs: Any) -> Any:
     outer = _current.get()
     with lock as held:

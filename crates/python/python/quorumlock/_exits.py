@@ -1,4 +1,7 @@
-"""Tells a job's own `sys.exit(0)` from one that stopped the job."""
+"""Distinguishes a job's own `sys.exit(0)` from one by a signal handler that interrupted the job.
+
+Only the first means that the job finished. They differ in the frames of their tracebacks.
+"""
 
 import functools
 import re
@@ -8,6 +11,7 @@ from types import CodeType, FrameType
 
 
 def is_own_success(raised: BaseException) -> bool:
+    """Returns whether this is an exit with status 0 that no interruption caused."""
     if not isinstance(raised, SystemExit) or raised.code not in (0, None):
         return False
     handlers = {_code(signal.getsignal(number)) for number in signal.valid_signals()}
@@ -28,6 +32,7 @@ def is_own_success(raised: BaseException) -> bool:
 
 
 def _code(handler: object) -> CodeType | None:
+    """Returns the code object that runs when a signal handler is called."""
     while isinstance(handler, functools.partial):
         handler = handler.func
     if callable(handler) and not hasattr(handler, "__code__"):
@@ -45,5 +50,5 @@ def _is_handler(frame: FrameType) -> bool:
                 return True
     # After `del signum, frame`, only the parameters' names are left.
     parameters = frame.f_code.co_varnames[: frame.f_code.co_argcount][-2:]
-    named_so = re.fullmatch(r"\w*sig\w* \w*frame_?", " ".join(parameters))
-    return bool(named_so) and parameters[-1] not in frame.f_locals
+    named_like_handler = re.fullmatch(r"\w*sig\w* \w*frame_?", " ".join(parameters))
+    return bool(named_like_handler) and parameters[-1] not in frame.f_locals

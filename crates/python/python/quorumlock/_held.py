@@ -27,7 +27,8 @@ class Held(Generic[Fence]):
     def __init__(self, watch: Watch, *, in_block: bool) -> None:
         self._guard, self._watch = watch.guard, watch
         self.resources = watch.request.names
-        # A block that nobody can leave any more is over. An explicit lock may still be in use.
+        # The tether releases the lock when it is deallocated. That suits a block that can no
+        # longer be left, but a lock from `acquire` may still be in use.
         self._tether = watch.guard.tether() if in_block else None
         watch.start(self, in_block=in_block)
 

@@ -31,7 +31,8 @@ class Lock(Generic[Fence]):
     def __init__(self, connection: Connection, request: Request) -> None:
         self._connection = connection
         self._request = request
-        # Entered by a call rather than a statement, as by `ExitStack`; with their thread or task.
+        # The blocks entered by calling `__enter__`, as `ExitStack` does, with their thread or task.
+        # The block of a `with` statement is stored on the statement; see `_statement`.
         self._blocks: list[tuple[object, Block]] = []
 
     def __repr__(self) -> str:
@@ -126,7 +127,10 @@ class Lock(Generic[Fence]):
             raise InvalidArgument("once_per must see whether the work succeeds; use `with`")
 
     def _begin(self) -> _statement.Statement | None:
-        """Returns the statement. Without one, blocks can end in any order and mix up slots."""
+        """Returns the `with` statement that is entering the lock, or `None` for a direct call.
+
+        Direct calls cannot nest on a semaphore: an exit could release the other block's permit.
+        """
         statement = _statement.starting(self)
         if statement is None and self._request.permits is not None:
             if any(owner == _owner() for owner, _ in self._blocks.copy()):

@@ -22,8 +22,10 @@ from ._wait import Dispatcher, eventlet_is_active
 
 log = logging.getLogger("quorumlock")
 
+# How often the thread looks for long waits and for masters that are due to be checked.
 TICK_MS = 500
-# A wait is logged after this long, and again whenever it has lasted four times as long.
+# A wait is logged after OUTAGE_SECONDS if there is no quorum, and otherwise after
+# LONG_WAIT_SECONDS. It is logged again whenever it has lasted four times as long.
 OUTAGE_SECONDS, LONG_WAIT_SECONDS = 1.0, 10.0
 # How often the masters of a client in use are checked.
 PROBE_SECONDS = 10.0
@@ -68,7 +70,7 @@ class Watch:
     def __init__(self, guard: Guard, request: Request, health: Health) -> None:
         self.guard, self.request, self.health = guard, request, health
         self._monitor = monitor()
-        self._unreported = [True]  # Popping it is atomic.
+        self._unreported = [True]  # A flag that only one thread can pop.
         self._ended = guard.ended()
         self._holder: weakref.ref[object] | None = None
 
@@ -113,6 +115,8 @@ class Watch:
 
 
 class Monitor(Dispatcher):
+    """The state and main loop of the thread, with this process's waits and held locks."""
+
     def __init__(self) -> None:
         super().__init__(socket=False)
         self.waits: dict[object, Wait] = {}
@@ -120,6 +124,7 @@ class Monitor(Dispatcher):
         # A resource of each client that was used since the last tick.
         self._used: dict[Health, bytes] = {}
         self._mask = _threads.signal_mask()
+        # The reports and callbacks in progress, for which `stop` waits.
         self._busy: set[object] = set()
         self._exiting = False
 
@@ -226,7 +231,7 @@ _monitors: dict[int, Monitor] = {}
 
 
 def monitor() -> Monitor:
-    """Returns this process's monitor. A fork from C code runs no hook, hence the process id."""
+    """Returns this process's monitor, by process id, because a fork from C code runs no hook."""
     pid = os.getpid()
     if (found := _monitors.get(pid)) is None:
         created = Monitor()

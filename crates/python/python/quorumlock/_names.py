@@ -27,6 +27,7 @@ class _NameFormatter(string.Formatter):
 
 
 def _instability(value: object, text: str) -> str | None:
+    """Returns what makes `text`, the formatted `value`, differ between processes, if anything."""
     if isinstance(value, str | bytes) or not ("0x" in text or "{" in text):
         return None
     parts = _parts(value)

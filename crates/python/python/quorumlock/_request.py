@@ -52,6 +52,7 @@ class Request:
             raise wrong_type("the resource", "str, bytes or a list of those", resources)
         self.names = tuple(resources)
         self.resources = [name("a resource", each) for each in self.names]
+        # The resource that the monitor reads to check the masters' health.
         self.first = self.resources[0] if self.resources else b""
         self.on_loss = options.get("on_loss")
         if self.on_loss is not None and (

@@ -1,4 +1,4 @@
-"""Resolves a client's settings as the command does: argument, then variable, then default."""
+"""Resolves a client's settings as the CLI does: argument, environment variable, then default."""
 
 import contextlib
 import os
@@ -51,30 +51,31 @@ def masters(given: str | Iterable[str] | None, file: File | None) -> tuple[list[
         given, file = _variable("masters"), _path("masters_file", None)
     if given is not None and file is None:
         with _reading("masters"):
-            urls, doubts = _parse_masters(given)
+            urls, notices = _parse_masters(given)
     elif file is not None and given is None:
         with _reading("masters_file"):
-            urls, doubts = _native.read_masters(os.fspath(file))
+            urls, notices = _native.read_masters(os.fspath(file))
     else:
         raise ConfigurationError(
             f"give exactly one of {_label('masters')} and {_label('masters_file')}"
         )
-    for doubt in doubts:
-        warnings.warn(doubt, stacklevel=3)
+    for notice in notices:
+        warnings.warn(notice, stacklevel=3)
     return urls, os.path.abspath(file) if file and os.path.isfile(file) else None
 
 
 def _parse_masters(given: str | Iterable[str]) -> tuple[list[str], list[str]]:
+    """Returns the URLs and any warnings about them."""
     if isinstance(given, str):
         return _native.parse_masters(given)
     entries = list(given) if isinstance(given, Iterable) else [given]
     for entry in entries:
         if not isinstance(entry, str):
             raise wrong_type("a master", "a URL as str", entry)
-    urls, doubts = _native.parse_masters(",".join(entries))
+    urls, notices = _native.parse_masters(",".join(entries))
     if len(urls) != len(entries):
         raise ConfigurationError("each entry of the list must be exactly one URL")
-    return urls, doubts
+    return urls, notices
 
 
 def prefix(given: Name | None) -> bytes:

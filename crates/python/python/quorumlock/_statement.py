@@ -1,8 +1,11 @@
 """Ties a lock to the `with` statement that holds it.
 
 A signal handler can raise on entry to `__exit__`, before any `try` takes effect. But the
-interpreter keeps the bound `__exit__` for exactly as long as the statement runs, so that is given
-a native object which releases the lock when it is deallocated.
+interpreter keeps the bound `__exit__` for exactly as long as the statement runs. So the bound
+method is given a tether: a native object that releases the lock when it is deallocated.
+
+A `with` statement looks up `__exit__` before it calls `__enter__`. The lookup remembers the bound
+method, and `__enter__` fetches it with `starting`.
 """
 
 import functools
@@ -17,6 +20,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 # A statement is represented by its bound `__exit__`.
 Statement = functools.partial[Any]
 
+# The opcodes with which a `with` statement looks up `__exit__`, in the supported Python versions.
 _WITH = {opcode.opmap.get(name) for name in ("BEFORE_WITH", "BEFORE_ASYNC_WITH", "LOAD_SPECIAL")}
 
 
@@ -27,10 +31,13 @@ class _Starting(threading.local):
 
 
 _starting = _Starting()
+# The statements that `prolong` keeps alive, by a weak reference to their exit coroutine.
 _leaving: dict[object, Statement | None] = {}
 
 
 class _ExitMethod:
+    """A descriptor that binds like a method, and notices when a `with` statement looks it up."""
+
     def __init__(self, function: Callable[..., Any]) -> None:
         self._function = function
 
@@ -62,6 +69,7 @@ def starting_weakly(manager: object) -> weakref.ref[Statement] | None:
 
 
 def attach(bound: Statement, block: object, tether: object) -> None:
+    """Passes `block` to the statement's `__exit__`, and keeps `tether` while the statement runs."""
     bound.keywords["block"] = block
     vars(bound)["tether"] = tether
 

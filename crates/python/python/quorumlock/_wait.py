@@ -1,8 +1,8 @@
 """Runs native operations to completion, on a thread, in a greenlet or in an asyncio task.
 
-A thread blocks without the GIL. The greenlets of a hub and the tasks of a loop share one socket,
-and poll if there is no descriptor for it. However a wait ends, the operation is closed, which
-rolls it back.
+A thread blocks without the GIL. The greenlets of a hub, or the tasks of a loop, share one wake-up
+socket, and poll on a timer if the process is out of descriptors. However a wait ends, the operation
+is closed, which rolls back an unfinished acquisition.
 """
 
 import asyncio
@@ -20,7 +20,8 @@ from ._native import Notifier, Operation
 T = TypeVar("T")
 Ready = tuple[T | None, Failure | None]
 
-# Signal handlers run only on the main thread, and only between its waits.
+# The longest single native wait. It is short on the main thread, because Python runs signal
+# handlers only there, and only between waits.
 _MAIN_THREAD_MS, _OTHER_THREAD_MS = 50, 1000
 _POLL_SECONDS = 0.005
 
@@ -93,7 +94,7 @@ class _GreenletDispatcher(Dispatcher):
         finally:
             self.close(operation)
             if not self._callbacks and self._reader is not None and not self._reader.dead:
-                self.notifier.notify(0)
+                self.notifier.notify(0)  # Wakes the reader, so that it exits.
 
     def _read(self) -> None:
         try:

@@ -141,6 +141,7 @@ def _refusals() -> Iterator[None]:
         yield
     except Exception as error:
         match _drivers.refusal(error):
+            # The QL codes are raised by the functions in `SQL`.
             case ("QL001", message, detail):
                 stale = StaleFence(message)
                 stale.seen = int(detail or 0)
@@ -160,6 +161,7 @@ def _texts(**arguments: str) -> tuple[str, ...]:
 
 
 def _proofs(held: Held) -> list[tuple[str, int, str]]:
+    """Returns the name, the fencing token and the owner token for each resource."""
     if not isinstance(held, Held):
         raise wrong_type("held", "a quorumlock.Held", held)
     fences = sorted(held._guard.fences())  # One order of row locks avoids deadlocks.

@@ -97,6 +97,7 @@ class Lock(BaseLock, redis.lock.Lock):
 
 
 def _run(coroutine: Coroutine[Any, Any, T]) -> T:
+    """Runs a coroutine of `BaseLock` without an event loop. In `Lock` they block, never suspend."""
     try:
         coroutine.send(None)
     except StopIteration as finished:

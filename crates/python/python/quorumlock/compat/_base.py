@@ -49,6 +49,7 @@ _MIN_TTL = 1
 _RECONNECTS, _RECONNECT_SECONDS = 5, 0.1
 
 # Gives a key that was just acquired its final token and TTL. Repeating it is harmless.
+# ARGV: the library's token, the final token, and milliseconds, 'keep' or 'none'.
 _ADJUST = """
 local token = redis.call('get', KEYS[1])
 if token ~= ARGV[1] and token ~= ARGV[2] then return 0 end
@@ -73,6 +74,7 @@ class BaseLock:
         redis.pcall('publish', 'quorumlock:free:' .. KEYS[1], ARGV[1])
         return 1
     """
+    # The redis-py class that the subclass replaces.
     _replaced: ClassVar[Any]
     _wrong_clients: ClassVar[tuple[type, ...]]
     lua_release: Any
@@ -164,6 +166,7 @@ class BaseLock:
     async def _acquire(
         self, sleep: float | None, blocking: bool | None, limit: float | None, token: Any
     ) -> bool:
+        # From here on, `limit` is the longest wait in seconds: 0 tries once, `None` is unlimited.
         limit = self.blocking_timeout if limit is None else limit
         if not (self.blocking if blocking is None else blocking) or (limit and limit < 0):
             limit = 0
@@ -233,6 +236,7 @@ class BaseLock:
                 if "certificate" in str(error):
                     _mirror.warn_of_fallback("a certificate that only redis-py accepts")
                     return None
+                # An attempt that waited for over a second restarts the count of failures.
                 waited_long = time.monotonic() > began + 1 and (limit is None or began < deadline)
                 failures = 1 if waited_long else failures + 1
                 if failures > _RECONNECTS:
@@ -264,12 +268,14 @@ class BaseLock:
             raise
 
     async def _claim(self, via: Connection, ttl: float | None, limit: float | None) -> str:
+        """Acquires the key without a watchdog, and returns the token that the library chose."""
         request = Request(self._key, LockOptions(ttl=ttl, wait=limit, watchdog=False))
         return await self._finish(via, via.client.claim(request), request)
 
     async def _adjust(
         self, via: Connection, claim: str, token: bytes | None, has_ttl: bool
     ) -> bool:
+        """Gives a claimed key the caller's token and timeout. Returns `False` if it is gone."""
         watched = _watchable(token) if self.timeout is None else None
         final = claim.encode() if token is None else token
         if token is not None or not has_ttl:
@@ -288,6 +294,7 @@ class BaseLock:
     async def _hold(
         self, via: Connection, acquisition: Acquisition[Guard], request: Request
     ) -> None:
+        """Waits for the acquisition and stores its lock, tied to the `with` statement if any."""
         try:
             guard = await self._finish(via, acquisition, request)
             held: Held = Held(Watch(guard, request, via.health), in_block=False)
@@ -404,7 +411,7 @@ def _seconds(value: Any) -> Any:
 
 
 def _watchable(token: bytes | None) -> str | None:
-    """Returns the token as text, if it is text that the library does not take for a reader's."""
+    """Returns the token as text if the watchdog can use it. `shared-` marks read locks' tokens."""
     with contextlib.suppress(UnicodeDecodeError):
         if token and not token.startswith(b"shared-"):
             return token.decode()

@@ -18,13 +18,14 @@ from .._monitor import log
 
 Options = dict[str, Any]
 
-# A longer silence would use up a third of the watchdog's TTL. The client itself is asked after it.
+# The longest timeout in seconds, a third of the watchdog's TTL. After a timeout, the lock asks the
+# redis-py client whether the server is down.
 _MAX_TIMEOUT = 10
-# redis-py's default. Its holders, and those that delete the key, wake nobody.
+# The longest delay between attempts, as in redis-py. Its locks, and a plain DEL, wake no waiters.
 _MAX_PAUSE = timedelta(seconds=0.1)
-# All of them are asked at each connect, and any one can name the primary.
+# The most startup nodes to list. Each connect asks all of them, and one answer is enough.
 _MAX_CLUSTER_NODES = 9
-# Each hash tag has a client with a thread, so a tag per lock must not keep them all.
+# The most cached clients. Each hash tag needs one with its own thread, and tags may be per lock.
 _MAX_GROUPS = 32
 
 _CLUSTERS = (redis.RedisCluster, redis.asyncio.RedisCluster)
