@@ -24,7 +24,7 @@ pub(crate) struct Entry {
     pub(crate) master: MasterAddress,
     /// Where connections go: `master`, or the primary that [`Entry::locate`] has found for it.
     server: MasterAddress,
-    /// Those of the masters file, which may be newer than the address's.
+    /// The current credentials in the masters file, which may be newer than those in the address.
     credentials: Option<Credentials>,
     info: ConnectionInfo,
     connect_timeout: Duration,
@@ -207,7 +207,7 @@ impl Connection {
         /// Bounds the work on a database with millions of keys.
         const MAX_SCAN_CALLS: usize = 100;
         let (mut found, mut cursor) = (Vec::new(), b"0".to_vec());
-        // Without a pattern that could be narrowed, look further.
+        // `status` without arguments has no pattern that the user could narrow, so it scans longer.
         let rounds = if filter == KeyFilter::OwnLocks { 10 } else { 1 };
         for _ in 0..rounds * MAX_SCAN_CALLS {
             let args: [&[u8]; 8] = [
@@ -223,12 +223,12 @@ impl Connection {
                 keys.iter().filter_map(bytes).map(<[u8]>::to_vec).collect();
             if filter != KeyFilter::All {
                 keys = self
-                    .without(keys, b"PTTL", &[], |ttl| matches!(ttl, Value::Int(..0)))
+                    .drop_keys_if(keys, b"PTTL", &[], |ttl| matches!(ttl, Value::Int(..0)))
                     .await?;
             }
             if filter == KeyFilter::OwnLocks {
                 keys = self
-                    .without(keys, b"GETRANGE", &[b"0", b"32"], |start| {
+                    .drop_keys_if(keys, b"GETRANGE", &[b"0", b"32"], |start| {
                         !bytes(start).is_some_and(is_own_lock)
                     })
                     .await?;
@@ -246,7 +246,7 @@ impl Connection {
     }
 
     /// Drops the keys for which `command KEY args` succeeds with an `unwanted` reply.
-    async fn without(
+    async fn drop_keys_if(
         &mut self,
         keys: Vec<Vec<u8>>,
         command: &[u8],
@@ -269,7 +269,8 @@ impl Connection {
     }
 }
 
-/// Whether a value that starts so is a token or another lock value of this library.
+/// Whether the first 33 bytes of a value are a token of this library (a UUID in 32 hexadecimal
+/// digits), or the start of another of its lock values.
 fn is_own_lock(start: &[u8]) -> bool {
     let is_random =
         |uuid: Uuid| uuid.get_version_num() == 4 && uuid.get_variant() == Variant::RFC4122;
@@ -281,7 +282,7 @@ pub(crate) enum KeyFilter {
     All,
     /// Keys with an expiry, which every lock has.
     Expiring,
-    /// Those of them whose value has the format of our locks.
+    /// Keys with an expiry whose value has the format of this library's locks.
     OwnLocks,
 }
 
@@ -355,7 +356,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_literal_pattern_has_its_signs_escaped() {
+    fn glob_characters_are_escaped() {
         assert_eq!(escape_glob(b"app:"), b"app:");
         assert_eq!(escape_glob(b"a*[b]?\\"), br"a\*\[b\]\?\\");
     }

@@ -19,7 +19,7 @@ pub(crate) struct Failure {
     masters: Vec<Value>,
     holder: Option<Value>,
     /// Standard output goes to `eval`, which must fail too.
-    pub(crate) evaluated: bool,
+    pub(crate) is_for_eval: bool,
     /// The vote is split, so no other host is running the job either.
     split: bool,
 }
@@ -65,7 +65,7 @@ impl Failure {
     }
 
     /// Converts an error about an existing lock. A denial is not contention here, so a missing
-    /// quorum always gives 69.
+    /// quorum is always [`Exit::Unavailable`].
     pub(crate) fn for_existing_lock(error: Error) -> Self {
         let unreachable = error.is_unreachable();
         let failure = Self::from(error);
@@ -86,15 +86,15 @@ impl Failure {
             message: message.into(),
             masters: Vec::new(),
             holder: None,
-            evaluated: false,
+            is_for_eval: false,
             split: false,
         }
     }
 
     /// Also makes a shell's `eval` of standard output fail.
-    pub(crate) fn evaluated(self) -> Self {
+    pub(crate) fn for_eval(self) -> Self {
         Failure {
-            evaluated: true,
+            is_for_eval: true,
             ..self
         }
     }
@@ -138,7 +138,7 @@ impl From<Error> for Failure {
             masters: answers(&error),
             holder: error.holder().map(crate::holder::to_json),
             split: error.is_split(),
-            evaluated: false,
+            is_for_eval: false,
         }
     }
 }
@@ -163,7 +163,8 @@ fn answers(error: &Error) -> Vec<Value> {
     error.masters().iter().map(master).collect()
 }
 
-/// Returns the JSON kind and exit status. Any denial turns 69 into 75.
+/// Returns the JSON kind and exit status. A missing quorum or a timed-out wait counts as contention
+/// if any master denied the lock.
 fn classify(error: &Error) -> (&'static str, Exit) {
     let contended = if error.denied() > 0 {
         Exit::NotAcquired

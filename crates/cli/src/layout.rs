@@ -6,16 +6,16 @@ use clap::builder::styling::{AnsiColor, Effects, Style};
 use unicode_width::UnicodeWidthStr;
 
 /// Width when standard output is not a terminal.
-const USUAL: usize = 80;
+const DEFAULT_WIDTH: usize = 80;
 /// Longer lines are hard to read, however wide a terminal is.
-const WIDEST: usize = 100;
+const MAX_WIDTH: usize = 100;
 
 /// The output width in columns.
 pub(crate) fn width() -> usize {
     let size = rustix::termios::tcgetwinsize(rustix::stdio::stdout());
     match size {
-        Ok(size) if size.ws_col > 0 => usize::from(size.ws_col).min(WIDEST),
-        Ok(_) | Err(_) => USUAL,
+        Ok(size) if size.ws_col > 0 => usize::from(size.ws_col).min(MAX_WIDTH),
+        Ok(_) | Err(_) => DEFAULT_WIDTH,
     }
 }
 
@@ -36,6 +36,7 @@ fn cut(text: &str, rows: usize, columns: usize) -> String {
     if lines.iter().map(height).sum::<usize>() < rows {
         return text.to_owned();
     }
+    // One row for the cursor, and one for the count of omitted lines.
     let mut used = 2;
     let fits = |line: &&&str| {
         used += height(line);
@@ -108,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_paragraph_hangs_below_the_end_of_its_head() {
+    fn wrapped_lines_get_a_hanging_indent() {
         let text = "one two three four five six seven";
         assert_eq!(
             hang("ok    ", 6, text, 26),
@@ -119,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_terminal_has_no_room_for_is_counted() {
+    fn lines_beyond_the_terminal_height_are_cut_and_counted() {
         assert_eq!(cut("1\n2\n3", 4, 80), "1\n2\n3");
         assert_eq!(cut("1\n2\n3", 3, 80), "1\n… 2 more lines");
         assert_eq!(cut("1\nwide\n3", 4, 2), "1\n… 2 more lines");

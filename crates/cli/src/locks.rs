@@ -16,14 +16,15 @@ use crate::settings::Settings;
 use crate::waiting::Waiting;
 
 #[cfg(feature = "postgres")]
-const ONLY_MASTERS: &str = "applies only to Redis masters; with postgres://, use --connect-timeout or the database setting \
+const REDIS_ONLY: &str = "applies only to Redis masters; with postgres://, use --connect-timeout or the database setting \
     quorumlock.longest_ttl, which is both the maximum TTL and the quarantine after a restart";
 
 pub(crate) const ONLY_ONE: &str =
     "a PostgreSQL URL must be the only entry in the list: advisory locks use no quorum";
 
-/// A plain `run` hardly waits for masters beyond the quorum, since its watchdog adds them later.
-/// Commands that leave a lock or a counter behind keep the default, to reach distant masters too.
+/// How long an unfenced `run` waits for the other masters once a quorum is connected. It can be short,
+/// because the watchdog's extensions add the key to them later. Commands that leave a lock or a
+/// fencing counter behind keep the library's longer default, to reach distant masters too.
 const CONNECT_GRACE: Duration = Duration::from_millis(3);
 
 /// Connects to the configured backend, within the wait's time limit.
@@ -134,7 +135,7 @@ pub(crate) fn server(
         ),
     ] {
         if is_given {
-            return Err(Failure::bad_input(format!("{what} {ONLY_MASTERS}")));
+            return Err(Failure::bad_input(format!("{what} {REDIS_ONLY}")));
         }
     }
     let builder = quorumlock::postgres::Locks::builder(url);

@@ -71,7 +71,7 @@ fn dispatch(cli: Cli) -> Exit {
     drop(rustls::crypto::ring::default_provider().install_default());
     let json = cli.globals.json || settings::json_requested();
     // For `run`, standard output is reserved for COMMAND even if it never starts.
-    let report = if let Action::Run(args) = &cli.verb {
+    let report = if let Action::Run(args) = &cli.subcommand {
         Some(run::report_to(args.report.as_deref(), json))
     } else {
         None
@@ -90,7 +90,7 @@ fn answer(cli: Cli) -> Result<Exit, Failure> {
         .build();
     let runtime =
         runtime.map_err(|error| Failure::system("cannot start the event loop", &error))?;
-    let answer = match cli.verb {
+    let answer = match cli.subcommand {
         Action::Run(args) => Ok(runtime.block_on(run::run(&settings, args))),
         Action::Acquire(args) => {
             holder::check_label(args.label.as_deref())?;

@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_are_no_text_get_a_field_of_their_own() {
+    fn non_utf8_names_get_a_base64_field() {
         let mut object = Map::new();
         put(&mut object, "resource", b"plain");
         put(&mut object, "token", &[0xff]);

@@ -26,7 +26,7 @@ pub(crate) struct Answer {
     /// The exit status.
     pub(crate) exit: Exit,
     /// Resource and token of a lock to release if printing fails, since the token would be lost.
-    pub(crate) leaves: Option<(Vec<u8>, String)>,
+    pub(crate) new_lock: Option<(Vec<u8>, String)>,
 }
 
 impl Answer {
@@ -37,7 +37,7 @@ impl Answer {
             note: String::new(),
             json: None,
             exit,
-            leaves: None,
+            new_lock: None,
         }
     }
 }
@@ -52,10 +52,10 @@ pub(crate) fn answer(answer: &Answer, json: bool) -> Result<Exit, Failure> {
             printed
         }
     };
-    printed.map(|()| answer.exit).or_else(unprinted)
+    printed.map(|()| answer.exit).or_else(stdout_failed)
 }
 
-pub(crate) fn unprinted(error: io::Error) -> Result<Exit, Failure> {
+pub(crate) fn stdout_failed(error: io::Error) -> Result<Exit, Failure> {
     match error.kind() {
         ErrorKind::BrokenPipe => Ok(Exit::Other),
         _ => Err(Failure::system("cannot write to standard output", &error)),
@@ -64,7 +64,7 @@ pub(crate) fn unprinted(error: io::Error) -> Result<Exit, Failure> {
 
 /// Prints an error on standard error and, with `--json`, on standard output.
 pub(crate) fn failure(failure: &Failure, json: bool) -> Exit {
-    machine_readable(failure, json, failure.evaluated);
+    machine_readable(failure, json, failure.is_for_eval);
     // `--conflict-exit 0` is silent, because cron mails any output.
     if failure.exit != Exit::Status(0) {
         complain(&failure.message);
@@ -73,10 +73,10 @@ pub(crate) fn failure(failure: &Failure, json: bool) -> Exit {
 }
 
 /// Prints an error's machine-readable form. If that fails, the exit status still reports it.
-pub(crate) fn machine_readable(failure: &Failure, json: bool, evaluated: bool) {
+pub(crate) fn machine_readable(failure: &Failure, json: bool, is_for_eval: bool) {
     if json {
         drop(out(&sanitize::json(&failure.to_json())));
-    } else if evaluated {
+    } else if is_for_eval {
         // `eval` of empty output would succeed, and the script would continue.
         drop(out("false"));
     }
@@ -107,8 +107,8 @@ pub(crate) fn with_write_timeout<T: Send + 'static>(
     const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
     let (sender, done) = mpsc::sync_channel(1);
     let copy = operation.clone();
-    let apart = Builder::new().spawn(move || sender.try_send(copy()).unwrap_or_default());
-    match apart {
+    let thread = Builder::new().spawn(move || sender.try_send(copy()).unwrap_or_default());
+    match thread {
         Ok(_) => done.recv_timeout(WRITE_TIMEOUT).ok(),
         Err(_) => Some(operation()),
     }

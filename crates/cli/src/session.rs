@@ -16,7 +16,8 @@ use crate::waiting::Waiting;
 
 /// Time for in-flight rollbacks and releases before the process exits.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(100);
-/// Further time for a master's repair. The next command continues a longer one.
+/// Further time if a restarted master's fencing counters are being restored. If that takes longer,
+/// the next command continues it.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Connects, runs `work`, prints its result and closes.
@@ -50,7 +51,7 @@ pub(crate) async fn run_read_only(
     .await
 }
 
-/// The policy that reads what the configured one would, and writes nothing.
+/// The restart policy that reads restart markers if the configured one does, but never writes them.
 pub(crate) fn read_only(settings: &Settings) -> Restarts {
     match settings.restarts() {
         Restarts::Off => Restarts::Off,
@@ -120,7 +121,7 @@ pub(crate) async fn run_unconnected(
 /// Prints the result, and releases a new lock if its token could not be printed.
 async fn print(redlock: &Redlock, answer: &Answer, json: bool) -> Result<Exit, Failure> {
     let printed = render::answer(answer, json);
-    let Some((resource, token)) = &answer.leaves else {
+    let Some((resource, token)) = &answer.new_lock else {
         return printed;
     };
     let why = match printed {
@@ -227,6 +228,9 @@ mod tests {
             failure.message.contains("nothing is held")
         };
         assert!(says_so(Some(&Waiting::begin(Wait::default()))));
-        assert!(!says_so(None), "`extend` and `release` may have been heard");
+        assert!(
+            !says_so(None),
+            "`extend` and `release` may have taken effect"
+        );
     }
 }

@@ -32,7 +32,7 @@ const ONLY_RUN: &str = "postgres:// supports only `run` and `status`: an advisor
 pub(crate) struct Settings {
     globals: Globals,
     /// A deferred error from an invalid environment variable.
-    refused: Option<Failure>,
+    bad_variable: Option<Failure>,
     /// Files are read once, because they may be pipes.
     masters: OnceCell<Result<MasterList, Failure>>,
     addresses: OnceCell<Result<Vec<MasterAddress>, Failure>>,
@@ -48,10 +48,10 @@ pub(crate) struct Certificates {
 impl Settings {
     pub(crate) fn from_flags_and_variables(mut globals: Globals) -> Self {
         globals.json |= json_requested();
-        let refused = add_variables(&mut globals).err();
+        let bad_variable = add_variables(&mut globals).err();
         Settings {
             globals,
-            refused,
+            bad_variable,
             masters: OnceCell::new(),
             addresses: OnceCell::new(),
         }
@@ -69,8 +69,8 @@ impl Settings {
     }
 
     fn read_masters(&self) -> Result<MasterList, Failure> {
-        if let Some(refused) = &self.refused {
-            return Err(refused.clone());
+        if let Some(bad_variable) = &self.bad_variable {
+            return Err(bad_variable.clone());
         }
         let list = match (&self.globals.masters, self.masters_file()) {
             (_, Some(file)) => MasterList::from_file(file),
@@ -266,7 +266,7 @@ fn add_variables(globals: &mut Globals) -> Result<(), Failure> {
             ));
         }
     }
-    // The flag is otherwise taken verbatim, to allow deliberate spaces or quotes.
+    // `--prefix` is checked only for a trailing line break, to allow deliberate spaces or quotes.
     if let Some(prefix) = globals
         .prefix
         .as_deref()
@@ -289,6 +289,7 @@ fn add_variables(globals: &mut Globals) -> Result<(), Failure> {
     })
 }
 
+/// Sets `setting` from the variable `QUORUMLOCK_{name}`, unless a flag has set it.
 fn fill<T>(
     setting: &mut Option<T>,
     name: &str,

@@ -2,6 +2,8 @@
 //!
 //! Signals that were ignored at startup stay ignored, as nohup(1) expects. Detecting that needs
 //! /proc.
+//!
+//! The "ending" signals are those that can be caught and that terminate a process by default.
 
 use std::ffi::OsString;
 use std::future::poll_fn;
@@ -10,27 +12,27 @@ use std::os::unix::process::CommandExt;
 use std::task::Poll;
 
 use futures_util::FutureExt;
-use rustix::process::{Resource, Rlimit, Signal as Number, getpid, kill_process, setrlimit};
+use rustix::process::{Resource, Rlimit, Signal as SignalNumber, getpid, kill_process, setrlimit};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::exit::Exit;
 use crate::process::this_binary;
 
 /// Hidden first argument that makes the process re-raise a signal.
-const END: &str = "@end";
+const RERAISE: &str = "@end";
 
 /// Catchable signals that terminate a process by default.
-const ENDING: [Number; 7] = [
-    Number::HUP,
-    Number::INT,
-    Number::QUIT,
-    Number::USR1,
-    Number::USR2,
-    Number::ALARM,
-    Number::TERM,
+const ENDING: [SignalNumber; 7] = [
+    SignalNumber::HUP,
+    SignalNumber::INT,
+    SignalNumber::QUIT,
+    SignalNumber::USR1,
+    SignalNumber::USR2,
+    SignalNumber::ALARM,
+    SignalNumber::TERM,
 ];
 /// Terminal and job-control signals.
-const TERMINAL: [Number; 3] = [Number::TSTP, Number::CONT, Number::WINCH];
+const TERMINAL: [SignalNumber; 3] = [SignalNumber::TSTP, SignalNumber::CONT, SignalNumber::WINCH];
 
 /// A set of signals, waited for together.
 #[derive(Debug)]
@@ -49,9 +51,9 @@ impl Signals {
         Self::of(&ENDING)
     }
 
-    pub(crate) fn of(numbers: &[Number]) -> io::Result<Self> {
+    pub(crate) fn of(numbers: &[SignalNumber]) -> io::Result<Self> {
         // Handle SIGCHLD even if it was ignored; children cannot be awaited otherwise.
-        let ignored = ignored_at_start() & !(1 << (Number::CHILD.as_raw() - 1));
+        let ignored = ignored_at_start() & !(1 << (SignalNumber::CHILD.as_raw() - 1));
         let mut streams = Vec::new();
         for raw in numbers
             .iter()
@@ -96,7 +98,7 @@ impl Signals {
             if is_ending(raw) {
                 return raw;
             }
-            if raw == Number::TSTP.as_raw() {
+            if raw == SignalNumber::TSTP.as_raw() {
                 stop_this_process();
             }
         }
@@ -105,13 +107,13 @@ impl Signals {
 
 /// Stops this process as SIGTSTP would have, had it not been caught; returns when it is continued.
 pub(crate) fn stop_this_process() {
-    let _ = kill_process(getpid(), Number::STOP);
+    let _ = kill_process(getpid(), SignalNumber::STOP);
 }
 
 /// Whether this is SIGINT (Ctrl-C) or SIGQUIT (Ctrl-\).
 pub(crate) fn is_keyboard_signal(raw: i32) -> bool {
-    [Number::INT, Number::QUIT]
-        .map(Number::as_raw)
+    [SignalNumber::INT, SignalNumber::QUIT]
+        .map(SignalNumber::as_raw)
         .contains(&raw)
 }
 
@@ -121,7 +123,7 @@ pub(crate) fn is_keyboard_signal(raw: i32) -> bool {
 /// restores the signal's default action.
 pub(crate) fn reraise(raw: i32) {
     if is_keyboard_signal(raw) {
-        let _refused = this_binary().arg(END).arg(raw.to_string()).exec();
+        let _refused = this_binary().arg(RERAISE).arg(raw.to_string()).exec();
     }
 }
 
@@ -137,11 +139,11 @@ pub(crate) fn hidden_mode(arguments: &[OsString]) -> Option<Exit> {
         .parse()
         .ok()
         .filter(|raw| is_keyboard_signal(*raw))?;
-    if mode != END {
+    if mode != RERAISE {
         return None;
     }
     forbid_core_dumps();
-    let _ = kill_process(getpid(), Number::from_named_raw(raw)?);
+    let _ = kill_process(getpid(), SignalNumber::from_named_raw(raw)?);
     Some(Exit::Signal(raw))
 }
 
@@ -162,7 +164,7 @@ pub(crate) fn is_ending(raw: i32) -> bool {
 /// The terminating signals that this process does not ignore.
 pub(crate) fn ending_unless_ignored() -> impl Iterator<Item = i32> {
     let ignored = ignored_at_start();
-    let ending = ENDING.into_iter().map(Number::as_raw);
+    let ending = ENDING.into_iter().map(SignalNumber::as_raw);
     ending.filter(move |raw| !contains(ignored, *raw))
 }
 

@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 
 use crate::exit::Exit;
 use crate::failure::Failure;
-use crate::render::{self, err, machine_readable, out, unprinted};
+use crate::render::{self, err, machine_readable, out, stdout_failed};
 use crate::{run, settings};
 
 /// Prints clap's output. Help and version succeed; anything else is a usage error.
@@ -15,7 +15,7 @@ pub(crate) fn report(error: &clap::Error, arguments: &[impl AsRef<OsStr>]) -> Ex
         return match out(&text) {
             // A broken pipe, as in `--help | head`, is not an error.
             Err(error) if error.kind() != ErrorKind::BrokenPipe => {
-                unprinted(error).unwrap_or_else(|failure| render::failure(&failure, false))
+                stdout_failed(error).unwrap_or_else(|failure| render::failure(&failure, false))
             }
             Ok(()) | Err(_) => Exit::Done,
         };
@@ -31,9 +31,9 @@ pub(crate) fn report(error: &clap::Error, arguments: &[impl AsRef<OsStr>]) -> Ex
     if let Some(report) = run::report_of_unparsed(arguments, json) {
         run::write(report, &failure.to_json());
     } else {
-        let evaluated = ["masters", "start"].map(OsStr::new);
-        let evaluated = evaluated.iter().all(|word| ours.contains(word));
-        machine_readable(&failure, json, evaluated);
+        let masters_start = ["masters", "start"].map(OsStr::new);
+        let is_for_eval = masters_start.iter().all(|word| ours.contains(word));
+        machine_readable(&failure, json, is_for_eval);
     }
     failure.exit
 }

@@ -100,10 +100,10 @@ impl Waiting {
         lock: Lock,
         operation: impl AsyncFnOnce(Lock) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        let (last, warns) = (Arc::clone(&self.last), AtomicBool::new(self.enclosed));
+        let (last, should_warn) = (Arc::clone(&self.last), AtomicBool::new(self.enclosed));
         let lock = lock.on_refusal(move |error| {
             // Despite `--quiet`, because this is a deadlock.
-            if error.is_held() && warns.swap(false, Ordering::Relaxed) {
+            if error.is_held() && should_warn.swap(false, Ordering::Relaxed) {
                 render::complain(WAITS_FOR_PARENT);
             }
             *last.lock().unwrap_or_else(PoisonError::into_inner) = Some(error.clone());

@@ -29,13 +29,15 @@ pub(crate) struct Cli {
     #[command(flatten)]
     pub(crate) globals: Globals,
     #[command(subcommand)]
-    pub(crate) verb: Action,
+    pub(crate) subcommand: Action,
 }
 
 /// Subcommands that accept the connection options but hide them. [`Maintenance`] shows them again.
 const WITHOUT_MASTERS: [&str; 3] = ["masters", "study", "completions"];
 
 /// Builds the clap command, hiding options where they have no effect.
+///
+/// A subcommand's own copy of a global option takes precedence, so a hidden copy hides the option.
 pub(crate) fn definition() -> clap::Command {
     let command = Cli::command();
     let is_about_masters =
@@ -46,14 +48,18 @@ pub(crate) fn definition() -> clap::Command {
         .cloned()
         .collect();
     let hidden = || shown.iter().map(|option| option.clone().hide(true));
-    let command = WITHOUT_MASTERS.into_iter().fold(command, |command, verb| {
-        command.mut_subcommand(verb, |verb| verb.args(hidden()))
-    });
+    let command = WITHOUT_MASTERS
+        .into_iter()
+        .fold(command, |command, subcommand| {
+            command.mut_subcommand(subcommand, |subcommand| subcommand.args(hidden()))
+        });
     let command = command.mut_subcommand("study", study::with_groups);
     command.mut_subcommand("masters", |masters| {
-        masters.mut_subcommands(|verb| match Maintenance::has_subcommand(verb.get_name()) {
-            true => verb.args(&shown),
-            false => verb,
+        masters.mut_subcommands(|subcommand| {
+            match Maintenance::has_subcommand(subcommand.get_name()) {
+                true => subcommand.args(&shown),
+                false => subcommand,
+            }
         })
     })
 }
@@ -468,7 +474,7 @@ mod tests {
     }
 
     #[test]
-    fn every_verb_has_an_example_in_its_help() {
+    fn every_subcommand_has_an_example_in_its_help() {
         fn check(command: &mut clap::Command, path: &str) {
             let help = command.render_help().to_string();
             let prefix = format!("quorumlock {}", path.split(' ').next().unwrap());
@@ -481,9 +487,9 @@ mod tests {
                 check(sub, &path);
             }
         }
-        for verb in Cli::command().get_subcommands_mut() {
-            let name = verb.get_name().to_owned();
-            check(verb, &name);
+        for subcommand in Cli::command().get_subcommands_mut() {
+            let name = subcommand.get_name().to_owned();
+            check(subcommand, &name);
         }
     }
 

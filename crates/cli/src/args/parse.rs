@@ -41,7 +41,7 @@ impl Cli {
 
 fn parse(arguments: &[OsString]) -> Result<Cli, clap::Error> {
     let mut command = definition();
-    let matches = command.try_get_matches_from_mut(watching_names(arguments))?;
+    let matches = command.try_get_matches_from_mut(with_default_watch_interval(arguments))?;
     Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut command))
 }
 
@@ -49,6 +49,7 @@ fn refuse(message: &str) -> clap::Error {
     clap::Error::raw(ErrorKind::ValueValidation, message)
 }
 
+/// The argument with its control characters escaped and any password masked.
 fn printable(argument: &OsStr) -> OsString {
     let text = sanitize::escape_controls(&argument.to_string_lossy());
     let masked = match text.split_once('=') {
@@ -65,6 +66,7 @@ fn help_replaces_resource(arguments: &[OsString]) -> bool {
     let is_help = |argument: &OsString| {
         let text = argument.to_string_lossy();
         let flags = text.strip_prefix('-').unwrap_or_default();
+        // Short options can be combined, as in `-qh`. These are the ones without a value.
         let after_switches = flags.trim_start_matches(['n', 'q', 's', 'x', 'e']);
         text == "--help" || after_switches.starts_with('h')
     };
@@ -73,13 +75,14 @@ fn help_replaces_resource(arguments: &[OsString]) -> bool {
         named[position] = "name".into();
         position + 1 < named.len()
             && parse(&named).is_ok_and(|cli| {
-                !matches!(cli.verb, Action::Status(_)) && !positional_resources(&cli).is_empty()
+                !matches!(cli.subcommand, Action::Status(_))
+                    && !positional_resources(&cli).is_empty()
             })
     })
 }
 
 fn positional_resources(cli: &Cli) -> &[OsString] {
-    let resource = match &cli.verb {
+    let resource = match &cli.subcommand {
         Action::Run(args) => &args.resource,
         Action::Acquire(args) => &args.resource,
         Action::Extend(args) => &args.resource,
@@ -106,15 +109,15 @@ fn has_stray_master(cli: &Cli, arguments: &[OsString]) -> bool {
         .nth(1);
     positional_resources(cli).iter().any(|resource| {
         let name = resource.to_string_lossy();
-        let prints_password = matches!(cli.verb, Action::Status(_))
-            && (sanitize::has_master_credentials(&name) || is_login(&name));
-        prints_password
+        let would_print_password = matches!(cli.subcommand, Action::Status(_))
+            && (sanitize::has_master_credentials(&name) || has_credentials(&name));
+        would_print_password
             || Some(resource) == next && continues_list(&list, name.trim_end_matches(','))
     })
 }
 
 /// Whether the name has the form `[user]:password@host:port`.
-fn is_login(name: &str) -> bool {
+fn has_credentials(name: &str) -> bool {
     name.trim_end_matches([',', ';'])
         .rsplit_once('@')
         .is_some_and(|(credentials, address)| {
@@ -125,6 +128,7 @@ fn is_login(name: &str) -> bool {
         })
 }
 
+/// Whether `name`, the argument after the value of `--masters`, looks like another entry of `list`.
 fn continues_list(list: &str, name: &str) -> bool {
     if let Some((scheme, _)) = name.split_once("://") {
         return ["redis", "valkey", "unix"]
@@ -132,10 +136,11 @@ fn continues_list(list: &str, name: &str) -> bool {
             .any(|ours| scheme.to_ascii_lowercase().starts_with(ours));
     }
     let is_unfinished = list.ends_with([',', ';']);
-    if is_login(name) || is_unfinished && name.contains('@') && name.contains(':') {
+    if has_credentials(name) || is_unfinished && name.contains('@') && name.contains(':') {
         return true;
     }
-    // `invoice:4821` is a valid HOST:PORT too, so it takes more than that.
+    // `invoice:4821` parses as HOST:PORT too, so the name must also have an IP address, or the
+    // list's first host or last port.
     let resembles_list = name.rsplit_once(':').is_some_and(|(host, port)| {
         list.starts_with(&format!("{host}:"))
             || list.trim_end_matches(',').ends_with(&format!(":{port}"))
@@ -157,8 +162,10 @@ fn with_hint(mut error: clap::Error, arguments: &[OsString]) -> clap::Error {
     error
 }
 
-/// `status --watch NAME` watches NAME: only a duration, or a number with any unit, is an interval.
-fn watching_names(arguments: &[OsString]) -> Vec<OsString> {
+/// Rewrites `--watch NAME` to `--watch=1s NAME`, since clap would take NAME for the interval.
+///
+/// Only a duration, or a number with any unit, counts as an interval.
+fn with_default_watch_interval(arguments: &[OsString]) -> Vec<OsString> {
     let own = arguments.iter().take_while(|word| *word != "--").count();
     let is_name = |next: &OsString| {
         let next = next.to_string_lossy();

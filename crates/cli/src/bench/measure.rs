@@ -15,9 +15,9 @@ pub(super) const TTL: Duration = Duration::from_secs(10);
 /// Limits each task to a few hundred cycles per second.
 const PAUSE: Duration = Duration::from_millis(2);
 /// Maximum time for the next client to start waiting before a handover.
-const HELD: Duration = Duration::from_millis(50);
+const WAITER_SETUP_LIMIT: Duration = Duration::from_millis(50);
 /// Wait timeout of a handover.
-const WAIT: Duration = Duration::from_secs(2);
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The resource and TTL to benchmark with.
 pub(super) struct Workload {
@@ -26,7 +26,7 @@ pub(super) struct Workload {
 }
 
 impl Workload {
-    async fn once(&self, redlock: &Redlock, stats: &mut CycleStats) -> Result<(), Error> {
+    async fn cycle(&self, redlock: &Redlock, stats: &mut CycleStats) -> Result<(), Error> {
         let began = Instant::now();
         let lock = redlock
             .lock(&self.resource)
@@ -50,7 +50,7 @@ impl Workload {
 pub(super) async fn cycles(redlock: &Redlock, workload: &Workload, until: Instant) -> CycleStats {
     let mut stats = CycleStats::new();
     loop {
-        if let Err(error) = workload.once(redlock, &mut stats).await {
+        if let Err(error) = workload.cycle(redlock, &mut stats).await {
             stats.fail(error);
         }
         if until.has_passed() {
@@ -71,7 +71,7 @@ pub(super) async fn per_master(
     loop {
         for (master, result) in masters.iter().zip(&mut all) {
             let Ok(stats) = result else { continue };
-            if let Err(error) = workload.once(master, stats).await {
+            if let Err(error) = workload.cycle(master, stats).await {
                 *result = Err(error);
             }
         }
@@ -94,7 +94,7 @@ pub(super) async fn hand_overs(
         redlock
             .lock(&workload.resource)
             .ttl(workload.ttl)
-            .wait(WAIT)
+            .wait(HANDOVER_TIMEOUT)
     };
     let Ok(mut holder) = lock(one).acquire().await else {
         return times;
@@ -135,7 +135,7 @@ async fn hand_over(holder: Guard, next: quorumlock::Lock) -> Result<(Guard, Dura
             refusals.recv().await;
         };
         // Without pub/sub, the second refusal comes much later.
-        drop(tokio::time::timeout(HELD, waits).await);
+        drop(tokio::time::timeout(WAITER_SETUP_LIMIT, waits).await);
         released.set(Instant::now());
         holder.release().await
     };
@@ -143,8 +143,8 @@ async fn hand_over(holder: Guard, next: quorumlock::Lock) -> Result<(Guard, Dura
         let guard = next.await?;
         Ok::<_, Error>((guard, Instant::now()))
     };
-    let (acquired, released_well) = tokio::join!(acquired, release);
+    let (acquired, release_result) = tokio::join!(acquired, release);
     let (guard, at) = acquired?;
-    released_well?;
+    release_result?;
     Ok((guard, at.since(released.get())))
 }

@@ -30,6 +30,7 @@ const MAX_DURATION: Duration = Duration::from_secs(600);
 const MIN_DURATION: Duration = Duration::from_millis(100);
 
 struct Measured {
+    /// The cycles on all masters together.
     whole: CycleStats,
     hand_over: Latencies,
     /// Address and result of each master, in list order.
@@ -38,6 +39,8 @@ struct Measured {
 }
 
 /// Measures quorum cycles, handovers and per-master cycles, in that order.
+///
+/// They get five, two and three tenths of `--duration`.
 pub(crate) async fn bench(
     redlock: &Redlock,
     settings: &Settings,
@@ -50,8 +53,8 @@ pub(crate) async fn bench(
     }
     let name = format!("quorumlock-bench-{}", Uuid::new_v4().simple());
     let ttl = settings.max_ttl().unwrap_or(measure::TTL).min(measure::TTL);
-    let part = |tenths: u32| Instant::now().after(args.duration / 10 * tenths);
-    let until = part(5);
+    let deadline_in_tenths = |tenths: u32| Instant::now().after(args.duration / 10 * tenths);
+    let until = deadline_in_tenths(5);
     let tasks = (0..args.tasks).map(|task| {
         let workload = Workload {
             ttl,
@@ -73,9 +76,9 @@ pub(crate) async fn bench(
         ttl,
         resource: name,
     };
-    let hand_over = measure::hand_overs(redlock, &other, &workload, part(2)).await;
+    let hand_over = measure::hand_overs(redlock, &other, &workload, deadline_in_tenths(2)).await;
     session::close(&other).await;
-    let alone = settings.addresses()?.into_iter().map(|master| {
+    let single_masters = settings.addresses()?.into_iter().map(|master| {
         session::connect_to(
             Redlock::builder().master(master),
             settings,
@@ -83,12 +86,12 @@ pub(crate) async fn bench(
             None,
         )
     });
-    let alone: Vec<Redlock> = join_all(alone)
+    let single_masters: Vec<Redlock> = join_all(single_masters)
         .await
         .into_iter()
         .collect::<Result<_, _>>()?;
-    let each = measure::per_master(&alone, &workload, part(3)).await;
-    join_all(alone.iter().map(session::close)).await;
+    let each = measure::per_master(&single_masters, &workload, deadline_in_tenths(3)).await;
+    join_all(single_masters.iter().map(session::close)).await;
     let addresses = direct::entries(settings)?
         .into_iter()
         .map(|entry| entry.address);

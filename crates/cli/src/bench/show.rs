@@ -45,7 +45,7 @@ pub(super) fn text(measured: &Measured) -> String {
     let rows: Vec<Vec<String>> = [head].into_iter().chain(rows.map(row)).collect();
     parts.push(layout::columns(&rows, true));
     parts.push(format!("acquire latency\n{}", histogram(&whole.acquire)));
-    parts.push(format!("per master\n{}", alone(masters)));
+    parts.push(format!("per master\n{}", per_master_table(masters)));
     parts.join("\n\n")
 }
 
@@ -57,7 +57,7 @@ fn cells(times: &Latencies, percentiles: &[u32]) -> Vec<String> {
     percentiles.chain([times.max()]).map(show_finely).collect()
 }
 
-fn alone(masters: &[(String, Result<CycleStats, quorumlock::Error>)]) -> String {
+fn per_master_table(masters: &[(String, Result<CycleStats, quorumlock::Error>)]) -> String {
     let heads = [
         "",
         "acquire p50",
@@ -144,9 +144,9 @@ pub(super) fn to_json(measured: &Measured) -> Value {
         Ok(stats) => json!({
             "index": index,
             "address": address,
-            "acquire": of_times(&stats.acquire),
-            "extend": of_times(&stats.extend),
-            "release": of_times(&stats.release),
+            "acquire": latencies_json(&stats.acquire),
+            "extend": latencies_json(&stats.extend),
+            "release": latencies_json(&stats.release),
         }),
         Err(error) => {
             json!({"index": index, "address": address, "failed": redact(&error.to_string())})
@@ -155,15 +155,15 @@ pub(super) fn to_json(measured: &Measured) -> Value {
     json!({
         "tasks": tasks,
         "failed": whole.failed,
-        "acquire": of_times(&whole.acquire),
-        "extend": of_times(&whole.extend),
-        "release": of_times(&whole.release),
-        "hand_over": of_times(hand_over),
+        "acquire": latencies_json(&whole.acquire),
+        "extend": latencies_json(&whole.extend),
+        "release": latencies_json(&whole.release),
+        "hand_over": latencies_json(hand_over),
         "masters": masters.iter().enumerate().map(master).collect::<Vec<_>>(),
     })
 }
 
-fn of_times(times: &Latencies) -> Value {
+fn latencies_json(times: &Latencies) -> Value {
     let us = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
     json!({
         "count": times.count(),

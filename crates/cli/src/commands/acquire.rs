@@ -67,7 +67,7 @@ pub(crate) async fn acquire(
         text,
         note,
         json: Some(Value::Object(json)),
-        leaves: Some((resource, parts.token().to_owned())),
+        new_lock: Some((resource, parts.token().to_owned())),
         ..Answer::only(Exit::Done)
     })
 }

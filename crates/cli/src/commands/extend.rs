@@ -14,6 +14,7 @@ use crate::{names, settings};
 /// Extends, if the token still owns the lock.
 pub(crate) async fn extend(redlock: &Redlock, args: &Extend) -> Result<Answer, Failure> {
     let name = settings::resource(args.resource.name())?;
+    // Slot 0, the default, is the name itself, so this covers plain locks too.
     let resource = slot_name(&name, args.slot);
     let parts = Parts::new(&resource, &args.token).ttl(args.ttl);
     // `adopt` extends the lock, and `into_parts` detaches the guard without releasing.

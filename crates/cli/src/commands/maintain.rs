@@ -15,7 +15,7 @@ const UNCONFIRMED: &str = "this cannot be undone, and a fenced client from the f
     the permission ~quorumlock:floor:*, would repeat tokens afterwards; confirm with --no-old-clients that none remains";
 
 pub(crate) async fn maintain(settings: &Settings, action: &Maintenance) -> Result<Exit, Failure> {
-    // Only a repair admits masters as a side effect.
+    // The restart policy to connect with. Only for a repair may connecting admit masters.
     let restarts = match action {
         Maintenance::BoundFences {
             no_old_clients: false,
@@ -71,6 +71,7 @@ async fn repair(redlock: &Redlock, accept_loss: bool) -> Result<Vec<MasterAnswer
         .map_err(|error| Failure::from(error).adding(hint))
 }
 
+/// One master's line of output, in which `done` is the word for success.
 fn line(master: &MasterAnswer, done: &str) -> Option<String> {
     let outcome = match master.answer() {
         Reply::Granted => done.to_owned(),

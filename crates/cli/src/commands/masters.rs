@@ -23,7 +23,7 @@ pub(crate) fn masters(action: &Masters) -> Result<Answer, Failure> {
             count,
             sentinel,
             dir,
-        } => start(*count, *sentinel, dir.as_deref()).map_err(Failure::evaluated),
+        } => start(*count, *sentinel, dir.as_deref()).map_err(Failure::for_eval),
         Masters::Stop { dir } => stop(dir.as_deref()),
         Masters::Status { dir } => status(dir.as_deref()),
         Masters::Maintain(_) => Err(Failure::usage("this subcommand needs masters to talk to")),
@@ -40,7 +40,7 @@ fn start(count: Option<u16>, sentinel: bool, dir: Option<&Path>) -> Result<Answe
     };
     let started = started.map_err(local_failure)?;
     let servers = local::group_servers(dir).map_err(local_failure)?;
-    let mut head = head(&started, &servers);
+    let mut headline = headline(&started, &servers);
     let ignored = match wanted {
         Some(wanted) if wanted != started.masters.len() || !servers.is_empty() => {
             Some(format!("--count {wanted}"))
@@ -48,19 +48,19 @@ fn start(count: Option<u16>, sentinel: bool, dir: Option<&Path>) -> Result<Answe
         _ => (sentinel && servers.is_empty()).then(|| "--sentinel".to_owned()),
     };
     if let Some(option) = ignored {
-        head.push_str(&format!(
+        headline.push_str(&format!(
             "; {option} is ignored while they run: use `quorumlock masters stop` first, or another --dir"
         ));
     }
     Ok(Answer {
         text: format!("{}{}", export(&started.masters), unset_file()),
-        note: format!("{head}\n{}", table(&started.masters, &servers)),
+        note: format!("{headline}\n{}", table(&started.masters, &servers)),
         json: Some(to_json(&started.masters, &servers, started.dir)),
         ..Answer::only(Exit::Done)
     })
 }
 
-fn head(started: &Started, servers: &Servers) -> String {
+fn headline(started: &Started, servers: &Servers) -> String {
     let what = describe(&started.masters, servers);
     let dir = names::show_path(&started.dir);
     let revived = started.revived.len();
@@ -133,7 +133,7 @@ fn folder_or_default(dir: Option<&Path>) -> PathBuf {
     dir.map_or_else(local::default_dir, Path::to_owned)
 }
 
-/// Includes dead masters, because a shorter list would change the quorum.
+/// Shell code that sets the list of masters. Dead ones stay, since a shorter list changes the quorum.
 fn export(masters: &[LocalMaster]) -> String {
     let urls: Vec<&str> = masters.iter().map(|master| master.url.as_str()).collect();
     let urls = urls.join(",");
@@ -142,7 +142,7 @@ fn export(masters: &[LocalMaster]) -> String {
     format!("export QUORUMLOCK_MASTERS={quote}{urls}{quote}")
 }
 
-/// Setting both master variables is an error.
+/// Shell code that unsets `QUORUMLOCK_MASTERS_FILE` if it is set, since it conflicts with the export.
 fn unset_file() -> &'static str {
     match settings::variable("QUORUMLOCK_MASTERS_FILE") {
         Some(_) => "\nunset QUORUMLOCK_MASTERS_FILE",

@@ -12,15 +12,16 @@ use crate::render::Answer;
 use crate::{holder, names, settings};
 
 pub(crate) async fn release(redlock: &Redlock, args: &Release) -> Result<Answer, Failure> {
-    let semaphore = settings::resource(args.resource.name())?;
-    let resource = slot_name(&semaphore, args.slot);
+    let base_name = settings::resource(args.resource.name())?;
+    // Slot 0, the default, is the name itself, so this covers plain locks too.
+    let resource = slot_name(&base_name, args.slot);
     let mut json = Map::new();
     names::put(&mut json, "resource", &resource);
     let (mut deleted, mut note) = (true, String::new());
     if let Some(token) = &args.token {
         let released = redlock.release(&resource, token).await;
         if released.map_err(Failure::for_existing_lock)? == Released::NoLongerOurs {
-            check_other_slots(redlock, &semaphore, args.slot, token).await?;
+            check_other_slots(redlock, &base_name, args.slot, token).await?;
             let name = names::show(&resource);
             return Err(Failure::lost(format!(
                 "the lock on \"{name}\" is not held with this token; nothing was released"

@@ -1,8 +1,8 @@
 //! `quorumlock status`: shows locks per master and overall, once or repeatedly.
 
+mod hold_time;
 mod json;
 mod matching;
-mod since;
 mod text;
 
 use std::time::Duration;
@@ -10,7 +10,7 @@ use std::time::Duration;
 use quorumlock::{Fault, Redlock, Status as LockStatus, Verdict};
 use serde_json::json;
 
-use self::since::{HoldTime, HoldTracker};
+use self::hold_time::{HoldTime, HoldTracker};
 use crate::args::Status;
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -18,7 +18,7 @@ use crate::layout;
 use crate::render::{self, Answer};
 use crate::settings::{self, Settings};
 
-/// The library's own default, which bounds how long ago a lock was extended.
+/// The library's default maximum TTL, assumed unless `--max-ttl` is given.
 const LONGEST_TTL: Duration = Duration::from_secs(60);
 /// Limits the polling load on the masters.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
@@ -26,18 +26,18 @@ const MIN_INTERVAL: Duration = Duration::from_millis(100);
 /// One resource's current status.
 struct Snapshot {
     resource: Vec<u8>,
-    seen: LockStatus,
+    status: LockStatus,
     /// Available only with `--watch`.
-    since: Option<HoldTime>,
+    hold_time: Option<HoldTime>,
 }
 
 /// The parts of a status that could not be read, by their JSON names.
-fn unreadable(seen: &LockStatus) -> Vec<(&'static str, &Fault)> {
+fn unreadable(status: &LockStatus) -> Vec<(&'static str, &Fault)> {
     let parts = [
-        ("permits", seen.permits().err()),
-        ("waiting_writers", seen.waiting_writers().err()),
-        ("waiters", seen.waiters().err()),
-        ("last_period", seen.last_period().err()),
+        ("permits", status.permits().err()),
+        ("waiting_writers", status.waiting_writers().err()),
+        ("waiters", status.waiters().err()),
+        ("last_period", status.last_period().err()),
     ];
     let unread = |(part, fault): (_, Option<_>)| Some((part, fault?));
     parts.into_iter().filter_map(unread).collect()
@@ -109,13 +109,13 @@ async fn query(
 ) -> Result<Answer, Failure> {
     let named = args.resources().map(settings::resource);
     let named = named.collect::<Result<Vec<_>, _>>()?;
-    let (mut snapshots, count) = (Vec::new(), named.len());
+    let (mut snapshots, named_count) = (Vec::new(), named.len());
     for resource in named {
-        let seen = redlock.status(&resource).await?;
+        let status = redlock.status(&resource).await?;
         snapshots.push(Snapshot {
             resource,
-            seen,
-            since: None,
+            status,
+            hold_time: None,
         });
     }
     let found = match args.matching.as_deref() {
@@ -130,17 +130,19 @@ async fn query(
     }
     let unknown = snapshots
         .iter()
-        .any(|snapshot| matches!(snapshot.seen.verdict(), Verdict::Unknown));
+        .any(|snapshot| matches!(snapshot.status.verdict(), Verdict::Unknown));
     let values: Vec<_> = (snapshots.iter().enumerate())
-        .map(|(index, snapshot)| json::snapshot(snapshot, index < count))
+        .map(|(index, snapshot)| json::snapshot(snapshot, index < named_count))
         .collect();
     let mut json = json!({"resources": values});
     if let Some(complete) = complete {
         json["complete"] = json!(complete);
     }
     let longest = settings.max_ttl().unwrap_or(LONGEST_TTL);
-    let off = redlock.disabled_features().into_iter();
-    let notes: String = off.map(|feature| format!("\nnote: {feature}")).collect();
+    let disabled = redlock.disabled_features().into_iter();
+    let notes: String = disabled
+        .map(|feature| format!("\nnote: {feature}"))
+        .collect();
     Ok(Answer {
         text: match complete {
             Some(true) if snapshots.is_empty() && args.matching.is_none() => {

@@ -39,15 +39,18 @@ pub(super) fn advise(deployment: &Deployment) -> Option<Advice> {
         return None;
     }
     // An acquisition finishes with the reply that completes the quorum.
-    let of_one = |try_| {
-        let mut times: Vec<Duration> = latencies.iter().map(|latencies| latencies[try_]).collect();
+    let time_to_quorum = |sample| {
+        let mut times: Vec<Duration> = latencies
+            .iter()
+            .map(|latencies| latencies[sample])
+            .collect();
         times.sort_unstable();
         times[quorum - 1]
     };
-    let mut times: Vec<Duration> = (0..samples).map(of_one).collect();
+    let mut times: Vec<Duration> = (0..samples).map(time_to_quorum).collect();
     times.sort_unstable();
     let slowest = latencies.iter().copied().flatten().copied().max()?;
-    let timeout = in_tens(slowest.saturating_mul(HEADROOM_FACTOR)).max(MIN_TIMEOUT);
+    let timeout = round_up_to_10_ms(slowest.saturating_mul(HEADROOM_FACTOR)).max(MIN_TIMEOUT);
     Some(Advice {
         samples,
         median: times[times.len() / 2],
@@ -59,7 +62,7 @@ pub(super) fn advise(deployment: &Deployment) -> Option<Advice> {
 }
 
 /// Rounds up to a multiple of 10 ms.
-fn in_tens(span: Duration) -> Duration {
+fn round_up_to_10_ms(span: Duration) -> Duration {
     let tens = u64::try_from(span.as_micros().div_ceil(10_000)).unwrap_or(u64::MAX);
     Duration::from_millis(tens.saturating_mul(10))
 }

@@ -13,7 +13,7 @@ use quorumlock::{Diagnosis, FaultKind, Membership, quorum};
 
 use super::readings::{
     ClockReading, Deployment, Fsync, Info, Location, Master, Server, Stall, UnexpiringKeys,
-    needed_of,
+    replicas_for_majority,
 };
 use super::scratch::Scratch;
 use super::{client, permissions};
@@ -40,7 +40,7 @@ const EXAMINE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The longest wait for replicas, well within the lifetime of a scratch key.
 const WAIT_LIMIT: Duration = Duration::from_secs(5);
 /// Number of keys scanned for locks without an expiry.
-const KEYS: usize = 10_000;
+const MAX_SCANNED_KEYS: usize = 10_000;
 
 /// Examines every configured master.
 pub(super) async fn collect(settings: &Settings, like: &[u8]) -> Result<Deployment, Failure> {
@@ -88,6 +88,7 @@ pub(super) async fn collect(settings: &Settings, like: &[u8]) -> Result<Deployme
     on_each(&mut examined, async |index, conn, server| {
         scratch.remove(conn, index).await;
         if may_delete(&server.diagnosis) {
+            // Indices from `all` on give keys that the earlier phases have not used.
             let key = scratch.key(all + index);
             server.lock_error = client::try_lock(
                 &entries[index].master,
@@ -133,15 +134,18 @@ async fn describe(entry: &Entry, located: Option<&Entry>, server: QueryResult<Se
     }
 }
 
-/// A DEL on a server that restarted empty would erase the proof that it was not flushed, and so
-/// postpone its quarantine.
+/// Whether `doctor` may run DEL on this server.
+///
+/// A server without a restart marker has either restarted empty or been flushed. If its statistics
+/// show no deletion, clients conclude that it restarted, and count its uptime towards the
+/// quarantine. A DEL would destroy that evidence, and so prolong the quarantine.
 fn may_delete(diagnosis: &Diagnosis) -> bool {
-    let undated = diagnosis.needs_repair
+    let may_be_new_or_restarted = diagnosis.needs_repair
         || !matches!(
             diagnosis.membership,
             Membership::Member | Membership::Unwatched
         );
-    diagnosis.max_ttl.is_some() || !undated
+    diagnosis.max_ttl.is_some() || !may_be_new_or_restarted
 }
 
 /// Runs `work` concurrently on every reachable master.
@@ -357,7 +361,9 @@ fn since(now: Duration, at: &Value) -> Option<Duration> {
 /// Keys that hold what looks like an owner's token, and never expire.
 async fn unexpiring(conn: &mut Connection, prefix: &[u8]) -> QueryResult<UnexpiringKeys> {
     let pattern = [escape_glob(prefix), b"*".to_vec()].concat();
-    let (mut keys, all) = conn.scan(KeyFilter::All, &pattern, KEYS).await?;
+    let (mut keys, all) = conn
+        .scan(KeyFilter::All, &pattern, MAX_SCANNED_KEYS)
+        .await?;
     let scanned = keys.len();
     keys.retain(|key| !key.starts_with(quorum::RESERVED_PREFIX));
     let expiries = query_each(conn, &keys, &[b"PTTL"], &[]).await?;
@@ -367,10 +373,10 @@ async fn unexpiring(conn: &mut Connection, prefix: &[u8]) -> QueryResult<Unexpir
         .filter(|(_, expiry)| *expiry == Ok(Value::Int(-1)));
     let keys: Vec<Vec<u8>> = lasting.map(|(key, _)| key).collect();
     // Read only enough to recognise a token: the value may be large or private.
-    let begins = query_each(conn, &keys, &[b"GETRANGE"], &[b"0", b"40"]).await?;
+    let value_starts = query_each(conn, &keys, &[b"GETRANGE"], &[b"0", b"40"]).await?;
     let mut found = Vec::new();
-    for (key, begin) in keys.into_iter().zip(begins) {
-        if bytes(&begin?).is_some_and(is_token) {
+    for (key, value_start) in keys.into_iter().zip(value_starts) {
+        if bytes(&value_start?).is_some_and(is_token) {
             // Report the resource name rather than the key.
             found.push(key.strip_prefix(prefix).unwrap_or(&key).to_vec());
         }
@@ -382,16 +388,17 @@ async fn unexpiring(conn: &mut Connection, prefix: &[u8]) -> QueryResult<Unexpir
     })
 }
 
+/// Runs the command `before KEY after` for each key, in one pipeline.
 async fn query_each(
     conn: &mut Connection,
     keys: &[Vec<u8>],
     before: &[&[u8]],
-    behind: &[&[u8]],
+    after: &[&[u8]],
 ) -> QueryResult<Vec<QueryResult<Value>>> {
     if keys.is_empty() {
         return Ok(Vec::new());
     }
-    let command = |key: &Vec<u8>| -> Vec<Vec<u8>> { words(before, key, behind) };
+    let command = |key: &Vec<u8>| -> Vec<Vec<u8>> { words(before, key, after) };
     let commands: Vec<Vec<Vec<u8>>> = keys.iter().map(command).collect();
     let commands: Vec<Vec<&[u8]>> = commands
         .iter()
@@ -400,12 +407,12 @@ async fn query_each(
     conn.pipeline(&commands).await
 }
 
-fn words(before: &[&[u8]], key: &[u8], behind: &[&[u8]]) -> Vec<Vec<u8>> {
+fn words(before: &[&[u8]], key: &[u8], after: &[&[u8]]) -> Vec<Vec<u8>> {
     let words = before
         .iter()
         .copied()
         .chain([key])
-        .chain(behind.iter().copied());
+        .chain(after.iter().copied());
     words.map(<[u8]>::to_vec).collect()
 }
 
@@ -432,7 +439,7 @@ async fn measure(
         let expected = connected.unwrap_or(replicas).min(replicas);
         server.confirmations = scratch.confirm(conn, index, expected, wait).await;
     }
-    let needed = needed_of(replicas);
+    let needed = replicas_for_majority(replicas);
     let began = Instant::now();
     for _ in 0..SAMPLES {
         let sent = Instant::now();

@@ -172,10 +172,10 @@ pub(super) fn list(names: &[String]) -> String {
 
 /// Groups master indices by equal text, in order of first appearance.
 pub(super) fn group_equal(
-    server_time: impl Iterator<Item = (usize, String)>,
+    texts: impl Iterator<Item = (usize, String)>,
 ) -> Vec<(Vec<usize>, String)> {
     let mut groups: Vec<(Vec<usize>, String)> = Vec::new();
-    for (index, text) in server_time {
+    for (index, text) in texts {
         match groups.iter_mut().find(|(_, of)| *of == text) {
             Some((indices, _)) => indices.push(index),
             None => groups.push((vec![index], text)),

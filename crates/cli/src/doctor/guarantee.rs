@@ -1,6 +1,6 @@
 //! Says in one sentence what the deployment guarantees.
 //!
-//! Invariant: mutual exclusion is promised only if every master has shown what it rests on.
+//! Invariant: mutual exclusion is promised only if its assumptions were checked on every master.
 
 use quorumlock::{Membership, Restarts};
 
@@ -49,6 +49,7 @@ pub(super) fn of(deployment: &Deployment, findings: &[Finding]) -> Guarantee {
     Guarantee { kind, text }
 }
 
+/// Why clients cannot detect restarts, if they cannot.
 fn unwatched(deployment: &Deployment) -> Option<String> {
     if deployment.restarts == Restarts::Off {
         return Some("--restarts off disables the quarantine".to_owned());
@@ -74,13 +75,15 @@ fn unconfirmed(deployment: &Deployment) -> Option<String> {
     })
 }
 
+/// Why no guarantee can be stated, as the end of a sentence that starts with "Unknown".
 fn doubt(deployment: &Deployment, findings: &[Finding]) -> Option<&'static str> {
     // A quarantine is a danger to availability only, and `is_examined` covers the rest of its check.
     let is_danger = |it: &Finding| it.level == Level::Danger && it.check != "restarts";
-    let is_open = |it: &Finding| it.level == Level::Unknown && ESSENTIAL.contains(&it.check);
+    let is_undetermined =
+        |it: &Finding| it.level == Level::Unknown && ESSENTIAL.contains(&it.check);
     if findings.iter().any(is_danger) {
         Some("until the dangers above are resolved")
-    } else if findings.iter().any(is_open) || !deployment.masters.iter().all(is_examined) {
+    } else if findings.iter().any(is_undetermined) || !deployment.masters.iter().all(is_examined) {
         Some("because not every master could be checked")
     } else {
         None

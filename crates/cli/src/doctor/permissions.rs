@@ -60,13 +60,13 @@ pub(super) async fn try_all(
         ("GET", Purpose::Holders, &[b"GET", &holder]),
         ("PUBLISH", Purpose::WakeUps, &[b"PUBLISH", &channel, b""]),
     ];
-    let mut counted = true;
+    let mut previous_succeeded = true;
     for (command, purpose, words) in commands {
-        if command == "INCR" && !counted || command == "DEL" && !may_delete {
+        if command == "INCR" && !previous_succeeded || command == "DEL" && !may_delete {
             continue;
         }
         let answer = conn.query(words).await.map(drop);
-        counted = answer.is_ok();
+        previous_succeeded = answer.is_ok();
         tried.push(Permission {
             command,
             purpose,

@@ -70,12 +70,12 @@ impl Deployment {
     }
 
     /// Whether this count covers every reachable master. A check must not pass on partial data.
-    pub(super) fn is_all(&self, count: usize) -> bool {
+    pub(super) fn covers_all_reached(&self, count: usize) -> bool {
         count > 0 && count == self.reached().count()
     }
 }
 
-/// One entry of the list.
+/// One entry of the list of masters.
 #[derive(Clone, Debug)]
 pub(super) struct Master {
     pub(super) address: String,
@@ -84,7 +84,7 @@ pub(super) struct Master {
     pub(super) replicas: Option<usize>,
     /// The server that the Sentinels or cluster nodes have named.
     pub(super) primary: Option<String>,
-    /// That of the server, which in a group is the present primary.
+    /// The resolved address; for a replicated group, that of its current primary.
     pub(super) location: Location,
     pub(super) database: i64,
     pub(super) server: QueryResult<Server>,
@@ -93,7 +93,7 @@ pub(super) struct Master {
 impl Master {
     /// How many replicas must confirm a lock.
     pub(super) fn needed_replicas(&self) -> usize {
-        needed_of(self.replicas.unwrap_or(0))
+        replicas_for_majority(self.replicas.unwrap_or(0))
     }
 
     /// The replicas that `INFO` counts, including those that lag or are still synchronizing.
@@ -116,7 +116,7 @@ impl Master {
 }
 
 /// How many of these replicas make a majority of the group together with the primary.
-pub(super) fn needed_of(replicas: usize) -> usize {
+pub(super) fn replicas_for_majority(replicas: usize) -> usize {
     quorum_of(replicas + 1) - 1
 }
 
@@ -153,7 +153,7 @@ impl Location {
 pub(super) struct Server {
     pub(super) info: QueryResult<Info>,
     pub(super) fsync: QueryResult<Fsync>,
-    /// The library's judgement.
+    /// How a client would treat this master.
     pub(super) diagnosis: Diagnosis,
     /// Why the library failed to acquire, extend or release a lock there.
     pub(super) lock_error: Option<String>,
@@ -249,18 +249,23 @@ pub(super) struct ClockReading {
     pub(super) server_time: Duration,
 }
 
-/// What a command is needed for.
+/// The feature that a command is needed for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Purpose {
     Locks,
+    /// Fencing tokens.
     Fences,
     /// Recording that a lost fencing counter was restored.
     Notes,
     /// Restoring all counters at once.
     Repairs,
+    /// Detecting restarts.
     Restarts,
+    /// Release notifications to waiters, over pub/sub.
     WakeUps,
+    /// The queue of waiters.
     FairWaiting,
+    /// The record of a holder's host, PID and label.
     Holders,
     /// Native compare-and-delete, where the server supports it.
     Releases,
@@ -279,6 +284,7 @@ pub(super) struct Permission {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Stall {
     pub(super) took: Duration,
+    /// The command or event that caused it.
     pub(super) by: String,
     /// `None` for a fork, which has no timestamp.
     pub(super) ago: Option<Duration>,

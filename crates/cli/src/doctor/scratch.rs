@@ -79,7 +79,8 @@ impl Scratch {
     }
 }
 
-/// Removes a scratch key, if possible without DEL. If both ways are denied, it expires.
+/// Removes a scratch key, if possible without DEL, which can prolong a quarantine (see
+/// `collect::may_delete`). If both commands are denied, the key expires.
 pub(super) async fn remove(conn: &mut Connection, key: &[u8]) {
     if conn.query(&[b"PEXPIRE", key, b"0"]).await.is_err() {
         drop(conn.query(&[b"DEL", key]).await);

@@ -35,7 +35,7 @@ pub(super) fn text(
     parts.extend((!good.is_empty()).then(|| good.join("\n")));
     let head = "Guarantee: ";
     parts.push(layout::hang(head, head.len(), &guarantee.text, width));
-    parts.extend(advice.map(|advice| numbers(advice, width)));
+    parts.extend(advice.map(|advice| estimates(advice, width)));
     parts.join("\n\n")
 }
 
@@ -96,7 +96,7 @@ fn paragraph(finding: &Finding, width: usize) -> String {
     text
 }
 
-fn numbers(advice: &Advice, width: usize) -> String {
+fn estimates(advice: &Advice, width: usize) -> String {
     let rows = [
         (
             "acquire latency",
@@ -126,8 +126,8 @@ fn numbers(advice: &Advice, width: usize) -> String {
         advice.samples
     );
     let row = |(name, text): &(&str, String)| {
-        const BEHIND: usize = 22;
-        layout::hang(&format!("  {name:20}"), BEHIND, text, width)
+        const VALUE_COLUMN: usize = 22;
+        layout::hang(&format!("  {name:20}"), VALUE_COLUMN, text, width)
     };
     let rows: Vec<String> = rows.iter().map(row).collect();
     format!("{head}\n{}", rows.join("\n"))
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn the_summary_counts_what_is_to_be_mended() {
+    fn the_summary_counts_dangers_and_warnings() {
         let danger = || Finding::danger("a", &[], String::new());
         let warning = Finding::warning("b", &[], String::new());
         assert_eq!(

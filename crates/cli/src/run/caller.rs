@@ -34,6 +34,7 @@ impl Caller {
         /// Linux sets this flag before it closes a process's files, and reparents its children later.
         const PF_EXITING: u32 = 4;
         self.parent.is_some_and(|parent| {
+            // Field 9 has the kernel's flags of the process.
             stat_field(parent, 9).is_some_and(|flags: u32| flags & PF_EXITING != 0)
                 || getppid() != Some(parent)
         })

@@ -71,7 +71,7 @@ pub(crate) async fn run(settings: &Settings, args: Run) -> Exit {
                 .iter()
                 .for_each(|message| render::complain(message));
             write(to, &report.to_json());
-            if let (Exit::Signal(_), Some(signal)) = (report.exit, report.typed) {
+            if let (Exit::Signal(_), Some(signal)) = (report.exit, report.keyboard_signal) {
                 // Pass Ctrl-C on to the calling job. `main` re-raises it for this process.
                 let _ = kill_current_process_group(signal);
             }
@@ -103,7 +103,7 @@ impl Plan {
         locks::check_redis_only(settings, "--once-per", args.periodic.once_per.is_some())?;
         let path = std::env::var_os("PATH");
         let program = program::find(&args.command, path.as_deref())
-            .map_err(|missing| refused(missing, args.command.first()))?;
+            .map_err(|missing| cannot_run(missing, args.command.first()))?;
         Ok(Plan {
             resource,
             program,
@@ -164,7 +164,7 @@ fn grace(ttl: Duration, given: Option<Duration>) -> Result<Duration, Failure> {
             show(ttl)
         )));
     }
-    // A third until the extension, a hundredth for drift.
+    // The validity left at the first extension: the TTL minus a third, and minus 1% for clock drift.
     let room = ttl.saturating_sub(ttl / 3).saturating_sub(ttl / 100);
     if grace.saturating_add(MARGIN) >= room {
         let or_less = match given {
@@ -181,7 +181,7 @@ fn grace(ttl: Duration, given: Option<Duration>) -> Result<Duration, Failure> {
     Ok(grace)
 }
 
-fn refused(missing: Missing, name: Option<&OsString>) -> Failure {
+fn cannot_run(missing: Missing, name: Option<&OsString>) -> Failure {
     let name = name
         .map(|name| crate::names::show(name.as_bytes()))
         .unwrap_or_default();
@@ -238,7 +238,8 @@ async fn execute(settings: &Settings, mut plan: Plan) -> Result<Report, Failure>
     result
 }
 
-/// Acquires the lock and checks the period. `None` means that it is done, and another client has the lock.
+/// Acquires the lock and, with `--once-per`, checks the period. `None` means that the job has already
+/// run in this period, and that another client holds the lock.
 async fn acquire(
     plan: &mut Plan,
     locks: &Locks,
@@ -320,7 +321,7 @@ async fn hold(
         released: matches!(&released, Ok(Released::WasOurs)),
         lost: ending.loss.clone(),
         last_answers,
-        typed: ending.typed,
+        keyboard_signal: ending.keyboard_signal,
         ..Report::new(guard.resource(), job, acquired.since(began))
     };
     if report.fence_may_repeat {
@@ -387,7 +388,7 @@ fn skipped(mut report: Report, plan: &Plan) -> Report {
 /// Fills in the report's outcome, exit status and messages.
 fn conclude(mut report: Report, ending: Ending, plan: &Plan) -> Result<Report, Failure> {
     let name = crate::names::show(&plan.resource);
-    if let Some(errno) = ending.refused {
+    if let Some(errno) = ending.exec_errno {
         let error = std::io::Error::from_raw_os_error(errno);
         let missing = error.kind() == std::io::ErrorKind::NotFound;
         (report.exit, report.outcome) = (
@@ -484,7 +485,7 @@ mod tests {
     }
 
     #[test]
-    fn the_page_on_choosing_says_which_outage_a_command_survives() {
+    fn the_documented_survivable_outage_matches_the_defaults() {
         use quorumlock::quorum::{Drift, Lease, MAX_TTL};
         let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/configuration.md");
         let page = std::fs::read_to_string(page).unwrap();

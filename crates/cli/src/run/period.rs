@@ -53,7 +53,8 @@ impl PeriodReport {
         dates::unix_seconds(self.period.start())
     }
 
-    /// Takes in the check's result, and returns its lock if it had one.
+    /// Notes whether the job is due. Returns the guard, unless another client held the lock.
+    /// For a skipped job, the guard is already released.
     pub(super) fn begin(&mut self, job: Job<Guard>) -> Option<Guard> {
         match job {
             Job::Due {
@@ -74,7 +75,7 @@ impl PeriodReport {
         }
     }
 
-    /// Whether the record depends on how COMMAND ends.
+    /// Whether the period is not recorded yet, so that it depends on how COMMAND ends.
     pub(super) fn is_pending(&self) -> bool {
         !self.recorded
     }

@@ -29,7 +29,7 @@ pub(super) fn find(argv: &[OsString], path: Option<&OsStr>) -> Result<Program, M
         argv: argv.to_vec(),
     };
     if name.as_bytes().contains(&b'/') {
-        return look_at(Path::new(name)).map(|()| found(PathBuf::from(name)));
+        return check_executable(Path::new(name)).map(|()| found(PathBuf::from(name)));
     }
     let mut missing = Missing::NotFound;
     for folder in std::env::split_paths(path.unwrap_or(OsStr::new(DEFAULT_PATH))) {
@@ -39,7 +39,7 @@ pub(super) fn find(argv: &[OsString], path: Option<&OsStr>) -> Result<Program, M
         } else {
             folder.join(name)
         };
-        match look_at(&candidate) {
+        match check_executable(&candidate) {
             Ok(()) => return Ok(found(candidate)),
             Err(Missing::NotExecutable) => missing = Missing::NotExecutable,
             Err(Missing::NotFound) => {}
@@ -48,7 +48,7 @@ pub(super) fn find(argv: &[OsString], path: Option<&OsStr>) -> Result<Program, M
     Err(missing)
 }
 
-fn look_at(path: &Path) -> Result<(), Missing> {
+fn check_executable(path: &Path) -> Result<(), Missing> {
     match std::fs::metadata(path) {
         Ok(metadata) if metadata.is_file() && access(path, Access::EXEC_OK).is_ok() => Ok(()),
         Ok(_) => Err(Missing::NotExecutable),

@@ -35,7 +35,7 @@ pub(super) struct Report {
     pub(super) lost: Option<String>,
     pub(super) last_answers: Vec<quorumlock::MasterAnswer>,
     /// The keyboard signal that killed COMMAND without reaching this process group.
-    pub(super) typed: Option<Signal>,
+    pub(super) keyboard_signal: Option<Signal>,
     pub(super) exit: Exit,
     /// For standard error.
     pub(super) messages: Vec<String>,
@@ -45,7 +45,7 @@ pub(super) struct Report {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
     NotStarted,
-    /// The period is done.
+    /// The job has already run in this period.
     Skipped,
     Exited(u8),
     Signaled(i32),
@@ -69,7 +69,7 @@ impl Report {
             outcome: Outcome::NotStarted,
             lost: None,
             last_answers: Vec::new(),
-            typed: None,
+            keyboard_signal: None,
             exit: Exit::Other,
             messages: Vec::new(),
         }
@@ -171,20 +171,20 @@ pub(crate) fn report_of_unparsed(arguments: &[impl AsRef<OsStr>], json: bool) ->
     // What follows `--` is COMMAND's.
     let ours = arguments.iter().map(AsRef::as_ref).skip(1);
     let ours: Vec<&OsStr> = ours.take_while(|word| *word != "--").collect();
-    if verb(&ours)? != "run" {
+    if subcommand(&ours)? != "run" {
         return None;
     }
     let mut pairs = ours.iter().zip(ours.iter().skip(1));
-    let apart = pairs.find(|(option, _)| **option == "--report");
+    let separate = pairs.find(|(option, _)| **option == "--report");
     let mut words = ours.iter().map(|word| word.as_bytes());
     let joined = words.find_map(|word| word.strip_prefix(b"--report="));
-    let path = apart.map(|(_, path)| *path);
+    let path = separate.map(|(_, path)| *path);
     let path = path.or_else(|| joined.map(OsStr::from_bytes));
     Some(report_to(path.map(Path::new), json))
 }
 
 /// The first word that is neither an option nor the value of one.
-fn verb<'a>(words: &[&'a OsStr]) -> Option<&'a OsStr> {
+fn subcommand<'a>(words: &[&'a OsStr]) -> Option<&'a OsStr> {
     let command = Cli::command();
     let takes_value = |word: &OsStr| {
         let name = word.to_str().and_then(|word| word.strip_prefix("--"));

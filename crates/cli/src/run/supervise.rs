@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! 1. COMMAND starts only while the lock is held and no terminating signal has arrived.
-//! 2. The warden gets every new deadline, computed from a clock reading taken before the guard's.
+//! 2. The warden gets every new deadline, and none is later than the real end of the validity.
 //! 3. Termination after a loss is never revoked.
 //! 4. The exit status depends on when COMMAND ended, as recorded by the warden, because this
 //!    process may be suspended or starved and learn of it much later. See [`Supervisor::judge`].
@@ -35,7 +35,7 @@ pub(super) struct Ending {
     pub(super) started: bool,
     pub(super) end: Option<End>,
     /// The errno with which COMMAND could not be executed.
-    pub(super) refused: Option<i32>,
+    pub(super) exec_errno: Option<i32>,
     /// Why the lock was lost.
     pub(super) loss: Option<String>,
     /// The last known deadline when COMMAND's process tree had exited.
@@ -47,7 +47,7 @@ pub(super) struct Ending {
     pub(super) warden_died: bool,
     /// The keyboard signal that killed COMMAND while it had the terminal. This process group,
     /// including the calling script, has not received it.
-    pub(super) typed: Option<Signal>,
+    pub(super) keyboard_signal: Option<Signal>,
 }
 
 /// An event after which exit status 0 does not prove that COMMAND has finished its work.
@@ -56,7 +56,7 @@ pub(super) enum Disturbance {
     Signal(i32),
     Hangup,
     CallerDied,
-    /// The warden died, and its witness's report with it.
+    /// The warden died, so signals to COMMAND's process group may have gone unreported.
     Unsupervised,
 }
 
@@ -75,7 +75,7 @@ struct Supervisor {
     held: Held,
     warden: Handle,
     grace: Duration,
-    longest: Option<Duration>,
+    max_hold: Option<Duration>,
     began: Instant,
     /// The end of the validity, as the warden knows it.
     deadline: Instant,
@@ -90,19 +90,19 @@ struct Supervisor {
     warden_killed: bool,
     /// TERM was sent because of the lock.
     term_sent: bool,
-    /// COMMAND ended before that.
+    /// COMMAND ended before any such TERM.
     ended_by_itself: bool,
-    /// The session ended, or the masters disproved ownership within the validity.
+    /// The PostgreSQL session ended, or the masters disproved ownership within the validity.
     loss_is_proved: bool,
     ending: Ending,
 }
 
-/// Runs COMMAND until its whole process tree has exited. `longest` is `--max-hold`.
+/// Runs COMMAND until its whole process tree has exited.
 pub(super) async fn supervise<'a>(
     guard: &Guard,
     program: &Program,
     options: Options,
-    longest: Option<Duration>,
+    max_hold: Option<Duration>,
     environment: impl IntoIterator<Item = (&'a str, Option<&'a OsStr>)>,
     signals: &mut Signals,
 ) -> io::Result<Ending> {
@@ -119,7 +119,7 @@ pub(super) async fn supervise<'a>(
         )?,
         held,
         grace: options.grace,
-        longest,
+        max_hold,
         began,
         deadline,
         terminal: Terminal::find(),
@@ -134,7 +134,8 @@ pub(super) async fn supervise<'a>(
         ending: Ending::default(),
     };
     while supervisor.step(signals).await {}
-    // A signal for the whole service may have ended COMMAND before this process read its own.
+    // A signal for the whole service may have ended COMMAND before this process read
+    // its own copy.
     if let Some(number) = signals.pending_ending().await {
         supervisor.disturb(Disturbance::Signal(number));
     }
@@ -161,7 +162,7 @@ impl Supervisor {
             reason = held.lost(), if holding => {
                 self.loss_is_proved = matches!(reason, Loss::NotOurs { .. } | Loss::SessionEnded);
                 self.lose(match reason {
-                    Loss::HeldTooLong => self.unextended("the maximum hold time was reached"),
+                    Loss::HeldTooLong => self.expiry_reason("the maximum hold time was reached"),
                     reason => reason.to_string(),
                 });
             }
@@ -169,7 +170,7 @@ impl Supervisor {
             () = clock::until(term_at), if holding => {
                 self.send_deadline();
                 if self.deadline.before(self.grace).before(MARGIN).has_passed() {
-                    self.lose(self.unextended("it could not be extended in time"));
+                    self.lose(self.expiry_reason("it could not be extended in time"));
                 }
             }
             () = clock::until(deadline.before(TAKEOVER_MARGIN)), if !holding && !self.warden_killed => {
@@ -190,10 +191,10 @@ impl Supervisor {
     }
 
     /// Explains an expiry: `--max-hold` if that has passed, or else `otherwise`.
-    fn unextended(&self, otherwise: &str) -> String {
-        match self.longest {
-            Some(longest) if self.began.after(longest).has_passed() => {
-                format!("the maximum hold time of {} was reached", show(longest))
+    fn expiry_reason(&self, otherwise: &str) -> String {
+        match self.max_hold {
+            Some(max_hold) if self.began.after(max_hold).has_passed() => {
+                format!("the maximum hold time of {} was reached", show(max_hold))
             }
             Some(_) | None => otherwise.to_owned(),
         }
@@ -216,13 +217,13 @@ impl Supervisor {
             Report::Continued => self.stopped = false,
             Report::DeadlineReached => {
                 self.term_sent = true;
-                let reason = self.unextended("it was not extended in time");
+                let reason = self.expiry_reason("it was not extended in time");
                 self.ending.loss.get_or_insert(reason);
             }
             Report::Requested => self.term_sent = true,
             Report::Ended(end) => {
                 self.ending.end = Some(end);
-                self.ending.typed = self.typed(end);
+                self.ending.keyboard_signal = self.keyboard_signal(end);
                 self.ended_by_itself = !self.term_sent;
                 // A reader of the terminal sees the end of its input before any SIGHUP.
                 if self.terminal.has_hung_up() {
@@ -230,7 +231,7 @@ impl Supervisor {
                 }
                 self.terminal.take_back();
             }
-            Report::NotExecuted(errno) => self.ending.refused = Some(errno),
+            Report::NotExecuted(errno) => self.ending.exec_errno = Some(errno),
             Report::NotStarted => self.ending.started = false,
             Report::Over(since) => {
                 self.judge(since);
@@ -301,12 +302,12 @@ impl Supervisor {
     }
 
     /// The signal that killed COMMAND, if it must have come from the keyboard.
-    fn typed(&self, end: End) -> Option<Signal> {
+    fn keyboard_signal(&self, end: End) -> Option<Signal> {
         let End::Signal(number) = end else {
             return None;
         };
-        let only_there = self.terminal.is_given() && self.forwarded != Some(number);
-        Signal::from_named_raw(number).filter(|_| only_there && is_keyboard_signal(number))
+        let only_command_got_it = self.terminal.is_given() && self.forwarded != Some(number);
+        Signal::from_named_raw(number).filter(|_| only_command_got_it && is_keyboard_signal(number))
     }
 
     fn resume(&mut self) {

@@ -99,7 +99,7 @@ impl Terminal {
     }
 }
 
-/// As POSIX defines it, for the ancestors of this process.
+/// Whether this process group is orphaned in the POSIX sense, judging by this process's ancestors.
 fn group_is_orphaned() -> bool {
     let (group, session) = (getpgrp(), getsid(None));
     let mut ancestor = getppid();
@@ -110,6 +110,7 @@ fn group_is_orphaned() -> bool {
         if getpgid(Some(pid)).is_ok_and(|its| its != group) {
             return false;
         }
+        // Field 4 is the parent's PID.
         ancestor = stat_field(pid, 4).and_then(Pid::from_raw);
     }
     true

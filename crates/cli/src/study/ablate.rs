@@ -1,4 +1,7 @@
 //! `study ablate`: disables each rule in turn and reports what breaks.
+//!
+//! A rule is one safety or liveness measure of the protocol. Its `Place` says how the violation is
+//! found: by random search, by the model checker, or in a named scenario.
 
 use quorumlock_lab::ablation::{self, Ablation, Place};
 use quorumlock_lab::claims::Verdict;
@@ -135,7 +138,7 @@ fn by_scenario(name: &str) -> Found {
 
 /// Runs the model check named after the rule.
 fn by_model_check(row: &Ablation) -> Found {
-    let progress = Progress::begin_open(row.name);
+    let progress = Progress::begin_without_total(row.name);
     let report = model_check::find(row.name)
         .map(|spec| model_check::exhaust(spec, &mut |states| progress.set(states)));
     let findings = report.into_iter().flat_map(|report| report.findings);

@@ -29,18 +29,18 @@ pub(super) fn exhaust(name: Option<&str>) -> Result<Answer, Failure> {
             .filter(|spec| spec.without.is_none())
             .collect(),
     };
-    let (mut text, mut right, mut json) = (String::new(), true, Vec::new());
+    let (mut text, mut as_expected, mut json) = (String::new(), true, Vec::new());
     for spec in specs {
         let what = format!("states of '{}'", spec.name);
         let progress = match spec.states() {
             Some(states) => Progress::begin(&what, states),
-            None => Progress::begin_open(&what),
+            None => Progress::begin_without_total(&what),
         };
         let report = model_check::exhaust(spec, &mut |states| progress.set(states));
         drop(progress);
-        right &= report.is_as_expected();
+        as_expected &= report.is_as_expected();
         text += &format_report(spec, &report);
-        json.push(value(spec, &report));
+        json.push(to_json(spec, &report));
     }
     let name = name.map_or(String::new(), |name| format!(" {name}"));
     line(
@@ -49,8 +49,8 @@ pub(super) fn exhaust(name: Option<&str>) -> Result<Answer, Failure> {
     );
     Ok(Answer {
         text,
-        json: Some(json!({ "as_expected": right, "searches": json })),
-        ..Answer::only(verdict(right))
+        json: Some(json!({ "as_expected": as_expected, "searches": json })),
+        ..Answer::only(verdict(as_expected))
     })
 }
 
@@ -87,7 +87,7 @@ fn format_report(spec: &CheckSpec, report: &Report) -> String {
     text + "\n"
 }
 
-fn value(spec: &CheckSpec, report: &Report) -> Value {
+fn to_json(spec: &CheckSpec, report: &Report) -> Value {
     let findings = report.findings.iter().map(|finding| {
         json!({
             "promise": finding.promise.to_string(),

@@ -20,7 +20,7 @@ impl Progress {
     }
 
     /// Starts a counter with no known total.
-    pub(super) fn begin_open(what: &str) -> Self {
+    pub(super) fn begin_without_total(what: &str) -> Self {
         let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr_with_hz(5));
         if let Ok(style) = ProgressStyle::with_template("{human_pos} {msg}, {elapsed}") {
             bar.set_style(style);

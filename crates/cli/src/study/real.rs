@@ -38,15 +38,15 @@ pub(super) fn real(args: &RealArgs) -> Result<Answer, Failure> {
         let message = format!("'{name}' failed to run: {error}");
         Failure::new("system", Exit::Other, message)
     })?;
-    let again = format!("quorumlock study real {name}");
+    let replay = format!("quorumlock study real {name}");
     let mut json = verdicts_json(scenario.name, scenario.expected, &outcome.findings);
-    json["replay"] = json!(again);
+    json["replay"] = json!(replay);
     let answer = Answer {
-        text: format_report(file, &outcome, args.full, "On real servers", &again),
+        text: format_report(file, &outcome, args.full, "On real servers", &replay),
         json: Some(json),
         ..Answer::only(verdict(scenario.is_as_expected(&outcome.findings)))
     };
-    let page = || scenario.page(&outcome, &again);
+    let page = || scenario.page(&outcome, &replay);
     Ok(with_page(answer, args.page.as_deref(), page))
 }
 
@@ -65,11 +65,11 @@ fn all() -> Answer {
     });
     drop(progress);
     let results = results.into_inner().unwrap_or_default();
-    let (mut text, mut right, mut json) = (String::new(), 0, Vec::new());
+    let (mut text, mut matched, mut json) = (String::new(), 0, Vec::new());
     for scenario in scenarios {
         match results.iter().find(|(name, _)| *name == scenario.name) {
             Some((_, Ok(findings))) => {
-                right += usize::from(scenario.is_as_expected(findings));
+                matched += usize::from(scenario.is_as_expected(findings));
                 line(
                     &mut text,
                     &verdicts(scenario.name, scenario.expected, findings),
@@ -85,11 +85,11 @@ fn all() -> Answer {
     }
     line(
         &mut text,
-        &format!("\n{right} of {total} scenarios had the expected verdicts on real servers"),
+        &format!("\n{matched} of {total} scenarios had the expected verdicts on real servers"),
     );
     Answer {
         text,
-        json: Some(json!({ "as_expected": right == total, "scenarios": json })),
-        ..Answer::only(verdict(right == total))
+        json: Some(json!({ "as_expected": matched == total, "scenarios": json })),
+        ..Answer::only(verdict(matched == total))
     }
 }

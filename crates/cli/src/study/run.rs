@@ -1,4 +1,7 @@
 //! `study list`, `study run`, `study export` and `study all`: simulated scenarios.
+//!
+//! A scenario expects a verdict (upheld, broken or unknown) for some claims, which are properties
+//! such as mutual exclusion.
 
 use std::fmt::{Display, Write as _};
 use std::fs::File;
@@ -140,6 +143,8 @@ pub(super) fn run(args: &RunArgs, changes: &[Override]) -> Result<Answer, Failur
 }
 
 /// Formats a run: description, settings, trace, verdicts and replay command.
+///
+/// `from` introduces the settings, such as "Seed 7" or "On real servers".
 pub(super) fn format_report(
     scenario: &ScenarioFile,
     outcome: &Outcome,
@@ -208,26 +213,26 @@ pub(super) fn dump_events(history: &History) -> String {
 
 /// Every scenario's verdicts, a line each.
 pub(super) fn all(seed: Option<u64>) -> Answer {
-    let (mut text, mut right, mut json) = (String::new(), 0, Vec::new());
+    let (mut text, mut matched, mut json) = (String::new(), 0, Vec::new());
     for (name, _, file) in scenario::files() {
         let mut file = file.clone();
         file.seed = seed.unwrap_or(file.seed);
         let findings = file.run().findings;
-        right += usize::from(file.is_as_expected(&findings));
+        matched += usize::from(file.is_as_expected(&findings));
         line(&mut text, &verdicts(name, &file.expected, &findings));
         json.push(verdicts_json(name, &file.expected, &findings));
     }
     let all = json.len();
     line(
         &mut text,
-        &format!("\n{right} of {all} scenarios had the expected verdicts"),
+        &format!("\n{matched} of {all} scenarios had the expected verdicts"),
     );
     let seed = seed.map_or(String::new(), |seed| format!(" --seed {seed}"));
     line(&mut text, &format!("Replay: quorumlock study all{seed}"));
     Answer {
         text,
-        json: Some(json!({ "as_expected": right == all, "scenarios": json })),
-        ..Answer::only(verdict(right == all))
+        json: Some(json!({ "as_expected": matched == all, "scenarios": json })),
+        ..Answer::only(verdict(matched == all))
     }
 }
 

@@ -1,4 +1,7 @@
 //! `study search`: random search, reporting violation counts or a shrunk counterexample.
+//!
+//! A history is the simulated run of one seed. A world is the distribution that its clients and
+//! faults are drawn from, and a claim is a property that is checked, such as mutual exclusion.
 
 use quorumlock_lab::ablation::{self, Ablation, Place};
 use quorumlock_lab::claims::{Claim, Verdict};
@@ -76,7 +79,7 @@ pub(super) fn search(args: &SearchArgs, changes: &[Override]) -> Result<Answer, 
     }
     // A violation is the expected result if a rule is disabled or an assumption does not hold.
     let may_break = rule.is_some() || !world.keeps_assumptions();
-    // A changed setting may be the cure.
+    // With `--set`, finding none is fine too: the change may be what prevents it.
     let must_break = may_break && changes.is_empty();
     if found.first_break().is_none() {
         text += &nothing_found(args, rule, world, must_break);
@@ -120,7 +123,7 @@ fn nothing_found(
 ) -> String {
     let mut text = String::new();
     if must_break {
-        let hint = rule.and_then(|rule| elsewhere(rule, world));
+        let hint = rule.and_then(|rule| hint_for_rule(rule, world));
         let hint = hint.unwrap_or_else(|| "Increase --seeds".to_owned());
         text +=
             &format!("\nExpected a violation but found none, so the exit status is 1. {hint}\n");
@@ -144,7 +147,7 @@ fn command(args: &SearchArgs, rule: Option<&Ablation>) -> String {
 }
 
 /// Suggests how to find this ablation's violation, if `world` is unsuitable.
-fn elsewhere(rule: &Ablation, world: World) -> Option<String> {
+fn hint_for_rule(rule: &Ablation, world: World) -> Option<String> {
     let found = match rule.found {
         Place::Search => format!("--world {}", World::Assumed.name()),
         Place::Among(other, _) if other == world => return None,

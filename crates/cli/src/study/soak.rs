@@ -1,4 +1,6 @@
 //! `study soak`: runs real servers and clients under random faults.
+//!
+//! The run is divided into parts. After each, the faults stop and its history is checked.
 
 use std::time::Duration;
 
@@ -141,6 +143,7 @@ fn format_failure(broke: &SoakFailure) -> String {
             }
         }
     }
+    // `Struck` and `Mended` are the start and the end of a fault.
     let is_fault =
         |event: &&Event| matches!(event.what, EventKind::Struck(_) | EventKind::Mended(_));
     text += "\n";

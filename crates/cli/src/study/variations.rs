@@ -1,4 +1,7 @@
 //! `study search SCENARIO` and `study sweep SCENARIO`: one scenario under many timings.
+//!
+//! A variation keeps the scenario, but changes when clients start, how long they work and when
+//! faults begin.
 
 use std::path::Path;
 
@@ -20,7 +23,7 @@ use crate::render::{self, Answer};
 
 const DEFAULT_SWEEP: &str = "ttl=100ms,200ms,500ms,1s,2s,5s,10s,20s";
 
-/// What a search without a counterexample shows.
+/// The closing sentence of a search that found no counterexample.
 pub(super) fn conclusion(histories: u64, is_tested: bool) -> String {
     match is_tested {
         true => {
@@ -165,7 +168,7 @@ pub(super) fn sweep(
         .iter()
         .map(|(name, points)| json!({ "name": name, "points": points }))
         .collect();
-    let json = json!({ "sweeps": [{ "sweep": name, "x": key, "y": Y, "values": values, "lines": series, "cut_short": cut_short }] });
+    let json = json!({ "sweeps": [{ "sweep": name, "x": key, "y": Y_LABEL, "values": values, "lines": series, "cut_short": cut_short }] });
     let answer = Answer {
         text,
         json: Some(json),
@@ -193,7 +196,7 @@ fn sweep_table(
     lines: &[Rates],
     cut_short: &[u64],
 ) -> String {
-    let mut text = format!("{title}\n\n{key} (y: {Y}; a dash if no run tested the claim)\n");
+    let mut text = format!("{title}\n\n{key} (y: {Y_LABEL}; a dash if no run tested the claim)\n");
     line(&mut text, &row("", values.iter().map(ToString::to_string)));
     let cell = |rate: &Option<f64>| rate.map_or("-".to_owned(), |rate| format!("{rate:.1}"));
     for (claim, rates) in lines {
@@ -208,7 +211,7 @@ fn sweep_table(
     text
 }
 
-const Y: &str = "claim broken, % of runs";
+const Y_LABEL: &str = "claim broken, % of runs";
 
 /// A claim's name, and its violation rate at each point where it was tested.
 type Rates = (&'static str, Vec<Option<f64>>);
@@ -269,7 +272,7 @@ fn page(title: &str, x: &str, positions: &[f64], lines: &[Rates]) -> String {
         title: "Violation rates",
         note: "A claim has no point where no run tested it.",
         across: axis(x),
-        up: axis(Y),
+        up: axis(Y_LABEL),
         lines: lines.collect(),
     };
     charts(

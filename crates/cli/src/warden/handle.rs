@@ -63,13 +63,13 @@ pub(crate) struct Handle {
 impl Handle {
     /// Starts a warden with a first deadline. COMMAND waits for [`Handle::go`].
     ///
-    /// `environment` sets variables, or unsets those that are `None`. The warden holds `kept` open
-    /// until the process tree has exited.
+    /// `environment` sets variables, or unsets those that are `None`. The warden keeps a PostgreSQL
+    /// lock's `session_socket` open until the process tree has exited.
     pub(crate) fn start<'a>(
         program: &Program,
         options: Options,
         deadline: Instant,
-        kept: Option<OwnedFd>,
+        session_socket: Option<OwnedFd>,
         environment: impl IntoIterator<Item = (&'a str, Option<&'a OsStr>)>,
     ) -> io::Result<Self> {
         tree::adopt_orphans();
@@ -94,7 +94,7 @@ impl Handle {
         drop(command);
         let stdin = io::stdin();
         let files: Vec<_> = { [stdin.as_fd()].into_iter() }
-            .chain(kept.as_ref().map(AsFd::as_fd))
+            .chain(session_socket.as_ref().map(AsFd::as_fd))
             .collect();
         wire::send_with_fds(&ours, Message::Deadline(deadline), &files)?;
         let start_time = tree::start_time(Pid::from_child(&warden));

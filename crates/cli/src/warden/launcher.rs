@@ -17,7 +17,7 @@ use super::{LAUNCHER, Program, tree};
 use crate::clock::Instant;
 use crate::exit::Exit;
 
-/// Builds the launcher's command line.
+/// Builds the launcher's command line. `owner` is the PID of `quorumlock run`.
 pub(super) fn command(warden: Pid, owner: i32, program: &Program) -> Command {
     let mut command = crate::process::this_binary();
     command
@@ -51,20 +51,20 @@ pub(super) fn main(arguments: &[OsString]) -> Exit {
         return Exit::Lost;
     };
     if let Err(errno) = rustix::stdio::dup2_stdin(&stdin) {
-        return refuse(&socket, errno.into());
+        return report_exec_failure(&socket, errno.into());
     }
     drop(stdin);
     let mut command = Command::new(path);
-    readdress(command.arg0(name).args(rest), owner);
-    if in_time(&socket, latest).is_err() {
+    pass_systemd_pids(command.arg0(name).args(rest), owner);
+    if await_valid_start(&socket, latest).is_err() {
         return Exit::Lost;
     }
-    refuse(&socket, command.exec())
+    report_exec_failure(&socket, command.exec())
 }
 
 /// Passes on what systemd addressed to `quorumlock`, whose PID is `owner`: a service ignores its
 /// sockets and its watchdog unless these variables name its own PID.
-fn readdress(command: &mut Command, owner: &OsStr) {
+fn pass_systemd_pids(command: &mut Command, owner: &OsStr) {
     let is_owners = |variable| std::env::var_os(variable).is_some_and(|pid| pid == owner);
     let own = std::process::id().to_string();
     if is_owners("LISTEN_PID") {
@@ -77,7 +77,7 @@ fn readdress(command: &mut Command, owner: &OsStr) {
 }
 
 /// Blocks until the start deadline is in the future, and announces the start.
-fn in_time(socket: &UnixStream, mut latest: Instant) -> std::io::Result<()> {
+fn await_valid_start(socket: &UnixStream, mut latest: Instant) -> std::io::Result<()> {
     loop {
         // Send first, so that the clock check is the last step before exec.
         wire::send(socket, Message::Starting)?;
@@ -93,7 +93,7 @@ fn in_time(socket: &UnixStream, mut latest: Instant) -> std::io::Result<()> {
 }
 
 /// Reports a failed exec to the warden.
-fn refuse(socket: &UnixStream, error: std::io::Error) -> Exit {
+fn report_exec_failure(socket: &UnixStream, error: std::io::Error) -> Exit {
     let errno = error.raw_os_error().unwrap_or_default();
     match wire::send(socket, Message::NotExecuted(errno)) {
         Ok(()) if error.kind() == std::io::ErrorKind::NotFound => Exit::NotFound,

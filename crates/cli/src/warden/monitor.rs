@@ -32,6 +32,7 @@ struct Warden {
     wire: Wire,
     /// False once `quorumlock` is gone.
     connected: bool,
+    /// The PID of `quorumlock run`, the parent.
     owner: i32,
     grace: Duration,
     signal_child: bool,
@@ -61,10 +62,10 @@ enum Launcher {
 
 #[derive(Clone, Copy, Debug)]
 enum LaunchState {
-    Nothing,
+    Pending,
     /// The launcher missed its start deadline and is waiting for a later one.
     Late,
-    Command,
+    Executing,
     /// The system refused to execute COMMAND, for this errno.
     Refused(i32),
 }
@@ -87,16 +88,16 @@ pub(super) fn main(arguments: &[OsString]) -> Exit {
     tree::set_process_name(NAME);
     tree::adopt_orphans();
     let started = tree::socket_on_stdin().and_then(|socket| {
-        // `kept` stays open until the process tree has exited, which keeps a PostgreSQL lock held.
-        let (first, stdin, kept) = wire::receive_with_fds(&socket)?;
+        // A PostgreSQL lock stays held while its socket is open: until the process tree has exited.
+        let (first, stdin, session_socket) = wire::receive_with_fds(&socket)?;
         let timed_out = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?
             .block_on(supervise(owner, options, &program, socket, first, stdin))?;
-        if let Some(kept) = kept.filter(|_| timed_out) {
+        if let Some(session_socket) = session_socket.filter(|_| timed_out) {
             // A suspended parent's copy of the socket would hold the lock indefinitely. The
             // connection may already be closed.
-            let _ = rustix::net::shutdown(&kept, rustix::net::Shutdown::Both);
+            let _ = rustix::net::shutdown(&session_socket, rustix::net::Shutdown::Both);
         }
         Ok(())
     });
@@ -152,7 +153,7 @@ async fn supervise(
         witness,
         deadline,
         launcher: Launcher::Waiting(ours, stdin),
-        launch_state: LaunchState::Nothing,
+        launch_state: LaunchState::Pending,
         command,
         command_ended: false,
         ending_since: None,
@@ -241,13 +242,13 @@ impl Warden {
             && !latest.has_passed()
         {
             wire.send(Message::Start(latest));
-            self.launch_state = LaunchState::Nothing;
+            self.launch_state = LaunchState::Pending;
         }
     }
 
     fn handle_launcher(&mut self, message: Option<Message>) {
         match message {
-            Some(Message::Starting) => self.launch_state = LaunchState::Command,
+            Some(Message::Starting) => self.launch_state = LaunchState::Executing,
             Some(Message::TooLate) => {
                 self.launch_state = LaunchState::Late;
                 self.retry_start();
@@ -276,7 +277,7 @@ impl Warden {
         }
     }
 
-    /// Job control always applies to the whole group.
+    /// Signals COMMAND's group, or with `--signal-child` sends a terminating signal to COMMAND alone.
     fn forward(&mut self, number: i32) {
         let (Some(signal), Some(group)) = (signal(number), self.tree().group) else {
             return;
@@ -356,7 +357,7 @@ impl Warden {
         }
         match &mut self.witness {
             _ if !self.command_ended => {}
-            // It must be gone before the cleanup, whose TERM it would report.
+            // The witness must exit first, or it would report the TERM for leftover processes.
             Some(witness) => witness.dismiss(),
             None => self.end(Reason::CommandEnded),
         }
@@ -371,7 +372,9 @@ impl Warden {
         }
     }
 
-    /// A subreaper without children has no descendants. Elsewhere, the group may contain orphans.
+    /// Whether processes remain although the warden has no children, and if so terminates them.
+    ///
+    /// On Linux none can, because orphans are reparented to the warden.
     fn has_orphans(&mut self) -> bool {
         let left = !cfg!(target_os = "linux") && self.tree().is_alive();
         if left {
@@ -396,8 +399,8 @@ impl Warden {
             let end = end.unwrap_or(Message::Exited(status.exit_status().unwrap_or_default()));
             match self.launch_state {
                 LaunchState::Refused(errno) => self.wire.send(Message::NotExecuted(errno)),
-                LaunchState::Command => self.wire.send(end),
-                LaunchState::Nothing | LaunchState::Late => {
+                LaunchState::Executing => self.wire.send(end),
+                LaunchState::Pending | LaunchState::Late => {
                     self.wire.send(Message::NotStarted);
                     self.wire.send(end);
                 }

@@ -278,7 +278,7 @@ mod linux {
         }
 
         #[test]
-        fn what_an_older_child_of_the_ancestor_started_is_not_meant() {
+        fn descendants_of_an_older_child_are_excluded() {
             let process = |parent, start| Process {
                 dead: false,
                 parent,

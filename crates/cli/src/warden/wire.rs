@@ -167,7 +167,7 @@ impl Wire {
         }
     }
 
-    /// Non-blocking [`Wire::next`]; `None` if nothing has arrived.
+    /// Non-blocking [`Wire::next`]: `None` if nothing has arrived, `Some(None)` if the peer is gone.
     ///
     /// Reads the socket directly, because the runtime's readiness state may be stale.
     pub(super) fn try_next(&mut self) -> Option<Option<Message>> {
@@ -332,7 +332,7 @@ mod tests {
 
     /// Every frame is either rejected or round-trips.
     #[test]
-    fn every_frame_is_read_for_what_it_says() {
+    fn decoding_and_encoding_agree() {
         let largest = u64::try_from(i32::MAX).unwrap();
         for tag in 0..=u8::MAX {
             for value in [0, 1, largest, largest + 1, u64::MAX] {

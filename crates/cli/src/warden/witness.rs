@@ -78,7 +78,7 @@ pub(super) fn main(_: &[OsString]) -> Exit {
     )
 }
 
-/// Tells other senders from COMMAND, which may signal its own group to clean up (`kill 0`).
+/// Ignores signals from COMMAND itself, which may signal its own group to clean up (`kill 0`).
 #[cfg(target_os = "linux")]
 mod senders {
     use nix::sys::signal::{SigSet, Signal};

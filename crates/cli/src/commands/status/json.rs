@@ -11,10 +11,10 @@ use crate::{dates, names};
 /// Omits the fencing token and hold time if they are unknown. Only a resource that `is_named` was
 /// searched for permits; a listing has an entry for each slot instead.
 pub(super) fn snapshot(snapshot: &Snapshot, is_named: bool) -> Value {
-    let seen = &snapshot.seen;
+    let status = &snapshot.status;
     let mut json = Map::new();
     names::put(&mut json, "resource", &snapshot.resource);
-    let (verdict, holder) = match seen.verdict() {
+    let (verdict, holder) = match status.verdict() {
         Verdict::Free => ("free", None),
         Verdict::Held { token, masters } => ("held", Some((token, masters))),
         Verdict::Shared { tokens } => {
@@ -37,49 +37,52 @@ pub(super) fn snapshot(snapshot: &Snapshot, is_named: bool) -> Value {
             json.insert("held_on".to_owned(), json!(0));
         }
     }
-    json.insert("quorum".to_owned(), json!(seen.quorum()));
+    json.insert("quorum".to_owned(), json!(status.quorum()));
     json.insert(
         "masters".to_owned(),
-        seen.masters().iter().map(master).collect(),
+        status.masters().iter().map(master).collect(),
     );
-    if let Some(fence) = seen.fence() {
+    if let Some(fence) = status.fence() {
         json.insert("fence".to_owned(), json!(fence.number()));
     }
     json.insert(
         "holder".to_owned(),
-        json!(seen.holder().map(crate::holder::to_json)),
+        json!(status.holder().map(crate::holder::to_json)),
     );
     if is_named {
-        let permits = seen.permits().ok();
+        let permits = status.permits().ok();
         let permits = permits.map(|permits| permits.into_iter().map(permit).collect::<Value>());
         json.insert("permits".to_owned(), json!(permits));
     }
-    let unreadable = super::unreadable(seen).into_iter().map(|(part, _)| part);
-    let last_period = seen.last_period().ok().flatten().map(dates::period);
+    let unreadable = super::unreadable(status).into_iter().map(|(part, _)| part);
+    let last_period = status.last_period().ok().flatten().map(dates::period);
     for (field, value) in [
-        ("waiting_writers", json!(seen.waiting_writers().ok())),
-        ("waiters", json!(seen.waiters().ok())),
+        ("waiting_writers", json!(status.waiting_writers().ok())),
+        ("waiters", json!(status.waiters().ok())),
         ("last_period", json!(last_period)),
         ("unreadable", unreadable.collect()),
     ] {
         json.insert(field.to_owned(), value);
     }
-    if let Some(since) = snapshot.since {
-        json.insert("held_for_ms".to_owned(), json!(since.held_for.as_millis()));
-        json.insert("saw_begin".to_owned(), json!(since.saw_begin));
+    if let Some(hold_time) = snapshot.hold_time {
+        json.insert(
+            "held_for_ms".to_owned(),
+            json!(hold_time.held_for.as_millis()),
+        );
+        json.insert("saw_begin".to_owned(), json!(hold_time.saw_begin));
     }
     Value::Object(json)
 }
 
 /// `{slot, token, holder}`. The token is null unless a quorum has it.
-fn permit((slot, seen): (usize, &Status)) -> Value {
+fn permit((slot, status): (usize, &Status)) -> Value {
     let mut json = Map::new();
     json.insert("slot".to_owned(), json!(slot));
-    match seen.verdict() {
+    match status.verdict() {
         Verdict::Held { token, .. } => names::put(&mut json, "token", &token),
         _ => drop(json.insert("token".to_owned(), Value::Null)),
     }
-    let holder = seen.holder().map(crate::holder::to_json);
+    let holder = status.holder().map(crate::holder::to_json);
     json.insert("holder".to_owned(), json!(holder));
     Value::Object(json)
 }

@@ -31,27 +31,31 @@ pub(super) struct Found {
 
 /// Returns all locks, and leaves out other data with an expiry.
 ///
-/// Ours are recognized by their token. Another library's shows as one long value on a quorum of
-/// independent servers, so on a single server it cannot be told from a cache entry.
+/// This library's locks are recognized by the format of their value. Another library's lock is
+/// recognized by the same long value on a quorum of independent servers. With a single server, that
+/// would match cache entries too, so such locks are left out.
 pub(super) async fn all(redlock: &Redlock, settings: &Settings) -> Result<Found, Failure> {
     let mut found = find(redlock, settings, KeyFilter::OwnLocks, b"*").await?;
     if redlock.memberships().len() > 1 {
         let others = find(redlock, settings, KeyFilter::Expiring, b"*")
             .await?
             .snapshots;
-        let is_lock = |other: &Snapshot| matches!(other.seen.verdict(), Verdict::Held { token, .. } if token.len() >= MIN_TOKEN_BYTES);
+        let is_lock = |other: &Snapshot| matches!(other.status.verdict(), Verdict::Held { token, .. } if token.len() >= MIN_TOKEN_BYTES);
         found.snapshots.extend(others.into_iter().filter(is_lock));
         found.snapshots.sort_by(|a, b| a.resource.cmp(&b.resource));
         found.snapshots.dedup_by(|a, b| a.resource == b.resource);
     }
     let max_ttl = settings.max_ttl().unwrap_or(super::LONGEST_TTL);
-    found.snapshots.retain(|snapshot| fits(snapshot, max_ttl));
+    found
+        .snapshots
+        .retain(|snapshot| has_plausible_ttl(snapshot, max_ttl));
     Ok(found)
 }
 
-/// Whether the key's TTL is possible for a lock. Only a restart marker confirms `max_ttl`.
-fn fits(snapshot: &Snapshot, max_ttl: Duration) -> bool {
-    snapshot.seen.masters().iter().any(|master| {
+/// Whether the key's TTL is possible for a lock. Any TTL is if some master has no usable restart
+/// marker, since only the marker confirms that all clients keep to `max_ttl`.
+fn has_plausible_ttl(snapshot: &Snapshot, max_ttl: Duration) -> bool {
+    snapshot.status.masters().iter().any(|master| {
         matches!(
             master.membership(),
             Membership::Unwatched | Membership::BadMarker
@@ -77,20 +81,20 @@ async fn find(
     let prefix = settings.prefix().unwrap_or_default();
     let (names, complete) = names(settings, filter, prefix, pattern).await?;
     let mut snapshots = Vec::new();
-    for some in names.chunks(BATCH_SIZE) {
-        let seen = redlock.status_all(some).await?;
-        let seen = some.iter().cloned().zip(seen);
+    for batch in names.chunks(BATCH_SIZE) {
+        let status = redlock.status_all(batch).await?;
+        let status = batch.iter().cloned().zip(status);
         // Skip keys that were released since the scan, or are not locks.
-        let taken = seen.filter(|(name, seen)| match seen.verdict() {
+        let taken = status.filter(|(name, status)| match status.verdict() {
             Verdict::Free | Verdict::NotALock => false,
-            // The writers that wait for a shared lock are listed like readers.
+            // `NAME#writers` lists waiting writers in the format of a read lock, but is no lock.
             Verdict::Shared { .. } => !name.ends_with(b"#writers"),
             _ => true,
         });
-        snapshots.extend(taken.map(|(resource, seen)| Snapshot {
+        snapshots.extend(taken.map(|(resource, status)| Snapshot {
             resource,
-            seen,
-            since: None,
+            status,
+            hold_time: None,
         }));
     }
     Ok(Found {
@@ -99,6 +103,7 @@ async fn find(
     })
 }
 
+/// Scans all masters. Returns the matching resource names, and whether that list is complete.
 async fn names(
     settings: &Settings,
     filter: KeyFilter,

@@ -6,7 +6,7 @@ use quorumlock::quorum::Readers;
 use quorumlock::{KeyState, MasterStatus, Membership, Status as LockStatus, Verdict};
 
 use super::Snapshot;
-use super::since::HoldTime;
+use super::hold_time::HoldTime;
 use crate::durations::show;
 use crate::holder::readers;
 use crate::sanitize::redact;
@@ -14,49 +14,52 @@ use crate::{dates, layout, names};
 
 pub(super) const NOT_A_LOCK: &str = "not a lock: another type of value, or one that never expires";
 
-/// Formats one resource in detail. `longest` is the maximum TTL.
-pub(super) fn details(snapshot: &Snapshot, longest: Duration) -> String {
-    let mut text = describe(&snapshot.resource, &snapshot.seen);
-    let permits = snapshot.seen.permits().unwrap_or_default();
+/// Formats one resource in detail.
+pub(super) fn details(snapshot: &Snapshot, max_ttl: Duration) -> String {
+    let mut text = describe(&snapshot.resource, &snapshot.status);
+    let permits = snapshot.status.permits().unwrap_or_default();
     for (slot, permit) in &permits {
         text.push_str(&format!("\n  slot {slot}: {}", verdict(permit)));
         text.extend(permit.holder().map(|holder| format!(", {holder}")));
     }
-    if let Some(holder) = snapshot.seen.holder().filter(|_| permits.is_empty()) {
+    if let Some(holder) = snapshot.status.holder().filter(|_| permits.is_empty()) {
         text.push_str(&format!("\n  holder: {holder}"));
     }
-    text.push_str(&surroundings(&snapshot.seen));
-    if let Some(fence) = snapshot.seen.fence() {
+    text.push_str(&related_state(&snapshot.status));
+    if let Some(fence) = snapshot.status.fence() {
         text.push_str(&format!("\n  last fencing token: {fence}"));
     }
-    if let Some(since) = snapshot.since {
-        text.push_str(&format!("\n  held for {}", held_for(since)));
-    } else if let Some(touched) = touched(&snapshot.seen, longest) {
-        let ago = show(touched);
+    if let Some(hold_time) = snapshot.hold_time {
+        text.push_str(&format!("\n  held for {}", held_for(hold_time)));
+    } else if let Some(max_age) = max_age(&snapshot.status, max_ttl) {
+        let ago = show(max_age);
         text.push_str(&format!("\n  acquired or extended less than {ago} ago"));
     }
     text
 }
 
-/// One line for each thing that is stored beside the lock, and one for those that cannot be read.
-fn surroundings(seen: &LockStatus) -> String {
+/// Lines for the waiting writers, the waiters and the last period, and for what cannot be read.
+fn related_state(status: &LockStatus) -> String {
     let mut text = String::new();
-    if let Ok(writers @ 1..) = seen.waiting_writers() {
+    if let Ok(writers @ 1..) = status.waiting_writers() {
         text.push_str(&format!(
             "\n  waiting writers: {writers}; new readers wait too"
         ));
     }
-    if let Ok(waiters @ 1..) = seen.waiters() {
+    if let Ok(waiters @ 1..) = status.waiters() {
         text.push_str(&format!("\n  waiters: {waiters}"));
     }
-    if let Ok(Some(start)) = seen.last_period() {
+    if let Ok(Some(start)) = status.last_period() {
         text.push_str(&format!(
             "\n  last recorded period: from {}",
             dates::show(start)
         ));
     }
-    let unread = super::unreadable(seen);
-    if let Some((_, fault)) = unread.first().filter(|_| seen.answered() >= seen.quorum()) {
+    let unread = super::unreadable(status);
+    if let Some((_, fault)) = unread
+        .first()
+        .filter(|_| status.answered() >= status.quorum())
+    {
         let parts: Vec<&str> = unread.iter().map(|(part, _)| *part).collect();
         let (parts, fault) = (
             parts.join(", ").replace('_', " "),
@@ -67,30 +70,34 @@ fn surroundings(seen: &LockStatus) -> String {
     text
 }
 
-fn held_for(since: HoldTime) -> String {
-    let more = if since.saw_begin { "" } else { " or longer" };
-    format!("{}{more}", show(since.held_for))
+fn held_for(hold_time: HoldTime) -> String {
+    let more = if hold_time.saw_begin {
+        ""
+    } else {
+        " or longer"
+    };
+    format!("{}{more}", show(hold_time.held_for))
 }
 
 /// The hold time as a table cell.
-fn at_least(since: HoldTime) -> String {
-    let more = if since.saw_begin { "" } else { "> " };
-    format!("{more}{}", show(since.held_for))
+fn hold_time_cell(hold_time: HoldTime) -> String {
+    let more = if hold_time.saw_begin { "" } else { "> " };
+    format!("{more}{}", show(hold_time.held_for))
 }
 
 /// How long ago a held lock was acquired or extended, at most.
-fn touched(seen: &LockStatus, longest: Duration) -> Option<Duration> {
-    let Verdict::Held { token: holder, .. } = seen.verdict() else {
+fn max_age(status: &LockStatus, max_ttl: Duration) -> Option<Duration> {
+    let Verdict::Held { token: holder, .. } = status.verdict() else {
         return None;
     };
-    let left = seen
+    let left = status
         .masters()
         .iter()
         .filter_map(|master| match master.state() {
             KeyState::Held { token, ttl_left } if *token == holder => Some(*ttl_left),
             _ => None,
         });
-    longest.checked_sub(left.max()?)
+    max_ttl.checked_sub(left.max()?)
 }
 
 /// Formats one row per lock, followed by the masters that cannot vote.
@@ -108,11 +115,13 @@ pub(super) fn table(snapshots: &[Snapshot], complete: bool) -> String {
     ];
     let named = snapshots
         .iter()
-        .any(|snapshot| snapshot.seen.holder().is_some());
-    let watched = snapshots.iter().any(|snapshot| snapshot.since.is_some());
+        .any(|snapshot| snapshot.status.holder().is_some());
+    let watched = snapshots
+        .iter()
+        .any(|snapshot| snapshot.hold_time.is_some());
     let fenced = snapshots
         .iter()
-        .any(|snapshot| snapshot.seen.fence().is_some());
+        .any(|snapshot| snapshot.status.fence().is_some());
     let keep = |row: [String; 7]| -> Vec<String> {
         let wanted = [true, true, true, watched, fenced, true, named];
         row.into_iter()
@@ -131,15 +140,15 @@ pub(super) fn table(snapshots: &[Snapshot], complete: bool) -> String {
     }
     let masters = snapshots
         .first()
-        .map_or(&[][..], |snapshot| snapshot.seen.masters());
+        .map_or(&[][..], |snapshot| snapshot.status.masters());
     for master in masters {
-        let votes = votes(master.membership());
-        if !votes.is_empty() {
+        let membership_note = membership_note(master.membership());
+        if !membership_note.is_empty() {
             let line = format!(
                 "\nmaster {} ({}){}",
                 master.index() + 1,
                 master.address(),
-                votes.replacen(';', ":", 1)
+                membership_note.replacen(';', ":", 1)
             );
             text.push_str(&line);
         }
@@ -151,16 +160,16 @@ fn row(snapshot: &Snapshot) -> [String; 7] {
     /// Longer names are truncated to avoid wrapping; `--json` has them in full.
     const NAME: usize = 36;
     const TOKEN: usize = 8;
-    let count = snapshot.seen.masters().len();
+    let count = snapshot.status.masters().len();
     let left = snapshot
-        .seen
+        .status
         .masters()
         .iter()
         .filter_map(|master| match master.state() {
             KeyState::Held { ttl_left, .. } => Some(*ttl_left),
             _ => None,
         });
-    let (held, token) = match snapshot.seen.verdict() {
+    let (held, token) = match snapshot.status.verdict() {
         Verdict::Held { token, masters } => (
             format!("{masters} of {count}"),
             cut(&names::show(&token), TOKEN),
@@ -176,15 +185,15 @@ fn row(snapshot: &Snapshot) -> [String; 7] {
         cut(&names::show(&snapshot.resource), NAME),
         held,
         left.max().map(show).unwrap_or_default(),
-        snapshot.since.map(at_least).unwrap_or_default(),
+        snapshot.hold_time.map(hold_time_cell).unwrap_or_default(),
         snapshot
-            .seen
+            .status
             .fence()
             .map(|fence| fence.to_string())
             .unwrap_or_default(),
         token,
         snapshot
-            .seen
+            .status
             .holder()
             .map(ToString::to_string)
             .unwrap_or_default(),
@@ -198,10 +207,10 @@ fn cut(text: &str, most: usize) -> String {
     text.chars().take(most - 1).chain(['…']).collect()
 }
 
-fn verdict(seen: &LockStatus) -> String {
-    let count = seen.masters().len();
-    match seen.verdict() {
-        Verdict::Free => match quarantine_note(seen) {
+fn verdict(status: &LockStatus) -> String {
+    let count = status.masters().len();
+    match status.verdict() {
+        Verdict::Free => match quarantine_note(status) {
             Some(why) => format!("free, but {why}"),
             None => "free".to_owned(),
         },
@@ -217,14 +226,14 @@ fn verdict(seen: &LockStatus) -> String {
     }
 }
 
-fn describe(resource: &[u8], seen: &LockStatus) -> String {
+fn describe(resource: &[u8], status: &LockStatus) -> String {
     // The masters' lines show the key itself, which is a semaphore's slot 0.
-    let (verdict, key) = match seen.permits().unwrap_or_default().len() {
-        0 => (verdict(seen), ""),
+    let (verdict, key) = match status.permits().unwrap_or_default().len() {
+        0 => (verdict(status), ""),
         1 => ("1 permit taken".to_owned(), "slot 0 "),
         taken => (format!("{taken} permits taken"), "slot 0 "),
     };
-    let width = seen
+    let width = status
         .masters()
         .iter()
         .map(|master| master.address().len())
@@ -242,21 +251,21 @@ fn describe(resource: &[u8], seen: &LockStatus) -> String {
             KeyState::Failed(fault) => format!("failed: {}", redact(&fault.to_string())),
             _ => "unknown".to_owned(),
         };
-        let votes = votes(master.membership());
+        let membership_note = membership_note(master.membership());
         format!(
-            "\n  {}  {:width$}  {key}{state}{votes}",
+            "\n  {}  {:width$}  {key}{state}{membership_note}",
             master.index() + 1,
             master.address()
         )
     };
-    let masters: String = seen.masters().iter().map(line).collect();
+    let masters: String = status.masters().iter().map(line).collect();
     format!("{}: {verdict}{masters}", names::show(resource))
 }
 
 /// Explains why a free resource cannot be locked, if quarantine prevents a quorum.
-fn quarantine_note(seen: &LockStatus) -> Option<String> {
+fn quarantine_note(status: &LockStatus) -> Option<String> {
     let (mut quarantined, mut voting) = (Vec::new(), 0);
-    for master in seen.masters() {
+    for master in status.masters() {
         match master.membership() {
             Membership::Quarantined { left } => quarantined.push(Some(left)),
             Membership::Undecided { left } => quarantined.push(left),
@@ -264,14 +273,15 @@ fn quarantine_note(seen: &LockStatus) -> Option<String> {
             _ => {}
         }
     }
-    let missing = seen.quorum().checked_sub(voting + 1)?;
+    // The index, in order of ending, of the quarantine whose end completes a quorum.
+    let last_needed = status.quorum().checked_sub(voting + 1)?;
     // A new deployment: the first acquisition admits its masters.
     if voting == 0 && quarantined.iter().all(Option::is_none) {
         return None;
     }
     let count = quarantined.len();
     quarantined.sort_by_key(|left| left.unwrap_or(Duration::MAX));
-    let how_long = match quarantined.get(missing)? {
+    let how_long = match quarantined.get(last_needed)? {
         Some(left) => format!("for {}", show(*left)),
         None => {
             return Some(format!(
@@ -279,14 +289,14 @@ fn quarantine_note(seen: &LockStatus) -> Option<String> {
             ));
         }
     };
-    let all = seen.masters().len();
+    let all = status.masters().len();
     Some(format!(
         "cannot be locked {how_long}: {count} of {all} masters are quarantined"
     ))
 }
 
 /// The suffix for a master that cannot vote or is unwatched; otherwise empty.
-fn votes(membership: Membership) -> String {
+fn membership_note(membership: Membership) -> String {
     match membership {
         Membership::Quarantined { left } => {
             format!("; quarantined for another {} after a restart", show(left))

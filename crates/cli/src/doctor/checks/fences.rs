@@ -32,7 +32,8 @@ pub(super) fn counters(deployment: &Deployment) -> Vec<Finding> {
 }
 
 pub(super) fn storage(deployment: &Deployment) -> Vec<Finding> {
-    // A Cluster has no floors.
+    // Bounded storage lets counters expire, and keeps their highest values in a fixed set of keys,
+    // the floors. A Cluster has none.
     let denied = deployment
         .without(|master| master.topology == Topology::Cluster)
         .diagnosed(|it| it.bounded.is_none() && it.fault.is_none());

@@ -81,15 +81,17 @@ pub(super) fn same_server(deployment: &Deployment) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut reported = vec![false; masters.len()];
     for one in 0..masters.len() {
-        let twins = (one + 1..masters.len()).filter(|other| !reported[*other]);
-        let twins: Vec<usize> = twins
+        let duplicates = (one + 1..masters.len()).filter(|other| !reported[*other]);
+        let duplicates: Vec<usize> = duplicates
             .filter(|other| is_same(masters, one, *other))
             .collect();
-        if twins.is_empty() || reported[one] {
+        if duplicates.is_empty() || reported[one] {
             continue;
         }
-        twins.iter().for_each(|twin| reported[*twin] = true);
-        let group: Vec<usize> = [one].into_iter().chain(twins).collect();
+        duplicates
+            .iter()
+            .for_each(|duplicate| reported[*duplicate] = true);
+        let group: Vec<usize> = [one].into_iter().chain(duplicates).collect();
         let what = format!(
             "The same server is listed as {}.",
             named(deployment, &group)
@@ -162,18 +164,19 @@ pub(super) fn replica(deployment: &Deployment) -> Vec<Finding> {
         let part = |field| info.get(field).unwrap_or("?").to_owned();
         (part("master_host"), part("master_port"))
     };
-    let of: Vec<(usize, Option<usize>, String)> = replicas
+    let with_primary: Vec<(usize, Option<usize>, String)> = replicas
         .map(|(index, _, info)| {
             let (host, port) = upstream(info);
             (
                 index,
-                entry_of(deployment, index, info, &host, &port),
+                listed_primary(deployment, index, info, &host, &port),
                 format!("{host}:{port}"),
             )
         })
         .collect();
-    let (listed, foreign): (Vec<_>, Vec<_>) =
-        of.into_iter().partition(|(_, entry, _)| entry.is_some());
+    let (listed, foreign): (Vec<_>, Vec<_>) = with_primary
+        .into_iter()
+        .partition(|(_, entry, _)| entry.is_some());
     let (what, fix) = (
         "whether the server is a replica",
         "Make sure that it is a primary.",
@@ -196,7 +199,7 @@ pub(super) fn replica(deployment: &Deployment) -> Vec<Finding> {
         };
         findings.push(replica_finding(&indices, what));
     }
-    if findings.is_empty() && deployment.is_all(deployment.with_info().count()) {
+    if findings.is_empty() && deployment.covers_all_reached(deployment.with_info().count()) {
         findings.push(Finding::ok("replica", "No server is a replica."));
     }
     findings
@@ -210,21 +213,21 @@ fn replica_finding(masters: &[usize], what: String) -> Finding {
 }
 
 /// Finds a replica's primary in the list, by replication id or address.
-fn entry_of(
+fn listed_primary(
     deployment: &Deployment,
     replica: usize,
     info: &Info,
     host: &str,
     port: &str,
 ) -> Option<usize> {
-    let history = info
+    let replication_id = info
         .get("master_replid")
         .filter(|id| id.bytes().any(|byte| byte != b'0'));
-    let same_history = deployment.with_info().find(|(index, _, other)| {
+    let same_replication_id = deployment.with_info().find(|(index, _, other)| {
         *index != replica
             && !other.is_replica()
-            && history.is_some()
-            && other.get("master_replid") == history
+            && replication_id.is_some()
+            && other.get("master_replid") == replication_id
     });
     let same_address = || {
         let masters = deployment.masters.iter().enumerate();
@@ -239,11 +242,13 @@ fn entry_of(
             .find(|(_, master)| is_there(master))
             .map(|(index, _)| index)
     };
-    same_history.map(|(index, ..)| index).or_else(same_address)
+    same_replication_id
+        .map(|(index, ..)| index)
+        .or_else(same_address)
 }
 
 pub(super) fn mode(deployment: &Deployment) -> Vec<Finding> {
-    let odd = |(index, _, info): (usize, _, &Info)| {
+    let wrong_mode = |(index, _, info): (usize, _, &Info)| {
         let mode = deployment.masters[index].wrong_mode(info)?;
         Some((index, mode.to_owned()))
     };
@@ -271,7 +276,7 @@ pub(super) fn mode(deployment: &Deployment) -> Vec<Finding> {
     let mut findings = unreported("mode", deployment, what, fix, |info| {
         info.mode().is_none().then_some("redis_mode")
     });
-    let groups = group_equal(deployment.with_info().filter_map(odd));
+    let groups = group_equal(deployment.with_info().filter_map(wrong_mode));
     findings.extend(groups.into_iter().map(finding));
     findings
 }
@@ -310,8 +315,9 @@ pub(super) fn version(deployment: &Deployment) -> Vec<Finding> {
             .with_info()
             .filter_map(|(index, _, info)| Some((index, info.version()?)))
     };
-    let too_old = versions()
-        .filter(|(_, (product, version))| *product == "redis" && numbers(version) < MIN_VERSION);
+    let too_old = versions().filter(|(_, (product, version))| {
+        *product == "redis" && major_minor(version) < MIN_VERSION
+    });
     let mut findings: Vec<Finding> =
         group_equal(too_old.map(|(index, (_, version))| (index, version.to_owned())))
             .into_iter()
@@ -339,9 +345,10 @@ pub(super) fn version(deployment: &Deployment) -> Vec<Finding> {
     let all = group_equal(
         versions().map(|(index, (product, version))| (index, format!("{product} {version}"))),
     );
-    if findings.is_empty() && deployment.is_all(versions().count()) {
+    if findings.is_empty() && deployment.covers_all_reached(versions().count()) {
+        // Redis 8.4 added DELEX, and Valkey 9.0 DELIFEQ.
         let native = versions().filter(|(_, (product, version))| {
-            numbers(version) >= if *product == "redis" { (8, 4) } else { (9, 0) }
+            major_minor(version) >= if *product == "redis" { (8, 4) } else { (9, 0) }
         });
         let by = match native.count() {
             0 => "locks are released by a script".to_owned(),
@@ -353,7 +360,7 @@ pub(super) fn version(deployment: &Deployment) -> Vec<Finding> {
     findings
 }
 
-fn numbers(version: &str) -> (u32, u32) {
+fn major_minor(version: &str) -> (u32, u32) {
     let mut parts = version.split('.').map(|part| part.parse().unwrap_or(0));
     (parts.next().unwrap_or(0), parts.next().unwrap_or(0))
 }

@@ -60,7 +60,7 @@ pub(super) fn eviction(deployment: &Deployment) -> Vec<Finding> {
             "Set noeviction in the configuration file too.",
         ));
     }
-    if findings.is_empty() && deployment.is_all(deployment.with_info().count()) {
+    if findings.is_empty() && deployment.covers_all_reached(deployment.with_info().count()) {
         findings.push(Finding::ok("eviction", "Eviction is disabled."));
     }
     findings
@@ -112,12 +112,12 @@ pub(super) fn head_room(deployment: &Deployment) -> Vec<Finding> {
 }
 
 pub(super) fn persistence(deployment: &Deployment) -> Vec<Finding> {
-    let has_file = |info: &Info| info.number("aof_enabled").map(|enabled| enabled > 0);
+    let has_aof = |info: &Info| info.number("aof_enabled").map(|enabled| enabled > 0);
     let masters = |wanted| {
         let all = deployment.with_info();
-        all.filter(move |(_, _, info)| has_file(info) == Some(wanted))
+        all.filter(move |(_, _, info)| has_aof(info) == Some(wanted))
     };
-    let bare: Vec<usize> = masters(false).map(|(index, ..)| index).collect();
+    let without_aof: Vec<usize> = masters(false).map(|(index, ..)| index).collect();
     let mut findings = unreported(
         "persistence",
         deployment,
@@ -125,13 +125,14 @@ pub(super) fn persistence(deployment: &Deployment) -> Vec<Finding> {
         "Check the server's settings: locks and fencing counters should be on disk before a reply.",
         |info| info.lacks_number("aof_enabled"),
     );
-    if !bare.is_empty() {
-        let what = format!("No append-only file {}.", on(deployment, &bare));
+    if !without_aof.is_empty() {
+        let what = format!("No append-only file {}.", on(deployment, &without_aof));
         let lost = "A restart loses all locks and fencing counters written since the last snapshot";
-        findings.push(data_loss(deployment, &bare, what, lost));
+        findings.push(data_loss(deployment, &without_aof, what, lost));
     }
-    let lazy = masters(true)
-        .filter_map(|(index, server, _)| Some((index, late(server.fsync.as_ref().ok()?)?)));
+    let lazy = masters(true).filter_map(|(index, server, _)| {
+        Some((index, deferred_fsync(server.fsync.as_ref().ok()?)?))
+    });
     for (indices, setting) in group_equal(lazy) {
         let what = format!(
             "Writes are acknowledged before fsync ({setting}) {}.",
@@ -141,7 +142,7 @@ pub(super) fn persistence(deployment: &Deployment) -> Vec<Finding> {
             "appendfsync everysec" => {
                 "A power failure loses the last 1-2s of locks and fencing counters"
             }
-            PAUSES => {
+            NO_FSYNC_ON_REWRITE => {
                 "During an AOF rewrite, a power failure loses about 30s of locks and fencing counters"
             }
             _ => "A power failure loses about 30s of locks and fencing counters",
@@ -151,13 +152,13 @@ pub(super) fn persistence(deployment: &Deployment) -> Vec<Finding> {
     let what = "the fsync policy (appendfsync)";
     let fix = "Check the configuration file, or allow CONFIG GET (+config|get).";
     findings.extend(unknown("persistence", deployment, what, fix, |server| {
-        let filed = server
+        let aof_enabled = server
             .info
             .as_ref()
             .is_ok_and(|info| info.number("aof_enabled") > Some(0));
-        server.fsync.as_ref().err().filter(|_| filed)
+        server.fsync.as_ref().err().filter(|_| aof_enabled)
     }));
-    if findings.is_empty() && deployment.is_all(deployment.with_info().count()) {
+    if findings.is_empty() && deployment.covers_all_reached(deployment.with_info().count()) {
         findings.push(Finding::ok(
             "persistence",
             "Every lock is on disk before it is granted.",
@@ -166,14 +167,14 @@ pub(super) fn persistence(deployment: &Deployment) -> Vec<Finding> {
     findings
 }
 
-const PAUSES: &str = "no-appendfsync-on-rewrite yes";
+const NO_FSYNC_ON_REWRITE: &str = "no-appendfsync-on-rewrite yes";
 
 /// Names the settings that let a write be acknowledged before fsync, if any.
-fn late(fsync: &Fsync) -> Option<String> {
+fn deferred_fsync(fsync: &Fsync) -> Option<String> {
     match (&*fsync.policy, fsync.pauses) {
-        ("always", pauses) => pauses.then(|| PAUSES.to_owned()),
+        ("always", pauses) => pauses.then(|| NO_FSYNC_ON_REWRITE.to_owned()),
         (policy, false) => Some(format!("appendfsync {policy}")),
-        (policy, true) => Some(format!("appendfsync {policy}, {PAUSES}")),
+        (policy, true) => Some(format!("appendfsync {policy}, {NO_FSYNC_ON_REWRITE}")),
     }
 }
 
@@ -199,22 +200,24 @@ pub(super) fn unexpiring(deployment: &Deployment) -> Vec<Finding> {
             .reached()
             .filter_map(|(index, server)| Some((index, server.unexpiring.as_ref().ok()?)))
     };
-    let mut holders: BTreeMap<&[u8], Vec<usize>> = BTreeMap::new();
+    let mut masters_by_key: BTreeMap<&[u8], Vec<usize>> = BTreeMap::new();
     for (index, unexpiring) in reported() {
         for key in &unexpiring.keys {
-            holders.entry(key).or_default().push(index);
+            masters_by_key.entry(key).or_default().push(index);
         }
     }
-    let fatal = deployment.masters.len() - deployment.quorum();
+    let may_fail = deployment.masters.len() - deployment.quorum();
     let what = "whether there are locks that never expire";
     let fix = "Allow SCAN and GETRANGE (+scan +getrange).";
     let mut findings = unknown("endless", deployment, what, fix, |server| {
         server.unexpiring.as_ref().err()
     });
     // A buggy client leaves many such keys, so report them in one finding.
-    let worst = holders.iter().max_by_key(|(_, indices)| indices.len());
+    let worst = masters_by_key
+        .iter()
+        .max_by_key(|(_, indices)| indices.len());
     if let Some((key, indices)) = worst {
-        let more = match holders.len() - 1 {
+        let more = match masters_by_key.len() - 1 {
             0 => String::new(),
             more => format!(", and {more} more like it"),
         };
@@ -225,7 +228,7 @@ pub(super) fn unexpiring(deployment: &Deployment) -> Vec<Finding> {
         );
         let fix = "Inspect it first: it may be application data. If it is an abandoned lock, delete it (DEL). The client that wrote it must set the expiry atomically (SET … NX PX).";
         // On a single master it could be application data that resembles a token.
-        findings.push(if indices.len() > fatal.max(1) {
+        findings.push(if indices.len() > may_fail.max(1) {
             Finding::danger("endless", indices, what)
                 .with_advice("This lock can never be acquired again.", fix)
         } else {

@@ -55,9 +55,9 @@ const OF_MASTERS: [Check; 21] = [
 /// Runs all checks. Returns the findings, including passes, most severe first.
 pub(super) fn run_all(deployment: &Deployment) -> Vec<Finding> {
     let masters = deployment.masters_only();
-    let who = OF_ALL.iter().flat_map(|check| check(deployment));
-    let how = OF_MASTERS.iter().flat_map(|check| check(&masters));
-    let findings = who.chain(how).collect();
+    let of_entries = OF_ALL.iter().flat_map(|check| check(deployment));
+    let of_masters = OF_MASTERS.iter().flat_map(|check| check(&masters));
+    let findings = of_entries.chain(of_masters).collect();
     let mut findings = development::fold(deployment, findings);
     findings.sort_by_key(|finding| std::cmp::Reverse(finding.level));
     findings

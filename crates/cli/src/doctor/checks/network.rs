@@ -39,15 +39,15 @@ pub(super) fn count(deployment: &Deployment) -> Vec<Finding> {
 
 pub(super) fn hosts(deployment: &Deployment) -> Vec<Finding> {
     let masters: Vec<(usize, &Master)> = deployment.masters.iter().enumerate().collect();
-    let (here, there): (Vec<_>, Vec<_>) = masters
+    let (local, remote): (Vec<_>, Vec<_>) = masters
         .iter()
         .partition(|(_, master)| master.location.is_local());
-    if there.is_empty() {
+    if remote.is_empty() {
         return Vec::new();
     }
     let mut findings = Vec::new();
-    if !here.is_empty() {
-        let indices: Vec<usize> = here.iter().map(|(index, _)| *index).collect();
+    if !local.is_empty() {
+        let indices: Vec<usize> = local.iter().map(|(index, _)| *index).collect();
         let what = format!(
             "A loopback address or Unix socket is used {}.",
             on(deployment, &indices)
@@ -67,7 +67,7 @@ pub(super) fn hosts(deployment: &Deployment) -> Vec<Finding> {
         hosts.sort();
         (!hosts.is_empty()).then(|| (index, hosts.join(" ")))
     };
-    for (indices, host) in group_equal(there.into_iter().filter_map(host)) {
+    for (indices, host) in group_equal(remote.into_iter().filter_map(host)) {
         if indices.len() < 2 {
             continue;
         }
@@ -143,17 +143,17 @@ pub(super) fn access(deployment: &Deployment) -> Vec<Finding> {
 
 pub(super) fn tls(deployment: &Deployment) -> Vec<Finding> {
     let masters = || deployment.masters.iter().enumerate();
-    let bare = masters().filter(|(_, master)| {
+    let plaintext = masters().filter(|(_, master)| {
         // An unresolved name cannot be classified.
         !master.location.tls && !master.location.hosts.is_empty() && !master.location.is_private()
     });
-    let bare: Vec<usize> = bare.map(|(index, _)| index).collect();
-    if !bare.is_empty() {
+    let plaintext: Vec<usize> = plaintext.map(|(index, _)| index).collect();
+    if !plaintext.is_empty() {
         let what = format!(
             "A public address is used without TLS {}.",
-            on(deployment, &bare)
+            on(deployment, &plaintext)
         );
-        return vec![Finding::warning("tls", &bare, what).with_advice(
+        return vec![Finding::warning("tls", &plaintext, what).with_advice(
             "An on-path attacker can read the password and impersonate the master.",
             "Use rediss:// URLs or a private network.",
         )];

@@ -5,8 +5,8 @@ use quorumlock::FaultKind;
 use crate::doctor::findings::{Finding, Level, group_equal, list, on, unknown};
 use crate::doctor::readings::{Deployment, Permission, Purpose, Server};
 
-fn is_forbidden(right: &Permission) -> bool {
-    right
+fn is_forbidden(permission: &Permission) -> bool {
+    permission
         .answer
         .as_ref()
         .is_err_and(|error| error.kind == FaultKind::NoPermission)
@@ -15,15 +15,18 @@ fn is_forbidden(right: &Permission) -> bool {
 pub(super) fn writes(deployment: &Deployment) -> Vec<Finding> {
     let refused = deployment.reached().filter_map(|(index, server)| {
         let master = &deployment.masters[index];
+        // Other checks report missing replicas and permissions, which also fail the trial lock.
         let is_unconfirmed = server.confirmations.is_some()
             && master.confirming_replicas() < Some(master.needed_replicas());
         let is_explained = is_unconfirmed
             || server
                 .permissions
                 .iter()
-                .any(|right| right.purpose == Purpose::Locks && is_forbidden(right));
-        let set = server.permissions.iter().find(|right| {
-            right.command == "SET" && right.purpose == Purpose::Locks && !is_forbidden(right)
+                .any(|permission| permission.purpose == Purpose::Locks && is_forbidden(permission));
+        let set = server.permissions.iter().find(|permission| {
+            permission.command == "SET"
+                && permission.purpose == Purpose::Locks
+                && !is_forbidden(permission)
         })?;
         let refused = set.answer.as_ref().err().map(|error| error.text.clone());
         Some((
@@ -47,10 +50,14 @@ pub(super) fn permissions(deployment: &Deployment) -> Vec<Finding> {
             let lacking = server
                 .permissions
                 .iter()
-                .filter(|right| right.purpose == purpose && is_forbidden(right))
-                // With access to floors, the client needs no INCR.
-                .filter(|right| right.command != "INCR" || server.diagnosis.bounded.is_none());
-            let commands: Vec<String> = lacking.map(|right| right.command.to_owned()).collect();
+                .filter(|permission| permission.purpose == purpose && is_forbidden(permission))
+                // A user with access to `quorumlock:floor:*` (bounded storage) needs no INCR.
+                .filter(|permission| {
+                    permission.command != "INCR" || server.diagnosis.bounded.is_none()
+                });
+            let commands: Vec<String> = lacking
+                .map(|permission| permission.command.to_owned())
+                .collect();
             (!commands.is_empty()).then(|| (index, list(&commands)))
         };
         group_equal(deployment.reached().filter_map(of))
@@ -60,7 +67,7 @@ pub(super) fn permissions(deployment: &Deployment) -> Vec<Finding> {
         let mut errors = server
             .permissions
             .iter()
-            .filter_map(|right| right.answer.as_ref().err());
+            .filter_map(|permission| permission.answer.as_ref().err());
         errors.find(|error| matches!(error.kind, FaultKind::Timeout | FaultKind::ConnectionLost))
     });
     for purpose in [

@@ -1,4 +1,6 @@
 //! Reports the library's verdicts on restarts and failovers.
+//!
+//! A master is "unwatched" if clients cannot detect its restarts, and let it vote regardless.
 
 use std::time::Duration;
 
@@ -60,7 +62,7 @@ pub(super) fn members(deployment: &Deployment) -> Vec<Finding> {
     }
     findings.extend(waiting(deployment));
     if findings.is_empty()
-        && deployment.is_all(
+        && deployment.covers_all_reached(
             deployment
                 .diagnosed(|it| it.membership == Membership::Member)
                 .len(),
@@ -142,7 +144,7 @@ pub(super) fn unwatched(deployment: &Deployment) -> Vec<Finding> {
         .collect()
 }
 
-/// Warns of replication that confirms no lock.
+/// Warns of masters that use replication, although their URL requires no replica to confirm a lock.
 pub(super) fn failover(deployment: &Deployment) -> Vec<Finding> {
     let deployment = &deployment.without(|master| master.needed_replicas() > 0);
     let indices = deployment.diagnosed(|it| it.replicated);

@@ -101,7 +101,8 @@ fn server(deployment: &mut Deployment, index: usize) -> &mut Server {
     deployment.masters[index].server.as_mut().unwrap()
 }
 
-fn say(deployment: &mut Deployment, index: usize, line: &str) {
+/// Gives a master the healthy `INFO`, with the fields in `line` added or replaced.
+fn override_info(deployment: &mut Deployment, index: usize, line: &str) {
     let text = format!("{}\n{line}", info(index));
     server(deployment, index).info = Ok(Info::read(&text));
 }
@@ -113,7 +114,7 @@ fn severe(findings: &[Finding]) -> Vec<&Finding> {
         .collect()
 }
 
-/// Asserts that the defect produces exactly the expected finding.
+/// Asserts that the defect produces one finding above a note: this check, level and masters.
 #[track_caller]
 fn check(misconfigure: impl Fn(&mut Deployment), expected: (&str, Level, &[usize])) {
     let mut deployment = healthy(5);
@@ -131,7 +132,7 @@ fn check(misconfigure: impl Fn(&mut Deployment), expected: (&str, Level, &[usize
 }
 
 #[test]
-fn nothing_is_said_against_a_good_deployment() {
+fn a_healthy_deployment_has_only_notes_and_passes() {
     let findings = run_all(&healthy(5));
     assert_eq!(severe(&findings).len(), 0, "{findings:#?}");
     assert!(findings.len() > 12, "{findings:#?}");
@@ -156,7 +157,7 @@ fn a_missing_or_empty_field_makes_its_check_unknown() {
         };
         check(omit, (name, Level::Unknown, &[2]));
         check(
-            |d| say(d, 2, &format!("{field}:")),
+            |d| override_info(d, 2, &format!("{field}:")),
             (name, Level::Unknown, &[2]),
         );
         let mut deployment = healthy(5);
@@ -190,7 +191,7 @@ fn an_evicting_policy_is_a_danger_unless_memory_is_known_to_be_unlimited() {
         ),
     ] {
         let mut deployment = healthy(3);
-        say(&mut deployment, 0, lines);
+        override_info(&mut deployment, 0, lines);
         assert_eq!(levels(&deployment, "eviction"), expected, "{lines}");
     }
 }
@@ -198,7 +199,7 @@ fn an_evicting_policy_is_a_danger_unless_memory_is_known_to_be_unlimited() {
 #[test]
 fn a_check_without_its_reading_does_not_pass() {
     let unidentified = |d: &mut Deployment| {
-        say(d, 1, "run_id:");
+        override_info(d, 1, "run_id:");
         server(d, 1).latencies.clear();
     };
     check(unidentified, ("same_server", Level::Unknown, &[1]));
@@ -254,28 +255,35 @@ fn a_public_network_wants_tls() {
 }
 
 #[test]
-fn servers_that_are_none_of_ours_are_named() {
+fn old_versions_sentinels_and_replicas_are_dangers() {
     check(
-        |d| say(d, 2, "redis_version:5.0.7"),
+        |d| override_info(d, 2, "redis_version:5.0.7"),
         ("version", Level::Danger, &[2]),
     );
     check(
-        |d| say(d, 2, "redis_mode:sentinel"),
+        |d| override_info(d, 2, "redis_mode:sentinel"),
         ("mode", Level::Danger, &[2]),
     );
     let replica = "role:slave\nmaster_host:10.0.0.77\nmaster_port:6379\nmaster_replid:b";
-    check(|d| say(d, 2, replica), ("replica", Level::Danger, &[2]));
-    let both = |d: &mut Deployment| [1, 3].into_iter().for_each(|index| say(d, index, replica));
+    check(
+        |d| override_info(d, 2, replica),
+        ("replica", Level::Danger, &[2]),
+    );
+    let both = |d: &mut Deployment| {
+        [1, 3]
+            .into_iter()
+            .for_each(|index| override_info(d, index, replica))
+    };
     check(both, ("replica", Level::Danger, &[1, 3]));
     let of_an_entry = "role:slave\nmaster_host:10.0.0.1\nmaster_port:6379\nmaster_replid:0";
     check(
-        |d| say(d, 2, of_an_entry),
+        |d| override_info(d, 2, of_an_entry),
         ("replica", Level::Danger, &[2, 0]),
     );
 }
 
 #[test]
-fn a_server_that_does_not_say_who_it_is_shows_it_by_its_keys() {
+fn without_info_a_duplicate_is_detected_by_scratch_keys() {
     let mut deployment = healthy(3);
     let forbidden = QueryError {
         kind: FaultKind::NoPermission,
@@ -294,7 +302,7 @@ fn a_server_that_does_not_say_who_it_is_shows_it_by_its_keys() {
 }
 
 #[test]
-fn what_some_masters_do_not_tell_is_not_said_of_all() {
+fn no_check_passes_on_readings_from_only_some_masters() {
     let mut deployment = healthy(3);
     let silent = server(&mut deployment, 1);
     let text = "NOPERM".to_owned();
@@ -333,7 +341,7 @@ fn one_clock_is_compared_with_this_hosts() {
 
 #[test]
 fn restarts_are_dangerous_once_a_quorum_is_kept_out() {
-    let out = |indices: &'static [usize]| {
+    let quarantine = |indices: &'static [usize]| {
         move |d: &mut Deployment| {
             for index in indices {
                 server(d, *index).diagnosis.membership = Membership::Quarantined {
@@ -342,9 +350,9 @@ fn restarts_are_dangerous_once_a_quorum_is_kept_out() {
             }
         }
     };
-    check(out(&[2]), ("restarts", Level::Warning, &[2]));
+    check(quarantine(&[2]), ("restarts", Level::Warning, &[2]));
     let mut deployment = healthy(5);
-    out(&[0, 1, 2])(&mut deployment);
+    quarantine(&[0, 1, 2])(&mut deployment);
     let findings = run_all(&deployment);
     let found: Vec<_> = severe(&findings)
         .iter()
@@ -395,7 +403,7 @@ fn fencing_numbers_may_repeat_once_most_masters_restarted() {
 }
 
 #[test]
-fn what_forgets_is_a_danger_where_nobody_looks_at_restarts() {
+fn weak_persistence_is_a_danger_with_restart_detection_off() {
     let pausing = |d: &mut Deployment| server(d, 1).fsync = Ok(fsync("always", true));
     check(pausing, ("persistence", Level::Warning, &[1]));
     let lazy = |d: &mut Deployment| server(d, 1).fsync = Ok(fsync("everysec", false));
@@ -406,20 +414,20 @@ fn what_forgets_is_a_danger_where_nobody_looks_at_restarts() {
     };
     check(unwatched, ("persistence", Level::Danger, &[1]));
     let restarted = |d: &mut Deployment| {
-        say(d, 3, "uptime_in_seconds:12");
+        override_info(d, 3, "uptime_in_seconds:12");
         d.restarts = Restarts::Off;
     };
     check(restarted, ("restarts", Level::Warning, &[3]));
 }
 
 #[test]
-fn a_master_that_may_be_replaced_is_named() {
+fn a_master_monitored_by_a_sentinel_gets_a_warning() {
     let watched = |d: &mut Deployment| server(d, 2).watched = Ok(true);
     check(watched, ("sentinel", Level::Warning, &[2]));
 }
 
 #[test]
-fn a_missing_right_is_as_grave_as_what_it_is_for() {
+fn the_level_of_a_missing_permission_depends_on_its_purpose() {
     let lacks = |purpose: Purpose| {
         move |d: &mut Deployment| {
             let answer = Err(QueryError {
@@ -449,7 +457,7 @@ fn memory_without_a_limit_is_compared_with_the_hosts() {
     let unlimited = |used: u64| {
         move |d: &mut Deployment| {
             let reported = format!("maxmemory:0\ntotal_system_memory:1000\nused_memory:{used}");
-            say(d, 4, &reported);
+            override_info(d, 4, &reported);
         }
     };
     check(unlimited(600), ("head_room", Level::Warning, &[4]));
@@ -459,7 +467,7 @@ fn memory_without_a_limit_is_compared_with_the_hosts() {
 }
 
 #[test]
-fn what_held_a_server_up_is_told_for_a_day() {
+fn a_stall_is_reported_for_24_hours() {
     let stall = |hours: u64| {
         move |d: &mut Deployment| {
             let stall = Stall {
@@ -479,11 +487,11 @@ fn what_held_a_server_up_is_told_for_a_day() {
 #[test]
 fn settings_are_compared_with_what_the_network_allows() {
     let slow = |d: &mut Deployment| server(d, 4).latencies[7] = Duration::from_millis(80);
-    let hasty = |d: &mut Deployment| {
+    let short_timeout = |d: &mut Deployment| {
         slow(d);
         d.timeout = Some(Duration::from_millis(20));
     };
-    check(hasty, ("limits", Level::Warning, &[0, 1, 2, 3, 4]));
+    check(short_timeout, ("limits", Level::Warning, &[0, 1, 2, 3, 4]));
     let short = |d: &mut Deployment| {
         slow(d);
         d.longest_ttl = Duration::from_secs(1);
@@ -495,7 +503,7 @@ fn settings_are_compared_with_what_the_network_allows() {
 fn group(configured: Option<usize>, connected: usize, confirming: usize) -> Deployment {
     let mut deployment = healthy(1);
     deployment.masters[0].replicas = configured;
-    say(&mut deployment, 0, &format!("connected_slaves:{connected}"));
+    override_info(&mut deployment, 0, &format!("connected_slaves:{connected}"));
     let server = server(&mut deployment, 0);
     (server.watched, server.diagnosis.replicated) = (Ok(true), true);
     server.confirmations = (configured > Some(0)).then_some(Ok(confirming));
@@ -557,7 +565,11 @@ fn the_guarantee_needs_evidence() {
         "unwatched",
         "--restarts off",
     );
-    check_guarantee(|d| say(d, 0, "connected_slaves:"), "unknown", "checked");
+    check_guarantee(
+        |d| override_info(d, 0, "connected_slaves:"),
+        "unknown",
+        "checked",
+    );
     check_guarantee(
         |d| server(d, 0).confirmations = Some(Err(timeout_error())),
         "unknown",

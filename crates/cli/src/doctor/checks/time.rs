@@ -48,8 +48,8 @@ pub(super) fn clocks(deployment: &Deployment) -> Vec<Finding> {
     for (index, readings) in read() {
         let apart = offset(&readings[1]) - median;
         let by = span(apart);
-        let unsure = readings[1].answered.since(readings[1].sent);
-        if by <= MAX_SKEW.saturating_add(unsure) {
+        let round_trip = readings[1].answered.since(readings[1].sent);
+        if by <= MAX_SKEW.saturating_add(round_trip) {
             continue;
         }
         let way = if apart > 0 { "ahead of" } else { "behind" };
@@ -72,7 +72,7 @@ pub(super) fn clocks(deployment: &Deployment) -> Vec<Finding> {
             Finding::warning("clocks", &[index], what).with_advice(why, fix)
         });
     }
-    if findings.is_empty() && deployment.is_all(offsets.len()) {
+    if findings.is_empty() && deployment.covers_all_reached(offsets.len()) {
         let apart = offsets
             .last()
             .zip(offsets.first())
@@ -96,6 +96,7 @@ fn rate(
     index: usize,
     [first, last]: &[ClockReading; 2],
 ) -> Option<Finding> {
+    // The shortest and the longest time that can have passed between the two readings.
     let least = last
         .sent
         .since(first.answered)
@@ -160,7 +161,7 @@ pub(super) fn stalls(deployment: &Deployment) -> Vec<Finding> {
             "Keep slow commands and large data off the masters. Then clear this finding with SLOWLOG RESET and LATENCY RESET, or wait a day; for a fork, use CONFIG RESETSTAT.",
         ));
     }
-    if findings.is_empty() && deployment.is_all(deployment.with_info().count()) {
+    if findings.is_empty() && deployment.covers_all_reached(deployment.with_info().count()) {
         findings.push(Finding::ok(
             "stalls",
             "No long stalls in the last 24 hours.",

@@ -15,7 +15,8 @@ use crate::study::variations::{conclusion, tests_safety};
 use crate::study::{run, unknown};
 
 const MAX_OVERRIDES: usize = 200;
-/// Finding a fault's snap points takes a run of its own.
+/// A fault that is dragged on the timeline snaps to events. Finding those takes one more run per
+/// fault, so only this many faults get them.
 const MAX_SNAPPING_FAULTS: usize = 16;
 /// A search ends after this many variations, or with the batch in which its time is up.
 const SEARCH_SEEDS: u64 = 20_000;
@@ -148,6 +149,7 @@ fn controls(file: &ScenarioFile) -> Value {
     json!({
         "ttl": setting.ttl.as_millis(),
         "pause": pause,
+        // From parts per million to percent.
         "drift": drift.map(|ppm| f64::from(*ppm) / 10_000.0),
         "masters": setting.masters,
         "watchdog": plan.clients.iter().all(|client| client.watchdog),

@@ -20,14 +20,14 @@ pub(super) struct HoldTime {
 #[derive(Debug, Default)]
 pub(super) struct HoldTracker {
     /// False until the first poll.
-    looked: bool,
+    has_polled: bool,
     holders: BTreeMap<Vec<u8>, Holder>,
 }
 
 #[derive(Debug)]
 struct Holder {
     token: Vec<u8>,
-    first: Instant,
+    first_seen: Instant,
     saw_begin: bool,
 }
 
@@ -37,14 +37,14 @@ impl HoldTracker {
         let now = Instant::now();
         let mut holders = BTreeMap::new();
         for snapshot in snapshots {
-            let verdict = snapshot.seen.verdict();
+            let verdict = snapshot.status.verdict();
             let known = self.holders.remove(&snapshot.resource);
             let holder = match (verdict, known) {
                 (Verdict::Held { token, .. }, Some(known)) if known.token == token => known,
                 (Verdict::Held { token, .. }, _) => Holder {
                     token,
-                    first: now,
-                    saw_begin: self.looked,
+                    first_seen: now,
+                    saw_begin: self.has_polled,
                 },
                 // Inconclusive: keep the entry, and compare tokens in a later poll.
                 (Verdict::Unknown | Verdict::Split, Some(known)) => {
@@ -53,13 +53,13 @@ impl HoldTracker {
                 }
                 _ => continue,
             };
-            snapshot.since = Some(HoldTime {
-                held_for: now.since(holder.first),
+            snapshot.hold_time = Some(HoldTime {
+                held_for: now.since(holder.first_seen),
                 saw_begin: holder.saw_begin,
             });
             holders.insert(snapshot.resource.clone(), holder);
         }
         self.holders = holders;
-        self.looked = true;
+        self.has_polled = true;
     }
 }
