@@ -21,7 +21,7 @@ fn keys(value: &Value) -> Vec<&str> {
 }
 
 #[test]
-fn the_steps_make_one_life() {
+fn a_lock_is_acquired_extended_and_released_by_separate_commands() {
     let fleet = Fleet::start(3);
     let said = output(on(&fleet), words("acquire k --ttl 10s"));
     let token = said
@@ -186,7 +186,7 @@ fn status_gives_the_verdict_and_each_masters_part() {
     assert_eq!(verdict("free", 0), "free");
     assert_eq!(verdict("held", 0), "held");
     assert_eq!(verdict("split", 0), "split");
-    // Case 38: one that holds it is killed; it is still held, by what is left.
+    // Case 38: with one master down, the other two still show the holder.
     fleet[2].kill();
     let text = output(on(&fleet), words("status held"))
         .expect(0)
@@ -216,7 +216,7 @@ fn case_31_names_are_any_bytes() {
     assert_eq!(acquired["resource_base64"], "/woNIHt9");
     assert!(
         fleet[0].exists(name.as_bytes()),
-        "the key is the very bytes"
+        "the key has exactly these bytes"
     );
     let text = output(on(&fleet), with_name("status", ""))
         .expect(0)
@@ -295,7 +295,7 @@ fn case_41_bad_input_is_refused_before_a_byte_is_sent() {
 }
 
 #[test]
-fn a_key_that_is_no_lock_is_told() {
+fn a_key_of_another_type_is_reported_as_not_a_lock() {
     let fleet = Fleet::start(1);
     fleet[0].command(&["LPUSH", "k", "x"]).unwrap();
     let said = output(on(&fleet), words("acquire k --ttl 9s --json"));
@@ -328,7 +328,7 @@ fn masters_come_from_the_flag_the_variable_or_the_file() {
     let mut command = bare();
     command.env("QUORUMLOCK_MASTERS_FILE", file);
     output(command, words("status k")).expect(0);
-    // The flag beats the variable, also the other way of saying it.
+    // `--masters-file` also overrides `QUORUMLOCK_MASTERS`.
     let mut command = on_urls(&["redis://127.0.0.1:1".to_owned()]);
     command.env("QUORUMLOCK_TIMEOUT", "");
     output(command, ["status", "k", "--masters-file", file]).expect(0);

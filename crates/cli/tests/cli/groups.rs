@@ -6,34 +6,37 @@ use std::process::{Command, Stdio};
 use quorumlock_masters::{Cluster, Group, SentinelGroup, Server, eventually};
 use serde_json::{Value, json};
 
-use crate::operating::doctor::{Visit, visit};
+use crate::operating::doctor::{DoctorRun, run_doctor};
 use crate::support::{Said, WAIT_LIMIT, bare, on_urls, output, run, words};
 
-/// On a busy machine no answer is a late one.
-const PATIENT: &str = "--timeout 20s --max-ttl 10m";
+/// Options under which a busy machine causes no timeouts.
+const LONG_TIMEOUTS: &str = "--timeout 20s --max-ttl 10m";
 
-fn assert_secret(said: &Said) {
+fn assert_no_password(said: &Said) {
     assert!(!format!("{said:?}").contains("s3cret"), "{said:?}");
 }
 
-fn doctor(urls: &[String], options: &str, guarantee: &str) -> Visit {
-    let visit = visit(urls, &format!("{PATIENT} {options}"));
-    assert_secret(&visit.said);
-    let json = visit.said.json();
+/// Runs `doctor`, and asserts which kind of guarantee it states.
+fn doctor(urls: &[String], options: &str, guarantee: &str) -> DoctorRun {
+    let report = run_doctor(urls, &format!("{LONG_TIMEOUTS} {options}"));
+    assert_no_password(&report.said);
+    let json = report.said.json();
     assert_eq!(json["guarantee"]["kind"], guarantee, "{json:#}");
-    visit
+    report
 }
 
 /// Runs every subcommand on a group that holds no lock. `base` makes the command with its masters.
 fn exercise(base: impl Fn() -> Command, primary: &Server, prefix: &str) {
     let command = || {
         let mut command = base();
-        command.args(words(PATIENT)).args(["--prefix", prefix]);
+        command
+            .args(words(LONG_TIMEOUTS))
+            .args(["--prefix", prefix]);
         command
     };
     let ask = |line: &str| {
         let said = output(command(), words(line));
-        assert_secret(&said);
+        assert_no_password(&said);
         said
     };
     ask("masters admit").expect(0);
@@ -84,10 +87,10 @@ fn exercise(base: impl Fn() -> Command, primary: &Server, prefix: &str) {
 }
 
 #[track_caller]
-fn assert_healthy(visit: &Visit, primary: &Server, replicas: usize) {
-    visit.said.expect(0);
-    visit.nothing("unknown");
-    let json = visit.said.json();
+fn assert_healthy(report: &DoctorRun, primary: &Server, replicas: usize) {
+    report.said.expect(0);
+    report.assert_none("unknown");
+    let json = report.said.json();
     let all = json!({"configured": replicas, "connected": replicas, "confirming": replicas});
     assert_eq!(json["masters"][0]["replicas"], all);
     assert_eq!(json["masters"][0]["primary"], primary.address().to_string());
@@ -124,20 +127,23 @@ fn every_subcommand_works_through_sentinels() {
     assert_healthy(&healthy, &group[0], 2);
 
     let twice = doctor(&[url.clone(), Group::url(&group, 0)], "", "unknown");
-    twice.found("danger", "same_server", &[0, 1], "The same server");
+    twice.assert_finding("danger", "same_server", &[0, 1], "The same server");
     for (from, to, cause) in [
         ("own-s3cret", "other-s3cret", "sentinel_password"),
         ("/locks", "/other", "no group named"),
     ] {
         let urls = [url.replace(from, to)];
-        doctor(&urls, "", "unknown").found("danger", "reachable", &[0], cause);
-        let said = output(on_urls(&urls), run(&format!("k {PATIENT}"), &["true"]));
-        assert_secret(&said);
+        doctor(&urls, "", "unknown").assert_finding("danger", "reachable", &[0], cause);
+        let said = output(
+            on_urls(&urls),
+            run(&format!("k {LONG_TIMEOUTS}"), &["true"]),
+        );
+        assert_no_password(&said);
         assert!(said.expect(69).err.contains(cause), "{said:?}");
     }
     // A second URL where a resource belongs would be printed as its name.
     let stray = url.replace(":data-s3cret@", "");
-    assert_secret(output(bare(), ["status", "--masters", &url, &stray]).expect(2));
+    assert_no_password(output(bare(), ["status", "--masters", &url, &stray]).expect(2));
 }
 
 #[test]
@@ -146,11 +152,11 @@ fn every_subcommand_works_on_a_cluster() {
     let (urls, primary) = ([cluster.url()], &cluster[cluster.primary("{locks}")]);
     let said = output(on_urls(&urls), words("status k"));
     assert!(said.expect(2).err.contains("{locks}:"), "{said:?}");
-    doctor(&urls, "", "unknown").found("danger", "reachable", &[0], "hash tag");
+    doctor(&urls, "", "unknown").assert_finding("danger", "reachable", &[0], "hash tag");
     let new = doctor(&urls, "--prefix {locks}:", "confirmed");
-    new.found("danger", "restarts", &[0], "No lock can be acquired");
+    new.assert_finding("danger", "restarts", &[0], "No lock can be acquired");
 
-    // The same node has a lock of another slot.
+    // Put a lock with another hash tag on the same node: `status` must not list it.
     let mut others = (0..).map(|number| format!("{{{number}}}:k"));
     let other = others.find(|key| cluster.primary(key) == cluster.primary("{locks}"));
     let token = "3f1c9a2b3f1c4a2b8f1c9a2b3f1c9a2b";
@@ -164,12 +170,14 @@ fn every_subcommand_works_on_a_cluster() {
     exercise(from_flag, primary, "{locks}:");
     let healthy = doctor(&urls, "--prefix {locks}:", "confirmed");
     assert_healthy(&healthy, primary, 1);
-    healthy.found("warning", "replicas", &[0], "no more may fail");
+    healthy.assert_finding("warning", "replicas", &[0], "no more may fail");
 
     let ask = |line: &str| {
         output(
             on_urls(&urls),
-            words(&format!("{line} {PATIENT} --prefix {{locks}}: --json")),
+            words(&format!(
+                "{line} {LONG_TIMEOUTS} --prefix {{locks}}: --json"
+            )),
         )
     };
     let lock = ask("acquire k -n --ttl 5m").expect(0).json();
@@ -181,7 +189,7 @@ fn every_subcommand_works_on_a_cluster() {
         "{listing}"
     );
     let after = doctor(&urls, "--prefix {locks}:", "confirmed");
-    after.found("danger", "restarts", &[0], "promoted");
+    after.assert_finding("danger", "restarts", &[0], "promoted");
     assert_eq!(
         after.said.json()["masters"][0]["primary"],
         promoted.address().to_string()
@@ -192,11 +200,11 @@ fn every_subcommand_works_on_a_cluster() {
 fn doctor_compares_the_url_with_the_replicas() {
     let group = Group::start(2);
     let with = |query: &str| [format!("{}{query}", group[0].url())];
-    let admit = format!("masters admit {PATIENT}");
+    let admit = format!("masters admit {LONG_TIMEOUTS}");
     output(on_urls(&with("?replicas=2")), words(&admit)).expect(0);
 
     let plain = doctor(&with(""), "", "unconfirmed");
-    plain.found("warning", "failover", &[0], "Replication");
+    plain.assert_finding("warning", "failover", &[0], "Replication");
     assert!(
         plain.said.out.contains("add ?replicas=2"),
         "{:?}",
@@ -205,26 +213,26 @@ fn doctor_compares_the_url_with_the_replicas() {
     doctor(&with("?replicas=0"), "", "unconfirmed");
     doctor(&with("?replicas=2"), "--restarts off", "unwatched");
     let surplus = doctor(&with("?replicas=1"), "", "unknown");
-    surplus.found("danger", "replicas", &[0], "2 replicas are connected");
+    surplus.assert_finding("danger", "replicas", &[0], "2 replicas are connected");
 
     let user = "ACL SETUSER app on >s3cret ~* +@all -wait";
     group[0].command(&words(user)).unwrap();
     let denied = with("?replicas=2").map(|url| url.replace("//", "//app:s3cret@"));
-    doctor(&denied, "", "unknown").found("danger", "replicas", &[0], "WAIT is refused");
+    doctor(&denied, "", "unknown").assert_finding("danger", "replicas", &[0], "WAIT is refused");
 
-    let leave = |left: usize| {
+    let reduce_replicas_to = |left: usize| {
         group[left + 1].kill();
         let line = format!("connected_slaves:{left}");
         let info = || group[0].command(&["INFO", "replication"]).unwrap().text();
         assert!(eventually(WAIT_LIMIT, || info().contains(&line)));
     };
-    leave(1);
+    reduce_replicas_to(1);
     let fewer = doctor(&with("?replicas=2"), "", "confirmed");
-    fewer.found("warning", "replicas", &[0], "1 of 2 replicas");
+    fewer.assert_finding("warning", "replicas", &[0], "1 of 2 replicas");
     fewer.said.expect(0);
-    leave(0);
+    reduce_replicas_to(0);
     // The default timeout, since this run waits it out.
-    let alone = visit(&with("?replicas=2"), "--max-ttl 10m");
-    alone.found("danger", "replicas", &[0], "0 of 2 replicas");
+    let alone = run_doctor(&with("?replicas=2"), "--max-ttl 10m");
+    alone.assert_finding("danger", "replicas", &[0], "0 of 2 replicas");
     assert_eq!(alone.said.expect(1).json()["guarantee"]["kind"], "unknown");
 }

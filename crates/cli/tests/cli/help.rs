@@ -138,7 +138,7 @@ fn completions_are_there_for_every_shell() {
         );
     }
     output(bare(), words("completions tcsh")).expect(2);
-    // The script for bash is one that bash reads.
+    // The bash script has valid syntax.
     let script = output(bare(), words("completions bash")).out;
     let check = std::process::Command::new("bash")
         .args(["-n", "-c", &script])

@@ -1,6 +1,6 @@
 //! Holder identity, fair turns and elections between processes.
 
-use crate::published::rights::log_in;
+use crate::published::rights::create_user;
 use crate::support::{Running, WAIT_LIMIT, on, on_urls, output, run, words};
 use quorumlock::blocking::Redlock;
 use quorumlock_masters::{Fleet, Server, eventually};
@@ -80,7 +80,7 @@ fn the_released_acl_keeps_jobs_quiet_and_explains_what_is_off() {
         .map(words)
         .find(|user| user[1] == "quorumlock")
         .unwrap();
-    let urls = [log_in(&fleet[0], "old", &user[2..], "")];
+    let urls = [create_user(&fleet[0], "old", &user[2..], "")];
     assert_eq!(
         output(on_urls(&urls), run("locks:k", &["true"]))
             .expect(0)
@@ -142,8 +142,8 @@ fn candidates_keep_their_order_with_a_master_killed_and_one_restarted() {
             run(&format!("k --fenced --label {number}"), &["sleep", "100"]),
         );
         queued(&fleet, number + 1);
-        // Arrival times are only as exact as the delay of a request.
-        quorumlock_masters::pause(crate::support::seen_late());
+        // The queue's order is only as exact as a request's delay, so space the arrivals out.
+        quorumlock_masters::pause(crate::support::timing_slack());
         candidate
     };
     let candidates: Vec<_> = (0..5).map(start).collect();

@@ -7,15 +7,15 @@
 use std::path::Path;
 use std::time::Duration;
 
-use crate::support::{Running, SOON, WAIT_LIMIT, Witness, on, run, steal};
+use crate::support::{JobOutput, Running, SOON, WAIT_LIMIT, on, run, steal};
 use quorumlock_masters::{Fleet, Stopwatch, pause};
 
 const TTL: Duration = Duration::from_millis(1_500);
 const THEFTS: usize = 40;
-const LANES: usize = 4;
+const THREADS: usize = 4;
 const OUTAGES: usize = 12;
 
-/// The file lock, or the word that condemns; then three processes that ignore TERM.
+/// Takes the file lock or prints OVERLAP, then starts three processes that ignore TERM.
 const FIRST: &str = r#"exec 8>>"$1"; flock -n 8 || { echo OVERLAP; exit 1; }
     trap "" TERM; sleep 100 & setsid sleep 100 & echo ready; sleep 100"#;
 const SECOND: &str = r#"exec 8>>"$1"; flock -n 8 || { echo OVERLAP; exit 1; }; echo second"#;
@@ -23,8 +23,8 @@ const SECOND: &str = r#"exec 8>>"$1"; flock -n 8 || { echo OVERLAP; exit 1; }; e
 /// `inject` makes a running command lose its lock. A waiting one must not start before it has ended.
 fn check(fleet: &Fleet, folder: &Path, name: &str, inject: impl FnOnce()) {
     let (one, two) = (
-        Witness::new(folder, &format!("{name}.1")),
-        Witness::new(folder, &format!("{name}.2")),
+        JobOutput::new(folder, &format!("{name}.1")),
+        JobOutput::new(folder, &format!("{name}.2")),
     );
     let file = folder
         .join(format!("{name}.lock"))
@@ -55,11 +55,11 @@ fn check(fleet: &Fleet, folder: &Path, name: &str, inject: impl FnOnce()) {
 fn case_40_no_second_child_before_the_first_has_ended_over_thefts() {
     let (fleet, folder) = (Fleet::start(3), tempfile::tempdir().unwrap());
     std::thread::scope(|scope| {
-        for lane in 0..LANES {
+        for worker in 0..THREADS {
             let (fleet, folder) = (&fleet, folder.path());
             scope.spawn(move || {
-                for round in 0..THEFTS / LANES {
-                    let name = format!("theft-{lane}-{round}");
+                for round in 0..THEFTS / THREADS {
+                    let name = format!("theft-{worker}-{round}");
                     check(fleet, folder, &name, || steal(fleet, &name, TTL));
                 }
             });
@@ -75,7 +75,7 @@ fn case_40_no_second_child_before_the_first_has_ended_over_outages() {
         check(&fleet, folder.path(), &format!("outage-{round}"), || {
             fleet[0].pause();
             fleet[1].pause();
-            // The outage lasts as long as the key may: back at once, the masters give the lock to the second.
+            // After a TTL the first command's keys have expired, so the second can acquire at once.
             pause(TTL);
             fleet[0].resume();
             fleet[1].resume();

@@ -1,7 +1,7 @@
 //! `--once-per`, `--permits` and `--shared` across processes, on masters that fail.
 
-use crate::published::rights::log_in;
-use crate::support::{Running, Said, WAIT_LIMIT, Witness, on, on_urls, output, run, words};
+use crate::published::rights::create_user;
+use crate::support::{JobOutput, Running, Said, WAIT_LIMIT, on, on_urls, output, run, words};
 use quorumlock_masters::{Fleet, eventually};
 use rustix::process::Signal;
 use std::fs;
@@ -48,6 +48,7 @@ fn most_holders(options: &[&str], together: usize, conflict: fn(&str, &str) -> b
         )
     };
     let mut jobs: Vec<_> = options[..together].iter().map(start).collect();
+    // Counts the holders on a master: one per slot key, or one per space in a list of readers.
     let listed = |master: &quorumlock_masters::Server| -> usize {
         let values = ["job", "job#slot:1"]
             .into_iter()
@@ -132,15 +133,15 @@ fn a_crashed_job_runs_again_unless_it_is_at_most_once() {
     let (fleet, folder) = (Fleet::start(1), tempfile::tempdir().unwrap());
     for (name, expected) in [("a", "again\n"), ("b --at-most-once", "")] {
         let options = format!("{name} {}", daily(&fleet, 0).0);
-        let witness = Witness::new(folder.path(), name);
+        let job_output = JobOutput::new(folder.path(), name);
         let host = Running::start(
             on(&fleet),
             run(
                 &format!("{options} --ttl 2s"),
-                &witness.script("echo started; sleep 60"),
+                &job_output.script("echo started; sleep 60"),
             ),
         );
-        witness.expect("started");
+        job_output.expect("started");
         host.signal(Signal::KILL);
         assert_eq!(
             shell(&fleet, &options, "echo again").expect(0).out,
@@ -185,7 +186,7 @@ fn the_released_acl_allows_readers_and_permits_and_names_the_right_for_periods()
         .find_map(|line| line.strip_prefix("user quorumlock "))
         .unwrap();
     let fleet = Fleet::start(1);
-    let urls = [log_in(&fleet[0], "old", &words(rights), "")];
+    let urls = [create_user(&fleet[0], "old", &words(rights), "")];
     let command = |line: &str| output(on_urls(&urls), words(&format!("--prefix locks: {line}")));
     for (kind, status) in [
         ("--shared", "shared by 2 readers"),

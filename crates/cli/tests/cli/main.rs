@@ -1,4 +1,10 @@
 //! The `quorumlock` command, run as a subprocess against real servers.
+//!
+//! A test named `case_39_…` covers regression case 39 of the manual's Verification page, and one
+//! named `r25_…` covers rule R25 of its Guarantees page.
+//!
+//! The expected exit statuses are 2 for bad input, 69 for no quorum, 75 for not acquired, 76 for a
+//! lost lock, and 128 + N for signal N. `support.rs` has the helpers.
 #![expect(
     clippy::unwrap_used,
     clippy::panic,

@@ -12,6 +12,7 @@ fn cli(fleet: &Fleet, line: &str) -> Said {
     output(command, words(line))
 }
 
+/// Starts three masters, and admits them so that none is quarantined.
 fn deployed(persistent: bool) -> Fleet {
     let fleet = Fleet::with(3, |_| {
         if persistent {
@@ -26,13 +27,14 @@ fn deployed(persistent: bool) -> Fleet {
 }
 
 /// Waits until the server has provably run for longer than the quarantine.
-fn age(server: &Server) {
+fn await_old_enough(server: &Server) {
     assert!(eventually(WAIT_LIMIT, || {
         let info = server.command(&["INFO", "server"]).unwrap().text();
         (0..4).all(|seconds| !info.contains(&format!("uptime_in_seconds:{seconds}\r")))
     }));
 }
 
+/// Each master's restart marker; empty if it has none.
 fn markers(fleet: &Fleet) -> Vec<String> {
     fleet
         .iter()
@@ -49,7 +51,7 @@ fn the_quarantine_counts_from_the_start_of_the_process() {
         .iter()
         .for_each(|fleet| fleet.iter().take(2).for_each(Server::restart));
     for fleet in &fleets {
-        age(&fleet[1]);
+        await_old_enough(&fleet[1]);
         let before = markers(fleet);
         cli(fleet, "doctor").expect(0);
         assert_eq!(markers(fleet), before);
@@ -68,7 +70,7 @@ fn the_uptime_of_a_flushed_or_promoted_server_does_not_count() {
     let silent_primary = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let port = silent_primary.local_addr().unwrap().port();
     for (fleet, commands) in cases.map(|commands| (deployed(false), commands)) {
-        age(&fleet[0]);
+        await_old_enough(&fleet[0]);
         for line in commands.replace("PORT", &port.to_string()).split(',') {
             fleet[0].command(&words(line)).unwrap();
         }
@@ -97,6 +99,7 @@ fn a_misconfigured_client_changes_nothing() {
 #[test]
 fn a_read_only_client_changes_nothing() {
     let fleet = deployed(false);
+    // A marker whose timestamp is far in the future.
     let future = markers(&fleet)[0].replace(" 0 ", " 99999999999999 ");
     fleet[0]
         .command(&["SET", "quorumlock:member", &future])
@@ -277,7 +280,7 @@ fn doctor_states_the_limit_of_failovers() {
 #[test]
 fn a_running_spare_is_quarantined_while_a_lock_is_held() {
     let (fleet, spare) = (deployed(false), Server::start());
-    age(&spare);
+    await_old_enough(&spare);
     fleet[1].command(&words("SET k holder PX 60000")).unwrap();
     let urls = [spare.url(), fleet[1].url(), fleet[2].url()];
     let said = output(

@@ -186,8 +186,8 @@ fn a_start_that_fails_makes_the_eval_fail() {
     );
     let json = output(bare(), ["masters", "start", "--json", "--dir", dir]);
     assert_eq!(json.expect(1).json()["error"]["kind"], "masters");
-    let unread = output(bare(), ["masters", "start", "--count", "0"]);
-    assert_eq!(unread.expect(2).out, "false\n", "{unread:?}");
+    let unparsed = output(bare(), ["masters", "start", "--count", "0"]);
+    assert_eq!(unparsed.expect(2).out, "false\n", "{unparsed:?}");
 }
 
 /// Invalid or conflicting variables fail only the subcommands that connect to masters.

@@ -1,6 +1,6 @@
 //! `run` names the true reason why it did not get a lock, or lost it.
 
-use crate::support::{Running, WAIT_LIMIT, Witness, on, on_urls, output, run};
+use crate::support::{JobOutput, Running, WAIT_LIMIT, on, on_urls, output, run};
 use quorumlock_masters::{Fleet, Network, Rule, eventually};
 
 #[test]
@@ -28,10 +28,10 @@ fn conflict_exit_does_not_hide_a_split_vote() {
 #[test]
 fn the_report_of_a_loss_has_the_last_answers() {
     let (fleet, folder) = (Fleet::start(1), tempfile::tempdir().unwrap());
-    let witness = Witness::new(folder.path(), "job");
-    let script = witness.script("echo ready; sleep 100");
+    let job_output = JobOutput::new(folder.path(), "job");
+    let script = job_output.script("echo ready; sleep 100");
     let running = Running::start(on(&fleet), run("job --ttl 4s --timeout 4s --json", &script));
-    witness.expect("ready");
+    job_output.expect("ready");
     fleet[0]
         .command(&["ACL", "SETUSER", "default", "-eval"])
         .unwrap();
@@ -45,14 +45,14 @@ fn the_report_of_a_loss_has_the_last_answers() {
 fn a_release_that_timed_out_is_repeated_before_exit() {
     let (network, folder) = (Network::start(1), tempfile::tempdir().unwrap());
     let (relay, done) = (&network.relays[0], folder.path().join("done"));
-    let witness = Witness::new(folder.path(), "job");
+    let job_output = JobOutput::new(folder.path(), "job");
     let script = format!(
         "echo ready; until [ -e '{}' ]; do sleep 0.01; done",
         done.display()
     );
-    let line = run("job --timeout 2s", &witness.script(&script));
+    let line = run("job --timeout 2s", &job_output.script(&script));
     let running = Running::start(on_urls(&network.relay_urls()), line);
-    witness.expect("ready");
+    job_output.expect("ready");
     relay.requests(Rule::Hold);
     std::fs::write(done, "").unwrap();
     assert!(eventually(WAIT_LIMIT, || {

@@ -1,6 +1,6 @@
 //! `--once-per`: a period is recorded only for a job that is known to have finished.
 
-use crate::support::{Running, Said, WAIT_LIMIT, Witness, on, output, run, words};
+use crate::support::{JobOutput, Running, Said, WAIT_LIMIT, on, output, run, words};
 use crate::terminal::Shell;
 use quorumlock_masters::{Fleet, Stopwatch, eventually};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
@@ -11,8 +11,8 @@ use std::time::Duration;
 /// A period that no test crosses the end of.
 const JOB: &str = "job --once-per 36500d";
 const RECORD: &str = "quorumlock:done:job";
-const TRAPS: &str = "trap 'exit 0' HUP INT QUIT TERM USR1 USR2 ALRM";
-const WORKS: &str = "while :; do sleep 0.05; done";
+const EXIT_0_ON_SIGNAL: &str = "trap 'exit 0' HUP INT QUIT TERM USR1 USR2 ALRM";
+const LOOP_FOREVER: &str = "while :; do sleep 0.05; done";
 
 fn job(fleet: &Fleet, options: &str, script: &str) -> Said {
     output(
@@ -21,7 +21,9 @@ fn job(fleet: &Fleet, options: &str, script: &str) -> Said {
     )
 }
 
-/// Waits for the lock, so that an earlier run is over.
+/// Asserts that the job runs again: a skipped one would exit with 0 instead of 9.
+///
+/// It waits for the lock, so an earlier run is over.
 #[track_caller]
 fn assert_due(fleet: &Fleet, case: &str) {
     assert_eq!(job(fleet, "", "exit 9").code(), 9, "{case}");
@@ -38,7 +40,7 @@ fn a_job_that_traps_a_signal_is_not_recorded_wherever_it_was_sent() {
         ("group", Signal::TERM),
         ("group", Signal::QUIT),
     ] {
-        let script = format!("ulimit -c 0; {TRAPS}; echo $$ $PPID; {WORKS}");
+        let script = format!("ulimit -c 0; {EXIT_0_ON_SIGNAL}; echo $$ $PPID; {LOOP_FOREVER}");
         let mut command = on(&fleet);
         command.args(run(JOB, &["sh", "-c", &script]));
         let command = command.stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -63,7 +65,7 @@ fn a_job_that_traps_a_signal_is_not_recorded_wherever_it_was_sent() {
 fn a_job_that_traps_ctrl_c_at_a_terminal_is_not_recorded() {
     let fleet = Fleet::start(1);
     let mut shell = Shell::start(&fleet);
-    let script = format!("{TRAPS}; echo re''ady; {WORKS}");
+    let script = format!("{EXIT_0_ON_SIGNAL}; echo re''ady; {LOOP_FOREVER}");
     shell.line(&format!("$Q run {JOB} -- sh -c \"{script}\""), "ready");
     shell.type_in("\u{3}");
     shell.expect("the period is not recorded");
@@ -90,14 +92,18 @@ fn a_job_that_was_suspended_and_finishes_is_recorded() {
 fn a_job_that_exits_after_a_hangup_is_not_recorded() {
     let (fleet, folder) = (Fleet::start(1), tempfile::tempdir().unwrap());
     for (name, caller, work) in [
-        ("loops", "exec", format!("{TRAPS}; echo ready; {WORKS}")),
+        (
+            "loops",
+            "exec",
+            format!("{EXIT_0_ON_SIGNAL}; echo ready; {LOOP_FOREVER}"),
+        ),
         (
             "reads",
             "trap : HUP;",
             "echo ready; read a; exit 0".to_owned(),
         ),
     ] {
-        let witness = Witness::new(folder.path(), name);
+        let job_output = JobOutput::new(folder.path(), name);
         let mut shell = Shell::start(&fleet);
         let file = folder.path().join(format!("{name}.sh"));
         let pipe = folder.path().join(name);
@@ -107,9 +113,9 @@ fn a_job_that_exits_after_a_hangup_is_not_recorded() {
         shell.type_in(&format!(
             "exec sh -c '{caller} $Q run {JOB} -- sh {file}; true'\n"
         ));
-        witness.expect("ready");
+        job_output.expect("ready");
         shell.hang_up();
-        witness.ended(WAIT_LIMIT);
+        job_output.ended(WAIT_LIMIT);
         assert_due(&fleet, name);
     }
 }
@@ -143,7 +149,8 @@ fn a_job_that_signals_its_own_group_to_clean_up_is_recorded() {
 #[test]
 fn a_jobs_own_signal_does_not_hide_that_of_another_process() {
     let fleet = Fleet::start(1);
-    // The witness has read the first signal once none is pending.
+    // Two pending TERMs would merge, so wait until the warden's witness process has read the first.
+    // The pattern matches bit 0x4000, which is TERM, in a mask of pending signals.
     let siblings = r#"grep -ls "^PPid:.$PPID$" /proc/[0-9]*/status"#;
     let read = format!("while {siblings} | xargs grep -qs '^ShdPnd:.*[4-7c-f]...$'; do :; done");
     let script = format!("trap : TERM; kill 0; {read}; sh -c 'trap : TERM; kill 0'; true");

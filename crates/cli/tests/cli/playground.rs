@@ -19,7 +19,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
 
-const TWICE: &str = "The same job was done twice";
+const DONE_TWICE: &str = "The same job was done twice";
 const UPHELD: &str = "All tested claims were upheld";
 
 const LAPTOP: Device = Device {
@@ -177,7 +177,7 @@ fn the_playground_works_in_chromium() {
     let mut page = Page(Browser::start(&browser::find().unwrap()));
     for device in [PHONE, DARK, LAPTOP] {
         page.0.visit(&url, device);
-        page.shows("#result", TWICE);
+        page.shows("#result", DONE_TWICE);
         assert_eq!(page.get("html", "scrollWidth"), device.width);
         page.photograph(device.name);
         check_first_screen(&mut page, device);
@@ -242,16 +242,16 @@ fn move_the_pause_and_back(page: &mut Page) {
         page.shows("#result", UPHELD);
         assert_ne!(controls(page), before);
         page.press(&vec![back; count]);
-        page.shows("#result", TWICE);
+        page.shows("#result", DONE_TWICE);
         assert_eq!(controls(page), before);
     }
     page.choose("#faults input", "50");
     page.shows("#result", UPHELD);
     page.choose("#faults input", "102");
-    page.shows("#result", TWICE);
+    page.shows("#result", DONE_TWICE);
     page.get("#reset", "click()");
     page.drag("#handle-1", 0.5, 5.0);
-    page.shows("#result", TWICE);
+    page.shows("#result", DONE_TWICE);
 }
 
 fn search_for_a_counterexample(page: &mut Page) {
@@ -260,14 +260,14 @@ fn search_for_a_counterexample(page: &mut Page) {
     page.shows("#result", UPHELD);
     page.get("#search", "click()");
     page.waits_for("#found", "This counterexample differs only in a.work=");
-    page.shows("#result", TWICE);
+    page.shows("#result", DONE_TWICE);
     page.shows("label:has(#pause)", "900ms");
     page.photograph("counterexample");
     page.get("#fencing", "click()");
     page.get("#search", "click()");
     page.waits_for("#found", "No safety violation");
     page.choose("#lock", "redlock");
-    page.shows("#result", TWICE);
+    page.shows("#result", DONE_TWICE);
     assert_eq!(page.get("#fencing", "disabled"), true);
 }
 
@@ -299,7 +299,7 @@ fn pause_and_fence_by_keyboard(page: &mut Page) {
     page.shows("label:has(#pause)", "800ms");
     page.shows("#result", UPHELD);
     page.press(&["ArrowRight"; 5]);
-    page.shows("#result", TWICE);
+    page.shows("#result", DONE_TWICE);
     page.press(&["Tab", "Tab", "Tab", "Tab", "Tab", " "]);
     page.shows("#result", UPHELD);
     page.shows(
@@ -370,6 +370,7 @@ fn add_move_and_remove_faults(page: &mut Page) {
 }
 
 fn use_the_other_controls(page: &mut Page) {
+    // Each key press flips the verdict; `is_broken` is the verdict afterwards.
     for (scenario, control, key, is_broken) in [
         ("payment-paused-holder", "#ttl", "End", false),
         ("drift-beyond", "#drift", "Home", false),

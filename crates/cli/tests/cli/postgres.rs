@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 use std::time::Duration;
 
-use crate::support::{Running, SOON, WAIT_LIMIT, Witness, bare, on_urls, output, run, words};
+use crate::support::{JobOutput, Running, SOON, WAIT_LIMIT, bare, on_urls, output, run, words};
 use quorumlock_masters::{Database, Postgres};
 use rustix::process::Signal;
 
@@ -28,12 +28,12 @@ fn command_runs_under_the_lock_and_the_status_is_its_own() {
     assert_eq!(report["outcome"], "exited", "{report}");
 
     let folder = tempfile::tempdir().unwrap();
-    let witness = Witness::new(folder.path(), "first");
+    let job_output = JobOutput::new(folder.path(), "first");
     let first = Running::start(
         on(&database),
-        run("job", &witness.script("echo up; sleep 100")),
+        run("job", &job_output.script("echo up; sleep 100")),
     );
-    witness.expect("up");
+    job_output.expect("up");
     let refused = output(on(&database), run("job --no-wait", &["true"]));
     assert!(
         refused.expect(75).err.contains("quorumlock \"job\""),
@@ -67,16 +67,16 @@ fn a_command_outlives_the_extensions_that_a_short_ttl_needs() {
 #[test]
 fn a_session_that_ends_ends_command() {
     let (database, folder) = (Postgres::shared().database(), tempfile::tempdir().unwrap());
-    let witness = Witness::new(folder.path(), "w");
+    let job_output = JobOutput::new(folder.path(), "w");
     let running = Running::start(
         on(&database),
-        run("job", &witness.script("echo up; sleep 100")),
+        run("job", &job_output.script("echo up; sleep 100")),
     );
-    witness.expect("up");
+    job_output.expect("up");
     let end = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
                WHERE application_name = 'quorumlock \"job\"' AND datname = current_database()";
     assert_eq!(database.sql(end).unwrap(), "t");
-    witness.ended(WAIT_LIMIT);
+    job_output.ended(WAIT_LIMIT);
     let said = running.end();
     assert!(
         said.expect(76).err.contains("the database session"),
@@ -85,48 +85,51 @@ fn a_session_that_ends_ends_command() {
     assert!(said.err.contains("57P01"), "{said:?}");
 }
 
-/// The session ends with the last copy of its socket, which the warden has.
+/// The warden keeps a copy of the session's socket, so the lock outlives a killed `quorumlock`.
 #[test]
 fn nobody_else_begins_before_the_command_of_a_killed_run_has_ended() {
     let (database, folder) = (Postgres::shared().database(), tempfile::tempdir().unwrap());
-    let witness = Witness::new(folder.path(), "w");
+    let job_output = JobOutput::new(folder.path(), "w");
     let said = folder.path().join("said");
     let say = |word: &str| format!("echo {word} >>{}", said.display());
-    // It takes its time to end.
+    // This COMMAND takes a second to exit after TERM.
     let slow = format!(
         "trap 'sleep 1; {}; exit' TERM; echo up; while :; do sleep 0.1; done",
         say("done")
     );
-    let running = Running::start(on(&database), run("job --ttl 20s", &witness.script(&slow)));
-    witness.expect("up");
+    let running = Running::start(
+        on(&database),
+        run("job --ttl 20s", &job_output.script(&slow)),
+    );
+    job_output.expect("up");
     running.signal(Signal::KILL);
     output(on(&database), run("job", &["sh", "-c", &say("next")])).expect(0);
     assert_eq!(std::fs::read_to_string(&said).unwrap(), "done\nnext\n");
 }
 
-/// It has a copy of the socket, which would keep the lock for as long as it is stopped.
+/// A stopped `quorumlock` keeps its socket open, so the warden must shut the connection down.
 #[test]
 fn a_run_that_is_stopped_keeps_the_lock_no_longer_than_its_command() {
     let (database, folder) = (Postgres::shared().database(), tempfile::tempdir().unwrap());
-    let witness = Witness::new(folder.path(), "w");
+    let job_output = JobOutput::new(folder.path(), "w");
     let running = Running::start(
         on(&database),
         run(
             "job --ttl 2s --report -",
-            &witness.script("echo up; sleep 100"),
+            &job_output.script("echo up; sleep 100"),
         ),
     );
-    witness.expect("up");
+    job_output.expect("up");
     running.signal(Signal::STOP);
     output(on(&database), run("job --wait 20s", &["true"])).expect(0);
-    witness.ended(SOON);
+    job_output.ended(SOON);
     running.signal(Signal::CONT);
     assert_eq!(running.end().expect(76).report()["outcome"], "lost");
 }
 
 /// The commands of docs/postgres.md, with another server.
 #[test]
-fn the_page_about_it_works_as_it_stands() {
+fn the_documented_commands_work() {
     let (database, folder) = (Postgres::shared().database(), tempfile::tempdir().unwrap());
     let page = include_str!("../../../../docs/postgres.md");
     let block = page
@@ -163,7 +166,7 @@ fn the_page_about_it_works_as_it_stands() {
 }
 
 #[test]
-fn verbs_that_leave_locks_behind_say_why_not() {
+fn unsupported_subcommands_and_options_are_refused() {
     let database = Postgres::shared().database();
     for line in [
         "acquire job --ttl 10s",
@@ -214,7 +217,7 @@ fn a_server_that_is_slow_to_connect_is_waited_for() {
             };
             let ends = [(&client, &server), (&server, &client)];
             for (from, to) in ends.map(|(a, b)| (a.try_clone().unwrap(), b.try_clone().unwrap())) {
-                std::thread::spawn(move || carry(from, to));
+                std::thread::spawn(move || forward(from, to));
             }
         }
     });
@@ -225,7 +228,7 @@ fn a_server_that_is_slow_to_connect_is_waited_for() {
     output(on_urls(&[url]), run("slow --wait 30s", &["true"])).expect(0);
 }
 
-fn carry(mut from: TcpStream, mut to: TcpStream) {
+fn forward(mut from: TcpStream, mut to: TcpStream) {
     drop(std::io::copy(&mut from, &mut to));
     drop(to.shutdown(Shutdown::Write));
 }

@@ -5,8 +5,8 @@ use std::process::Stdio;
 use crate::support::{SOON, Said, bare, on, output, words};
 use quorumlock_masters::{Fleet, eventually};
 
-/// The command with nothing to write to: a full disk, or a pipe that nobody reads.
-fn unheard(fleet: &Fleet, line: &str) -> [(&'static str, Said); 2] {
+/// Runs the command twice: with standard output on a full disk, and on a closed pipe.
+fn with_broken_stdout(fleet: &Fleet, line: &str) -> [(&'static str, Said); 2] {
     let full = std::fs::File::options().write(true).open("/dev/full");
     let (reader, writer) = std::io::pipe().unwrap();
     drop(reader);
@@ -29,7 +29,7 @@ fn unheard(fleet: &Fleet, line: &str) -> [(&'static str, Said); 2] {
 fn a_lock_whose_token_nobody_got_is_released_again() {
     let fleet = Fleet::start(3);
     for line in ["acquire k --ttl 50s", "acquire k --ttl 50s --json"] {
-        for (name, said) in unheard(&fleet, line) {
+        for (name, said) in with_broken_stdout(&fleet, line) {
             assert!(
                 said.expect(1).err.contains("released again"),
                 "{line}, {name}: {said:?}"
@@ -40,7 +40,7 @@ fn a_lock_whose_token_nobody_got_is_released_again() {
 }
 
 #[test]
-fn an_answer_that_nobody_got_is_no_success() {
+fn a_failed_write_to_stdout_is_an_error() {
     let (fleet, folder) = (Fleet::start(1), tempfile::tempdir().unwrap());
     let masters = format!("masters status --dir {}", folder.path().display());
     for line in [
@@ -50,7 +50,7 @@ fn an_answer_that_nobody_got_is_no_success() {
         &masters,
         "completions bash",
     ] {
-        for (name, said) in unheard(&fleet, line) {
+        for (name, said) in with_broken_stdout(&fleet, line) {
             assert_eq!(
                 said.expect(1).err.contains("standard output"),
                 name == "full",
@@ -59,14 +59,14 @@ fn an_answer_that_nobody_got_is_no_success() {
         }
     }
     for line in ["--help", "run --help", "--version"] {
-        let [(_, full), (_, gone)] = unheard(&fleet, line);
+        let [(_, full), (_, gone)] = with_broken_stdout(&fleet, line);
         assert!(full.expect(1).err.contains("standard output"), "{full:?}");
         assert_eq!(gone.expect(0).err, "", "{line}");
     }
 }
 
 #[test]
-fn masters_that_are_away_are_told_as_that_whatever_the_others_say() {
+fn a_hung_majority_is_unreachable_even_if_the_minority_denies() {
     let fleet = Fleet::start(3);
     fleet[0].pause();
     fleet[1].pause();
@@ -114,7 +114,7 @@ fn a_run_that_never_began_is_reported_where_the_report_was_wanted() {
     check("--ttl 10s --grace 9s", None, "bad_input");
 }
 
-/// A FIFO that nobody reads: the run has ended all the same.
+/// The report goes to a FIFO without a reader.
 #[test]
 fn a_report_that_nobody_reads_keeps_no_run_from_ending() {
     let (fleet, folder) = (Fleet::start(1), tempfile::tempdir().unwrap());
@@ -136,10 +136,10 @@ fn a_report_that_nobody_reads_keeps_no_run_from_ending() {
 }
 
 #[test]
-fn a_system_that_refuses_is_no_bad_configuration() {
+fn running_out_of_file_descriptors_is_not_bad_input() {
     let fleet = Fleet::start(1);
     let (mut refused, mut answered) = (0, 0);
-    // From too few open files for anything to enough for all that the command opens.
+    // The limit of open files goes from far too low to sufficient.
     for files in 5..=40 {
         let mut command = std::process::Command::new("sh");
         command.args(["-c", "ulimit -n \"$0\" && exec \"$@\"", &files.to_string()]);

@@ -16,12 +16,12 @@ fn memberships(fleet: &Fleet, options: &str) -> Vec<String> {
 fn r25_commands_keep_a_master_out_that_restarted() {
     let fleet = Fleet::start(3);
     // The quarantine must outlast two commands that each wait for the paused master.
-    let t = "--max-ttl 10s --ttl 3s";
-    output(on(&fleet), run(&format!("k {t}"), &["true"])).expect(0);
+    let ttls = "--max-ttl 10s --ttl 3s";
+    output(on(&fleet), run(&format!("k {ttls}"), &["true"])).expect(0);
     fleet[0].restart();
-    output(on(&fleet), run(&format!("k {t}"), &["true"])).expect(0);
+    output(on(&fleet), run(&format!("k {ttls}"), &["true"])).expect(0);
     fleet[1].pause();
-    let said = output(on(&fleet), run(&format!("k --no-wait {t}"), &["true"]));
+    let said = output(on(&fleet), run(&format!("k --no-wait {ttls}"), &["true"]));
     let reported = &said.expect(69).err;
     assert!(
         reported.contains("quarantined after a restart"),
@@ -34,7 +34,7 @@ fn r25_commands_keep_a_master_out_that_restarted() {
         verdict.starts_with("k: free, but cannot be locked for "),
         "{said:?}"
     );
-    output(on(&fleet), run(&format!("k --wait 30s {t}"), &["true"])).expect(0);
+    output(on(&fleet), run(&format!("k --wait 30s {ttls}"), &["true"])).expect(0);
     fleet[1].resume();
     let all = || memberships(&fleet, "--max-ttl 10s") == ["member"; 3];
     assert!(eventually(WAIT_LIMIT, all));
@@ -70,7 +70,7 @@ fn r25_masters_are_admitted_by_hand() {
 }
 
 #[test]
-fn r25_another_longest_ttl_is_told_and_mended_by_hand() {
+fn r25_a_different_max_ttl_is_refused_until_masters_admit() {
     let fleet = Fleet::start(3);
     output(on(&fleet), run("k", &["true"])).expect(0);
     let line = "k --max-ttl 40s --no-wait";
@@ -86,7 +86,7 @@ fn r25_another_longest_ttl_is_told_and_mended_by_hand() {
 
 /// Only the first acquisition fixes a new deployment's maximum TTL.
 #[test]
-fn r25_verbs_that_acquire_nothing_fix_no_longest_ttl() {
+fn r25_subcommands_that_acquire_nothing_record_no_max_ttl() {
     let fleet = Fleet::start(3);
     assert_eq!(memberships(&fleet, ""), ["undecided"; 3]);
     output(on(&fleet), words("release k --token t")).expect(76);
@@ -96,7 +96,7 @@ fn r25_verbs_that_acquire_nothing_fix_no_longest_ttl() {
             .iter()
             .all(|server| !server.exists("quorumlock:member"))
     );
-    // Shorter than the usual TTL, which gives way.
+    // This maximum is below the default TTL of `run`, which is then capped.
     output(on(&fleet), run("k --max-ttl 20s --no-wait", &["true"])).expect(0);
     assert_eq!(memberships(&fleet, "--max-ttl 20s"), ["member"; 3]);
 }

@@ -1,11 +1,12 @@
-//! `quorumlock run`: what COMMAND gets, what is reported, cases 39, 41 and 42.
+//! `quorumlock run`: the environment of COMMAND, the report, and the regression cases 39 (the whole
+//! process tree ends), 41 (exit statuses) and 42 (signals).
 
 use std::io::Write;
 use std::process::Stdio;
 use std::time::Duration;
 
 use crate::support::{
-    Running, SOON, Said, WAIT_LIMIT, Witness, on, on_urls, output, run, seen_late, steal,
+    JobOutput, Running, SOON, Said, WAIT_LIMIT, on, on_urls, output, run, steal, timing_slack,
 };
 use quorumlock_masters::{Fleet, Relay, Rule, Stopwatch, eventually};
 use rustix::process::Signal;
@@ -54,15 +55,15 @@ fn command_inherits_nothing_of_ours() {
 #[test]
 fn the_lock_is_held_while_command_runs_and_free_afterwards() {
     let (fleet, folder) = (Fleet::start(3), tempfile::tempdir().unwrap());
-    let witness = Witness::new(folder.path(), "w");
+    let job_output = JobOutput::new(folder.path(), "w");
     let running = Running::start(
         on(&fleet),
-        run("k --ttl 1s", &witness.script("echo ready; sleep 3")),
+        run("k --ttl 1s", &job_output.script("echo ready; sleep 3")),
     );
-    witness.expect("ready");
+    job_output.expect("ready");
     output(on(&fleet), run("k --no-wait", &["true"])).expect(75);
-    // Three times the TTL later it is still ours: extended.
-    assert!(witness.ended(WAIT_LIMIT).is_empty());
+    // COMMAND runs for three TTLs, so its success proves that the lock was extended.
+    assert!(job_output.ended(WAIT_LIMIT).is_empty());
     running.end().expect(0);
     fleet.assert_no_key("k", SOON);
     output(on(&fleet), run("k --no-wait", &["true"])).expect(0);
@@ -72,16 +73,16 @@ fn the_lock_is_held_while_command_runs_and_free_afterwards() {
 fn case_39_the_shell_dies_and_its_children_do_not_run_on() {
     let (fleet, folder) = (Fleet::start(3), tempfile::tempdir().unwrap());
     let ttl = Duration::from_secs(6);
-    let witness = Witness::new(folder.path(), "w");
-    let script = witness.script("echo ready; sleep 100 & setsid sleep 100 & sleep 100");
+    let job_output = JobOutput::new(folder.path(), "w");
+    let script = job_output.script("echo ready; sleep 100 & setsid sleep 100 & sleep 100");
     let running = Running::start(on(&fleet), run("k --ttl 6s --report -", &script));
-    witness.expect("ready");
+    job_output.expect("ready");
     steal(&fleet, "k", ttl);
     let stolen = Stopwatch::start();
-    witness.ended(WAIT_LIMIT);
+    job_output.ended(WAIT_LIMIT);
     // The last extension was sent before the theft, so the deadline is less than a TTL after it.
     assert!(
-        stolen.elapsed() < ttl + seen_late(),
+        stolen.elapsed() < ttl + timing_slack(),
         "the deadline had passed: {:?}",
         stolen.elapsed()
     );
@@ -103,14 +104,14 @@ fn case_39_the_shell_dies_and_its_children_do_not_run_on() {
 #[test]
 fn case_39_term_ends_the_command_and_frees_the_lock() {
     let (fleet, folder) = (Fleet::start(3), tempfile::tempdir().unwrap());
-    let witness = Witness::new(folder.path(), "w");
+    let job_output = JobOutput::new(folder.path(), "w");
     let running = Running::start(
         on(&fleet),
-        run("k", &witness.script("echo ready; sleep 100 & sleep 100")),
+        run("k", &job_output.script("echo ready; sleep 100 & sleep 100")),
     );
-    witness.expect("ready");
+    job_output.expect("ready");
     running.signal(Signal::TERM);
-    witness.ended(WAIT_LIMIT);
+    job_output.ended(WAIT_LIMIT);
     running.end().expect(143);
     fleet.assert_no_key("k", SOON);
 }
@@ -118,15 +119,15 @@ fn case_39_term_ends_the_command_and_frees_the_lock() {
 #[test]
 fn what_command_leaves_running_is_ended_before_the_lock() {
     let (fleet, folder) = (Fleet::start(3), tempfile::tempdir().unwrap());
-    let witness = Witness::new(folder.path(), "w");
-    let script = witness.script(r#"(trap "" TERM; sleep 100) & setsid sleep 100 & exit 3"#);
+    let job_output = JobOutput::new(folder.path(), "w");
+    let script = job_output.script(r#"(trap "" TERM; sleep 100) & setsid sleep 100 & exit 3"#);
     let said = output(on(&fleet), run("k --ttl 8s --grace 200ms", &script));
-    witness.ended(Duration::ZERO);
+    job_output.ended(Duration::ZERO);
     said.expect(3);
     fleet.assert_no_key("k", SOON);
 }
 
-/// A script that says that it got a signal, in the command and in a child of its process group.
+/// A script and its child, each of which prints a line when it gets a signal.
 const TRAPS: &str = r#"
     trap 'echo command got it; exit 9' HUP INT QUIT USR1 USR2 ALRM TERM
     sh -c 'trap "echo child got it; exit" HUP INT QUIT USR1 USR2 ALRM TERM; echo ready; sleep 100 & wait'; :"#;
@@ -148,12 +149,12 @@ fn case_42_signals_reach_the_whole_group() {
             let (fleet, folder) = (&fleet, &folder);
             scope.spawn(move || {
                 let name = format!("k{}", signal.as_raw());
-                let witness = Witness::new(folder.path(), &name);
-                let running = Running::start(on(fleet), run(&name, &witness.script(TRAPS)));
-                witness.expect("ready");
+                let job_output = JobOutput::new(folder.path(), &name);
+                let running = Running::start(on(fleet), run(&name, &job_output.script(TRAPS)));
+                job_output.expect("ready");
                 running.signal(signal);
                 assert_eq!(
-                    witness.ended(WAIT_LIMIT),
+                    job_output.ended(WAIT_LIMIT),
                     ["child got it", "command got it"],
                     "{signal:?}"
                 );
@@ -236,7 +237,7 @@ fn case_41_not_acquired_is_told_apart() {
     let token = acquire(&fleet, "k", "30s");
     output(on(&fleet), run("k --no-wait", &["true"])).expect(75);
     output(on(&fleet), run("k --wait 1s", &["true"])).expect(75);
-    // Where another holder is as good, cron has nothing to send mail about.
+    // `--conflict-exit 0` prints nothing, since cron mails any output.
     let fine = output(on(&fleet), run("k --wait 0s --conflict-exit 0", &["true"]));
     assert_eq!(fine.expect(0).err, "");
     let said = output(
@@ -323,23 +324,23 @@ fn the_report_goes_where_it_is_asked_for() {
 #[test]
 fn the_longest_hold_ends_command_in_time() {
     let (fleet, folder) = (Fleet::start(3), tempfile::tempdir().unwrap());
-    let witness = Witness::new(folder.path(), "w");
+    let job_output = JobOutput::new(folder.path(), "w");
     let running = Running::start(
         on(&fleet),
         run(
             "k --ttl 1s --max-hold 1500ms",
-            &witness.script("echo ready; sleep 100"),
+            &job_output.script("echo ready; sleep 100"),
         ),
     );
-    witness.expect("ready");
-    witness.ended(WAIT_LIMIT);
+    job_output.expect("ready");
+    job_output.ended(WAIT_LIMIT);
     let said = running.end();
     let reason = "the maximum hold time of 1.5s was reached";
     assert!(said.expect(76).err.contains(reason), "{said:?}");
     fleet.assert_no_key("k", SOON);
 }
 
-/// Acquires by the command; gives the token.
+/// Runs `quorumlock acquire`, and returns the token.
 fn acquire(fleet: &Fleet, key: &str, ttl: &str) -> String {
     let said = output(on(fleet), ["acquire", key, "--ttl", ttl, "--json"]);
     said.expect(0).json()["token"].as_str().unwrap().to_owned()
@@ -359,7 +360,7 @@ fn a_hundred_refused_runs_leave_nothing_on_the_minority_that_granted() {
 }
 
 #[test]
-fn masters_that_are_too_slow_for_the_ttl_are_told() {
+fn masters_too_slow_for_the_ttl_give_too_slow() {
     let fleet = Fleet::start(3);
     let relays: Vec<Relay> = fleet
         .iter()

@@ -1,6 +1,6 @@
 //! `run` as a wrapper: signals for a service, systemd's variables, flock's options and nesting.
 
-use crate::support::{Running, WAIT_LIMIT, Witness, on, output, run, steal, words};
+use crate::support::{JobOutput, Running, WAIT_LIMIT, on, output, run, steal, words};
 use quorumlock_masters::Fleet;
 use rustix::process::Signal;
 use std::process::Command;
@@ -19,29 +19,29 @@ const SERVICE: &str = r#"
 #[test]
 fn signal_child_spares_the_workers_of_a_service() {
     let (fleet, folder) = (Fleet::start(1), tempfile::tempdir().unwrap());
-    let witness = Witness::new(folder.path(), "service");
+    let job_output = JobOutput::new(folder.path(), "service");
     let service = Running::start(
         on(&fleet),
-        run("w --signal-child", &witness.script(SERVICE)),
+        run("w --signal-child", &job_output.script(SERVICE)),
     );
-    witness.expect("ready");
+    job_output.expect("ready");
     service.signal(Signal::HUP);
-    witness.expect("reloaded");
+    job_output.expect("reloaded");
     service.signal(Signal::TERM);
-    assert_eq!(witness.ended(WAIT_LIMIT), ["worker finished"]);
+    assert_eq!(job_output.ended(WAIT_LIMIT), ["worker finished"]);
     service.end().expect(0);
 }
 
 #[test]
 fn a_loss_ends_the_whole_tree_despite_signal_child() {
     let (fleet, folder) = (Fleet::start(1), tempfile::tempdir().unwrap());
-    let witness = Witness::new(folder.path(), "service");
+    let job_output = JobOutput::new(folder.path(), "service");
     let worker = "trap 'echo worker got TERM' TERM; echo ready; while :; do sleep 0.05; done";
-    let script = witness.script(&format!("trap : TERM; ({worker}); sleep 600"));
+    let script = job_output.script(&format!("trap : TERM; ({worker}); sleep 600"));
     let service = Running::start(on(&fleet), run("w --signal-child --ttl 4s", &script));
-    witness.expect("ready");
+    job_output.expect("ready");
     steal(&fleet, "w", Duration::from_secs(60));
-    assert_eq!(witness.ended(WAIT_LIMIT), ["worker got TERM"]);
+    assert_eq!(job_output.ended(WAIT_LIMIT), ["worker got TERM"]);
     service.end().expect(76);
 }
 
@@ -50,6 +50,7 @@ fn sockets_and_the_watchdog_of_a_unit_pass_to_command() {
     let fleet = Fleet::start(1);
     let service =
         "echo $((LISTEN_PID == $$)) $((WATCHDOG_PID == $$)) ${LISTEN_PIDFDID:-none} $(cat <&3)";
+    // The variables are rewritten only if they name the PID of `quorumlock`, which `exec` makes `$$`.
     for (pid, expected) in [("$$", "1 1 none socket\n"), ("1", "0 0 7 socket\n")] {
         let manager = format!(
             "export LISTEN_PID={pid} WATCHDOG_PID={pid} LISTEN_FDS=1 LISTEN_PIDFDID=7

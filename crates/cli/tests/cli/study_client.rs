@@ -1,6 +1,6 @@
 //! `study client`: correct clients pass, each check catches its bug, and a broken driver never passes.
 
-use crate::support::{Said, WAIT_LIMIT, Witness, bare, output, words};
+use crate::support::{JobOutput, Said, WAIT_LIMIT, bare, output, words};
 use quorumlock_lab::real::conformance::{CHECKS, Check};
 
 const PYTHON: &str = "/usr/bin/python3";
@@ -43,6 +43,7 @@ fn the_example_passes_every_check() {
 fn python_libraries_get_the_published_grades() {
     let page = std::fs::read_to_string(format!("{ROOT}/docs/comparison.md")).unwrap();
     let packages = format!("PYTHONPATH={ROOT}/target/interop/python");
+    // Each library's column in the page's table of grades.
     for (column, driver) in [
         (4, "pottery_lock"),
         (5, "redlock_py"),
@@ -106,11 +107,11 @@ fn each_check_catches_a_bug_in_the_example() {
     let catches = |check: &Check| {
         let bugs: Vec<&Bug> = BUGS.iter().filter(|bug| bug.0 == check.name).collect();
         assert!(!bugs.is_empty(), "no bug for {}", check.name);
-        for (name, right, wrong, reason) in bugs {
-            assert!(source.contains(right), "{right}");
+        for (name, original, faulty, reason) in bugs {
+            assert!(source.contains(original), "{original}");
             let said = study_client(
                 &format!("--check {name}"),
-                &[PYTHON, "-c", &source.replace(right, wrong)],
+                &[PYTHON, "-c", &source.replace(original, faulty)],
             );
             let out = &said.expect(check.is_required.into()).out;
             assert!(out.contains(&format!("FAIL {name}: {reason}")), "{out}");
@@ -188,8 +189,8 @@ fn a_broken_driver_is_an_error() {
 #[test]
 fn a_hanging_driver_is_killed_with_its_children() {
     let folder = tempfile::tempdir().unwrap();
-    let witness = Witness::new(folder.path(), "alive");
-    let mut script = witness.script("sleep 600 & wait");
+    let job_output = JobOutput::new(folder.path(), "alive");
+    let mut script = job_output.script("sleep 600 & wait");
     // Keep the pipe to the laboratory open.
     script[2].insert_str(0, "exec 3>&1; ");
     let script: Vec<&str> = script.iter().map(String::as_str).collect();
@@ -198,5 +199,5 @@ fn a_hanging_driver_is_killed_with_its_children() {
         said.expect(2).out.contains("printed no line within 2s"),
         "{said:?}"
     );
-    witness.ended(WAIT_LIMIT);
+    job_output.ended(WAIT_LIMIT);
 }

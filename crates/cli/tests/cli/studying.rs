@@ -25,7 +25,11 @@ fn every_command_of_the_tour_works_and_prints_what_is_quoted() {
             .iter()
             .map(|command| said(command, folder.path()))
             .collect();
-        for quoted in part.quoted.iter().filter(|quoted| !has(&said, quoted)) {
+        for quoted in part
+            .quoted
+            .iter()
+            .filter(|quoted| !contains_lines(&said, quoted))
+        {
             faults.push(format!(
                 "{:?} no longer prints\n{quoted}\nbut\n{said}",
                 part.commands
@@ -33,7 +37,7 @@ fn every_command_of_the_tour_works_and_prints_what_is_quoted() {
         }
     }
     assert!(faults.is_empty(), "{}", faults.join("\n\n"));
-    // Were the page written in another way, nothing would be looked at.
+    // Guards against a change of the page's format that would leave nothing to check.
     assert!(
         commands > 30 && quotations > 12,
         "{commands} commands, {quotations} quotations"
@@ -57,9 +61,9 @@ fn the_readme_takes_its_commands_from_the_tour() {
     }
 }
 
-/// Nothing may break where everything is assumed and no rule is missing; elsewhere something must.
+/// With all assumptions and rules in force, a search must find no violation. Otherwise it must find one.
 #[test]
-fn a_search_succeeds_if_it_comes_out_as_it_must() {
+fn a_search_exits_with_0_only_on_the_expected_result() {
     for (line, status) in [
         ("study search --seeds 10", 0),
         // This history reaches the limit of events while its clients are still making progress.
@@ -109,7 +113,7 @@ fn a_misspelt_name_is_answered_with_the_one_that_was_meant() {
     assert!(!said.expect(2).err.contains("mean"), "{said:?}");
 }
 
-/// What was found may have taken hours, and on real servers it never comes again.
+/// The result is still printed: it may have taken hours, and real servers cannot reproduce it.
 #[test]
 fn a_page_that_cannot_be_written_costs_nothing_but_the_page() {
     let folder = tempfile::tempdir().unwrap();
@@ -170,30 +174,31 @@ fn histories_are_the_same_on_every_machine() {
     assert_eq!(said, read(RUNS), "the same seeds gave other histories");
 }
 
-/// Ctrl-C in the middle of a play: its servers, its clients and their folders are gone soon.
+/// After Ctrl-C in `study real`, its servers, its clients and their folders are gone soon.
 #[test]
-fn a_play_that_is_interrupted_leaves_nothing_behind() {
+fn an_interrupted_real_scenario_leaves_nothing_behind() {
     let folder = tempfile::tempdir().unwrap();
     let mut command = bare();
     command
         .current_dir(folder.path())
         .env("TMPDIR", folder.path());
-    let play = Running::start(command, words("study real payment-no-ttl"));
+    let scenario = Running::start(command, words("study real payment-no-ttl"));
     let clients = || {
         let entries = fs::read_dir(folder.path()).unwrap();
         let has_client = |entry: &fs::DirEntry| entry.path().join("client-1").exists();
         entries.flatten().any(|entry| has_client(&entry))
     };
     assert!(eventually(WAIT_LIMIT, clients), "no client was started");
-    assert!(living_in(folder.path()) > 2);
-    play.signal(Signal::INT);
-    assert_eq!(play.end().status.signal(), Some(2));
+    assert!(processes_in(folder.path()) > 2);
+    scenario.signal(Signal::INT);
+    assert_eq!(scenario.end().status.signal(), Some(2));
     let is_empty = || fs::read_dir(folder.path()).unwrap().next().is_none();
-    assert!(eventually(WAIT_LIMIT, || living_in(folder.path()) == 0 && is_empty()));
+    assert!(eventually(WAIT_LIMIT, || processes_in(folder.path()) == 0
+        && is_empty()));
 }
 
 /// How many processes have their working directory there.
-fn living_in(folder: &Path) -> usize {
+fn processes_in(folder: &Path) -> usize {
     let processes = fs::read_dir("/proc").unwrap().flatten();
     let places = processes.filter_map(|process| fs::read_link(process.path().join("cwd")).ok());
     places.filter(|place| place.starts_with(folder)).count()
@@ -205,7 +210,7 @@ struct Part {
     quoted: Vec<String>,
 }
 
-/// A page in parts: one for each shell block with its quotations, one for each line of prose.
+/// Splits a page: one part per shell block with its quoted output, and one per line of prose.
 fn parts(page: &str) -> Vec<Part> {
     let mut parts: Vec<Part> = Vec::new();
     let mut can_quote = false;
@@ -217,19 +222,19 @@ fn parts(page: &str) -> Vec<Part> {
                 Some(part) if can_quote && kind == "text" => part.quoted.push(block.join("\n")),
                 _ => {
                     can_quote = kind == "sh";
-                    parts.extend(can_quote.then(|| with(block)));
+                    parts.extend(can_quote.then(|| part_of(block)));
                 }
             }
         } else if !line.is_empty() {
             can_quote = false;
-            parts.push(with(line.split('`').skip(1).step_by(2)));
+            parts.push(part_of(line.split('`').skip(1).step_by(2)));
         }
     }
     parts
 }
 
-/// Those of these texts that are commands of the laboratory; `…` stands for one that the reader chooses.
-fn with<'a>(texts: impl IntoIterator<Item = &'a str>) -> Part {
+/// A part with the `study` commands among these texts, except those with the placeholder `…`.
+fn part_of<'a>(texts: impl IntoIterator<Item = &'a str>) -> Part {
     let is_command = |text: &&str| text.starts_with(COMMAND) && !text.contains('…');
     // The server does not end by itself; `playground.rs` tests it.
     let commands = texts
@@ -250,7 +255,7 @@ fn said(command: &str, folder: &Path) -> String {
 }
 
 /// Whether the output contains these lines consecutively.
-fn has(said: &str, quoted: &str) -> bool {
+fn contains_lines(said: &str, quoted: &str) -> bool {
     let trimmed = |text: &str| -> Vec<String> {
         let lines = text.lines().map(|line| line.trim().to_owned());
         lines.collect()

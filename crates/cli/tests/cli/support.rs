@@ -14,14 +14,15 @@ use quorumlock_masters::{Flavour, Fleet, Server, ServerBuilder, lateness};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-/// Longer than anything takes that works, also on a busy machine.
+/// The limit for any event that a test waits for; generous enough for a busy machine.
 pub(crate) const WAIT_LIMIT: Duration = Duration::from_secs(60);
-/// How late a test may see what has happened: what a quiet machine needs, and more while this one
-/// is busy. What overlaps is found by `kill_deadline.rs`, without a clock.
-pub(crate) fn seen_late() -> Duration {
+/// The tolerance of timing assertions, which grows with this machine's scheduling delay.
+///
+/// `kill_deadline.rs` checks without a clock that two jobs never overlap.
+pub(crate) fn timing_slack() -> Duration {
     (Duration::from_millis(75) + 4 * lateness()).min(Duration::from_secs(1))
 }
-/// Within this, nothing may be left on the masters after a run that released: far less than any TTL of these tests.
+/// How soon a released key must be gone. Far below the default TTL, so expiry cannot explain it.
 pub(crate) const SOON: Duration = Duration::from_secs(2);
 
 /// The command, without masters, and without any variable that would change what it does.
@@ -54,7 +55,7 @@ pub(crate) fn program(path: &str) -> Command {
 
 /// The command on these masters.
 pub(crate) fn on(fleet: &Fleet) -> Command {
-    // The meter runs before anything is judged by it.
+    // Starts measuring the scheduling delay, which `timing_slack` needs.
     lateness();
     on_urls(&fleet.urls())
 }
@@ -66,10 +67,10 @@ pub(crate) fn on_urls(urls: &[String]) -> Command {
     command
 }
 
-/// After this long a command that was to end hangs.
-const HANGS: Duration = Duration::from_secs(300);
+/// A command that runs for longer is considered hung.
+const HANG_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// The command with these arguments, to its end; one that hangs is killed.
+/// Runs the command with these arguments until it exits, and kills it if it hangs.
 pub(crate) fn output<A: AsRef<OsStr>>(
     mut command: Command,
     args: impl IntoIterator<Item = A>,
@@ -80,7 +81,7 @@ pub(crate) fn output<A: AsRef<OsStr>>(
     let pid = Pid::from_child(&child);
     let (ended, end) = channel::<()>();
     thread::spawn(move || {
-        if end.recv_timeout(HANGS) == Err(RecvTimeoutError::Timeout) {
+        if end.recv_timeout(HANG_TIMEOUT) == Err(RecvTimeoutError::Timeout) {
             kill_process(pid, Signal::KILL).unwrap();
         }
     });
@@ -127,6 +128,7 @@ impl Said {
         serde_json::from_str(last).unwrap_or_else(|error| panic!("{error}: {self:?}"))
     }
 
+    /// Asserts the exit status.
     #[track_caller]
     pub(crate) fn expect(&self, code: i32) -> &Self {
         assert_eq!(self.code(), code, "{self:?}");
@@ -186,14 +188,16 @@ impl Drop for Running {
     }
 }
 
-/// A named pipe that COMMAND and its descendants write to: it ends when the last of them has ended, and not before.
+/// A named pipe for the standard output of COMMAND and its descendants.
+///
+/// Its end of file proves that all of them have exited.
 #[derive(Debug)]
-pub(crate) struct Witness {
+pub(crate) struct JobOutput {
     path: PathBuf,
     lines: Receiver<String>,
 }
 
-impl Witness {
+impl JobOutput {
     pub(crate) fn new(folder: &Path, name: &str) -> Self {
         let path = folder.join(name);
         rustix::fs::mknodat(
@@ -211,10 +215,10 @@ impl Witness {
                 drop(sender.send(line.unwrap()));
             }
         });
-        Witness { path, lines }
+        JobOutput { path, lines }
     }
 
-    /// A shell script whose standard output is the pipe, with its arguments for `run … --`.
+    /// The COMMAND that runs a shell script with the pipe as its standard output.
     pub(crate) fn script(&self, script: &str) -> Vec<String> {
         let path = self.path.to_str().unwrap().to_owned();
         ["sh", "-c"]
@@ -229,7 +233,7 @@ impl Witness {
     pub(crate) fn expect(&self, expected: &str) {
         match self.lines.recv_timeout(WAIT_LIMIT) {
             Ok(line) => assert_eq!(line, expected),
-            Err(error) => panic!("'{expected}' was not said: {error}"),
+            Err(error) => panic!("'{expected}' was not printed: {error}"),
         }
     }
 
@@ -246,7 +250,7 @@ impl Witness {
                 Ok(line) => lines.push(line),
                 Err(RecvTimeoutError::Disconnected) => return lines,
                 Err(RecvTimeoutError::Timeout) => {
-                    panic!("somebody still lives after {within:?}; said: {lines:?}")
+                    panic!("a process still runs after {within:?}; output: {lines:?}")
                 }
             }
         }
@@ -263,7 +267,7 @@ pub(crate) fn run(options: &str, command: &[impl AsRef<str>]) -> Vec<String> {
         .collect()
 }
 
-/// Words as arguments.
+/// Splits a command line at whitespace.
 pub(crate) fn words(line: &str) -> Vec<&str> {
     line.split_whitespace().collect()
 }
@@ -276,7 +280,7 @@ pub(crate) fn steal(fleet: &Fleet, key: &str, ttl: Duration) {
     }
 }
 
-/// A Sentinel wants a file that it may change, named before all else.
+/// A Sentinel. A wrapper script starts it, since its first argument must be a writable config file.
 pub(crate) fn sentinel(folder: &Path) -> ServerBuilder {
     use std::os::unix::fs::PermissionsExt;
     let server = Flavour::Redis.available().unwrap();

@@ -32,7 +32,7 @@ fn masters_behind_tls_are_trusted_by_an_authority_of_our_own() {
     output(command, words("status k")).expect(2);
 }
 
-/// The parameter that an error says the server's certificate would need.
+/// Extracts the URL parameter `tls_fingerprint=…`, with its 64 digits, from an error message.
 fn presented(error: &str) -> String {
     assert!(error.contains("presented tls_fingerprint="), "{error}");
     let at = error.find("presented tls_fingerprint=").unwrap_or_default() + "presented ".len();

@@ -5,7 +5,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use crate::support::{
-    Running, Said, WAIT_LIMIT, bare, on, on_urls, output, run, seen_late, steal, words,
+    Running, Said, WAIT_LIMIT, bare, on, on_urls, output, run, steal, timing_slack, words,
 };
 use quorumlock_masters::{Fleet, Network, Rule, Stopwatch, eventually};
 use rustix::process::{Pid, Signal, kill_process};
@@ -22,13 +22,13 @@ fn a_bounded_wait_is_bounded_in_all_also_when_a_majority_hangs() {
         ("acquire k --ttl 10s --wait 500ms", 69),
         ("run k --wait 500ms -- true", 69),
     ] {
-        // The first start of a program reads it from the disk.
+        // Load the binary into the page cache before timing it.
         output(bare(), words("--version")).expect(0);
         let command = on(&fleet);
         let watch = Stopwatch::start();
         let said = output(command, line.split(' '));
         let elapsed = watch.elapsed();
-        let bound = Duration::from_millis(500) + CLOSE + seen_late();
+        let bound = Duration::from_millis(500) + CLOSE + timing_slack();
         assert!(elapsed < bound, "{line} took {elapsed:?}: {said:?}");
         let reported = reported_wait(&said.expect(code).err);
         // Durations of a second or more are printed in tenths.
@@ -68,9 +68,12 @@ fn a_short_wait_gets_a_free_lock_while_a_minority_hangs() {
     run_within("k").expect(0);
     network.answers(Rule::Delay(Duration::from_millis(4)));
     network[2].pause();
-    // A busy machine may need as long for connecting alone, but not always.
+    // Retried, because a busy machine may spend the whole wait on connecting.
     let gets_it = || run_within("k --wait 100ms").code() == 0;
-    assert!(eventually(WAIT_LIMIT, gets_it), "no such wait is enough");
+    assert!(
+        eventually(WAIT_LIMIT, gets_it),
+        "a wait of 100 ms never succeeded"
+    );
     network[2].resume();
 }
 
@@ -83,7 +86,7 @@ fn a_bounded_wait_that_finds_the_lock_held_says_so() {
 }
 
 #[test]
-fn a_signal_that_ends_a_wait_is_told_with_what_was_in_the_way() {
+fn an_interrupted_wait_reports_the_last_refusal() {
     let fleet = Fleet::start(1);
     steal(&fleet, "k", Duration::from_secs(60));
     for line in ["acquire k --ttl 30s --json", "run k --json -- true"] {
@@ -143,7 +146,7 @@ fn a_wait_ends_with_standard_input_if_that_is_asked_for() {
 }
 
 #[test]
-fn a_long_wait_says_what_for() {
+fn a_long_wait_prints_progress_with_the_cause() {
     // Nobody listens on port 1.
     let urls = [
         "redis://127.0.0.1:1",

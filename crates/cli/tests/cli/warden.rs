@@ -5,34 +5,34 @@
 
 use std::time::Duration;
 
-use crate::support::{Running, SOON, WAIT_LIMIT, Witness, on, output, run, seen_late, steal};
+use crate::support::{JobOutput, Running, SOON, WAIT_LIMIT, on, output, run, steal, timing_slack};
 use quorumlock_masters::{Fleet, Stopwatch, eventually};
 use rustix::process::{Pid, Signal, kill_process};
 
 /// Three processes that ignore TERM, one of them in a session of its own.
-const STUBBORN: &str = r#"trap "" TERM; sleep 100 & setsid sleep 100 & echo ready; sleep 100"#;
+const IGNORES_TERM: &str = r#"trap "" TERM; sleep 100 & setsid sleep 100 & echo ready; sleep 100"#;
 /// The same, but TERM ends them.
-const MEEK: &str = "sleep 100 & setsid sleep 100 & echo ready; sleep 100";
+const OBEYS_TERM: &str = "sleep 100 & setsid sleep 100 & echo ready; sleep 100";
 
-/// A run of a script under a lock of its own, started.
+/// A script that is running under `quorumlock run`, with its own masters.
 struct Case {
     fleet: Fleet,
-    witness: Witness,
+    job_output: JobOutput,
     running: Running,
     _folder: tempfile::TempDir,
 }
 
 fn start(options: &str, script: &str) -> Case {
     let (fleet, folder) = (Fleet::start(3), tempfile::tempdir().unwrap());
-    let witness = Witness::new(folder.path(), "w");
+    let job_output = JobOutput::new(folder.path(), "w");
     let running = Running::start(
         on(&fleet),
-        run(&format!("k {options}"), &witness.script(script)),
+        run(&format!("k {options}"), &job_output.script(script)),
     );
-    witness.expect("ready");
+    job_output.expect("ready");
     Case {
         fleet,
-        witness,
+        job_output,
         running,
         _folder: folder,
     }
@@ -60,9 +60,9 @@ fn check_gone_in_time(ttl: Duration, script: &str, inject: impl Fn(&Case)) {
     let case = start(&format!("--ttl {}ms", ttl.as_millis()), script);
     inject(&case);
     let since = Stopwatch::start();
-    case.witness.ended(WAIT_LIMIT);
+    case.job_output.ended(WAIT_LIMIT);
     assert!(
-        since.elapsed() < ttl + seen_late(),
+        since.elapsed() < ttl + timing_slack(),
         "gone only after {:?}",
         since.elapsed()
     );
@@ -71,11 +71,11 @@ fn check_gone_in_time(ttl: Duration, script: &str, inject: impl Fn(&Case)) {
 #[test]
 fn case_39_quorumlock_is_killed_and_command_with_it() {
     let ttl = Duration::from_secs(20);
-    let case = start("--ttl 20s", MEEK);
+    let case = start("--ttl 20s", OBEYS_TERM);
     case.kill_by_name();
     let since = Stopwatch::start();
-    case.witness.ended(WAIT_LIMIT);
-    // At once by TERM, long before the deadline or the grace of 5 s.
+    case.job_output.ended(WAIT_LIMIT);
+    // TERM ends it at once, long before the deadline or the end of the 5 s grace period.
     assert!(
         since.elapsed() < Duration::from_secs(5),
         "gone only after {:?}",
@@ -83,44 +83,44 @@ fn case_39_quorumlock_is_killed_and_command_with_it() {
     );
     assert!(
         case.fleet.total_keys() > 0,
-        "nobody was there to release; the TTL of {ttl:?} does"
+        "a killed run cannot release, so its keys stay for the TTL of {ttl:?}"
     );
 }
 
 #[test]
 fn quorumlock_is_killed_and_command_ignores_term() {
-    check_gone_in_time(Duration::from_secs(4), STUBBORN, |case| {
+    check_gone_in_time(Duration::from_secs(4), IGNORES_TERM, |case| {
         case.running.signal(Signal::KILL)
     });
 }
 
 #[test]
 fn quorumlock_is_stopped_and_the_warden_acts_alone() {
-    check_gone_in_time(Duration::from_secs(4), STUBBORN, |case| {
+    check_gone_in_time(Duration::from_secs(4), IGNORES_TERM, |case| {
         case.running.signal(Signal::STOP)
     });
 }
 
 #[test]
 fn quorumlock_that_was_stopped_too_long_says_so_when_it_goes_on() {
-    let case = start("--ttl 2s --report -", MEEK);
+    let case = start("--ttl 2s --report -", OBEYS_TERM);
     case.running.signal(Signal::STOP);
-    case.witness.ended(WAIT_LIMIT);
+    case.job_output.ended(WAIT_LIMIT);
     case.running.signal(Signal::CONT);
     let said = case.running.end();
     assert_eq!(said.expect(76).report()["outcome"], "lost");
 }
 
-/// Ends by USR1, with 5.
-const WAITS: &str = "trap 'exit 5' USR1; echo ready; while :; do sleep 0.05; done";
+/// Exits with status 5 on USR1.
+const EXITS_ON_USR1: &str = "trap 'exit 5' USR1; echo ready; while :; do sleep 0.05; done";
 
 #[test]
 fn command_that_ended_in_time_keeps_its_status_whatever_quorumlock_slept_through() {
-    let case = start("--ttl 3s --grace 100ms --report -", WAITS);
+    let case = start("--ttl 3s --grace 100ms --report -", EXITS_ON_USR1);
     case.running.signal(Signal::STOP);
     let since = Stopwatch::start();
     kill_process(children(case.warden())[0], Signal::USR1).unwrap();
-    case.witness.ended(WAIT_LIMIT);
+    case.job_output.ended(WAIT_LIMIT);
     // The validity that was left ends, and the keys expire.
     assert!(eventually(WAIT_LIMIT, || since.elapsed() > Duration::from_secs(3)));
     case.running.signal(Signal::CONT);
@@ -131,7 +131,7 @@ fn command_that_ended_in_time_keeps_its_status_whatever_quorumlock_slept_through
 
 #[test]
 fn a_lock_that_was_taken_away_is_found_lost_by_its_release() {
-    let case = start("--report -", WAITS);
+    let case = start("--report -", EXITS_ON_USR1);
     // Long before the next extension.
     steal(&case.fleet, "k", Duration::from_secs(60));
     kill_process(children(case.warden())[0], Signal::USR1).unwrap();
@@ -143,10 +143,10 @@ fn a_lock_that_was_taken_away_is_found_lost_by_its_release() {
 
 #[test]
 fn the_warden_is_killed_and_command_with_it() {
-    let case = start("--ttl 20s", STUBBORN);
+    let case = start("--ttl 20s", IGNORES_TERM);
     kill_process(case.warden(), Signal::KILL).unwrap();
     let since = Stopwatch::start();
-    case.witness.ended(WAIT_LIMIT);
+    case.job_output.ended(WAIT_LIMIT);
     assert!(
         since.elapsed() < Duration::from_secs(5),
         "gone only after {:?}",
@@ -163,13 +163,13 @@ fn the_warden_is_killed_and_command_with_it() {
 #[test]
 fn the_warden_is_stopped_and_quorumlock_does_its_work() {
     let ttl = Duration::from_secs(4);
-    let case = start("--ttl 4s", STUBBORN);
+    let case = start("--ttl 4s", IGNORES_TERM);
     kill_process(case.warden(), Signal::STOP).unwrap();
     steal(&case.fleet, "k", ttl);
     let since = Stopwatch::start();
-    case.witness.ended(WAIT_LIMIT);
+    case.job_output.ended(WAIT_LIMIT);
     assert!(
-        since.elapsed() < ttl + seen_late(),
+        since.elapsed() < ttl + timing_slack(),
         "gone only after {:?}",
         since.elapsed()
     );
@@ -182,10 +182,10 @@ fn term_sent_to_all_at_once_lets_command_end_in_its_own_time() {
     let script = "trap 'echo rotated' USR1; trap 'echo asked; sleep 2; echo done; exit 5' TERM; echo ready; while :; do sleep 0.1; done";
     let case = start("--ttl 20s --grace 100ms", script);
     kill_process(case.warden(), Signal::USR1).unwrap();
-    case.witness.expect("rotated");
+    case.job_output.expect("rotated");
     kill_process(case.warden(), Signal::TERM).unwrap();
     case.running.signal(Signal::TERM);
-    let lines = case.witness.ended(WAIT_LIMIT);
+    let lines = case.job_output.ended(WAIT_LIMIT);
     assert_eq!(lines.last().map(String::as_str), Some("done"), "{lines:?}");
     case.running.end().expect(5);
     case.fleet.assert_no_key("k", SOON);
@@ -194,13 +194,13 @@ fn term_sent_to_all_at_once_lets_command_end_in_its_own_time() {
 #[test]
 fn the_masters_are_gone_and_command_is_ended_in_time() {
     let ttl = Duration::from_secs(4);
-    let case = start("--ttl 4s", STUBBORN);
+    let case = start("--ttl 4s", IGNORES_TERM);
     case.fleet[0].pause();
     case.fleet[1].pause();
     let since = Stopwatch::start();
-    case.witness.ended(WAIT_LIMIT);
+    case.job_output.ended(WAIT_LIMIT);
     assert!(
-        since.elapsed() < ttl + seen_late(),
+        since.elapsed() < ttl + timing_slack(),
         "gone only after {:?}",
         since.elapsed()
     );
@@ -220,27 +220,31 @@ fn a_warden_that_was_held_up_judges_by_the_newest_deadline() {
     case.fleet.assert_no_key("k", SOON);
 }
 
-/// Starts runs of a COMMAND that returns 5 until one is caught, and stopped, before it has become COMMAND.
-fn caught_before_it_starts(fleet: &Fleet, options: &str) -> (Running, Pid) {
+/// Starts a run, and stops its launcher: the helper process that is about to exec COMMAND.
+///
+/// That is a race, so it is retried. COMMAND exits with 5.
+fn stop_in_launcher(fleet: &Fleet, options: &str) -> (Running, Pid) {
     for _ in 0..500 {
         let mut running = Running::start(on(fleet), run(options, &["sh", "-c", "exit 5"]));
         let mut caught = None;
         while caught.is_none() && running.is_running() {
-            let stages = children(running.pid()).into_iter().flat_map(children);
-            caught = stages.into_iter().find(|stage| is_stage(*stage));
+            let launchers = children(running.pid()).into_iter().flat_map(children);
+            caught = launchers
+                .into_iter()
+                .find(|launcher| is_launcher(*launcher));
         }
-        // What was seen may be gone, or COMMAND, before it is stopped.
-        if let Some(stage) = caught
-            && kill_process(stage, Signal::STOP).is_ok()
+        // The launcher may have exited or executed COMMAND before STOP arrives.
+        if let Some(launcher) = caught
+            && kill_process(launcher, Signal::STOP).is_ok()
         {
-            if is_stage(stage) {
-                return (running, stage);
+            if is_launcher(launcher) {
+                return (running, launcher);
             }
-            let _ = kill_process(stage, Signal::CONT);
+            let _ = kill_process(launcher, Signal::CONT);
         }
         running.end().expect(5);
     }
-    panic!("none was caught");
+    panic!("no launcher was stopped in time");
 }
 
 fn children(of: Pid) -> Vec<Pid> {
@@ -253,7 +257,7 @@ fn children(of: Pid) -> Vec<Pid> {
         .collect()
 }
 
-fn is_stage(pid: Pid) -> bool {
+fn is_launcher(pid: Pid) -> bool {
     let line = std::fs::read(format!("/proc/{}/cmdline", pid.as_raw_nonzero()));
     line.is_ok_and(|line| line.starts_with(b"quorumlock\0@stage\0"))
 }
@@ -261,12 +265,12 @@ fn is_stage(pid: Pid) -> bool {
 #[test]
 fn command_that_is_held_up_before_it_starts_does_so_while_the_lock_is_held() {
     let fleet = Fleet::start(3);
-    let (running, stage) = caught_before_it_starts(&fleet, "k --ttl 1s --report -");
+    let (running, launcher) = stop_in_launcher(&fleet, "k --ttl 1s --report -");
     let since = Stopwatch::start();
     // The first deadline has passed, and the lock was extended.
     assert!(eventually(WAIT_LIMIT, || since.elapsed() > Duration::from_secs(2)));
     assert!(fleet[0].exists("k"), "the lock is still held");
-    kill_process(stage, Signal::CONT).unwrap();
+    kill_process(launcher, Signal::CONT).unwrap();
     let said = running.end();
     let report = said.expect(5).report();
     assert_eq!(
@@ -278,12 +282,12 @@ fn command_that_is_held_up_before_it_starts_does_so_while_the_lock_is_held() {
 }
 
 #[test]
-fn a_lock_that_is_lost_before_command_starts_is_told_as_that() {
+fn a_loss_before_command_starts_is_reported() {
     let (fleet, ttl) = (Fleet::start(3), Duration::from_secs(2));
-    let (running, stage) = caught_before_it_starts(&fleet, "k --ttl 2s --report -");
+    let (running, launcher) = stop_in_launcher(&fleet, "k --ttl 2s --report -");
     steal(&fleet, "k", ttl * 10);
     let said = running.end();
-    assert!(!is_stage(stage), "what was to become COMMAND is gone");
+    assert!(!is_launcher(launcher), "the launcher is gone");
     let report = said.expect(76).report();
     assert_eq!(
         (
@@ -309,14 +313,14 @@ fn a_lock_that_is_lost_before_command_starts_is_told_as_that() {
 fn what_goes_on_forking_is_ended_all_the_same() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("again");
-    // Each starts the next in a session of its own, and ends. It ends for good when this file is gone.
+    // Each process starts the next in a new session, and exits. Deleting the file breaks the chain.
     std::fs::write(&file, "trap '' TERM; setsid sh \"$0\" & exit").unwrap();
     let script = format!(
         "for i in 1 2 3 4 5 6 7 8 9; do sh {} & done; echo ready",
         file.display()
     );
     let case = start("--grace 100ms", &script);
-    case.witness.ended(Duration::from_secs(10));
+    case.job_output.ended(Duration::from_secs(10));
     case.running.end().expect(0);
     case.fleet.assert_no_key("k", SOON);
 }
@@ -348,7 +352,7 @@ fn a_deleted_binary_still_finds_its_warden() {
 }
 
 #[test]
-fn ignored_ends_of_children_do_not_hide_the_status() {
+fn ignoring_sigchld_does_not_hide_the_exit_status() {
     let fleet = Fleet::start(1);
     let mut command = std::process::Command::new("env");
     command.args(["--ignore-signal=CHLD", env!("CARGO_BIN_EXE_quorumlock")]);
@@ -357,22 +361,22 @@ fn ignored_ends_of_children_do_not_hide_the_status() {
 }
 
 #[test]
-fn what_was_ignored_stays_ignored_as_nohup_wants() {
+fn an_ignored_sighup_stays_ignored() {
     let (fleet, folder) = (Fleet::start(1), tempfile::tempdir().unwrap());
-    let witness = Witness::new(folder.path(), "w");
+    let job_output = JobOutput::new(folder.path(), "w");
     let mut command = std::process::Command::new("env");
     command.args(["--ignore-signal=HUP", env!("CARGO_BIN_EXE_quorumlock")]);
     command.env("QUORUMLOCK_MASTERS", fleet.urls().join(","));
     // An unexpected SIGHUP would show in the shell's exit status.
-    let script = witness.script("kill -HUP $$; echo ready; read line; echo $line; exit 3");
+    let script = job_output.script("kill -HUP $$; echo ready; read line; echo $line; exit 3");
     command
         .args(run("k", &script))
         .stdin(std::process::Stdio::piped());
     let mut child = command.spawn().unwrap();
-    witness.expect("ready");
+    job_output.expect("ready");
     kill_process(Pid::from_child(&child), Signal::HUP).unwrap();
     std::io::Write::write_all(&mut child.stdin.take().unwrap(), b"on\n").unwrap();
-    assert_eq!(witness.ended(WAIT_LIMIT), ["on"]);
+    assert_eq!(job_output.ended(WAIT_LIMIT), ["on"]);
     assert_eq!(child.wait().unwrap().code(), Some(3));
 }
 
@@ -380,8 +384,8 @@ fn what_was_ignored_stays_ignored_as_nohup_wants() {
 fn a_run_inside_a_run_has_a_warden_and_a_fence_of_its_own() {
     let fleet = Fleet::start(3);
     // Without --fenced there is no fencing token, not even the outer lock's.
-    let tell = "echo $QUORUMLOCK_RESOURCE ${QUORUMLOCK_FENCE-none}";
-    let inner = format!("\"$0\" run inner -- sh -c '{tell}; exit 4'; echo $?; {tell}");
+    let print_lock = "echo $QUORUMLOCK_RESOURCE ${QUORUMLOCK_FENCE-none}";
+    let inner = format!("\"$0\" run inner -- sh -c '{print_lock}; exit 4'; echo $?; {print_lock}");
     let said = output(
         on(&fleet),
         run(

@@ -9,7 +9,7 @@ use std::ffi::OsString;
 use std::fs;
 use std::process::Command;
 
-/// The lines recorded from any release that `observe` no longer finds.
+/// The lines of any release's fixture `name` that `observe` does not produce for the current binary.
 fn missing(name: &str, observe: impl Fn(fn() -> Command) -> BTreeSet<String>) -> BTreeSet<String> {
     Release::LATEST.record(name, || {
         Vec::from_iter(observe(|| Release::LATEST.command())).join("\n")
@@ -35,6 +35,7 @@ fn flags(binary: fn() -> Command) -> BTreeSet<String> {
         let mut section = "";
         for line in help.lines() {
             let indent = line.len() - line.trim_start().len();
+            // Clap indents subcommands and `-x, --flag` by 2, and a flag without a short form by 6.
             match (indent, &words(line)[..]) {
                 (0, _) => section = line,
                 (2, [name, ..]) if section == "Commands:" && *name != "help" => {

@@ -18,10 +18,12 @@ const QUEUE: &str = "quorumlock:queue:locks:named";
 /// A period from 2024 to 2124.
 const PERIOD: &str = "--once-per 36500d --offset 20000d";
 
+/// Runs the release's binary.
 fn old(fleet: &Fleet, line: &str) -> Said {
     output(as_user(RELEASE.command(), fleet, "operator"), words(line))
 }
 
+/// Runs the current binary.
 fn new(fleet: &Fleet, line: &str) -> Said {
     output(as_user(bare(), fleet, "quorumlock"), words(line))
 }
@@ -58,7 +60,7 @@ fn readers_permits_periods_and_holders_are_honoured() {
     let readers = || String::from_utf8(fleet[0].get("locks:read").unwrap()).unwrap();
     let before = readers();
     assert!(eventually(WAIT_LIMIT, || {
-        // The writer's mark lasts for seconds, so a slow start of the command can miss it.
+        // The waiting writer's entry expires in seconds, so a slow start of the command can miss it.
         dump::load(&fleet, &dump, |key| key.starts_with("locks:read"));
         new(&fleet, "run read --shared -n -- true").code() == 75
     }));

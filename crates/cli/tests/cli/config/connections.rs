@@ -6,7 +6,7 @@ use quorumlock_masters::{Relay, Rule, Server};
 use tempfile::tempdir;
 
 use super::{assert_says, shell};
-use crate::support::{Running, Witness, bare, run, sentinel};
+use crate::support::{JobOutput, Running, bare, run, sentinel};
 
 #[test]
 fn the_connect_timeout_is_no_shorter_than_the_timeout() {
@@ -51,14 +51,17 @@ fn a_holder_takes_a_new_password_from_the_masters_file() {
         .unwrap();
     };
     rotate("first");
-    let witness = Witness::new(folder.path(), "witness");
+    let job_output = JobOutput::new(folder.path(), "witness");
     let mut command = bare();
     command.env("QUORUMLOCK_MASTERS_FILE", &file);
     let holder = Running::start(
         command,
-        run("k --ttl 5s --json", &witness.script("echo held; sleep 6")),
+        run(
+            "k --ttl 5s --json",
+            &job_output.script("echo held; sleep 6"),
+        ),
     );
-    witness.expect("held");
+    job_output.expect("held");
     rotate("second");
     assert_eq!(holder.end().expect(0).report()["released"], true);
 }
@@ -67,7 +70,7 @@ fn a_holder_takes_a_new_password_from_the_masters_file() {
 #[test]
 fn certificates_work_or_get_a_remedy() {
     let folder = tempdir().unwrap();
-    // `server` follows the remedy that `plain` gets.
+    // `plain` is a CA certificate, and its error message advises the options that `server` has.
     let script = "set -e
         new() { openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=$1 -keyout $1.key -out $1.crt ${@:2}; }
         new server -addext basicConstraints=critical,CA:FALSE -addext subjectAltName=DNS:localhost

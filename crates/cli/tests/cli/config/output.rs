@@ -78,6 +78,7 @@ fn no_part_of_a_password_appears_in_any_output() {
             }
         }
     };
+    // Every password contains `zq`, so any leaked part of it can be recognized.
     check("P@zq#1");
     let config = Config {
         cases: 12,

@@ -10,9 +10,9 @@ const PAGE: &str = "docs/errors.md";
 
 #[test]
 fn every_quoted_error_is_said_by_the_code() {
-    let mut said = String::new();
+    let mut sources = String::new();
     for folder in ["src", "crates/cli/src", "crates/masters/src"] {
-        collect(&root().join(folder), &mut said);
+        collect(&root().join(folder), &mut sources);
     }
     let page = fs::read_to_string(root().join(PAGE)).unwrap();
     let (mut quoted, mut faults) = (0, Vec::new());
@@ -22,18 +22,18 @@ fn every_quoted_error_is_said_by_the_code() {
         quoted += 1;
         let parts = text.split('…').map(|words| words.trim_matches([' ', ':']));
         let mut words = parts.filter(|words| !words.is_empty());
-        if let Some(words) = words.find(|words| !said.contains(words)) {
+        if let Some(words) = words.find(|words| !sources.contains(words)) {
             faults.push(format!("{PAGE}: nothing says `{words}`, of `{text}`"));
         }
     }
     report(&faults);
     assert!(
         quoted > 40,
-        "only {quoted} texts: was the page's form changed?"
+        "only {quoted} messages: has the page's format changed?"
     );
 }
 
-/// Each kind of fault of a master, and each kind of error, has its words on the page.
+/// The page quotes the message of every `FaultKind` and every `Loss`.
 #[test]
 fn no_fault_and_no_loss_is_left_out() {
     let page = fs::read_to_string(root().join(PAGE)).unwrap();
@@ -58,18 +58,18 @@ fn no_fault_and_no_loss_is_left_out() {
     report(&faults);
 }
 
-/// All sources, with texts that go on in the next line put together, and escaped quotes as they are printed.
-fn collect(folder: &Path, said: &mut String) {
+/// Appends all Rust sources, with continued string literals joined and `\"` unescaped.
+fn collect(folder: &Path, sources: &mut String) {
     for entry in fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
-            collect(&path, said);
+            collect(&path, sources);
         } else if path.extension().is_some_and(|ending| ending == "rs") {
             let text = fs::read_to_string(&path).unwrap().replace("\\\"", "\"");
             let mut lines = text.split("\\\n");
-            said.push_str(lines.next().unwrap_or_default());
+            sources.push_str(lines.next().unwrap_or_default());
             for line in lines {
-                said.push_str(line.trim_start());
+                sources.push_str(line.trim_start());
             }
         }
     }

@@ -43,7 +43,7 @@ fn every_page_is_in_the_summary() {
     );
 }
 
-/// The book cannot be built from anything else: titles of parts, and pages, each in one place.
+/// The summary has only part titles and links to pages, each page once, so that the book builds.
 #[test]
 fn the_summary_is_a_list_of_pages() {
     let summary = fs::read_to_string(root().join("docs/SUMMARY.md")).unwrap();
@@ -127,7 +127,7 @@ fn without_code(text: &str) -> String {
     text.split('`').step_by(2).collect::<Vec<_>>().join("`")
 }
 
-/// The names under which a page's headings are linked to, as GitHub and mdBook make them.
+/// The anchors of a page's headings, as GitHub and mdBook generate them.
 fn anchors(page: &Page) -> BTreeSet<String> {
     let mut anchors = BTreeSet::new();
     let headings = page.prose.iter().filter_map(|(_, line)| {

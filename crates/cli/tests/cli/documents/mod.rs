@@ -20,12 +20,12 @@ fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
-/// Fails with all that was found, not with the first.
+/// Fails if there are faults, and lists all of them.
 fn report(faults: &[String]) {
     assert!(faults.is_empty(), "\n{}\n", faults.join("\n\n"));
 }
 
-/// Each page in a shell of its own, from top to bottom, on masters that only it can see.
+/// Each page runs from top to bottom in its own shell, with its own masters.
 #[test]
 fn every_shell_block_runs_and_prints_what_is_quoted() {
     let pages: Vec<Page> = pages().into_iter().filter(Page::is_run_here).collect();
@@ -61,7 +61,7 @@ fn every_other_block_can_be_read() {
 
 fn check(page: &Page, block: &Block) -> Result<(), String> {
     if let Mark::SameAs(file) = &block.mark {
-        return syntax::stands_in(&block.text, file);
+        return syntax::is_excerpt_of(&block.text, file);
     }
     if let Mark::File(name) = &block.mark {
         let label = format!("`{name}`");
@@ -81,7 +81,7 @@ fn check(page: &Page, block: &Block) -> Result<(), String> {
         }
         // Parsed by `check_language`.
         "python" | "js" | "go" => Ok(()),
-        // Its compiler wants the libraries.
+        // Java cannot be checked without its libraries.
         "java" if matches!(block.mark, Mark::NotRun) => Ok(()),
         "json" => syntax::json(&block.text),
         "rust" | "rust,no_run" => syntax::is_a_doctest(page),
@@ -89,8 +89,8 @@ fn check(page: &Page, block: &Block) -> Result<(), String> {
         "text" => Ok(()),
         // A container's command is a list of words.
         "yaml" => syntax::commands(&block.text.replace([',', '[', ']'], " ")),
-        // Dependencies are compared with the manifest by `tests/repository`, the others by the
-        // tests of what they are about.
+        // `tests/repository` compares dependencies with the manifest. The other blocks are left to
+        // the tests of their topics.
         "toml" | "sql" | "dockerfile" => Ok(()),
         other => Err(format!("no test knows blocks of '{other}'")),
     }

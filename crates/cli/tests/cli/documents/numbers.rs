@@ -8,11 +8,11 @@ use quorumlock::quorum::{
 use std::fs;
 use std::time::Duration;
 
-/// How much of the time a master is down, in the second table.
-const DOWN: f64 = 0.001;
+/// The fraction of time that a master is down, as the table of master counts assumes.
+const DOWN_PROBABILITY: f64 = 0.001;
 const YEAR_IN_HOURS: f64 = 8766.0;
 
-/// The rows of the table with this first cell in its head.
+/// The rows of the table whose header starts with `head`.
 fn rows(head: &str) -> Vec<String> {
     let page = fs::read_to_string(root().join("docs/configuration.md")).unwrap();
     let mut lines = page.lines().skip_while(|line| !line.starts_with(head));
@@ -22,11 +22,11 @@ fn rows(head: &str) -> Vec<String> {
 }
 
 #[test]
-fn what_a_ttl_means_is_what_the_machines_make_of_it() {
+fn the_ttl_table_matches_the_state_machines() {
     let expected: Vec<String> = [5, 10, 30, 60]
         .map(|ttl| row_of_ttl(Duration::from_secs(ttl)))
         .into();
-    // What the command makes of it stands in the last column, and is compared in `src/run`.
+    // The last column is about `quorumlock run`; a unit test in `src/run` checks it.
     let rows = rows("| TTL |");
     let of_the_library = rows.iter().filter_map(|row| row.rsplitn(3, '|').nth(2));
     assert_eq!(of_the_library.collect::<Vec<_>>(), expected);
@@ -39,7 +39,7 @@ fn row_of_ttl(ttl: Duration) -> String {
     let HoldAction::WaitUntil(due) = hold.poll(began) else {
         panic!("nothing to wait for under {ttl:?}")
     };
-    let terms = QuorumConfig {
+    let config = QuorumConfig {
         masters: 5,
         timeout: None,
     };
@@ -49,13 +49,13 @@ fn row_of_ttl(ttl: Duration) -> String {
         ttl.as_secs(),
         seconds(lease.max_validity()),
         seconds(due.since(began)),
-        seconds(terms.timeout_for(ttl)),
+        seconds(config.timeout_for(ttl)),
         seconds(hold.lose_at().since(due)),
     )
 }
 
 #[test]
-fn how_often_there_is_no_quorum_is_counted_right() {
+fn the_downtime_table_matches_the_binomial_distribution() {
     let expected: Vec<String> = (1..=5).map(row_of_masters).collect();
     assert_eq!(rows("| masters |"), expected);
 }
@@ -76,11 +76,13 @@ fn row_of_masters(masters: u32) -> String {
     format!("| {masters} | {needed} | {may_be_down} | {time} |")
 }
 
-/// How likely it is that just so many of the masters are down at a moment.
+/// The probability that exactly `down` of the masters are down.
 fn chance(masters: u32, down: u32) -> f64 {
     let choices = (0..down).fold(1.0, |ways, place| {
         ways * f64::from(masters - place) / f64::from(place + 1)
     });
     let exponent = |count: u32| i32::try_from(count).unwrap();
-    choices * DOWN.powi(exponent(down)) * (1.0 - DOWN).powi(exponent(masters - down))
+    choices
+        * DOWN_PROBABILITY.powi(exponent(down))
+        * (1.0 - DOWN_PROBABILITY).powi(exponent(masters - down))
 }

@@ -1,11 +1,11 @@
-//! A page in blocks, each with the mark above it that says what becomes of it.
+//! Splits a Markdown page into prose and code blocks, and reads the marks that say how to test a block.
 //!
 //! A shell block without a mark is run. A mark is a comment in the line above the block:
 //!
 //! - `<!-- not run: WHY -->`: it names servers or programs that only readers have.
 //! - `<!-- file: NAME -->`: the reader saves it as NAME; blocks below use it.
 //! - `<!-- needs: TOOL -->`: it is run by the test for `python`, `node` or `go`, which can be skipped.
-//! - `<!-- same as: PATH -->`: it stands in that file of the repository, which is tested.
+//! - `<!-- same as: PATH -->`: it is an excerpt from that file of the repository, which is tested.
 
 use super::root;
 use std::fs;
@@ -42,9 +42,9 @@ impl Block {
 }
 
 pub(crate) struct Page {
-    /// From the root of the repository.
+    /// Relative to the root of the repository.
     pub(crate) path: String,
-    /// Without its blocks, line by line.
+    /// The non-empty lines outside code blocks, with their line numbers.
     pub(crate) prose: Vec<(usize, String)>,
     pub(crate) blocks: Vec<Block>,
 }
@@ -55,8 +55,8 @@ impl Page {
         let (mut prose, mut blocks) = (Vec::new(), Vec::new());
         let mut lines = (1..).zip(text.lines());
         let (mut mark, mut follows) = (Mark::None, false);
-        while let Some((line, said)) = lines.next() {
-            if let Some(language) = said.strip_prefix("```") {
+        while let Some((line, content)) = lines.next() {
+            if let Some(language) = content.strip_prefix("```") {
                 let inside = lines.by_ref().take_while(|(_, inside)| *inside != "```");
                 let inside: Vec<&str> = inside.map(|(_, inside)| inside).collect();
                 blocks.push(Block {
@@ -67,11 +67,11 @@ impl Page {
                     follows,
                 });
                 follows = true;
-            } else if let Some(found) = read_mark(said) {
+            } else if let Some(found) = read_mark(content) {
                 mark = found;
-            } else if !said.is_empty() {
+            } else if !content.is_empty() {
                 follows = false;
-                prose.push((line, said.to_owned()));
+                prose.push((line, content.to_owned()));
             }
         }
         Self {
@@ -81,7 +81,8 @@ impl Page {
         }
     }
 
-    /// Whether no other test runs the page: one that does names it.
+    /// Whether these tests run the page's shell blocks. They skip a page, other than the README, whose
+    /// file name occurs anywhere in another test's source, assuming that this test runs it.
     pub(crate) fn is_run_here(&self) -> bool {
         let name = self.path.trim_start_matches("docs/");
         let folders = ["tests", "crates/cli/tests"].map(|folder| root().join(folder));
@@ -89,7 +90,7 @@ impl Page {
     }
 }
 
-/// Whether a test in this folder names a page; those that read all pages, as this one, do not count.
+/// Whether a file in this folder mentions the page. Tests that read all pages do not count.
 fn is_named(page: &str, folder: &Path) -> bool {
     let files = fs::read_dir(folder).unwrap().flatten();
     files

@@ -1,4 +1,7 @@
 //! Recipes with the scripts and options that their pages show: the Node and Go helper, and the crontab.
+//!
+//! The helper is a `quorumlock run --until-eof` child process. It holds the lock for a program in
+//! another language, until that program closes its standard input.
 
 use super::page::pages;
 use crate::support::{on, run, steal};
@@ -84,6 +87,7 @@ fn the_crontab_line_runs_every_night_in_london() {
         .offset(parse_duration(value("--offset")).unwrap());
     // In days since 1970: the year 2026, with summer time from 29 March to 24 October.
     for day in 20_454..20_819 {
+        // 03:00 in London, in UTC.
         let hour = if (20_541..=20_750).contains(&day) {
             2
         } else {

@@ -46,16 +46,18 @@ pub(crate) fn run(page: &Page, tool: Option<&str>) -> Vec<String> {
         }
         let quoted = page.blocks[place + 1..].iter();
         for quoted in quoted.take_while(|next| next.follows && next.language == "text") {
-            if let Err(line) = quotes(said, &quoted.text) {
+            if let Err(line) = check_quoted(said, &quoted.text) {
                 let at = place_of(quoted);
-                faults.push(format!("{at}: never printed is\n{line}\nbut\n{said}"));
+                faults.push(format!(
+                    "{at}: this line was not printed:\n{line}\noutput:\n{said}"
+                ));
             }
         }
     }
     faults
 }
 
-/// Runs a script in bash, with the command as its readers have it.
+/// Runs a script in bash, with `quorumlock` on the `PATH`.
 pub(crate) fn shell(folder: &Path, script: &str) -> Output {
     let command = Path::new(env!("CARGO_BIN_EXE_quorumlock"));
     let path = std::env::var("PATH").unwrap_or_default();
@@ -76,25 +78,25 @@ pub(crate) fn shell(folder: &Path, script: &str) -> Output {
         .unwrap()
 }
 
-/// Whether these lines were printed, in their order; `…` stands for anything within a line.
-fn quotes(said: &str, quoted: &str) -> Result<(), String> {
+/// Returns the first quoted line that was not printed, in order. `…` matches anything within a line.
+fn check_quoted(said: &str, quoted: &str) -> Result<(), String> {
     let mut said = said.lines();
     let mut missing = quoted
         .lines()
         .filter(|line| !line.trim().is_empty() && line.trim() != "…")
-        .filter(|line| !said.any(|said| is_like(said, line)));
+        .filter(|line| !said.any(|said| matches_pattern(said, line)));
     missing.next().map_or(Ok(()), |line| Err(line.to_owned()))
 }
 
-/// Whether a text is this one, but for what `…` stands for.
-pub(crate) fn is_like(said: &str, pattern: &str) -> bool {
+/// Whether a line equals the pattern, in which `…` matches anything.
+pub(crate) fn matches_pattern(said: &str, pattern: &str) -> bool {
     let mut rest = said.trim();
     let mut parts = pattern.trim().split('…').peekable();
     if let Some(begin) = parts.next() {
-        let Some(behind) = rest.strip_prefix(begin) else {
+        let Some(after) = rest.strip_prefix(begin) else {
             return false;
         };
-        rest = behind;
+        rest = after;
         if parts.peek().is_none() {
             return rest.is_empty();
         }
@@ -111,7 +113,7 @@ pub(crate) fn is_like(said: &str, pattern: &str) -> bool {
     true
 }
 
-/// The first thing that a reader sees, up to its numbers.
+/// Digits and spacing are ignored.
 #[test]
 fn the_quickstart_prints_what_the_readme_quotes() {
     let readme = pages().into_iter().find(|page| page.path == "README.md");
@@ -134,7 +136,7 @@ fn the_quickstart_prints_what_the_readme_quotes() {
         lines.collect::<Vec<_>>().join("\n")
     };
     assert_eq!(
-        quotes(&spaced(&said), &spaced(&quoted.text)),
+        check_quoted(&spaced(&said), &spaced(&quoted.text)),
         Ok(()),
         "{said}"
     );
@@ -142,7 +144,8 @@ fn the_quickstart_prints_what_the_readme_quotes() {
 
 #[test]
 fn an_ellipsis_stands_for_anything() {
-    let check = |said, pattern, expected| assert_eq!(is_like(said, pattern), expected, "{pattern}");
+    let check =
+        |said, pattern, expected| assert_eq!(matches_pattern(said, pattern), expected, "{pattern}");
     check(
         "demo: held by 1f on 5 of 5",
         "demo: held by … on 5 of 5",

@@ -7,26 +7,26 @@ use std::fs;
 use std::io::{self, Write as _};
 use std::process::{Command, Output, Stdio};
 
-/// Each line of the command is understood by its parser, which does not act on it.
+/// Checks that every `quorumlock` command line in the text parses.
 pub(crate) fn commands(text: &str) -> Result<(), String> {
     // A line that ends with a backslash goes on in the next.
     let text = text.replace("\\\n", " ");
     let lines = text
         .lines()
         .filter(|line| !line.trim_start().starts_with('#'));
-    lines.filter_map(command_in).try_for_each(understood)
+    lines.filter_map(command_in).try_for_each(check_arguments)
 }
 
-/// The command line in a line of a shell, of a crontab or of a unit: from the command's name on.
+/// The part from `quorumlock` on, in a line of a shell script, crontab or systemd unit.
 fn command_in(line: &str) -> Option<&str> {
     let at = line.find("quorumlock ")?;
     let before = &line[..at];
-    // To cargo it is the crate of that name.
+    // After `cargo`, the word names the crate.
     let is_command = before.is_empty() || before.ends_with([' ', '/', '(', '=']);
     (is_command && !before.contains("cargo ")).then_some(&line[at..])
 }
 
-fn understood(line: &str) -> Result<(), String> {
+fn check_arguments(line: &str) -> Result<(), String> {
     let (own, _) = line.split_once(" -- ").unwrap_or((line, ""));
     let own = own.split(['|', ')', ';', '&', '>']).next().unwrap_or(own);
     let words: Vec<String> = support::words(own)
@@ -35,7 +35,7 @@ fn understood(line: &str) -> Result<(), String> {
         .map(|word| word.trim_matches(['"', '\'']).to_owned())
         .filter(|word| !["…", "\\"].contains(&word.as_str()))
         .collect();
-    // `help` is help itself; to all else it can be added.
+    // With `--help`, the arguments are parsed but nothing runs. The subcommand `help` needs none.
     let help = words.first().is_none_or(|word| word != "help");
     let words = words
         .iter()
@@ -66,14 +66,14 @@ pub(crate) fn inline_commands(page: &Page) -> Vec<String> {
     };
     inline
         .filter(|(_, span)| is_command(span))
-        .filter_map(|(line, span)| Some((line, understood(span).err()?)))
+        .filter_map(|(line, span)| Some((line, check_arguments(span).err()?)))
         .map(|(line, why)| format!("{}:{line}: {why}", page.path))
         .collect()
 }
 
-/// The shell can read it, and scripts that it starts from the root of the repository are there.
+/// Checks shell syntax, and that the repository has the `./scripts` that the block starts.
 pub(crate) fn shell(text: &str) -> Result<(), String> {
-    // From another folder, only the reader knows.
+    // After a `cd`, the directory is unknown.
     let at_the_root = !text.contains("cd ");
     let scripts = text
         .lines()
@@ -83,10 +83,10 @@ pub(crate) fn shell(text: &str) -> Result<(), String> {
             return Err(format!("there is no {script}"));
         }
     }
-    parsed(Command::new("bash").arg("-n"), text)
+    check_with(Command::new("bash").arg("-n"), text)
 }
 
-/// Python, JavaScript or Go; parts of programs, too.
+/// Checks the syntax of Python, JavaScript or Go, which may be a fragment of a program.
 pub(crate) fn of_language(block: &Block) -> Result<(), String> {
     let (program, options): (_, &[&str]) = match block.language.as_str() {
         "python" => (
@@ -96,24 +96,24 @@ pub(crate) fn of_language(block: &Block) -> Result<(), String> {
         "js" => ("node", &["--input-type=module", "--check"]),
         _ => ("gofmt", &["-e"]),
     };
-    parsed(Command::new(program).args(options), &block.text)
+    check_with(Command::new(program).args(options), &block.text)
 }
 
-/// Whether a program takes this text.
-fn parsed(command: &mut Command, text: &str) -> Result<(), String> {
-    let output = fed(command, text).map_err(|error| error.to_string())?;
+/// Passes the text to a syntax checker, and returns its error output if it fails.
+fn check_with(command: &mut Command, text: &str) -> Result<(), String> {
+    let output = run_with_input(command, text).map_err(|error| error.to_string())?;
     if output.status.success() {
         return Ok(());
     }
     Err(String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
-fn fed(command: &mut Command, text: &str) -> io::Result<Output> {
+fn run_with_input(command: &mut Command, text: &str) -> io::Result<Output> {
     let pipe = Stdio::piped;
     let running = command.stdin(pipe()).stdout(pipe()).stderr(pipe());
     let mut running = running.spawn()?;
     if let Some(mut input) = running.stdin.take() {
-        // A program that has seen enough does not read the rest.
+        // A checker may exit at the first error, without reading the rest.
         drop(input.write_all(text.as_bytes()));
     }
     running.wait_with_output()
@@ -125,10 +125,10 @@ pub(crate) fn json(text: &str) -> Result<(), String> {
         .map_err(|error| error.to_string())
 }
 
-/// A page with Rust in it is compiled.
+/// Checks that the page is included in the doctests.
 pub(crate) fn is_a_doctest(page: &Page) -> Result<(), String> {
     let name = page.path.rsplit('/').next().unwrap_or_default();
-    // With an optional part of the library stands the page about it.
+    // The page about an optional feature is included by the module of that feature.
     let compiled = ["src/pages.rs", "src/postgres/mod.rs"]
         .map(|file| fs::read_to_string(root().join(file)).unwrap_or_default())
         .concat();
@@ -140,8 +140,8 @@ pub(crate) fn is_a_doctest(page: &Page) -> Result<(), String> {
     ))
 }
 
-/// The same lines, whatever they are indented by.
-pub(crate) fn stands_in(text: &str, file: &str) -> Result<(), String> {
+/// Checks that the file has these lines consecutively, ignoring indentation and blank lines.
+pub(crate) fn is_excerpt_of(text: &str, file: &str) -> Result<(), String> {
     let there =
         fs::read_to_string(root().join(file)).map_err(|error| format!("{file}: {error}"))?;
     let trimmed = |text: &str| -> Vec<String> {
@@ -152,16 +152,16 @@ pub(crate) fn stands_in(text: &str, file: &str) -> Result<(), String> {
     if there.windows(quoted.len()).any(|lines| lines == quoted) {
         return Ok(());
     }
-    Err(format!("it does not stand in {file} like that"))
+    Err(format!("it is not an excerpt from {file}"))
 }
 
 #[test]
-fn commands_are_found_where_they_stand() {
+fn commands_are_found_within_lines() {
     let check = |line, expected| assert_eq!(command_in(line), expected, "{line}");
     let plain = Some("quorumlock run k -- x");
     check("0 3 * * * quorumlock run k -- x", plain);
     check("ExecStart=/usr/bin/quorumlock run k -- x", plain);
     check("my-quorumlock run", None);
-    assert!(understood("quorumlock run k --ttl 5s -- x").is_ok());
-    assert!(understood("quorumlock run k --nonsense -- x").is_err());
+    assert!(check_arguments("quorumlock run k --ttl 5s -- x").is_ok());
+    assert!(check_arguments("quorumlock run k --nonsense -- x").is_err());
 }

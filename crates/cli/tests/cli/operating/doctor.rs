@@ -11,21 +11,21 @@ use serde_json::Value;
 use crate::support::{Said, WAIT_LIMIT, on, on_urls, output, run, sentinel, words};
 
 /// The result of one `doctor` run.
-pub(crate) struct Visit {
+pub(crate) struct DoctorRun {
     pub(crate) said: Said,
     findings: Vec<Value>,
 }
 
-pub(crate) fn visit(urls: &[String], options: &str) -> Visit {
+pub(crate) fn run_doctor(urls: &[String], options: &str) -> DoctorRun {
     let said = output(on_urls(urls), words(&format!("doctor --json {options}")));
     let findings = said.json()["findings"].as_array().unwrap().clone();
-    Visit { said, findings }
+    DoctorRun { said, findings }
 }
 
-impl Visit {
+impl DoctorRun {
     /// Asserts a finding for exactly these masters, with this text, a reason and a fix.
     #[track_caller]
-    pub(crate) fn found(&self, level: &str, check: &str, masters: &[usize], words: &str) {
+    pub(crate) fn assert_finding(&self, level: &str, check: &str, masters: &[usize], words: &str) {
         let found = self.findings.iter().any(|finding| {
             let text = |field: &str| finding[field].as_str().unwrap();
             finding["masters"] == serde_json::json!(masters)
@@ -42,7 +42,7 @@ impl Visit {
     }
 
     #[track_caller]
-    pub(crate) fn nothing(&self, level: &str) {
+    pub(crate) fn assert_none(&self, level: &str) {
         let found: Vec<_> = self
             .findings
             .iter()
@@ -65,15 +65,15 @@ fn info(server: &Server, field: &str) -> String {
 }
 
 #[test]
-fn masters_for_trying_things_are_one_calm_note() {
+fn local_development_masters_get_no_warning() {
     let fleet = Fleet::start(5);
-    // On a busy machine no answer is a late one.
-    let visit = visit(&fleet.urls(), "--timeout 20s --max-ttl 10m");
-    visit.said.expect(0);
+    // Long limits, so that a busy machine causes no findings about latency.
+    let report = run_doctor(&fleet.urls(), "--timeout 20s --max-ttl 10m");
+    report.said.expect(0);
     ["danger", "warning", "unknown"]
         .into_iter()
-        .for_each(|level| visit.nothing(level));
-    let json = visit.said.json();
+        .for_each(|level| report.assert_none(level));
+    let json = report.said.json();
     assert_eq!(json["worst"], "note");
     assert_eq!(json["guarantee"]["kind"], "independent");
     assert!(
@@ -83,7 +83,7 @@ fn masters_for_trying_things_are_one_calm_note() {
     assert_eq!(fleet.total_keys(), 0, "nothing is left behind");
 }
 
-/// One master each for what settings, data and clocks can do.
+/// Each master gets a different fault of its settings, data or clock.
 #[test]
 fn masters_that_are_badly_set_are_named() {
     const TOKEN: &str = "3f1c9a2b3f1c9a2b3f1c9a2b3f1c9a2b";
@@ -106,27 +106,27 @@ fn masters_that_are_badly_set_are_named() {
     refuse_writes(&fleet[5]);
     ask(&fleet[6], "CONFIG SET maxmemory-policy volatile-ttl");
     ask(&fleet[8], "CONFIG SET min-replicas-to-write 1");
-    let visit = visit(&fleet.urls(), "--restarts off");
-    visit.said.expect(1);
-    visit.found("danger", "eviction", &[0], "allkeys-lru");
-    visit.found("danger", "writes", &[1], "out of memory");
-    visit.found("warning", "head_room", &[1], "maxmemory");
-    visit.found("danger", "endless", &[2, 3, 4, 5, 6], "stuck");
-    visit.found("danger", "clocks", &[3], "ahead of the others");
-    visit.found("warning", "stalls", &[4], "EVAL, ");
-    visit.found("danger", "writes", &[5], "persistence error");
-    visit.found("warning", "eviction", &[6], "volatile-ttl");
-    visit.found("danger", "persistence", &[7], "everysec");
-    visit.found(
+    let report = run_doctor(&fleet.urls(), "--restarts off");
+    report.said.expect(1);
+    report.assert_finding("danger", "eviction", &[0], "allkeys-lru");
+    report.assert_finding("danger", "writes", &[1], "out of memory");
+    report.assert_finding("warning", "head_room", &[1], "maxmemory");
+    report.assert_finding("danger", "endless", &[2, 3, 4, 5, 6], "stuck");
+    report.assert_finding("danger", "clocks", &[3], "ahead of the others");
+    report.assert_finding("warning", "stalls", &[4], "EVAL, ");
+    report.assert_finding("danger", "writes", &[5], "persistence error");
+    report.assert_finding("warning", "eviction", &[6], "volatile-ttl");
+    report.assert_finding("danger", "persistence", &[7], "everysec");
+    report.assert_finding(
         "danger",
         "persistence",
         &[0, 1, 2, 3, 4, 5, 6, 8],
         "No append-only file",
     );
-    visit.found("danger", "writes", &[8], "NOREPLICAS");
+    report.assert_finding("danger", "writes", &[8], "NOREPLICAS");
 }
 
-/// A snapshot that fails makes a server refuse what it could not save.
+/// Makes a snapshot fail, after which Redis refuses writes (MISCONF).
 fn refuse_writes(server: &Server) {
     std::fs::create_dir(server.folder().join("dump.rdb")).unwrap();
     server
@@ -137,7 +137,7 @@ fn refuse_writes(server: &Server) {
     assert!(eventually(WAIT_LIMIT, failed), "the snapshot did not fail");
 }
 
-/// One entry each for what is no master, or no master of its own.
+/// The list has a duplicate, replicas, a cluster node, a Sentinel and unreachable servers.
 #[test]
 fn entries_that_are_no_independent_masters_are_named() {
     let folder = tempfile::tempdir().unwrap();
@@ -174,32 +174,32 @@ fn entries_that_are_no_independent_masters_are_named() {
         eventually(WAIT_LIMIT, watched),
         "the Sentinel does not watch"
     );
-    let visit = visit(&urls, "");
-    visit.said.expect(1);
-    visit.found("warning", "sentinel", &[0, 1], "A Sentinel");
-    visit.found("danger", "same_server", &[0, 1], "The same server");
-    visit.found("danger", "replica", &[2, 0], "replica of master 1");
-    visit.found(
+    let report = run_doctor(&urls, "");
+    report.said.expect(1);
+    report.assert_finding("warning", "sentinel", &[0, 1], "A Sentinel");
+    report.assert_finding("danger", "same_server", &[0, 1], "The same server");
+    report.assert_finding("danger", "replica", &[2, 0], "replica of master 1");
+    report.assert_finding(
         "danger",
         "replica",
         &[3, 4],
         &format!("Replicas of 127.0.0.1:{}", upstream.port()),
     );
-    visit.found("danger", "mode", &[5], "cluster");
-    visit.found("danger", "mode", &[6], "Sentinel");
-    visit.found("danger", "reachable", &[7], "authentication failed");
-    visit.found("danger", "reachable", &[8], "connection failed");
-    visit.found("danger", "reachable", &[9], "timed out");
+    report.assert_finding("danger", "mode", &[5], "cluster");
+    report.assert_finding("danger", "mode", &[6], "Sentinel");
+    report.assert_finding("danger", "reachable", &[7], "authentication failed");
+    report.assert_finding("danger", "reachable", &[8], "connection failed");
+    report.assert_finding("danger", "reachable", &[9], "timed out");
     for secret in ["s3cret", "wr0ng"] {
         assert!(
-            !visit.said.out.contains(secret) && !visit.said.err.contains(secret),
+            !report.said.out.contains(secret) && !report.said.err.contains(secret),
             "{:?}",
-            visit.said
+            report.said
         );
     }
 }
 
-/// What the clients keep on the masters, the list itself, and a network that is slower than the settings.
+/// Bad restart markers, an even number of masters, mixed databases, and a timeout below the latency.
 #[test]
 fn lists_and_settings_that_do_not_fit_are_named() {
     let fleet = Fleet::start(4);
@@ -209,6 +209,7 @@ fn lists_and_settings_that_do_not_fit_are_named() {
             .command(&["SET", "quorumlock:member", text])
             .unwrap()
     };
+    // A restart marker has the server's run ID second, and the maximum TTL in milliseconds last.
     marker(0, &format!("member {} 0 60000", id(0)));
     marker(1, &format!("member {} 0 30000", id(1)));
     marker(2, "member another 0 60000");
@@ -218,15 +219,15 @@ fn lists_and_settings_that_do_not_fit_are_named() {
     let mut urls = fleet.urls();
     urls[0].push_str("/2");
     urls[3] = relay.url();
-    let visit = visit(&urls, "--timeout 10ms");
-    visit.said.expect(1);
-    visit.found("warning", "count", &[0, 1, 2, 3], "even");
-    visit.found("warning", "database", &[0, 1, 2, 3], "different databases");
+    let report = run_doctor(&urls, "--timeout 10ms");
+    report.said.expect(1);
+    report.assert_finding("warning", "count", &[0, 1, 2, 3], "even");
+    report.assert_finding("warning", "database", &[0, 1, 2, 3], "different databases");
     // That database of the first master has no marker, and gets none while the others disagree.
-    visit.found("danger", "restarts", &[0, 1], "maximum TTL of 30s");
-    visit.found("danger", "restarts", &[3], "quorumlock:member");
-    visit.found("warning", "limits", &[0, 1, 2, 3], "10ms");
-    visit.found("danger", "restarts", &[2], "Recently restarted");
+    report.assert_finding("danger", "restarts", &[0, 1], "maximum TTL of 30s");
+    report.assert_finding("danger", "restarts", &[3], "quorumlock:member");
+    report.assert_finding("warning", "limits", &[0, 1, 2, 3], "10ms");
+    report.assert_finding("danger", "restarts", &[2], "Recently restarted");
 }
 
 /// With restricted ACLs, forbidden checks are unknown and missing lock permissions are named.
@@ -254,8 +255,8 @@ fn users_with_few_rights_get_an_answer_too() {
         .iter()
         .map(|url| url.replace("://", "://app:s3cret@"))
         .collect();
-    let good = visit(&[urls[0].clone(), urls[4].clone()], "");
-    good.nothing("danger");
+    let good = run_doctor(&[urls[0].clone(), urls[4].clone()], "");
+    good.assert_none("danger");
     assert_eq!(
         good.findings
             .iter()
@@ -265,29 +266,29 @@ fn users_with_few_rights_get_an_answer_too() {
         "{:#?}",
         good.findings
     );
-    good.found("warning", "count", &[0, 1], "even");
-    let visit = visit(&urls, "--like cron:");
-    visit.said.expect(1);
-    visit.found("unknown", "info", &[1, 3], "the server's identity");
-    visit.found("danger", "rights", &[2], "PEXPIRE");
-    visit.found("warning", "rights", &[3], "quorumlock:member");
-    visit.found("warning", "rights", &[3], "SUBSCRIBE");
-    assert!(!visit.said.out.contains("s3cret"), "{:?}", visit.said);
+    good.assert_finding("warning", "count", &[0, 1], "even");
+    let report = run_doctor(&urls, "--like cron:");
+    report.said.expect(1);
+    report.assert_finding("unknown", "info", &[1, 3], "the server's identity");
+    report.assert_finding("danger", "rights", &[2], "PEXPIRE");
+    report.assert_finding("warning", "rights", &[3], "quorumlock:member");
+    report.assert_finding("warning", "rights", &[3], "SUBSCRIBE");
+    assert!(!report.said.out.contains("s3cret"), "{:?}", report.said);
 }
 
-/// Clients cannot tell a new deployment of which a master is missing from one that forgot its locks.
+/// While a master is unreachable, a new deployment looks to clients like one that lost its data.
 #[test]
 fn a_new_deployment_that_is_not_complete_is_named() {
     let fleet = Fleet::start(3);
     fleet[2].pause();
-    let seen = visit(&fleet.urls(), "--max-ttl 10m");
+    let seen = run_doctor(&fleet.urls(), "--max-ttl 10m");
     seen.said.expect(1);
-    seen.found("danger", "restarts", &[0, 1], "No lock can be acquired");
+    seen.assert_finding("danger", "restarts", &[0, 1], "No lock can be acquired");
     output(on(&fleet), run("k --no-wait --max-ttl 10m", &["true"])).expect(69);
     fleet[2].resume();
-    visit(&fleet.urls(), "--max-ttl 10m --timeout 20s").nothing("danger");
-    let strict = visit(&fleet.urls(), "--max-ttl 10m --restarts strict");
-    strict.found("danger", "restarts", &[0, 1, 2], "No lock can be acquired");
+    run_doctor(&fleet.urls(), "--max-ttl 10m --timeout 20s").assert_none("danger");
+    let strict = run_doctor(&fleet.urls(), "--max-ttl 10m --restarts strict");
+    strict.assert_finding("danger", "restarts", &[0, 1, 2], "No lock can be acquired");
 }
 
 #[test]
@@ -298,9 +299,9 @@ fn without_a_quorum_the_status_says_so() {
         "redis://127.0.0.1:1".to_owned(),
         "redis://127.0.0.1:2".to_owned(),
     ];
-    let visit = visit(&urls, "");
-    visit.said.expect(69);
-    visit.found("danger", "reachable", &[1], "127.0.0.1:1");
+    let report = run_doctor(&urls, "");
+    report.said.expect(69);
+    report.assert_finding("danger", "reachable", &[1], "127.0.0.1:1");
     let text = output(on_urls(&urls), words("doctor"));
     assert!(
         text.expect(69).out.contains("so no lock can be acquired"),

@@ -5,11 +5,11 @@ use std::path::Path;
 
 use quorumlock_masters::Fleet;
 
-use crate::support::{on as usually_on, output, words};
+use crate::support::{on as default_on, output, words};
 
-/// The command, for which no answer on a busy machine is a late one.
+/// The command, with limits under which a busy machine causes no timeouts.
 fn on(fleet: &Fleet) -> std::process::Command {
-    let mut command = usually_on(fleet);
+    let mut command = default_on(fleet);
     command
         .env("QUORUMLOCK_TIMEOUT", "20s")
         .env("QUORUMLOCK_MAX_TTL", "10m");
@@ -26,12 +26,12 @@ fn what_the_page_quotes_is_what_is_printed() {
     let page = fs::read_to_string(Path::new(root).join("docs/operating.md")).unwrap();
     let mut quoted = 0;
     for part in page.split("```sh\n").skip(1) {
-        let (block, behind) = part.split_once("```").unwrap();
-        let Some(quote) = behind.trim_start().strip_prefix("```text\n") else {
+        let (block, after) = part.split_once("```").unwrap();
+        let Some(quote) = after.trim_start().strip_prefix("```text\n") else {
             continue;
         };
         let quote = quote.split("```").next().unwrap();
-        // A comment says what is wrong with a master; here it is made so.
+        // Set up the fault that the block's comment describes.
         if block.contains("# the third master drops keys") {
             fleet[2]
                 .command(&["CONFIG", "SET", "maxmemory", "100mb"])
@@ -57,7 +57,7 @@ fn what_the_page_quotes_is_what_is_printed() {
     }
     assert!(
         quoted >= 5,
-        "{quoted} quotations: was the page written in another way?"
+        "{quoted} quotations: has the page's format changed?"
     );
 }
 
@@ -72,13 +72,13 @@ fn without_numbers(text: &str) -> String {
         if is_token {
             "#".to_owned()
         } else {
-            of_word(word)
+            mask_numbers(word)
         }
     });
     all.collect::<Vec<_>>().join(" ")
 }
 
-fn of_word(word: &str) -> String {
+fn mask_numbers(word: &str) -> String {
     let mut text = String::new();
     for c in word.chars() {
         match c {

@@ -36,7 +36,7 @@ fn locks_are_found_by_a_pattern_without_keys() {
     assert_eq!(found("*"), ["cron:a", "cron:b", "web[1]"]);
     assert_eq!(found(r"web\[1]"), ["web[1]"]);
     assert!(found("nothing*").is_empty());
-    // Without a name it is everything.
+    // Without a name or pattern, all locks are listed.
     let all = output(on(&fleet), words("status --prefix app: --json")).json();
     assert_eq!(all["resources"].as_array().unwrap().len(), 3);
     let table = output(on(&fleet), words("status --prefix app: --matching cron:*"))
@@ -55,19 +55,19 @@ fn locks_are_found_by_a_pattern_without_keys() {
     assert!(monitor.lines_of("KEYS").is_empty() && !monitor.lines_of("SCAN").is_empty());
 }
 
-/// A server with other data has more keys than are looked at.
+/// The server has more other keys than `status` would list.
 #[test]
-fn a_lock_is_found_among_other_data_or_not_denied() {
+fn a_lock_is_found_among_many_other_keys() {
     let fleet = Fleet::start(1);
     output(on(&fleet), words("acquire z --ttl 50s")).expect(0);
-    let said_beside = |others: &str| {
+    let status_after = |others: &str| {
         fleet[0].command(&["EVAL", others, "0"]).unwrap();
         output(on(&fleet), words("status")).expect(0).out.clone()
     };
-    let said = said_beside("for i = 1, 5000 do redis.call('SET', 'a' .. i, 'data') end");
+    let said = status_after("for i = 1, 5000 do redis.call('SET', 'a' .. i, 'data') end");
     assert!(said.contains("1 of 1"), "{said}");
     let said =
-        said_beside("for i = 1, 5000 do redis.call('EXPIRE', 'a' .. i, 50 + i % 2 * 600) end");
+        status_after("for i = 1, 5000 do redis.call('EXPIRE', 'a' .. i, 50 + i % 2 * 600) end");
     assert!(
         said.contains("\nz ") && said.matches("1 of 1").count() == 1,
         "{said}"
@@ -116,7 +116,7 @@ fn a_lock_is_shown_with_its_fence_and_what_is_known_of_its_age() {
 }
 
 #[test]
-fn masters_that_are_kept_out_stand_below_the_table() {
+fn quarantined_masters_are_listed_below_the_table() {
     let fleet = Fleet::start(3);
     output(on(&fleet), words("acquire k --ttl 50s")).expect(0);
     fleet[2].restart();
@@ -173,7 +173,7 @@ fn a_watch_sees_since_when_a_lock_is_held() {
 }
 
 #[test]
-fn a_name_behind_watch_is_watched() {
+fn a_name_after_watch_is_not_taken_for_the_interval() {
     let fleet = Fleet::start(3);
     let lock = output(on(&fleet), words("acquire 48:k --ttl 20s --json")).json();
     for line in ["status --watch 48:k --json", "status --json --watch 48:k"] {
@@ -193,7 +193,7 @@ fn a_name_behind_watch_is_watched() {
 }
 
 #[test]
-fn fencing_numbers_go_on_behind_what_a_resource_has_seen() {
+fn raise_fence_raises_the_next_token_and_never_lowers_it() {
     let fleet = Fleet::start(3);
     let next = || {
         let lock = output(on(&fleet), words("acquire k --ttl 20s --fenced --json")).json();

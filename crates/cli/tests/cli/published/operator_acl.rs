@@ -1,6 +1,6 @@
 //! The published operator ACL is sufficient and minimal for `doctor` and `status --matching`.
 
-use super::rights::{log_in, published};
+use super::rights::{create_user, published};
 use crate::support::{WAIT_LIMIT, on_urls, output, words};
 use quorumlock_masters::{Fleet, Server, eventually};
 use std::collections::BTreeSet;
@@ -20,11 +20,14 @@ fn an_operator_sees_everything_and_needs_each_right_for_it() {
     let own: BTreeSet<_> = published("operator").into_iter().collect();
     let of_services: BTreeSet<_> = published("quorumlock").into_iter().collect();
     assert!(own.is_superset(&of_services));
-    let besides: BTreeSet<_> = own.difference(&of_services).copied().collect();
-    assert_eq!(besides, NEEDED_FOR.map(|(right, _)| right).into());
+    let operator_only: BTreeSet<_> = own.difference(&of_services).copied().collect();
+    assert_eq!(
+        operator_only,
+        NEEDED_FOR.map(|(permission, _)| permission).into()
+    );
 
     let fleet = Fleet::with(3, |_| Server::builder().persistent()).unwrap();
-    // Only who has a replica can be replaced by one.
+    // `doctor` looks for Sentinels only on a master that has a replica.
     let replica = Server::start();
     let port = fleet[0].port().to_string();
     replica.command(&["REPLICAOF", "127.0.0.1", &port]).unwrap();
@@ -32,14 +35,18 @@ fn an_operator_sees_everything_and_needs_each_right_for_it() {
         let info = fleet[0].command(&["INFO", "replication"]);
         info.unwrap().text().contains("connected_slaves:1")
     };
-    assert!(eventually(WAIT_LIMIT, has_it), "the replica does not come");
-    // Only values of keys that never expire are looked at.
+    assert!(
+        eventually(WAIT_LIMIT, has_it),
+        "the replica did not connect"
+    );
+    // `doctor` uses GETRANGE only on keys without an expiry.
     for server in fleet.iter() {
         server.command(&["SET", "locks:data", "-"]).unwrap();
     }
     let ask = |without: &str, line: &str| {
         let urls = fleet.iter();
-        let urls = urls.map(|server| log_in(server, "operator", &published("operator"), without));
+        let urls =
+            urls.map(|server| create_user(server, "operator", &published("operator"), without));
         let mut command = on_urls(&urls.collect::<Vec<_>>());
         command.env("QUORUMLOCK_PREFIX", "locks:");
         output(command, words(line))
@@ -53,8 +60,12 @@ fn an_operator_sees_everything_and_needs_each_right_for_it() {
             .collect()
     };
     assert_eq!(unknown(""), BTreeSet::new());
-    for (right, check) in NEEDED_FOR {
-        assert_eq!(unknown(right), [check.to_owned()].into(), "without {right}");
+    for (permission, check) in NEEDED_FOR {
+        assert_eq!(
+            unknown(permission),
+            [check.to_owned()].into(),
+            "without {permission}"
+        );
     }
     ask("", "status --matching *").expect(0);
     ask("+scan", "status --matching *").expect(69);

@@ -13,68 +13,71 @@ const PREFIX: &str = "locks:";
 
 /// A client operation that can be tested in isolation.
 #[derive(Clone, Copy, Debug)]
-enum Thing {
+enum Operation {
     Acquire,
     ReadStatus,
     Extend,
     Release,
-    Count,
-    NoticeRestarts,
-    NoteWhatWasRestored,
-    Tell,
-    Listen,
-    StopListening,
+    Fence,
+    DetectRestarts,
+    RecordRestoredCounter,
+    PublishRelease,
+    Subscribe,
+    Unsubscribe,
     Queue,
     OncePer,
     Identify,
     NameConnections,
 }
-use Thing::{
-    Acquire, Count, Extend, Listen, NoteWhatWasRestored, NoticeRestarts, ReadStatus, Release,
-    StopListening, Tell,
+use Operation::{
+    Acquire, DetectRestarts, Extend, Fence, PublishRelease, ReadStatus, RecordRestoredCounter,
+    Release, Subscribe, Unsubscribe,
 };
 
-const THINGS: &[Thing] = &[
-    Thing::Queue,
-    Thing::OncePer,
-    Thing::Identify,
-    Thing::NameConnections,
+const OPERATIONS: &[Operation] = &[
+    Operation::Queue,
+    Operation::OncePer,
+    Operation::Identify,
+    Operation::NameConnections,
     Acquire,
     ReadStatus,
     Extend,
     Release,
-    Count,
-    NoticeRestarts,
-    NoteWhatWasRestored,
-    Tell,
-    Listen,
-    StopListening,
+    Fence,
+    DetectRestarts,
+    RecordRestoredCounter,
+    PublishRelease,
+    Subscribe,
+    Unsubscribe,
 ];
 
 /// Each permission, and what fails without it.
-const NEEDED_FOR: &[(&str, Thing)] = &[
-    ("~quorumlock:queue:locks:*", Thing::Queue),
-    ("~quorumlock:holder:locks:*", Thing::Identify),
-    ("+client|setname", Thing::NameConnections),
-    ("~quorumlock:done:locks:*", Thing::OncePer),
+const NEEDED_FOR: &[(&str, Operation)] = &[
+    ("~quorumlock:queue:locks:*", Operation::Queue),
+    ("~quorumlock:holder:locks:*", Operation::Identify),
+    ("+client|setname", Operation::NameConnections),
+    ("~quorumlock:done:locks:*", Operation::OncePer),
     ("+set", Acquire),
     ("+get", ReadStatus),
     ("+del", Release),
     ("+pttl", ReadStatus),
     ("+pexpire", Extend),
     ("+eval", Release),
-    ("+incr", Count),
-    ("+info", NoticeRestarts),
-    ("+time", NoticeRestarts),
-    ("+publish", Tell),
-    ("+subscribe", Listen),
-    ("+unsubscribe", StopListening),
+    ("+incr", Fence),
+    ("+info", DetectRestarts),
+    ("+time", DetectRestarts),
+    ("+publish", PublishRelease),
+    ("+subscribe", Subscribe),
+    ("+unsubscribe", Unsubscribe),
     ("~locks:*", Acquire),
-    ("~quorumlock:member", NoticeRestarts),
-    ("~quorumlock:fence:locks:*", Count),
-    ("~quorumlock:fence:quorumlock:locks:*", NoteWhatWasRestored),
-    ("&quorumlock:free:locks:*", Listen),
-    ("&quorumlock:free:locks:*", Tell),
+    ("~quorumlock:member", DetectRestarts),
+    ("~quorumlock:fence:locks:*", Fence),
+    (
+        "~quorumlock:fence:quorumlock:locks:*",
+        RecordRestoredCounter,
+    ),
+    ("&quorumlock:free:locks:*", Subscribe),
+    ("&quorumlock:free:locks:*", PublishRelease),
 ];
 
 /// Rights that have a fallback. These tests leave them out, as the released file does.
@@ -96,13 +99,16 @@ pub(crate) fn published(name: &str) -> Vec<&'static str> {
 /// Creates the published service user minus one permission, and returns its login.
 fn user(server: &Server, name: &str, without: &str) -> String {
     let mut rights = published("quorumlock");
-    rights.retain(|right| !WITH_FALLBACK.contains(right));
-    log_in(server, name, &rights, without)
+    rights.retain(|permission| !WITH_FALLBACK.contains(permission));
+    create_user(server, name, &rights, without)
 }
 
 /// Creates a user with all these permissions but one, and returns its login.
-pub(crate) fn log_in(server: &Server, name: &str, rights: &[&str], without: &str) -> String {
-    let rights = rights.iter().copied().filter(|right| *right != without);
+pub(crate) fn create_user(server: &Server, name: &str, rights: &[&str], without: &str) -> String {
+    let rights = rights
+        .iter()
+        .copied()
+        .filter(|permission| *permission != without);
     let words: Vec<_> = ["ACL", "SETUSER", name, "reset"]
         .into_iter()
         .chain(rights)
@@ -115,7 +121,7 @@ pub(crate) fn log_in(server: &Server, name: &str, rights: &[&str], without: &str
 async fn client(fleet: &Fleet, without: &str, longest_ttl: Duration) -> Redlock {
     let urls = fleet.iter().map(|server| user(server, "tried", without));
     let builder = Redlock::builder().masters(urls.collect::<Vec<_>>());
-    // What is refused is refused at once; only a slow machine is waited for.
+    // A long timeout for slow machines. It costs nothing, since an ACL refusal comes at once.
     let builder = builder.attempt_timeout(Duration::from_secs(10));
     let builder = builder.prefix(PREFIX).max_ttl(longest_ttl);
     builder.connect().await.unwrap()
@@ -150,9 +156,9 @@ async fn records_a_period(lock: quorumlock::Lock) -> bool {
 }
 
 /// Whether the operation works without this permission. Each trial uses its own lock.
-async fn can(thing: Thing, fleet: &Fleet, without: &str) -> bool {
+async fn can(operation: Operation, fleet: &Fleet, without: &str) -> bool {
     let client = client(fleet, without, Duration::from_secs(60)).await;
-    let name = format!("{thing:?}{without}");
+    let name = format!("{operation:?}{without}");
     let key = format!("{PREFIX}{name}");
     let holders = || fleet.holders(&key).len();
     let on_all = |words: &[&str]| {
@@ -161,45 +167,45 @@ async fn can(thing: Thing, fleet: &Fleet, without: &str) -> bool {
         }
     };
     let lock = client.lock(&name).without_watchdog().wait(WAIT_LIMIT);
-    match thing {
+    match operation {
         Acquire => lock.acquire().await.is_ok(),
-        Count => lock.fenced().acquire().await.is_ok(),
+        Fence => lock.fenced().acquire().await.is_ok(),
         ReadStatus => {
             on_all(&["SET", &key, "somebody", "PX", "60000"]);
             let seen = client.status(&name).await.unwrap();
             matches!(seen.verdict(), Verdict::Held { .. })
         }
-        Release | Extend | Tell => {
+        Release | Extend | PublishRelease => {
             memberships(&client).await;
             let guard = lock.acquire().await.unwrap();
             poll_until(|| (holders() == fleet.len()).then_some(())).await;
-            match thing {
+            match operation {
                 Release => guard.release().await.is_ok(),
                 Extend => {
                     on_all(&["PEXPIRE", &key, "9000"]);
                     guard.extend(Duration::from_secs(30)).await.is_ok()
                 }
                 _ => {
-                    let mut ear = ear(&fleet[0], &name);
+                    let mut subscriber = subscriber(&fleet[0], &name);
                     guard.release().await.unwrap();
                     poll_until(|| (holders() == 0).then_some(())).await;
                     // Any published message arrives before the reply to this PING.
-                    ear.send(b"PING\r\n").unwrap();
-                    first_word(&ear.receive().unwrap()) == "message"
+                    subscriber.send(b"PING\r\n").unwrap();
+                    first_word(&subscriber.receive().unwrap()) == "message"
                 }
             }
         }
-        Thing::Identify => {
+        Operation::Identify => {
             let _guard = lock.label("x").acquire().await.unwrap();
             client.status(&name).await.unwrap().holder().is_some()
         }
-        Thing::NameConnections => {
+        Operation::NameConnections => {
             memberships(&client).await;
             let list = fleet[0].command(&["CLIENT", "LIST"]).unwrap().text();
             let newest = list.lines().rfind(|line| line.contains("user=tried"));
             newest.unwrap().contains("name=quorumlock:")
         }
-        Thing::Queue => {
+        Operation::Queue => {
             on_all(&["SET", &key, "somebody", "PX", "60000"]);
             let waiter = tokio::spawn(lock.acquire());
             let queued = || !fleet.holders(format!("quorumlock:queue:{key}")).is_empty();
@@ -208,15 +214,15 @@ async fn can(thing: Thing, fleet: &Fleet, without: &str) -> bool {
             waiter.abort();
             works
         }
-        Thing::OncePer => records_a_period(lock).await,
-        NoticeRestarts => memberships(&client).await == vec![Membership::Member; fleet.len()],
-        Listen | StopListening => listens(thing, fleet, &client, &name).await,
-        NoteWhatWasRestored => notes(without).await,
+        Operation::OncePer => records_a_period(lock).await,
+        DetectRestarts => memberships(&client).await == vec![Membership::Member; fleet.len()],
+        Subscribe | Unsubscribe => can_subscribe(operation, fleet, &client, &name).await,
+        RecordRestoredCounter => records_restored_counter(without).await,
     }
 }
 
 /// A connection subscribed to this lock's release notifications.
-fn ear(server: &Server, name: &str) -> Wire {
+fn subscriber(server: &Server, name: &str) -> Wire {
     let mut wire = Wire::connect(server.address(), WAIT_LIMIT).unwrap();
     let channel = format!("quorumlock:free:{PREFIX}{name}");
     let confirmed = wire.call(&["SUBSCRIBE", &channel]).unwrap();
@@ -232,7 +238,7 @@ fn first_word(reply: &Reply) -> String {
 }
 
 /// Whether a waiter can subscribe, or unsubscribe while another waiter of the same client remains.
-async fn listens(thing: Thing, fleet: &Fleet, client: &Redlock, name: &str) -> bool {
+async fn can_subscribe(operation: Operation, fleet: &Fleet, client: &Redlock, name: &str) -> bool {
     let (stays, goes) = (format!("{name} stays"), format!("{name} goes"));
     let holder = Redlock::builder().masters(fleet.urls()).prefix(PREFIX);
     let holder = holder.connect().await.unwrap();
@@ -246,7 +252,7 @@ async fn listens(thing: Thing, fleet: &Fleet, client: &Redlock, name: &str) -> b
         _ => None,
     });
     let mut works = allowed.await;
-    if let StopListening = thing {
+    if let Unsubscribe = operation {
         let listeners = || {
             let channel = format!("quorumlock:free:{PREFIX}{goes}");
             let reported = fleet[0].command(&["PUBSUB", "NUMSUB", &channel]).unwrap();
@@ -285,8 +291,9 @@ fn refusals(server: &Server) -> Vec<String> {
     entries.into_iter().map(object).collect()
 }
 
-/// Whether it is noted on a master that its lost counter was restored, so that others need not.
-async fn notes(without: &str) -> bool {
+/// Whether a client records on a restarted master that it has restored a fencing counter, which
+/// spares other clients that work.
+async fn records_restored_counter(without: &str) -> bool {
     let longest = Duration::from_secs(1);
     let fleet = Fleet::start(3);
     let lock = |client: &Redlock| client.lock("a").ttl(longest).wait(WAIT_LIMIT).fenced();
@@ -306,29 +313,29 @@ async fn notes(without: &str) -> bool {
 }
 
 #[tokio::test]
-async fn each_published_right_is_needed_for_something_that_has_a_name() {
+async fn each_published_permission_is_needed_by_an_operation() {
     let fleet = Fleet::start(3);
-    let of_the_account = ["on", "resetchannels", "-@all"];
-    let is_right = |word: &&str| !of_the_account.contains(word) && !word.starts_with('#');
+    let account_rules = ["on", "resetchannels", "-@all"];
+    let is_permission = |word: &&str| !account_rules.contains(word) && !word.starts_with('#');
     let rights: BTreeSet<_> = published("quorumlock")
         .into_iter()
-        .filter(is_right)
+        .filter(is_permission)
         .collect();
     assert_eq!(
         rights,
         NEEDED_FOR
             .iter()
-            .map(|(right, _)| *right)
+            .map(|(permission, _)| *permission)
             .chain(WITH_FALLBACK)
             .collect()
     );
-    for &thing in THINGS {
-        assert!(can(thing, &fleet, "").await, "{thing:?} needs more");
+    for &operation in OPERATIONS {
+        assert!(can(operation, &fleet, "").await, "{operation:?} needs more");
     }
-    for &(right, thing) in NEEDED_FOR {
+    for &(permission, operation) in NEEDED_FOR {
         assert!(
-            !can(thing, &fleet, right).await,
-            "{thing:?} needs no {right}"
+            !can(operation, &fleet, permission).await,
+            "{operation:?} needs no {permission}"
         );
     }
 }
@@ -344,11 +351,11 @@ const SUBCOMMANDS: [(&str, &str); 8] = [
     ("masters", "masters admit"),
     ("bench", "bench"),
 ];
-/// Those that are tried otherwise, or talk to no master. What `doctor` finds depends on the server.
+/// Subcommands that are tested separately, or contact no master.
 const OTHERS: [&str; 5] = ["extend", "doctor", "study", "completions", "help"];
 
 #[test]
-fn every_verb_works_with_the_published_rights() {
+fn every_subcommand_works_with_the_published_permissions() {
     let fleet = Fleet::start(3);
     let urls: Vec<_> = fleet.iter().map(|of| user(of, "quorumlock", "")).collect();
     let command = || {
@@ -384,19 +391,19 @@ fn every_verb_works_with_the_published_rights() {
     assert!(eventually(WAIT_LIMIT, || fleet
         .holders("locks:k")
         .is_empty()));
-    // It says the library's name at each connection, which may be refused without harm.
+    // A refused CLIENT command is harmless: it only identifies the connection.
     let refused = refusals(&fleet[0]).into_iter();
     let refused: Vec<_> = refused.filter(|what| !what.starts_with("client")).collect();
     assert!(refused.is_empty(), "{refused:?}");
 }
 
-/// Where a server can compare and delete by itself, and the user may let it, no script is needed.
+/// If the server has a native compare-and-delete and the ACL allows it, a release uses that.
 #[test]
 #[ignore = "needs Valkey 9"]
 fn a_release_is_one_command_once_that_is_allowed() {
     let fleet = Fleet::with(1, |_| Server::builder().flavour(Flavour::Valkey9)).unwrap();
     let rights = [published("quorumlock"), vec!["+delifeq"]].concat();
-    let url = log_in(&fleet[0], "tried", &rights, "");
+    let url = create_user(&fleet[0], "tried", &rights, "");
     let monitor = fleet[0].monitor().unwrap();
     let mut command = on_urls(&[url]);
     command.env("QUORUMLOCK_PREFIX", PREFIX);
@@ -420,10 +427,12 @@ const ADDED: &[&str] = &[
 fn the_released_acl_lacks_only_the_rights_of_new_features() {
     let released = include_str!("../../../../../tests/compatibility/fixtures/users.conf");
     for user in released.lines().map(words) {
-        for right in published(user[1]) {
+        for permission in published(user[1]) {
             assert!(
-                user.contains(&right) || ADDED.contains(&right) || WITH_FALLBACK.contains(&right),
-                "{} now needs {right}",
+                user.contains(&permission)
+                    || ADDED.contains(&permission)
+                    || WITH_FALLBACK.contains(&permission),
+                "{} now needs {permission}",
                 user[1]
             );
         }
