@@ -3,7 +3,7 @@
 //! A model tracks the masters' real keys: a SET may execute although its reply is lost, and only a
 //! denial or an error proves that it did not.
 
-use crate::strategies::{config, error_class, gap, lease, majority, moment, terms, vote};
+use crate::strategies::{config, error_class, gap, lease, majority, moment, quorum_config, vote};
 use proptest::prelude::*;
 use quorumlock::quorum::{
     AcquireOutcome, AcquireRound, Lease, Members, Moment, QuorumConfig, Standing, Vote,
@@ -16,9 +16,9 @@ use std::time::Duration;
 enum Event {
     /// The SET is sent. `arrives` is whether the master executes it, given a grant or a lost reply.
     Send { arrives: bool },
-    /// It answers that it granted, or denied, or nothing usable came.
+    /// The master grants or denies, or fails without a usable reply.
     Vote(Vote),
-    /// It answers with an error.
+    /// The master replies with an error, which proves that it set no key.
     Refuse(Vote),
     /// The machine is given the current time.
     Time,
@@ -27,27 +27,28 @@ enum Event {
 /// One attempt's settings.
 #[derive(Clone, Debug)]
 struct Setting {
-    terms: QuorumConfig,
+    quorum_config: QuorumConfig,
     lease: Lease,
-    least: Duration,
+    min_validity: Duration,
     give_up: Option<Duration>,
     began: Moment,
 }
 
 fn setting() -> impl Strategy<Value = Setting> {
     let give_up = prop_oneof![2 => Just(None), 1 => gap().prop_map(Some)];
-    (terms(), lease(), 0_u32..100, give_up, moment()).prop_map(
-        |(terms, lease, share, give_up, began)| {
-            // Mostly nothing, else some share of what there is to have.
-            let least = if share < 60 {
+    (quorum_config(), lease(), 0_u32..100, give_up, moment()).prop_map(
+        |(quorum_config, lease, share, give_up, began)| {
+            // In 60% of the cases no minimum, otherwise a fraction of the greatest possible
+            // validity.
+            let min_validity = if share < 60 {
                 Duration::ZERO
             } else {
                 lease.max_validity() * (share - 60) / 40
             };
             Setting {
-                terms,
+                quorum_config,
                 lease,
-                least,
+                min_validity,
                 give_up,
                 began,
             }
@@ -55,6 +56,7 @@ fn setting() -> impl Strategy<Value = Setting> {
     )
 }
 
+/// Each event with the time since the previous one, and a master's index.
 fn events() -> impl Strategy<Value = Vec<(Duration, usize, Event)>> {
     let event = prop_oneof![
         4 => any::<bool>().prop_map(|arrives| Event::Send { arrives }),
@@ -66,15 +68,16 @@ fn events() -> impl Strategy<Value = Vec<(Duration, usize, Event)>> {
     prop::collection::vec((step, 0_usize..9, event), 0..60)
 }
 
-/// The masters as they really are, beside the machine.
+/// The state machine under test, and a model of what the masters really hold.
 struct World {
     setting: Setting,
     round: AcquireRound,
     now: Moment,
+    /// The masters that were sent the SET, and whether it arrived.
     sent: BTreeMap<usize, bool>,
-    /// Every master's first answer, or the lack of one that was noticed.
-    heard: BTreeMap<usize, Vote>,
-    /// Masters that said themselves that they hold nothing of this attempt.
+    /// Each master's first reply or failure.
+    replies: BTreeMap<usize, Vote>,
+    /// Masters whose denial or error proves that they hold no key of this attempt.
     clean: BTreeSet<usize>,
     decided: Option<AcquireOutcome>,
 }
@@ -82,20 +85,20 @@ struct World {
 impl World {
     fn new(setting: Setting) -> Self {
         let Setting {
-            terms,
+            quorum_config,
             lease,
-            least,
+            min_validity,
             give_up,
             began,
         } = &setting;
         let give_up_at = give_up.map(|span| began.plus(span));
-        let round = AcquireRound::begin(terms, lease, *least, give_up_at, *began);
+        let round = AcquireRound::begin(quorum_config, lease, *min_validity, give_up_at, *began);
         Self {
             now: setting.began,
             round,
             setting,
             sent: BTreeMap::new(),
-            heard: BTreeMap::new(),
+            replies: BTreeMap::new(),
             clean: BTreeSet::new(),
             decided: None,
         }
@@ -104,9 +107,9 @@ impl World {
     /// Plays one event, in the calling order that the machine documents.
     fn play(&mut self, after: Duration, master: usize, event: Event) {
         self.now = self.now.plus(after);
-        let master = master % self.setting.terms.masters;
+        let master = master % self.setting.quorum_config.masters;
         let (first, was_sent) = (
-            !self.heard.contains_key(&master),
+            !self.replies.contains_key(&master),
             self.sent.contains_key(&master),
         );
         match event {
@@ -117,7 +120,7 @@ impl World {
             // Not sent: it can only have failed.
             Event::Vote(vote) if was_sent || matches!(vote, Vote::Failed(_)) => {
                 if first {
-                    self.heard.insert(master, vote);
+                    self.replies.insert(master, vote);
                     if vote == Vote::Denied {
                         self.clean.insert(master);
                     } else if vote == Vote::Granted {
@@ -129,7 +132,7 @@ impl World {
             }
             Event::Refuse(vote) if was_sent => {
                 if first {
-                    self.heard.insert(master, vote);
+                    self.replies.insert(master, vote);
                     self.clean.insert(master);
                 }
                 self.round.handle_error(master, vote, self.now);
@@ -148,7 +151,7 @@ impl World {
     }
 
     fn granted(&self) -> usize {
-        self.heard
+        self.replies
             .values()
             .filter(|vote| **vote == Vote::Granted)
             .count()
@@ -158,7 +161,7 @@ impl World {
         self.setting
             .lease
             .valid_until(self.setting.began)
-            .minus(self.setting.least)
+            .minus(self.setting.min_validity)
     }
 
     /// When the caller's own wait ends, where it has one.
@@ -170,12 +173,12 @@ impl World {
 
     fn timeout_at(&self) -> Moment {
         let Setting {
-            terms,
+            quorum_config,
             lease,
             began,
             ..
         } = &self.setting;
-        began.plus(terms.timeout_for(lease.ttl()))
+        began.plus(quorum_config.timeout_for(lease.ttl()))
     }
 
     /// What must hold after every event.
@@ -197,19 +200,19 @@ impl World {
             .copied()
             .filter(|master| !self.clean.contains(master))
             .collect();
-        prop_assert_eq!(undo, may_hold, "undone where nothing can be");
+        prop_assert_eq!(undo, may_hold, "the rollback goes to the wrong masters");
         self.check_outcome(event)
     }
 
-    /// Decided for a reason, and once.
+    /// Checks that the outcome is justified, and never changes.
     fn check_outcome(&mut self, event: Event) -> Result<(), TestCaseError> {
-        let masters = self.setting.terms.masters;
+        let masters = self.setting.quorum_config.masters;
         let outcome = self.round.outcome();
         if let Some(before) = self.decided {
             prop_assert_eq!(outcome, Some(before), "the outcome changed");
             return Ok(());
         }
-        let possible = self.granted() + masters - self.heard.len();
+        let possible = self.granted() + masters - self.replies.len();
         let late = self.now >= self.too_slow_at();
         match outcome {
             Some(AcquireOutcome::Granted { valid_until }) => {
@@ -219,13 +222,13 @@ impl World {
                 );
                 let Setting {
                     lease,
-                    least,
+                    min_validity,
                     began,
                     ..
                 } = &self.setting;
                 prop_assert_eq!(valid_until, began.plus(lease.max_validity()));
                 prop_assert!(
-                    self.now.until(valid_until) > *least,
+                    self.now.until(valid_until) > *min_validity,
                     "less validity than asked for"
                 );
             }
@@ -249,9 +252,9 @@ impl World {
                 // Undecided: neither outcome is certain, and the machine has not seen its deadline
                 // pass.
                 prop_assert!(!majority(self.granted(), masters) && majority(possible, masters));
-                let looked = matches!(event, Event::Time);
+                let time_was_given = matches!(event, Event::Time);
                 prop_assert!(
-                    !(looked && self.now >= self.round.deadline()),
+                    !(time_was_given && self.now >= self.round.deadline()),
                     "past its deadline"
                 );
             }
@@ -276,7 +279,7 @@ proptest! {
         world.round.handle_time(world.now);
         world.check(Event::Time)?;
         prop_assert!(world.round.outcome().is_some());
-        prop_assert_eq!(world.round.tally().open(), world.setting.terms.masters - world.heard.len());
+        prop_assert_eq!(world.round.tally().open(), world.setting.quorum_config.masters - world.replies.len());
     }
 
     /// Decided with the very vote that makes it certain, not with a later one.
@@ -284,9 +287,9 @@ proptest! {
     fn an_attempt_is_decided_at_the_earliest_moment(
         masters in 1_usize..=7, lease in lease(), votes in prop::collection::vec(vote(), 7),
     ) {
-        let terms = QuorumConfig { masters, timeout: None };
+        let quorum_config = QuorumConfig { masters, timeout: None };
         let began = Moment::from_nanos(7_000_000_000);
-        let mut round = AcquireRound::begin(&terms, &lease, Duration::ZERO, None, began);
+        let mut round = AcquireRound::begin(&quorum_config, &lease, Duration::ZERO, None, began);
         (0..masters).for_each(|master| round.handle_sent(master));
         let (mut granted, mut against) = (0, 0);
         for (master, vote) in votes.into_iter().take(masters).enumerate() {
@@ -299,13 +302,13 @@ proptest! {
     }
 }
 
-/// The events above reach every outcome: no claim about one holds for want of trying.
+/// The generated events reach every outcome, so no check above holds vacuously.
 #[test]
 fn every_outcome_is_reached() {
     use proptest::strategy::ValueTree;
     use proptest::test_runner::TestRunner;
     let mut runner = TestRunner::new(config());
-    let (mut seen, mut holding_unheard, mut late_grants) = (BTreeMap::new(), 0, 0);
+    let (mut seen, mut held_without_reply, mut late_grants) = (BTreeMap::new(), 0, 0);
     for _ in 0..2_000 {
         let drawn = (setting(), events())
             .new_tree(&mut runner)
@@ -321,9 +324,9 @@ fn every_outcome_is_reached() {
         }
         let held = world
             .holding()
-            .filter(|master| !world.heard.contains_key(master))
+            .filter(|master| !world.replies.contains_key(master))
             .count();
-        holding_unheard += usize::from(held > 0);
+        held_without_reply += usize::from(held > 0);
         let name = match world.round.outcome() {
             None => "undecided",
             Some(AcquireOutcome::Granted { .. }) => "granted",
@@ -338,6 +341,6 @@ fn every_outcome_is_reached() {
         seen.len() == 6 && seen.values().all(|count| *count >= 20),
         "{seen:?}"
     );
-    assert!(holding_unheard > 50, "{holding_unheard}");
+    assert!(held_without_reply > 50, "{held_without_reply}");
     assert!(late_grants > 50, "{late_grants}");
 }

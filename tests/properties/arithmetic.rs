@@ -26,7 +26,7 @@ fn ppm() -> impl Strategy<Value = u32> {
 }
 
 /// The drift of a TTL in nanoseconds: its share, rounded up, and 2 ms.
-fn drift_by_hand(ttl_ns: u128, ppm: u32) -> u128 {
+fn expected_drift(ttl_ns: u128, ppm: u32) -> u128 {
     (ttl_ns * u128::from(ppm)).div_ceil(1_000_000) + 2 * MS
 }
 
@@ -37,7 +37,7 @@ proptest! {
     fn a_lease_is_whole_milliseconds_above_its_drift(ttl in any_span(), ppm in ppm(), longest in any_span()) {
         let made = Lease::new(ttl, Drift::from_ppm(ppm), longest);
         let whole = ttl.as_nanos() / MS * MS;
-        let drift = drift_by_hand(whole, ppm);
+        let drift = expected_drift(whole, ppm);
         if ttl > longest || ttl > MAX_TTL {
             let reported = matches!(made, Err(BadInput::TtlTooLong { .. }));
             prop_assert!(reported, "{:?}", made);
@@ -56,21 +56,21 @@ proptest! {
         }
     }
 
-    /// Rounded up: a drift that is a nanosecond short is not the allowance that was asked for.
+    /// Rounding down would allow for less drift than was configured.
     #[test]
     fn drift_is_its_share_rounded_up_and_two_milliseconds(nanos in any::<u32>(), ppm in ppm()) {
         let ttl = Duration::from_nanos(u64::from(nanos));
-        prop_assert_eq!(Drift::from_ppm(ppm).of(ttl).as_nanos(), drift_by_hand(ttl.as_nanos(), ppm));
+        prop_assert_eq!(Drift::from_ppm(ppm).of(ttl).as_nanos(), expected_drift(ttl.as_nanos(), ppm));
     }
 
     /// R7: a tenth of the TTL within 50 ms and 1 s, unless it is set.
     #[test]
     fn the_timeout_is_a_tenth_within_bounds(lease in lease(), set in any_span()) {
-        let terms = |timeout| QuorumConfig { masters: 3, timeout };
+        let quorum_config = |timeout| QuorumConfig { masters: 3, timeout };
         let tenth = lease.ttl() / 10;
         let bounded = tenth.max(Duration::from_millis(50)).min(Duration::from_secs(1));
-        prop_assert_eq!(terms(None).timeout_for(lease.ttl()), bounded);
-        prop_assert_eq!(terms(Some(set)).timeout_for(lease.ttl()), set);
+        prop_assert_eq!(quorum_config(None).timeout_for(lease.ttl()), bounded);
+        prop_assert_eq!(quorum_config(Some(set)).timeout_for(lease.ttl()), set);
     }
 
     #[test]
@@ -87,8 +87,8 @@ proptest! {
         prop_assert!(drift(one) >= Duration::from_millis(2));
     }
 
-    /// Case 4: whatever the delays, what is granted is valid at most until send + TTL − drift,
-    /// and still is when it is said.
+    /// Whatever the delays, a grant is valid at most until send + TTL − drift, and is still valid
+    /// when it is reported.
     #[test]
     fn case_04_no_delay_lengthens_the_validity(
         lease in lease(),
@@ -96,18 +96,18 @@ proptest! {
         masters in 1_usize..=7,
         delays in prop::collection::vec(gap(), 7),
     ) {
-        let terms = QuorumConfig { masters, timeout: Some(Duration::from_secs(3_600)) };
-        let mut round = AcquireRound::begin(&terms, &lease, Duration::ZERO, None, sent);
+        let quorum_config = QuorumConfig { masters, timeout: Some(Duration::from_secs(3_600)) };
+        let mut round = AcquireRound::begin(&quorum_config, &lease, Duration::ZERO, None, sent);
         let mut arrivals: Vec<(Moment, usize)> =
             (0..masters).map(|master| (sent.plus(delays[master]), master)).collect();
         arrivals.sort_unstable();
         (0..masters).for_each(|master| round.handle_sent(master));
-        let mut said = None;
+        let mut decision = None;
         for (now, master) in arrivals {
             round.handle_vote(master, Vote::Granted, now);
-            said = said.or_else(|| round.outcome().map(|outcome| (now, outcome)));
+            decision = decision.or_else(|| round.outcome().map(|outcome| (now, outcome)));
         }
-        let (now, outcome) = said.unwrap();
+        let (now, outcome) = decision.unwrap();
         let latest = sent.plus(lease.ttl()).minus(lease.drift());
         match outcome {
             AcquireOutcome::Granted { valid_until } => {

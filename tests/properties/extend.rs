@@ -1,7 +1,7 @@
 //! The extension state machine (R16): missing keys are recreated only after a quorum confirms
 //! ownership.
 
-use crate::strategies::{config, error_class, gap, lease, majority, moment, terms};
+use crate::strategies::{config, error_class, gap, lease, majority, moment, quorum_config};
 use proptest::prelude::*;
 use quorumlock::quorum::{ExtendOutcome, ExtendRound, Extension, Lease, Moment, QuorumConfig};
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,7 +11,8 @@ use std::time::Duration;
 enum Event {
     Answer(Extension),
     Time,
-    /// The driver asks whom it may give the key again, and can send it to one of them or not.
+    /// The driver asks where to recreate the key. `sends` is whether it sends the first of those
+    /// SETs.
     Recreate {
         sends: bool,
     },
@@ -34,23 +35,24 @@ fn events() -> impl Strategy<Value = Vec<(Duration, usize, Event)>> {
 }
 
 struct World {
-    terms: QuorumConfig,
+    quorum_config: QuorumConfig,
     lease: Lease,
     began: Moment,
     round: ExtendRound,
     now: Moment,
+    /// Each master's first reply.
     first: BTreeMap<usize, Extension>,
     recreated: BTreeSet<usize>,
     decided: Option<ExtendOutcome>,
 }
 
 impl World {
-    fn new(terms: QuorumConfig, lease: Lease, began: Moment) -> Self {
+    fn new(quorum_config: QuorumConfig, lease: Lease, began: Moment) -> Self {
         Self {
-            terms,
+            quorum_config,
             lease,
             began,
-            round: ExtendRound::begin(&terms, &lease, began),
+            round: ExtendRound::begin(&quorum_config, &lease, began),
             now: began,
             first: BTreeMap::new(),
             recreated: BTreeSet::new(),
@@ -62,6 +64,7 @@ impl World {
         self.began.plus(self.lease.max_validity())
     }
 
+    /// The masters that gave this reply.
     fn of(&self, wanted: Extension) -> BTreeSet<usize> {
         self.first
             .iter()
@@ -72,7 +75,7 @@ impl World {
 
     fn play(&mut self, after: Duration, master: usize, event: Event) -> Result<(), TestCaseError> {
         self.now = self.now.plus(after);
-        let master = master % self.terms.masters;
+        let master = master % self.quorum_config.masters;
         match event {
             Event::Answer(answer) => {
                 self.round.handle_answer(master, answer, self.now);
@@ -99,10 +102,10 @@ impl World {
     }
 
     fn check(&mut self, event: Event) -> Result<(), TestCaseError> {
-        let masters = self.terms.masters;
+        let masters = self.quorum_config.masters;
         let deadline = self
             .began
-            .plus(self.terms.timeout_for(self.lease.ttl()))
+            .plus(self.quorum_config.timeout_for(self.lease.ttl()))
             .min(self.valid_until());
         prop_assert_eq!(self.round.deadline(), deadline);
         prop_assert_eq!(self.round.is_complete(), self.first.len() == masters);
@@ -143,8 +146,11 @@ impl World {
             }
             None => {
                 prop_assert!(!not_ours && !majority(extended, masters) && is_open);
-                let looked = matches!(event, Event::Time);
-                prop_assert!(!(looked && self.now >= deadline), "past its deadline");
+                let time_was_given = matches!(event, Event::Time);
+                prop_assert!(
+                    !(time_was_given && self.now >= deadline),
+                    "past its deadline"
+                );
             }
         }
         self.decided = outcome;
@@ -157,9 +163,9 @@ proptest! {
 
     #[test]
     fn an_extension_keeps_its_rules_in_any_order(
-        terms in terms(), lease in lease(), began in moment(), events in events(),
+        quorum_config in quorum_config(), lease in lease(), began in moment(), events in events(),
     ) {
-        let mut world = World::new(terms, lease, began);
+        let mut world = World::new(quorum_config, lease, began);
         for (after, master, event) in events {
             world.play(after, master, event)?;
         }
@@ -178,7 +184,7 @@ fn every_outcome_is_reached() {
     let mut runner = TestRunner::new(config());
     let (mut seen, mut recreated, mut late) = (BTreeMap::new(), 0, 0);
     for _ in 0..2_000 {
-        let drawn = (terms(), lease(), moment(), events())
+        let drawn = (quorum_config(), lease(), moment(), events())
             .new_tree(&mut runner)
             .unwrap()
             .current();

@@ -2,8 +2,12 @@
 //!
 //! A reference model tracks the counted grants, their maxima and the holder of each fencing token.
 //! An unfenced attempt runs alongside, to check which is stricter.
+//!
+//! The first round increments each master's counter, and the token is the greatest value among the
+//! deciding grants. A *raise*, in the second round, lifts a lower counter among those grants to the
+//! token. A *spread* does the same on other masters, in the background after the lock is granted.
 
-use crate::strategies::{config, gap, lease, majority, moment, terms, vote};
+use crate::strategies::{config, gap, lease, majority, moment, quorum_config, vote};
 use proptest::prelude::*;
 use quorumlock::quorum::{
     AcquireOutcome, AcquireRound, ErrorClass, Fence, FencedRound, Lease, Members, Moment,
@@ -14,7 +18,7 @@ use std::time::Duration;
 
 #[derive(Clone, Debug)]
 enum Event {
-    /// A grant with these counters; those of the first resources count.
+    /// A grant with three counters, of which only the first `Setting::resources` are used.
     Grant(Vec<u64>),
     Vote(Vote),
     /// The answer to a raise, if the master was asked.
@@ -25,7 +29,7 @@ enum Event {
 
 #[derive(Clone, Debug)]
 struct Setting {
-    terms: QuorumConfig,
+    quorum_config: QuorumConfig,
     lease: Lease,
     give_up: Option<Duration>,
     resources: usize,
@@ -39,20 +43,28 @@ fn fence(number: u64) -> Fence {
 
 fn setting() -> impl Strategy<Value = Setting> {
     let give_up = prop_oneof![3 => Just(None), 1 => gap().prop_map(Some)];
-    // Mostly all masters count.
-    let barred = prop_oneof![3 => Just(0_u16), 1 => any::<u16>()];
-    (terms(), lease(), give_up, 1_usize..=3, barred, moment()).prop_map(
-        |(terms, lease, give_up, resources, barred, began)| Setting {
-            may_count: (0..terms.masters)
-                .filter(|m| barred & (1 << m) == 0)
-                .collect(),
-            terms,
-            lease,
-            give_up,
-            resources,
-            began,
-        },
+    // A bit mask of the masters whose grants must not count; usually none.
+    let excluded = prop_oneof![3 => Just(0_u16), 1 => any::<u16>()];
+    (
+        quorum_config(),
+        lease(),
+        give_up,
+        1_usize..=3,
+        excluded,
+        moment(),
     )
+        .prop_map(
+            |(quorum_config, lease, give_up, resources, excluded, began)| Setting {
+                may_count: (0..quorum_config.masters)
+                    .filter(|m| excluded & (1 << m) == 0)
+                    .collect(),
+                quorum_config,
+                lease,
+                give_up,
+                resources,
+                began,
+            },
+        )
 }
 
 fn events() -> impl Strategy<Value = Vec<(Duration, usize, Event)>> {
@@ -75,13 +87,16 @@ fn events() -> impl Strategy<Value = Vec<(Duration, usize, Event)>> {
 struct World {
     setting: Setting,
     round: FencedRound,
-    bare: AcquireRound,
+    /// An unfenced attempt that gets the same votes.
+    unfenced: AcquireRound,
     now: Moment,
-    heard: BTreeSet<usize>,
-    used: BTreeMap<usize, Vec<u64>>,
-    late: BTreeMap<usize, Vec<u64>>,
-    numbers: Option<Vec<u64>>,
-    /// When the second round began.
+    replied: BTreeSet<usize>,
+    /// The counters of the grants that arrived before the first round was decided, by master.
+    counted_grants: BTreeMap<usize, Vec<u64>>,
+    late_grants: BTreeMap<usize, Vec<u64>>,
+    /// Each resource's fencing token, once the first round has a quorum.
+    tokens: Option<Vec<u64>>,
+    /// When the second round times out.
     raise_by: Moment,
     raise_answers: BTreeMap<usize, Option<Raised>>,
     spread: BTreeMap<usize, Raised>,
@@ -91,7 +106,7 @@ struct World {
 impl World {
     fn new(setting: Setting) -> Self {
         let Setting {
-            terms,
+            quorum_config,
             lease,
             give_up,
             resources,
@@ -99,31 +114,39 @@ impl World {
             began,
         } = &setting;
         let end = give_up.map(|span| began.plus(span));
-        let least = Duration::ZERO;
+        let min_validity = Duration::ZERO;
         let mut world = Self {
-            round: FencedRound::begin(terms, lease, least, end, *resources, *may_count, *began),
-            bare: AcquireRound::begin(terms, lease, least, end, *began),
+            round: FencedRound::begin(
+                quorum_config,
+                lease,
+                min_validity,
+                end,
+                *resources,
+                *may_count,
+                *began,
+            ),
+            unfenced: AcquireRound::begin(quorum_config, lease, min_validity, end, *began),
             now: *began,
-            heard: BTreeSet::new(),
-            used: BTreeMap::new(),
-            late: BTreeMap::new(),
-            numbers: None,
+            replied: BTreeSet::new(),
+            counted_grants: BTreeMap::new(),
+            late_grants: BTreeMap::new(),
+            tokens: None,
             raise_by: Moment::ZERO,
             raise_answers: BTreeMap::new(),
             spread: BTreeMap::new(),
             decided: None,
             setting,
         };
-        for master in 0..world.setting.terms.masters {
+        for master in 0..world.setting.quorum_config.masters {
             world.round.handle_sent(master);
-            world.bare.handle_sent(master);
+            world.unfenced.handle_sent(master);
         }
         world
     }
 
     fn play(&mut self, after: Duration, master: usize, event: &Event) -> Result<(), TestCaseError> {
         self.now = self.now.plus(after);
-        let master = master % self.setting.terms.masters;
+        let master = master % self.setting.quorum_config.masters;
         match event {
             Event::Grant(counters) => self.grant(master, &counters[..self.setting.resources]),
             Event::Vote(vote) => {
@@ -132,12 +155,12 @@ impl World {
                 } else {
                     *vote
                 };
-                self.heard.insert(master);
+                self.replied.insert(master);
                 self.round.handle_vote(master, vote, self.now);
-                self.bare.handle_vote(master, vote, self.now);
+                self.unfenced.handle_vote(master, vote, self.now);
             }
             Event::Raised(answer) => {
-                let is_open = self.decided.is_none() && self.low().contains(&master);
+                let is_open = self.decided.is_none() && self.lagging().contains(&master);
                 if is_open {
                     self.round.handle_raise_sent(master);
                     self.raise_answers.entry(master).or_insert(*answer);
@@ -155,7 +178,7 @@ impl World {
             }
             Event::Time => {
                 self.round.handle_time(self.now);
-                self.bare.handle_time(self.now);
+                self.unfenced.handle_time(self.now);
             }
         }
         self.check(matches!(event, Event::Time))
@@ -169,30 +192,44 @@ impl World {
         } else {
             Vote::Failed(ErrorClass::Transient)
         };
-        let was_open = self.bare.outcome().is_none();
+        let was_open = self.unfenced.outcome().is_none();
         self.round.handle_grant(master, &fences, self.now);
-        self.bare.handle_vote(master, vote, self.now);
-        if !self.heard.insert(master) || !counts {
+        self.unfenced.handle_vote(master, vote, self.now);
+        if !self.replied.insert(master) || !counts {
             return;
         }
         if was_open {
-            self.used.insert(master, counters.to_vec());
+            self.counted_grants.insert(master, counters.to_vec());
         } else {
-            self.late.insert(master, counters.to_vec());
+            self.late_grants.insert(master, counters.to_vec());
         }
-        if was_open && matches!(self.bare.outcome(), Some(AcquireOutcome::Granted { .. })) {
-            let most = |at: usize| self.used.values().map(|all| all[at]).max().unwrap_or(0);
-            self.numbers = Some((0..self.setting.resources).map(most).collect());
-            let timeout = self.setting.terms.timeout_for(self.setting.lease.ttl());
+        if was_open
+            && matches!(
+                self.unfenced.outcome(),
+                Some(AcquireOutcome::Granted { .. })
+            )
+        {
+            let most = |at: usize| {
+                self.counted_grants
+                    .values()
+                    .map(|all| all[at])
+                    .max()
+                    .unwrap_or(0)
+            };
+            self.tokens = Some((0..self.setting.resources).map(most).collect());
+            let timeout = self
+                .setting
+                .quorum_config
+                .timeout_for(self.setting.lease.ttl());
             self.raise_by = self.now.plus(timeout);
         }
     }
 
     /// The masters whose grants counted, but with a counter below its fencing token.
-    fn low(&self) -> BTreeSet<usize> {
-        let below = |all: &Vec<u64>| self.numbers.as_ref().is_some_and(|most| all != most);
-        let used = self.used.iter().filter(|(_, all)| below(all));
-        used.map(|(master, _)| *master).collect()
+    fn lagging(&self) -> BTreeSet<usize> {
+        let below = |all: &Vec<u64>| self.tokens.as_ref().is_some_and(|most| all != most);
+        let counted_grants = self.counted_grants.iter().filter(|(_, all)| below(all));
+        counted_grants.map(|(master, _)| *master).collect()
     }
 
     fn answered(&self, wanted: Option<Raised>) -> usize {
@@ -202,9 +239,9 @@ impl World {
             .count()
     }
 
-    fn check(&mut self, looked: bool) -> Result<(), TestCaseError> {
-        prop_assert_eq!(self.round.tally(), self.bare.tally());
-        prop_assert_eq!(self.round.to_roll_back(), self.bare.to_roll_back());
+    fn check(&mut self, time_was_given: bool) -> Result<(), TestCaseError> {
+        prop_assert_eq!(self.round.tally(), self.unfenced.tally());
+        prop_assert_eq!(self.round.to_roll_back(), self.unfenced.to_roll_back());
         let outcome = self.round.outcome();
         self.check_afterwards()?;
         if let Some(before) = self.decided {
@@ -212,14 +249,15 @@ impl World {
             return Ok(());
         }
         self.decided = outcome;
-        let Some(AcquireOutcome::Granted { valid_until }) = self.bare.outcome() else {
-            prop_assert_eq!(outcome, self.bare.outcome());
-            prop_assert_eq!(self.round.deadline(), self.bare.deadline());
+        let Some(AcquireOutcome::Granted { valid_until }) = self.unfenced.outcome() else {
+            prop_assert_eq!(outcome, self.unfenced.outcome());
+            prop_assert_eq!(self.round.deadline(), self.unfenced.deadline());
             return Ok(());
         };
-        let masters = self.setting.terms.masters;
-        let accepted = self.used.len() - self.low().len() + self.answered(Some(Raised::Raised));
-        let open = self.low().len() - self.raise_answers.len();
+        let masters = self.setting.quorum_config.masters;
+        let accepted =
+            self.counted_grants.len() - self.lagging().len() + self.answered(Some(Raised::Raised));
+        let open = self.lagging().len() - self.raise_answers.len();
         let cut_at = self
             .setting
             .give_up
@@ -233,33 +271,35 @@ impl World {
             }
             Some(AcquireOutcome::Refused) => prop_assert!(!majority(accepted + open, masters)),
             Some(AcquireOutcome::TooSlow) => prop_assert!(self.now >= valid_until),
-            Some(AcquireOutcome::TimedOut) => prop_assert!(looked && self.now >= self.raise_by),
+            Some(AcquireOutcome::TimedOut) => {
+                prop_assert!(time_was_given && self.now >= self.raise_by)
+            }
             Some(AcquireOutcome::CutShort) => {
-                prop_assert!(looked && cut_at.is_some_and(|end| self.now >= end));
+                prop_assert!(time_was_given && cut_at.is_some_and(|end| self.now >= end));
             }
             None => {
                 prop_assert!(majority(accepted + open, masters) && !majority(accepted, masters));
                 let own = self.raise_by.min(valid_until);
                 let deadline = cut_at.map_or(own, |end| end.min(own));
                 prop_assert_eq!(self.round.deadline(), deadline);
-                prop_assert!(!looked || self.now < deadline, "past its deadline");
+                prop_assert!(!time_was_given || self.now < deadline, "past its deadline");
             }
         }
         Ok(())
     }
 
-    /// Numbers, what is due and durability, in whatever state it is in.
+    /// Checks the tokens, the pending raises and the durability. This holds in every state.
     fn check_afterwards(&self) -> Result<(), TestCaseError> {
-        let numbers = self.numbers.clone().unwrap_or_default();
+        let tokens = self.tokens.clone().unwrap_or_default();
         let is_granted = matches!(self.round.outcome(), Some(AcquireOutcome::Granted { .. }));
         let reported = self
             .round
             .fences()
             .map(|all| all.iter().map(|n| n.number()).collect());
-        prop_assert_eq!(reported, is_granted.then(|| numbers.clone()));
+        prop_assert_eq!(reported, is_granted.then(|| tokens.clone()));
         let due: BTreeSet<usize> = self.round.due_raises().iter().collect();
         let open = self
-            .low()
+            .lagging()
             .into_iter()
             .filter(|m| !self.raise_answers.contains_key(m));
         let expected = if self.round.outcome().is_none() {
@@ -269,18 +309,21 @@ impl World {
         };
         prop_assert_eq!(&due, &expected);
         for master in due {
-            let below = self.used[&master].iter().zip(&numbers).enumerate();
+            let below = self.counted_grants[&master].iter().zip(&tokens).enumerate();
             let below = below.filter(|(_, (has, number))| has < number);
             let expected: Vec<_> = below.map(|(at, (_, n))| (at, fence(*n))).collect();
             prop_assert_eq!(self.round.raise_for(master), expected);
         }
         if is_granted {
             let raised = self.answered(Some(Raised::Raised));
-            let late = self.late.iter().filter(|(_, all)| **all == numbers);
+            let late = self.late_grants.iter().filter(|(_, all)| **all == tokens);
             let spread = self.spread.iter().filter(|(_, a)| **a == Raised::Raised);
             let added: BTreeSet<_> = late.map(|(m, _)| m).chain(spread.map(|(m, _)| m)).collect();
-            let holders = self.used.len() - self.low().len() + raised + added.len();
-            let (quorum, masters) = (self.setting.terms.quorum(), self.setting.terms.masters);
+            let holders = self.counted_grants.len() - self.lagging().len() + raised + added.len();
+            let (quorum, masters) = (
+                self.setting.quorum_config.quorum(),
+                self.setting.quorum_config.masters,
+            );
             prop_assert_eq!(
                 self.round.durability(),
                 Some(holders + quorum - masters - 1)
@@ -308,7 +351,7 @@ proptest! {
     }
 }
 
-/// The events above reach every outcome of both rounds, and every way to durability.
+/// The generated events reach all five outcomes in both rounds, and a durability above zero.
 #[test]
 fn every_outcome_of_a_fenced_attempt_is_reached() {
     use proptest::strategy::ValueTree;

@@ -3,7 +3,7 @@
 //! Covers up to five masters, six clients and sets of two resources: more than
 //! `crates/lab/src/model_check/fence`, but sampled instead of exhaustive.
 
-use crate::strategies::more;
+use crate::strategies::more_cases;
 use proptest::prelude::*;
 use quorumlock::quorum::{
     AllFenceRules, Drift, ErrorClass, Fence, FencedRound, Lease, MAX_TTL, Moment, QuorumConfig,
@@ -15,17 +15,19 @@ use std::time::Duration;
 const RESOURCES: usize = 2;
 const CLIENTS: usize = 6;
 
-type Numbers = Vec<(usize, Fence)>;
+/// Fencing tokens, each with the index of its resource among those that the client wants.
+type Tokens = Vec<(usize, Fence)>;
 
-/// An in-flight request or reply.
+/// An in-flight request or reply. `Raise` is the second round, and `Spread` a background update of
+/// a counter.
 #[derive(Clone, Debug)]
 enum Message {
     Set,
     Granted(Option<Vec<Fence>>),
-    Raise(Numbers),
+    Raise(Tokens),
     Raised(Raised),
-    Spread(Numbers),
-    Spreaded(Raised),
+    Spread(Tokens),
+    SpreadReply(Raised),
 }
 
 struct Client {
@@ -41,8 +43,11 @@ struct Client {
 struct World {
     masters: Vec<[Stored<usize>; RESOURCES]>,
     clients: Vec<Client>,
+    /// In-flight messages, each with its client and master.
     messages: Vec<(usize, usize, Message)>,
+    /// The fencing tokens that were granted for each resource.
     valid: [Vec<Fence>; RESOURCES],
+    /// How often each kind of event occurred, for the coverage test.
     seen: BTreeMap<&'static str, u32>,
 }
 
@@ -58,16 +63,24 @@ impl World {
             .collect();
         let lease = Lease::new(Duration::from_secs(30), Drift::default(), MAX_TTL)
             .map_err(|bad| TestCaseError::fail(bad.to_string()))?;
-        let terms = QuorumConfig {
+        let quorum_config = QuorumConfig {
             masters: masters.len(),
             timeout: None,
         };
         let client = |wants: &u8| {
             let wants: Vec<usize> = (0..RESOURCES).filter(|r| wants & (1 << r) != 0).collect();
             let all = (0..masters.len()).collect();
-            let (least, now) = (Duration::ZERO, Moment::ZERO);
+            let (min_validity, now) = (Duration::ZERO, Moment::ZERO);
             Client {
-                round: FencedRound::begin(&terms, &lease, least, None, wants.len(), all, now),
+                round: FencedRound::begin(
+                    &quorum_config,
+                    &lease,
+                    min_validity,
+                    None,
+                    wants.len(),
+                    all,
+                    now,
+                ),
                 wants,
                 has_begun: false,
                 floor: [None; RESOURCES],
@@ -121,15 +134,17 @@ impl World {
                 self.begin(client);
                 Some(Message::Granted(self.set(client, master)))
             }
-            Message::Raise(numbers) => {
+            Message::Raise(tokens) => {
                 let raise = |all: &mut [Stored<usize>]| {
-                    Stored::raise::<AllFenceRules>(all, &client, &numbers)
+                    Stored::raise::<AllFenceRules>(all, &client, &tokens)
                 };
-                Some(Message::Raised(self.at(client, master, raise)))
+                Some(Message::Raised(self.run_script(client, master, raise)))
             }
-            Message::Spread(numbers) => {
-                let spread = |all: &mut [Stored<usize>]| Stored::spread(all, &numbers);
-                Some(Message::Spreaded(self.at(client, master, spread)))
+            Message::Spread(tokens) => {
+                let spread = |all: &mut [Stored<usize>]| Stored::spread(all, &tokens);
+                Some(Message::SpreadReply(
+                    self.run_script(client, master, spread),
+                ))
             }
             Message::Granted(_) if is_lost => {
                 round.handle_vote(master, Vote::Failed(ErrorClass::Transient), now);
@@ -151,14 +166,14 @@ impl World {
                     .or_insert(0) += 1;
                 None
             }
-            Message::Spreaded(answer) => {
+            Message::SpreadReply(answer) => {
                 round.handle_spread(master, answer);
                 None
             }
         };
         self.messages
             .extend(answer.map(|answer| (client, master, answer)));
-        self.look(client)
+        self.poll_client(client)
     }
 
     fn begin(&mut self, client: usize) {
@@ -170,11 +185,11 @@ impl World {
     }
 
     fn set(&mut self, client: usize, master: usize) -> Option<Vec<Fence>> {
-        self.at(client, master, |all| Stored::grant(all, &client))
+        self.run_script(client, master, |all| Stored::grant(all, &client))
     }
 
     /// Lets a master carry out a script on the resources that this client wants.
-    fn at<T>(
+    fn run_script<T>(
         &mut self,
         client: usize,
         master: usize,
@@ -193,17 +208,17 @@ impl World {
     }
 
     /// Sends due requests and checks newly valid fencing tokens.
-    fn look(&mut self, place: usize) -> Result<(), TestCaseError> {
-        let client = &mut self.clients[place];
+    fn poll_client(&mut self, index: usize) -> Result<(), TestCaseError> {
+        let client = &mut self.clients[index];
         for master in client.round.due_raises().iter() {
             client.round.handle_raise_sent(master);
             let raise = Message::Raise(client.round.raise_for(master));
-            self.messages.push((place, master, raise));
+            self.messages.push((index, master, raise));
         }
         for master in client.round.due_spreads(client.round.deadline()).iter() {
             client.round.handle_spread_sent(master);
             let spread = Message::Spread(client.round.spread_for(master));
-            self.messages.push((place, master, spread));
+            self.messages.push((index, master, spread));
         }
         let Some(fences) = client.round.fences().filter(|_| !client.is_counted) else {
             return Ok(());
@@ -235,6 +250,8 @@ impl World {
     }
 }
 
+/// Each master's two initial counters, each client's resources as a bit mask, and the arguments of
+/// `World::play`.
 type Drawn = (Vec<(u64, u64)>, Vec<u8>, Vec<(u8, usize)>);
 
 fn drawn() -> impl Strategy<Value = Drawn> {
@@ -254,7 +271,7 @@ fn played((counters, wants, events): Drawn) -> Result<World, TestCaseError> {
 }
 
 proptest! {
-    #![proptest_config(more())]
+    #![proptest_config(more_cases())]
 
     #[test]
     fn fences_of_a_crowd_are_unique_and_grow_resource_by_resource(drawn in drawn()) {
@@ -267,7 +284,7 @@ proptest! {
 fn a_crowd_comes_to_numbers_in_every_way() {
     use proptest::strategy::ValueTree;
     use proptest::test_runner::TestRunner;
-    let mut runner = TestRunner::new(more());
+    let mut runner = TestRunner::new(more_cases());
     let mut seen = BTreeMap::new();
     for _ in 0..1_000 {
         let drawn = drawn().new_tree(&mut runner).unwrap().current();

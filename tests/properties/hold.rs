@@ -1,22 +1,22 @@
 //! The state machine of a held lock (R15–R17), in virtual time with random call orders.
 
-use crate::strategies::{gap, lease, more, ordinary_moment};
+use crate::strategies::{gap, lease, more_cases, ordinary_moment};
 use proptest::prelude::*;
 use quorumlock::quorum::{Drift, ExtendOutcome, Hold, HoldAction, Lease, Loss, MAX_TTL, Moment};
 use std::time::Duration;
 
-/// Loss is said at most so long before the validity ends.
-const MOST_LEAD: Duration = Duration::from_millis(5);
+/// A loss is reported at most this long before the validity ends.
+const MAX_LEAD: Duration = Duration::from_millis(5);
 
 #[derive(Clone, Copy, Debug)]
 enum Call {
-    /// If an extension is asked for, it is sent or not.
+    /// `sends` is whether the driver sends an extension that the poll requests.
     Poll {
         sends: bool,
     },
     PollLoss,
     /// A manual extension is sent, if the lock is held.
-    ByHand,
+    ManualExtend,
     /// An in-flight extension completes, possibly with a shorter validity than the current one.
     Answer(Answer),
     Lose(Loss),
@@ -25,7 +25,7 @@ enum Call {
 
 #[derive(Clone, Copy, Debug)]
 enum Answer {
-    /// So many hundredths of the most that an extension can prove, from now on.
+    /// The new validity, from now, as a percentage of the greatest possible one.
     Extended {
         share: u32,
     },
@@ -42,12 +42,13 @@ fn calls() -> impl Strategy<Value = Vec<(u32, Call)>> {
     let call = prop_oneof![
         20 => (0_u32..10).prop_map(|draw| Call::Poll { sends: draw > 0 }),
         4 => Just(Call::PollLoss),
-        4 => Just(Call::ByHand),
+        4 => Just(Call::ManualExtend),
         12 => answer.prop_map(Call::Answer),
         1 => prop_oneof![Just(Loss::WatchdogDied), Just(Loss::Forked)].prop_map(Call::Lose),
         1 => Just(Call::End),
     ];
-    // Hundredths of the TTL; now and then the process was suspended.
+    // The time before each call, as a percentage of the TTL. Long steps simulate a suspended
+    // process.
     let step = prop_oneof![6 => 0_u32..=12, 1 => 0_u32..=40, 1 => 0_u32..500];
     prop::collection::vec((step, call), 0..80)
 }
@@ -55,26 +56,27 @@ fn calls() -> impl Strategy<Value = Vec<(u32, Call)>> {
 #[derive(Clone, Copy, Debug)]
 struct Setting {
     lease: Lease,
+    /// How long the acquisition took.
     elapsed: Duration,
     watchdog: bool,
-    longest: Option<Duration>,
+    max_hold: Option<Duration>,
     began: Moment,
 }
 
 fn setting() -> impl Strategy<Value = Setting> {
-    let longest = prop_oneof![2 => Just(None), 1 => gap().prop_map(Some)];
+    let max_hold = prop_oneof![2 => Just(None), 1 => gap().prop_map(Some)];
     (
         lease(),
         0_u32..100,
         any::<bool>(),
-        longest,
+        max_hold,
         ordinary_moment(),
     )
-        .prop_map(|(lease, share, watchdog, longest, began)| Setting {
+        .prop_map(|(lease, share, watchdog, max_hold, began)| Setting {
             elapsed: lease.max_validity() * share / 200,
             lease,
             watchdog,
-            longest,
+            max_hold,
             began,
         })
 }
@@ -86,7 +88,7 @@ struct World {
     now: Moment,
     /// When the hold began, after the acquisition.
     since: Moment,
-    under_way: u32,
+    in_flight: u32,
     /// Whether this call completed an in-flight extension.
     answered: bool,
     loss: Option<Loss>,
@@ -101,16 +103,16 @@ impl World {
             lease,
             elapsed,
             watchdog,
-            longest,
+            max_hold,
             began,
         } = setting;
         let (valid_until, now) = (lease.valid_until(began), began.plus(elapsed));
         Self {
             setting,
-            hold: Hold::begin(lease, valid_until, watchdog, longest, now),
+            hold: Hold::begin(lease, valid_until, watchdog, max_hold, now),
             now,
             since: now,
-            under_way: 0,
+            in_flight: 0,
             answered: false,
             loss: None,
             reported: false,
@@ -121,20 +123,20 @@ impl World {
 
     fn play(&mut self, after: u32, call: Call) -> Result<(), TestCaseError> {
         self.now = self.now.plus(self.setting.lease.ttl() * after / 100);
-        let mut most = self.valid_until;
-        self.answered = matches!(call, Call::Answer(_)) && self.under_way > 0;
+        let mut proven_until = self.valid_until;
+        self.answered = matches!(call, Call::Answer(_)) && self.in_flight > 0;
         match call {
             Call::Poll { sends } => self.poll(sends)?,
             Call::PollLoss => {
                 let loss = self.hold.poll_loss(self.now);
                 prop_assert_eq!(loss, self.hold.loss());
             }
-            Call::ByHand if self.hold.is_held(self.now) => {
+            Call::ManualExtend if self.hold.is_held(self.now) => {
                 self.hold.handle_extension_begun();
-                self.under_way += 1;
+                self.in_flight += 1;
             }
-            Call::Answer(answer) if self.under_way > 0 => {
-                self.under_way -= 1;
+            Call::Answer(answer) if self.in_flight > 0 => {
+                self.in_flight -= 1;
                 let outcome = match answer {
                     Answer::Extended { share } => ExtendOutcome::Extended {
                         valid_until: self
@@ -148,7 +150,7 @@ impl World {
                     Answer::Unsure => ExtendOutcome::Unsure,
                 };
                 if let ExtendOutcome::Extended { valid_until } = outcome {
-                    most = most.max(valid_until);
+                    proven_until = proven_until.max(valid_until);
                 }
                 self.hold.handle_extension(outcome, self.now);
             }
@@ -157,9 +159,9 @@ impl World {
                 self.hold.end();
                 self.ended = true;
             }
-            Call::ByHand | Call::Answer(_) => {}
+            Call::ManualExtend | Call::Answer(_) => {}
         }
-        self.check(call, most)
+        self.check(call, proven_until)
     }
 
     fn poll(&mut self, sends: bool) -> Result<(), TestCaseError> {
@@ -179,32 +181,35 @@ impl World {
             HoldAction::Extend => {
                 prop_assert!(self.setting.watchdog, "nobody asked for a watchdog");
                 prop_assert!(self.loss.is_none() && self.now < self.valid_until);
-                prop_assert_eq!(self.under_way, 0, "a second extension beside the first");
-                let end = self.setting.longest.map(|longest| self.since.plus(longest));
+                prop_assert_eq!(self.in_flight, 0, "a second extension beside the first");
+                let end = self
+                    .setting
+                    .max_hold
+                    .map(|max_hold| self.since.plus(max_hold));
                 prop_assert!(
                     end.is_none_or(|end| self.now < end),
                     "past the longest hold"
                 );
                 if sends {
                     self.hold.handle_extension_begun();
-                    self.under_way += 1;
+                    self.in_flight += 1;
                 }
             }
             HoldAction::Lose(reason) => {
-                prop_assert!(!self.reported, "told twice");
+                prop_assert!(!self.reported, "the loss was reported twice");
                 prop_assert_eq!(self.hold.loss(), Some(reason));
                 self.reported = true;
             }
-            HoldAction::Over => prop_assert!(self.reported, "over without a word"),
+            HoldAction::Over => prop_assert!(self.reported, "it ended without reporting the loss"),
         }
         Ok(())
     }
 
-    fn check(&mut self, call: Call, most: Moment) -> Result<(), TestCaseError> {
+    fn check(&mut self, call: Call, proven_until: Moment) -> Result<(), TestCaseError> {
         let (hold, now) = (&self.hold, self.now);
         let valid_until = hold.valid_until();
         prop_assert!(valid_until >= self.valid_until, "the validity shrank");
-        prop_assert!(valid_until <= most, "more validity than was proved");
+        prop_assert!(valid_until <= proven_until, "more validity than was proved");
         let moved = valid_until > self.valid_until;
         prop_assert!(
             !moved || self.loss.is_none() && !self.ended,
@@ -242,29 +247,29 @@ impl World {
         let polled = matches!(call, Call::Poll { .. } | Call::PollLoss);
         prop_assert!(
             !(polled && !over && now >= valid_until),
-            "expired, and nobody is told"
+            "it expired without reporting the loss"
         );
         (self.loss, self.valid_until) = (hold.loss(), valid_until);
         Ok(())
     }
 
-    /// Whether it may be lost by its expiry: not earlier than needed, and for the right reason.
+    /// Whether `loss` is a valid expiry: not earlier than needed, and with the right reason.
     fn expired(&self, loss: Loss) -> bool {
         let past = self
             .setting
-            .longest
-            .is_some_and(|longest| self.now >= self.since.plus(longest));
+            .max_hold
+            .is_some_and(|max_hold| self.now >= self.since.plus(max_hold));
         let reason = if past {
             Loss::HeldTooLong
         } else {
             Loss::Expired
         };
-        loss == reason && self.now >= self.valid_until.minus(MOST_LEAD)
+        loss == reason && self.now >= self.valid_until.minus(MAX_LEAD)
     }
 }
 
 proptest! {
-    #![proptest_config(more())]
+    #![proptest_config(more_cases())]
 
     #[test]
     fn a_hold_keeps_its_rules_in_any_order(setting in setting(), calls in calls()) {
@@ -284,7 +289,7 @@ proptest! {
             if world.reported {
                 break;
             }
-            if world.under_way > 0 && unsure {
+            if world.in_flight > 0 && unsure {
                 world.play(0, Call::Answer(Answer::Unsure))?;
             }
             if let HoldAction::WaitUntil(next) = world.hold.clone().poll(world.now) {
@@ -296,8 +301,8 @@ proptest! {
         world.play(0, Call::Poll { sends: true })?;
     }
 
-    /// R17: an extension is asked for a third of the TTL after the send that proved the validity,
-    /// of the acquisition and then of each extension, however long its answer took.
+    /// R17: each extension is due a third of the TTL after the previous acquisition or extension
+    /// was sent, however long its reply took.
     #[test]
     fn a_watchdog_extends_at_a_third_of_the_ttl(
         ttl_ms in 60_u64..60_000, took in 0_u32..30, began in ordinary_moment(),
@@ -321,18 +326,18 @@ proptest! {
     #[test]
     fn a_watchdog_whose_rounds_succeed_keeps_the_lock(
         ttl_ms in 50_u64..60_000, acquired in 0_u32..20, rounds in prop::collection::vec(0_u32..20, 60),
-        by_hand in prop::collection::vec((0_u32..60, 1_u32..=100), 0..20), began in ordinary_moment(),
+        manual in prop::collection::vec((0_u32..60, 1_u32..=100), 0..20), began in ordinary_moment(),
     ) {
         let lease = Lease::new(Duration::from_millis(ttl_ms), Drift::default(), MAX_TTL).unwrap();
         let mut now = began.plus(lease.ttl() * acquired / 100);
         let mut hold = Hold::begin(lease, lease.valid_until(began), true, None, now);
-        let mut hands = by_hand.into_iter();
-        let mut hand = None;
+        let mut manual_extensions = manual.into_iter();
+        let mut next_manual = None;
         for took in rounds {
             let took = lease.ttl() * took / 100;
-            hand = hand.or_else(|| hands.next().map(|(wait, part)| (now.plus(lease.ttl() * wait / 100), part)));
+            next_manual = next_manual.or_else(|| manual_extensions.next().map(|(wait, part)| (now.plus(lease.ttl() * wait / 100), part)));
             let sent = now;
-            let proved = match (hold.poll(now), hand) {
+            let proved = match (hold.poll(now), next_manual) {
                 (HoldAction::Extend, _) => {
                     hold.handle_extension_begun();
                     lease.max_validity()
@@ -340,7 +345,7 @@ proptest! {
                 (HoldAction::WaitUntil(next), Some((at, part))) if at <= next => {
                     now = now.max(at);
                     hold.handle_extension_begun();
-                    hand = None;
+                    next_manual = None;
                     lease.max_validity() * part / 100
                 }
                 (HoldAction::WaitUntil(next), _) => {
@@ -371,7 +376,7 @@ fn an_extension_by_hand_stands_beside_the_watchdogs() {
     let valid_until = at(395);
     hold.handle_manual_extension(ExtendOutcome::Extended { valid_until }, at(101));
     assert_eq!(hold.valid_until(), valid_until);
-    let still_under_way = HoldAction::WaitUntil(at(390));
-    assert_eq!(hold.poll(at(102)), still_under_way);
+    let still_in_flight = HoldAction::WaitUntil(at(390));
+    assert_eq!(hold.poll(at(102)), still_in_flight);
     assert!(hold.may_extend(at(199)) && !hold.may_extend(at(200)));
 }

@@ -26,21 +26,21 @@ proptest! {
 
     #[test]
     fn a_set_of_masters_is_a_set(changes in prop::collection::vec((0..MAX_MASTERS + 70, any::<bool>()), 0..80)) {
-        let (mut members, mut by_hand) = (Members::NONE, BTreeSet::new());
+        let (mut members, mut reference) = (Members::NONE, BTreeSet::new());
         for (master, inside) in changes {
             if inside {
                 members.insert(master);
-                by_hand.extend((master < MAX_MASTERS).then_some(master));
+                reference.extend((master < MAX_MASTERS).then_some(master));
             } else {
                 members.remove(master);
-                by_hand.remove(&master);
+                reference.remove(&master);
             }
-            prop_assert_eq!(members.contains(master), by_hand.contains(&master));
+            prop_assert_eq!(members.contains(master), reference.contains(&master));
         }
-        prop_assert_eq!(members.iter().collect::<Vec<_>>(), by_hand.iter().copied().collect::<Vec<_>>());
-        prop_assert_eq!((members.len(), members.is_empty()), (by_hand.len(), by_hand.is_empty()));
+        prop_assert_eq!(members.iter().collect::<Vec<_>>(), reference.iter().copied().collect::<Vec<_>>());
+        prop_assert_eq!((members.len(), members.is_empty()), (reference.len(), reference.is_empty()));
         let even: Members = (0..MAX_MASTERS).step_by(2).collect();
-        let odd: Vec<usize> = by_hand.into_iter().filter(|master| master % 2 == 1).collect();
+        let odd: Vec<usize> = reference.into_iter().filter(|master| master % 2 == 1).collect();
         prop_assert_eq!(members.without(even).iter().collect::<Vec<_>>(), odd);
     }
 }

@@ -1,15 +1,15 @@
 //! Properties of the I/O-free core, over random settings, delays and event orders in virtual time.
 //!
-//! No server, no runtime, no clock: only `quorumlock::quorum`, so they also run without default
-//! features. The draw is the same in every run; to search further, draw otherwise and more:
+//! They use only `quorumlock::quorum`, so they also run without default features. The seed is
+//! fixed; to search further, choose another and more cases:
 //!
 //! ```text
 //! PROPTEST_RNG_SEED=7 PROPTEST_CASES=100000 cargo test --test properties
 //! ```
 //!
-//! Each machine is compared with a model that counts naively, and with what must hold whatever
-//! happens. What a machine must *be able* to do is counted too, so that no claim holds for want of
-//! trying.
+//! Each state machine is compared with a naive model and checked against its invariants. Other
+//! tests count the outcomes that the generated events reach, so that no property holds vacuously.
+//! `R8` and the like are rules in `docs/guarantees.md`.
 
 mod acquire;
 mod arithmetic;

@@ -1,6 +1,6 @@
 //! The release state machine (R22) decides correctly, finally, and as early as possible.
 
-use crate::strategies::{config, gap, lease, majority, moment, terms};
+use crate::strategies::{config, gap, lease, majority, moment, quorum_config};
 use proptest::prelude::*;
 use quorumlock::quorum::{Deletion, ReleaseOutcome, ReleaseRound};
 use std::collections::BTreeMap;
@@ -26,11 +26,11 @@ proptest! {
 
     #[test]
     fn a_release_keeps_its_rules_in_any_order(
-        terms in terms(), lease in lease(), began in moment(), events in events(),
+        quorum_config in quorum_config(), lease in lease(), began in moment(), events in events(),
     ) {
-        let masters = terms.masters;
-        let mut round = ReleaseRound::begin(&terms, lease.ttl(), began);
-        prop_assert_eq!(round.deadline(), began.plus(terms.timeout_for(lease.ttl())));
+        let masters = quorum_config.masters;
+        let mut round = ReleaseRound::begin(&quorum_config, lease.ttl(), began);
+        prop_assert_eq!(round.deadline(), began.plus(quorum_config.timeout_for(lease.ttl())));
         let mut first: BTreeMap<usize, Deletion> = BTreeMap::new();
         let (mut now, mut decided) = (began, None);
         for (after, master, what) in events {

@@ -9,19 +9,19 @@ use std::time::Duration;
 const SEED: u64 = 0x5eed_0001;
 
 pub(crate) fn config() -> Config {
-    let asked = Config::default();
+    let from_env = Config::default();
     Config {
-        rng_seed: match asked.rng_seed {
+        rng_seed: match from_env.rng_seed {
             RngSeed::Random => RngSeed::Fixed(SEED),
             fixed @ RngSeed::Fixed(_) => fixed,
         },
         failure_persistence: None,
-        ..asked
+        ..from_env
     }
 }
 
-/// For machines whose interesting orders of events are rarer.
-pub(crate) fn more() -> Config {
+/// Four times as many cases, for state machines whose interesting event orders are rare.
+pub(crate) fn more_cases() -> Config {
     let config = config();
     Config {
         cases: config.cases.saturating_mul(4),
@@ -63,7 +63,7 @@ pub(crate) fn lease() -> impl Strategy<Value = Lease> {
     })
 }
 
-pub(crate) fn terms() -> impl Strategy<Value = QuorumConfig> {
+pub(crate) fn quorum_config() -> impl Strategy<Value = QuorumConfig> {
     let masters = prop_oneof![8 => 1_usize..=5, 2 => 6_usize..=9];
     let timeout = prop_oneof![
         2 => Just(None),

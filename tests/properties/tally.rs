@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use quorumlock::quorum::{ErrorClass, MAX_MASTERS, Standing, Tally, Vote, quorum_of};
 use std::collections::BTreeMap;
 
-fn standing_by_hand(masters: usize, first: &BTreeMap<usize, Vote>) -> Standing {
+fn expected_standing(masters: usize, first: &BTreeMap<usize, Vote>) -> Standing {
     let granted = first
         .values()
         .filter(|vote| **vote == Vote::Granted)
@@ -35,12 +35,12 @@ fn check(
     let granted = of(|vote| vote == Vote::Granted);
     let denied = of(|vote| vote == Vote::Denied);
     let failed = of(|vote| matches!(vote, Vote::Failed(_)));
-    let lasting = of(|vote| vote == Vote::Failed(ErrorClass::Permanent));
+    let permanent = of(|vote| vote == Vote::Failed(ErrorClass::Permanent));
     prop_assert_eq!(tally.granted().iter().collect::<Vec<_>>(), granted.clone());
     prop_assert_eq!(tally.denied().iter().collect::<Vec<_>>(), denied.clone());
     prop_assert_eq!(tally.failed().iter().collect::<Vec<_>>(), failed.clone());
     prop_assert_eq!(tally.open(), masters - first.len());
-    prop_assert_eq!(tally.standing(), standing_by_hand(masters, first));
+    prop_assert_eq!(tally.standing(), expected_standing(masters, first));
     prop_assert_eq!(
         tally.is_denied(),
         !majority(masters - denied.len(), masters)
@@ -56,7 +56,7 @@ fn check(
     );
     prop_assert_eq!(
         tally.is_permanently_unreachable(),
-        !majority(masters - lasting.len(), masters)
+        !majority(masters - permanent.len(), masters)
     );
     Ok(())
 }
@@ -104,9 +104,9 @@ proptest! {
         prop_assert!(2 * (quorum_of(masters) - 1) <= masters, "no larger than needed");
     }
 
-    /// R26: clients with a list and with the one that has a master more exclude each other. Where one
-    /// was swapped, both lists together have a master more than either, and of an odd list two quorums
-    /// can be apart.
+    /// R26: quorums overlap if one list has one more master than the other. If a master is replaced
+    /// instead, the two lists together have N + 1 masters, and their quorums must overlap only for
+    /// an even N.
     #[test]
     fn a_quorum_meets_each_of_a_list_with_one_master_more(masters in 1..MAX_MASTERS) {
         let (old, longer) = (quorum_of(masters), quorum_of(masters + 1));

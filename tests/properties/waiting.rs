@@ -6,7 +6,8 @@ use quorumlock::quorum::{Moment, Next, Retry, WaitPolicy, Waiting};
 use std::time::Duration;
 
 const MS: Duration = Duration::from_millis(1);
-/// The last attempt begins so long before the deadline, or half-way of what is left.
+/// The last attempt begins this long before the deadline, or halfway there if less than twice this
+/// is left.
 const MARGIN: Duration = Duration::from_millis(10);
 
 fn bound() -> impl Strategy<Value = Duration> {
@@ -35,7 +36,7 @@ struct Step {
     next: Next,
 }
 
-/// Plays attempts that are all refused; the last one of the list is repeated until the end.
+/// Plays attempts that are all refused, until the list ends or the waiter gives up.
 fn play(waiting: &mut Waiting, began: Moment, attempts: &[(Duration, u64)]) -> Vec<Step> {
     let mut now = began;
     let mut steps = Vec::new();
@@ -114,7 +115,7 @@ proptest! {
         // A pause that reaches the margin is the last one: the next refusal ends the wait.
         let is_last = |step: &Step| matches!(step.next, Next::PauseUntil(wake)
             if wake == end.minus(MARGIN.min(step.refused.until(end) / 2)));
-        for (place, step) in steps.iter().enumerate() {
+        for (index, step) in steps.iter().enumerate() {
             match step.next {
                 Next::PauseUntil(wake) => {
                     prop_assert!(wake > step.refused, "a pause of nothing");
@@ -124,10 +125,10 @@ proptest! {
                     let cap = Duration::from_millis(first.max(cap).max(1));
                     prop_assert!(wake.since(step.refused) <= cap);
                     prop_assert!(step.refused < end, "a pause after the deadline");
-                    prop_assert!(place == 0 || !is_last(&steps[place - 1]), "a pause after the last try");
+                    prop_assert!(index == 0 || !is_last(&steps[index - 1]), "a pause after the last try");
                 }
                 Next::GiveUp => {
-                    let tried_last = place > 0 && is_last(&steps[place - 1]);
+                    let tried_last = index > 0 && is_last(&steps[index - 1]);
                     prop_assert!(tried_last || step.refused >= end, "gave up with time left");
                 }
             }
