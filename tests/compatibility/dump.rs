@@ -6,6 +6,7 @@
 use quorumlock_masters::{Fleet, MARKER, Reply, Server};
 use serde_json::{Value, json};
 
+/// A number this close to the time of the recording is taken to be a timestamp.
 const HOUR_MS: u64 = 3_600_000;
 
 fn info(server: &Server, field: &str) -> String {

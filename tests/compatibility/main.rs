@@ -22,8 +22,12 @@ use std::path::Path;
 use std::process::Command;
 use support::{completes, eventually, secs};
 
+/// The restore note of `job`: it records that a restarted master has had that fencing counter
+/// restored.
 const NOTE: &str = "quorumlock:fence:quorumlock:job";
 
+/// Reads a fixture file. With `QUORUMLOCK_RECORD` set, it first writes the output of `record`
+/// there.
 async fn fixture(name: &str, record: impl Future<Output = String>) -> String {
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("tests/compatibility/fixtures")

@@ -4,7 +4,7 @@
 //! the verbs are `try`, `wait`, `extend` and `release`. It has one lock at a time. `tests/interop/install` gets the
 //! libraries.
 
-use crate::{LONGER, connect};
+use crate::{EXTENDED_TTL, connect};
 use quorumlock::Redlock;
 use quorumlock_masters::Fleet;
 use std::io::{BufRead, BufReader, Write};
@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
-/// A library, and what has to be known of it.
+/// Another lock library, and how to start its driver.
 pub(crate) struct Library {
     pub(crate) name: &'static str,
     /// The library's key prefix.
@@ -59,10 +59,11 @@ pub(crate) static LIBRARIES: [Library; 5] = [
     },
 ];
 
-/// Debian's own python, whose packages apt installs; `with_more` adds those that were put aside.
-fn python(program: &str, with_more: bool) -> Command {
+/// Runs a driver with Debian's Python, which sees apt's packages. `with_installed` adds the
+/// packages from `tests/interop/install`.
+fn python(program: &str, with_installed: bool) -> Command {
     let mut command = Command::new("/usr/bin/python3");
-    if with_more {
+    if with_installed {
         command.env("PYTHONPATH", installed("python"));
     }
     command.arg(driver(program));
@@ -81,7 +82,7 @@ fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
 }
 
-/// The same masters for both, with a client of ours and one of theirs.
+/// One set of masters, with our client and the other library's.
 pub(crate) struct Both {
     pub(crate) fleet: Fleet,
     pub(crate) ours: Redlock,
@@ -111,10 +112,10 @@ impl Both {
     }
 }
 
-/// A process with a lock of theirs.
+/// A child process that runs the other library.
 pub(crate) struct Driver {
     child: Child,
-    said: BufReader<ChildStdout>,
+    stdout: BufReader<ChildStdout>,
 }
 
 impl Driver {
@@ -122,8 +123,8 @@ impl Driver {
         let command = command.arg(servers).stdin(Stdio::piped());
         let command = command.stdout(Stdio::piped());
         let mut child = command.spawn().ok()?;
-        let said = BufReader::new(child.stdout.take()?);
-        let mut driver = Self { child, said };
+        let stdout = BufReader::new(child.stdout.take()?);
+        let mut driver = Self { child, stdout };
         (driver.answer() == "ready").then_some(driver)
     }
 
@@ -136,34 +137,35 @@ impl Driver {
 
     pub(crate) fn answer(&mut self) -> String {
         let mut line = String::new();
-        self.said.read_line(&mut line).unwrap();
+        self.stdout.read_line(&mut line).unwrap();
         line.trim_end().to_owned()
     }
 
-    pub(crate) fn says(&mut self, verb: &str, time: Duration) -> String {
+    /// Sends a command and returns its reply.
+    pub(crate) fn call(&mut self, verb: &str, time: Duration) -> String {
         self.ask(verb, time);
-        let said = self.answer();
-        assert!(!said.is_empty(), "the driver has died of `{verb}`");
-        said
+        let reply = self.answer();
+        assert!(!reply.is_empty(), "the driver has died of `{verb}`");
+        reply
     }
 
     /// Extends the lock well beyond its TTL, directly on the servers if the library cannot.
     pub(crate) fn extend(&mut self, fleet: &Fleet, key: &str) {
-        let said = self.says("extend", LONGER);
-        if said == "cannot" {
-            let ms = LONGER.as_millis().to_string();
+        let reply = self.call("extend", EXTENDED_TTL);
+        if reply == "cannot" {
+            let ms = EXTENDED_TTL.as_millis().to_string();
             for server in fleet.iter() {
                 server.command(&["PEXPIRE", key, &ms]).unwrap();
             }
         } else {
-            assert_eq!(said, "yes");
+            assert_eq!(reply, "yes");
         }
     }
 }
 
 impl Drop for Driver {
     fn drop(&mut self) {
-        // Where it has ended by itself there is nothing to kill.
+        // The process may have exited already.
         self.child.kill().unwrap_or_default();
         self.child.wait().unwrap();
     }

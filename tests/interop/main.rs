@@ -1,7 +1,7 @@
-//! Locks of other libraries on the same keys exclude ours, and ours exclude theirs: those of Python,
-//! JavaScript and Go (`others.rs`), and the crate rslock (`rust.rs`). On PostgreSQL those of sqlx do (`sqlx.rs`).
+//! Our locks and those of other libraries exclude each other on the same keys.
 //!
-//! Both directions, also across extensions, releases and releases that come too late.
+//! `others.rs` tests libraries for Python, JavaScript and Go, `rust.rs` the crate rslock, and
+//! `sqlx.rs` PostgreSQL advisory locks. Each library takes both roles, holder and contender.
 #![cfg(feature = "client")]
 #![expect(
     clippy::unwrap_used,
@@ -25,19 +25,19 @@ use std::time::Duration;
 /// An upper bound for in-flight work on a busy host.
 const SOON: Duration = Duration::from_secs(20);
 const TTL: Duration = Duration::from_secs(10);
-/// What a lock is extended to, which shows in its keys.
-const LONGER: Duration = Duration::from_secs(50);
+/// The TTL after an extension. It exceeds `TTL`, so that PTTL shows whether a key was extended.
+const EXTENDED_TTL: Duration = Duration::from_secs(50);
 
 /// A client of ours that waits for its masters, however busy the machine is.
 async fn connect(fleet: &Fleet, prefix: &str) -> Redlock {
-    let patient = Redlock::builder()
+    let builder = Redlock::builder()
         .attempt_timeout(SOON)
         .connect_timeout(SOON);
-    let patient = patient.masters(fleet.urls()).prefix(prefix);
-    patient.connect().await.unwrap()
+    let builder = builder.masters(fleet.urls()).prefix(prefix);
+    builder.connect().await.unwrap()
 }
 
-/// On a quorum the key lasts for longer than it was first asked for.
+/// Asserts that the key has more than the original TTL left on a quorum.
 fn assert_extended(fleet: &Fleet, key: &str) {
     let lasts = |server: &&Server| server.pttl(key).is_some_and(|left| left > TTL);
     assert!(fleet.iter().filter(lasts).count() > fleet.len() / 2);
@@ -54,7 +54,7 @@ async fn assert_excluded(client: &Redlock, resource: &str) {
     assert!(error.is_held() && error.failed() == 0, "{error}");
 }
 
-/// The token that a quorum has.
+/// The token of the client that holds the resource on a quorum.
 async fn holder(client: &Redlock, resource: &str) -> Vec<u8> {
     match client.status(resource).await.unwrap().verdict() {
         Verdict::Held { token, .. } => token,

@@ -1,6 +1,6 @@
 //! The crate rslock, another Redlock, against ours on the same three and five masters.
 
-use crate::{LONGER, SOON, TTL, assert_excluded, assert_extended, connect, holder, ms};
+use crate::{EXTENDED_TTL, SOON, TTL, assert_excluded, assert_extended, connect, holder, ms};
 use quorumlock::{Redlock, Released};
 use quorumlock_masters::Fleet;
 use rslock::{Lock, LockError, LockManager};
@@ -29,7 +29,7 @@ async fn assert_refused(manager: &LockManager, resource: &str) {
     );
 }
 
-/// Their lock, as soon as they can have it.
+/// Acquires `job` with rslock, retrying until it is free.
 async fn wait_for(manager: &LockManager, ttl: Duration) -> Lock {
     let acquiring = manager.acquire_no_guard("job", ttl);
     tokio::time::timeout(SOON, acquiring)
@@ -49,7 +49,7 @@ async fn a_lock_of_rslock_excludes_ours_until_it_is_released() {
             "a token of bytes is shown as it is"
         );
         assert_excluded(&client, "job").await;
-        let lock = manager.extend(&lock, LONGER).await.unwrap();
+        let lock = manager.extend(&lock, EXTENDED_TTL).await.unwrap();
         assert_extended(&fleet, "job");
         assert_excluded(&client, "job").await;
         assert_eq!(
@@ -71,7 +71,7 @@ async fn our_lock_excludes_rslock_until_it_is_released() {
         let (fleet, client, manager) = both(size).await;
         let guard = client.lock("job").ttl(TTL).acquire().await.unwrap();
         assert_refused(&manager, "job").await;
-        guard.extend(LONGER).await.unwrap();
+        guard.extend(EXTENDED_TTL).await.unwrap();
         assert_extended(&fleet, "job");
         assert_refused(&manager, "job").await;
         assert!(guard.is_held());
@@ -117,15 +117,15 @@ async fn case_06_late_releases_spare_the_others_lock() {
     fleet.assert_no_key("job", SOON);
 }
 
-/// How many tasks believe that they hold, and how often each library did.
+/// The number of tasks in the critical section, and how often each library has entered it.
 #[derive(Default)]
-struct Inside {
+struct CriticalSection {
     now: AtomicUsize,
     ours: AtomicUsize,
     theirs: AtomicUsize,
 }
 
-impl Inside {
+impl CriticalSection {
     async fn enter(&self, side: &AtomicUsize) {
         assert_eq!(self.now.fetch_add(1, Ordering::SeqCst), 0, "two holders");
         side.fetch_add(1, Ordering::SeqCst);
@@ -138,22 +138,22 @@ impl Inside {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn both_contend_and_no_two_hold_at_once() {
     let (fleet, client, manager) = both(3).await;
-    let inside = Arc::new(Inside::default());
+    let section = Arc::new(CriticalSection::default());
     let mut tasks = tokio::task::JoinSet::new();
     for _ in 0..2 {
-        let (client, here) = (client.clone(), Arc::clone(&inside));
+        let (client, shared) = (client.clone(), Arc::clone(&section));
         tasks.spawn(async move {
             for _ in 0..15 {
                 let guard = client.lock("job").ttl(TTL).acquire().await.unwrap();
-                here.enter(&here.ours).await;
+                shared.enter(&shared.ours).await;
                 assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
             }
         });
-        let (manager, here) = (manager.clone(), Arc::clone(&inside));
+        let (manager, shared) = (manager.clone(), Arc::clone(&section));
         tasks.spawn(async move {
             for _ in 0..15 {
                 let lock = manager.acquire_no_guard("job", TTL).await.unwrap();
-                here.enter(&here.theirs).await;
+                shared.enter(&shared.theirs).await;
                 manager.unlock(&lock).await;
                 // Yield to the other clients, which retry without backoff.
                 tokio::time::sleep(ms(5)).await;
@@ -163,7 +163,7 @@ async fn both_contend_and_no_two_hold_at_once() {
     while let Some(done) = tasks.join_next().await {
         done.unwrap();
     }
-    assert_eq!(inside.ours.load(Ordering::SeqCst), 30);
-    assert_eq!(inside.theirs.load(Ordering::SeqCst), 30);
+    assert_eq!(section.ours.load(Ordering::SeqCst), 30);
+    assert_eq!(section.theirs.load(Ordering::SeqCst), 30);
     fleet.assert_no_key("job", SOON);
 }

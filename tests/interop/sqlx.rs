@@ -7,10 +7,10 @@ use quorumlock::postgres::Locks;
 use quorumlock_masters::Postgres;
 use std::process::Command;
 
-/// The one name that drivers are asked for.
+/// The lock name that `Driver` sends with every command.
 const NAME: &str = "job";
 
-/// Their session has it, as a single try of ours sees it.
+/// Asserts that a single try finds the lock held by another session.
 async fn assert_excluded(ours: &Locks) {
     let error = ours.lock(NAME).try_acquire().await.unwrap_err();
     assert!(error.is_held() && !error.held_by_this_handle(), "{error}");
@@ -25,18 +25,18 @@ async fn advisory_locks_of_sqlx_and_ours_exclude_each_other_by_name() {
     let mut theirs = Driver::start(Command::new(program), &server.url()).unwrap();
     let ours = Locks::connect(server.url()).await.unwrap();
 
-    assert_eq!(theirs.says("wait", ms(0)), "yes");
+    assert_eq!(theirs.call("wait", ms(0)), "yes");
     assert_excluded(&ours).await;
     let waiting = tokio::spawn(ours.lock(NAME).wait(SOON).acquire());
-    assert_eq!(theirs.says("release", ms(0)), "yes");
+    assert_eq!(theirs.call("release", ms(0)), "yes");
     let guard = waiting.await.unwrap().unwrap();
 
-    assert_eq!(theirs.says("try", ms(0)), "no");
+    assert_eq!(theirs.call("try", ms(0)), "no");
     theirs.ask("wait", ms(0));
     assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
     assert_eq!(theirs.answer(), "yes", "sqlx did not get what we released");
     assert_excluded(&ours).await;
-    assert_eq!(theirs.says("release", ms(0)), "yes");
+    assert_eq!(theirs.call("release", ms(0)), "yes");
     let guard = ours.lock(NAME).try_acquire().await.unwrap();
     assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
 }

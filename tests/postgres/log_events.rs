@@ -28,8 +28,8 @@ impl<S: Subscriber> Layer<S> for Warnings {
 #[tokio::test]
 async fn a_long_wait_for_a_lock_of_another_name_is_warned_of_once() {
     let warnings = Warnings::default();
-    let heard = Registry::default().with(warnings.clone());
-    let _here = subscriber::set_default(heard);
+    let collector = Registry::default().with(warnings.clone());
+    let _default = subscriber::set_default(collector);
     let (_database, locks) = locks().await;
     let number = Key::from("job").number().unwrap();
     let _holder = locks.lock(number).acquire().await.unwrap();

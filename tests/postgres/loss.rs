@@ -1,6 +1,6 @@
 //! Loss: sessions that end, servers that restart or fall silent, threads that are blocked.
 
-use crate::{SLOWER, client, locks, ms};
+use crate::{WAKE_UPS, client, locks, ms};
 use quorumlock::postgres::Locks;
 use quorumlock::{Loss, Released, RunError};
 use quorumlock_masters::Postgres;
@@ -42,7 +42,7 @@ async fn a_terminated_session_is_told_at_once() {
 async fn a_session_that_ended_under_short_work_is_told_by_its_release() {
     let (database, locks) = locks().await;
     let admin = client(database.url()).await;
-    // Until there is nothing to end.
+    // The work below repeats this statement until no session holds the lock.
     let end = "SELECT count(pg_terminate_backend(pid)) FROM pg_locks WHERE locktype = 'advisory' AND \
                database = (SELECT oid FROM pg_database WHERE datname = current_database())";
     let end = admin.prepare(end).await.unwrap();
@@ -73,7 +73,7 @@ async fn a_silent_server_is_noticed_before_the_ttl_is_over() {
     let watch = Stopwatch::start();
     assert_eq!(guard.lost().await, Loss::Expired);
     assert!(
-        watch.elapsed() < ttl + SLOWER * lateness(),
+        watch.elapsed() < ttl + WAKE_UPS * lateness(),
         "{:?}",
         watch.elapsed()
     );
@@ -81,7 +81,7 @@ async fn a_silent_server_is_noticed_before_the_ttl_is_over() {
     let watch = Stopwatch::start();
     let unreachable = locks.lock("job").wait(ms(200)).acquire().await.unwrap_err();
     assert!(
-        watch.elapsed() < ms(500) + SLOWER * lateness(),
+        watch.elapsed() < ms(500) + WAKE_UPS * lateness(),
         "{:?}",
         watch.elapsed()
     );
@@ -167,10 +167,10 @@ async fn a_change_that_came_before_the_call_is_not_waited_for() {
     let (database, locks) = locks().await;
     let admin = client(database.url()).await;
     let guard = locks.lock("job").acquire().await.unwrap();
-    let (let_go, soon) = (guard.held(), ms(5_000));
+    let (held_view, soon) = (guard.held(), ms(5_000));
     guard.release().await.unwrap();
-    let changed = tokio::time::timeout(soon, let_go.changed()).await;
-    assert!(changed.is_ok(), "it was let go, and nobody says so");
+    let changed = tokio::time::timeout(soon, held_view.changed()).await;
+    assert!(changed.is_ok(), "the release was not reported");
 
     let guard = locks.lock("job").acquire().await.unwrap();
     let pid = locks.holders("job").await.unwrap()[0].pid();
@@ -179,7 +179,7 @@ async fn a_change_that_came_before_the_call_is_not_waited_for() {
     guard.lost().await;
     tokio::time::sleep(ms(100)).await;
     let changed = tokio::time::timeout(soon, guard.held().changed()).await;
-    assert!(changed.is_ok(), "it is lost, and nobody says so");
+    assert!(changed.is_ok(), "the loss was not reported");
 }
 
 #[tokio::test]

@@ -51,6 +51,6 @@ fn signal(kind: &str, pid: &str) {
     assert!(sent.unwrap().success());
 }
 
-/// The multiple of the host's scheduling latency that timing assertions allow: about ten threads
-/// must wake between cause and effect.
-const SLOWER: u32 = 10;
+/// About this many threads must wake between cause and effect, so timing assertions allow this
+/// multiple of the host's scheduling delay.
+const WAKE_UPS: u32 = 10;

@@ -171,12 +171,13 @@ async fn a_lock_within_a_transaction_ends_with_it() {
     guard.release().await.unwrap();
 }
 
-/// Such a transaction sees the data as they were before it waited.
+/// From REPEATABLE READ up, a transaction keeps its first snapshot. It would miss what the previous
+/// holder wrote while it waited for the lock.
 #[tokio::test]
 async fn a_lock_within_a_transaction_that_looks_once_is_refused() {
     let (database, locks) = locks().await;
     let mut client = client(database.url()).await;
-    for (level, is_fit) in [
+    for (level, is_supported) in [
         (IsolationLevel::ReadUncommitted, true),
         (IsolationLevel::ReadCommitted, true),
         (IsolationLevel::RepeatableRead, false),
@@ -188,13 +189,13 @@ async fn a_lock_within_a_transaction_that_looks_once_is_refused() {
         let tried = within(&transaction, "job").try_acquire().await;
         assert_eq!(
             (asked.is_ok(), tried.is_ok()),
-            (is_fit, is_fit),
+            (is_supported, is_supported),
             "{level:?}"
         );
         let refused = asked.err().is_none_or(|error| error.is_bad_configuration());
         assert!(refused, "{level:?}");
         let held = !locks.holders("job").await.unwrap().is_empty();
-        assert_eq!(held, is_fit, "{level:?}");
+        assert_eq!(held, is_supported, "{level:?}");
     }
 }
 
@@ -244,7 +245,7 @@ async fn connections_that_no_lock_uses_are_closed_in_time() {
     let database = Postgres::shared().database();
     let locks = Locks::builder(database.url()).keep_idle(ms(700));
     let locks = locks.connect().await.unwrap();
-    // The one of this question is there too.
+    // Subtract the session that runs this query.
     let sessions = || {
         let query = "SELECT count(*) - 1 FROM pg_stat_activity WHERE datname = current_database()";
         database.sql(query).unwrap()
@@ -272,10 +273,10 @@ async fn a_cancelled_release_continues_and_a_second_call_returns_its_result() {
     let server = Postgres::start();
     let locks = Locks::connect(server.url()).await.unwrap();
     let guard = locks.lock("job").acquire().await.unwrap();
-    // On a busy machine a server that runs has answered before anybody could give up.
+    // Without the pause, the reply could arrive before the timeout cancels the release.
     server.pause();
     let dropped = tokio::time::timeout(std::time::Duration::ZERO, guard.release()).await;
-    assert!(dropped.is_err(), "who answered?");
+    assert!(dropped.is_err(), "a paused server answered");
     server.resume();
     assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
     drop(locks.lock("job").wait(ms(5_000)).acquire().await.unwrap());

@@ -1,7 +1,7 @@
 //! A silent network partition: no data, no ACKs and no connection reset.
 #![cfg(target_os = "linux")]
 
-use crate::{SLOWER, ms};
+use crate::{WAKE_UPS, ms};
 use quorumlock::postgres::Locks;
 use quorumlock::redis::io::tcp::socket2::{SockFilter, SockRef};
 use quorumlock::{Loss, Released};
@@ -11,7 +11,7 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::thread;
 
-/// Carries connections to a server until it is cut.
+/// A TCP proxy that can be cut silently, like an unplugged cable.
 struct Cable {
     address: SocketAddr,
     ends: Arc<Mutex<Vec<TcpStream>>>,
@@ -29,15 +29,16 @@ impl Cable {
                 let server = TcpStream::connect(server).unwrap();
                 let copies = [&client, &server].map(|end| end.try_clone().unwrap());
                 plugged.lock().unwrap().extend(copies);
-                carry(&client, &server);
-                carry(&server, &client);
+                forward(&client, &server);
+                forward(&server, &client);
             }
         });
         Self { address, ends }
     }
 
-    /// From now on the system drops what arrives at either end, before it would acknowledge it.
+    /// Makes the kernel drop all packets on the existing connections, without acknowledging them.
     fn cut(&self) {
+        // The BPF instruction `ret #0`, which accepts no byte of a packet.
         const DROP_ALL: SockFilter = SockFilter::new(0x06, 0, 0, 0);
         for end in &*self.ends.lock().unwrap() {
             SockRef::from(end).attach_filter(&[DROP_ALL]).unwrap();
@@ -45,7 +46,7 @@ impl Cable {
     }
 }
 
-fn carry(from: &TcpStream, to: &TcpStream) {
+fn forward(from: &TcpStream, to: &TcpStream) {
     let (mut from, mut to) = (from.try_clone().unwrap(), to.try_clone().unwrap());
     for end in [&from, &to] {
         end.set_nodelay(true).unwrap();
@@ -73,7 +74,7 @@ async fn a_holder_that_is_cut_off_knows_before_the_next_one_begins() {
         let next = near.lock("job").acquire().await.unwrap();
         (next, Stopwatch::start())
     });
-    // Signs of life pass, for longer than a TTL.
+    // Heartbeats keep the lock for longer than a TTL.
     tokio::time::sleep(ttl + ms(500)).await;
     assert!(guard.is_held() && !waiter.is_finished());
 
@@ -82,10 +83,13 @@ async fn a_holder_that_is_cut_off_knows_before_the_next_one_begins() {
     assert_eq!(guard.lost().await, Loss::Expired);
     let lost_after = watch.elapsed();
     assert!(
-        lost_after < ttl + SLOWER * lateness(),
+        lost_after < ttl + WAKE_UPS * lateness(),
         "lost after {lost_after:?}"
     );
-    assert!(!waiter.is_finished(), "the next began before");
+    assert!(
+        !waiter.is_finished(),
+        "the next holder started before the loss"
+    );
     let (next, since) = waiter.await.unwrap();
     let begun = watch.elapsed().saturating_sub(since.elapsed());
     assert!(
@@ -117,6 +121,6 @@ async fn connections_that_died_while_idle_cost_one_attempt_a_moment() {
     let watch = Stopwatch::start();
     let guard = locks.lock("job").try_acquire().await.unwrap();
     let took = watch.elapsed();
-    assert!(took < ms(3_500) + SLOWER * lateness(), "{took:?}");
+    assert!(took < ms(3_500) + WAKE_UPS * lateness(), "{took:?}");
     guard.release().await.unwrap();
 }

@@ -135,19 +135,21 @@ async fn a_validity_beyond_the_longest_ttl_ends_the_wait() {
     assert!(error.to_string().contains("longest_ttl"), "{error}");
 }
 
-/// Whoever set it waits for locks otherwise, and reads of intervals.
+/// Without an error that names the setting, a waiter would see only the server's message about an
+/// invalid interval.
 #[tokio::test]
 async fn a_longest_ttl_that_is_no_time_is_refused_by_its_name() {
     let database = Postgres::shared().database();
-    for odd in ["soon", "9999999999999999999s", "-5s"] {
-        let options = format!("options=-c%20quorumlock.longest_ttl%3D{odd}");
+    for invalid in ["soon", "9999999999999999999s", "-5s"] {
+        let options = format!("options=-c%20quorumlock.longest_ttl%3D{invalid}");
         let error = refused(&format!("{}?{options}", database.url())).await;
         assert_eq!(error.kind(), ErrorKind::BadConfiguration, "{error}");
         assert!(error.to_string().contains("longest_ttl is not a valid"));
     }
 }
 
-/// Has a database answer as another version or system would: its own functions come first there.
+/// A database that imitates another server version or platform: `function` shadows the built-in
+/// function of the same name.
 fn disguise(function: &str) -> Database {
     let database = Postgres::shared().database();
     let path = "ALTER DATABASE test SET search_path = public, pg_catalog";
@@ -157,7 +159,7 @@ fn disguise(function: &str) -> Database {
     database
 }
 
-/// It knows no `backend_type`, which servers have since 10.
+/// Servers before version 10 have no column `backend_type`.
 #[tokio::test]
 async fn a_server_that_does_not_understand_the_question_is_too_old() {
     let database = disguise(
@@ -169,7 +171,8 @@ async fn a_server_that_does_not_understand_the_question_is_too_old() {
     assert_eq!(fault(&error), FaultKind::TooOld, "{error}");
 }
 
-/// So do those on Windows.
+/// Servers on Windows reject `client_connection_check_interval`, which ends the waits of
+/// disconnected clients.
 #[tokio::test]
 async fn a_server_that_cannot_look_after_waiters_gives_locks() {
     let database = disguise(
@@ -183,14 +186,14 @@ async fn a_server_that_cannot_look_after_waiters_gives_locks() {
     guard.release().await.unwrap();
 }
 
-/// A host that takes connections and says nothing, as one does whose server hangs.
+/// The first host in the URL accepts connections but never replies, like a hung server.
 #[tokio::test]
 async fn a_silent_host_holds_up_none_that_stands_behind_it() {
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let silent = silent.local_addr().unwrap().to_string();
     let database = Postgres::shared().database();
     let server = Postgres::shared().address().to_string();
-    // As in a list of URLs, which is parted at its commas.
+    // The comma is percent-encoded, as it must be if the URL is part of a comma-separated list.
     let both = format!("{silent}%2C{server}");
     let locks = Locks::builder(database.url().replace(&server, &both)).keep_idle(ms(0));
     let locks = locks.connect().await.unwrap();

@@ -7,9 +7,10 @@ use quorumlock::{Answer, FaultKind};
 use quorumlock_masters::{Postgres, Stopwatch};
 
 /// The maximum TTL, in seconds.
-const LONGEST: u64 = 3;
+const MAX_TTL_SECS: u64 = 3;
 
-/// A server whose data are older than that, as any that had holders; set up as docs/postgres.md says.
+/// A server that is configured as `docs/postgres.md` says, and whose data directory is older than
+/// the maximum TTL. A newer one is not quarantined.
 async fn old_server() -> Postgres {
     let server = Postgres::start();
     let page = include_str!("../../docs/postgres.md");
@@ -18,10 +19,11 @@ async fn old_server() -> Postgres {
         .find_map(|part| part.strip_prefix("sql\n"));
     let sql = sql.unwrap().replace("DATABASE app", "DATABASE postgres");
     server
-        .sql(&sql.replace("'10s'", &format!("'{LONGEST}s'")))
+        .sql(&sql.replace("'10s'", &format!("'{MAX_TTL_SECS}s'")))
         .unwrap();
+    // The upper 32 bits of the system identifier are the Unix time of `initdb`.
     let age = "SELECT extract(epoch FROM now())::int8 - (system_identifier >> 32) FROM pg_control_system()";
-    while server.sql(age).unwrap().parse::<u64>().unwrap() < LONGEST + 2 {
+    while server.sql(age).unwrap().parse::<u64>().unwrap() < MAX_TTL_SECS + 2 {
         tokio::time::sleep(ms(100)).await;
     }
     server
@@ -39,12 +41,12 @@ async fn check_quarantine(locks: &Locks, watch: Stopwatch) {
     // A waiter proceeds when the quarantine ends.
     let guard = locks.lock("job").ttl(ms(600_000)).acquire().await.unwrap();
     assert!(
-        watch.elapsed() > ms(LONGEST * 1_000 - 500),
+        watch.elapsed() > ms(MAX_TTL_SECS * 1_000 - 500),
         "{:?}",
         watch.elapsed()
     );
     // The validity never exceeds the quarantine.
-    assert!(guard.remaining() < ms(LONGEST * 1_000));
+    assert!(guard.remaining() < ms(MAX_TTL_SECS * 1_000));
     guard.release().await.unwrap();
     locks
         .lock("job")
@@ -65,11 +67,12 @@ async fn a_restarted_server_gives_no_locks_for_the_longest_ttl() {
     check_quarantine(&locks, watch).await;
 }
 
-/// All sessions end with it, and their locks; the first process goes on, and its time with it.
+/// A crashed backend ends all sessions and their locks. The postmaster keeps running, so its start
+/// time does not reveal the crash.
 #[tokio::test]
 async fn a_server_that_recovers_from_a_crashed_session_does_not_either() {
     let server = old_server().await;
-    let longer = ms(LONGEST * 1_000 + 500);
+    let longer = ms(MAX_TTL_SECS * 1_000 + 500);
     tokio::time::sleep(longer).await;
     let locks = Locks::connect(server.url()).await.unwrap();
     let guard = locks.lock("job").acquire().await.unwrap();

@@ -46,7 +46,7 @@ async fn locks_over_tls_with_an_authority_of_our_own() {
     let pid = locks.holders("a").await.unwrap()[0].pid();
     let encrypted = format!("SELECT ssl FROM pg_stat_ssl WHERE pid = {pid}");
     assert_eq!(server.sql(&encrypted).unwrap(), "t");
-    // A wait that is dropped is cancelled by a connection that is encrypted, too.
+    // The request that cancels a dropped wait must use TLS too.
     let waits = timeout(ms(50), locks.lock("a").acquire());
     assert!(waits.await.is_err());
     assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
@@ -101,6 +101,8 @@ async fn libpq_tls_parameters_work_or_name_their_remedy() {
     let printed = String::from_utf8(openssl.output().unwrap().stdout).unwrap();
     let digits = printed.trim().split_once('=').unwrap().1.replace(':', "");
     let pin = format!("tls_fingerprint={}", digits.to_lowercase());
+    // In the table, PIN is the server's fingerprint, WRONG is another, ROOT trusts the server's
+    // certificate, and `./` is its data directory.
     let builder = |login: &str, query: &str| {
         let query = query
             .replace("PIN", &pin)

@@ -1,6 +1,6 @@
 //! Waiting on the server: hand-over, giving up, being dropped, and all of these at once.
 
-use crate::{SLOWER, client, locks, ms, signal};
+use crate::{WAKE_UPS, client, locks, ms, signal};
 use quorumlock::postgres::Locks;
 use quorumlock_masters::{Database, Postgres, Stopwatch, eventually, lateness};
 use std::io::{Read, Write};
@@ -13,8 +13,8 @@ use tokio::time::timeout;
 fn waiting_on_the_server(database: &Database, wanted: &str) {
     let query = "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND NOT granted \
                  AND database = (SELECT oid FROM pg_database WHERE datname = current_database())";
-    let came = eventually(ms(5_000), || database.sql(query).unwrap() == wanted);
-    assert!(came, "never {wanted} in the queue");
+    let reached = eventually(ms(5_000), || database.sql(query).unwrap() == wanted);
+    assert!(reached, "never {wanted} in the queue");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -44,7 +44,7 @@ async fn a_wait_that_is_over_says_who_was_in_the_way() {
     let error = locks.lock("job").wait(ms(300)).acquire().await.unwrap_err();
     let took = watch.elapsed();
     assert!(
-        took >= ms(300) && took < ms(320) + SLOWER * lateness(),
+        took >= ms(300) && took < ms(320) + WAKE_UPS * lateness(),
         "{took:?}"
     );
     assert!(error.is_wait_timeout() && error.is_held(), "{error}");
@@ -129,13 +129,13 @@ async fn a_long_wait_lets_an_index_be_built_under_the_lock() {
     waiter.await.unwrap().unwrap().release().await.unwrap();
 }
 
-/// Held up by a busy machine, the server grants a lock and only then sees that the wait is over: it answers with an
-/// error, and the session would keep the lock.
+/// A stalled backend can be granted the lock and only then notice its timeout. It replies with an
+/// error although its session holds the lock, which must not stay held.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lock_that_was_granted_too_late_is_nobodys() {
     let (database, locks) = locks().await;
     let others = Locks::connect(database.url()).await.unwrap();
-    // Asked by a session that is there: the wait is short.
+    // The wait is short, so look for the waiter through a session that is already open.
     let watcher = client(database.url()).await;
     let waits = "SELECT pid FROM pg_locks WHERE locktype = 'advisory' AND NOT granted \
                  AND database = (SELECT oid FROM pg_database WHERE datname = current_database())";
@@ -160,7 +160,8 @@ async fn a_lock_that_was_granted_too_late_is_nobodys() {
                 given_up += 1;
             }
         }
-        // Not of the handle that waited, whose own session would get it once more.
+        // Use the other handle: the waiter's own session could take the lock again even if it had
+        // kept it.
         let next = locks.lock("job").wait(ms(5_000)).acquire().await.unwrap();
         next.release().await.unwrap();
     }
@@ -178,19 +179,19 @@ async fn a_server_that_falls_silent_holds_up_no_wait_that_is_over() {
     let waits = "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND NOT granted";
     assert!(eventually(ms(5_000), || server.sql(waits).unwrap() == "1"));
 
-    let (sender, heard) = tokio::sync::oneshot::channel();
+    let (sender, refused) = tokio::sync::oneshot::channel();
     let sender = std::sync::Mutex::new(Some(sender));
     let second = locks.lock("job").wait(ms(1_000)).on_refusal(move |_| {
         sender.lock().unwrap().take().map(|sender| sender.send(()));
     });
     let watch = Stopwatch::start();
     let second = tokio::spawn(second.acquire());
-    heard.await.unwrap();
+    refused.await.unwrap();
     server.pause();
     let error = second.await.unwrap().unwrap_err();
     let took = watch.elapsed();
     assert!(error.is_wait_timeout(), "{error}");
-    assert!(took < ms(1_300) + SLOWER * lateness(), "{took:?}");
+    assert!(took < ms(1_300) + WAKE_UPS * lateness(), "{took:?}");
     first.abort();
     server.resume();
 }
@@ -202,7 +203,7 @@ async fn no_attempt_is_refused_by_its_handles_own_past() {
     for round in 0..150 {
         let guard = locks.lock("job").try_acquire().await;
         let guard = guard.unwrap_or_else(|error| panic!("in round {round}: {error}"));
-        // There is always a session that lies idle, and would be asked at once.
+        // Leaves an idle session, on which the next attempt could start before the release is done.
         let other = locks.lock("other").acquire().await.unwrap();
         other.release().await.unwrap();
         match round % 3 {
@@ -216,18 +217,21 @@ async fn no_attempt_is_refused_by_its_handles_own_past() {
     }
 }
 
-/// The last attempt of a wait has seldom the time for an answer.
+/// The last attempt of a wait rarely has time for a reply, so the error must keep the earlier
+/// cause.
 #[tokio::test]
 async fn a_wait_that_ends_in_an_attempt_says_why_those_before_it_failed() {
     let server = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("postgres://u@{}/db", server.local_addr().unwrap());
     std::thread::spawn(move || {
+        // An `ErrorResponse` message of the PostgreSQL protocol.
         const FULL: &[u8] = b"E\0\0\0\x25SFATAL\0C53300\0Mtoo many clients\0\0";
         let mut silent = Vec::new();
-        // The handle asks, then the request; what comes after that is left without an answer.
+        // Refuse the connection of `connect` and that of the first attempt. Leave later ones
+        // unanswered.
         for (number, client) in server.incoming().enumerate() {
             let mut client = client.unwrap();
-            let _asked = client.read(&mut [0; 1_024]).unwrap();
+            let _startup_bytes = client.read(&mut [0; 1_024]).unwrap();
             if number < 2 {
                 client.write_all(FULL).unwrap();
             } else {

@@ -12,17 +12,17 @@ pub(crate) const LEVELS: [IsolationLevel; 3] = [
     IsolationLevel::Serializable,
 ];
 
-/// Account 7, which begins with 1000, and all that was debited from it.
-pub(crate) struct Books {
+/// A database with account 7, whose balance starts at 1000, and a table of its debits.
+pub(crate) struct Ledger {
     pub(crate) database: Database,
 }
 
-impl Books {
-    /// With the barriers in it.
+impl Ledger {
+    /// Creates the database and installs the SQL functions of `barriers`.
     pub(crate) async fn open() -> Self {
-        let books = Self::without_barriers();
-        barriers::install(&mut books.client().await).await.unwrap();
-        books
+        let ledger = Self::without_barriers();
+        barriers::install(&mut ledger.client().await).await.unwrap();
+        ledger
     }
 
     pub(crate) fn without_barriers() -> Self {
@@ -41,7 +41,7 @@ impl Books {
         self.session().await.0
     }
 
-    /// By way of a pooler, which hands out sessions for as long as a transaction lasts.
+    /// Connects through a pooler.
     pub(crate) async fn client_through(&self, pooler: &PgBouncer) -> Client {
         let (_, database) = self.database.url().rsplit_once('/').unwrap();
         let url = format!("postgres://postgres@{}/{database}", pooler.address());

@@ -1,11 +1,11 @@
 //! The psql, shell and Python recipes in `docs/fencing.md` work as documented.
 
-use super::accounts::Books;
+use super::accounts::Ledger;
 use quorumlock::postgres::barriers;
 use quorumlock_masters::Postgres;
 use std::process::{Command, Output};
 
-/// The blocks of the page in this language, in order.
+/// The code blocks of `docs/fencing.md` in this language, in order.
 fn blocks(language: &str) -> Vec<String> {
     let page = include_str!("../../../docs/fencing.md");
     let begin = format!("\n```{language}\n");
@@ -14,15 +14,16 @@ fn blocks(language: &str) -> Vec<String> {
     blocks.map(ended).collect()
 }
 
-/// Runs it as somebody would who has copied it: in the repository, with the programs at hand.
-fn run(program: &str, text: &str, books: &Books, holder: (&str, &str)) -> Output {
+/// Runs a recipe from the repository's root, with `psql` on the path. `holder` is the fencing token
+/// and the owner token.
+fn run(program: &str, text: &str, ledger: &Ledger, holder: (&str, &str)) -> Output {
     let programs = Postgres::shared().programs().display();
     let path = std::env::var("PATH").unwrap();
     Command::new(program)
         .args(["-c", text])
         .current_dir(env!("CARGO_MANIFEST_DIR"))
         .env("PATH", format!("{programs}:{path}"))
-        .env("DATABASE_URL", books.database.url())
+        .env("DATABASE_URL", ledger.database.url())
         .env("QUORUMLOCK_RESOURCE", "account:7")
         .env("QUORUMLOCK_FENCE", holder.0)
         .env("QUORUMLOCK_TOKEN", holder.1)
@@ -30,27 +31,27 @@ fn run(program: &str, text: &str, books: &Books, holder: (&str, &str)) -> Output
         .unwrap()
 }
 
-fn said(output: &Output) -> String {
+fn printed(output: &Output) -> String {
     let errors = String::from_utf8_lossy(&output.stderr);
     format!("{}{errors}", String::from_utf8_lossy(&output.stdout))
 }
 
 #[tokio::test]
 async fn what_the_page_says_can_be_copied() {
-    let books = Books::without_barriers();
+    let ledger = Ledger::without_barriers();
     let shell = blocks("sh");
     let [install, fence] = &shell[..] else {
         panic!("another number of shell blocks: {shell:#?}");
     };
     for _ in 0..2 {
-        let installed = run("bash", install, &books, ("", ""));
-        assert!(installed.status.success(), "{}", said(&installed));
+        let installed = run("bash", install, &ledger, ("", ""));
+        assert!(installed.status.success(), "{}", printed(&installed));
     }
 
     let sql = blocks("sql");
     let mut answers = Vec::new();
     for block in &sql {
-        answers.push(books.database.sql(block).unwrap());
+        answers.push(ledger.database.sql(block).unwrap());
     }
     let expected = [
         "t|\nreceipt 12",
@@ -60,47 +61,50 @@ async fn what_the_page_says_can_be_copied() {
         "0",
     ];
     assert_eq!(answers, expected);
-    assert_eq!(books.state().0, 850);
+    assert_eq!(ledger.state().0, 850);
 
     for block in blocks("python") {
-        let paid = run("/usr/bin/python3", &block, &books, ("", ""));
-        assert_eq!(said(&paid), "receipt of payment:4823\n".repeat(2));
+        let paid = run("/usr/bin/python3", &block, &ledger, ("", ""));
+        assert_eq!(printed(&paid), "receipt of payment:4823\n".repeat(2));
     }
-    assert_eq!(books.state().0, 750);
+    assert_eq!(ledger.state().0, 750);
 
     for (holder, passes) in [
         (("33", "a"), true),
         (("34", "b"), true),
         (("33", "a"), false),
     ] {
-        let debited = run("bash", fence, &books, holder);
-        assert_eq!(debited.status.success(), passes, "{}", said(&debited));
-        let refused = said(&debited).contains("it has the fencing number 33, and 34 was seen");
-        assert_eq!(refused, !passes, "{}", said(&debited));
+        let debited = run("bash", fence, &ledger, holder);
+        assert_eq!(debited.status.success(), passes, "{}", printed(&debited));
+        let refused = printed(&debited).contains("it has the fencing number 33, and 34 was seen");
+        assert_eq!(refused, !passes, "{}", printed(&debited));
     }
-    assert_eq!(books.state().0, 550);
+    assert_eq!(ledger.state().0, 550);
 }
 
-/// Each of the two has what the file gives it, and no more.
+/// The roles `app` and `janitor` get only the GRANT statements from the comments of
+/// `barriers::SQL`.
 #[tokio::test]
 async fn the_rights_that_the_file_names_are_enough() {
-    let books = Books::open().await;
+    let ledger = Ledger::open().await;
     let rights = barriers::SQL.lines().filter_map(|line| {
         let right = line.strip_prefix("--     ")?;
         right.starts_with("GRANT").then_some(right)
     });
     let rights: String = rights.collect();
     let create = format!("CREATE ROLE app; CREATE ROLE janitor; {rights}");
-    books.database.sql(&create).unwrap();
-    for (role, does) in [
+    ledger.database.sql(&create).unwrap();
+    for (role, statement) in [
         ("app", "SELECT quorumlock.fence('account:7', 1, 't')"),
         ("app", "SELECT first FROM quorumlock.once('k', 'p')"),
         ("app", "SELECT quorumlock.store('k', 'r')"),
         ("janitor", "SELECT quorumlock.forget('0 s')"),
     ] {
-        let done = books.database.sql(&format!("SET ROLE {role}; {does}"));
-        assert!(done.is_ok(), "{role}: {does}: {done:?}");
+        let done = ledger
+            .database
+            .sql(&format!("SET ROLE {role}; {statement}"));
+        assert!(done.is_ok(), "{role}: {statement}: {done:?}");
     }
     let left = "SELECT count(*) FROM quorumlock.keys, quorumlock.fences";
-    assert_eq!(books.database.sql(left).unwrap(), "0");
+    assert_eq!(ledger.database.sql(left).unwrap(), "0");
 }

@@ -1,6 +1,6 @@
 //! Stale holders are rejected, in any order and at any isolation level.
 
-use super::accounts::{Books, LEVELS};
+use super::accounts::{LEVELS, Ledger};
 use quorumlock::Fence;
 use quorumlock::guarded::Proof;
 use quorumlock::postgres::barriers::{self, Once, Refused};
@@ -12,7 +12,8 @@ fn proof(fence: u64, token: &str) -> Proof {
     Proof::of("account:7", Fence::new(fence).unwrap(), token)
 }
 
-/// Records the fencing token, after the fencing check.
+/// Runs the fencing check, and then inserts the fencing token as a debit, to record the order of
+/// writes.
 async fn write(client: &mut Client, level: IsolationLevel, proof: &Proof) -> Result<(), Refused> {
     let build = client.build_transaction().isolation_level(level);
     let writing = build.start().await?;
@@ -25,7 +26,7 @@ async fn write(client: &mut Client, level: IsolationLevel, proof: &Proof) -> Res
 }
 
 /// The same, retried from the start after each conflict.
-async fn write_in_the_end(
+async fn write_with_retry(
     client: &mut Client,
     level: IsolationLevel,
     proof: &Proof,
@@ -41,8 +42,8 @@ async fn write_in_the_end(
 #[tokio::test(flavor = "multi_thread")]
 async fn an_older_holder_is_refused_with_the_number_seen() {
     for level in LEVELS {
-        let books = Books::open().await;
-        let mut client = books.client().await;
+        let ledger = Ledger::open().await;
+        let mut client = ledger.client().await;
         for (fence, token, seen) in [
             (5, "a", None),
             (5, "a", None),
@@ -56,7 +57,7 @@ async fn an_older_holder_is_refused_with_the_number_seen() {
             let refused = written.err().map(|error| error.seen().unwrap().number());
             assert_eq!(refused, seen, "{fence} of {token}");
         }
-        assert_eq!(books.state().1, 4, "what is refused leaves nothing");
+        assert_eq!(ledger.state().1, 4, "what is refused leaves nothing");
     }
 }
 
@@ -64,29 +65,32 @@ async fn an_older_holder_is_refused_with_the_number_seen() {
 async fn a_second_writer_waits_for_the_first_and_is_judged_by_it() {
     for level in LEVELS {
         for (first, second, passes) in [(33, 34, true), (34, 33, false)] {
-            let books = Books::open().await;
-            let (mut one, mut other) = (books.client().await, books.client().await);
+            let ledger = Ledger::open().await;
+            let (mut one, mut other) = (ledger.client().await, ledger.client().await);
             let writing = one.transaction().await.unwrap();
             let first = proof(first, "first");
             let fenced = barriers::fence(&writing, "account:7", &first).await;
             fenced.unwrap();
             let second = proof(second, "second");
             let waiting = tokio::spawn(async move {
-                let at_first = write(&mut other, level, &second).await;
-                (at_first, write_in_the_end(&mut other, level, &second).await)
+                let first_try = write(&mut other, level, &second).await;
+                (
+                    first_try,
+                    write_with_retry(&mut other, level, &second).await,
+                )
             });
-            books.until_waiting(1);
+            ledger.until_waiting(1);
             writing.commit().await.unwrap();
-            let (at_first, in_the_end) = waiting.await.unwrap();
+            let (first_try, retried) = waiting.await.unwrap();
             match level {
-                IsolationLevel::ReadCommitted => assert_eq!(at_first.is_ok(), passes),
+                IsolationLevel::ReadCommitted => assert_eq!(first_try.is_ok(), passes),
                 _ => assert!(
-                    matches!(at_first, Err(Refused::TryAgain(_))),
-                    "{at_first:?}"
+                    matches!(first_try, Err(Refused::TryAgain(_))),
+                    "{first_try:?}"
                 ),
             }
-            assert_eq!(in_the_end.is_ok(), passes, "{in_the_end:?}");
-            assert_eq!(in_the_end.is_err_and(|error| error.is_stale()), !passes);
+            assert_eq!(retried.is_ok(), passes, "{retried:?}");
+            assert_eq!(retried.is_err_and(|error| error.is_stale()), !passes);
         }
     }
 }
@@ -94,16 +98,16 @@ async fn a_second_writer_waits_for_the_first_and_is_judged_by_it() {
 #[tokio::test(flavor = "multi_thread")]
 async fn no_write_follows_a_newer_holders() {
     for level in LEVELS {
-        let books = Books::open().await;
+        let ledger = Ledger::open().await;
         let mut writers = Vec::new();
         for writer in 0..8 {
-            let mut client = books.client().await;
+            let mut client = ledger.client().await;
             writers.push(tokio::spawn(async move {
                 let mut refused = 0;
                 for round in 0..20 {
                     // Nearly in order, and each number once.
                     let fence = 1 + round * 8 + (writer + round * 3) % 8;
-                    let written = write_in_the_end(&mut client, level, &proof(fence, "t")).await;
+                    let written = write_with_retry(&mut client, level, &proof(fence, "t")).await;
                     assert!(
                         written.as_ref().err().is_none_or(Refused::is_stale),
                         "{written:?}"
@@ -118,7 +122,7 @@ async fn no_write_follows_a_newer_holders() {
             refused += writer.await.unwrap();
         }
         // The serial number is assigned after the fencing check, so it orders the writes.
-        let rows = books
+        let rows = ledger
             .database
             .sql("SELECT amount FROM debits ORDER BY id")
             .unwrap();
@@ -131,28 +135,32 @@ async fn no_write_follows_a_newer_holders() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_resource_has_numbers_of_its_own_whatever_its_name() {
-    let books = Books::open().await;
-    let mut client = books.client().await;
-    let shown = client.transaction().await.unwrap();
+    let ledger = Ledger::open().await;
+    let mut client = ledger.client().await;
+    let transaction = client.transaction().await.unwrap();
     for name in [&b"a"[..], b"\xff\x00", b"\\xff00", "\u{fc}'; --".as_bytes()] {
         let proof = Proof::of(name, Fence::FIRST, "t");
-        barriers::fence(&shown, name, &proof).await.unwrap();
+        barriers::fence(&transaction, name, &proof).await.unwrap();
     }
     let proof = Proof::of("a", Fence::FIRST, "t");
-    let other = barriers::fence(&shown, "b", &proof).await.unwrap_err();
+    let other = barriers::fence(&transaction, "b", &proof)
+        .await
+        .unwrap_err();
     assert!(matches!(other, Refused::OtherResource { .. }), "{other}");
-    shown.commit().await.unwrap();
-    let known = books.database.sql("SELECT count(*) FROM quorumlock.fences");
+    transaction.commit().await.unwrap();
+    let known = ledger
+        .database
+        .sql("SELECT count(*) FROM quorumlock.fences");
     assert_eq!(known.unwrap(), "4");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pooler_between_does_no_harm() {
-    let books = Books::open().await;
+    let ledger = Ledger::open().await;
     let pooler = PgBouncer::start(Postgres::shared(), "transaction");
     let mut clients = [
-        books.client_through(&pooler).await,
-        books.client_through(&pooler).await,
+        ledger.client_through(&pooler).await,
+        ledger.client_through(&pooler).await,
     ];
     for (client, fence, passes) in [(0, 33, true), (1, 34, true), (0, 33, false)] {
         let writing = clients[client].transaction().await.unwrap();
@@ -167,16 +175,16 @@ async fn a_pooler_between_does_no_harm() {
     }
 }
 
-/// Others would wait for both.
+/// If `forget` waited for the holder's row, other writers would wait behind both of them.
 #[tokio::test(flavor = "multi_thread")]
 async fn cleaning_up_waits_for_no_holder_that_is_at_work() {
-    let books = Books::open().await;
-    let (mut holder, janitor) = (books.client().await, books.client().await);
+    let ledger = Ledger::open().await;
+    let (mut holder, janitor) = (ledger.client().await, ledger.client().await);
     let written = write(&mut holder, LEVELS[0], &proof(33, "t")).await;
     written.unwrap();
     let old = "INSERT INTO quorumlock.fences VALUES ('old', 1, 't', now()); \
                UPDATE quorumlock.fences SET shown = now() - interval '40 days'";
-    books.database.sql(old).unwrap();
+    ledger.database.sql(old).unwrap();
     let writing = holder.transaction().await.unwrap();
     let fenced = barriers::fence(&writing, "account:7", &proof(34, "t")).await;
     fenced.unwrap();

@@ -1,7 +1,7 @@
 //! Work under an idempotency key takes effect once, despite duplicates, crashes, rollbacks and
 //! misuse.
 
-use super::accounts::{Books, LEVELS};
+use super::accounts::{LEVELS, Ledger};
 use quorumlock::Fence;
 use quorumlock::guarded::Proof;
 use quorumlock::postgres::barriers::{self, Once, Refused};
@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Barrier;
 
-/// Debits the account once, however often and by however many it is called; gives the receipt.
+/// Debits the account once per key, retrying after conflicts, and returns the receipt.
 async fn pay(client: &mut Client, level: IsolationLevel, key: &str) -> Result<String, Refused> {
     loop {
         match pay_or_fail(client, level, key).await {
@@ -46,11 +46,11 @@ async fn pay_or_fail(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn thirty_two_duplicates_at_once_have_one_effect() {
-    let books = Books::open().await;
+    let ledger = Ledger::open().await;
     let start = Arc::new(Barrier::new(32));
     let mut duplicates = Vec::new();
     for number in 0..32 {
-        let (mut client, start) = (books.client().await, Arc::clone(&start));
+        let (mut client, start) = (ledger.client().await, Arc::clone(&start));
         duplicates.push(tokio::spawn(async move {
             start.wait().await;
             pay(&mut client, LEVELS[number % 3], "payment:4821")
@@ -61,16 +61,17 @@ async fn thirty_two_duplicates_at_once_have_one_effect() {
     for duplicate in duplicates {
         assert_eq!(duplicate.await.unwrap(), "1", "all have the same receipt");
     }
-    assert_eq!(books.state(), (900, 1));
+    assert_eq!(ledger.state(), (900, 1));
 }
 
-/// The same with the key at the end, where it costs one statement.
+/// The same with `commit_once`, which claims the key at the end of the transaction, in one
+/// statement.
 #[tokio::test(flavor = "multi_thread")]
 async fn of_those_who_ask_at_the_end_one_is_committed() {
-    let books = Books::open().await;
+    let ledger = Ledger::open().await;
     let mut duplicates = Vec::new();
     for _ in 0..32 {
-        let mut client = books.client().await;
+        let mut client = ledger.client().await;
         duplicates.push(tokio::spawn(async move {
             let payment = client.transaction().await.unwrap();
             let debit = "UPDATE accounts SET balance = balance - 100 WHERE id = 7";
@@ -86,13 +87,13 @@ async fn of_those_who_ask_at_the_end_one_is_committed() {
             Once::Again(receipt) => assert_eq!(receipt.as_deref(), Some("of mine")),
         }
     }
-    assert_eq!((first, books.state().0), (1, 900));
+    assert_eq!((first, ledger.state().0), (1, 900));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_barrier_costs_the_statements_that_the_page_says() {
-    let books = Books::open().await;
-    let mut client = books.client().await;
+    let ledger = Ledger::open().await;
+    let mut client = ledger.client().await;
     client
         .batch_execute("SET log_statement = 'all'")
         .await
@@ -132,35 +133,36 @@ const STEPS: [&str; 6] = [
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_crash_between_any_two_statements_leaves_one_effect() {
-    let books = Books::open().await;
-    for (crashes, level) in (0..=STEPS.len()).flat_map(|steps| LEVELS.map(|level| (steps, level))) {
-        let key = format!("after {crashes} steps, {level:?}");
-        let (balance, debits) = books.state();
-        let (client, connection) = books.session().await;
-        for step in &STEPS[..crashes] {
+    let ledger = Ledger::open().await;
+    for (steps_run, level) in (0..=STEPS.len()).flat_map(|steps| LEVELS.map(|level| (steps, level)))
+    {
+        let key = format!("after {steps_run} steps, {level:?}");
+        let (balance, debits) = ledger.state();
+        let (client, connection) = ledger.session().await;
+        for step in &STEPS[..steps_run] {
             client
                 .batch_execute(&step.replace("KEY", &key))
                 .await
                 .unwrap();
         }
-        let mut other = books.client().await;
+        let mut other = ledger.client().await;
         let again = key.clone();
         let duplicate = tokio::spawn(async move { pay(&mut other, level, &again).await.unwrap() });
-        let claimed = (2..STEPS.len()).contains(&crashes);
+        let claimed = (2..STEPS.len()).contains(&steps_run);
         if claimed {
-            books.until_waiting(1);
+            ledger.until_waiting(1);
         }
         connection.abort();
         drop(client);
         let receipt = duplicate.await.unwrap();
-        let was_done = crashes == STEPS.len();
+        let was_done = steps_run == STEPS.len();
         assert_eq!(
             receipt == "of the one that crashed",
             was_done,
             "{key}: {receipt}"
         );
-        assert_eq!(books.state(), (balance - 100, debits + 1), "{key}");
-        books
+        assert_eq!(ledger.state(), (balance - 100, debits + 1), "{key}");
+        ledger
             .database
             .sql("UPDATE accounts SET balance = 1000")
             .unwrap();
@@ -169,8 +171,8 @@ async fn a_crash_between_any_two_statements_leaves_one_effect() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn wrong_use_is_told_and_leaves_nothing() {
-    let books = Books::without_barriers();
-    let mut client = books.client().await;
+    let ledger = Ledger::without_barriers();
+    let mut client = ledger.client().await;
     let refused = pay_or_fail(&mut client, LEVELS[0], "k").await.unwrap_err();
     assert!(matches!(refused, Refused::NotInstalled), "{refused}");
     let own = client.execute("UPDATE nowhere SET x = 1", &[]).await;
@@ -205,7 +207,7 @@ async fn wrong_use_is_told_and_leaves_nothing() {
     assert!(reported.contains("invalid byte sequence"), "{reported}");
     odd.rollback().await.unwrap();
 
-    for (makes, says) in [
+    for (setup, expected) in [
         (["SET default_transaction_read_only = on", ""], "standby"),
         (
             [
@@ -215,35 +217,35 @@ async fn wrong_use_is_told_and_leaves_nothing() {
             "required privileges",
         ),
     ] {
-        for statements in makes {
+        for statements in setup {
             client.batch_execute(statements).await.unwrap();
         }
         let refused = pay_or_fail(&mut client, LEVELS[0], "new")
             .await
             .unwrap_err();
-        assert!(refused.to_string().contains(says), "{refused}");
+        assert!(refused.to_string().contains(expected), "{refused}");
     }
-    assert_eq!(books.state(), (900, 1));
+    assert_eq!(ledger.state(), (900, 1));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_forgotten_is_new_again() {
-    let books = Books::open().await;
-    let mut client = books.client().await;
+    let ledger = Ledger::open().await;
+    let mut client = ledger.client().await;
     let day = Duration::from_secs(86_400);
     for (age, forgotten, balance) in [(day, 0, 900), (Duration::ZERO, 1, 800)] {
         pay(&mut client, LEVELS[0], "k").await.unwrap();
         assert_eq!(barriers::forget(&client, age).await.unwrap(), forgotten);
         pay(&mut client, LEVELS[0], "k").await.unwrap();
-        assert_eq!(books.state().0, balance);
+        assert_eq!(ledger.state().0, balance);
     }
 }
 
-/// Or it would be forgotten as soon as a long transaction is committed.
+/// Otherwise the key of a long transaction could expire as soon as it is committed.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_key_is_as_old_as_its_claim_and_not_as_its_transaction() {
-    let books = Books::open().await;
-    let mut client = books.client().await;
+    let ledger = Ledger::open().await;
+    let mut client = ledger.client().await;
     let payment = client.transaction().await.unwrap();
     let proof = Proof::of("account:7", Fence::FIRST, "t");
     barriers::fence(&payment, "account:7", &proof)
@@ -251,7 +253,7 @@ async fn a_key_is_as_old_as_its_claim_and_not_as_its_transaction() {
         .unwrap();
     let first = barriers::once(&payment, "k", "p").await.unwrap();
     assert_eq!(first, Once::First);
-    // There, `now()` is when the transaction began.
+    // In PostgreSQL, `now()` is the start of the transaction.
     let later = "SELECT claimed > now() AND shown > now() FROM quorumlock.keys, quorumlock.fences";
     assert!(
         payment
@@ -264,10 +266,10 @@ async fn a_key_is_as_old_as_its_claim_and_not_as_its_transaction() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn installations_at_the_same_time_do_not_meet() {
-    let books = Books::without_barriers();
+    let ledger = Ledger::without_barriers();
     let mut installing = Vec::new();
     for _ in 0..8 {
-        let mut client = books.client().await;
+        let mut client = ledger.client().await;
         installing.push(tokio::spawn(
             async move { barriers::install(&mut client).await },
         ));
@@ -275,7 +277,7 @@ async fn installations_at_the_same_time_do_not_meet() {
     for installed in installing {
         installed.await.unwrap().unwrap();
     }
-    pay(&mut books.client().await, LEVELS[0], "k")
+    pay(&mut ledger.client().await, LEVELS[0], "k")
         .await
         .unwrap();
 }

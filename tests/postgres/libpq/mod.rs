@@ -10,16 +10,17 @@ mod fixture;
 use fixture::{Fixture, act_as_child};
 use quorumlock::postgres::Locks;
 
-/// Neither a server, a database nor a user: psql refuses.
+/// In the third column: psql fails to connect.
 const NONE: &str = "";
-/// No refusal: we reach what psql reaches.
+/// In the fourth column: we connect, and reach what psql reaches.
 const SAME: &str = "";
 
 const URL: &str = "postgres://alice@127.0.0.1:$A/postgres";
 const FULL: &str = "postgres://alice@localhost:$A/postgres?sslmode=verify-full";
 const CAROL: &str = "postgres://carol@127.0.0.1:$A/postgres";
 
-/// The string, the environment, what psql reaches, and a part of our refusal.
+/// Columns: the connection string, the environment, the server, database and user that psql
+/// reaches, and a part of our error. `Fixture::expand` replaces the `$` variables.
 #[rustfmt::skip]
 const ROWS: &[(&str, &str, &str, &str)] = &[
     (URL, "", "a postgres alice", SAME),

@@ -1,6 +1,6 @@
 //! A driver for sqlx's advisory locks. `tests/interop/driver.rs` defines its line protocol.
 //!
-//! They have no TTL, so each command's milliseconds are ignored.
+//! Advisory locks have no TTL, so each command's milliseconds are ignored.
 
 use sqlx::postgres::{PgAdvisoryLock, PgAdvisoryLockGuard};
 use sqlx::{Connection, Error, PgConnection};
