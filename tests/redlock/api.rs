@@ -63,7 +63,7 @@ fn every_error_fits_into_a_box() {
     is_error(&BadInput::EmptyResource);
 }
 
-/// Can be spawned: it borrows nothing and moves between threads.
+/// Requires that a future can be spawned: it borrows nothing and can move between threads.
 fn is_spawnable<F: Future + Send + 'static>(_: F) {}
 
 fn is_send<F: Future + Send>(_: F) {}
@@ -132,7 +132,7 @@ impl<T> From<RunError<T>> for Failure {
     }
 }
 
-/// The work borrows what is here and holds what belongs to this thread.
+/// The work borrows local variables and holds values that are not `Send`.
 #[tokio::test]
 async fn work_needs_neither_send_nor_static() {
     let fleet = Fleet::start(1);
@@ -183,7 +183,7 @@ async fn charge(held: Held) -> Result<Receipt, Failure> {
     work(held).await.map(|amount| Receipt(u64::from(amount)))
 }
 
-/// As the design shows it, but for the servers.
+/// Typical application code, which must compile and run.
 #[expect(
     clippy::redundant_closure,
     reason = "written as a reader of the documentation would"

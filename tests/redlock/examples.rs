@@ -25,8 +25,9 @@ fn example(name: &str) -> PathBuf {
     binary
 }
 
-/// What an example prints that leaves counters or data of its own on the masters, but no lock.
-fn said(name: &str) -> String {
+/// Runs an example and returns its output. Unlike `check`, it allows keys to remain, such as
+/// fencing counters.
+fn output_of(name: &str) -> String {
     let fleet = Fleet::start(3);
     let output = Command::new(example(name))
         .env("QUORUMLOCK_MASTERS", fleet.urls().join(","))
@@ -37,19 +38,20 @@ fn said(name: &str) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
+/// Asserts an example's exact output, and that it leaves no key.
 fn check(name: &str, expected: &str) {
     let fleet = Fleet::start(3);
     let output = Command::new(example(name))
         .env("QUORUMLOCK_MASTERS", fleet.urls().join(","))
         .output()
         .expect("the example is built by `cargo test`");
-    let said = String::from_utf8_lossy(&output.stdout);
+    let stdout = String::from_utf8_lossy(&output.stdout);
     assert!(
         output.status.success(),
-        "{said}{}",
+        "{stdout}{}",
         String::from_utf8_lossy(&output.stderr)
     );
-    assert_eq!(said, expected);
+    assert_eq!(stdout, expected);
     assert_eq!(fleet.total_keys(), 0, "an example leaves no key");
 }
 
@@ -68,23 +70,23 @@ fn blocking() {
 
 #[test]
 fn election() {
-    let said = said("election");
-    let leaders: Vec<_> = said
+    let stdout = output_of("election");
+    let leaders: Vec<_> = stdout
         .lines()
         .filter_map(|line| line.split_once(" leads in term "))
         .collect();
     assert!(
         matches!(leaders[..], [("\"web-1:8080\"", _), ("\"web-2:8080\"", _)]),
-        "{said}"
+        "{stdout}"
     );
 }
 
 #[test]
 fn turns() {
-    let said = said("turns");
+    let stdout = output_of("turns");
     assert!(
-        said.contains("(\"backup\") since") && said.matches(" runs\n").count() == 3,
-        "{said}"
+        stdout.contains("(\"backup\") since") && stdout.matches(" runs\n").count() == 3,
+        "{stdout}"
     );
 }
 
@@ -99,41 +101,41 @@ fn by_hand() {
 #[test]
 fn kinds() {
     assert_eq!(
-        said("kinds"),
+        output_of("kinds"),
         "saved 12 files\nalready done today\nslots [0, 1, 2]; a fourth fits: false\ntwo readers; a writer fits: false\none writer\n"
     );
 }
 
 #[test]
 fn tutorial() {
-    let said = said("tutorial");
-    let rest = said.strip_prefix("1 of 2 hosts made the report\nsent 4821, 4822, 4823\n");
+    let stdout = output_of("tutorial");
+    let rest = stdout.strip_prefix("1 of 2 hosts made the report\nsent 4821, 4822, 4823\n");
     let leader = |line: &str| -> Option<u64> { line.strip_prefix("leader, number ")?.parse().ok() };
     let numbers: Option<Vec<_>> = rest.and_then(|rest| rest.lines().map(leader).collect());
     // Failed attempts also increment counters, so fencing tokens can have gaps.
     let [first, second] = numbers.as_deref().unwrap_or_default() else {
-        panic!("{said}");
+        panic!("{stdout}");
     };
-    assert!(first < second, "{said}");
+    assert!(first < second, "{stdout}");
 }
 
 #[test]
 fn fenced() {
-    let said = said("fenced");
-    let lines: Vec<&str> = said.lines().collect();
+    let stdout = output_of("fenced");
+    let lines: Vec<&str> = stdout.lines().collect();
     let [first, second, third] = lines[..] else {
-        panic!("{said}");
+        panic!("{stdout}");
     };
     let number = |line: &str, rest: &str| -> Option<u64> {
         let number = line.strip_prefix("number ")?.strip_suffix(rest)?;
         number.parse().ok()
     };
-    // An attempt that was too slow to win has counted as well.
+    // Failed attempts also increment counters, so compare only the order.
     let paused = number(first, " is paused: its lease expired");
     let newer = number(second, " writes 90");
-    assert!(paused.is_some() && paused < newer, "{said}");
+    assert!(paused.is_some() && paused < newer, "{stdout}");
     let refused = "it wakes up and writes 100: stale fencing token: ";
-    assert!(third.starts_with(refused), "{said}");
+    assert!(third.starts_with(refused), "{stdout}");
 }
 
 /// An error returned from `main` prints as a readable message.
@@ -143,8 +145,8 @@ fn an_error_that_main_returns_is_a_sentence() {
         .env("QUORUMLOCK_MASTERS", "redis://127.0.0.1:1/no-number")
         .output()
         .expect("the example is built by `cargo test`");
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(said.starts_with("Error: bad configuration: "), "{said}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(stderr.starts_with("Error: bad configuration: "), "{stderr}");
 }
 
 #[cfg(feature = "metrics")]
@@ -161,8 +163,8 @@ fn prometheus() {
         .spawn()
         .expect("the example was built");
     let mut line = String::new();
-    let said = serving.stdout.as_mut().expect("it is piped");
-    BufReader::new(said)
+    let stdout = serving.stdout.as_mut().expect("it is piped");
+    BufReader::new(stdout)
         .read_line(&mut line)
         .expect("it says where it serves");
     let address = line
@@ -202,7 +204,8 @@ mod payment {
     use std::process::Stdio;
     use std::time::Duration;
 
-    /// Each way with what came of it under each fault; every row lacks something of the one above it.
+    /// The example's table: a row for each locking method, from weakest to strongest, and a column
+    /// for each fault. A cell counts the payments that were charged twice or never.
     const TABLE: [(&str, [&str; 7]); 7] = [
         ("no lock", [TWICE, ONCE, TWICE, TWICE, TWICE, TWICE, TWICE]),
         (
@@ -234,10 +237,10 @@ mod payment {
             .args(["--rounds", "1"])
             .output()
             .expect("the example was built");
-        let said = String::from_utf8_lossy(&output.stdout);
+        let stdout = String::from_utf8_lossy(&output.stdout);
         let errors = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "{said}{errors}");
-        let rows = said.lines().filter(|line| line.ends_with(" ms"));
+        assert!(output.status.success(), "{stdout}{errors}");
+        let rows = stdout.lines().filter(|line| line.ends_with(" ms"));
         let cells = |row: &str| -> Vec<String> {
             // Drop the time, which runs into the last column on a slow machine.
             let row = row.rsplitn(3, ' ').last().unwrap();
@@ -248,14 +251,14 @@ mod payment {
                 .collect()
         };
         let table: Vec<Vec<String>> = rows.map(cells).collect();
-        assert_eq!(table.len(), TABLE.len(), "{said}");
-        for (row, (way, expected)) in table.iter().zip(TABLE) {
-            assert_eq!(row[0], way);
-            assert_eq!(row[1..8], expected, "{said}{errors}");
+        assert_eq!(table.len(), TABLE.len(), "{stdout}");
+        for (row, (method, expected)) in table.iter().zip(TABLE) {
+            assert_eq!(row[0], method);
+            assert_eq!(row[1..8], expected, "{stdout}{errors}");
         }
         assert!(
-            said.contains("customers paid 1900 too much, and 100 was never paid"),
-            "{said}"
+            stdout.contains("customers paid 1900 too much, and 100 was never paid"),
+            "{stdout}"
         );
     }
 
@@ -278,7 +281,7 @@ mod payment {
         let folder = tempfile::tempdir().expect("a folder");
         fs::set_permissions(folder.path(), Permissions::from_mode(0o755)).expect("it is ours");
         let name = folder.path().display().to_string();
-        let mut shown = Command::new(example("payment"))
+        let mut child = Command::new(example("payment"))
             .args(["--rounds", "1"])
             .env("TMPDIR", folder.path())
             // As under a shell: Ctrl-C reaches the group, and its stopped workers resume when it is orphaned.
@@ -286,14 +289,14 @@ mod payment {
             .stdout(Stdio::null())
             .spawn()
             .expect("the example was built");
-        // Servers, their watchers, and a good number of workers.
+        // Wait until the servers, the shells that watch them and many workers are running.
         let soon = Duration::from_secs(60);
         assert!(eventually(soon, || processes_of(&name) > 38));
         let interrupt = Command::new("kill")
-            .args(["-INT", "--", &format!("-{}", shown.id())])
+            .args(["-INT", "--", &format!("-{}", child.id())])
             .status();
         assert!(interrupt.expect("kill runs").success());
-        shown.wait().expect("it ends");
+        child.wait().expect("it ends");
         let is_empty = || {
             fs::read_dir(folder.path())
                 .expect("it is there")

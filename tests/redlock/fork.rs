@@ -1,6 +1,6 @@
-//! After a fork, in the child, locks and handles are lost and send nothing (R30).
+//! In a forked child, guards are lost, handles are closed, and neither sends anything (R30).
 //!
-//! The process that forks is this binary again, run for one test alone, so that few threads are cut off by the fork.
+//! The test runs alone in a subprocess, so that the fork does not cut off other tests' threads.
 #![cfg(unix)]
 
 use crate::support::connect_all;
@@ -103,26 +103,26 @@ fn check_in_the_child(redlock: Redlock, guard: Guard) {
     assert!(!guard.is_held());
     assert_eq!(guard.remaining(), Duration::ZERO);
     assert_eq!(guard.loss(), Some(Loss::Forked));
-    assert_eq!(at_once(guard.lost()), Loss::Forked);
+    assert_eq!(poll_once(guard.lost()), Loss::Forked);
     let held = guard.held();
     assert!(!held.is_held());
-    assert_eq!(at_once(held.lost()), Loss::Forked);
+    assert_eq!(poll_once(held.lost()), Loss::Forked);
     for _ in 0..2 {
-        let error = at_once(guard.release()).unwrap_err();
+        let error = poll_once(guard.release()).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Lost, "{error}");
         assert_eq!(error.loss(), Some(Loss::Forked));
     }
-    let error = at_once(guard.extend(SOON)).unwrap_err();
+    let error = poll_once(guard.extend(SOON)).unwrap_err();
     assert!(error.is_lost(), "{error}");
-    let error = at_once(redlock.lock("b").acquire()).unwrap_err();
+    let error = poll_once(redlock.lock("b").acquire()).unwrap_err();
     assert!(error.is_closed(), "{error}");
-    let run = at_once(redlock.lock("b").run(|_| async {})).unwrap_err();
+    let run = poll_once(redlock.lock("b").run(|_| async {})).unwrap_err();
     assert!(run.not_acquired().unwrap().is_closed(), "{run}");
-    let error = at_once(redlock.release("a", guard.token())).unwrap_err();
+    let error = poll_once(redlock.release("a", guard.token())).unwrap_err();
     assert!(error.is_closed(), "{error}");
-    let error = at_once(redlock.force_release("a")).unwrap_err();
+    let error = poll_once(redlock.force_release("a")).unwrap_err();
     assert!(error.is_closed(), "{error}");
-    assert!(at_once(redlock.close(LONG)).is_empty());
+    assert!(poll_once(redlock.close(LONG)).is_empty());
     drop(held);
     drop(guard);
     drop(redlock);
@@ -130,9 +130,9 @@ fn check_in_the_child(redlock: Redlock, guard: Guard) {
 
 fn check_an_owner((owner, one, other): (Owner, Guard, Guard)) {
     assert!(!one.is_held() && other.loss() == Some(Loss::Forked));
-    let error = at_once(owner.lock("n").try_acquire()).unwrap_err();
+    let error = poll_once(owner.lock("n").try_acquire()).unwrap_err();
     assert!(error.is_closed(), "{error}");
-    assert!(at_once(one.release()).unwrap_err().is_lost());
+    assert!(poll_once(one.release()).unwrap_err().is_lost());
     drop((one, other));
 }
 
@@ -151,13 +151,14 @@ fn check_blocking(redlock: blocking::Redlock, guard: blocking::Guard) {
 }
 
 /// The result of a future that must not wait for anything: there is no runtime here.
-fn at_once<T>(future: impl Future<Output = T>) -> T {
+fn poll_once<T>(future: impl Future<Output = T>) -> T {
     match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(result) => result,
         Poll::Pending => panic!("it waits for something"),
     }
 }
 
+/// Locks repeatedly until all three masters grant, which shows that all are admitted.
 fn await_all_votes(redlock: &blocking::Redlock, fleet: &Fleet) {
     let on_all = || {
         let warm = redlock.lock("warm").acquire().unwrap();

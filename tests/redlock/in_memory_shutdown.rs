@@ -31,8 +31,8 @@ async fn nothing_of_them_stays_behind() {
         }
         drop((guard, masters, other));
         let gone = tokio::task::spawn_blocking(move || {
-            // The thread that waits here is one, and stays in the runtime's pool. A handle's own
-            // goes on for three seconds where deletes are unanswered.
+            // The extra thread is this blocking one, which stays in the runtime's pool. A handle's
+            // thread lives on for three seconds if deletes are unanswered.
             eventually(Duration::from_secs(6), || threads() <= before + 1)
         });
         assert!(gone.await.unwrap(), "{} threads", threads() - before);

@@ -9,8 +9,8 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
 const SOON: Duration = Duration::from_secs(2);
-/// The per-master timeout of the default TTL is one second; a cycle waits for none.
-const A_CYCLE: Duration = Duration::from_millis(900);
+/// Below the default per-master timeout of one second, which no cycle should wait for.
+const CYCLE_LIMIT: Duration = Duration::from_millis(900);
 
 fn current_thread() -> Runtime {
     Builder::new_current_thread().enable_all().build().unwrap()
@@ -29,10 +29,10 @@ async fn cycle(redlock: &Redlock) {
     let guard = redlock.lock("a").try_acquire().await.unwrap();
     assert!(guard.is_held());
     assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
-    assert!(watch.elapsed() < A_CYCLE, "{:?}", watch.elapsed());
+    assert!(watch.elapsed() < CYCLE_LIMIT, "{:?}", watch.elapsed());
 }
 
-/// What `#[tokio::test]` does to a handle in a `static`, test by test.
+/// This happens to a handle in a `static` that several `#[tokio::test]` functions share.
 #[test]
 fn a_static_handle_serves_one_runtime_after_another() {
     static HANDLE: OnceLock<Redlock> = OnceLock::new();
@@ -151,7 +151,7 @@ async fn play(redlock: Redlock, mut turn: Receiver<u32>, other: Sender<u32>, end
         if round == 0 {
             return;
         }
-        // The other has ended with the last round.
+        // The other player still receives, because only round 0 ends the game.
         other.send(round - 1).await.unwrap();
     }
 }
@@ -220,8 +220,8 @@ fn a_release_cancelled_in_a_new_runtime_is_known_to_the_next_call() {
 #[test]
 fn a_release_goes_where_the_lock_was_taken_while_the_new_home_connects() {
     let fleet = Fleet::start(3);
-    let (relays, home) = (relays_of(&fleet), multi_thread());
-    let redlock = home.block_on(async {
+    let (relays, first_runtime) = (relays_of(&fleet), multi_thread());
+    let redlock = first_runtime.block_on(async {
         Redlock::connect(relays.iter().map(Relay::url))
             .await
             .unwrap()
@@ -231,7 +231,7 @@ fn a_release_goes_where_the_lock_was_taken_while_the_new_home_connects() {
         assert_eq!(redlock.status("a").await.unwrap().answered(), 3);
         let guard = redlock.lock("a").acquire().await.unwrap();
         granted_by_all(&guard).await;
-        home.shutdown_background();
+        first_runtime.shutdown_background();
         // Refuse new connections; the engine's existing ones stay open.
         relays.iter().for_each(|relay| relay.refuse(true));
         assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
@@ -259,7 +259,7 @@ fn a_runtime_that_was_blocked_does_not_take_its_masters_for_silent() {
     });
 }
 
-/// One runtime is not run while another goes on with the same handle.
+/// One runtime is idle while another keeps using the same handle.
 #[test]
 fn a_runtime_that_was_idle_does_not_take_its_masters_for_silent() {
     let fleet = Fleet::start(3);
@@ -273,13 +273,14 @@ fn a_runtime_that_was_idle_does_not_take_its_masters_for_silent() {
     idle.block_on(cycle(&redlock));
 }
 
-/// Such a program runs its runtime for one job at a time, and no job waits for a dead connection.
+/// A program that runs its runtime only during jobs still gets its lock after the connections were
+/// reset.
 #[test]
 fn a_runtime_that_is_run_only_for_its_jobs_is_connected_anew() {
     let fleet = Fleet::start(3);
     let (relays, runtime) = (relays_of(&fleet), current_thread());
     let redlock = Redlock::builder().masters(relays.iter().map(Relay::url));
-    let redlock = redlock.connect_timeout(A_CYCLE / 3).build().unwrap();
+    let redlock = redlock.connect_timeout(CYCLE_LIMIT / 3).build().unwrap();
     runtime.block_on(crate::support::await_admission(&redlock));
     runtime.block_on(cycle(&redlock));
     relays.iter().for_each(|relay| relay.cut(Close::Reset));
@@ -300,7 +301,7 @@ fn a_runtime_that_was_idle_while_its_connections_ended_gets_its_lock() {
     runtime.block_on(cycle(&redlock));
 }
 
-/// Waits until all three masters have granted; each that was connected was asked.
+/// Waits until all three masters have granted.
 async fn granted_by_all(guard: &Guard) {
     let watch = Stopwatch::start();
     while guard.grants() < 3 {

@@ -16,6 +16,7 @@ async fn connect(urls: Vec<String>) -> Redlock {
     redlock
 }
 
+/// Sets the key `a` on the first masters, one token each.
 fn occupy(fleet: &Fleet, tokens: &[&str]) {
     for (server, token) in fleet.iter().zip(tokens) {
         server

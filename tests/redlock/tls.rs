@@ -1,7 +1,7 @@
 //! TLS, by URL and by redis-rs's own types: `cargo test --features tls tls::`.
 //!
-//! Only the example of the manual installs a crypto provider. The other tests need the only one that
-//! rustls has here to be found.
+//! Only the manual's example installs a crypto provider. The other tests rely on the library
+//! finding the single provider that is compiled into rustls.
 
 #![cfg(feature = "tls")]
 
@@ -63,12 +63,12 @@ async fn locks_over_tls_with_an_authority_of_our_own() {
     assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
 
     // Without the CA, verification fails and is reported for each master.
-    let strangers = builder()
+    let without_ca = builder()
         .masters(servers.iter().map(localhost))
         .connect()
         .await
         .unwrap();
-    let error = strangers.lock("a").try_acquire().await.unwrap_err();
+    let error = without_ca.lock("a").try_acquire().await.unwrap_err();
     assert!(error.is_unreachable(), "{error}");
     for master in error.masters() {
         match master.answer() {

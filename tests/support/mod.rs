@@ -41,7 +41,7 @@ pub(crate) fn passed_in_subprocess() -> bool {
 }
 
 /// Tolerance for a timer that is itself under test. It follows the measured scheduling delay, up to a fixed limit.
-pub(crate) fn late() -> Duration {
+pub(crate) fn timer_slack() -> Duration {
     (ms(50) + 4 * lateness()).min(secs(1))
 }
 
@@ -65,12 +65,12 @@ pub(crate) async fn eventually(within: Duration, mut condition: impl FnMut() -> 
     true
 }
 
-/// Awaits a future that would otherwise hang, or last until the default TTL of 30 s.
+/// Awaits a future, and panics after 10 s: well before a lock with the default TTL of 30 s expires.
 pub(crate) async fn completes<F: Future>(future: F) -> F::Output {
     tokio::time::timeout(secs(10), future).await.unwrap()
 }
 
-/// Runs a test on a two-thread runtime while measuring the scheduling delay for [`late`].
+/// Runs a test on a two-thread runtime while measuring the scheduling delay for [`timer_slack`].
 pub(crate) fn block_on<F: Future>(test: F) -> F::Output {
     lateness();
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
@@ -105,7 +105,8 @@ pub(crate) async fn connect_all(urls: impl IntoIterator<Item = String>) -> Redlo
     redlock
 }
 
-/// Creates the service user of the released `users.conf`, whose keys start with `locks:`, and returns its URLs.
+/// Creates the ACL user of an earlier release's `users.conf`, and returns its URL on each server.
+/// The user may lock only keys that start with `locks:`.
 pub(crate) fn released_user(servers: &[Server]) -> Vec<String> {
     let mut users = include_str!("../compatibility/fixtures/users.conf").lines();
     let user = users

@@ -23,9 +23,9 @@ async fn figures_count_what_happened() {
     drop(lost);
     flush_events(&redlock).await;
 
-    let sum = |series: &str| watch.figures.sum(series);
+    let sum = |series: &str| watch.metrics.sum(series);
     let check = |series: &str, expected: u32| {
-        let (sum, all) = (sum(series), watch.figures.series());
+        let (sum, all) = (sum(series), watch.metrics.series());
         assert!(sum == f64::from(expected), "{series}: {sum}; {all:#?}");
     };
     check("quorumlock_acquisitions_total{outcome=acquired}", 3);
@@ -38,15 +38,15 @@ async fn figures_count_what_happened() {
     check("quorumlock_releases_total{answer=was_ours}", 1);
     check("quorumlock_releases_total{answer=background}", 2);
     check("quorumlock_losses_total{reason=expired}", 1);
-    let count = |series: &str| watch.figures.values(series).len();
+    let count = |series: &str| watch.metrics.values(series).len();
     assert_eq!(count("quorumlock_held_seconds"), 3);
     assert_eq!(count("quorumlock_held_ttl_ratio"), 2);
     assert_eq!(count("quorumlock_lost_late_seconds"), 1);
     assert_eq!(count("quorumlock_acquire_seconds{outcome=acquired}"), 3);
-    // Seconds they are, and shares of the TTL.
-    let held = watch.figures.values("quorumlock_held_seconds");
+    // The units are seconds, and fractions of the TTL.
+    let held = watch.metrics.values("quorumlock_held_seconds");
     assert!((0.1..2.0).contains(&held[2]), "{held:?}");
-    let shares = watch.figures.values("quorumlock_held_ttl_ratio");
+    let shares = watch.metrics.values("quorumlock_held_ttl_ratio");
     assert!(shares.iter().all(|share| *share < 0.5), "{shares:?}");
     // Every master voted, and each vote is attributed to one.
     let votes = |vote: &str| -> f64 {
@@ -86,7 +86,7 @@ async fn split_votes_and_faults_are_counted_by_master() {
         .release()
         .await
         .unwrap();
-    watch.figures.forget();
+    watch.metrics.clear();
     fleet[1].kill();
     denies.answers(Rule::Delay(ms(40)));
     let lock = redlock.lock("a").ttl(secs(10));
@@ -95,9 +95,9 @@ async fn split_votes_and_faults_are_counted_by_master() {
     let left = redlock.close(secs(1)).await;
     assert!(left.deletes() <= 2, "{left:?}");
 
-    let figures = watch.figures;
+    let metrics = watch.metrics;
     let check = |series: &str| {
-        let (sum, all) = (figures.sum(series), figures.series());
+        let (sum, all) = (metrics.sum(series), metrics.series());
         assert!(sum == 1.0, "{series}: {sum}; {all:#?}");
     };
     check("quorumlock_split_votes_total");
@@ -105,23 +105,24 @@ async fn split_votes_and_faults_are_counted_by_master() {
         "quorumlock_votes_total{{master={},vote=failed}}",
         fleet[1].address()
     ));
-    // Broken, refused or not tried again yet: what it is called depends on the moment.
+    // The fault's label depends on timing: a broken connection, a refused one, or none yet.
     let faults = format!("quorumlock_faults_total{{master={}", fleet[1].address());
-    let series = figures.series();
+    let series = metrics.series();
     let fault = series.iter().find(|series| series.starts_with(&faults));
     check(fault.unwrap_or_else(|| panic!("no fault of {faults} in {series:#?}")));
-    // The others voted in the lock before as well, whose last vote may have come too late to count.
+    // A late vote for the earlier lock `b` may have been counted after the values were cleared.
     for (address, vote) in [
         (denies.address(), "denied"),
         (fleet[2].address(), "granted"),
     ] {
         let series = format!("quorumlock_votes_total{{master={address},vote={vote}}}");
-        let sum = figures.sum(&series);
+        let sum = metrics.sum(&series);
         assert!((1.0..=2.0).contains(&sum), "{series}: {sum}");
     }
 }
 
-/// Two of three masters were admitted anew, and nobody has raised their counters since (R25).
+/// The markers say that two of three masters were admitted manually, and their counters were never
+/// restored (R25).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fences_that_may_repeat_are_counted_and_warned_of() {
     let watch = watch().await;
@@ -141,7 +142,7 @@ async fn fences_that_may_repeat_are_counted_and_warned_of() {
     let plain = redlock.lock("a").acquire().await.unwrap();
     plain.release().await.unwrap();
     flush_events(&redlock).await;
-    assert!(watch.figures.sum("quorumlock_fences_may_repeat_total") == 1.0);
+    assert!(watch.metrics.sum("quorumlock_fences_may_repeat_total") == 1.0);
     let warned = |event: &LoggedEvent| event.message.contains("may repeat");
     assert!(watch.captured.on("a").iter().any(warned));
 }

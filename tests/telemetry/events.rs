@@ -158,8 +158,11 @@ async fn a_loss_is_a_warning_with_its_reason() {
         let events = watch.captured.on(resource);
         let lost = |event: &&LoggedEvent| event.message == "lost";
         assert_eq!(events.iter().filter(lost).count(), 1, "{events:?}");
-        let let_go = events.iter().any(|event| event.message == "hold ended");
-        assert!(!let_go, "a lost lock is not let go: {events:?}");
+        let ended = events.iter().any(|event| event.message == "hold ended");
+        assert!(
+            !ended,
+            "a lost hold must not also be reported as ended: {events:?}"
+        );
         events.into_iter().find(|event| lost(&event)).unwrap()
     };
     let (expiring, stolen) = (lost("expiring"), lost("stolen"));
@@ -173,7 +176,7 @@ async fn a_loss_is_a_warning_with_its_reason() {
     assert_eq!(redlock.stats().lost, 2);
 }
 
-/// A task that waits for what it holds itself is nowhere else to be seen (R19).
+/// A task that waits for its own lock may hang for ever, so it gets a warning (R19).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wait_behind_its_own_handle_is_a_warning_after_a_ttl() {
     const TTL: u64 = 100;

@@ -8,15 +8,15 @@ use quorumlock_masters::{Fleet, Stopwatch, eventually, lateness};
 use std::time::Duration;
 
 const TTL: Duration = secs(1);
-/// The capacity of the event queue.
-const ROOM: usize = 4_096;
+/// The capacity of the library's event queue.
+const QUEUE_CAPACITY: usize = 4_096;
 /// Enough refusals, at two events each, to overflow the queue.
 const MANY: usize = 3_000;
-/// For one that panics: each panic is printed.
+/// Fewer refusals for a subscriber that panics, because each panic is printed.
 const SOME: usize = 20;
 
 /// Acquires, extends and releases locks while the subscriber blocks or panics on every event.
-async fn live(watch: Watch, misbehaviour: Misbehaviour) {
+async fn use_locks(watch: Watch, misbehaviour: Misbehaviour) {
     lateness();
     let fleet = Fleet::start(1);
     let redlock = connect(&fleet).await;
@@ -32,8 +32,8 @@ async fn live(watch: Watch, misbehaviour: Misbehaviour) {
     assert_eq!(brief.lost().await, Loss::Expired);
     let took = stopwatch.elapsed();
     assert!(
-        took <= ms(300) + crate::support::late(),
-        "told after {took:?}"
+        took <= ms(300) + crate::support::timer_slack(),
+        "reported after {took:?}"
     );
     let other = redlock.lock("other").acquire().await.unwrap();
     assert_eq!(other.release().await.unwrap(), Released::WasOurs);
@@ -72,22 +72,22 @@ async fn live(watch: Watch, misbehaviour: Misbehaviour) {
         Misbehaviour::Block => {
             let times_misbehaved = watch.captured.times_misbehaved();
             assert_eq!(times_misbehaved, 1, "one thread is blocked, and no other");
-            let least = u64::try_from(2 * MANY - ROOM).unwrap();
+            let least = u64::try_from(2 * MANY - QUEUE_CAPACITY).unwrap();
             assert!(stats.events_dropped >= least, "{stats:?}");
         }
         Misbehaviour::Panic => {
             let after = watch.captured.on("after");
             let held = after.iter().any(|event| event.message == "held");
-            assert!(held, "nothing is told after a panic: {after:?}");
+            assert!(held, "no event is delivered after a panic: {after:?}");
         }
     }
 }
 
-/// On a task of its own: one that waits for the subscriber blocks its thread, not the test.
+/// Runs the scenario in its own task, so that the timeout still fires if the subscriber blocks it.
 async fn survive(misbehaviour: Misbehaviour) {
     let watch = watch().await;
     let captured = watch.captured;
-    let living = tokio::spawn(live(watch, misbehaviour));
+    let living = tokio::spawn(use_locks(watch, misbehaviour));
     let lived = tokio::time::timeout(secs(60), living).await;
     captured.set_misbehaviour(None);
     let Ok(lived) = lived else {

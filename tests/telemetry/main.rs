@@ -23,39 +23,39 @@ use crate::support::connect_all;
 use crate::support::{ms, secs};
 use quorumlock::Redlock;
 use quorumlock_masters::Fleet;
-use recorder::Figures;
+use recorder::RecordedMetrics;
 use std::sync::OnceLock;
 use std::time::Duration;
 use subscriber::Captured;
 use tokio::sync::{Mutex, MutexGuard};
 
-/// Within this time, on a loaded machine, what is due is done.
+/// An upper bound for unobstructed work, even on a busy host.
 pub(crate) const SOON: Duration = secs(5);
 
 /// The telemetry captured during one test.
 pub(crate) struct Watch {
     pub(crate) captured: &'static Captured,
-    pub(crate) figures: &'static Figures,
+    pub(crate) metrics: &'static RecordedMetrics,
     _turn: MutexGuard<'static, ()>,
 }
 
 /// Waits for this test's turn and clears the captured telemetry.
 pub(crate) async fn watch() -> Watch {
     static TURN: Mutex<()> = Mutex::const_new(());
-    static WATCHERS: OnceLock<(&'static Captured, &'static Figures)> = OnceLock::new();
+    static WATCHERS: OnceLock<(&'static Captured, &'static RecordedMetrics)> = OnceLock::new();
     let turn = TURN.lock().await;
-    let (captured, figures) =
+    let (captured, metrics) =
         *WATCHERS.get_or_init(|| (subscriber::install(), recorder::install()));
-    captured.forget();
-    figures.forget();
+    captured.clear();
+    metrics.clear();
     Watch {
         captured,
-        figures,
+        metrics,
         _turn: turn,
     }
 }
 
-/// A handle that has all masters' votes.
+/// A handle that is connected to every master.
 pub(crate) async fn connect(fleet: &Fleet) -> Redlock {
     connect_all(fleet.urls()).await
 }

@@ -47,7 +47,7 @@ async fn the_page_tells_every_figure() {
     assert!(left.deletes() <= 2, "{left:?}");
 
     let rows = rows();
-    let described = watch.figures.descriptions();
+    let described = watch.metrics.descriptions();
     let names = |keys: Vec<&String>| keys.into_iter().cloned().collect::<BTreeSet<_>>();
     assert_eq!(
         names(rows.keys().collect()),
@@ -67,7 +67,7 @@ async fn the_page_tells_every_figure() {
             description.text
         );
     }
-    let labels = watch.figures.labels();
+    let labels = watch.metrics.labels();
     assert!(labels.len() >= 8, "{labels:?}");
     for (name, labels) in labels {
         assert_eq!(rows[&name].2, labels, "the labels of {name}");
@@ -81,7 +81,7 @@ const QUERIES: [&str; 2] = [
 ];
 
 /// The metric names in a text, without Prometheus's histogram suffixes.
-fn asked_for(text: &str) -> BTreeSet<String> {
+fn metric_names(text: &str) -> BTreeSet<String> {
     let beginnings = text.match_indices("quorumlock_").map(|(at, _)| at);
     let name = |at: usize| {
         let rest = &text[at..];
@@ -110,15 +110,15 @@ async fn alerts_and_dashboard_ask_for_figures_that_are_there() {
         .unwrap();
     assert!(redlock.close(secs(1)).await.is_empty());
 
-    let described: BTreeSet<String> = watch.figures.descriptions().into_keys().collect();
+    let described: BTreeSet<String> = watch.metrics.descriptions().into_keys().collect();
     let page = std::fs::read_to_string(path("docs/observability.md")).unwrap();
     for file in QUERIES {
         let text = std::fs::read_to_string(path(file))
             .unwrap()
             .replace("\\\"", "\"");
-        let asked = asked_for(&text);
-        assert!(asked.len() >= 5, "{file}: {asked:?}");
-        let unknown: Vec<_> = asked.difference(&described).collect();
+        let queried = metric_names(&text);
+        assert!(queried.len() >= 5, "{file}: {queried:?}");
+        let unknown: Vec<_> = queried.difference(&described).collect();
         assert!(unknown.is_empty(), "{file} asks for {unknown:?}");
         // Label values must be on the page, which is itself checked against emitted metrics.
         let values = text

@@ -17,7 +17,7 @@ pub(crate) struct Description {
 
 /// The metrics recorded so far.
 #[derive(Default)]
-pub(crate) struct Figures(Mutex<State>);
+pub(crate) struct RecordedMetrics(Mutex<State>);
 
 #[derive(Default)]
 struct State {
@@ -27,9 +27,9 @@ struct State {
     labels: BTreeMap<String, BTreeSet<String>>,
 }
 
-impl Figures {
+impl RecordedMetrics {
     /// Clears the values. Descriptions are kept, because the library registers them only once.
-    pub(crate) fn forget(&self) {
+    pub(crate) fn clear(&self) {
         self.lock().values.clear();
     }
 
@@ -81,22 +81,22 @@ impl Figures {
             labels => format!("{}{{{}}}", key.name(), labels.join(",")),
         };
         Arc::new(Series {
-            figures: self,
+            metrics: self,
             name,
         })
     }
 }
 
 /// Installs the global recorder and returns its store. Panics if one is already installed.
-pub(crate) fn install() -> &'static Figures {
-    let figures: &'static Figures = Box::leak(Box::default());
-    assert!(metrics::set_global_recorder(Keeper(figures)).is_ok());
-    figures
+pub(crate) fn install() -> &'static RecordedMetrics {
+    let metrics: &'static RecordedMetrics = Box::leak(Box::default());
+    assert!(metrics::set_global_recorder(TestRecorder(metrics)).is_ok());
+    metrics
 }
 
-struct Keeper(&'static Figures);
+struct TestRecorder(&'static RecordedMetrics);
 
-impl Recorder for Keeper {
+impl Recorder for TestRecorder {
     fn describe_counter(&self, key: KeyName, unit: Option<Unit>, text: SharedString) {
         self.0.describe(&key, "counter", unit, &text);
     }
@@ -124,13 +124,13 @@ impl Recorder for Keeper {
 
 /// One metric with its labels.
 struct Series {
-    figures: &'static Figures,
+    metrics: &'static RecordedMetrics,
     name: String,
 }
 
 impl Series {
     fn add(&self, value: f64) {
-        let mut state = self.figures.lock();
+        let mut state = self.metrics.lock();
         state
             .values
             .entry(self.name.clone())

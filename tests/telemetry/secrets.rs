@@ -50,14 +50,14 @@ async fn case_35_no_password_in_spans_events_and_figures() {
         text.contains("not acquired") && text.contains("master 3 ("),
         "{text}"
     );
-    let figures = format!(
+    let metrics = format!(
         "{:?}{:?}",
-        watch.figures.series(),
-        watch.figures.descriptions()
+        watch.metrics.series(),
+        watch.metrics.descriptions()
     );
-    assert!(figures.contains("fault="), "{figures}");
+    assert!(metrics.contains("fault="), "{metrics}");
     for secret in [SECRET, token.as_str()] {
         assert!(!text.contains(secret), "{text}");
-        assert!(!figures.contains(secret), "{figures}");
+        assert!(!metrics.contains(secret), "{metrics}");
     }
 }

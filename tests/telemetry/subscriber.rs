@@ -55,7 +55,7 @@ struct State {
 }
 
 impl Captured {
-    pub(crate) fn forget(&self) {
+    pub(crate) fn clear(&self) {
         *self.lock() = State::default();
         self.changed.notify_all();
     }
@@ -99,7 +99,7 @@ impl Captured {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn suffer(&self) {
+    fn misbehave(&self) {
         let mut state = self.lock();
         let Some(misbehaviour) = state.misbehaviour else {
             return;
@@ -122,7 +122,7 @@ impl Captured {
     }
 }
 
-/// Makes it the subscriber of this process.
+/// Installs the global subscriber and returns its store.
 pub(crate) fn install() -> &'static Captured {
     let captured: &'static Captured = Box::leak(Box::default());
     let subscriber = Registry::default().with(Listener(captured));
@@ -148,7 +148,7 @@ where
             closed: false,
         });
         if self.0.lock().misbehaviour == Some(Misbehaviour::Panic) {
-            self.0.suffer();
+            self.0.misbehave();
         }
     }
 
@@ -173,7 +173,7 @@ where
             within: context.event_span(event).map(|span| span.name().to_owned()),
             thread: thread.name().unwrap_or_default().to_owned(),
         });
-        self.0.suffer();
+        self.0.misbehave();
     }
 
     fn on_close(&self, id: Id, _: Context<'_, S>) {

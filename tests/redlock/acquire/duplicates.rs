@@ -1,10 +1,12 @@
-//! One server behind two entries, seen only when the handle is in use.
+//! Two entries of the master list lead to one server, and the handle finds out only after
+//! connecting.
 
 use super::{SOON, connect_to_some, fault, faults, ms, secs};
 use quorumlock::{ErrorKind, FaultKind, Redlock, Released, Restarts};
 use quorumlock_masters::{Close, Fleet, Relay, Stopwatch};
 
-/// The second way to the server opens only when the handle is in use: then neither votes.
+/// The second address becomes reachable only after the handle is in use. From then on, neither
+/// entry votes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_34_a_duplicate_found_later_loses_both_votes() {
     let fleet = Fleet::start(2);
@@ -33,11 +35,11 @@ async fn case_34_a_duplicate_found_later_loses_both_votes() {
         assert!(fault.to_string().contains(address), "{fault}");
     }
     fleet.assert_no_key("a", SOON);
-    // Both are looked at again with a backoff, not as fast as it goes.
+    // The client rechecks both entries with a backoff, not in a tight loop.
     let before = relay.connections().total;
     tokio::time::sleep(ms(2_000)).await;
-    let looks = relay.connections().total - before;
-    assert!(looks <= 40, "{looks} connections in two seconds");
+    let reconnects = relay.connections().total - before;
+    assert!(reconnects <= 40, "{reconnects} connections in two seconds");
 }
 
 /// The key is deleted even from a master that later turns out to be a duplicate.
@@ -63,7 +65,7 @@ async fn case_34_what_a_duplicate_was_sent_is_undone() {
     fleet.assert_no_key("a", SOON);
 }
 
-/// An entry led to another's server for a while, and then nowhere: the other votes again.
+/// If the duplicate entry becomes unreachable, the other entry for that server votes again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_34_a_duplicate_that_is_gone_bars_nobody() {
     let fleet = Fleet::start(2);
@@ -71,12 +73,12 @@ async fn case_34_a_duplicate_that_is_gone_bars_nobody() {
     let urls = [fleet[0].url(), relay.url(), fleet[1].url()];
     let builder = Redlock::builder().masters(urls).restarts(Restarts::Off);
     let redlock = builder.build().unwrap();
-    let barred = async || {
+    let both_excluded = async || {
         let status = redlock.status("a").await.unwrap();
         status.answered() == 1
     };
     let watch = Stopwatch::start();
-    while !barred().await {
+    while !both_excluded().await {
         assert!(watch.elapsed() < secs(10), "the duplicate is not noticed");
     }
     relay.refuse(true);

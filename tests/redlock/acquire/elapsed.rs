@@ -9,7 +9,7 @@ use std::time::Duration;
 async fn relayed(fleet: &Fleet) -> (Vec<Relay>, Redlock) {
     let relays: Vec<_> = fleet.iter().map(|of| Relay::to(of.address())).collect();
     let builder = Redlock::builder().masters(relays.iter().map(Relay::url));
-    // Longer than the delays of these tests, so that the validity is what ends.
+    // Longer than the injected delays, so that the validity ends before an attempt times out.
     let redlock = builder.attempt_timeout(secs(2)).connect().await.unwrap();
     let watch = Stopwatch::start();
     while redlock.status("all").await.unwrap().answered() < relays.len() {
@@ -24,7 +24,7 @@ fn last_token(relay: &Relay) -> Vec<u8> {
 }
 
 /// Waits for the delete of this token, by whatever command the server has for it.
-fn is_undone(relay: &Relay, token: &[u8]) -> bool {
+fn is_rolled_back(relay: &Relay, token: &[u8]) -> bool {
     relay
         .wait_for(SOON, |request| {
             request.name() != "SET" && request.mentions(token)
@@ -45,11 +45,11 @@ async fn case_04_a_quorum_after_the_validity_is_too_slow_and_rolled_back() {
     assert!(watch.elapsed() < secs(1), "{:?}", watch.elapsed());
     assert_eq!(error.kind(), ErrorKind::TooSlow, "{error}");
     for relay in &relays {
-        assert!(is_undone(relay, &last_token(relay)));
+        assert!(is_rolled_back(relay, &last_token(relay)));
     }
     fleet.assert_no_key("a", SOON);
 
-    // The same against a least validity, where the TTL itself would keep the key for long.
+    // The same with `min_validity`. With this long TTL, only a rollback removes the key in time.
     let lock = redlock.lock("a").ttl(secs(30)).min_validity(ms(29_600));
     let error = lock.try_acquire().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::TooSlow, "{error}");
@@ -64,6 +64,7 @@ async fn case_04_validity_counts_from_before_the_first_byte() {
         relay.answers(Rule::Delay(ms(150)));
     }
     let guard = redlock.lock("a").ttl(ms(400)).acquire().await.unwrap();
+    // 400 ms less the delay of 150 ms, and less the drift: 1 % and 2 ms.
     assert!(guard.remaining() <= ms(250 - 6), "{:?}", guard.remaining());
     assert!(guard.is_held());
     guard.release().await.unwrap();
@@ -75,7 +76,7 @@ async fn case_04_the_end_of_the_validity_is_early_enough_for_any_delays() {
     let fleet = Fleet::start(3);
     let (relays, redlock) = relayed(&fleet).await;
     // One second less its drift: 1 % and 2 ms.
-    let most_validity = ms(1_000 - 10 - 2);
+    let max_validity = ms(1_000 - 10 - 2);
     for (round, [to_first, to_second, to_third, back]) in [
         [0, 0, 0, 0],
         [20, 60, 0, 0],
@@ -102,7 +103,7 @@ async fn case_04_the_end_of_the_validity_is_early_enough_for_any_delays() {
             let sent = relay
                 .wait_for(SOON, |request| request.mentions(token))
                 .unwrap();
-            let latest = sent.at + most_validity;
+            let latest = sent.at + max_validity;
             assert!(
                 end <= latest,
                 "round {round}: {end:?} is later than {latest:?}"
@@ -224,7 +225,7 @@ async fn case_06_a_late_release_leaves_the_successor_alone() {
     let token = dropped.token().to_owned();
     drop(dropped);
     for relay in &relays {
-        assert!(is_undone(relay, token.as_bytes()));
+        assert!(is_rolled_back(relay, token.as_bytes()));
     }
     // This follows the deletes on the same connections, so they have executed when it returns.
     redlock.status("a").await.unwrap();

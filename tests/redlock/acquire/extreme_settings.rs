@@ -5,10 +5,11 @@ use quorumlock::{Builder, ErrorKind, Parts, Redlock, Released};
 use quorumlock_masters::{Fleet, Stopwatch};
 use std::time::Duration;
 
-/// A lock that is taken, and one that is not to be had, under odd settings.
-async fn check_works(fleet: &Fleet, odd: impl Fn(Builder) -> Builder) {
+/// Checks that, with the given settings, a wait wins a lock that expires and gives up on one that
+/// stays held.
+async fn check_works(fleet: &Fleet, configure: impl Fn(Builder) -> Builder) {
     let builder = Redlock::builder().masters(fleet.urls());
-    let redlock = odd(builder).connect().await.unwrap();
+    let redlock = configure(builder).connect().await.unwrap();
     for server in fleet.iter() {
         server
             .command(&["SET", "taken", "another", "PX", "60000"])
@@ -56,7 +57,7 @@ async fn case_30_pauses_of_nothing_for_ever_and_upside_down() {
     }
 }
 
-/// A pause may be longer than the wait: when the lock must have expired it is tried all the same.
+/// Even if the backoff is longer than the wait, the waiter retries when the holder's keys expire.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_30_pauses_longer_than_the_wait() {
     let fleet = Fleet::start(3);
@@ -70,7 +71,7 @@ async fn case_30_pauses_longer_than_the_wait() {
         }
         let watch = Stopwatch::start();
         let guard = redlock.lock("a").wait(secs(6)).acquire().await.unwrap();
-        assert!(watch.elapsed() < secs(4), "only at the end of its wait");
+        assert!(watch.elapsed() < secs(4), "it retried only at its deadline");
         guard.release().await.unwrap();
         fleet.assert_no_key("a", SOON);
     }
@@ -125,7 +126,8 @@ async fn case_30_waits_and_holds_at_their_limits() {
     assert!(redlock.close(Duration::MAX).await.is_empty());
 }
 
-/// The drift of a longer TTL is longer, too: it comes on top as well.
+/// An extension adds the drift allowance to the requested validity, including the drift of what it
+/// adds.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_30_an_extension_leaves_what_was_asked_for_under_the_greatest_drift() {
     let fleet = Fleet::start(3);
@@ -140,9 +142,9 @@ async fn case_30_an_extension_leaves_what_was_asked_for_under_the_greatest_drift
 
 #[tokio::test]
 async fn case_30_what_can_never_work_is_said_when_building() {
-    let check = |odd: &dyn Fn(Builder) -> Builder| {
+    let check = |configure: &dyn Fn(Builder) -> Builder| {
         let builder = Redlock::builder().master("redis://127.0.0.1:1");
-        let error = odd(builder).build().unwrap_err();
+        let error = configure(builder).build().unwrap_err();
         assert_eq!(error.kind(), ErrorKind::BadConfiguration, "{error}");
     };
     check(&|builder| builder.attempt_timeout(Duration::ZERO));

@@ -9,7 +9,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 /// Releases between two disconnects. Cutting on a timer could prevent all progress on a busy host.
-const LOCKS_A_CUT: u32 = 4;
+const LOCKS_PER_CUT: u32 = 4;
 
 /// State shared by the clients and the code that disconnects them.
 #[derive(Default)]
@@ -35,13 +35,13 @@ impl Cutter {
                 if ended.load(Ordering::Relaxed) {
                     break;
                 }
-                // Uneven, so that it meets every moment of a cycle in the course of time.
+                // Vary the interval, so that the cuts hit every phase of a lock cycle.
                 pause(every + ms(u64::from(cuts * 7 % 11)));
                 let how = [Close::Finish, Close::Reset][usize::from(cuts % 2 == 1)];
                 relay.cut(how);
                 cuts += 1;
                 progress.cuts.store(cuts, Ordering::Relaxed);
-                let enough = progress.locks.load(Ordering::Relaxed) + LOCKS_A_CUT;
+                let enough = progress.locks.load(Ordering::Relaxed) + LOCKS_PER_CUT;
                 while progress.locks.load(Ordering::Relaxed) < enough
                     && !ended.load(Ordering::Relaxed)
                 {
@@ -56,7 +56,7 @@ impl Cutter {
         }
     }
 
-    /// Ends it; how many cuts there were.
+    /// Stops cutting, and returns the number of cuts.
     fn stop(mut self) -> u32 {
         self.end.store(true, Ordering::Relaxed);
         self.thread.take().unwrap().join().unwrap()
@@ -87,7 +87,8 @@ async fn release(guard: &Guard) -> Released {
     }
 }
 
-/// The SET is done and its answer lost, after any number of its bytes, on one master and on two.
+/// The SET executes, but its reply is cut off after 0 to 4 bytes, first on one master and then on
+/// two.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_18_an_answer_that_is_cut_leaves_nothing_in_the_way() {
     let fleet = Fleet::start(3);
@@ -140,7 +141,7 @@ async fn case_18_a_master_that_breaks_off_again_and_again_costs_no_attempt() {
         progress.locks.fetch_add(1, Ordering::Relaxed);
         cycles += 1;
     }
-    assert!(cutter.stop() > 20, "it was hardly unsteady");
+    assert!(cutter.stop() > 20, "too few cuts");
     fleet.assert_no_key("a", SOON);
 }
 
@@ -184,7 +185,7 @@ async fn case_18_masters_that_all_break_off_in_turn_leave_no_ghost() {
     for task in tasks {
         task.await.unwrap();
     }
-    assert!(cutter.stop() > 50, "it was hardly unsteady");
+    assert!(cutter.stop() > 50, "too few cuts");
     let left = || {
         fleet
             .iter()

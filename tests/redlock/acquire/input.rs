@@ -22,7 +22,8 @@ impl Watched {
         Self { masters, redlock }
     }
 
-    /// Asserts that only handshakes and this lock's commands were received.
+    /// Asserts that the masters received only handshakes and commands for the resource `witness`. A
+    /// last lock on it shows that all earlier commands have arrived.
     async fn assert_silent_until_now(self) {
         let guard = self.redlock.lock("witness").acquire().await.unwrap();
         guard.release().await.unwrap();
@@ -32,12 +33,12 @@ impl Watched {
                 master.wait_for(SOON, |sent| sent.name() == "EVAL" && sent.mentions(token));
             assert!(release.is_some(), "the release must be seen");
             let commands = master.commands();
-            let greetings = ["HELLO", "CLIENT", "INFO"];
+            let handshake = ["HELLO", "CLIENT", "INFO"];
             let foreign: Vec<_> = commands
                 .iter()
                 .filter(|command| !command.mentions("witness"))
                 .filter(|command| !command.mentions(MARKER))
-                .filter(|command| !greetings.contains(&command.name().as_str()))
+                .filter(|command| !handshake.contains(&command.name().as_str()))
                 .map(Request::text)
                 .collect();
             assert!(foreign.is_empty(), "{foreign:?}");
@@ -83,8 +84,9 @@ async fn case_29_impossible_times_are_refused_before_a_byte_is_sent() {
         let error = redlock.lock("a").ttl(ttl).acquire().await.unwrap_err();
         assert!(matches!(bad_input(&error), BadInput::TtlWithinDrift { .. }));
     }
-    for least in [Duration::MAX, secs(30), ms(30_000 - 302)] {
-        let lock = redlock.lock("a").ttl(secs(30)).min_validity(least);
+    // 302 ms is the drift allowance of 30 s: 1 % and 2 ms.
+    for min_validity in [Duration::MAX, secs(30), ms(30_000 - 302)] {
+        let lock = redlock.lock("a").ttl(secs(30)).min_validity(min_validity);
         let error = lock.acquire().await.unwrap_err();
         let reason = bad_input(&error);
         assert!(matches!(reason, BadInput::ValidityOutOfReach { .. }));
@@ -94,7 +96,8 @@ async fn case_29_impossible_times_are_refused_before_a_byte_is_sent() {
     watched.assert_silent_until_now().await;
 }
 
-/// However late the answers of a lock of a few milliseconds are, no validity beyond its TTL.
+/// A lock of a few milliseconds never has more validity than its TTL less the drift, whatever the
+/// delay of the replies.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_29_the_validity_of_the_shortest_locks_never_exceeds_the_ttl() {
     let fleet = Fleet::start(3);
@@ -113,6 +116,7 @@ async fn case_29_the_validity_of_the_shortest_locks_never_exceeds_the_ttl() {
                 match lock.try_acquire().await {
                     Ok(guard) => {
                         granted += 1;
+                        // The TTL less its drift: 1 % and 2 ms.
                         let most = Duration::from_micros(ttl * 990 - 2_000);
                         assert!(guard.remaining() <= most, "{:?}", guard.remaining());
                     }
@@ -128,7 +132,7 @@ async fn case_29_the_validity_of_the_shortest_locks_never_exceeds_the_ttl() {
     assert!(granted > 0, "no lock at all was granted");
 }
 
-/// What every server can store is served: a hundred years, if the deployment allows it.
+/// The longest supported TTL, a hundred years, works if `max_ttl` allows it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_29_the_longest_ttl_of_all_works_on_a_real_server() {
     let fleet = Fleet::start(1);

@@ -197,7 +197,7 @@ fn always(fault: Fault) -> FaultyMaster {
     FaultyMaster::from_the_start(FaultRule::any(fault))
 }
 
-/// A master that is merely slow grants in the end, but nobody waits for it.
+/// A slow master grants eventually, but no attempt waits for it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_18_slow() {
     check_one(&slow(), 3).await;
@@ -205,7 +205,7 @@ async fn case_18_slow() {
     check_two([slow(), slow()], &expected, false).await;
 }
 
-/// Two hosts that no name server knows: the names must differ, or they are one entry twice.
+/// The two unresolvable names must differ, or they would be refused as duplicates.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_18_unknown_host() {
     let unknown = |host: &str| FaultyMaster::absent(format!("redis://{host}.invalid:6379"));

@@ -19,7 +19,7 @@ use crate::support::{ms, secs};
 use quorumlock::{Answer, Error, Fault, FaultKind, Redlock, Restarts};
 use std::time::Duration;
 
-/// Within this time, on a loaded machine, a rollback has arrived everywhere.
+/// An upper bound for a rollback to reach every master, even on a busy host.
 pub(crate) const SOON: Duration = Duration::from_secs(2);
 
 pub(crate) async fn connect<A: AsRef<str>>(urls: &[A]) -> Redlock {

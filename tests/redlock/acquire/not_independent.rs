@@ -30,7 +30,7 @@ async fn case_33_a_replica_is_no_master() {
     replicate(&fleet[0], &fleet[1]);
     let redlock = connect_to_some(&fleet.urls()).await;
     let guard = redlock.lock("a").try_acquire().await.unwrap();
-    // The key comes to the replica by replication, which makes it no vote.
+    // The replica gets the key by replication, which does not count as a vote.
     assert!(eventually(SOON, || fleet.holders("a") == [0, 1, 2]));
     assert_eq!(guard.grants(), 2);
     let status = redlock.status("a").await.unwrap();
@@ -57,7 +57,8 @@ async fn case_33_a_replica_is_no_master() {
     fleet.assert_no_key("a", SOON);
 }
 
-/// A replica of an empty server answers 0 to a compare-and-delete, and that is no answer.
+/// A replica of an empty server would reply 0 to a compare-and-delete. That must count as a
+/// failure, not as proof that the lock was lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_33_a_replicas_zero_does_not_say_that_the_lock_was_lost() {
     let fleet = Fleet::start(4);
@@ -90,7 +91,8 @@ async fn case_33_a_replicas_zero_does_not_say_that_the_lock_was_lost() {
     fleet.assert_no_key("a", SOON);
 }
 
-/// Our key on a master that is a replica for a while goes when that is over, not with its TTL.
+/// A delete for a master that is temporarily a replica is sent after its promotion, so the key does
+/// not stay until its TTL.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_33_what_a_demoted_master_is_owed_is_paid_when_it_is_promoted() {
     let fleet = Fleet::start(3);
@@ -98,7 +100,7 @@ async fn case_33_what_a_demoted_master_is_owed_is_paid_when_it_is_promoted() {
     await_admission(&redlock).await;
     let guard = redlock.lock("a").try_acquire().await.unwrap();
     assert!(eventually(SOON, || fleet.holders("a") == [0, 1, 2]));
-    // Of a master that is not there, so that it keeps its data.
+    // Its new primary is unreachable, so it keeps its data.
     let demoted = &fleet[1];
     demoted.command(&["REPLICAOF", "127.0.0.1", "1"]).unwrap();
     demoted
@@ -112,7 +114,7 @@ async fn case_33_what_a_demoted_master_is_owed_is_paid_when_it_is_promoted() {
     fleet.assert_no_key("a", SOON);
 }
 
-/// Demoted under a living connection, it refuses writes, and two of three go on.
+/// A master that is demoted while connected refuses writes, and the other two still form a quorum.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_33_a_master_that_becomes_a_replica_stops_nothing() {
     let fleet = Fleet::start(3);
@@ -141,7 +143,7 @@ fn by_name(server: &Server) -> String {
     format!("redis://localhost:{}", server.port())
 }
 
-/// Refused, and both entries are named, by their hosts and ports.
+/// Asserts that connecting fails, and that the error names both entries by host and port.
 async fn check_refused(urls: &[String]) {
     let error = Redlock::connect(urls).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::BadConfiguration, "{error}");
@@ -174,7 +176,7 @@ async fn case_34_the_same_server_twice_is_refused() {
         "{text}"
     );
     assert_eq!(fleet.total_keys(), 0);
-    // With the refused handle its connections have ended.
+    // The refused handles have closed their connections.
     assert!(eventually(SOON, || relay.connections().open == 0));
     let redlock = connect(&[one, other]).await;
     let guard = redlock.lock("a").try_acquire().await.unwrap();
@@ -182,7 +184,8 @@ async fn case_34_the_same_server_twice_is_refused() {
     fleet.assert_no_key("a", SOON);
 }
 
-/// A database that is not there will not come: the wait ends at once, and says why.
+/// A database number that does not exist is a permanent error, so the wait ends at once with the
+/// cause.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_address_that_leads_nowhere_ends_the_wait_at_once() {
     let fleet = Fleet::start(3);

@@ -50,7 +50,7 @@ async fn case_01_a_master_that_comes_up_later_joins_by_itself() {
     fleet.assert_no_key("a", SOON);
 }
 
-/// A handle may be built before any of its masters: it says so at once, and works when they come.
+/// A handle may be built before any master is up. Attempts fail at once until the masters start.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_01_masters_that_all_come_up_later_join_by_themselves() {
     let fleet = Fleet::start(3);
@@ -112,8 +112,9 @@ async fn case_20_acquired_in_one_task_released_in_another() {
     fleet.assert_no_key("a", SOON);
 }
 
-/// How many of three masters are taken and how many down, and what is made of it.
-async fn check_in_the_way(taken: usize, down: usize, expected: ErrorKind) -> String {
+/// Checks the error with `taken` of three masters held by another client and `down` of them killed.
+/// Returns the message's lines about the masters, without digits.
+async fn check_refusal(taken: usize, down: usize, expected: ErrorKind) -> String {
     let fleet = Fleet::start(3);
     for server in &fleet[..taken] {
         server
@@ -131,7 +132,7 @@ async fn check_in_the_way(taken: usize, down: usize, expected: ErrorKind) -> Str
     for master in &error.masters()[..3 - down] {
         assert!(!matches!(master.answer(), Answer::Failed(_)), "{error}");
     }
-    // The chain goes down to what the operating system said.
+    // The source chain reaches the operating system's error.
     let mut cause = error.source();
     let mut refused = false;
     while let Some(inner) = cause {
@@ -157,9 +158,9 @@ async fn check_in_the_way(taken: usize, down: usize, expected: ErrorKind) -> Str
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_37_taken_and_down_are_told_apart() {
-    let two_taken = check_in_the_way(2, 1, ErrorKind::Held).await;
-    let two_down = check_in_the_way(1, 2, ErrorKind::Unreachable).await;
-    let all_down = check_in_the_way(0, 3, ErrorKind::Unreachable).await;
+    let two_taken = check_refusal(2, 1, ErrorKind::Held).await;
+    let two_down = check_refusal(1, 2, ErrorKind::Unreachable).await;
+    let all_down = check_refusal(0, 3, ErrorKind::Unreachable).await;
     assert_ne!(two_taken, two_down);
     assert_ne!(two_down, all_down);
     assert_ne!(two_taken, all_down);
@@ -173,8 +174,8 @@ async fn case_38_the_holder_is_known_while_a_master_is_down() {
     let guard = redlock.lock("a").acquire().await.unwrap();
     assert!(eventually(SOON, || fleet.holders("a") == [0, 1, 2]));
     fleet[0].kill();
-    for asked in [redlock.clone(), connect(&fleet.urls()).await] {
-        let status = asked.status("a").await.unwrap();
+    for client in [redlock.clone(), connect(&fleet.urls()).await] {
+        let status = client.status("a").await.unwrap();
         let held = Verdict::Held {
             token: guard.token().into(),
             masters: 2,

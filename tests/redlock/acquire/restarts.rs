@@ -6,8 +6,8 @@ use quorumlock::{ErrorKind, Guard, Redlock, Released};
 use quorumlock_masters::{Flavour, Fleet, Server, Stopwatch, eventually};
 use std::time::Duration;
 
-/// The per-master timeout of the default TTL is 1 s; what waits for none is far below.
-const SAME_TIME: Duration = Duration::from_millis(700);
+/// Below the default per-master timeout of 1 s, which no operation here should wait for.
+const PROMPTLY: Duration = Duration::from_millis(700);
 
 fn forget_scripts(fleet: &Fleet) {
     for server in fleet.iter() {
@@ -18,13 +18,13 @@ fn forget_scripts(fleet: &Fleet) {
 async fn extend(guard: &Guard) {
     let watch = Stopwatch::start();
     guard.extend(secs(40)).await.unwrap();
-    assert!(watch.elapsed() < SAME_TIME, "{:?}", watch.elapsed());
+    assert!(watch.elapsed() < PROMPTLY, "{:?}", watch.elapsed());
 }
 
 async fn release(guard: &Guard) {
     let watch = Stopwatch::start();
     assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
-    assert!(watch.elapsed() < SAME_TIME, "{:?}", watch.elapsed());
+    assert!(watch.elapsed() < PROMPTLY, "{:?}", watch.elapsed());
 }
 
 /// Restarts a server, empty, and waits until the handle has found it again.

@@ -19,7 +19,7 @@ fn check_debug(value: &dyn Debug) {
     check_text(&format!("{value:#?}"));
 }
 
-/// The error and everything below it.
+/// Checks the error and its whole source chain.
 #[track_caller]
 fn check_error(error: &(dyn Error + 'static)) {
     let mut next = Some(error);
@@ -109,7 +109,8 @@ async fn case_35_no_password_where_it_is_wrong_or_the_master_unusable() {
     assert!(!open.exists("a"));
 }
 
-/// A server that does not know HELLO repeats its words, and cuts a long password.
+/// A server without HELLO echoes the arguments in its error and truncates them, so searching for
+/// the whole password would miss it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_35_no_beginning_of_a_password_that_a_server_cuts() {
     let master = ScriptedMaster::start();
@@ -125,9 +126,9 @@ async fn case_35_no_beginning_of_a_password_that_a_server_cuts() {
     let guard = redlock.lock("a").acquire().await.unwrap();
     let other = connect(&[format!("redis://u:{long}@{}", master.address())]).await;
     check_error(&other.lock("a").wait(ms(200)).acquire().await.unwrap_err());
-    let standings = other.wake_ups();
-    assert!(matches!(standings[..], [WakeUps::Off(_)]), "{standings:?}");
-    check_debug(&standings);
+    let wake_ups = other.wake_ups();
+    assert!(matches!(wake_ups[..], [WakeUps::Off(_)]), "{wake_ups:?}");
+    check_debug(&wake_ups);
     drop(guard);
 }
 

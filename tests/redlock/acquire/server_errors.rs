@@ -36,7 +36,8 @@ async fn case_36_full_memory_stops_acquiring_but_neither_extension_nor_release()
     }
 }
 
-/// All that a lock needs on a server that has no native compare-and-delete, but these.
+/// ACL rules that allow the commands that the client uses, except those in `missing`. Native
+/// compare-and-delete commands are not allowed.
 fn all_but(missing: &[&str]) -> Vec<String> {
     let needed = [
         "hello", "auth", "client", "ping", "info", "set", "get", "pttl", "eval", "del", "pexpire",
@@ -53,7 +54,8 @@ fn urls_with_rights(fleet: &Fleet, rights: &[String]) -> Vec<String> {
     fleet.iter().map(url).collect()
 }
 
-/// The server's answer is a plain ERR here, and what it means is said all the same.
+/// The server reports a forbidden command inside a script as a plain ERR, which must still be
+/// classified as a missing permission.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_36_a_script_without_the_right_to_delete_is_no_permission() {
     let fleet = Fleet::start(3);
@@ -77,7 +79,7 @@ async fn case_36_a_script_without_the_right_to_delete_is_no_permission() {
     // Redis and Valkey put it differently.
     let says_why = |text: &&String| text.contains("script");
     assert!(reported.iter().filter(says_why).count() >= 2, "{error}");
-    assert!(!guard.is_held(), "let go, whatever the masters say");
+    assert!(!guard.is_held(), "a failed release still ends the hold");
     // A rejected release is retried in the background, and succeeds once it is permitted.
     for server in fleet.iter() {
         run(server, &["ACL", "SETUSER", "u", "+del"]);
@@ -103,7 +105,7 @@ async fn case_36_a_script_without_the_right_to_extend_undoes_nothing() {
     fleet.assert_no_key("a", SOON);
 }
 
-/// What a server may forbid without harm: a lock needs neither INFO nor PTTL to be taken.
+/// Acquiring and releasing need none of INFO, CLIENT, PTTL and PING.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_36_a_server_may_forbid_what_is_only_useful() {
     let fleet = Fleet::start(3);
@@ -116,7 +118,7 @@ async fn case_36_a_server_may_forbid_what_is_only_useful() {
     fleet.assert_no_key("a", SOON);
 }
 
-/// An error that passes by is waited out.
+/// A wait outlasts transient errors.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_36_loading_and_busy_pass_by() {
     for text in [
@@ -151,7 +153,8 @@ async fn case_36_loading_and_busy_pass_by() {
     }
 }
 
-/// One master that never will, and one that only cannot now: the wait goes on.
+/// One master has a permanent error and another a transient one. A quorum is still possible, so the
+/// wait goes on.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_36_a_lasting_fault_of_a_minority_does_not_end_the_wait() {
     let masters: Vec<_> = (0..3).map(|_| ScriptedMaster::start()).collect();

@@ -35,7 +35,8 @@ impl Backend {
         Locks::connect(urls).await.unwrap()
     }
 
-    /// The same for short locks, whose time to answer would be too short for a busy machine.
+    /// A new client with a generous timeout. The default for a short TTL is too tight on a busy
+    /// host.
     pub(crate) async fn client(&self) -> Locks {
         match self {
             Self::Masters(fleet) => {
@@ -48,7 +49,7 @@ impl Backend {
         }
     }
 
-    /// The URL of a server of this kind that is not there.
+    /// A URL of this backend at which no server listens.
     pub(crate) fn nowhere(&self) -> &'static str {
         match self {
             Self::Masters(_) => "redis://127.0.0.1:1",

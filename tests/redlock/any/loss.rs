@@ -21,7 +21,7 @@ pub(crate) async fn outlives_its_ttl(backend: &Backend) {
     assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
 }
 
-pub(crate) async fn tells_a_loss_and_cancels_work(backend: &Backend) {
+pub(crate) async fn reports_a_loss_and_cancels_work(backend: &Backend) {
     let (one, other) = (backend.client().await, backend.client().await);
     let guard = one.lock("lost").ttl(ms(900)).acquire().await.unwrap();
     backend.take_away("lost");
@@ -49,16 +49,16 @@ pub(crate) async fn tells_a_loss_and_cancels_work(backend: &Backend) {
 /// A late release or drop does not affect the next holder.
 pub(crate) async fn spares_the_successor(backend: &Backend) {
     let (one, other) = (backend.client().await, backend.client().await);
-    for by_hand in [true, false] {
+    for explicit_release in [true, false] {
         let late = one.lock("passed on").ttl(ms(900)).acquire().await.unwrap();
         backend.take_away("passed on");
         let next = within("the next holder", other.lock("passed on").acquire()).await;
         let next = next.unwrap();
-        if by_hand {
+        if explicit_release {
             assert_eq!(late.release().await.unwrap(), Released::NoLongerOurs);
         }
         drop(late);
-        // Behind whatever the late one sends.
+        // This follows the late guard's deletes on the same connections.
         drop(one.lock("another").acquire().await.unwrap());
         let refused = one.lock("passed on").try_acquire().await.unwrap_err();
         assert!(refused.is_held() && next.is_held(), "{refused}");
@@ -66,7 +66,7 @@ pub(crate) async fn spares_the_successor(backend: &Backend) {
     }
 }
 
-/// Whenever it is dropped, early or late: what it had or would have had is free.
+/// A dropped wait leaves the lock free, even if it was about to be granted.
 pub(crate) async fn takes_nothing_after_a_wait_was_dropped(backend: &Backend) {
     let (one, other) = (backend.client().await, backend.client().await);
     for round in 0..30 {

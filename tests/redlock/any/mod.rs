@@ -8,7 +8,7 @@ mod operations;
 
 use backend::Backend;
 
-/// Each on a resource of its own, so that one that fails is the one to blame.
+/// Runs every step. Each uses its own resources, so that one step cannot make another fail.
 async fn all_steps(backend: &Backend) {
     operations::excludes_others_and_says_so(backend).await;
     operations::waits_for_the_holder(backend).await;
@@ -18,9 +18,9 @@ async fn all_steps(backend: &Backend) {
     operations::excludes_tasks_of_one_process(backend).await;
     operations::takes_any_bytes_as_a_name(backend).await;
     operations::gives_growing_fences(backend).await;
-    operations::tells_errors_apart(backend).await;
+    operations::distinguishes_error_kinds(backend).await;
     loss::outlives_its_ttl(backend).await;
-    loss::tells_a_loss_and_cancels_work(backend).await;
+    loss::reports_a_loss_and_cancels_work(backend).await;
     loss::spares_the_successor(backend).await;
     loss::takes_nothing_after_a_wait_was_dropped(backend).await;
     loss::closes(backend).await;

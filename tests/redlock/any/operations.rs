@@ -138,7 +138,7 @@ pub(crate) async fn gives_growing_fences(backend: &Backend) {
     }
 }
 
-pub(crate) async fn tells_errors_apart(backend: &Backend) {
+pub(crate) async fn distinguishes_error_kinds(backend: &Backend) {
     let client = backend.client().await;
     let empty = client.lock("").try_acquire().await.unwrap_err();
     let short = client.lock("odd").ttl(ms(1)).try_acquire().await;

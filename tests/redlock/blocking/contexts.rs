@@ -39,7 +39,8 @@ async fn inside_a_worker_and_where_blocking_is_meant_to_be() {
     assert_no_keys(&fleet);
 }
 
-/// A wait inside a runtime for a lock of that runtime's own ends when it was meant to.
+/// A blocking wait meets its deadline, even on the only thread of the runtime whose task holds the
+/// lock.
 #[tokio::test(flavor = "current_thread")]
 async fn a_bounded_wait_for_the_runtimes_own_task_ends() {
     let fleet = Fleet::start(3);
@@ -55,7 +56,7 @@ async fn a_bounded_wait_for_the_runtimes_own_task_ends() {
     assert_no_keys(&fleet);
 }
 
-/// One at a time, whatever threads they come from.
+/// Threads that share a handle exclude each other.
 #[test]
 fn threads_take_turns() {
     let fleet = Fleet::start(3);
@@ -96,7 +97,7 @@ fn threads_named(name: &str) -> usize {
         .count()
 }
 
-/// In a process of its own, as other tests have such threads too.
+/// Runs in a subprocess, because other tests also have threads named `quorumlock`.
 #[test]
 #[cfg(target_os = "linux")]
 fn the_thread_ends_with_the_last_of_a_handle() {
@@ -109,17 +110,17 @@ fn the_thread_ends_with_the_last_of_a_handle() {
     let guard = redlock.clone().lock("a").acquire().unwrap();
     let request = redlock.lock("b");
     drop(redlock);
-    // The thread of events, which is started by it, has its name for a moment.
+    // The engine thread starts the events thread, which briefly inherits its name.
     assert!(eventually(SOON, || threads_named("quorumlock") == 1));
     drop(guard);
-    // A request alone keeps what it needs.
+    // A request keeps the engine alive, even without a handle.
     drop(request.acquire().unwrap());
 
     assert!(eventually(SOON, || threads_named("quorumlock") == 0));
     assert_no_keys(&fleet);
 }
 
-/// A handle that cannot be built says why, and leaves no thread behind to wait for.
+/// Bad settings are an error when building. An unreachable master is one only when locking.
 #[test]
 fn bad_configuration_is_told() {
     let none: [&str; 0] = [];

@@ -9,7 +9,7 @@ use quorumlock::blocking::Redlock;
 use quorumlock_masters::{Fleet, eventually};
 use std::time::Duration;
 
-/// Within this time what nothing hinders is done, on a busy machine too.
+/// An upper bound for unobstructed work, even on a busy host.
 const SOON: Duration = ms(3_000);
 
 fn connect(fleet: &Fleet) -> Redlock {

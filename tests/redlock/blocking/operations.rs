@@ -21,8 +21,8 @@ fn all_that_users_touch_is_static_send_and_sync() {
 fn a_lock_is_acquired_extended_looked_at_and_released() {
     let fleet = Fleet::start(3);
     let redlock = connect(&fleet);
-    let asked = redlock.lock("a").ttl(ms(5_000)).min_validity(ms(100));
-    let guard = asked.clone().acquire().unwrap();
+    let request = redlock.lock("a").ttl(ms(5_000)).min_validity(ms(100));
+    let guard = request.clone().acquire().unwrap();
     assert!(guard.is_held() && guard.remaining() <= ms(5_000));
     assert_eq!((guard.resource(), guard.grants() >= 2), (&b"a"[..], true));
     assert!(guard.extend(ms(20_000)).unwrap() >= ms(20_000));
@@ -31,10 +31,10 @@ fn a_lock_is_acquired_extended_looked_at_and_released() {
     };
     assert_eq!(token, guard.token().as_bytes());
 
-    let denied = asked.clone().try_acquire().unwrap_err();
+    let denied = request.clone().try_acquire().unwrap_err();
     assert_eq!(denied.kind(), ErrorKind::Held);
     assert!(denied.held_by_this_handle());
-    let gave_up = asked.clone().wait(ms(60)).acquire().unwrap_err();
+    let gave_up = request.clone().wait(ms(60)).acquire().unwrap_err();
     assert_eq!(gave_up.kind(), ErrorKind::GaveUp);
 
     assert_eq!(guard.release().unwrap(), Released::WasOurs);
@@ -91,7 +91,8 @@ fn a_lock_is_given_up_adopted_and_released_by_its_token() {
     assert_no_keys(&fleet);
 }
 
-/// The work runs here, borrows what is here, and returns what cannot leave this thread.
+/// The work runs on the calling thread, so it may borrow locals and return a value that is not
+/// `Send`.
 #[test]
 fn work_runs_on_the_callers_thread_and_is_released_after_it() {
     let fleet = Fleet::start(3);
@@ -131,16 +132,16 @@ impl From<RunError<u32>> for Failure {
     }
 }
 
-/// Loss does not stop the work, but no work under a lost lock is a success.
+/// Blocking work cannot be cancelled, but its result is an error if the lock was lost.
 #[test]
 fn lost_work_goes_on_until_it_asks_and_is_no_success() {
     let fleet = Fleet::start(3);
     let redlock = connect(&fleet);
-    let asked = || {
+    let request = || {
         redlock.force_release("a").unwrap();
         redlock.lock("a").ttl(TTL)
     };
-    let outcome = asked().run(|held| {
+    let outcome = request().run(|held| {
         steal(&fleet, "a");
         let loss = held.lost_within(SOON);
         assert!(matches!(loss, Some(Loss::NotOurs { .. })), "{loss:?}");
@@ -158,8 +159,8 @@ fn lost_work_goes_on_until_it_asks_and_is_no_success() {
     else {
         panic!("{outcome:?}");
     };
-    // Only the release can know it here.
-    let outcome = asked().run(|_| {
+    // The work ends before the next extension, so only the release detects the loss.
+    let outcome = request().run(|_| {
         steal(&fleet, "a");
         6
     });
@@ -171,7 +172,7 @@ fn lost_work_goes_on_until_it_asks_and_is_no_success() {
         panic!("{outcome:?}");
     };
     let work = |outcome: Result<u32, Failure>| {
-        asked().try_run(|_| {
+        request().try_run(|_| {
             steal(&fleet, "a");
             outcome
         })

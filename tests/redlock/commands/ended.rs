@@ -1,17 +1,18 @@
 //! Under random delays, no SET or extension is sent after its attempt or hold has ended.
 //!
 //! On a connection, only deletes may follow a token's first delete. A relay observes commands with
-//! some delay, so comparisons with the end of a hold allow a slack of [`late`].
+//! some delay, so comparisons with the end of a hold allow a slack of [`timer_slack`].
 
-use super::{Dice, Operation, eventually, ms, operation, token, words_of};
-use crate::support::late;
+use super::{Operation, SeededRng, eventually, ms, operation, token, words_of};
+use crate::support::timer_slack;
 use quorumlock::{Guard, Redlock};
 use quorumlock_masters::{Fleet, Relay, Rule, lateness};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The watchdog's period is 300 ms: one that went on after the end is seen beyond the slack.
+/// The watchdog's period is then 300 ms, so an extension after the end of a hold stands out from
+/// the slack.
 const TTL: Duration = Duration::from_millis(900);
 
 struct Fixture {
@@ -42,10 +43,10 @@ impl Fixture {
     }
 
     /// Changes the delay of one direction of one relay.
-    fn shake(&self, dice: &mut Dice, most_ms: u64) {
-        let relay = &self.relays[usize::try_from(dice.below(3)).unwrap() % self.relays.len()];
-        let rule = Rule::Delay(ms(dice.below(most_ms)));
-        if dice.below(2) == 0 {
+    fn randomize_delay(&self, rng: &mut SeededRng, most_ms: u64) {
+        let relay = &self.relays[usize::try_from(rng.below(3)).unwrap() % self.relays.len()];
+        let rule = Rule::Delay(ms(rng.below(most_ms)));
+        if rng.below(2) == 0 {
             relay.requests(rule);
         } else {
             relay.answers(rule);
@@ -101,16 +102,17 @@ fn assert_order(token: &str, seen: &[Seen]) {
     }
 }
 
-/// Attempts are dropped, time out, win or lose at any moment: each SET has its delete behind it.
+/// Whether an attempt wins or is cancelled at a random moment, each of its SETs is followed by a
+/// delete.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_09_case_23_no_set_follows_the_end_of_its_attempt() {
     let fixture = Fixture::start(3);
     let client = fixture.client().await;
-    let mut dice = Dice(0x9e37_79b9_7f4a_7c15);
+    let mut rng = SeededRng(0x9e37_79b9_7f4a_7c15);
     let (mut won, mut dropped) = (0, 0);
     for round in 0..400_u64 {
         if round % 20 == 0 {
-            fixture.shake(&mut dice, 12);
+            fixture.randomize_delay(&mut rng, 12);
         }
         let lock = client
             .lock(format!("k{}", round % 3))
@@ -120,7 +122,7 @@ async fn case_09_case_23_no_set_follows_the_end_of_its_attempt() {
         let cancel_after = if round % 16 == 0 {
             super::SOON
         } else {
-            Duration::from_micros(dice.below(20_000))
+            Duration::from_micros(rng.below(20_000))
         };
         match tokio::time::timeout(cancel_after, lock.acquire()).await {
             Ok(guard) => {
@@ -161,30 +163,35 @@ struct Ended {
 }
 
 /// Holds locks with automatic and manual extensions and recreated keys, and ends them at random times.
-async fn holds(fixture: &Fixture, client: &Redlock, resource: &str, mut dice: Dice) -> Vec<Ended> {
+async fn holds(
+    fixture: &Fixture,
+    client: &Redlock,
+    resource: &str,
+    mut rng: SeededRng,
+) -> Vec<Ended> {
     let mut ended = Vec::new();
     for _ in 0..8 {
         let guard = client.lock(resource).ttl(TTL).acquire().await.unwrap();
-        tokio::time::sleep(ms(dice.below(700))).await;
+        tokio::time::sleep(ms(rng.below(700))).await;
         // Gone from one master: the next extension recreates it.
-        let server = &fixture.fleet[usize::try_from(dice.below(3)).unwrap()];
+        let server = &fixture.fleet[usize::try_from(rng.below(3)).unwrap()];
         server.command(&["DEL", resource]).unwrap();
-        if dice.below(2) == 0 {
-            // Dropped in mid-extension, or through with it: the lock may be lost meanwhile.
-            drop(tokio::time::timeout(ms(dice.below(200)), guard.extend(TTL)).await);
+        if rng.below(2) == 0 {
+            // The extension may be cancelled, succeed or fail.
+            drop(tokio::time::timeout(ms(rng.below(200)), guard.extend(TTL)).await);
         }
-        tokio::time::sleep(ms(dice.below(350))).await;
-        ended.push(let_go(fixture, guard, &mut dice).await);
+        tokio::time::sleep(ms(rng.below(350))).await;
+        ended.push(end_hold(fixture, guard, &mut rng).await);
     }
     ended
 }
 
 /// Ends the hold by a release, a cancelled release or a drop.
-async fn let_go(fixture: &Fixture, guard: Guard, dice: &mut Dice) -> Ended {
+async fn end_hold(fixture: &Fixture, guard: Guard, rng: &mut SeededRng) -> Ended {
     let token = guard.token().to_owned();
-    match dice.below(3) {
+    match rng.below(3) {
         0 => drop(guard.release().await),
-        1 => drop(tokio::time::timeout(ms(dice.below(20)), guard.release()).await),
+        1 => drop(tokio::time::timeout(ms(rng.below(20)), guard.release()).await),
         _ => {}
     }
     drop(guard);
@@ -202,14 +209,14 @@ async fn case_08_no_extension_and_no_heal_follows_the_end_of_its_hold() {
         .map(|task| {
             let (fixture, client) = (Arc::clone(&fixture), client.clone());
             tokio::spawn(async move {
-                let dice = Dice(0x2545_f491_4f6c_dd1d * task);
-                holds(&fixture, &client, &format!("k{task}"), dice).await
+                let rng = SeededRng(0x2545_f491_4f6c_dd1d * task);
+                holds(&fixture, &client, &format!("k{task}"), rng).await
             })
         })
         .collect();
-    let mut dice = Dice(0xdead_beef_cafe_f00d);
+    let mut rng = SeededRng(0xdead_beef_cafe_f00d);
     while !tasks.iter().all(tokio::task::JoinHandle::is_finished) {
-        fixture.shake(&mut dice, 40);
+        fixture.randomize_delay(&mut rng, 40);
         tokio::time::sleep(ms(40)).await;
     }
     let mut ended = Vec::new();
@@ -222,7 +229,7 @@ async fn case_08_no_extension_and_no_heal_follows_the_end_of_its_hold() {
         "left behind"
     );
     let quiet = fixture.now();
-    // Five periods of a watchdog that would have gone on.
+    // Five extension periods, in which a watchdog that kept running would be seen.
     tokio::time::sleep(TTL / 3 * 5).await;
     assert_nothing_after(&fixture, &ended, &quiet);
     assert_eq!(fixture.fleet.total_keys(), 0);
@@ -241,7 +248,7 @@ fn assert_nothing_after(fixture: &Fixture, ended: &[Ended], quiet: &[Duration]) 
             {
                 let late = part.at.saturating_sub(at[relay]);
                 assert!(
-                    late <= self::late(),
+                    late <= timer_slack(),
                     "{late:?} after the end of {token}: {part:?} in {seen:#?}"
                 );
             }
@@ -253,7 +260,7 @@ fn assert_nothing_after(fixture: &Fixture, ended: &[Ended], quiet: &[Duration]) 
             extensions += count(Operation::Extend);
             recreated += count(Operation::Set).saturating_sub(1);
         }
-        let after = |part: &&Seen| part.at > quiet[relay] + late();
+        let after = |part: &&Seen| part.at > quiet[relay] + timer_slack();
         let late: Vec<_> = tokens.values().flatten().filter(after).collect();
         assert!(
             late.is_empty(),

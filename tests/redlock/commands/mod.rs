@@ -13,9 +13,9 @@ use std::time::Duration;
 const SOON: Duration = Duration::from_secs(5);
 
 /// A deterministic pseudo-random generator.
-struct Dice(u64);
+struct SeededRng(u64);
 
-impl Dice {
+impl SeededRng {
     fn below(&mut self, end: u64) -> u64 {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
@@ -32,7 +32,7 @@ enum Operation {
     Delete,
 }
 
-/// Reads a command as one of ours; none if it is another.
+/// Classifies a command; `None` if it is not a lock operation.
 fn operation(args: &[String]) -> Option<Operation> {
     let script = args.get(1).map_or("", String::as_str);
     match args.first()?.to_ascii_uppercase().as_str() {
@@ -46,6 +46,7 @@ fn operation(args: &[String]) -> Option<Operation> {
 
 /// The token that a command of ours carries.
 fn token(args: &[String]) -> &str {
+    // The token is the last argument of a delete, and the last but one of an extension.
     let place = match args[0].to_ascii_uppercase().as_str() {
         "EVAL" | "DELEX" => args.len() - usize::from(args[1].contains("PEXPIRE")) - 1,
         _ => 2,
@@ -61,8 +62,7 @@ fn words_of(request: &Request) -> Vec<String> {
         .collect()
 }
 
-/// The handshake commands.
-const INTRODUCTIONS: [&str; 5] = ["HELLO", "AUTH", "CLIENT", "SELECT", "INFO"];
+const HANDSHAKE: [&str; 5] = ["HELLO", "AUTH", "CLIENT", "SELECT", "INFO"];
 
 /// A command that a client sent, and the connection it came on.
 #[derive(Clone, Debug)]
@@ -81,16 +81,16 @@ fn from_clients(monitor: &Monitor) -> Vec<Sent> {
             words: words(&line),
         })
     });
-    let introduces = |words: &[String]| {
-        INTRODUCTIONS.contains(&words[0].as_str())
+    let is_handshake = |words: &[String]| {
+        HANDSHAKE.contains(&words[0].as_str())
             || words[1] == "quorumlock:member"
             || is_about_the_marker(words)
     };
-    sent.filter(|sent| sent.from != "lua" && !introduces(&sent.words))
+    sent.filter(|sent| sent.from != "lua" && !is_handshake(&sent.words))
         .collect()
 }
 
-/// Whether it asks for the master's marker.
+/// Whether it is a script call on the master's restart marker.
 fn is_about_the_marker(words: &[String]) -> bool {
     words.get(3).is_some_and(|key| key == "quorumlock:member")
 }

@@ -19,8 +19,8 @@ fn hold(fleet: &Fleet) -> usize {
     quorum
 }
 
-/// The minority has nothing, the majority still has the holder's.
-fn assert_undone(fleet: &Fleet, quorum: usize) {
+/// Asserts that the minority has no key, and that the majority still has the holder's.
+fn assert_rolled_back(fleet: &Fleet, quorum: usize) {
     let clean = || fleet.holders("k") == (0..quorum).collect::<Vec<_>>();
     assert!(
         quorumlock_masters::eventually(SOON, clean),
@@ -44,7 +44,7 @@ async fn case_18_a_hundred_refusals_leave_no_key_one_after_another() {
             assert_eq!(error.kind(), ErrorKind::Held, "{error}");
         }
         drop(client);
-        assert_undone(&fleet, quorum);
+        assert_rolled_back(&fleet, quorum);
     }
 }
 
@@ -64,7 +64,7 @@ async fn case_18_a_hundred_refusals_leave_no_key_all_at_once() {
         assert!(error.is_held(), "{error}");
     }
     drop(client);
-    assert_undone(&fleet, quorum);
+    assert_rolled_back(&fleet, quorum);
 }
 
 /// The attempt is refused, and rolled back, before the minority's grant arrives.
@@ -88,5 +88,5 @@ async fn case_16_a_grant_that_comes_after_the_refusal_is_undone() {
         "a refusal was not tried there"
     );
     assert!(client.close(ms(3_000)).await.is_empty());
-    assert_undone(&fleet, quorum);
+    assert_rolled_back(&fleet, quorum);
 }

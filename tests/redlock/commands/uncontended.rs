@@ -55,7 +55,7 @@ impl Watched {
         assert_eq!(self.fleet.total_keys(), 0);
     }
 
-    /// The command that compares and deletes there.
+    /// Asserts that `command` is this server version's compare-and-delete.
     fn check_delete(&self, command: &[String], guard: &Guard) {
         let token = guard.token();
         match self.flavour {
@@ -68,15 +68,16 @@ impl Watched {
         }
     }
 
-    /// What scripts ran, on any server, but for the one that a new connection begins with.
+    /// The commands that scripts ran on any server, except those of the restart check on a new
+    /// connection.
     fn run_by_scripts(&self) -> Vec<String> {
         let lines = self.monitors.iter().flat_map(Monitor::lines);
-        let begins = |line: &String| {
+        let is_restart_check = |line: &String| {
             let words = ["\"INFO\"", "\"TIME\"", "\"quorumlock:member\""];
             words.iter().any(|word| line.contains(word))
         };
         lines
-            .filter(|line| line.contains(" lua] ") && !begins(line))
+            .filter(|line| line.contains(" lua] ") && !is_restart_check(line))
             .collect()
     }
 }
@@ -88,21 +89,21 @@ fn own(monitor: &Monitor) -> Vec<Vec<String>> {
         return Vec::new();
     };
     let (own, others): (Vec<_>, Vec<_>) = sent.into_iter().partition(|sent| sent.from == set.from);
-    for other in without_news(others) {
+    for other in without_notifications(others) {
         assert_eq!(
             operation(&other.words),
             Some(Operation::Delete),
             "{other:?}"
         );
     }
-    without_news(own)
+    without_notifications(own)
         .into_iter()
         .map(|sent| sent.words)
         .collect()
 }
 
 /// Removes the release notification that follows each native delete.
-fn without_news(sent: Vec<Sent>) -> Vec<Sent> {
+fn without_notifications(sent: Vec<Sent>) -> Vec<Sent> {
     let mut kept: Vec<Sent> = Vec::new();
     let mut behind_delete = false;
     for sent in sent {
@@ -120,7 +121,7 @@ fn without_news(sent: Vec<Sent>) -> Vec<Sent> {
     kept
 }
 
-/// Every kind of server that can be had.
+/// Runs the test on every installed kind of server.
 async fn on_all<F: Future<Output = ()>>(run: impl Fn(Watched) -> F) {
     for flavour in flavours() {
         run(Watched::start(flavour).await).await;
@@ -164,8 +165,8 @@ async fn an_acquisition_is_one_set_and_a_release_one_command() {
 async fn only_a_release_tells_those_who_wait_and_once() {
     on_all(|watched| async move {
         let reported = || {
-            let news = |monitor: &Monitor| monitor.lines_of("PUBLISH").len();
-            watched.monitors.iter().map(news).collect::<Vec<_>>()
+            let publishes = |monitor: &Monitor| monitor.lines_of("PUBLISH").len();
+            watched.monitors.iter().map(publishes).collect::<Vec<_>>()
         };
         for releases in 1..=3 {
             let guard = watched.client.lock("k").ttl(TTL).acquire().await.unwrap();
@@ -230,8 +231,8 @@ async fn an_extension_by_hand_is_one_command() {
     .await;
 }
 
-/// Back to back on one resource: each SET is followed by its own delete before the next one comes.
-/// One that was not yet written when its hold ended is left out.
+/// In back-to-back cycles, each SET is followed by its own delete before the next SET. A SET that
+/// was still unwritten at the release is never sent, so the counts can differ by master.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cycles_are_sets_and_deletes_in_turn() {
     on_all(|watched| async move {

@@ -13,10 +13,11 @@ const TTL: Duration = Duration::from_secs(30);
 #[tokio::test]
 async fn case_21_what_a_hung_master_never_took_is_withdrawn() {
     let fleet = Fleet::start(3);
-    // Markers would be SETs and scripts as well.
+    // Restart markers would add SETs and scripts to the counts.
     let builder = Redlock::builder().masters(fleet.urls());
     let client = builder.restarts(Restarts::Off).connect().await.unwrap();
     assert_eq!(client.status("k").await.unwrap().answered(), 3);
+    // Long enough that a few requests fill the socket buffers of the paused master.
     let name = vec![b'n'; 500_000];
     fleet[2].pause();
     for _ in 0..40 {

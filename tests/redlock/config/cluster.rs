@@ -1,4 +1,5 @@
-//! Clusters and proxies: named where they cannot be masters, and safe for guarded writes.
+//! Cluster nodes and proxies: an error names them if they cannot be masters, and guarded writes
+//! stay safe while a slot migrates.
 
 use crate::support::secs;
 use quorumlock::guarded::{self, Proof};
@@ -6,7 +7,7 @@ use quorumlock::{ErrorKind, Fence, Redlock, Restarts};
 use quorumlock_masters::{Fault, ScriptedMaster, Server, eventually};
 use redis::aio::MultiplexedConnection;
 
-fn ask(server: &Server, command: &str) -> String {
+fn run(server: &Server, command: &str) -> String {
     server
         .command(&command.split(' ').collect::<Vec<_>>())
         .unwrap()
@@ -22,12 +23,12 @@ fn cluster() -> [Server; 2] {
             .unwrap()
     });
     let slots: Vec<String> = (0..16_384).map(|slot| slot.to_string()).collect();
-    ask(&nodes[0], &format!("CLUSTER ADDSLOTS {}", slots.join(" ")));
-    ask(
+    run(&nodes[0], &format!("CLUSTER ADDSLOTS {}", slots.join(" ")));
+    run(
         &nodes[0],
         &format!("CLUSTER MEET 127.0.0.1 {}", nodes[1].port()),
     );
-    let is_up = |node| ask(node, "CLUSTER INFO").contains("cluster_state:ok");
+    let is_up = |node| run(node, "CLUSTER INFO").contains("cluster_state:ok");
     assert!(eventually(secs(60), || nodes.iter().all(is_up)));
     nodes
 }
@@ -69,7 +70,7 @@ async fn a_proxy_that_closes_on_hello_ends_the_wait() {
 }
 
 async fn connect(server: &Server, rights: &str) -> MultiplexedConnection {
-    ask(
+    run(
         server,
         &format!("ACL SETUSER app reset on >pw ~* &* {rights}"),
     );
@@ -94,20 +95,20 @@ async fn a_guarded_write_does_not_run_where_its_key_has_migrated_from() {
     let [source, target] = cluster();
     let mut store = connect(&source, "+@all").await;
     apply(&mut store, "SET balance 1000").await.unwrap();
-    let slot = ask(&source, "CLUSTER KEYSLOT balance");
+    let slot = run(&source, "CLUSTER KEYSLOT balance");
     for (node, role, peer) in [
         (&target, "IMPORTING", &source),
         (&source, "MIGRATING", &target),
     ] {
-        ask(
+        run(
             node,
             &format!(
                 "CLUSTER SETSLOT {slot} {role} {}",
-                ask(peer, "CLUSTER MYID")
+                run(peer, "CLUSTER MYID")
             ),
         );
     }
-    ask(
+    run(
         &source,
         &format!("MIGRATE 127.0.0.1 {} balance 0 30000", target.port()),
     );
@@ -128,7 +129,7 @@ async fn a_guarded_write_does_not_run_where_its_key_has_migrated_from() {
 #[tokio::test]
 async fn a_guarded_write_outside_a_cluster_needs_no_right_to_getkeys() {
     let server = Server::start();
-    ask(&server, "SET balance 1000");
+    run(&server, "SET balance 1000");
     let mut store = connect(&server, "+eval +hmget +hset +strlen").await;
     assert_eq!(
         apply(&mut store, "STRLEN balance").await,

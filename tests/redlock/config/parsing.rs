@@ -244,7 +244,8 @@ proptest! {
         ..Config::default()
     })]
 
-    /// The addresses in `Debug` are also all that the resolver gets to see.
+    /// The password is made of `zq`, `777` and URL delimiters. `Debug` shows the same addresses
+    /// that the resolver gets, so this covers name lookups too.
     #[test]
     fn no_part_of_a_password_is_shown(
         user in "(user)?",

@@ -6,7 +6,7 @@ use super::steps;
 use crate::support::flavours;
 use quorumlock_masters::Flavour;
 
-/// Runs it for every kind of server that can be had.
+/// Runs the test on every installed kind of server.
 async fn on_all<F: Future<Output = ()>>(run: impl Fn(Flavour) -> F) {
     for flavour in flavours() {
         run(flavour).await;

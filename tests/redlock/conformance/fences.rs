@@ -22,7 +22,7 @@ fn set_counter(fixture: &Fixture, master: usize, resource: &str, number: &str) {
 }
 
 /// Waits until a master's fencing counter has this value.
-async fn stands_at(fixture: &Fixture, master: usize, resource: &str, number: u64) -> bool {
+async fn counter_reaches(fixture: &Fixture, master: usize, resource: &str, number: u64) -> bool {
     let key = counter(fixture, resource);
     let wanted = number.to_string();
     let words: [&[u8]; 2] = [b"GET", &key];
@@ -33,8 +33,8 @@ pub(crate) async fn numbers_grow(fixture: &Fixture) {
     let (one, other) = (fixture.client().await, fixture.client().await);
     for expected in 1..=6 {
         let client = if expected % 2 == 0 { &one } else { &other };
-        let asked = client.lock("fenced").fenced().wait(WAIT);
-        let guard = asked.acquire().await.unwrap();
+        let request = client.lock("fenced").fenced().wait(WAIT);
+        let guard = request.acquire().await.unwrap();
         assert!(number(&guard) >= expected, "{} {expected}", number(&guard));
         let most = fixture.size() - fixture.quorum();
         assert!(eventually(|| guard.fence_durability() == Some(most)).await);
@@ -59,14 +59,14 @@ pub(crate) async fn evens_out_counters(fixture: &Fixture) {
         set_counter(fixture, master, "even", "4");
     }
     let set = ["uneven", "even"];
-    let asked = client.lock_all(set).fenced().wait(WAIT);
-    let guard = asked.acquire().await.unwrap();
+    let request = client.lock_all(set).fenced().wait(WAIT);
+    let guard = request.acquire().await.unwrap();
     let fences: Vec<u64> = guard.fences().map(Fence::number).collect();
     assert_eq!(fences[1], 5);
     let at_least = |master: usize| {
         let key = counter(fixture, "uneven");
-        let stands = fixture.call(master, &[b"GET".as_slice(), &key]).text();
-        stands.parse::<u64>().unwrap() >= fences[0]
+        let value = fixture.call(master, &[b"GET".as_slice(), &key]).text();
+        value.parse::<u64>().unwrap() >= fences[0]
     };
     assert!(
         eventually(|| fixture.all().all(at_least)).await,
@@ -79,16 +79,16 @@ pub(crate) async fn evens_out_counters(fixture: &Fixture) {
     fixture.clear();
 }
 
-pub(crate) async fn raises_by_hand(fixture: &Fixture) {
+pub(crate) async fn raises_a_counter_manually(fixture: &Fixture) {
     let client = fixture.client().await;
     let seen = Fence::new(9_007_199_254_740_000).unwrap();
     client.raise_fence("raised", seen).await.unwrap();
     client.raise_fence("raised", Fence::FIRST).await.unwrap();
     for master in fixture.all() {
-        assert!(stands_at(fixture, master, "raised", seen.number()).await);
+        assert!(counter_reaches(fixture, master, "raised", seen.number()).await);
     }
-    let asked = client.lock("raised").fenced().wait(WAIT);
-    let guard = asked.acquire().await.unwrap();
+    let request = client.lock("raised").fenced().wait(WAIT);
+    let guard = request.acquire().await.unwrap();
     assert_eq!(number(&guard), seen.number() + 1);
     assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
     assert!(client.close(WAIT).await.is_empty());

@@ -13,9 +13,9 @@ use std::time::Duration;
 /// An upper bound for in-flight work on a busy host.
 pub(crate) const SOON: Duration = Duration::from_secs(3);
 /// The per-master timeout. The default for these short TTLs is too tight on a busy host.
-const TO_ANSWER: Duration = Duration::from_secs(1);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 /// A generous bound on admitting the live masters; in some steps others are down.
-const SETTLED: Duration = Duration::from_millis(500);
+const ADMISSION_LIMIT: Duration = Duration::from_millis(500);
 
 /// The server version and features that a scripted master imitates.
 #[derive(Clone, Copy, Debug)]
@@ -137,12 +137,12 @@ impl Fixture {
         0..self.size()
     }
 
-    /// As many masters as can be missing: the last ones.
+    /// The largest minority that may fail: the last masters.
     pub(crate) fn minority(&self) -> std::ops::Range<usize> {
         self.quorum()..self.size()
     }
 
-    /// So many masters that the others make no quorum: the first ones.
+    /// The fewest masters without which there is no quorum: the first ones.
     pub(crate) fn blocking(&self) -> std::ops::Range<usize> {
         0..self.size() - self.quorum() + 1
     }
@@ -158,12 +158,16 @@ impl Fixture {
             .iter()
             .map(|url| MasterAddress::from(url.as_str()));
         let builder = Redlock::builder().masters(masters).prefix(self.prefix);
-        let client = builder.attempt_timeout(TO_ANSWER).connect().await.unwrap();
-        // All masters, where the handle itself waits for a quorum of them.
+        let client = builder
+            .attempt_timeout(ATTEMPT_TIMEOUT)
+            .connect()
+            .await
+            .unwrap();
+        // `connect` waits only for a quorum, so wait for the other masters too.
         let open =
             |of: &Membership| matches!(of, Membership::Unknown | Membership::Undecided { .. });
         let watch = Stopwatch::start();
-        while client.memberships().iter().any(open) && watch.elapsed() < SETTLED {
+        while client.memberships().iter().any(open) && watch.elapsed() < ADMISSION_LIMIT {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         client
@@ -193,7 +197,7 @@ impl Fixture {
         reply.as_bytes().map(<[u8]>::to_vec)
     }
 
-    /// The masters that have this token under the resource's key.
+    /// The number of masters that have this token under the resource's key.
     pub(crate) fn with_token(&self, resource: impl AsRef<[u8]>, token: &str) -> usize {
         let has =
             |master: &usize| self.value(*master, &resource).as_deref() == Some(token.as_bytes());
@@ -242,7 +246,7 @@ impl Fixture {
         }
     }
 
-    /// Puts something under the key that is no string.
+    /// Stores a list under the resource's key.
     pub(crate) fn set_other_type(&self, masters: impl Iterator<Item = usize>, resource: &str) {
         for master in masters {
             let key = self.key(resource);

@@ -18,7 +18,7 @@ pub(crate) async fn acquires_on_all(fixture: &Fixture) {
     for master in fixture.all() {
         assert!((5_000..=10_000).contains(&fixture.pttl(master, "acquired")));
     }
-    // Answers are read when the runtime gets its turn.
+    // The last grant may be counted after its key is visible.
     let mut grants = guard.grants();
     within("the last grant", async {
         while grants < fixture.size() {
@@ -120,7 +120,7 @@ pub(crate) async fn expires_in_time(fixture: &Fixture) {
     assert_eq!(guard.release().await.unwrap(), Released::NoLongerOurs);
 }
 
-pub(crate) async fn is_told_of_a_theft(fixture: &Fixture) {
+pub(crate) async fn reports_a_stolen_key(fixture: &Fixture) {
     let client = fixture.client().await;
     let guard = client.lock("stolen").ttl(TTL).acquire().await.unwrap();
     assert!(eventually(|| fixture.with_token("stolen", guard.token()) == fixture.size()).await);
@@ -147,7 +147,7 @@ pub(crate) async fn is_told_of_a_theft(fixture: &Fixture) {
     fixture.delete(fixture.all(), "stolen");
 }
 
-pub(crate) async fn is_told_when_the_key_is_gone(fixture: &Fixture) {
+pub(crate) async fn reports_a_missing_key(fixture: &Fixture) {
     let client = fixture.client().await;
     let guard = client.lock("gone").ttl(TTL).acquire().await.unwrap();
     assert!(eventually(|| fixture.with_token("gone", guard.token()) == fixture.size()).await);
@@ -171,7 +171,7 @@ pub(crate) async fn is_told_when_the_key_is_gone(fixture: &Fixture) {
     assert_eq!(guard.release().await.unwrap(), Released::NoLongerOurs);
 }
 
-pub(crate) async fn heals_a_minority(fixture: &Fixture) {
+pub(crate) async fn recreates_keys_on_a_minority(fixture: &Fixture) {
     let client = fixture.client().await;
     let guard = client.lock("recreated").ttl(TTL).acquire().await.unwrap();
     assert!(eventually(|| fixture.with_token("recreated", guard.token()) == fixture.size()).await);

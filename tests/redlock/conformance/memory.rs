@@ -12,13 +12,13 @@ async fn conformance_of_masters_in_memory() {
     }
 }
 
-/// Connections are served by other threads than the one that the test runs in.
+/// The same with a key prefix, on a multi-threaded runtime.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn conformance_of_masters_in_memory_with_a_prefix_and_threads() {
     steps::run(&Fixture::in_memory("locks:", 3).await).await;
 }
 
-/// An answer as the steps know it from a wire.
+/// Converts an in-memory master's reply to the type that the steps get from a real connection.
 pub(crate) fn reply(answer: RedisResult<Value>) -> Reply {
     match answer {
         Ok(value) => reply_of(value),

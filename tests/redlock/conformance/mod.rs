@@ -1,10 +1,10 @@
-//! One list of steps in the life of a lock, run on every kind of master: Redis 6 to 8, Valkey 9
-//! and scripted masters that imitate each, and masters in the process (feature `testing`); with one, three and five of them; and through every
-//! way of reaching them (`access.rs`).
+//! One list of steps (`steps.rs`), run on every kind of master: Redis 6 to 8, Valkey 9, scripted
+//! imitations of them, and in-memory masters (feature `testing`). `access.rs` repeats it for each
+//! way of connecting.
 //!
 //! `tests/servers/install` installs the oldest and the newest servers.
 //!
-//! What each master must allow at least is in `permissions.rs`.
+//! `permissions.rs` has the minimal ACL.
 
 mod access;
 mod fences;
@@ -23,8 +23,7 @@ use quorumlock::Released;
 use quorumlock_masters::Flavour;
 use std::time::Duration;
 
-/// The sizes of deployment that every kind of master is tried in: without a minority, with one of
-/// one, and with one of two.
+/// The numbers of masters, which tolerate zero, one and two failures.
 const SIZES: [usize; 3] = [1, 3, 5];
 
 /// All steps on all sizes of deployment of one kind of server.
@@ -41,7 +40,8 @@ async fn on_imitations(imitation: Imitation) {
     }
 }
 
-/// Asserts that a release uses `command`, for which this server is among those tested.
+/// Asserts that a release uses the native `command`, which is the reason to test this server
+/// version.
 async fn releases_with(flavour: &Flavour, command: &str) {
     let fixture = Fixture::servers(flavour, 1);
     let client = fixture.client().await;

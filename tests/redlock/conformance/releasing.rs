@@ -8,7 +8,7 @@ const TTL: Duration = Duration::from_secs(10);
 
 pub(crate) async fn releases_everywhere(fixture: &Fixture) {
     let client = fixture.client().await;
-    // A client's next acquisition is never refused by its own past.
+    // A client's next attempt is never denied by its own previous key.
     for _ in 0..20 {
         let guard = client
             .lock("released")
@@ -47,7 +47,8 @@ pub(crate) async fn spares_the_successor(fixture: &Fixture) {
         .await
         .unwrap();
     assert!(!late.is_held(), "two holders");
-    // Not on all: on one the old key may have ended just after the new SET came.
+    // Only a quorum is certain: elsewhere the old key may have expired just after the new SET
+    // arrived.
     let count = || fixture.with_token("succeeded", next.token());
     assert!(eventually(|| count() >= fixture.quorum()).await);
     let all = count();

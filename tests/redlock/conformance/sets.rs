@@ -37,9 +37,9 @@ pub(crate) async fn takes_all_or_none(fixture: &Fixture) {
         let error = one.lock(name).try_acquire().await.unwrap_err();
         assert!(error.is_held(), "{error}");
     }
-    let mut turned = SET;
-    turned.reverse();
-    let waiter = one.lock_all(turned);
+    let mut reversed = SET;
+    reversed.reverse();
+    let waiter = one.lock_all(reversed);
     let waiter = async { within("the waiter", waiter.acquire()).await.unwrap() };
     let (next, released) = tokio::join!(waiter, guard.release());
     assert_eq!(released.unwrap(), Released::WasOurs);
@@ -48,8 +48,8 @@ pub(crate) async fn takes_all_or_none(fixture: &Fixture) {
 
 pub(crate) async fn extends_all_or_none(fixture: &Fixture) {
     let client = fixture.client().await;
-    let asked = client.lock_all(SET).ttl(TTL).without_watchdog();
-    let guard = asked.acquire().await.unwrap();
+    let request = client.lock_all(SET).ttl(TTL).without_watchdog();
+    let guard = request.acquire().await.unwrap();
     assert!(is_everywhere(fixture, guard.token()).await);
     guard.extend(Duration::from_secs(20)).await.unwrap();
     let extended = |name: &str| fixture.all().all(|at| fixture.pttl(at, name) > 12_000);
@@ -69,10 +69,10 @@ pub(crate) async fn extends_all_or_none(fixture: &Fixture) {
     assert_eq!(guard.release().await.unwrap(), Released::NoLongerOurs);
 }
 
-pub(crate) async fn heals_a_set(fixture: &Fixture) {
+pub(crate) async fn recreates_keys_of_a_set(fixture: &Fixture) {
     let client = fixture.client().await;
-    let asked = client.lock_all(SET).ttl(TTL).without_watchdog();
-    let guard = asked.acquire().await.unwrap();
+    let request = client.lock_all(SET).ttl(TTL).without_watchdog();
+    let guard = request.acquire().await.unwrap();
     assert!(is_everywhere(fixture, guard.token()).await);
     for at in fixture.minority() {
         fixture.delete(at..=at, "set b");
@@ -85,7 +85,7 @@ pub(crate) async fn heals_a_set(fixture: &Fixture) {
     assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
 }
 
-pub(crate) async fn loses_and_lets_go_of_a_set(fixture: &Fixture) {
+pub(crate) async fn loses_and_releases_a_set(fixture: &Fixture) {
     let client = fixture.client().await;
     let guard = client.lock_all(SET).ttl(TTL).acquire().await.unwrap();
     assert!(is_everywhere(fixture, guard.token()).await);

@@ -27,9 +27,9 @@ const STEPS: [Step; 30] = steps![
     holding::waits_for_the_holder,
     holding::extends_and_never_shortens,
     holding::expires_in_time,
-    holding::is_told_of_a_theft,
-    holding::is_told_when_the_key_is_gone,
-    holding::heals_a_minority,
+    holding::reports_a_stolen_key,
+    holding::reports_a_missing_key,
+    holding::recreates_keys_on_a_minority,
     holding::is_watched_beyond_its_ttl,
     holding::works_under_the_lock,
     releasing::releases_everywhere,
@@ -47,11 +47,11 @@ const STEPS: [Step; 30] = steps![
     inspection::distinguishes_error_kinds,
     sets::takes_all_or_none,
     sets::extends_all_or_none,
-    sets::heals_a_set,
-    sets::loses_and_lets_go_of_a_set,
+    sets::recreates_keys_of_a_set,
+    sets::loses_and_releases_a_set,
     fences::numbers_grow,
     fences::evens_out_counters,
-    fences::raises_by_hand,
+    fences::raises_a_counter_manually,
 ];
 
 /// Runs every step, also those after one that failed, and names all that failed.
@@ -71,7 +71,7 @@ pub(crate) async fn run(fixture: &Fixture) {
     assert!(failed.is_empty(), "{failed:?} failed on {}", fixture.name);
 }
 
-/// Whether the future panics; what it says then is the test runner's to show.
+/// Whether the future panics. The panic hook still prints the message.
 async fn fails(step: impl Future<Output = ()>) -> bool {
     let mut step = pin!(step);
     poll_fn(|cx| {

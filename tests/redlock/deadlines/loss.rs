@@ -1,6 +1,6 @@
 //! A loss is signalled before the validity ends, or soon after a stopped process resumes (R15).
 
-use super::{SOON, block_on, late, ms};
+use super::{SOON, block_on, ms, timer_slack};
 use crate::support::connect_all;
 use quorumlock::{Loss, Redlock};
 use quorumlock_masters::{ClientProcess, Fleet, Stopwatch, eventually, hear, pause, say};
@@ -34,27 +34,28 @@ fn lost_is_told_before_the_validity_ends() {
         for holder in holders {
             let (took, left) = holder.await.unwrap();
             assert!(
-                took <= left + late(),
-                "told {:?} late",
+                took <= left + timer_slack(),
+                "reported {:?} late",
                 took.saturating_sub(left)
             );
             assert!(
                 took + ms(20) >= left,
-                "told {:?} early",
+                "reported {:?} early",
                 left.saturating_sub(took)
             );
             in_time += usize::from(took <= left);
         }
-        // A busy machine is late for some; a signal without a lead would be late for all.
-        assert!(in_time >= 3, "only {in_time} of 20 were told in time");
+        // A busy host delays some signals. If they were not scheduled early, all would be late.
+        assert!(in_time >= 3, "only {in_time} of 20 were notified in time");
         for number in 0..20 {
             fleet.assert_no_key(format!("a{number}"), SOON);
         }
     });
 }
 
-const ME: &str = "deadlines::loss::a_stopped_process_hears_of_its_loss_soon_after_it_goes_on";
-/// Where the masters are, for the process that is to be stopped: this test, started by itself.
+const THIS_TEST: &str =
+    "deadlines::loss::a_stopped_process_hears_of_its_loss_soon_after_it_goes_on";
+/// Set in the child process, which runs this same test: the URLs of the masters.
 const MASTERS: &str = "QUORUMLOCK_TEST_STOPPED_WITH";
 
 #[test]
@@ -67,7 +68,7 @@ fn a_stopped_process_hears_of_its_loss_soon_after_it_goes_on() {
 
 fn stops_and_continues() {
     let fleet = Fleet::start(3);
-    let mut child = ClientProcess::start(ME, &[(MASTERS, &fleet.urls().join(","))]);
+    let mut child = ClientProcess::start(THIS_TEST, &[(MASTERS, &fleet.urls().join(","))]);
     assert_eq!(child.line().unwrap(), "held");
     let everywhere = || fleet.holders("a").len() == 3;
     assert!(eventually(SOON, everywhere));
@@ -85,7 +86,10 @@ fn stops_and_continues() {
     let took = watch.elapsed();
     said.sort();
     assert_eq!(said, ["lost: Expired", "went on: is_held false"]);
-    assert!(took < ms(250) + late(), "told {took:?} after it went on");
+    assert!(
+        took < ms(250) + timer_slack(),
+        "reported {took:?} after it went on"
+    );
     assert_eq!(child.line().unwrap(), "dropped");
     assert_eq!(fleet[0].get("a").unwrap(), b"other");
     assert_eq!(fleet.holders("a"), [0]);

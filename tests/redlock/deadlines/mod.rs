@@ -8,7 +8,7 @@ mod silent;
 mod ties;
 mod waiting;
 
-use crate::support::{block_on, late, ms};
+use crate::support::{block_on, ms, timer_slack};
 use std::time::Duration;
 
 /// An upper bound for an unobstructed delete, even on a busy host.

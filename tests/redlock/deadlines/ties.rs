@@ -1,6 +1,6 @@
 //! Ties and silent majorities are settled, at once or at the per-master timeout (case 22).
 
-use super::{SOON, block_on, late, ms};
+use super::{SOON, block_on, ms, timer_slack};
 use crate::support::{await_admission, connect_all};
 use quorumlock::{Builder, ErrorKind, Redlock};
 use quorumlock_masters::{Fleet, Stopwatch};
@@ -68,27 +68,29 @@ fn case_22_a_silent_majority_is_an_answer_at_the_timeout() {
             let (kind, took) = one_try(masters, 0, silent).await;
             assert_eq!(kind, ErrorKind::Unreachable, "{silent} of {masters}");
             assert!(
-                took + ms(5) >= TIMEOUT && took <= TIMEOUT + late(),
+                took + ms(5) >= TIMEOUT && took <= TIMEOUT + timer_slack(),
                 "{silent} of {masters} silent: {took:?}"
             );
         }
     });
 }
 
-/// Neither the taken nor the silent alone settle it: it takes the timeout and not more.
+/// Neither the held nor the silent masters alone rule out a quorum, so the attempt ends at its
+/// timeout at the latest.
 #[test]
 fn case_22_taken_and_silent_masters_together() {
     block_on(async {
         let (_, took) = one_try(3, 1, 1).await;
-        assert!(took <= TIMEOUT + late(), "{took:?}");
+        assert!(took <= TIMEOUT + timer_slack(), "{took:?}");
         let (_, took) = one_try(4, 1, 1).await;
-        assert!(took <= TIMEOUT + late(), "{took:?}");
+        assert!(took <= TIMEOUT + timer_slack(), "{took:?}");
         let (_, took) = one_try(5, 2, 1).await;
-        assert!(took <= TIMEOUT + late(), "{took:?}");
+        assert!(took <= TIMEOUT + timer_slack(), "{took:?}");
     });
 }
 
-/// Half of the keys stolen: no quorum can be shown any more, so it is lost, and released at once.
+/// With half of the keys stolen no quorum is possible, so the extension and the release both end
+/// before the timeout.
 #[test]
 fn case_22_a_tie_while_holding() {
     block_on(async {

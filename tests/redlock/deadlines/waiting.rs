@@ -16,7 +16,7 @@ async fn connect(urls: Vec<String>) -> Redlock {
     builder.connect().await.unwrap()
 }
 
-/// Waits several times, and checks when it was back: never early, and on time.
+/// Waits five times, and checks that no wait ends early and that the median one ends on time.
 async fn gives_up_in_time(redlock: &Redlock) -> quorumlock::Error {
     let mut last = None;
     let mut times = Vec::new();
@@ -101,7 +101,7 @@ fn case_25_the_last_try_wins_what_became_free() {
     });
 }
 
-/// A cancelled wait is no error of any kind, and leaves nothing behind that could win later.
+/// A cancelled wait leaves nothing running that could acquire the lock later.
 #[test]
 fn case_25_a_cancelled_wait_wins_nothing_later() {
     block_on(async {
@@ -122,8 +122,8 @@ fn case_25_a_cancelled_wait_wins_nothing_later() {
     });
 }
 
-/// Only the head of the queue tries, and only until it is subscribed on a quorum often: its pauses
-/// grow to five seconds. What it asks beside its SETs is one look at the holder.
+/// Only the head of the local queue makes attempts, and once it is subscribed on a quorum its
+/// pauses grow to five seconds. Apart from its SETs, it only reads the holder's TTL.
 #[test]
 fn case_27_fifty_waiters_of_one_process_try_as_often_as_one() {
     block_on(async {
@@ -142,18 +142,19 @@ fn case_27_fifty_waiters_of_one_process_try_as_often_as_one() {
             let sets = calls(server, "set");
             assert!(sets < 40, "{sets} tries");
             assert!(sets > 2, "nobody waits: {sets} tries");
-            // One delete a try at most; and each new connection asks for the master's marker.
+            // At most one rollback per attempt, plus the restart marker scripts of each new
+            // connection.
             let scripts = calls(server, "eval");
-            let looks = 3 * calls(server, "hello");
+            let marker_scripts = 3 * calls(server, "hello");
             assert!(
-                scripts <= sets + looks,
+                scripts <= sets + marker_scripts,
                 "{scripts} scripts for {sets} tries"
             );
-            let looks = calls(server, "pttl");
-            assert!(looks <= 4, "{looks} looks at the holder");
+            let ttl_reads = calls(server, "pttl");
+            assert!(ttl_reads <= 4, "{ttl_reads} reads of the holder's TTL");
         }
         guard.release().await.unwrap();
-        // A master that deletes late denies the next one, whose quorum does without it.
+        // Only a quorum is certain: a master whose delete is late denies the next holder.
         let next = || fleet.holders("a").len() >= 2;
         assert!(eventually(SOON, next), "nobody took what became free");
         for waiter in &waiters {
@@ -209,7 +210,7 @@ fn case_27_fifty_waiting_clients_have_a_bounded_command_rate() {
         }
         let watch = Stopwatch::start();
         guard.release().await.unwrap();
-        // A master that deletes late denies the next one, whose quorum does without it.
+        // Only a quorum is certain: a master whose delete is late denies the next holder.
         let next = || fleet.holders("a").len() >= 2;
         assert!(eventually(SOON, next), "{:?}", watch.elapsed());
         for waiter in &waiters {

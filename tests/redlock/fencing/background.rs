@@ -5,7 +5,8 @@ use crate::support::connect_all;
 use quorumlock::Released;
 use quorumlock_masters::{Fleet, Network, Rule, Stopwatch};
 
-/// Holders + quorum − N − 1.
+/// The durability is the number of masters that may lose their data without a token repeating: H +
+/// quorum − N − 1, where H of the N masters have the token.
 #[tokio::test]
 async fn durability_counts_the_masters_that_hold_the_number() {
     for (masters, down, expected) in [
@@ -100,7 +101,8 @@ async fn a_late_grant_that_is_behind_is_raised() {
     assert_no_locks(&network, SOON);
 }
 
-/// A fenced SET that is late is followed by its delete, wherever the guard was dropped.
+/// A late fenced SET is followed by its delete, even if the guard is dropped on a thread without a
+/// runtime.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_16_a_late_fenced_set_does_not_survive_the_guard() {
     let network = Network::start(3);

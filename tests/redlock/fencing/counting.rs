@@ -133,10 +133,10 @@ async fn a_counter_that_cannot_count_grants_nothing() {
         for server in fleet.iter().take(2) {
             drop(server.command(&[how, &key, value]).unwrap());
         }
-        for asked in [redlock.lock(name), redlock.lock_all(["0", name, "z"])] {
-            let asked = asked.fenced().acquire();
+        for request in [redlock.lock(name), redlock.lock_all(["0", name, "z"])] {
+            let request = request.fenced().acquire();
             // The error is permanent, so `acquire` returns it instead of retrying.
-            let error = tokio::time::timeout(SOON, asked)
+            let error = tokio::time::timeout(SOON, request)
                 .await
                 .unwrap()
                 .unwrap_err();
@@ -190,8 +190,8 @@ async fn case_36_out_of_memory_counts_nothing() {
             .command(&["CONFIG", "SET", "maxmemory", "1"])
             .unwrap(),
     );
-    for asked in [redlock.lock("a"), redlock.lock_all(["a", "b"])] {
-        let error = asked.fenced().try_acquire().await.unwrap_err();
+    for request in [redlock.lock("a"), redlock.lock_all(["a", "b"])] {
+        let error = request.fenced().try_acquire().await.unwrap_err();
         let Answer::Failed(fault) = error.masters()[0].answer() else {
             unreachable!("{error}");
         };

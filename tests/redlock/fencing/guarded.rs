@@ -7,7 +7,7 @@ use quorumlock_masters::{Fleet, Server};
 use redis::Value;
 use redis::aio::MultiplexedConnection;
 
-async fn data(server: &Server) -> MultiplexedConnection {
+async fn connect_store(server: &Server) -> MultiplexedConnection {
     let client = redis::Client::open(server.url()).unwrap();
     client.get_multiplexed_async_connection().await.unwrap()
 }
@@ -16,21 +16,21 @@ fn proof(number: u64, token: &str) -> Proof {
     Proof::of("account", fence(number), token)
 }
 
-/// The story that fencing is for: the lock has passed on while its holder was away.
+/// The case that fencing exists for: the lock passes to another client while its holder is paused.
 #[tokio::test]
 async fn a_holder_that_was_overtaken_is_refused() {
     let (masters, server) = (Fleet::start(3), Server::start());
     let redlock = Redlock::connect(masters.urls()).await.unwrap();
-    let mut store = data(&server).await;
-    let asked = redlock.lock("account").ttl(ms(150)).without_watchdog();
-    let paused = asked.fenced().wait(SOON).acquire().await.unwrap();
+    let mut store = connect_store(&server).await;
+    let request = redlock.lock("account").ttl(ms(150)).without_watchdog();
+    let paused = request.fenced().wait(SOON).acquire().await.unwrap();
     let stale = paused.proof().unwrap();
     guarded::set(&mut store, &stale, "balance", "1")
         .await
         .unwrap();
     paused.lost().await;
-    let asked = redlock.lock("account").wait(SOON).fenced();
-    let next = asked.acquire().await.unwrap();
+    let request = redlock.lock("account").wait(SOON).fenced();
+    let next = request.acquire().await.unwrap();
     assert!(number(&next) > number(&paused));
     // The stale token is accepted until the resource has seen a newer one.
     guarded::set(&mut store, &stale, "balance", "2")
@@ -54,11 +54,11 @@ async fn a_holder_that_was_overtaken_is_refused() {
     assert_eq!(server.get("balance").unwrap(), b"5");
 }
 
-/// Every pair of what was shown before and what is shown now.
+/// Each row has the proof of a first write, that of a second, and whether the second is accepted.
 #[tokio::test]
 async fn the_pair_of_number_and_token_is_compared() {
     let server = Server::start();
-    let mut store = data(&server).await;
+    let mut store = connect_store(&server).await;
     let large = Fence::LARGEST.number();
     for (round, (before, now, passes)) in [
         ((5, "a"), (6, "b"), true),
@@ -74,12 +74,12 @@ async fn the_pair_of_number_and_token_is_compared() {
     .enumerate()
     {
         let key = format!("key {round}");
-        let shown = proof(before.0, before.1);
-        guarded::set(&mut store, &shown, &key, "before")
+        let presented = proof(before.0, before.1);
+        guarded::set(&mut store, &presented, &key, "before")
             .await
             .unwrap();
-        let shown = proof(now.0, now.1);
-        let outcome = guarded::set(&mut store, &shown, &key, "now").await;
+        let presented = proof(now.0, now.1);
+        let outcome = guarded::set(&mut store, &presented, &key, "now").await;
         assert_eq!(outcome.is_ok(), passes, "{before:?} {now:?} {outcome:?}");
         let expected: &[u8] = if passes { b"now" } else { b"before" };
         assert_eq!(server.get(&key).unwrap(), expected);
@@ -92,7 +92,7 @@ async fn the_pair_of_number_and_token_is_compared() {
 #[tokio::test]
 async fn any_command_of_the_caller_is_guarded() {
     let server = Server::start();
-    let mut store = data(&server).await;
+    let mut store = connect_store(&server).await;
     let incr = redis::cmd("INCRBY").arg("total").arg(7).clone();
     let reply = guarded::apply(&mut store, &proof(3, "a"), "record", &incr).await;
     assert_eq!(reply.unwrap(), Value::Int(7));
@@ -107,7 +107,7 @@ async fn any_command_of_the_caller_is_guarded() {
     assert_eq!(reply.unwrap(), Value::Okay);
     assert_eq!(server.get(bytes).unwrap(), bytes);
 
-    // A command that fails changes no data, and has fenced off those before it all the same.
+    // A command that fails changes no data, but its token is recorded and makes older ones stale.
     let wrong = redis::cmd("LPUSH").arg("total").arg("x").clone();
     let failed = guarded::apply(&mut store, &proof(4, "c"), "record", &wrong).await;
     assert!(matches!(failed, Err(Refused::Server(_))), "{failed:?}");
@@ -123,7 +123,7 @@ async fn any_command_of_the_caller_is_guarded() {
 #[tokio::test]
 async fn a_number_of_another_resource_is_refused() {
     let server = Server::start();
-    let mut store = data(&server).await;
+    let mut store = connect_store(&server).await;
     guarded::set(&mut store, &proof(3, "a"), "key", "1")
         .await
         .unwrap();
@@ -139,12 +139,12 @@ async fn a_number_of_another_resource_is_refused() {
     assert_eq!(server.get("key").unwrap(), b"1");
 }
 
-/// Counters were lost: new holders are refused, not harmed, until the fence is raised.
+/// After the counters are lost, the resource rejects new holders until `raise_fence` restores them.
 #[tokio::test]
 async fn after_counters_were_lost_raising_lets_new_holders_in() {
     let (masters, server) = (Fleet::start(3), Server::start());
     let redlock = Redlock::connect(masters.urls()).await.unwrap();
-    let mut store = data(&server).await;
+    let mut store = connect_store(&server).await;
     let mut last = None;
     for _ in 0..3 {
         let guard = redlock
@@ -154,8 +154,8 @@ async fn after_counters_were_lost_raising_lets_new_holders_in() {
             .acquire()
             .await
             .unwrap();
-        let shown = guard.proof().unwrap();
-        guarded::set(&mut store, &shown, "key", "old")
+        let presented = guard.proof().unwrap();
+        guarded::set(&mut store, &presented, "key", "old")
             .await
             .unwrap();
         last = guard.fence();
@@ -172,8 +172,8 @@ async fn after_counters_were_lost_raising_lets_new_holders_in() {
         .acquire()
         .await
         .unwrap();
-    let shown = guard.proof().unwrap();
-    let refused = guarded::set(&mut store, &shown, "key", "new")
+    let presented = guard.proof().unwrap();
+    let refused = guarded::set(&mut store, &presented, "key", "new")
         .await
         .unwrap_err();
     assert_eq!(refused.seen(), last);
@@ -190,8 +190,8 @@ async fn after_counters_were_lost_raising_lets_new_holders_in() {
         .await
         .unwrap();
     assert!(guard.fence() > last);
-    let shown = guard.proof().unwrap();
-    guarded::set(&mut store, &shown, "key", "new")
+    let presented = guard.proof().unwrap();
+    guarded::set(&mut store, &presented, "key", "new")
         .await
         .unwrap();
     assert_eq!(server.get("key").unwrap(), b"new");

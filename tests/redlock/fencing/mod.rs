@@ -1,6 +1,8 @@
 //! Fencing tokens on real servers (R23, R24): ordering, durability and checks at the resource.
 //!
-//! An acquisition takes one round if the counters agree, otherwise two.
+//! An acquisition takes one round if the counters agree, otherwise two. The second round *raises*
+//! the lagging counters among the deciding grants to the token. Other masters' counters are raised
+//! in the background.
 
 mod background;
 mod counting;
@@ -15,7 +17,7 @@ use quorumlock::{Fence, Guard, Redlock};
 use quorumlock_masters::{Fleet, Network, Request, Server, eventually};
 use std::time::Duration;
 
-/// Within this time what nothing hinders is done, on a busy machine too.
+/// An upper bound for unobstructed work, even on a busy host.
 const SOON: Duration = ms(3_000);
 
 /// A handle that is connected to every master through its relay.
@@ -26,18 +28,19 @@ async fn connect(network: &Network) -> Redlock {
     redlock
 }
 
-/// Whether a request takes keys and counts them.
-fn counts(request: &Request) -> bool {
+/// Whether a request is a first round's script, which sets keys and increments their counters. Like
+/// the next two functions, it matches text from `src/master/lua`.
+fn is_fenced_set(request: &Request) -> bool {
     request.mentions("'NX'")
 }
 
-/// Whether a request is a second round's.
-fn raises(request: &Request) -> bool {
+/// Whether a request is a second round's script, `raise.lua`.
+fn is_raise(request: &Request) -> bool {
     request.mentions("~=ARGV[1] then return 0") && !request.mentions("PEXPIRE")
 }
 
-/// Whether a request raises in the background.
-fn spreads(request: &Request) -> bool {
+/// Whether a request is a background raise, `spread.lua`.
+fn is_background_raise(request: &Request) -> bool {
     request.mentions("result = -1")
 }
 

@@ -1,8 +1,8 @@
 //! What a fenced acquisition sends, and what its second round refuses.
 
 use super::{
-    SOON, assert_no_locks, connect, counter, counters, counts, ms, number, raises, set_counter,
-    soon, spreads,
+    SOON, assert_no_locks, connect, counter, counters, is_background_raise, is_fenced_set,
+    is_raise, ms, number, set_counter, soon,
 };
 use quorumlock::{Answer, ErrorKind, Released};
 use quorumlock_masters::{MARKER, Network, Request, Rule};
@@ -29,7 +29,7 @@ async fn where_counters_agree_it_is_one_command_a_master() {
     let others = |request: &Request| request.mentions("PEXPIRE") || request.mentions(MARKER);
     let evals = |request: &Request| request.name() == "EVAL" && !others(request);
     assert_eq!(network.counts(evals), [1; 5]);
-    assert_eq!(network.counts(counts), [1; 5]);
+    assert_eq!(network.counts(is_fenced_set), [1; 5]);
     assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
     assert_no_locks(&network, SOON);
 }
@@ -55,7 +55,7 @@ async fn only_used_grants_are_raised() {
         .await
         .unwrap();
     assert_eq!(number(&guard), 5);
-    assert_eq!(network.counts(raises), [0, 1, 1, 0, 0]);
+    assert_eq!(network.counts(is_raise), [0, 1, 1, 0, 0]);
     assert!(soon(|| counters(&network, "a") == [5, 5, 5, 10, 10]).await);
     assert_eq!(guard.fence_durability(), Some(0));
     network
@@ -71,7 +71,8 @@ async fn only_used_grants_are_raised() {
     assert_no_locks(&network, SOON);
 }
 
-/// An attempt whose second-round requests are held in the relays of the lagging masters.
+/// Runs an attempt whose second round is held in the relays while `meanwhile` runs, and returns its
+/// refusal.
 async fn in_second_round(network: &Network, meanwhile: impl FnOnce()) -> quorumlock::Error {
     let redlock = connect(network).await;
     for (server, number) in network.iter().zip([4, 0, 0]) {
@@ -79,24 +80,24 @@ async fn in_second_round(network: &Network, meanwhile: impl FnOnce()) -> quoruml
     }
     network.answers(Rule::Hold);
     network.clear_logs();
-    let asked = redlock.lock("a").ttl(ms(10_000)).fenced();
+    let request = redlock.lock("a").ttl(ms(10_000)).fenced();
     // A single try would retry, so take the first refusal of a wait.
     let (sender, mut refusals) = tokio::sync::mpsc::unbounded_channel();
-    let asked = asked.on_refusal(move |error| sender.send(error.clone()).unwrap());
+    let request = request.on_refusal(move |error| sender.send(error.clone()).unwrap());
     let attempt = tokio::spawn(async move {
         tokio::select! {
             biased;
             error = refusals.recv() => Err(error.unwrap()),
-            result = asked.acquire() => result,
+            result = request.acquire() => result,
         }
     });
-    assert!(soon(|| network.counts(counts) == [1; 3]).await);
+    assert!(soon(|| network.counts(is_fenced_set) == [1; 3]).await);
     assert!(soon(|| counters(network, "a") == [5, 1, 1]).await);
     network.requests(Rule::Hold);
     // The first and the second make the quorum.
     network.relays[0].answers(Rule::Pass);
     network.relays[1].answers(Rule::Pass);
-    assert!(soon(|| network.counts(raises)[1] == 1).await);
+    assert!(soon(|| network.counts(is_raise)[1] == 1).await);
     meanwhile();
     network
         .relays
@@ -152,13 +153,13 @@ async fn a_second_round_that_is_not_answered_is_no_lock() {
     }
     network.answers(Rule::Hold);
     network.clear_logs();
-    let asked = redlock.lock("a").ttl(ms(5_000)).fenced();
-    let attempt = tokio::spawn(asked.try_acquire());
+    let request = redlock.lock("a").ttl(ms(5_000)).fenced();
+    let attempt = tokio::spawn(request.try_acquire());
     assert!(soon(|| counters(&network, "a") == [5, 1, 1]).await);
     network.requests(Rule::Hold);
     network.relays[0].answers(Rule::Pass);
     network.relays[1].answers(Rule::Pass);
-    assert!(soon(|| network.counts(raises)[1] == 1).await);
+    assert!(soon(|| network.counts(is_raise)[1] == 1).await);
     let error = attempt.await.unwrap().unwrap_err();
     assert!(error.is_unreachable(), "{error}");
     assert!(
@@ -205,6 +206,6 @@ async fn case_09_a_dropped_fenced_acquisition_leaves_no_key() {
     }
     assert!(dropped > 5 && won > 5, "{dropped} dropped, {won} won");
     assert_no_locks(&network, SOON);
-    assert!(network.counts(raises).iter().sum::<usize>() > 0);
-    assert_eq!(network.counts(spreads).len(), 3);
+    assert!(network.counts(is_raise).iter().sum::<usize>() > 0);
+    assert_eq!(network.counts(is_background_raise).len(), 3);
 }

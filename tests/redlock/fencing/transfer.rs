@@ -46,7 +46,7 @@ async fn each_resource_of_a_set_has_its_own_number() {
     assert!(soon(|| counters(&network, "p:b") == [21, 21, 21]).await);
     assert!(soon(|| guard.fence_durability() == Some(1)).await);
     assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
-    // A set and one of its resources count the same counter.
+    // A resource has the same counter alone as in a set.
     let one = redlock
         .lock("b")
         .fenced()
@@ -112,7 +112,7 @@ async fn a_counter_is_raised_to_a_number_seen() {
             }
         }
     }
-    // A minority is enough to lose, not to raise.
+    // Raising a counter fails if only a minority answers.
     for relay in &network.relays[1..] {
         relay.requests(Rule::Hold);
     }

@@ -1,6 +1,6 @@
 //! Transferring a lock as parts: adoption verifies ownership first.
 
-use super::support::{Network, SOON, is_extension, is_set, let_go, ms};
+use super::support::{Network, SOON, is_extension, is_set, ms, release_with_retry};
 use quorumlock::{ErrorKind, Parts, Redlock, Released};
 use quorumlock_masters::{Rule, Stopwatch, eventually, pause};
 use std::time::Duration;
@@ -33,7 +33,10 @@ async fn a_lock_moves_to_another_handle_and_is_extended_there() {
     assert!(adopted.is_held());
     assert_eq!((network.holders("a"), adopted.grants()), (vec![0, 1, 2], 3));
     let rounds = network.relays[0].log().into_iter().filter(is_extension);
-    assert!(rounds.count() >= 4, "it was not extended at a third");
+    assert!(
+        rounds.count() >= 4,
+        "it was not extended every third of the TTL"
+    );
     assert_eq!(adopted.release().await.unwrap(), Released::WasOurs);
     network.assert_no_key("a", SOON);
 }
@@ -112,7 +115,7 @@ async fn an_expired_lock_is_not_adopted_and_not_created() {
     assert!(network.sent(is_set).is_empty());
 }
 
-/// A minority still has it: lost all the same, and that minority's key is left to its TTL.
+/// Adoption fails if only a minority has the token, and leaves that key to expire.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_minority_is_not_adopted() {
     let network = Network::start(3);
@@ -128,7 +131,7 @@ async fn a_minority_is_not_adopted() {
     assert_eq!(network.total_keys(), 0);
 }
 
-/// A quorum has it: adopted with the TTL asked for, and given to the master that lacks it.
+/// If a quorum has the token, adoption applies the requested TTL and recreates the missing key.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_quorum_is_adopted_and_healed() {
     let network = Network::start(3);
@@ -143,7 +146,7 @@ async fn a_quorum_is_adopted_and_healed() {
     assert!(left > ms(4_000) && left < ms(5_000), "{left:?}");
     assert!(eventually(SOON, || network.holders("a") == [0, 1, 2]));
     assert_eq!(network[2].get("a").unwrap(), b"mine");
-    let_go(&guard).await;
+    release_with_retry(&guard).await;
     network.assert_no_key("a", SOON);
 }
 
@@ -164,6 +167,6 @@ async fn an_adoption_that_nobody_answers_leaves_the_lock() {
     pause(ms(200));
     assert_eq!(network.holders("a"), [0, 1, 2], "deleted");
     let guard = redlock.adopt(parts).await.unwrap();
-    let_go(&guard).await;
+    release_with_retry(&guard).await;
     network.assert_no_key("a", SOON);
 }

@@ -5,7 +5,7 @@ use quorumlock::{Guard, Redlock, Verdict};
 use quorumlock_masters::{Fleet, eventually};
 use std::time::Duration;
 
-/// More than are sent to a master before it has answered any.
+/// More than the limit of 4,096 unanswered requests per master.
 const MANY: usize = 5_000;
 /// Long enough for any machine to answer them.
 const LONG: Duration = ms(60_000);

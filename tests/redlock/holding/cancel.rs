@@ -1,6 +1,6 @@
 //! Acquisitions dropped at any poll: no key, no task, no mixed-up answer (cases 9, 23).
 
-use super::support::{Draw, Network, SOON, drop_after, let_go, ms};
+use super::support::{Network, SOON, SeededRng, drop_after, ms, release_with_retry};
 use quorumlock::{ErrorKind, Redlock, Released};
 use quorumlock_masters::{Fleet, Rule, eventually};
 use std::sync::Arc;
@@ -18,49 +18,50 @@ async fn connect(fleet: &Fleet) -> Redlock {
 
 /// Acquires and releases in a loop, so that contenders meet every state.
 async fn rival(redlock: Redlock, stop: Arc<AtomicBool>, seed: u64) {
-    let mut draw = Draw(seed);
+    let mut rng = SeededRng(seed);
     while !stop.load(Ordering::SeqCst) {
         let guard = redlock.lock("a").acquire().await.unwrap();
-        let hold = [0, 0, 1, 5, 40, 90][usize::try_from(draw.below(6)).unwrap()];
+        let hold = [0, 0, 1, 5, 40, 90][usize::try_from(rng.below(6)).unwrap()];
         tokio::time::sleep(ms(hold)).await;
         drop(guard);
-        tokio::time::sleep(ms(draw.below(3))).await;
+        tokio::time::sleep(ms(rng.below(3))).await;
     }
 }
 
 /// What became of acquisitions that were dropped after some polls.
 #[derive(Clone, Copy, Default)]
-struct Ends {
+struct Outcomes {
     dropped: u32,
     /// Dropped after more polls than a winner needs.
     late: u32,
     won: u32,
 }
 
-impl Ends {
-    /// How many there are of each is up to the scheduler; with fewer, little was tried.
+impl Outcomes {
+    /// The counts depend on the scheduler. Below these minimums, the test has covered too little.
     fn are_enough(self) -> bool {
         self.dropped >= 8 && self.late >= 2 && self.won >= 10
     }
 }
 
-/// Every fourth number of polls, from `first`.
-async fn lane(redlock: Redlock, first: usize) -> Ends {
-    let mut ends = Ends::default();
+/// One of four concurrent tasks. It drops acquisitions after every fourth number of polls up to
+/// 200, starting at `first + 1`.
+async fn lane(redlock: Redlock, first: usize) -> Outcomes {
+    let mut outcomes = Outcomes::default();
     for polls in (1..=200).skip(first).step_by(4) {
         match drop_after(polls, redlock.lock("a").acquire()).await {
             None => {
-                ends.dropped += 1;
-                ends.late += u32::from(polls > 8);
+                outcomes.dropped += 1;
+                outcomes.late += u32::from(polls > 8);
             }
             Some(guard) => {
-                ends.won += 1;
+                outcomes.won += 1;
                 let released = guard.unwrap().release().await.unwrap();
                 assert_eq!(released, Released::WasOurs);
             }
         }
     }
-    ends
+    outcomes
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -77,17 +78,17 @@ async fn case_09_dropped_after_any_number_of_polls_under_contention() {
     let rivals: Vec<_> = (0..3)
         .map(|seed| tokio::spawn(rival(other.clone(), Arc::clone(&stop), seed)))
         .collect();
-    let mut ends = Ends::default();
+    let mut outcomes = Outcomes::default();
     let all = async {
-        while !ends.are_enough() {
+        while !outcomes.are_enough() {
             let lanes: Vec<_> = (0..4)
                 .map(|first| tokio::spawn(lane(redlock.clone(), first)))
                 .collect();
             for lane in lanes {
                 let more = lane.await.unwrap();
-                ends.dropped += more.dropped;
-                ends.late += more.late;
-                ends.won += more.won;
+                outcomes.dropped += more.dropped;
+                outcomes.late += more.late;
+                outcomes.won += more.won;
             }
         }
     };
@@ -131,29 +132,30 @@ async fn case_09_dropped_after_each_of_the_first_polls() {
     network.assert_no_key("a", Duration::ZERO);
 }
 
-/// One client's dropped futures, its next requests, and somebody else's lock, all at once.
+/// Cancels attempts on a free and on a held resource, and checks that the next attempts get their
+/// own replies. Returns how many acquisitions were cancelled.
 async fn drops(redlock: Redlock, fleet: Arc<Fleet>, lane: u64) -> u32 {
-    let mut draw = Draw(23 + lane);
+    let mut rng = SeededRng(23 + lane);
     let own = format!("own{lane}");
     let mut dropped = 0;
     for round in 0..250 {
         let acquiring = redlock.lock(&own).acquire();
-        let outcome = if draw.below(2) == 0 {
-            drop_after(1 + draw.below(6), acquiring).await
+        let outcome = if rng.below(2) == 0 {
+            drop_after(1 + rng.below(6), acquiring).await
         } else {
-            let cancel_after = Duration::from_micros(draw.below(2_500));
+            let cancel_after = Duration::from_micros(rng.below(2_500));
             tokio::time::timeout(cancel_after, acquiring).await.ok()
         };
         dropped += u32::from(outcome.is_none());
         drop(outcome);
-        let taken = drop_after(1 + draw.below(4), redlock.lock("taken").try_acquire()).await;
+        let taken = drop_after(1 + rng.below(4), redlock.lock("taken").try_acquire()).await;
         if let Some(taken) = taken {
             assert_eq!(taken.unwrap_err().kind(), ErrorKind::Held, "round {round}");
         }
         let guard = redlock.lock(&own).try_acquire().await;
         assert!(
             guard.is_ok(),
-            "round {round}: refused by its own past: {guard:?}"
+            "round {round}: denied by its own earlier key: {guard:?}"
         );
         let guard = guard.unwrap();
         if round % 25 == 0 {
@@ -195,7 +197,7 @@ async fn case_23_a_thousand_drops_mix_up_no_answers() {
     for server in fleet.iter() {
         assert_eq!(server.get("taken").unwrap(), taken.token().as_bytes());
     }
-    let_go(&taken).await;
+    release_with_retry(&taken).await;
     let gone = eventually(SOON, || fleet.total_keys() == 0);
     assert!(gone, "left: {:?}", fleet[0].keys());
 }

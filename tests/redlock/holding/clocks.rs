@@ -1,6 +1,6 @@
-//! A server's wall clock is set while a lock is held (case 7): what assumption A3 is about.
+//! A server's wall clock jumps while a lock is held (case 7), which violates assumption A3.
 
-use super::support::{Network, SOON, is_set, late, let_go, ms};
+use super::support::{Network, SOON, is_set, ms, release_with_retry, timer_slack};
 use quorumlock::{Guard, KeyState, Loss, Redlock, Verdict};
 use quorumlock_masters::{Shift, Stopwatch, eventually, pause};
 use std::time::Duration;
@@ -54,10 +54,10 @@ async fn case_07_a_servers_clock_jumps() {
     }
     assert_refused(&others).await;
 
-    let_go(&guard).await;
+    release_with_retry(&guard).await;
     network.assert_no_key("a", SOON);
     let next = others.lock("a").ttl(TTL).try_acquire().await.unwrap();
-    let_go(&next).await;
+    release_with_retry(&next).await;
     network.assert_no_key("a", SOON);
 }
 
@@ -70,7 +70,7 @@ async fn case_07_a_servers_clock_jumps_back() {
     assert!(guard.is_held(), "lost: {:?}", guard.loss());
     assert!(network[0].pttl("a").unwrap() + TTL >= HOUR);
     assert_refused(&others).await;
-    let_go(&guard).await;
+    release_with_retry(&guard).await;
     network.assert_no_key("a", SOON);
 }
 
@@ -80,11 +80,11 @@ async fn case_07_a_key_that_outlasts_its_lock_is_outvoted() {
     let (network, _ours, guard, others) = held_and_wanted().await;
     network[0].shift_clock(Shift::Behind(HOUR));
     let left = guard.into_parts();
-    let gone = eventually(TTL + late(), || network.holders("a") == [0]);
+    let gone = eventually(TTL + timer_slack(), || network.holders("a") == [0]);
     assert!(gone, "still on {:?}", network.holders("a"));
     let next = others.lock("a").ttl(TTL).try_acquire().await.unwrap();
     assert_eq!(next.grants(), 2);
-    let_go(&next).await;
+    release_with_retry(&next).await;
     assert!(eventually(SOON, || network.holders("a") == [0]));
     assert_eq!(network[0].get("a").unwrap(), left.token().as_bytes());
     network[0].shift_clock(Shift::None);
@@ -106,12 +106,15 @@ async fn case_07_two_servers_clocks_jump_and_the_holder_is_told() {
         foreign: 0,
     };
     assert_eq!(loss, proved);
-    assert!(took <= PERIOD + late(), "told only after {took:?}");
+    assert!(
+        took <= PERIOD + timer_slack(),
+        "reported only after {took:?}"
+    );
     let sets = network.sent(is_set);
     assert!(sets.is_empty(), "once lost, still sent: {sets:?}");
     drop(guard);
     network.assert_no_key("a", SOON);
     let next = others.lock("a").ttl(TTL).try_acquire().await.unwrap();
-    let_go(&next).await;
+    release_with_retry(&next).await;
     network.assert_no_key("a", SOON);
 }

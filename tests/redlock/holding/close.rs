@@ -1,6 +1,6 @@
 //! Shutdown: `close` drains and reports pending cleanup, and the last drop waits briefly (R22).
 
-use super::support::{Network, SOON, drop_after, late, let_go, ms};
+use super::support::{Network, SOON, drop_after, ms, release_with_retry, timer_slack};
 use quorumlock::ErrorKind;
 use quorumlock_masters::{Rule, Stopwatch, pause};
 use std::time::Duration;
@@ -51,7 +51,7 @@ async fn a_guard_outlives_the_closing() {
     tokio::time::sleep(ms(2_500)).await;
     assert!(guard.is_held());
     assert_eq!(network.holders("a"), [0, 1, 2]);
-    let_go(&guard).await;
+    release_with_retry(&guard).await;
     network.assert_no_key("a", SOON);
 }
 
@@ -67,7 +67,7 @@ async fn closing_ends_a_wait() {
     let reported = tokio::time::timeout(ms(1_000), waiter).await.unwrap();
     let error = reported.unwrap().unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Closed, "{error}");
-    let_go(&holder).await;
+    release_with_retry(&holder).await;
     network.assert_no_key("a", SOON);
 }
 
@@ -83,7 +83,7 @@ async fn close_says_what_is_left_and_when_it_was_told_to() {
     let left = redlock.close(ms(150)).await;
     let took = watch.elapsed();
     assert!(
-        took >= ms(140) && took <= ms(150) + late(),
+        took >= ms(140) && took <= ms(150) + timer_slack(),
         "after {took:?}"
     );
     assert!(!left.is_empty(), "a stopped master confirmed its delete");
@@ -127,12 +127,15 @@ async fn the_last_drop_waits_a_little() {
     let watch = Stopwatch::start();
     tokio::task::block_in_place(|| drop(guard));
     let took = watch.elapsed();
-    assert!(took <= ms(50) + late(), "the last drop took {took:?}");
+    assert!(
+        took <= ms(50) + timer_slack(),
+        "the last drop took {took:?}"
+    );
     for server in &network[..2] {
         assert!(!server.exists("a"), "dropped before it was deleted");
     }
     network[2].resume();
-    // What was written to the socket before the end is read when the master goes on.
+    // When the master resumes, it reads the delete that was written before the handle closed.
     network.assert_no_key("a", SOON);
 }
 
@@ -144,7 +147,7 @@ async fn the_last_drop_is_quick_when_there_is_nothing_to_wait_for() {
     for _ in 0..5 {
         let redlock = network.connect().await;
         let guard = redlock.lock("a").acquire().await.unwrap();
-        let_go(&guard).await;
+        release_with_retry(&guard).await;
         drop(guard);
         network.assert_no_key("a", SOON);
         let watch = Stopwatch::start();

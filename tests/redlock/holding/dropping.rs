@@ -1,7 +1,7 @@
 //! A guard can be dropped anywhere: no panic, no hang, and the key is gone (case 24, R22).
 //!
-//! The TTL stays at its 30 s, so a key that is gone was deleted. Each way is tried with a handle
-//! that lives on, and with the guard as the last that keeps the handle alive.
+//! The TTL is the default of 30 s, so a key that is gone was deleted. Each test runs twice: while
+//! another handle exists (`kept`), and with the guard as the last reference to it (`last`).
 
 use super::support::ms;
 use crate::support::connect_all;
@@ -12,7 +12,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
 
-/// A drop hangs for 50 ms at most; the rest is for a busy machine.
+/// A drop blocks for 50 ms at most; the rest is for a busy machine.
 const DROP: Duration = ms(50 + 200);
 /// Far below the TTL.
 const GONE: Duration = super::support::SOON;
@@ -31,7 +31,7 @@ async fn acquire(fleet: &Fleet, key: &str) -> (Redlock, Guard) {
     (redlock, guard)
 }
 
-/// What is measured: that this took no longer than a drop may.
+/// Asserts that `act` takes no longer than a drop may.
 #[track_caller]
 fn drops_in_time<T>(what: &str, act: impl FnOnce() -> T) -> T {
     let watch = Stopwatch::start();

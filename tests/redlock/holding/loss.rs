@@ -1,6 +1,6 @@
 //! Loss by silence: the signal comes in time, whatever becomes of the network (case 12, R15).
 
-use super::support::{Dropped, Network, SOON, late, ms};
+use super::support::{DropFlag, Network, SOON, ms, timer_slack};
 use quorumlock::{ErrorKind, Guard, Loss, Redlock, RunError};
 use quorumlock_masters::{Rule, Stopwatch};
 use std::pin::pin;
@@ -43,7 +43,7 @@ async fn case_12_two_of_three_vanish_without_a_reset() {
 async fn two_of_three(failure: Failure) {
     let network = Network::start(3);
     let redlock = network.connect().await;
-    let cancelled = Dropped::default();
+    let cancelled = DropFlag::default();
     let run = tokio::spawn(run_for_ever(redlock.clone(), cancelled.clone()));
     let guard = redlock.lock("a").ttl(TTL).acquire().await.unwrap();
     tokio::time::sleep(ms(300)).await;
@@ -52,10 +52,13 @@ async fn two_of_three(failure: Failure) {
     let (loss, ends) = lost_and_deadline(&guard, &watch).await;
     let took = watch.elapsed();
     // The last good send was before the failure.
-    assert!(took <= TTL + late(), "{failure:?}: told after {took:?}");
     assert!(
-        took <= ends + late(),
-        "{failure:?}: told after {took:?}, the validity ended after {ends:?}"
+        took <= TTL + timer_slack(),
+        "{failure:?}: reported after {took:?}"
+    );
+    assert!(
+        took <= ends + timer_slack(),
+        "{failure:?}: reported after {took:?}, the validity ended after {ends:?}"
     );
     assert!(!guard.is_held() && guard.remaining().is_zero());
     assert_eq!(guard.loss(), Some(loss));
@@ -65,7 +68,10 @@ async fn two_of_three(failure: Failure) {
             foreign: 2,
         };
         assert_eq!(loss, stolen);
-        assert!(took <= TTL / 3 + late(), "proved only after {took:?}");
+        assert!(
+            took <= TTL / 3 + timer_slack(),
+            "proved only after {took:?}"
+        );
     } else {
         assert_eq!(loss, Loss::Expired);
         let early = ends.saturating_sub(took);
@@ -76,7 +82,7 @@ async fn two_of_three(failure: Failure) {
     let took = watch.elapsed();
     assert!(result.unwrap_err().is_lost());
     assert!(cancelled.is_set(), "the work went on");
-    assert!(took <= TTL + TIMEOUT + late(), "run took {took:?}");
+    assert!(took <= TTL + TIMEOUT + timer_slack(), "run took {took:?}");
     let late = guard.extend(TTL).await.unwrap_err();
     assert_eq!(late.kind(), ErrorKind::Lost, "loss is final: {late}");
     drop(guard);
@@ -96,12 +102,12 @@ async fn lost_and_deadline(guard: &Guard, watch: &Stopwatch) -> (Loss, Duration)
         if let Ok(loss) = tokio::time::timeout(ms(5), &mut lost).await {
             return (loss, ends);
         }
-        assert!(watch.elapsed() < TTL * 3, "never told");
+        assert!(watch.elapsed() < TTL * 3, "the loss was never reported");
     }
 }
 
 /// Runs endless work, which says when it is dropped.
-async fn run_for_ever(redlock: Redlock, cancelled: Dropped) -> Result<(), RunError<()>> {
+async fn run_for_ever(redlock: Redlock, cancelled: DropFlag) -> Result<(), RunError<()>> {
     let work = |_held| async move {
         let _cancelled = cancelled.on_drop();
         std::future::pending().await

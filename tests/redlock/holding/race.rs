@@ -1,6 +1,6 @@
 //! A release races an extension (case 8): whatever arrives when, no key and no command is left.
 
-use super::support::{Draw, Network, SOON, is_delete, is_extension, is_set, ms};
+use super::support::{Network, SOON, SeededRng, is_delete, is_extension, is_set, ms};
 use quorumlock::{Redlock, Released};
 use quorumlock_masters::{Rule, Stopwatch, pause};
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +25,7 @@ async fn case_08_release_while_the_extension_is_answered_late() {
     tokio::time::sleep(ms(50)).await;
     let ended = network.relays.iter().map(|relay| relay.elapsed());
     let ended: Vec<_> = ended.collect();
-    // Its answers are held, too: it cannot be confirmed, and is asked for again below.
+    // The release's replies are held too, so it fails. It is repeated below.
     guard.release().await.unwrap_err();
     network.assert_no_key("a", ms(400));
     tokio::time::sleep(ms(300).saturating_sub(held_since.elapsed())).await;
@@ -49,14 +49,14 @@ async fn case_08_release_while_the_extension_is_answered_late() {
 }
 
 /// Changes the delays of all directions every few milliseconds, until told to stop.
-fn unrest(network: &Arc<Network>, stop: &Arc<AtomicBool>) -> std::thread::JoinHandle<()> {
+fn vary_delays(network: &Arc<Network>, stop: &Arc<AtomicBool>) -> std::thread::JoinHandle<()> {
     let (network, stop) = (Arc::clone(network), Arc::clone(stop));
     std::thread::spawn(move || {
-        let mut draw = Draw(SEED);
+        let mut rng = SeededRng(SEED);
         while !stop.load(Ordering::SeqCst) {
             for relay in &network.relays {
-                relay.requests(Rule::Delay(ms(draw.below(12))));
-                relay.answers(Rule::Delay(ms(draw.below(25))));
+                relay.requests(Rule::Delay(ms(rng.below(12))));
+                relay.answers(Rule::Delay(ms(rng.below(25))));
             }
             pause(ms(3));
         }
@@ -64,13 +64,14 @@ fn unrest(network: &Arc<Network>, stop: &Arc<AtomicBool>) -> std::thread::JoinHa
     })
 }
 
-/// Races the end of one lock against an automatic or manual extension.
-async fn meet(redlock: Redlock, network: Arc<Network>, key: String, seed: u64) -> bool {
+/// Races the end of one lock against an automatic or manual extension. Returns whether the lock was
+/// acquired.
+async fn race_one_lock(redlock: Redlock, network: Arc<Network>, key: String, seed: u64) -> bool {
     const TTL: Duration = ms(1_800);
-    let mut draw = Draw(seed);
-    let by_hand = draw.below(2) == 0;
+    let mut rng = SeededRng(seed);
+    let manual = rng.below(2) == 0;
     let lock = redlock.lock(&key).ttl(TTL);
-    let lock = if by_hand {
+    let lock = if manual {
         lock.without_watchdog()
     } else {
         lock
@@ -78,21 +79,21 @@ async fn meet(redlock: Redlock, network: Arc<Network>, key: String, seed: u64) -
     let Ok(guard) = lock.wait(ms(20_000)).acquire().await else {
         return false;
     };
-    if draw.below(3) == 0 {
+    if rng.below(3) == 0 {
         // Deleting the key on one master adds its recreation to the race.
-        let server = usize::try_from(draw.below(3)).unwrap();
+        let server = usize::try_from(rng.below(3)).unwrap();
         let delete = move || network[server].command(&["DEL", &key]).map(drop);
         tokio::task::spawn_blocking(delete).await.unwrap().unwrap();
     }
-    tokio::time::sleep(ms(550 + draw.below(100))).await;
+    tokio::time::sleep(ms(550 + rng.below(100))).await;
     let extend = async {
-        if by_hand {
-            tokio::time::sleep(ms(draw.below(15))).await;
+        if manual {
+            tokio::time::sleep(ms(rng.below(15))).await;
             drop(guard.extend(TTL * 2).await);
         }
     };
     let release = async {
-        tokio::time::sleep(ms(Draw(seed + 1).below(30))).await;
+        tokio::time::sleep(ms(SeededRng(seed + 1).below(30))).await;
         if !seed.is_multiple_of(3) {
             drop(guard.release().await);
         }
@@ -108,28 +109,28 @@ async fn case_08_two_thousand_releases_race_extensions() {
     let network = Arc::new(Network::start(3));
     let redlock = network.connect().await;
     let stop = Arc::new(AtomicBool::new(false));
-    let unrest = unrest(&network, &stop);
-    let (mut draw, mut held) = (Draw(SEED), 0);
+    let delay_thread = vary_delays(&network, &stop);
+    let (mut rng, mut held) = (SeededRng(SEED), 0);
     for batch in 0..10 {
         let races: Vec<_> = (0..BATCH)
             .map(|number| {
                 let key = format!("a{batch}-{number}");
                 let (redlock, network) = (redlock.clone(), Arc::clone(&network));
-                tokio::spawn(meet(redlock, network, key, draw.next() >> 1))
+                tokio::spawn(race_one_lock(redlock, network, key, rng.next() >> 1))
             })
             .collect();
         for race in races {
             held += u64::from(race.await.unwrap());
         }
-        // What was extended or recreated last still has a second and more.
+        // A leaked key would still have more than a second to live.
         let gone = quorumlock_masters::eventually(ms(800), || network.total_keys() == 0);
         assert!(gone, "batch {batch}: left {:?}", network[0].keys());
     }
     stop.store(true, Ordering::SeqCst);
-    unrest.join().unwrap();
+    delay_thread.join().unwrap();
     assert!(held >= 10 * BATCH * 9 / 10, "only {held} locks were held");
     pause(ms(500));
-    nothing_is_created_behind_its_undo(&network);
+    assert_no_set_follows_its_delete(&network);
     network.clear_logs();
     pause(ms(1_500));
     let sent = network.sent(|_| true);
@@ -137,8 +138,9 @@ async fn case_08_two_thousand_releases_race_extensions() {
     assert_eq!(network.total_keys(), 0);
 }
 
-/// On each connection the last word about a token is its delete.
-fn nothing_is_created_behind_its_undo(network: &Network) {
+/// Asserts that no SET follows its token's delete on a connection, and that enough races took
+/// place.
+fn assert_no_set_follows_its_delete(network: &Network) {
     let (mut extended, mut recreated) = (0, 0);
     for relay in &network.relays {
         let mut deleted = BTreeSet::new();
@@ -153,7 +155,7 @@ fn nothing_is_created_behind_its_undo(network: &Network) {
                 } else if is_set(&request) {
                     assert!(
                         !deleted.contains(&(request.connection, token.clone())),
-                        "created behind its undo: {}",
+                        "a SET follows its delete: {}",
                         request.text()
                     );
                     *created.entry(token).or_default() += 1;

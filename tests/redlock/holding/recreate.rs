@@ -1,13 +1,14 @@
 //! Which keys an extension recreates, and which it must not touch (R16).
 
-use super::support::{Network, SOON, is_extension, is_set, late, let_go, ms};
+use super::support::{Network, SOON, is_extension, is_set, ms, release_with_retry, timer_slack};
 use quorumlock::{Redlock, Released};
 use quorumlock_masters::{Fault, Fleet, Rule, ScriptedMaster, Stopwatch, eventually, pause};
 use std::time::Duration;
 
 const TTL: Duration = ms(1_500);
 
-/// A master that came back empty is given the key again, once, and after an extension proved it.
+/// The key is recreated once on a master that restarted empty, after an extension has proved
+/// ownership.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_extension_gives_the_key_to_a_master_that_came_back_empty() {
     let network = Network::start(3);
@@ -40,7 +41,7 @@ async fn an_extension_gives_the_key_to_a_master_that_came_back_empty() {
         .rfind(|request| request.seq < set.seq && is_extension(request))
         .expect("an extension before the SET");
     assert!(
-        set.at < proof.at + ms(150) + late(),
+        set.at < proof.at + ms(150) + timer_slack(),
         "recreated outside a round"
     );
     for index in 0..2 {
@@ -50,7 +51,7 @@ async fn an_extension_gives_the_key_to_a_master_that_came_back_empty() {
             "a master that has the key was sent {sets:?}"
         );
     }
-    let_go(&guard).await;
+    release_with_retry(&guard).await;
     network.assert_no_key("a", SOON);
 }
 
@@ -69,7 +70,7 @@ async fn a_foreign_key_on_a_minority_is_not_touched() {
     assert!(early.is_err(), "lost with a quorum: {early:?}");
     let left = network[2].pttl("a").unwrap();
     assert!(
-        left + watch.elapsed() <= ms(60_000) + late(),
+        left + watch.elapsed() <= ms(60_000) + timer_slack(),
         "extended to {left:?}"
     );
     assert!(
@@ -77,12 +78,13 @@ async fn a_foreign_key_on_a_minority_is_not_touched() {
         "recreated over a foreign key"
     );
     assert!(network.sent(is_extension).len() >= 9, "it was not extended");
-    let_go(&guard).await;
+    release_with_retry(&guard).await;
     assert!(eventually(SOON, || network.holders("a") == [2]));
     assert_eq!(network[2].get("a").unwrap(), b"thief");
 }
 
-/// Only where less is left is more given: neither keys nor the validity come nearer.
+/// An extension lengthens only the keys that have less time left. It shortens neither a key's TTL
+/// nor the validity.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_extension_never_brings_an_expiry_nearer() {
     let network = Network::start(3);
@@ -103,7 +105,7 @@ async fn an_extension_never_brings_an_expiry_nearer() {
     assert!(eventually(SOON, || network[2].pttl("a") > Some(ms(2_000))));
     let third = network[2].pttl("a").unwrap() + watch.elapsed();
     assert!(third >= ms(4_000) && third < ms(6_000), "left at {third:?}");
-    let_go(&guard).await;
+    release_with_retry(&guard).await;
     network.assert_no_key("a", SOON);
 }
 
@@ -118,7 +120,8 @@ async fn a_heal_that_is_under_way_does_not_survive_the_release() {
     let monitor = network[2].monitor().unwrap();
     let third = &network.relays[2];
     third.clear_log();
-    // Its answer, that the key is missing, comes when what follows it is held.
+    // Delay the reply that reports the missing key until requests are held, so that the SET stays
+    // in the relay.
     third.answers(Rule::Hold);
     guard.extend(ms(20_000)).await.unwrap();
     assert!(eventually(SOON, || !monitor.lines_of("GET").is_empty()));
@@ -128,7 +131,7 @@ async fn a_heal_that_is_under_way_does_not_survive_the_release() {
         third.wait_for(SOON, is_set).is_some(),
         "nothing was recreated"
     );
-    let_go(&guard).await;
+    release_with_retry(&guard).await;
     pause(ms(100));
     assert!(monitor.lines_of("SET").is_empty(), "it was not held");
     third.heal();
@@ -158,7 +161,7 @@ async fn a_release_that_meets_a_heal_counts_what_was_deleted() {
     network[1].command(&["DEL", "a"]).unwrap();
     let elsewhere = std::thread::spawn(move || {
         let runtime = tokio::runtime::Runtime::new().unwrap();
-        runtime.block_on(async { let_go(&guard).await })
+        runtime.block_on(async { release_with_retry(&guard).await })
     });
     let released = tokio::task::block_in_place(|| elsewhere.join()).unwrap();
     assert_eq!(released, Released::WasOurs);
@@ -183,7 +186,7 @@ async fn a_second_heal_does_not_survive_the_release() {
         eventually(SOON, || third.exists("a")),
         "nothing was recreated"
     );
-    let_go(&guard).await;
+    release_with_retry(&guard).await;
     pause(ms(400));
     assert_eq!(third.commands_of("SET").len(), 2);
     assert!(eventually(SOON, || !third.exists("a")), "it is left");
@@ -208,6 +211,6 @@ async fn an_extension_gives_a_persistent_key_of_ours_its_expiry_again() {
     for key in ["a", "c"] {
         assert!(eventually(SOON, || network[1].pttl(key).is_some()), "{key}");
     }
-    let_go(&one).await;
-    let_go(&set).await;
+    release_with_retry(&one).await;
+    release_with_retry(&set).await;
 }

@@ -1,7 +1,7 @@
 //! Rejected commands: the watchdog retries, a failed manual extension is harmless (cases 10, 11),
 //! and a delete is resent before the next acquisition.
 
-use super::support::{is_delete, is_extension, let_go, ms};
+use super::support::{is_delete, is_extension, ms, release_with_retry};
 use quorumlock::{ErrorKind, Redlock};
 use quorumlock_masters::{Fault, FaultRule, ScriptedMaster, Stopwatch, eventually};
 use std::time::Duration;
@@ -57,7 +57,7 @@ async fn case_10_one_failed_extension_does_not_end_the_watchdog() {
         let again = times[1].at.saturating_sub(times[0].at);
         assert!(again < TTL / 3, "the next try came after {again:?}");
     }
-    let_go(&guard).await;
+    release_with_retry(&guard).await;
     no_key(&masters);
 }
 
@@ -90,7 +90,7 @@ async fn case_11_a_failed_extension_destroys_nothing() {
         let deletes: Vec<_> = master.commands().into_iter().filter(is_delete).collect();
         assert!(deletes.is_empty(), "{deletes:?}");
     }
-    let_go(&guard).await;
+    release_with_retry(&guard).await;
     no_key(&masters);
 }
 
@@ -108,6 +108,6 @@ async fn a_refused_delete_does_not_bar_its_own_client() {
     assert_eq!(error.kind(), ErrorKind::Unreachable, "{error}");
     let next = redlock.lock("a").try_acquire().await.unwrap();
     assert_eq!(master.times_triggered(busy), 1);
-    let_go(&next).await;
+    release_with_retry(&next).await;
     no_key(&[master]);
 }

@@ -1,6 +1,6 @@
 //! Releases that are cancelled, cut or unanswered can be repeated (case 14, R21, R22).
 
-use super::support::{Network, SOON, is_delete, late, let_go, ms};
+use super::support::{Network, SOON, is_delete, ms, release_with_retry, timer_slack};
 use crate::support::connect_all;
 use quorumlock::{ErrorKind, Guard, Redlock, Released};
 use quorumlock_masters::{Fleet, Rule, Stopwatch};
@@ -25,7 +25,7 @@ async fn case_14_a_cancelled_release_can_be_repeated() {
     network.answers(Rule::Hold);
     let cancelled = tokio::time::timeout(ms(20), guard.release()).await;
     assert!(cancelled.is_err(), "it was answered: {cancelled:?}");
-    assert!(!guard.is_held(), "a lock that was let go is not held");
+    assert!(!guard.is_held(), "a cancelled release still ends the hold");
     network.assert_no_key("a", ms(300));
     network.heal();
     assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
@@ -52,7 +52,7 @@ async fn case_14_a_release_whose_answers_are_cut_off_can_be_repeated() {
     let (released, ()) = tokio::join!(guard.release(), cutting);
     let error = released.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unreachable, "{error}");
-    let answer = let_go(&guard).await;
+    let answer = release_with_retry(&guard).await;
     assert_eq!(guard.release().await.unwrap(), answer);
     network.assert_no_key("a", Duration::ZERO);
 }
@@ -68,7 +68,7 @@ async fn case_14_a_release_that_never_arrived_can_be_repeated() {
     network.cut();
     network.heal();
     assert_eq!(network.holders("a"), [0, 1, 2], "nothing had arrived");
-    let_go(&guard).await;
+    release_with_retry(&guard).await;
     network.assert_no_key("a", SOON);
 }
 
@@ -115,11 +115,11 @@ async fn a_release_that_nobody_answers_is_an_error_in_time() {
     assert_eq!(error.kind(), ErrorKind::Unreachable, "{error}");
     assert_eq!(error.failed(), 3, "{error}");
     assert!(
-        took >= ms(195) && took <= ms(200) + late(),
+        took >= ms(195) && took <= ms(200) + timer_slack(),
         "after {took:?}"
     );
     network.heal();
-    assert_eq!(let_go(&guard).await, Released::WasOurs);
+    assert_eq!(release_with_retry(&guard).await, Released::WasOurs);
     network.assert_no_key("a", Duration::ZERO);
     assert!(
         quorumlock_masters::eventually(SOON, || network.sent(is_delete).len() >= 6),
@@ -142,7 +142,8 @@ async fn a_forced_release_deletes_no_other_type() {
     assert!(!fleet[1].exists("cart"));
 }
 
-/// A quorum has just gone, and new connections hang: the master that is there gets its delete.
+/// A quorum has just disconnected, and reconnecting hangs. The remaining master still gets its
+/// delete.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_14_a_release_does_not_wait_for_connections() {
     let network = Network::start(3);
@@ -159,16 +160,16 @@ async fn case_14_a_release_does_not_wait_for_connections() {
     tokio::time::sleep(ms(50)).await;
     let watch = Stopwatch::start();
     let error = guard.release().await.unwrap_err();
-    // Half a second to be connected, and as long for the answers.
+    // The release may wait half a second for connections, and as long for the replies.
     assert!(
-        watch.elapsed() < ms(1_500) + late(),
+        watch.elapsed() < ms(1_500) + timer_slack(),
         "{:?}",
         watch.elapsed()
     );
     assert_eq!(error.kind(), ErrorKind::Unreachable, "{error}");
     assert!(
         !network[0].exists("a"),
-        "it was kept from one that is there"
+        "the reachable master got no delete"
     );
     let error = guard.extend(TTL).await.unwrap_err();
     assert!(error.to_string().contains("already released"), "{error}");

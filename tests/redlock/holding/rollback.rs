@@ -1,6 +1,6 @@
 //! An attempt that yields no guard leaves no key, however late the replies (cases 15, 16, R8–R10).
 
-use super::support::{Network, SOON, is_delete, is_set, late, let_go, ms};
+use super::support::{Network, SOON, is_delete, is_set, ms, release_with_retry, timer_slack};
 use quorumlock::{ErrorKind, Redlock, RunError};
 use quorumlock_masters::{Relay, Rule, Stopwatch, eventually, pause};
 use std::time::Duration;
@@ -32,7 +32,10 @@ async fn case_15_the_rollback_outlives_a_caller_that_gave_up() {
         let arrived = eventually(SOON, || !monitor.lines_of("SET").is_empty());
         assert!(arrived, "the late SET never came");
     }
-    network.assert_no_key("a", (ms(500) + late()).saturating_sub(watch.elapsed()));
+    network.assert_no_key(
+        "a",
+        (ms(500) + timer_slack()).saturating_sub(watch.elapsed()),
+    );
     pause(ms(300));
     network.assert_no_key("a", Duration::ZERO);
 }
@@ -52,7 +55,10 @@ async fn case_15_the_rollback_outlives_an_aborted_task() {
     task.abort();
     assert!(task.await.unwrap_err().is_cancelled());
     assert!(eventually(SOON, || !monitor.lines_of("SET").is_empty()));
-    network.assert_no_key("a", (ms(500) + late()).saturating_sub(watch.elapsed()));
+    network.assert_no_key(
+        "a",
+        (ms(500) + timer_slack()).saturating_sub(watch.elapsed()),
+    );
     pause(ms(300));
     network.assert_no_key("a", Duration::ZERO);
 }
@@ -69,7 +75,10 @@ async fn case_15_a_set_that_arrives_after_the_release_is_undone() {
     network.heal();
     let watch = Stopwatch::start();
     assert!(eventually(SOON, || !monitor.lines_of("SET").is_empty()));
-    network.assert_no_key("a", (ms(500) + late()).saturating_sub(watch.elapsed()));
+    network.assert_no_key(
+        "a",
+        (ms(500) + timer_slack()).saturating_sub(watch.elapsed()),
+    );
     pause(ms(300));
     network.assert_no_key("a", Duration::ZERO);
 }
@@ -83,7 +92,7 @@ async fn a_late_grant_counts_for_the_guard() {
     let guard = redlock.lock("a").acquire().await.unwrap();
     assert_eq!(guard.grants(), 2, "decided by the first two");
     assert!(eventually(SOON, || guard.grants() == 3), "never counted");
-    let_go(&guard).await;
+    release_with_retry(&guard).await;
     network.assert_no_key("a", SOON);
 }
 
@@ -97,12 +106,16 @@ async fn case_16_masters_whose_answer_is_held_are_undone() {
     }
     let watch = Stopwatch::start();
     let error = redlock.lock("a").try_acquire().await.unwrap_err();
-    assert!(watch.elapsed() <= TIMEOUT + late(), "{:?}", watch.elapsed());
+    assert!(
+        watch.elapsed() <= TIMEOUT + timer_slack(),
+        "{:?}",
+        watch.elapsed()
+    );
     assert_eq!(error.kind(), ErrorKind::Unreachable, "{error}");
     assert_eq!(error.failed(), 2, "{error}");
     pause(HOLD.saturating_sub(watch.elapsed()));
     network.heal();
-    network.assert_no_key("a", ms(100) + late());
+    network.assert_no_key("a", ms(100) + timer_slack());
     for relay in &network.relays {
         let sets = relay.log_of("SET");
         assert_eq!(sets.len(), 1, "{sets:?}");
@@ -132,7 +145,7 @@ async fn case_16_a_set_that_is_held_past_its_rollback_does_not_survive() {
     for monitor in &monitors {
         assert!(eventually(SOON, || !monitor.lines_of("SET").is_empty()));
     }
-    network.assert_no_key("a", ms(100) + late());
+    network.assert_no_key("a", ms(100) + timer_slack());
     pause(ms(300));
     network.assert_no_key("a", Duration::ZERO);
 }
@@ -167,7 +180,7 @@ async fn case_16_a_rollback_waits_for_the_next_connection() {
 async fn a_grant_that_is_looked_at_too_late_is_no_lock() {
     let network = Network::start(3);
     let redlock = network.connect().await;
-    let asked = || redlock.lock("a").ttl(ms(10_000)).min_validity(ms(9_700));
+    let request = || redlock.lock("a").ttl(ms(10_000)).min_validity(ms(9_700));
     let blocks = || async {
         while network.sent(is_set).len() < 3 {
             tokio::task::yield_now().await;
@@ -178,7 +191,7 @@ async fn a_grant_that_is_looked_at_too_late_is_no_lock() {
         pause(ms(400));
     };
     network.answers(Rule::Hold);
-    let (acquired, ()) = tokio::join!(asked().try_acquire(), blocks());
+    let (acquired, ()) = tokio::join!(request().try_acquire(), blocks());
     let error = acquired.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::TooSlow, "{error}");
     tokio::time::sleep(ms(50)).await;
@@ -186,7 +199,7 @@ async fn a_grant_that_is_looked_at_too_late_is_no_lock() {
 
     network.clear_logs();
     network.answers(Rule::Hold);
-    let lock = asked().wait(Duration::ZERO);
+    let lock = request().wait(Duration::ZERO);
     let (result, ()) = tokio::join!(lock.run(|_| async { panic!("the work began") }), blocks());
     let result: Result<(), RunError<()>> = result;
     let error = result.unwrap_err();

@@ -1,6 +1,7 @@
-//! Loss that is proved: deleted or stolen keys, and what the loser may still send (cases 3, 13).
+//! Deleted or stolen keys: the loss is reported, and the former holder recreates nothing (cases 3,
+//! 13).
 
-use super::support::{Network, SOON, is_extension, is_set, late, let_go, ms};
+use super::support::{Network, SOON, is_extension, is_set, ms, release_with_retry, timer_slack};
 use quorumlock::{ErrorKind, Guard, Loss, RunError};
 use quorumlock_masters::{Stopwatch, pause};
 use std::time::Duration;
@@ -12,7 +13,10 @@ async fn lost_within_a_period(guard: &Guard) -> Loss {
     let watch = Stopwatch::start();
     let loss = tokio::time::timeout(TTL, guard.lost()).await.unwrap();
     let took = watch.elapsed();
-    assert!(took <= PERIOD + late(), "told only after {took:?}");
+    assert!(
+        took <= PERIOD + timer_slack(),
+        "reported only after {took:?}"
+    );
     assert!(!guard.is_held());
     loss
 }
@@ -55,7 +59,7 @@ async fn case_03_an_extension_does_not_take_back_what_another_acquired() {
     assert!(winner.is_held(), "lost: {:?}", winner.loss());
     let created = network.sent(|request| is_set(request) && request.mentions(&token));
     assert!(created.is_empty(), "the loser sent {created:?}");
-    let_go(&winner).await;
+    release_with_retry(&winner).await;
     network.assert_no_key("a", SOON);
 }
 
@@ -88,7 +92,8 @@ async fn case_03_an_extension_does_not_create_what_was_lost() {
     network.assert_no_key("a", SOON);
 }
 
-/// Two of three are stolen, the third still ours: not even there is the loser's key extended.
+/// The key is stolen on two of three masters. Every observer gets the same loss, before the
+/// validity ends.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_13_whoever_asks_hears_the_same_once_and_before_the_deadline() {
     let network = Network::start(3);
@@ -123,7 +128,7 @@ async fn case_13_whoever_asks_hears_the_same_once_and_before_the_deadline() {
         assert_eq!(loss, stolen);
         assert!(!is_held && remaining.is_zero());
     }
-    assert!(watch.elapsed() < left, "told after the deadline");
+    assert!(watch.elapsed() < left, "reported after the deadline");
     let Err(RunError::Lost { loss, output: None }) = run.await.unwrap() else {
         panic!("the work was not cancelled");
     };

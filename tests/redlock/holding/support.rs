@@ -1,6 +1,6 @@
 //! Helpers: masters behind relays, seeded randomness and inspection of sent commands.
 
-pub(crate) use crate::support::{late, ms};
+pub(crate) use crate::support::{ms, timer_slack};
 use quorumlock::{Guard, Redlock, Released};
 use quorumlock_masters::{Fleet, Request, Server, Stopwatch, eventually};
 use std::future::{Future, poll_fn};
@@ -25,7 +25,7 @@ impl Network {
         Self(quorumlock_masters::Network::around(fleet.unwrap()))
     }
 
-    /// A handle whose connections all go through the relays, and are all there.
+    /// A handle that is connected to every master through its relay.
     pub(crate) async fn connect(&self) -> Redlock {
         let redlock = Redlock::connect(self.relay_urls()).await;
         let redlock = redlock.unwrap();
@@ -33,7 +33,7 @@ impl Network {
         redlock
     }
 
-    /// Uses a handle until every master votes; what was sent until then is forgotten.
+    /// Locks repeatedly until every master votes, and then clears the relays' logs.
     pub(crate) async fn settle(&self, redlock: &Redlock) {
         let all = self.relays.len();
         let watch = Stopwatch::start();
@@ -44,7 +44,7 @@ impl Network {
                 tokio::time::sleep(ms(1)).await;
             }
             let grants = guard.grants();
-            let_go(&guard).await;
+            release_with_retry(&guard).await;
             if grants == all {
                 break;
             }
@@ -55,7 +55,7 @@ impl Network {
         self.clear_logs();
     }
 
-    /// Waits until every master has the key, that of a late SET, too.
+    /// Waits until every master has the key. An acquisition returns at the quorum.
     #[track_caller]
     pub(crate) fn await_everywhere(&self, key: &str) {
         let everywhere = || self.holders(key).len() == self.relays.len();
@@ -71,8 +71,8 @@ impl Deref for Network {
     }
 }
 
-/// Releases, and asks again until it is answered: a busy machine may be late for the timeout.
-pub(crate) async fn let_go(guard: &Guard) -> Released {
+/// Releases, and retries after a timeout, which a busy host can cause.
+pub(crate) async fn release_with_retry(guard: &Guard) -> Released {
     let watch = Stopwatch::start();
     loop {
         match guard.release().await {
@@ -86,7 +86,7 @@ pub(crate) async fn let_go(guard: &Guard) -> Released {
     }
 }
 
-/// Whether a request compares and pushes an expiry.
+/// Whether a request is an extension script.
 pub(crate) fn is_extension(request: &Request) -> bool {
     request.mentions("PEXPIRE")
 }
@@ -105,9 +105,9 @@ pub(crate) fn is_set(request: &Request) -> bool {
 }
 
 /// Random numbers that are the same in every run (splitmix64).
-pub(crate) struct Draw(pub(crate) u64);
+pub(crate) struct SeededRng(pub(crate) u64);
 
-impl Draw {
+impl SeededRng {
     pub(crate) fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
@@ -138,16 +138,16 @@ pub(crate) async fn drop_after<F: Future>(polls: u64, future: F) -> Option<F::Ou
 
 /// A flag that is set on drop, to detect cancelled work.
 #[derive(Clone, Default)]
-pub(crate) struct Dropped(std::sync::Arc<std::sync::atomic::AtomicBool>);
+pub(crate) struct DropFlag(std::sync::Arc<std::sync::atomic::AtomicBool>);
 
-impl Dropped {
+impl DropFlag {
     pub(crate) fn is_set(&self) -> bool {
         self.0.load(std::sync::atomic::Ordering::SeqCst)
     }
 
     /// Returns a guard that sets the flag when dropped.
     pub(crate) fn on_drop(&self) -> impl Drop + Send + use<> {
-        struct Sets(Dropped);
+        struct Sets(DropFlag);
         impl Drop for Sets {
             fn drop(&mut self) {
                 self.0.0.store(true, std::sync::atomic::Ordering::SeqCst);

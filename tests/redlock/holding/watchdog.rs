@@ -1,6 +1,8 @@
-//! The watchdog keeps a lock alive: past errors, past blocked workers, and no longer than asked.
+//! The watchdog keeps a lock alive despite errors and blocked workers, and stops at `max_hold`.
 
-use super::support::{Dropped, Network, SOON, is_extension, is_set, late, let_go, ms};
+use super::support::{
+    DropFlag, Network, SOON, is_extension, is_set, ms, release_with_retry, timer_slack,
+};
 use crate::support::connect_all;
 use quorumlock::{Builder, ErrorKind, Loss, Redlock};
 use quorumlock_masters::{Fleet, Server, Stopwatch, eventually, pause};
@@ -39,7 +41,7 @@ async fn case_10_servers_that_are_busy_do_not_end_the_watchdog() {
     assert!(early.is_err(), "lost: {early:?}");
     assert!(guard.is_held());
     assert_eq!(fleet.holders("a"), [0, 1, 2]);
-    let_go(&guard).await;
+    release_with_retry(&guard).await;
     fleet.assert_no_key("a", SOON);
 }
 
@@ -58,11 +60,11 @@ fn the_watchdog_goes_on_while_all_workers_are_blocked() {
         redlock.lock("a").ttl(TTL).acquire().await.unwrap()
     });
     network.await_everywhere("a");
-    let reported = Dropped::default();
-    let (held, tells) = (guard.held(), reported.on_drop());
+    let reported = DropFlag::default();
+    let (held, on_loss) = (guard.held(), reported.on_drop());
     runtime.spawn(async move {
         held.lost().await;
-        drop(tells);
+        drop(on_loss);
     });
     let both = Arc::new(Barrier::new(3));
     let stuck: Vec<_> = (0..2)
@@ -85,13 +87,16 @@ fn the_watchdog_goes_on_while_all_workers_are_blocked() {
         pause(ms(20));
     }
     let rounds = network.relays[0].log().into_iter().filter(is_extension);
-    assert!(rounds.count() >= 4, "it did not extend at a third");
+    assert!(
+        rounds.count() >= 4,
+        "it did not extend every third of the TTL"
+    );
     runtime.block_on(async {
         for task in stuck {
             task.await.unwrap();
         }
         assert!(guard.is_held() && !reported.is_set());
-        let_go(&guard).await;
+        release_with_retry(&guard).await;
     });
     network.assert_no_key("a", SOON);
 }
@@ -127,7 +132,7 @@ async fn the_watchdog_extends_through_the_only_connection_there_is() {
     let settled = || guard.loss().is_some() || extended().count() >= 4;
     assert!(eventually(TTL * 4, settled), "it was not extended");
     assert!(guard.is_held(), "{:?}", guard.loss());
-    let_go(&guard).await;
+    release_with_retry(&guard).await;
     network.assert_no_key("a", SOON);
 }
 
@@ -145,7 +150,7 @@ async fn the_watchdog_waits_for_no_blocked_runtime_once_it_has_its_own_connectio
     network.all_were_sent(TTL, is_extension);
     pause(TTL / 2);
     assert!(guard.is_held(), "{:?}", guard.loss());
-    let_go(&guard).await;
+    release_with_retry(&guard).await;
     network.assert_no_key("a", SOON);
 }
 
@@ -159,23 +164,23 @@ async fn connected_once(network: &Network, builder: Builder) -> Redlock {
     redlock
 }
 
-/// After the longest hold nothing is extended, and the guard is lost in time, with that reason.
+/// After `max_hold` nothing is extended, and the guard is lost in time, with that reason.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_longest_hold_ends_the_extensions_and_then_the_lock() {
     const TTL: Duration = ms(3_000);
-    const LONGEST: Duration = ms(2_500);
+    const MAX_HOLD: Duration = ms(2_500);
     let network = Network::start(3);
     let redlock = network.connect().await;
     let watch = Stopwatch::start();
-    let lock = redlock.lock("a").ttl(TTL).max_hold(LONGEST);
+    let lock = redlock.lock("a").ttl(TTL).max_hold(MAX_HOLD);
     let guard = lock.acquire().await.unwrap();
     network.clear_logs();
     let began = network.relays[0].elapsed();
     let loss = tokio::time::timeout(TTL * 3, guard.lost()).await.unwrap();
     let held = watch.elapsed();
     assert_eq!(loss, Loss::HeldTooLong);
-    assert!(held > LONGEST, "lost before the longest hold: {held:?}");
-    assert!(held <= LONGEST + TTL + late(), "held for {held:?}");
+    assert!(held > MAX_HOLD, "lost before the longest hold: {held:?}");
+    assert!(held <= MAX_HOLD + TTL + timer_slack(), "held for {held:?}");
     let rounds: Vec<_> = network.relays[0]
         .log()
         .into_iter()
@@ -184,7 +189,7 @@ async fn a_longest_hold_ends_the_extensions_and_then_the_lock() {
         .collect();
     assert!(rounds.len() >= 2, "it was extended until then: {rounds:?}");
     assert!(
-        rounds.iter().all(|at| *at <= LONGEST + late()),
+        rounds.iter().all(|at| *at <= MAX_HOLD + timer_slack()),
         "extended after the longest hold: {rounds:?}"
     );
     assert!(!guard.is_held());

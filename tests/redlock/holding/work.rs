@@ -1,6 +1,6 @@
 //! Work under a lock: cancelled on loss, its output never lost, its own error first (R18).
 
-use super::support::{Dropped, Network, SOON, late, let_go, ms};
+use super::support::{DropFlag, Network, SOON, ms, release_with_retry, timer_slack};
 use quorumlock::{ErrorKind, Loss, Redlock, RunError};
 use quorumlock_masters::{Rule, Stopwatch, pause};
 use std::fmt;
@@ -34,7 +34,7 @@ async fn start() -> (Network, Redlock) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn work_is_cancelled_when_the_lock_is_lost() {
     let (network, redlock) = start().await;
-    let (cancelled, watch) = (Dropped::default(), Stopwatch::start());
+    let (cancelled, watch) = (DropFlag::default(), Stopwatch::start());
     let result = redlock.lock("a").ttl(TTL).run(|held| {
         let (network, cancelled) = (&network, &cancelled);
         async move {
@@ -45,7 +45,11 @@ async fn work_is_cancelled_when_the_lock_is_lost() {
         }
     });
     let error = result.await.unwrap_err();
-    assert!(watch.elapsed() < TTL / 3 + late(), "{:?}", watch.elapsed());
+    assert!(
+        watch.elapsed() < TTL / 3 + timer_slack(),
+        "{:?}",
+        watch.elapsed()
+    );
     assert!(cancelled.is_set());
     let RunError::Lost { loss, output: None } = error else {
         panic!("{error:?}");
@@ -178,7 +182,11 @@ async fn a_release_that_fails_hides_nothing() {
         9
     });
     assert_eq!(result.await.unwrap(), 9);
-    assert!(watch.elapsed() <= ms(200) + late(), "{:?}", watch.elapsed());
+    assert!(
+        watch.elapsed() <= ms(200) + timer_slack(),
+        "{:?}",
+        watch.elapsed()
+    );
     network.heal();
     network.assert_no_key("a", ms(500));
     let failed = lock().try_run(|_| async {
@@ -195,14 +203,14 @@ async fn work_is_not_begun_without_the_lock() {
     let (network, redlock) = start().await;
     let other = network.connect().await;
     let holder = other.lock("a").acquire().await.unwrap();
-    let begun = Dropped::default();
+    let begun = DropFlag::default();
     let lock = redlock.lock("a").wait(ms(500));
     let error = lock.run(|_| async { drop(begun.on_drop()) }).await;
     let error = error.unwrap_err();
     let refused = error.not_acquired().unwrap();
     assert_eq!(refused.kind(), ErrorKind::GaveUp, "{refused}");
     assert!(refused.is_held() && !begun.is_set());
-    let_go(&holder).await;
+    release_with_retry(&holder).await;
     network.assert_no_key("a", SOON);
 }
 
@@ -210,7 +218,7 @@ async fn work_is_not_begun_without_the_lock() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dropped_run_drops_the_work_and_releases() {
     let (network, redlock) = start().await;
-    let dropped = Dropped::default();
+    let dropped = DropFlag::default();
     let run = redlock.lock("a").run(|_| async {
         let _dropped = dropped.on_drop();
         std::future::pending::<()>().await;
@@ -221,6 +229,6 @@ async fn a_dropped_run_drops_the_work_and_releases() {
     assert!(!network.sent(super::support::is_delete).is_empty());
     let again = redlock.lock("a").try_acquire().await.unwrap();
     assert!(again.remaining() > Duration::ZERO);
-    let_go(&again).await;
+    release_with_retry(&again).await;
     network.assert_no_key("a", SOON);
 }

@@ -55,8 +55,8 @@ async fn a_majority_that_fails_is_told_and_mended() {
 #[tokio::test]
 async fn a_lock_whose_majority_fails_is_lost_when_its_validity_ends() {
     let masters = Redlock::in_memory(3).await.unwrap();
-    let asked = masters.lock("a").ttl(Duration::from_millis(500));
-    let guard = asked.acquire().await.unwrap();
+    let request = masters.lock("a").ttl(Duration::from_millis(500));
+    let guard = request.acquire().await.unwrap();
     masters.fail(0);
     masters.fail(1);
     within("the loss", guard.lost()).await;
@@ -122,7 +122,7 @@ async fn a_hung_master_can_fail_and_be_mended() {
 async fn a_mended_master_is_a_member_as_before() {
     let masters = Redlock::in_memory(3).await.unwrap();
     let members = || {
-        let is_member = |standing: &Membership| *standing == Membership::Member;
+        let is_member = |membership: &Membership| *membership == Membership::Member;
         masters.memberships().iter().all(is_member)
     };
     assert!(members(), "{:?}", masters.memberships());

@@ -5,7 +5,8 @@ use quorumlock::{Loss, Redlock, Released, RunError};
 use std::future::Future;
 use std::time::Duration;
 
-/// Below a twentieth of the default TTL, after which an extension that proved nothing is tried again.
+/// Shorter than the watchdog's retry delay, a twentieth of the default TTL, so a loss must be
+/// noticed without a retry.
 const AT_ONCE: Duration = Duration::from_millis(1_200);
 
 async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
@@ -55,8 +56,8 @@ async fn work_under_a_stolen_lock_is_cancelled() {
 #[tokio::test]
 async fn a_guard_without_a_watchdog_is_told_by_its_own_extension() {
     let masters = Redlock::in_memory(3).await.unwrap();
-    let asked = masters.lock("a").without_watchdog();
-    let guard = asked.acquire().await.unwrap();
+    let request = masters.lock("a").without_watchdog();
+    let guard = request.acquire().await.unwrap();
     masters.steal("a").unwrap();
     let early = tokio::time::timeout(Duration::from_millis(100), guard.lost()).await;
     assert!(early.is_err(), "{early:?}");
@@ -80,12 +81,12 @@ async fn only_the_stolen_lock_is_lost() {
 #[tokio::test]
 async fn a_lost_guard_is_told_so() {
     let masters = Redlock::in_memory(3).await.unwrap();
-    for asked in [
+    for request in [
         masters.lock("a"),
         masters.lock("a").without_watchdog(),
         masters.lock_all(["a", "b"]),
     ] {
-        let guard = asked.acquire().await.unwrap();
+        let guard = request.acquire().await.unwrap();
         let loss = within("the loss", masters.lose(&guard)).await.unwrap();
         assert!(
             matches!(

@@ -32,10 +32,10 @@ async fn two_handles_exclude_each_other_and_take_turns() {
     let guard = masters.lock("a").acquire().await.unwrap();
     assert!(other.lock("a").try_acquire().await.unwrap_err().is_held());
     let waiter = tokio::spawn({
-        let asked = other.lock("a");
-        async move { asked.acquire().await.unwrap() }
+        let request = other.lock("a");
+        async move { request.acquire().await.unwrap() }
     });
-    let on = |standing: &WakeUps| matches!(standing, WakeUps::On);
+    let on = |state: &WakeUps| matches!(state, WakeUps::On);
     let listening = || other.wake_ups().iter().all(on);
     assert!(eventually(listening).await, "{:?}", other.wake_ups());
     assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
@@ -94,8 +94,8 @@ fn the_masters_outlive_the_runtime_that_made_them() {
 fn a_lock_outlives_a_runtime_that_is_not_run() {
     let runtime = current_thread();
     let masters = runtime.block_on(Redlock::in_memory(3)).unwrap();
-    let asked = masters.lock("a").ttl(Duration::from_millis(300));
-    let guard = runtime.block_on(asked.acquire()).unwrap();
+    let request = masters.lock("a").ttl(Duration::from_millis(300));
+    let guard = runtime.block_on(request.acquire()).unwrap();
     let watch = Stopwatch::start();
     quorumlock_masters::pause(Duration::from_millis(900));
     assert!(
@@ -144,13 +144,13 @@ async fn every_master_votes_at_the_first_attempt_with_threads() {
     every_master_votes().await;
 }
 
-/// What is waited for is no timer's to end.
+/// Paused time skips ahead to the next timer, which must not cut the wait for admission short.
 #[tokio::test(start_paused = true)]
 async fn every_master_votes_at_the_first_attempt_while_time_is_paused() {
     every_master_votes().await;
 }
 
-/// Whoever keeps a clone of the handle goes on; the masters are not gone with the [`InMemory`].
+/// A clone of the handle keeps the masters alive after the [`InMemory`] is dropped.
 ///
 /// [`InMemory`]: quorumlock::InMemory
 #[tokio::test]

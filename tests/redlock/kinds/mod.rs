@@ -38,6 +38,7 @@ async fn waiting(lock: Lock) -> JoinHandle<Guard> {
     task
 }
 
+/// The day with this number since 1970. `day(99_000)` is centuries ahead.
 fn day(number: u32) -> Period {
     Period::at(SystemTime::UNIX_EPOCH + DAY * number, DAY, Duration::ZERO).unwrap()
 }

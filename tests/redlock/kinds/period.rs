@@ -7,6 +7,7 @@ use quorumlock_masters::Fleet;
 use std::error::Error;
 use std::pin::pin;
 
+/// The key that records the last period in which `job` ran.
 const RECORD: &str = "quorumlock:done:job";
 
 #[tokio::test]

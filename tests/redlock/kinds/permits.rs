@@ -1,4 +1,7 @@
 //! Semaphores: finding a free slot, and waiting for any of them.
+//!
+//! Each slot is an ordinary lock: slot 0 of `gpu` is the resource `gpu`, and slot 1 is
+//! `gpu#slot:1`.
 
 use super::{SOON, two_clients, waiting};
 use crate::support::{completes, connect_all, eventually, secs};

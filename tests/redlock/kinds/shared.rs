@@ -1,4 +1,6 @@
 //! Read locks: exclusion, expiry, and the order between readers and writers.
+//!
+//! A waiting writer sets the key `doc#writers`, which keeps new readers of `doc` out.
 
 use super::{SOON, bad_input, two_clients, waiting};
 use crate::support::{completes, eventually, ms, secs};

@@ -58,7 +58,7 @@ async fn loss_reaches_all_guards_and_bars_the_owner_until_they_are_dropped() {
             assert_eq!(error.loss(), guard.loss());
             assert!(error.to_string().contains("drop all"), "{error}");
         }
-        // Others are not barred: it is lost, after all.
+        // Other clients can acquire the lost lock.
         assert_free(&fleet, "a").await;
         match guards.len() % 2 {
             0 => drop(guard),
@@ -71,22 +71,22 @@ async fn loss_reaches_all_guards_and_bars_the_owner_until_they_are_dropped() {
     fleet.assert_no_key("a", SOON);
 }
 
-/// A lock that runs out is lost to its owner as one that was stolen is.
+/// An expired lock blocks nesting just as a stolen one does.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_owner_does_not_nest_in_what_has_run_out() {
     let fleet = Fleet::start(3);
     let redlock = connect(&fleet).await;
     let owner = redlock.owner();
-    let asked = owner.lock("a").ttl(ms(100)).without_watchdog();
-    let outer = asked.clone().acquire().await.unwrap();
+    let request = owner.lock("a").ttl(ms(100)).without_watchdog();
+    let outer = request.clone().acquire().await.unwrap();
     assert_eq!(lost(&outer).await, Loss::Expired);
-    let error = asked.clone().try_acquire().await.unwrap_err();
+    let error = request.clone().try_acquire().await.unwrap_err();
     assert_eq!(
         (error.kind(), error.loss()),
         (ErrorKind::Lost, Some(Loss::Expired))
     );
     drop(outer);
-    drop(asked.wait(SOON).acquire().await.unwrap());
+    drop(request.wait(SOON).acquire().await.unwrap());
     fleet.assert_no_key("a", SOON);
 }
 
@@ -96,9 +96,9 @@ async fn loss_cancels_all_work_that_is_nested() {
     let redlock = connect(&fleet).await;
     let owner = redlock.owner();
     let work = |owner: &Owner| {
-        let asked = owner.lock("a").ttl(TTL).wait(SOON);
+        let request = owner.lock("a").ttl(TTL).wait(SOON);
         async {
-            asked
+            request
                 .run(|_| std::future::pending::<()>())
                 .await
                 .unwrap_err()

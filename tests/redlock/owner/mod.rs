@@ -4,8 +4,8 @@
 
 mod loss;
 mod nesting;
+mod self_conflict;
 mod tasks;
-mod without;
 
 use crate::support::connect_all;
 use crate::support::ms;
@@ -13,7 +13,7 @@ use quorumlock::{Error, ErrorKind, Guard, Redlock};
 use quorumlock_masters::{Fleet, eventually};
 use std::time::Duration;
 
-/// Within this time what nothing hinders is done, on a busy machine too.
+/// An upper bound for unobstructed work, even on a busy host.
 const SOON: Duration = ms(3_000);
 
 async fn connect(fleet: &Fleet) -> Redlock {
@@ -24,7 +24,7 @@ async fn connect(fleet: &Fleet) -> Redlock {
 }
 
 /// Whether a quorum has the key: one master may still have been busy with its last delete.
-fn is_there(fleet: &Fleet, key: &str) -> bool {
+fn is_on_quorum(fleet: &Fleet, key: &str) -> bool {
     fleet.holders(key).len() > fleet.iter().count() / 2
 }
 
@@ -37,7 +37,7 @@ fn assert_no_keys(fleet: &Fleet) {
     );
 }
 
-/// The resource is free for anybody: a handle of its own gets it.
+/// Asserts that a new handle can acquire the resource.
 async fn assert_free(fleet: &Fleet, resource: &str) {
     let other = connect(fleet).await;
     let guard = other.lock(resource).wait(SOON).acquire().await.unwrap();

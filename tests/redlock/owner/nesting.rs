@@ -1,12 +1,12 @@
 //! Nested acquisitions: which options are accepted, and when the lock is released.
 
-use super::{SOON, assert_free, assert_no_keys, connect, is_there, kind};
+use super::{SOON, assert_free, assert_no_keys, connect, is_on_quorum, kind};
 use super::{ms, names};
 use quorumlock::{BadInput, Error, ErrorKind, Guard, Owner, Redlock, Released};
 use quorumlock_masters::{Fleet, Relay, eventually};
 use std::error::Error as _;
 
-/// A name that is found in requests.
+/// Distinctive enough to search for in the relays' logs.
 const NAME: &str = "ledger:7";
 
 async fn acquire(owner: &Owner) -> Guard {
@@ -26,7 +26,7 @@ async fn a_nested_acquisition_is_granted_at_once_and_sends_nothing() {
         .unwrap();
     let owner = redlock.owner();
     let outer = owner.lock(NAME).acquire().await.unwrap();
-    // What was sent for it must have passed by.
+    // Wait until the outer guard's SETs have passed the relays.
     assert!(eventually(SOON, || fleet.holders(NAME).len() == 3));
     relays.iter().for_each(Relay::clear_log);
 
@@ -65,7 +65,7 @@ enum Way {
     DropElsewhere,
 }
 
-async fn let_go(guard: Guard, way: Way) {
+async fn release_by(guard: Guard, way: Way) {
     match way {
         Way::Release => assert_eq!(guard.release().await.unwrap(), Released::WasOurs),
         Way::Drop => drop(guard),
@@ -92,18 +92,18 @@ async fn the_last_guard_releases_in_whatever_order_they_go() {
             for _ in 0..3 {
                 guards.push(Some(acquire(&owner).await));
             }
-            assert!(is_there(&fleet, "a"));
+            assert!(is_on_quorum(&fleet, "a"));
             let (last, others) = order.split_last().unwrap();
             for number in others {
-                let_go(guards[*number].take().unwrap(), way).await;
-                assert!(is_there(&fleet, "a"), "{way:?} {order:?}");
+                release_by(guards[*number].take().unwrap(), way).await;
+                assert!(is_on_quorum(&fleet, "a"), "{way:?} {order:?}");
                 assert!(guards.iter().flatten().all(Guard::is_held));
             }
-            let_go(guards[*last].take().unwrap(), way).await;
+            release_by(guards[*last].take().unwrap(), way).await;
             fleet.assert_no_key("a", SOON);
         }
     }
-    // Counted from nothing again: a next lock is another one.
+    // After the last release, the owner can acquire and nest again.
     let (first, again) = (acquire(&owner).await, acquire(&owner).await);
     assert_eq!(first.token(), again.token());
     drop((first, again));
@@ -176,7 +176,7 @@ async fn a_part_of_a_set_nests_in_it() {
         .await
         .unwrap();
     let fences: Vec<_> = set.fences().collect();
-    assert!(is_there(&fleet, "a"));
+    assert!(is_on_quorum(&fleet, "a"));
 
     let one = owner.lock("c").fenced().acquire().await.unwrap();
     assert_eq!((names(&one), one.resource()), (vec![&b"c"[..]], &b"c"[..]));
@@ -209,7 +209,7 @@ async fn a_part_of_a_set_nests_in_it() {
     drop(two);
     assert!(one.is_held());
     for key in ["a", "b", "c"] {
-        assert!(is_there(&fleet, key), "{key}");
+        assert!(is_on_quorum(&fleet, key), "{key}");
     }
     assert_eq!(one.release().await.unwrap(), Released::WasOurs);
     for key in ["a", "b", "c"] {
@@ -249,13 +249,13 @@ async fn a_lock_that_is_given_up_is_so_for_all_its_guards() {
     drop((outer, third));
     // It is not the owner's any more.
     assert_eq!(kind(owner.lock("a").try_acquire().await), ErrorKind::Held);
-    assert!(adopted.is_held() && is_there(&fleet, "a"));
+    assert!(adopted.is_held() && is_on_quorum(&fleet, "a"));
     assert_eq!(adopted.release().await.unwrap(), Released::WasOurs);
     drop(owner.lock("a").wait(SOON).acquire().await.unwrap());
     assert_no_keys(&fleet);
 }
 
-/// The usual way nests as well.
+/// `run` nests as well.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn work_under_a_lock_runs_more_work_under_it() {
     let fleet = Fleet::start(3);

@@ -1,6 +1,6 @@
 //! Several tasks of one owner: nested at once, waiting together, dropped, closed.
 
-use super::{SOON, assert_free, assert_no_keys, connect, is_there, kind, ms};
+use super::{SOON, assert_free, assert_no_keys, connect, is_on_quorum, kind, ms};
 use quorumlock::{ErrorKind, Guard, Owner, Redlock, Released};
 use quorumlock_masters::{Fleet, eventually};
 use std::future::{Future, poll_fn};
@@ -11,7 +11,7 @@ use std::task::Poll;
 use tokio::sync::Barrier;
 use tokio::task::JoinSet;
 
-/// Polls this often; then drops the future, unless it has ended.
+/// Polls the future up to `polls` times, and drops it if it is still pending.
 async fn drop_after<F: Future>(polls: usize, future: F) -> Option<F::Output> {
     let mut future = pin!(future);
     let mut left = polls;
@@ -68,13 +68,14 @@ async fn hold(redlock: &Redlock) -> Guard {
     redlock.lock("a").acquire().await.unwrap()
 }
 
-/// One of them gets it from the masters; the others need not wait until it is released.
+/// One task acquires the lock from the masters, and the others nest in it without waiting for a
+/// release.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn waiting_tasks_of_one_owner_get_the_lock_together() {
     let fleet = Fleet::start(3);
     let (redlock, other_client) = (connect(&fleet).await, connect(&fleet).await);
     let owner = redlock.owner();
-    let in_the_way = hold(&other_client).await;
+    let blocker = hold(&other_client).await;
     let together = Arc::new(Barrier::new(4));
     let mut tasks = JoinSet::new();
     for _ in 0..3 {
@@ -86,7 +87,7 @@ async fn waiting_tasks_of_one_owner_get_the_lock_together() {
             guard.token().to_owned()
         });
     }
-    drop(in_the_way);
+    drop(blocker);
     tokio::time::timeout(SOON, together.wait()).await.unwrap();
     let tokens = tasks.join_all().await;
     assert!(tokens.iter().all(|token| *token == tokens[0]), "{tokens:?}");
@@ -123,8 +124,8 @@ async fn a_dropped_acquisition_of_an_owner_leaves_no_key_and_no_count() {
         fleet.assert_no_key("a", SOON);
     }
     assert!(dropped >= 5 && won >= 20, "{dropped} dropped, {won} won");
-    let asked = owner.lock("a").wait(SOON);
-    let last = asked.acquire().await.unwrap();
+    let request = owner.lock("a").wait(SOON);
+    let last = request.acquire().await.unwrap();
     drop(last);
     assert_free(&fleet, "a").await;
     assert_no_keys(&fleet);
@@ -136,10 +137,10 @@ async fn a_closed_owner_refuses_and_ends_its_waits_but_keeps_what_it_holds() {
     let redlock = connect(&fleet).await;
     let owner = redlock.owner();
     let kept = owner.lock("kept").acquire().await.unwrap();
-    let in_the_way = hold(&redlock).await;
+    let blocker = hold(&redlock).await;
     let waiting = owner.lock("a").acquire();
     let waiting = tokio::spawn(waiting);
-    assert!(eventually(SOON, || is_there(&fleet, "kept")));
+    assert!(eventually(SOON, || is_on_quorum(&fleet, "kept")));
     owner.close();
     let waited = tokio::time::timeout(SOON, waiting).await.unwrap();
     assert_eq!(kind(waited.unwrap()), ErrorKind::Closed);
@@ -152,7 +153,7 @@ async fn a_closed_owner_refuses_and_ends_its_waits_but_keeps_what_it_holds() {
         }
     }
     // The handle and other owners go on, and so does what is held.
-    drop(in_the_way);
+    drop(blocker);
     drop(
         redlock
             .owner()
@@ -167,7 +168,7 @@ async fn a_closed_owner_refuses_and_ends_its_waits_but_keeps_what_it_holds() {
     assert_no_keys(&fleet);
 }
 
-/// The handle's end is its owners' end.
+/// Closing a handle also closes its owners.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_nests_once_the_handle_is_closed() {
     let fleet = Fleet::start(3);

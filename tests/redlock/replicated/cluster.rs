@@ -1,6 +1,6 @@
 //! Locks in a cluster: every key is in the slot of the prefix's hash tag.
 
-use super::{KEY, PREFIX, SOON, T, acquire, admit, admitted, builder, connect};
+use super::{KEY, PREFIX, SHORT_MAX_TTL, SOON, acquire, admit, admitted, builder, connect};
 use crate::restarts::{is_quarantined, until};
 use crate::support::{block_on, completes, secs};
 use quorumlock::{Fence, Period, Redlock, Released};
@@ -17,7 +17,10 @@ fn a_prefix_without_a_hash_tag_is_refused_with_the_fix() {
     let node = Server::start();
     let url = format!("redis+cluster://{}?replicas=2", node.address());
     for prefix in ["", "locks:", "{}locks:", "{locks:", "}locks{"] {
-        let error = builder(&url, T).prefix(prefix).build().unwrap_err();
+        let error = builder(&url, SHORT_MAX_TTL)
+            .prefix(prefix)
+            .build()
+            .unwrap_err();
         assert!(error.is_bad_configuration(), "{error}");
         let text = error.to_string();
         assert!(
@@ -152,7 +155,7 @@ fn written_keys(mut feed: Wire) -> Vec<Vec<u8>> {
 fn tokens_are_flagged_after_a_failover_until_the_repair() {
     block_on(async {
         let cluster = Cluster::start(2);
-        let redlock = admitted(&cluster.url(), T).await;
+        let redlock = admitted(&cluster.url(), SHORT_MAX_TTL).await;
         let fenced = async || {
             redlock
                 .lock("a")

@@ -1,6 +1,6 @@
 //! Confirmed writes on a plain URL: what `?replicas=` prevents, and which commands it costs.
 
-use super::{SOON, T, acquire, builder, command, connect};
+use super::{SHORT_MAX_TTL, SOON, acquire, builder, command, connect};
 use crate::restarts::faults;
 use crate::support::{block_on, secs};
 use futures_util::future::join_all;
@@ -11,10 +11,10 @@ use quorumlock_masters::{Group, Relay, Request, Rule};
 async fn has_two_holders(parameter: &str) -> bool {
     let group = Group::start(2);
     let url = |index: usize| format!("{}{parameter}", group[index].url());
-    let first = acquire(&connect(&url(0), T).await, "a").await;
+    let first = acquire(&connect(&url(0), SHORT_MAX_TTL).await, "a").await;
     group.isolate(0);
     group.promote(1);
-    let second = acquire(&connect(&url(1), T).await, "a").await;
+    let second = acquire(&connect(&url(1), SHORT_MAX_TTL).await, "a").await;
     second.is_held() && first.is_held()
 }
 
@@ -34,8 +34,8 @@ fn a_grant_needs_a_majority_of_the_group_and_is_otherwise_rolled_back() {
     block_on(async {
         let group = Group::start(2);
         let client = builder(&group.url(0), secs(60))
-            .attempt_timeout(T)
-            .connect_timeout(T);
+            .attempt_timeout(SHORT_MAX_TTL)
+            .connect_timeout(SHORT_MAX_TTL);
         let redlock = client.connect().await.unwrap();
         group[1].pause();
         let _confirmed_by_one = acquire(&redlock, "b").await;
@@ -59,7 +59,10 @@ fn a_server_that_refuses_wait_is_named() {
         let (unknown, forbidden) = (Group::with(2, &unknown), Group::start(2));
         command(&forbidden[0], "ACL SETUSER default -wait");
         for group in [unknown, forbidden] {
-            let lock = builder(&group.url(0), T).build().unwrap().lock("a");
+            let lock = builder(&group.url(0), SHORT_MAX_TTL)
+                .build()
+                .unwrap()
+                .lock("a");
             let error = lock.wait(SOON).acquire().await.unwrap_err();
             assert!(!error.is_wait_timeout(), "{error}");
             assert!(error.to_string().contains("WAIT"), "{error}");

@@ -1,6 +1,6 @@
 //! Handles that compete for fenced locks, and the record that shows whether two ever held one.
 
-use super::{SOON, T};
+use super::{SHORT_MAX_TTL, SOON};
 use crate::support::{eventually, ms};
 use quorumlock::{Guard, Redlock};
 use quorumlock_masters::Stopwatch;
@@ -13,7 +13,8 @@ const HELD: &str = "a";
 /// Changes hands all the time, so that grants meet the fault.
 const BUSY: &str = "b";
 const HANDLES: usize = 3;
-/// The number of the handle that is left behind, and of the one in [`Contention::hold`].
+/// The handles after the three regular ones: the one that reaches only the first primary, and the
+/// one in [`Contention::hold`].
 const STRANDED: usize = HANDLES;
 const HOLDER: usize = HANDLES + 1;
 const TURN: Duration = ms(100);
@@ -95,7 +96,7 @@ impl Contention {
         };
         let mut tasks = JoinSet::new();
         for (handle, url) in [url; HANDLES].into_iter().chain([stranded]).enumerate() {
-            let redlock = super::connect(url, T).await;
+            let redlock = super::connect(url, SHORT_MAX_TTL).await;
             for resource in [HELD, BUSY] {
                 tasks.spawn(record.clone().compete(handle, redlock.clone(), resource));
             }
@@ -107,7 +108,7 @@ impl Contention {
 
     /// Takes a lock from the others, and keeps it until [`Contention::outlast`].
     pub(super) async fn hold(&mut self, url: &str) -> Arc<Guard> {
-        let lock = super::connect(url, T).await.lock(HELD).fenced();
+        let lock = super::connect(url, SHORT_MAX_TTL).await.lock(HELD).fenced();
         let guard = Arc::new(lock.wait(SOON).acquire().await.unwrap());
         let (record, held) = (self.record.clone(), Arc::clone(&guard));
         self.tasks
@@ -118,7 +119,9 @@ impl Contention {
     /// Lets the holder go on for a TTL after grants have resumed. Returns whether it was still held.
     pub(super) async fn outlast(&mut self, guard: &Guard) -> bool {
         self.await_turns(BUSY).await;
-        let survived = tokio::time::timeout(T, guard.lost()).await.is_err();
+        let survived = tokio::time::timeout(SHORT_MAX_TTL, guard.lost())
+            .await
+            .is_err();
         drop(guard.release().await);
         survived
     }

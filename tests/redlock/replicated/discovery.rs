@@ -1,6 +1,6 @@
 //! Finding the primary through Sentinels that are faulty or need credentials.
 
-use super::{KEY, SOON, T, acquire, builder, command, connect};
+use super::{KEY, SHORT_MAX_TTL, SOON, acquire, builder, command, connect};
 use crate::support::{block_on, eventually, secs};
 use quorumlock::{Redlock, Released};
 use quorumlock_masters::{Group, SentinelGroup, Server};
@@ -8,7 +8,7 @@ use quorumlock_masters::{Group, SentinelGroup, Server};
 /// A new handle with default timeouts locks on this node.
 async fn assert_locks_on(url: &str, primary: &Server) {
     let client = Redlock::builder().master(url).prefix(super::PREFIX);
-    let guard = acquire(&client.max_ttl(T).build().unwrap(), "a").await;
+    let guard = acquire(&client.max_ttl(SHORT_MAX_TTL).build().unwrap(), "a").await;
     assert_eq!(primary.get(KEY).unwrap(), guard.token().as_bytes());
     drop(guard);
     assert!(eventually(SOON, || !primary.exists(KEY)).await);
@@ -31,7 +31,7 @@ fn a_sentinel_that_is_wrong_is_outvoted() {
             tokio::time::sleep(crate::support::ms(500)).await;
             group.sentinels()[1..].iter().for_each(Server::resume);
         };
-        let client = builder(&group.url(), T).connect_timeout(SOON);
+        let client = builder(&group.url(), SHORT_MAX_TTL).connect_timeout(SOON);
         let (redlock, ()) = tokio::join!(client.connect(), resume);
         let guard = acquire(&redlock.unwrap(), "a").await;
         assert_eq!(group[0].get(KEY).unwrap(), guard.token().as_bytes());
@@ -43,7 +43,7 @@ async fn follows_a_failover_despite(fault: fn(&Server)) {
     let group = SentinelGroup::start(2);
     fault(&group.sentinels()[0]);
     assert_locks_on(&group.url(), &group[0]).await;
-    let redlock = connect(&group.url(), T).await;
+    let redlock = connect(&group.url(), SHORT_MAX_TTL).await;
     // The old primary keeps the connection open and silent, so only the Sentinels tell.
     group[0].pause();
     let new = &group[group.await_failover()];
@@ -91,7 +91,7 @@ fn sentinels_have_credentials_of_their_own() {
 fn an_unknown_group_name_is_reported() {
     block_on(async {
         let group = SentinelGroup::start(2);
-        let redlock = builder(&group.url().replace("/locks", "/lokcs"), T);
+        let redlock = builder(&group.url().replace("/locks", "/lokcs"), SHORT_MAX_TTL);
         let error = redlock
             .build()
             .unwrap()

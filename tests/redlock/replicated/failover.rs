@@ -1,7 +1,7 @@
 //! Each kind of failover, on Sentinel and on a cluster: one holder at a time, and progress afterwards.
 
 use super::contention::Contention;
-use super::{KEY, SOON, T, acquire, admit, admitted, builder, connect, has_key};
+use super::{KEY, SHORT_MAX_TTL, SOON, acquire, admit, admitted, builder, connect, has_key};
 use crate::restarts::faults;
 use crate::support::{block_on, eventually, secs};
 use quorumlock::{FaultKind, Released};
@@ -102,7 +102,7 @@ impl Deployment for Cluster {
 
 async fn contended<D: Deployment>() -> (D, Contention) {
     let fixture = D::start();
-    admit(builder(&fixture.url(), T)).await;
+    admit(builder(&fixture.url(), SHORT_MAX_TTL)).await;
     let contention = Contention::start(&fixture.url(), &fixture.pinned_url()).await;
     (fixture, contention)
 }
@@ -224,7 +224,7 @@ fn slot_migration() {
                 migration.move_key(KEY);
             }
             // Every handle retries several times while the keys are on two nodes.
-            tokio::time::sleep(T / 2).await;
+            tokio::time::sleep(SHORT_MAX_TTL / 2).await;
             migration.finish();
             contention.outlast(&guard).await;
         }

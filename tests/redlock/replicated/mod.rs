@@ -16,8 +16,8 @@ use quorumlock_masters::Server;
 use std::time::Duration;
 
 /// A maximum TTL short enough for a test to wait out.
-const T: Duration = secs(2);
-/// Within this time, on a loaded machine, what is not timed has happened.
+const SHORT_MAX_TTL: Duration = secs(2);
+/// A generous limit for steps whose duration is not under test.
 const SOON: Duration = secs(30);
 const PREFIX: &str = "{locks}:";
 /// The key of the resource `a`.
@@ -36,7 +36,8 @@ async fn connect(url: &str, max_ttl: Duration) -> Redlock {
     builder(url, max_ttl).connect().await.unwrap()
 }
 
-/// Spares a new cluster its quarantine, as `masters admit` does: before any client has judged it.
+/// Admits a new deployment manually, as `masters admit` does, so that it is not quarantined. This
+/// must precede any other client's first connection.
 async fn admit(client: Builder) {
     let redlock = client.restarts(Restarts::Off).connect().await.unwrap();
     redlock.admit_masters(&[0]).await.unwrap();

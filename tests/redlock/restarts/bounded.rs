@@ -1,4 +1,7 @@
 //! The migration to fencing counters that expire.
+//!
+//! An expired counter continues from its *floor*, one of 4,096 keys per master that resources share
+//! by hash.
 
 use super::{SOON, client, command, next_token, populate, until};
 use crate::support::eventually;
@@ -51,7 +54,7 @@ async fn tokens_keep_growing_after_their_counters_expire() {
         }
         assert!(next_token(&connected, &idle.to_string()).await.number() > idle);
     }
-    // The stored format: FNV-1a of "a" is 0xe40c292c.
+    // The stored format: FNV-1a of "a" is 0xe40c292c, which is 2348 modulo 4,096.
     let floor = Some(last.to_string().into_bytes());
     assert!(
         fleet

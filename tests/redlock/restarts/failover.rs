@@ -1,6 +1,8 @@
 //! Data losses that the restart marker alone does not reveal.
+//!
+//! A promoted replica keeps its `run_id`, so clients also record its replication ID, the *lineage*.
 
-use super::{SOON, T, command, connect, faults, is_quarantined, secs, until};
+use super::{SHORT_MAX_TTL, SOON, command, connect, faults, is_quarantined, secs, until};
 use crate::support::await_admission;
 use quorumlock::{FaultKind, Membership, Redlock, Released, Restarts};
 use quorumlock_masters::{Fleet, Network, Reply, ScriptedMaster, Server, eventually};
@@ -19,7 +21,7 @@ fn follow(replica: &Server, primary: &Server) {
         .contains("link_status:up")));
 }
 
-async fn is_refused(redlock: &Redlock) {
+async fn assert_refused(redlock: &Redlock) {
     let error = redlock.lock("a").fenced().try_acquire().await.unwrap_err();
     assert!(error.is_unreachable(), "{error}");
 }
@@ -55,11 +57,11 @@ async fn a_failover_and_back_is_quarantined() {
             Some(_) => first,
             None => connect(&urls, Restarts::Guarded, secs(60)).await,
         };
-        is_refused(&second).await;
+        assert_refused(&second).await;
         until(&second, 0, is_quarantined).await;
         // Later clients find the lineage recorded, and leave the quarantine as it is.
         let marker = super::marker(primary);
-        is_refused(&connect(&urls, Restarts::Guarded, secs(60)).await).await;
+        assert_refused(&connect(&urls, Restarts::Guarded, secs(60)).await).await;
         assert_eq!(super::marker(primary), marker);
     }
 }
@@ -86,7 +88,7 @@ async fn a_restart_from_a_snapshot_counts_from_the_start_but_a_promotion_does_no
         let primary = builder().start().unwrap();
         let upstream = ["--replicaof", "127.0.0.1", &primary.port().to_string()];
         let replica = builder().args(upstream).start().unwrap();
-        await_admission(&connect(&[primary.url()], Restarts::Guarded, T).await).await;
+        await_admission(&connect(&[primary.url()], Restarts::Guarded, SHORT_MAX_TTL).await).await;
         assert!(eventually(SOON, || super::marker(&replica)[0] == "member"));
         (primary, replica)
     };
@@ -95,7 +97,7 @@ async fn a_restart_from_a_snapshot_counts_from_the_start_but_a_promotion_does_no
     command(&restarted, "SAVE");
     restarted.restart();
     assert_ne!(info(&restarted, "second_repl_offset:"), "-1");
-    // Three whole seconds prove two, which is more than T.
+    // The uptime is rounded, so a value of three proves two seconds, which exceeds the maximum TTL.
     assert!(eventually(SOON, || number(
         &restarted,
         "uptime_in_seconds:"
@@ -103,7 +105,7 @@ async fn a_restart_from_a_snapshot_counts_from_the_start_but_a_promotion_does_no
 
     // Resetting the statistics removes the proof, but the first client has recorded the lineage.
     for _ in 0..2 {
-        let redlock = connect(&[restarted.url()], Restarts::Guarded, T).await;
+        let redlock = connect(&[restarted.url()], Restarts::Guarded, SHORT_MAX_TTL).await;
         let guard = redlock.lock("a").try_acquire().await.unwrap();
         assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
         command(&restarted, "CONFIG RESETSTAT");
@@ -118,7 +120,7 @@ async fn a_restart_from_a_snapshot_counts_from_the_start_but_a_promotion_does_no
             command(&promoted, "CONFIG RESETSTAT");
         }
         let now = number(&promoted, "server_time_usec:") / 1_000;
-        let redlock = connect(&[promoted.url()], Restarts::Guarded, T).await;
+        let redlock = connect(&[promoted.url()], Restarts::Guarded, SHORT_MAX_TTL).await;
         let since = || super::marker(&promoted)[2].parse::<u64>().unwrap();
         assert!(eventually(SOON, || since() >= now), "{} < {now}", since());
         drop(redlock);
@@ -130,11 +132,11 @@ async fn a_restart_from_a_snapshot_counts_from_the_start_but_a_promotion_does_no
 async fn a_stale_primary_outlasts_the_quarantine() {
     let servers = pair();
     follow(&servers[1], &servers[0]);
-    let holder = connect(&[servers[0].url()], Restarts::Guarded, 3 * T).await;
+    let holder = connect(&[servers[0].url()], Restarts::Guarded, 3 * SHORT_MAX_TTL).await;
     assert!(eventually(SOON, || super::marker(&servers[1])[0] == "member"));
     command(&servers[1], "REPLICAOF NO ONE");
     let first = holder.lock("a").wait(SOON).acquire().await.unwrap();
-    let other = connect(&[servers[1].url()], Restarts::Guarded, 3 * T).await;
+    let other = connect(&[servers[1].url()], Restarts::Guarded, 3 * SHORT_MAX_TTL).await;
     let second = other.lock("a").wait(SOON).acquire().await.unwrap();
     assert!(first.is_held() && second.is_held());
     assert!(other.diagnose(Restarts::Guarded).await.unwrap()[0].replicated);
@@ -178,7 +180,7 @@ async fn a_handle_that_saw_all_masters_restart_empty_quarantines_them() {
         for master in 0..count {
             until(&witness, master, is_quarantined).await;
         }
-        is_refused(&witness).await;
-        is_refused(&connect(&network.urls(), Restarts::Guarded, secs(60)).await).await;
+        assert_refused(&witness).await;
+        assert_refused(&connect(&network.urls(), Restarts::Guarded, secs(60)).await).await;
     }
 }

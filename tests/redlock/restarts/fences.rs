@@ -3,7 +3,7 @@
 //! Guards are dropped instead of released, because a slow host may not confirm a release within a
 //! tenth of this short TTL.
 
-use super::{SOON, T, connect, is_quarantined, ms, secs, until};
+use super::{SHORT_MAX_TTL, SOON, connect, is_quarantined, ms, secs, until};
 use crate::support::await_admission;
 use quorumlock::{Answer, Error, Guard, Membership, Redlock, Restarts};
 use quorumlock_masters::{Close, Fleet, Network, Server, Stopwatch, eventually};
@@ -29,7 +29,7 @@ fn set_counter(server: &Server, number: &str) {
 }
 
 async fn fenced(redlock: &Redlock) -> Guard {
-    let lock = redlock.lock("a").ttl(T).wait(SOON).fenced();
+    let lock = redlock.lock("a").ttl(SHORT_MAX_TTL).wait(SOON).fenced();
     lock.acquire().await.unwrap()
 }
 
@@ -60,8 +60,8 @@ async fn restart(fleet: &Fleet, redlock: &Redlock, masters: &[usize]) {
     }
 }
 
-/// The same, where no counter is on its way to them.
-async fn forget(fleet: &Fleet, redlock: &Redlock, masters: &[usize]) {
+/// Like `restart`, and asserts that these masters have no counter afterwards.
+async fn restart_empty(fleet: &Fleet, redlock: &Redlock, masters: &[usize]) {
     restart(fleet, redlock, masters).await;
     for master in masters {
         assert_eq!(counter(&fleet[*master]), 0);
@@ -81,12 +81,12 @@ fn first_fault(refused: &Error) -> String {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r25_a_lost_counter_gives_no_number_twice() {
     let fleet = Network::around(without_scan(3));
-    let redlock = connect(&fleet.relay_urls(), Restarts::Guarded, T).await;
+    let redlock = connect(&fleet.relay_urls(), Restarts::Guarded, SHORT_MAX_TTL).await;
     set_counter(&fleet[0], "5");
     set_counter(&fleet[1], "5");
-    forget(&fleet, &redlock, &[0]).await;
+    restart_empty(&fleet, &redlock, &[0]).await;
     fleet[1].pause();
-    let lock = redlock.lock("a").ttl(T).wait(ms(500));
+    let lock = redlock.lock("a").ttl(SHORT_MAX_TTL).wait(ms(500));
     let refused = lock.clone().fenced().acquire().await.unwrap_err();
     assert!(first_fault(&refused).contains("counter"), "{refused}");
     // For an unfenced lock, the same two masters suffice.
@@ -108,12 +108,12 @@ async fn r25_a_lost_counter_gives_no_number_twice() {
     fleet.heal();
     let guard = fenced(&redlock).await;
     let number = guard.fence().unwrap();
-    // Those that were refused have counted, too.
+    // The refused attempts may have incremented counters too.
     assert!(number.number() > 5, "{number}");
     assert!(!guard.fence_may_repeat());
     drop(guard);
     restore_counter(&redlock, &fleet, 0).await;
-    // It is whole from now on.
+    // M1's counter is restored, and tokens keep increasing.
     let guard = fenced(&redlock).await;
     assert!(guard.fence().unwrap() > number);
     drop(guard);
@@ -124,7 +124,7 @@ async fn r25_a_lost_counter_gives_no_number_twice() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r25_where_a_quorum_forgot_a_number_may_repeat_and_is_told_so() {
     let fleet = without_scan(3);
-    let redlock = connect(&fleet.urls(), Restarts::Guarded, T).await;
+    let redlock = connect(&fleet.urls(), Restarts::Guarded, SHORT_MAX_TTL).await;
     fleet.iter().for_each(|server| set_counter(server, "5"));
     let guard = fenced(&redlock).await;
     assert_eq!(guard.fence().unwrap().number(), 6);
@@ -132,8 +132,8 @@ async fn r25_where_a_quorum_forgot_a_number_may_repeat_and_is_told_so() {
     // Wait for all three, so that no in-flight update can restore a wiped counter.
     assert!(eventually(SOON, || guard.fence_durability() == Some(1)));
     drop(guard);
-    forget(&fleet, &redlock, &[0, 1]).await;
-    let another = connect(&fleet.urls(), Restarts::Guarded, T).await;
+    restart_empty(&fleet, &redlock, &[0, 1]).await;
+    let another = connect(&fleet.urls(), Restarts::Guarded, SHORT_MAX_TTL).await;
     for redlock in [redlock, another] {
         let guard = fenced(&redlock).await;
         assert!(guard.fence().unwrap().number() > 6);
@@ -149,18 +149,24 @@ async fn r25_where_a_quorum_forgot_a_number_may_repeat_and_is_told_so() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r25_who_is_let_in_during_a_restoration_counts_only_after_its_own() {
     let fleet = without_scan(5);
-    let builder = Redlock::builder().masters(fleet.urls()).max_ttl(T);
+    let builder = Redlock::builder()
+        .masters(fleet.urls())
+        .max_ttl(SHORT_MAX_TTL);
     let redlock = builder.attempt_timeout(ms(800)).connect().await.unwrap();
     for (server, number) in fleet.iter().zip(["7", "7", "7", "6", "6"]) {
         set_counter(server, number);
     }
-    forget(&fleet, &redlock, &[0]).await;
+    restart_empty(&fleet, &redlock, &[0]).await;
     fleet[2].restart();
     until(&redlock, 2, is_quarantined).await;
     let soon = |is| !matches!(is, Membership::Quarantined { left } if left > ms(400));
     until(&redlock, 2, soon).await;
     fleet[1].pause();
-    let lock = redlock.lock("a").ttl(T).wait(ms(1_500)).fenced();
+    let lock = redlock
+        .lock("a")
+        .ttl(SHORT_MAX_TTL)
+        .wait(ms(1_500))
+        .fenced();
     let given = lock.acquire().await.map(|guard| guard.fence());
     assert!(given.is_err(), "{given:?} was given before");
     fleet[1].resume();
@@ -174,7 +180,7 @@ async fn r25_restarts_one_after_the_other_do_not_make_numbers_repeat() {
     let fleet = Network::around(without_scan(3));
     let mut last = None;
     for round in 0..3 {
-        let redlock = connect(&fleet.relay_urls(), Restarts::Guarded, T).await;
+        let redlock = connect(&fleet.relay_urls(), Restarts::Guarded, SHORT_MAX_TTL).await;
         let guard = fenced(&redlock).await;
         assert!(!guard.fence_may_repeat(), "after {round} restarts");
         assert!(guard.fence() > last, "after {round} restarts");
@@ -191,7 +197,7 @@ async fn r25_restarts_one_after_the_other_do_not_make_numbers_repeat() {
     ];
     let user = [&["ACL", "SETUSER", "default"][..], &no_notes].concat();
     fleet[0].command(&user).unwrap();
-    let redlock = connect(&fleet.relay_urls(), Restarts::Guarded, T).await;
+    let redlock = connect(&fleet.relay_urls(), Restarts::Guarded, SHORT_MAX_TTL).await;
     restore_counter(&redlock, &fleet, 0).await;
     fleet.assert_no_key("a", SOON);
     fleet[1].pause();
@@ -203,10 +209,12 @@ async fn r25_restarts_one_after_the_other_do_not_make_numbers_repeat() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r25_a_hung_master_that_is_to_be_restored_is_not_waited_for() {
     let fleet = without_scan(3);
-    let builder = Redlock::builder().masters(fleet.urls()).max_ttl(T);
+    let builder = Redlock::builder()
+        .masters(fleet.urls())
+        .max_ttl(SHORT_MAX_TTL);
     let redlock = builder.attempt_timeout(SOON).connect().await.unwrap();
     fleet.iter().for_each(|server| set_counter(server, "5"));
-    forget(&fleet, &redlock, &[0]).await;
+    restart_empty(&fleet, &redlock, &[0]).await;
     fleet[0].pause();
     let watch = Stopwatch::start();
     let guard = fenced(&redlock).await;
@@ -225,8 +233,8 @@ async fn r25_who_is_admitted_by_hand_may_lack_counters() {
             .map(|of| fleet[*of].url())
             .collect::<Vec<_>>()
     };
-    let by_hand = connect(&of(&[0, 1, 2]), Restarts::Off, secs(60)).await;
-    by_hand.admit_masters(&[]).await.unwrap();
+    let operator = connect(&of(&[0, 1, 2]), Restarts::Off, secs(60)).await;
+    operator.admit_masters(&[]).await.unwrap();
     let redlock = connect(&of(&[0, 1, 2]), Restarts::Strict, secs(60)).await;
     await_admission(&redlock).await;
     let guard = redlock.lock("a").fenced().try_acquire().await.unwrap();
@@ -246,7 +254,8 @@ async fn r25_who_is_admitted_by_hand_may_lack_counters() {
     assert_eq!(redlock.memberships(), [Membership::Member; 3]);
     let guard = redlock.lock("a").fenced().try_acquire().await.unwrap();
     assert!(guard.fence_may_repeat(), "{:?}", guard.fence());
-    // From the greatest that is left.
+    // Only the third master's counter of 3 is left, so the token is 4, although 5 was reached
+    // before.
     assert_eq!(guard.fence().unwrap().number(), 4);
 }
 
@@ -257,7 +266,7 @@ async fn a_thousand_numbers_grow_while_minorities_are_wiped() {
     const WIPES: usize = 6;
     const NUMBERS: usize = 1_000;
     let fleet = without_scan(3);
-    let redlock = connect(&fleet.urls(), Restarts::Guarded, T).await;
+    let redlock = connect(&fleet.urls(), Restarts::Guarded, SHORT_MAX_TTL).await;
     let mut last = None;
     let (mut given, mut seed) = (0, 20_261_201_u64);
     for wipe in 0..WIPES {
@@ -268,26 +277,29 @@ async fn a_thousand_numbers_grow_while_minorities_are_wiped() {
         let victim = usize::try_from(seed >> 33).unwrap() % 3;
         fleet[victim].restart();
         let watch = Stopwatch::start();
-        let mut kept_out = false;
+        let mut was_quarantined = false;
         // Keep acquiring past the quarantine, so that the wiped master's counter is restored before
         // the next wipe.
         let share = NUMBERS / WIPES + 1;
-        let (mut own, mut back) = (0, 0);
-        while own < share || back < 3 {
-            let standing = redlock.memberships()[victim];
-            assert!(back > 0 || watch.elapsed() < SOON, "{standing:?}");
-            kept_out |= is_quarantined(standing);
-            back += usize::from(kept_out && standing == Membership::Member);
-            let asked = redlock.lock("a").ttl(ms(900)).fenced().wait(SOON);
-            let guard = asked.acquire().await.unwrap();
+        let (mut this_wipe, mut since_readmission) = (0, 0);
+        while this_wipe < share || since_readmission < 3 {
+            let membership = redlock.memberships()[victim];
+            assert!(
+                since_readmission > 0 || watch.elapsed() < SOON,
+                "{membership:?}"
+            );
+            was_quarantined |= is_quarantined(membership);
+            since_readmission += usize::from(was_quarantined && membership == Membership::Member);
+            let request = redlock.lock("a").ttl(ms(900)).fenced().wait(SOON);
+            let guard = request.acquire().await.unwrap();
             let fence = guard.fence();
             assert!(fence > last, "{fence:?} after {last:?}, wipe {wipe}");
             assert!(!guard.fence_may_repeat(), "wipe {wipe}");
             last = fence;
-            own += 1;
+            this_wipe += 1;
             drop(guard);
         }
-        given += own;
+        given += this_wipe;
     }
     assert!(given >= NUMBERS);
     fleet.assert_no_key("a", SOON);
@@ -299,15 +311,16 @@ async fn a_thousand_numbers_grow_while_minorities_are_wiped() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r25_who_vouches_for_locks_a_second_time_does_not_vouch_for_counters() {
     let fleet = without_scan(3);
-    let redlock = connect(&fleet.urls(), Restarts::Watchful, T).await;
-    let operator = connect(&fleet.urls(), Restarts::Off, T).await;
+    let redlock = connect(&fleet.urls(), Restarts::Watchful, SHORT_MAX_TTL).await;
+    let operator = connect(&fleet.urls(), Restarts::Off, SHORT_MAX_TTL).await;
     let empty_and_admit = async || {
         fleet[0].command(&["FLUSHALL"]).unwrap();
         operator.admit_masters(&[0]).await.unwrap();
     };
     drop(fenced(&redlock).await);
     empty_and_admit().await;
-    // The handle notices that it was emptied, restores the counter, and knows it to be whole.
+    // Lock until the handle has noticed the flush and written the note that the counter is
+    // restored.
     while !fleet[0].exists("quorumlock:fence:quorumlock:a") {
         drop(fenced(&redlock).await);
     }
@@ -318,7 +331,7 @@ async fn r25_who_vouches_for_locks_a_second_time_does_not_vouch_for_counters() {
     }
     empty_and_admit().await;
     fleet[1].pause();
-    let lock = redlock.lock("a").ttl(T).wait(ms(500)).fenced();
+    let lock = redlock.lock("a").ttl(SHORT_MAX_TTL).wait(ms(500)).fenced();
     let given = lock.acquire().await.map(|guard| guard.fence());
     fleet[1].resume();
     assert!(given.is_err(), "{given:?} was given before");

@@ -1,6 +1,6 @@
 //! Fencing tokens grow across the documented changes of the master list.
 
-use super::{SOON, T, next_token};
+use super::{SHORT_MAX_TTL, SOON, next_token};
 use quorumlock::Redlock;
 use quorumlock_masters::Network;
 
@@ -14,7 +14,7 @@ async fn client(network: &Network, list: &[usize], cut: &[usize]) -> Redlock {
     };
     let builder = Redlock::builder().masters(list.iter().map(url));
     builder
-        .max_ttl(T)
+        .max_ttl(SHORT_MAX_TTL)
         .attempt_timeout(SOON)
         .connect()
         .await

@@ -3,7 +3,7 @@
 //! Each process reports its hold intervals on the host's clock. Overlaps with other holds and with
 //! restarts are computed afterwards.
 
-use super::{T, connect, ms};
+use super::{SHORT_MAX_TTL, connect, ms};
 use quorumlock::{Guard, Restarts};
 use quorumlock_masters::{ClientProcess, Fleet, pause, say, since_boot};
 use std::env;
@@ -13,9 +13,9 @@ use std::time::Duration;
 const CLIENTS: usize = 4;
 /// Rounds of restarting two masters, each followed by time to recover.
 const ROUNDS: usize = 5;
-/// How long a client holds the lock, whose TTL is T.
+/// How long a client holds the lock, whose TTL is `SHORT_MAX_TTL`.
 const HOLD: Duration = ms(600);
-/// Where the masters are, for a process that is a client: this test, started by itself.
+/// Set in the child processes, which run this same test as clients: the URLs of the masters.
 const MASTERS: &str = "QUORUMLOCK_TEST_TAKES_TURNS_ON";
 
 /// What happened, as times since the machine was started.
@@ -56,11 +56,15 @@ impl Seen {
 #[tokio::main(worker_threads = 1)]
 async fn take_turns(masters: &str, restarts: Restarts) {
     let urls: Vec<String> = masters.split(',').map(str::to_owned).collect();
-    let redlock = connect(&urls, restarts, T).await;
+    let redlock = connect(&urls, restarts, SHORT_MAX_TTL).await;
     say("ready");
     loop {
         // Without the watchdog, lost keys are not recreated.
-        let lock = redlock.lock("a").ttl(T).without_watchdog().wait(ms(300));
+        let lock = redlock
+            .lock("a")
+            .ttl(SHORT_MAX_TTL)
+            .without_watchdog()
+            .wait(ms(300));
         let Ok(guard) = lock.acquire().await else {
             continue;
         };
@@ -77,7 +81,7 @@ async fn take_turns(masters: &str, restarts: Restarts) {
 async fn hold(guard: &Guard, from: Duration) -> Option<Duration> {
     let mut until = None;
     while until.is_none_or(|until| until < from + HOLD) {
-        // Read before the guard is asked, which then speaks of a later moment.
+        // Read the clock first: if the guard is held afterwards, it was held at `now`.
         let now = since_boot();
         if !guard.is_held() {
             break;
@@ -88,7 +92,8 @@ async fn hold(guard: &Guard, from: Duration) -> Option<Duration> {
     until
 }
 
-/// The same clients, restarts and times, with the protection or without; nothing in a process that is a client.
+/// Restarts masters while the clients take turns. In a child process it acts as a client instead,
+/// and yields `None`.
 fn restart_under_load(test: &str, restarts: Restarts) -> Option<Seen> {
     if let Ok(masters) = env::var(MASTERS) {
         take_turns(&masters, restarts);
@@ -107,10 +112,9 @@ fn restart_under_load(test: &str, restarts: Restarts) -> Option<Seen> {
         // Restart at the start of a turn, while a second holder still has time to overlap with it.
         let survivor = &fleet[(round + 2) % 3];
         let fresh = || {
-            survivor
-                .pttl("a")
-                .is_some_and(|left| (T * 8 / 10..T * 19 / 20).contains(&left))
-                && fleet.holders("a").len() >= 2
+            survivor.pttl("a").is_some_and(|left| {
+                (SHORT_MAX_TTL * 8 / 10..SHORT_MAX_TTL * 19 / 20).contains(&left)
+            }) && fleet.holders("a").len() >= 2
         };
         assert!(
             quorumlock_masters::eventually(super::SOON, fresh),
@@ -138,12 +142,12 @@ fn restart_under_load(test: &str, restarts: Restarts) -> Option<Seen> {
 
 #[test]
 fn r25_restarts_under_load_make_no_second_holder() {
-    let own = "restarts::load::r25_restarts_under_load_make_no_second_holder";
-    let Some(seen) = restart_under_load(own, Restarts::Guarded) else {
+    let this_test = "restarts::load::r25_restarts_under_load_make_no_second_holder";
+    let Some(seen) = restart_under_load(this_test, Restarts::Guarded) else {
         return;
     };
     assert_eq!(seen.overlaps(), 0, "{seen:?}");
-    // It would hold for want of trying otherwise.
+    // Without enough turns and kills, the check above would hold vacuously.
     assert!(seen.turns.len() > ROUNDS, "{seen:?}");
     assert!(seen.kills_during_holds() > 0, "{seen:?}");
 }
@@ -151,8 +155,9 @@ fn r25_restarts_under_load_make_no_second_holder() {
 /// Control: with restart detection off, the same harness finds two holders.
 #[test]
 fn r25_restarts_under_load_make_a_second_holder_without_the_protection() {
-    let own = "restarts::load::r25_restarts_under_load_make_a_second_holder_without_the_protection";
-    let Some(seen) = restart_under_load(own, Restarts::Off) else {
+    let this_test =
+        "restarts::load::r25_restarts_under_load_make_a_second_holder_without_the_protection";
+    let Some(seen) = restart_under_load(this_test, Restarts::Off) else {
         return;
     };
     assert!(seen.overlaps() > 0, "{seen:?}");

@@ -1,6 +1,6 @@
 //! The contents of restart markers, and masters whose marker is missing, foreign or unreadable.
 
-use super::{SOON, T, connect, faults, is_quarantined, marker, ms, secs, until};
+use super::{SHORT_MAX_TTL, SOON, connect, faults, is_quarantined, marker, ms, secs, until};
 use crate::support::await_admission;
 use quorumlock::{ErrorKind, FaultKind, Membership, Restarts};
 use quorumlock_masters::{Fleet, Server, eventually};
@@ -93,16 +93,18 @@ async fn r25_a_promoted_replica_is_kept_out() {
     assert!(is_quarantined(redlock.memberships()[1]), "{redlock:?}");
 }
 
-/// Where the user may not ask, it is off for that master, and that can be seen.
+/// If the user may not run INFO, the master votes without restart detection and is shown as
+/// `Unwatched`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r25_a_master_that_forbids_to_look_counts_and_is_shown_unwatched() {
     let fleet = Fleet::start(3);
     let forbid = ["ACL", "SETUSER", "default", "-info"];
     fleet[2].command(&forbid).unwrap();
     let restarts = Restarts::Guarded;
-    // Two of three that can be asked are too few to be sure that all is new.
-    let redlock = connect(&fleet.urls(), restarts, T).await;
-    let lock = redlock.lock("a").ttl(T).wait(SOON);
+    // Two inspectable masters of three cannot prove that the deployment is new, so use a quarantine
+    // that the test can wait out.
+    let redlock = connect(&fleet.urls(), restarts, SHORT_MAX_TTL).await;
+    let lock = redlock.lock("a").ttl(SHORT_MAX_TTL).wait(SOON);
     let guard = lock.acquire().await.unwrap();
     assert_eq!(redlock.memberships()[2], Membership::Unwatched);
     assert!(format!("{redlock:?}").contains("Unwatched"), "{redlock:?}");
@@ -134,8 +136,8 @@ async fn r25_another_longest_ttl_is_a_bad_configuration() {
     assert!(text.contains("60s") && text.contains("30s"), "{text}");
     assert!(eventually(SOON, || fleet.total_keys() == 0));
     // After a manual fix, the handle that reported the error uses the master.
-    let by_hand = connect(&fleet.urls(), Restarts::Off, secs(30)).await;
-    by_hand.admit_masters(&[]).await.unwrap();
+    let operator = connect(&fleet.urls(), Restarts::Off, secs(30)).await;
+    operator.admit_masters(&[]).await.unwrap();
     until(&other, 0, |is| is == Membership::Member).await;
     until(&other, 1, |is| is == Membership::Member).await;
     let guard = other.lock("a").ttl(secs(1)).wait(SOON).acquire().await;

@@ -1,24 +1,30 @@
 //! The deployment's maximum TTL survives restarts and misconfigured clients.
+//!
+//! `docs/restarts.md` changes it in three steps: clients accept both values, `set_max_ttl` rewrites
+//! the markers, and clients use only the new value.
 
-use super::{SOON, T, connect, marker, until};
+use super::{SHORT_MAX_TTL, SOON, connect, marker, until};
 use crate::support::{await_admission, eventually, ms, released_user};
 use quorumlock::{Membership, Redlock, Restarts};
 use quorumlock_masters::{Fleet, Network, Server};
 
 const NEXT: std::time::Duration = ms(1_500);
 
+/// Waits until the server's marker has this maximum TTL.
 async fn records(server: &Server, millis: &str) {
     let has = || marker(server).get(3).is_some_and(|ttl| ttl == millis);
     assert!(eventually(SOON, has).await, "{:?}", marker(server));
 }
 
+/// A client of the first step, which accepts both the old value and `NEXT`.
 async fn changing(urls: Vec<String>) -> Redlock {
-    let builder = Redlock::builder().masters(urls).max_ttl(T);
+    let builder = Redlock::builder().masters(urls).max_ttl(SHORT_MAX_TTL);
     builder.next_max_ttl(NEXT).connect().await.unwrap()
 }
 
+/// Writes the markers of a new deployment with the old maximum TTL.
 async fn deploy(fleet: &Fleet) {
-    await_admission(&connect(&fleet.urls(), Restarts::Guarded, T).await).await;
+    await_admission(&connect(&fleet.urls(), Restarts::Guarded, SHORT_MAX_TTL).await).await;
 }
 
 #[tokio::test]
@@ -65,7 +71,7 @@ async fn a_snapshot_from_before_the_change_is_corrected() {
 async fn a_snapshot_does_not_undo_a_change_of_unconfirmed_markers() {
     let network = Network::start(3);
     network.relays[2].refuse(true);
-    let first = connect(&network.relay_urls(), Restarts::Guarded, T).await;
+    let first = connect(&network.relay_urls(), Restarts::Guarded, SHORT_MAX_TTL).await;
     drop(first.lock("a").wait(SOON).acquire().await.unwrap());
     drop(first);
     deploy(&network).await;
@@ -79,9 +85,9 @@ async fn a_snapshot_does_not_undo_a_change_of_unconfirmed_markers() {
     network[2]
         .command(&["SET", "quorumlock:member", &old])
         .unwrap();
-    let forgotten = connect(&network.urls(), Restarts::Guarded, T).await;
-    await_admission(&forgotten).await;
-    let refusal = forgotten.lock("b").try_acquire().await.unwrap_err();
+    let outdated = connect(&network.urls(), Restarts::Guarded, SHORT_MAX_TTL).await;
+    await_admission(&outdated).await;
+    let refusal = outdated.lock("b").try_acquire().await.unwrap_err();
     assert!(refusal.is_bad_configuration(), "{refusal}");
     assert_eq!(
         [&marker(&network[0])[3], &marker(&network[1])[3]],
@@ -112,7 +118,7 @@ async fn a_wrong_max_ttl_on_two_empty_masters_yields_to_the_third() {
     drop(wrong);
     await_admission(&connect(&all, ms(300)).await).await;
 
-    let right = connect(&all, T).await;
+    let right = connect(&all, SHORT_MAX_TTL).await;
     drop(right.lock("a").wait(SOON).acquire().await.unwrap());
     for server in network.iter() {
         records(server, "1000").await;

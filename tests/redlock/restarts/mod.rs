@@ -16,10 +16,10 @@ use quorumlock::{Answer, Error, Fault, FaultKind, Fence, Membership, Redlock, Re
 use quorumlock_masters::{Fleet, Server, Stopwatch};
 use std::time::Duration;
 
-/// Within this time, on a loaded machine, what is not timed has happened.
+/// A generous limit for steps whose duration is not under test.
 pub(crate) const SOON: Duration = Duration::from_secs(10);
 /// A maximum TTL short enough for a test to wait out.
-pub(crate) const T: Duration = Duration::from_secs(1);
+pub(crate) const SHORT_MAX_TTL: Duration = Duration::from_secs(1);
 
 pub(crate) async fn connect(urls: &[String], restarts: Restarts, longest: Duration) -> Redlock {
     let builder = Redlock::builder().masters(urls.iter().map(String::as_str));
@@ -43,7 +43,7 @@ pub(crate) fn marker(server: &Server) -> Vec<String> {
     text.split(' ').map(str::to_owned).collect()
 }
 
-/// Waits until the handle says this of one of its masters.
+/// Waits until the membership of a master satisfies `is`.
 pub(crate) async fn until(redlock: &Redlock, master: usize, is: impl Fn(Membership) -> bool) {
     let watch = Stopwatch::start();
     while !is(redlock.memberships()[master]) {
@@ -57,7 +57,7 @@ pub(crate) fn is_quarantined(membership: Membership) -> bool {
     matches!(membership, Membership::Quarantined { .. })
 }
 
-/// Puts a holder's key on these masters, and on no other.
+/// Sets the key `a` on these masters, and deletes it on the others.
 pub(crate) fn hold(fleet: &Fleet, masters: &[usize], token: &str, left: Duration) {
     let left = left.as_millis().to_string();
     for (index, server) in fleet.iter().enumerate() {
@@ -75,7 +75,7 @@ fn command(server: &Server, line: &str) -> quorumlock_masters::Reply {
         .unwrap()
 }
 
-/// Locks `name` briefly and returns its fencing token, which must not be flagged.
+/// Locks `name` briefly and returns its fencing token, asserting that it cannot repeat.
 async fn next_token(redlock: &Redlock, name: &str) -> Fence {
     let guard = redlock
         .lock(name)
@@ -88,11 +88,11 @@ async fn next_token(redlock: &Redlock, name: &str) -> Fence {
     guard.fence().unwrap()
 }
 
-/// Connects with the short maximum TTL, and waits until every master has been judged.
+/// Connects with the short maximum TTL, and waits until every master has been checked for restarts.
 async fn client(fleet: &Fleet) -> Redlock {
     let builder = Redlock::builder()
         .masters(fleet.urls())
-        .max_ttl(T)
+        .max_ttl(SHORT_MAX_TTL)
         .attempt_timeout(SOON);
     let redlock = builder.connect().await.unwrap();
     redlock.diagnose(Restarts::Guarded).await.unwrap();

@@ -1,6 +1,6 @@
 //! A new deployment is usable at once, unless a master is down or the restart policy forbids it.
 
-use super::{SOON, T, connect, faults, is_quarantined, marker, secs, until};
+use super::{SHORT_MAX_TTL, SOON, connect, faults, is_quarantined, marker, secs, until};
 use crate::support::await_admission;
 use quorumlock::{Answer, ErrorKind, FaultKind, MasterAnswer, Membership, Released, Restarts};
 use quorumlock_masters::{Fleet, Stopwatch, eventually};
@@ -49,22 +49,23 @@ async fn r25_a_new_deployment_is_used_at_once_by_all_who_meet_it() {
     assert_eq!(redlock.memberships(), [Membership::Member; 3]);
 }
 
-/// With a master down, a new deployment looks like one that lost data, so it waits for T.
+/// With a master down, a new deployment looks like one that lost data, so it waits for the maximum
+/// TTL.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r25_a_new_deployment_with_a_master_down_is_used_after_t() {
     let fleet = Fleet::start(3);
     fleet[2].kill();
-    let redlock = connect(&fleet.urls(), Restarts::Guarded, T).await;
+    let redlock = connect(&fleet.urls(), Restarts::Guarded, SHORT_MAX_TTL).await;
     let waiting = |is| matches!(is, Membership::Undecided { left: Some(_) });
     if !waiting(redlock.memberships()[0]) {
-        // The machine was so slow that T has passed already.
+        // The machine was so slow that the maximum TTL has passed already.
         until(&redlock, 0, |is| is == Membership::Member).await;
     }
-    let lock = redlock.lock("a").ttl(T).wait(SOON);
+    let lock = redlock.lock("a").ttl(SHORT_MAX_TTL).wait(SOON);
     let guard = lock.clone().acquire().await.unwrap();
     assert_eq!(fleet.holders("a"), [0, 1]);
     guard.release().await.unwrap();
-    // The third master was never admitted, so it is quarantined for T.
+    // The third master was never admitted, so it is quarantined.
     fleet[2].restart();
     until(&redlock, 2, is_quarantined).await;
     until(&redlock, 2, |is| is == Membership::Member).await;
@@ -73,7 +74,7 @@ async fn r25_a_new_deployment_with_a_master_down_is_used_after_t() {
     guard.release().await.unwrap();
 }
 
-/// Strict mode exempts no new deployment: it waits for T or a manual admission.
+/// Strict mode exempts no new deployment: it waits for the maximum TTL or a manual admission.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r25_strict_waits_for_t_or_for_an_admission_by_hand() {
     let fleet = Fleet::start(3);
@@ -83,8 +84,8 @@ async fn r25_strict_waits_for_t_or_for_an_admission_by_hand() {
     assert_eq!(faults(&error), [Some(FaultKind::NotAdmitted); 3], "{error}");
     assert_eq!(fleet.total_keys(), 0, "a SET that cannot win is not sent");
     let waiting = tokio::spawn(redlock.lock("a").wait(SOON).acquire());
-    let by_hand = connect(&fleet.urls(), Restarts::Off, secs(60)).await;
-    for answer in by_hand.admit_masters(&[]).await.unwrap() {
+    let operator = connect(&fleet.urls(), Restarts::Off, secs(60)).await;
+    for answer in operator.admit_masters(&[]).await.unwrap() {
         assert!(matches!(answer.answer(), Answer::Granted), "{answer:?}");
     }
     // An existing handle rereads the marker on reconnect; a new one sees it at once.
@@ -94,8 +95,13 @@ async fn r25_strict_waits_for_t_or_for_an_admission_by_hand() {
     guard.release().await.unwrap();
 
     let fleet = Fleet::start(3);
-    let redlock = connect(&fleet.urls(), Restarts::Strict, T).await;
-    let guard = redlock.lock("a").ttl(T).wait(SOON).acquire().await;
+    let redlock = connect(&fleet.urls(), Restarts::Strict, SHORT_MAX_TTL).await;
+    let guard = redlock
+        .lock("a")
+        .ttl(SHORT_MAX_TTL)
+        .wait(SOON)
+        .acquire()
+        .await;
     guard.unwrap().release().await.unwrap();
 }
 
@@ -103,8 +109,8 @@ async fn r25_strict_waits_for_t_or_for_an_admission_by_hand() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r25_masters_are_admitted_by_hand_one_by_one() {
     let fleet = Fleet::start(3);
-    let by_hand = connect(&fleet.urls(), Restarts::Off, secs(60)).await;
-    let answers = by_hand.admit_masters(&[0, 2]).await.unwrap();
+    let operator = connect(&fleet.urls(), Restarts::Off, secs(60)).await;
+    let answers = operator.admit_masters(&[0, 2]).await.unwrap();
     let granted = |of: &MasterAnswer| matches!(of.answer(), Answer::Granted);
     let granted: Vec<bool> = answers.iter().map(granted).collect();
     assert_eq!(granted, [true, false, true]);
@@ -116,9 +122,9 @@ async fn r25_masters_are_admitted_by_hand_one_by_one() {
         (Membership::Member, Membership::Member)
     );
     assert!(is_quarantined(reported[1]), "{reported:?}");
-    let error = by_hand.admit_masters(&[3]).await.unwrap_err();
+    let error = operator.admit_masters(&[3]).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::BadConfiguration, "{error}");
     fleet[1].kill();
-    let error = by_hand.admit_masters(&[1]).await.unwrap_err();
+    let error = operator.admit_masters(&[1]).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unreachable, "{error}");
 }

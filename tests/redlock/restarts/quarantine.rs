@@ -1,10 +1,11 @@
 //! A restarted master is quarantined for the maximum TTL.
 
-use super::{SOON, T, connect, faults, hold, is_quarantined, ms, secs, until};
+use super::{SHORT_MAX_TTL, SOON, connect, faults, hold, is_quarantined, ms, secs, until};
 use quorumlock::{FaultKind, Membership, Released, Restarts};
 use quorumlock_masters::{Fleet, Relay, Rule, Stopwatch, eventually};
 
-/// A's key on M1–M3 alone, M1 emptied: what B gets with this setting.
+/// Another client holds `a` on only M1 to M3 of five, and M1 restarts empty. Returns whether a new
+/// client with this policy acquires `a`.
 async fn emptied_under_a_holder(restarts: Restarts) -> (Fleet, Result<(), quorumlock::Error>) {
     let fleet = Fleet::start(5);
     let redlock = connect(&fleet.urls(), restarts, secs(60)).await;
@@ -44,7 +45,8 @@ async fn case_02_without_the_protection_a_second_holder_wins() {
     outcome.unwrap();
 }
 
-/// Case 2 as it was reported: the quorum's own SETs arrive late elsewhere, and one master forgets.
+/// The holder wins with three grants while the other two replies are late. Then one of those three
+/// masters restarts empty.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_02_a_holder_of_exactly_a_quorum_stays_alone() {
     let fleet = Fleet::start(5);
@@ -96,21 +98,31 @@ async fn r25_a_master_that_is_kept_out_serves_the_locks_that_are_held() {
     fleet.assert_no_key("a", SOON);
 }
 
-/// After T it votes again, by itself, for handles that were there and for those that come.
+/// After the maximum TTL it votes again without intervention, for both existing and new handles.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r25_a_master_votes_again_after_t() {
     let fleet = Fleet::start(3);
-    let redlock = connect(&fleet.urls(), Restarts::Guarded, T).await;
+    let redlock = connect(&fleet.urls(), Restarts::Guarded, SHORT_MAX_TTL).await;
     let watch = Stopwatch::start();
     fleet[0].restart();
     let early = watch.elapsed();
     until(&redlock, 0, is_quarantined).await;
     until(&redlock, 0, |is| is == Membership::Member).await;
-    assert!(watch.elapsed() >= early + T, "{:?}", watch.elapsed());
-    let late = connect(&fleet.urls(), Restarts::Guarded, T).await;
+    assert!(
+        watch.elapsed() >= early + SHORT_MAX_TTL,
+        "{:?}",
+        watch.elapsed()
+    );
+    let late = connect(&fleet.urls(), Restarts::Guarded, SHORT_MAX_TTL).await;
     fleet[2].pause();
     for redlock in [redlock, late] {
-        let guard = redlock.lock("a").ttl(T).wait(SOON).acquire().await.unwrap();
+        let guard = redlock
+            .lock("a")
+            .ttl(SHORT_MAX_TTL)
+            .wait(SOON)
+            .acquire()
+            .await
+            .unwrap();
         assert_eq!(guard.grants(), 2);
         assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
     }

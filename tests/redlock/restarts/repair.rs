@@ -31,7 +31,7 @@ async fn an_idle_fenced_handle_repairs_a_master_so_that_another_may_fail() {
 async fn rolling_restart(bounded: bool) {
     let fleet = Fleet::start(5);
     let worker = client(&fleet).await;
-    // On a bare quorum, and more than one page.
+    // The counters are on a bare quorum, and need more than one page of SCAN.
     fleet
         .iter()
         .take(3)
@@ -67,7 +67,7 @@ async fn rolling_restart(bounded: bool) {
         let redlock = super::connect(
             &network.relay_urls(),
             quorumlock::Restarts::Guarded,
-            super::T,
+            super::SHORT_MAX_TTL,
         )
         .await;
         assert!(next_token(&redlock, &idle.to_string()).await.number() > idle);
@@ -108,6 +108,7 @@ async fn an_interrupted_repair_names_its_cause_and_resumes() {
     client(&fleet).await.repair_masters().await.unwrap();
     assert_eq!(calls(&fleet[2], "scan"), scans);
     assert_eq!(fleet[0].get("quorumlock:fence:bad").unwrap(), b"7");
+    // The counters, plus the restart marker and the repair record.
     assert_eq!(command(&fleet[0], "DBSIZE").as_int(), Some(2_001 + 2));
 }
 

@@ -26,8 +26,8 @@ async fn a_set_is_one_command_a_master() {
     redlock.status("warm").await.unwrap();
     let monitors: Vec<_> = fleet.iter().map(|of| of.monitor().unwrap()).collect();
     let set = ["c", "a", "b"];
-    let asked = redlock.lock_all(set).without_watchdog();
-    let guard = asked.acquire().await.unwrap();
+    let request = redlock.lock_all(set).without_watchdog();
+    let guard = request.acquire().await.unwrap();
     await_everywhere(&fleet, &set);
     for key in set {
         for server in fleet.iter() {
@@ -54,7 +54,8 @@ async fn a_set_is_one_command_a_master() {
 async fn a_partial_denial_leaves_nothing() {
     let network = Network::start(5);
     let redlock = connect(&network).await;
-    // Nobody has two of them on one master, and each has a quorum of masters without it.
+    // Each master has one foreign key, so all deny the set, although each resource alone is free on
+    // a quorum.
     for (master, key) in ["a", "b", "c", "b", "a"].into_iter().enumerate() {
         let theirs = ["SET", key, "theirs", "PX", "60000"];
         drop(network[master].command(&theirs).unwrap());
@@ -70,7 +71,7 @@ async fn a_partial_denial_leaves_nothing() {
     let error = redlock.lock_all(["c", "b", "a"]).try_acquire().await;
     assert_eq!(error.unwrap_err().kind(), ErrorKind::Held);
     assert!(eventually(SOON, || network.total_keys() == 3));
-    // With a quorum free of all of them it is had, and a late look changes nothing elsewhere.
+    // With a quorum free of all three keys, the set is granted. The other masters stay unchanged.
     drop(network[2].command(&["DEL", "c"]).unwrap());
     let guard = redlock.lock_all(["c", "b", "a"]).try_acquire().await;
     let guard = guard.unwrap();
@@ -88,9 +89,9 @@ async fn a_denied_set_writes_nothing() {
     let redlock = connect_all(fleet.urls()).await;
     let holder = redlock.lock("c").acquire().await.unwrap();
     let monitor = fleet[0].monitor().unwrap();
-    let asked = redlock.lock_all(["a", "b", "c"]);
-    for asked in [asked.clone(), asked.fenced()] {
-        let error = asked.try_acquire().await.unwrap_err();
+    let request = redlock.lock_all(["a", "b", "c"]);
+    for request in [request.clone(), request.fenced()] {
+        let error = request.try_acquire().await.unwrap_err();
         assert_eq!(error.conflicting_resource(), Some(b"c".as_slice()));
     }
     let marker = |line: &String| line.contains("quorumlock:member");
@@ -130,9 +131,9 @@ async fn an_error_in_the_middle_undoes_what_was_set() {
     let url = format!("redis://worker:secret@{}", server.address());
     let redlock = Redlock::connect([url]).await.unwrap();
     let monitor = server.monitor().unwrap();
-    let asked = redlock.lock_all(["a", "b"]);
-    for (asked, sets) in [(asked.clone(), 1), (asked.fenced(), 2)] {
-        let error = asked.try_acquire().await.unwrap_err();
+    let request = redlock.lock_all(["a", "b"]);
+    for (request, sets) in [(request.clone(), 1), (request.fenced(), 2)] {
+        let error = request.try_acquire().await.unwrap_err();
         assert!(error.is_unreachable(), "{error}");
         let quorumlock::Answer::Failed(fault) = error.masters()[0].answer() else {
             unreachable!("{error}");
@@ -144,7 +145,7 @@ async fn an_error_in_the_middle_undoes_what_was_set() {
     }
 }
 
-/// Out of memory nothing is set, extension and release work.
+/// A master that is out of memory refuses a new set, but still extends and releases a held one.
 #[tokio::test]
 async fn case_36_out_of_memory_refuses_a_set_and_lets_it_live_on() {
     let fleet = Fleet::start(1);
@@ -203,7 +204,7 @@ async fn only_shared_resources_exclude() {
     let error = redlock.lock_all(["d", "e"]).try_acquire().await;
     assert!(error.unwrap_err().is_held());
     two.release().await.unwrap();
-    // The same client's own past is not in its way (R21), master by master.
+    // The client's own released keys never deny its next attempt (R21).
     let three = redlock.lock_all(["d", "e"]).try_acquire().await.unwrap();
     one.release().await.unwrap();
     let four = redlock.lock("b").try_acquire().await.unwrap();
@@ -244,7 +245,8 @@ async fn case_09_a_dropped_acquisition_of_a_set_leaves_no_key() {
     assert!(sets.len() >= 3 * won, "{}", sets.len());
 }
 
-/// The task that holds the one resource may want the other, and would wait for ever.
+/// A waiting set reserves none of its resources. Otherwise a task that holds one and wants another
+/// would deadlock with it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_set_that_waits_keeps_nobody_from_the_rest() {
     let fleet = Fleet::start(3);

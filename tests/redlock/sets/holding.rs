@@ -1,7 +1,7 @@
 //! A held set: extended, recreated and lost as a whole (cases 3, 8, 12, 13 with several resources).
 
 use super::{
-    SOON, assert_no_keys, await_everywhere, connect, creates, extends, late, lost_within, ms,
+    SOON, assert_no_keys, await_everywhere, connect, creates, extends, lost_within, ms, timer_slack,
 };
 use quorumlock::{Answer, ErrorKind, Lock, Loss, Redlock, Released, RunError};
 use quorumlock_masters::{Network, Rule, Stopwatch, eventually, pause};
@@ -30,9 +30,9 @@ async fn the_watchdog_extends_the_whole_set() {
 }
 
 /// Requests the set, fenced or not; holding behaves the same.
-fn ask(redlock: &Redlock, fenced: bool) -> Lock {
-    let asked = redlock.lock_all(SET);
-    if fenced { asked.fenced() } else { asked }
+fn request_set(redlock: &Redlock, fenced: bool) -> Lock {
+    let request = redlock.lock_all(SET);
+    if fenced { request.fenced() } else { request }
 }
 
 /// Losing one resource on a quorum loses the set, and nothing is extended.
@@ -46,8 +46,8 @@ async fn case_13_one_stolen_resource_loses_the_whole() {
 async fn case_13(fenced: bool) {
     let network = Network::start(3);
     let redlock = connect(&network).await;
-    let asked = ask(&redlock, fenced).ttl(TTL).wait(SOON);
-    let outcome = asked.run(|held| {
+    let request = request_set(&redlock, fenced).ttl(TTL).wait(SOON);
+    let outcome = request.run(|held| {
         let network = &network;
         async move {
             await_everywhere(network, &SET);
@@ -61,7 +61,7 @@ async fn case_13(fenced: bool) {
     });
     let watch = Stopwatch::start();
     let outcome: Result<(), _> = outcome.await;
-    assert!(watch.elapsed() < PERIOD + late() * 2);
+    assert!(watch.elapsed() < PERIOD + timer_slack() * 2);
     let Err(RunError::Lost {
         loss: Some(Loss::NotOurs { missing, foreign }),
         output: None,
@@ -76,7 +76,7 @@ async fn case_13(fenced: bool) {
     assert!(eventually(SOON, || network.holders("b") == [0, 2]));
 }
 
-/// A master that lacks one of the set says missing, and extends none of the others.
+/// A master that lacks one key reports the set as missing, and extends none of the others.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_03_an_extension_of_a_set_creates_nothing_that_was_lost() {
     for fenced in [false, true] {
@@ -87,8 +87,8 @@ async fn case_03_an_extension_of_a_set_creates_nothing_that_was_lost() {
 async fn case_03(fenced: bool) {
     let network = Network::start(3);
     let redlock = connect(&network).await;
-    let asked = ask(&redlock, fenced).ttl(TTL).without_watchdog();
-    let guard = asked.acquire().await.unwrap();
+    let request = request_set(&redlock, fenced).ttl(TTL).without_watchdog();
+    let guard = request.acquire().await.unwrap();
     await_everywhere(&network, &SET);
     network.clear_logs();
     for master in 0..2 {
@@ -125,7 +125,7 @@ async fn case_03(fenced: bool) {
     assert_no_keys(&network, SOON);
 }
 
-/// A master that forgot all of the set, or one of it, is given what it lacks by one script.
+/// One script recreates the missing keys, whether a master has lost the whole set or one key.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_heal_gives_back_what_is_missing() {
     const LONG: Duration = ms(6_000);
@@ -138,7 +138,7 @@ async fn a_heal_gives_back_what_is_missing() {
     network[3].restart();
     drop(network[4].command(&["DEL", "a"]).unwrap());
     let whole = |master: usize| SET.iter().all(|key| network[master].exists(key));
-    // Earlier than what is left of the set on the fifth master would expire by itself.
+    // The fifth master's remaining keys must not have expired by then.
     let recreated = || whole(3) && whole(4);
     assert!(eventually(ms(4_500), recreated), "never recreated");
     for master in 3..5 {
@@ -158,8 +158,8 @@ async fn a_heal_gives_back_what_is_missing() {
 async fn a_heal_beside_a_stranger_gives_back_nothing() {
     let network = Network::start(3);
     let redlock = connect(&network).await;
-    let asked = redlock.lock_all(SET).ttl(ms(10_000)).without_watchdog();
-    let guard = asked.acquire().await.unwrap();
+    let request = redlock.lock_all(SET).ttl(ms(10_000)).without_watchdog();
+    let guard = request.acquire().await.unwrap();
     await_everywhere(&network, &SET);
     network.clear_logs();
     let forgets = &network[2];
@@ -196,14 +196,18 @@ async fn case_08_release_of_a_set_while_its_extension_is_answered_late() {
 async fn case_08(fenced: bool) {
     let network = Network::start(3);
     let redlock = connect(&network).await;
-    let guard = ask(&redlock, fenced).ttl(TTL).acquire().await.unwrap();
+    let guard = request_set(&redlock, fenced)
+        .ttl(TTL)
+        .acquire()
+        .await
+        .unwrap();
     network.all_were_sent(SOON, extends);
     network.clear_logs();
     network.answers(Rule::Hold);
     network.all_were_sent(SOON, extends);
     let ended: Vec<_> = network.relays.iter().map(|relay| relay.elapsed()).collect();
     guard.release().await.unwrap_err();
-    assert_no_keys(&network, late());
+    assert_no_keys(&network, timer_slack());
     network
         .relays
         .iter()
@@ -213,7 +217,7 @@ async fn case_08(fenced: bool) {
     pause(PERIOD * 5);
     for (relay, ended) in network.relays.iter().zip(ended) {
         let late = |sent: &quorumlock_masters::Request| {
-            sent.at > ended + late() && (creates(sent) || extends(sent))
+            sent.at > ended + timer_slack() && (creates(sent) || extends(sent))
         };
         let late: Vec<_> = relay.log().into_iter().filter(late).collect();
         assert!(late.is_empty(), "after the release: {late:?}");
@@ -232,7 +236,11 @@ async fn case_12_a_set_is_lost_in_time() {
 async fn case_12(fenced: bool) {
     let network = Network::start(3);
     let redlock = connect(&network).await;
-    let guard = ask(&redlock, fenced).ttl(TTL).acquire().await.unwrap();
+    let guard = request_set(&redlock, fenced)
+        .ttl(TTL)
+        .acquire()
+        .await
+        .unwrap();
     await_everywhere(&network, &SET);
     for relay in &network.relays[..2] {
         relay.requests(Rule::Drop);
@@ -243,13 +251,13 @@ async fn case_12(fenced: bool) {
     assert_no_keys(&network, SOON);
 }
 
-/// A busy server is no loss: the extension is tried again, and none of the set is touched.
+/// An unanswered extension is not a loss, and the next one succeeds.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_11_a_failed_extension_of_a_set_changes_nothing() {
     let network = Network::start(3);
     let redlock = connect(&network).await;
-    let asked = redlock.lock_all(SET).ttl(ms(10_000)).without_watchdog();
-    let guard = asked.acquire().await.unwrap();
+    let request = redlock.lock_all(SET).ttl(ms(10_000)).without_watchdog();
+    let guard = request.acquire().await.unwrap();
     await_everywhere(&network, &SET);
     network.answers(Rule::Hold);
     let error = guard.extend(ms(10_000)).await.unwrap_err();

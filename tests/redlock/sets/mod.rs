@@ -7,12 +7,12 @@ mod naming;
 mod releasing;
 
 use crate::support::connect_all;
-use crate::support::{late, ms};
+use crate::support::{ms, timer_slack};
 use quorumlock::{Guard, Redlock};
 use quorumlock_masters::{Fleet, Network, Request, Server, Stopwatch, eventually};
 use std::time::Duration;
 
-/// Within this time what nothing hinders is done, on a busy machine too.
+/// An upper bound for unobstructed work, even on a busy host.
 const SOON: Duration = ms(3_000);
 /// A handle that is connected to every master through its relay.
 async fn connect(network: &Network) -> Redlock {
@@ -27,7 +27,7 @@ fn creates(request: &Request) -> bool {
     request.name() == "SET" || request.mentions("'NX'")
 }
 
-/// Whether a request compares and pushes expiries.
+/// Whether a request is an extension script.
 fn extends(request: &Request) -> bool {
     request.mentions("PEXPIRE") && !creates(request)
 }
@@ -57,10 +57,13 @@ fn names(guard: &Guard) -> Vec<&[u8]> {
 /// Waits for the loss, no longer than this.
 async fn lost_within(guard: &Guard, at_most: Duration) -> quorumlock::Loss {
     let watch = Stopwatch::start();
-    let loss = tokio::time::timeout(at_most + late() * 4, guard.lost()).await;
+    let loss = tokio::time::timeout(at_most + timer_slack() * 4, guard.lost()).await;
     let loss = loss.unwrap();
     let took = watch.elapsed();
-    assert!(took <= at_most + late(), "told only after {took:?}");
+    assert!(
+        took <= at_most + timer_slack(),
+        "reported only after {took:?}"
+    );
     assert!(!guard.is_held() && guard.loss() == Some(loss));
     loss
 }

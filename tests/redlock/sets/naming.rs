@@ -27,10 +27,10 @@ async fn case_31_impossible_sets_are_refused_before_a_byte_is_sent() {
         key: b"quoruma".to_vec(),
     };
     let check = async |set: &[&str], expected: &BadInput| {
-        let asked = redlock.lock_all(set);
+        let request = redlock.lock_all(set);
         for error in [
-            asked.clone().acquire().await.unwrap_err(),
-            asked.try_acquire().await.unwrap_err(),
+            request.clone().acquire().await.unwrap_err(),
+            request.try_acquire().await.unwrap_err(),
             redlock.adopt(Parts::of_all(set, "t")).await.unwrap_err(),
             redlock.release_all(set, "t").await.unwrap_err(),
             redlock.status_all(set).await.unwrap_err(),
@@ -87,10 +87,10 @@ async fn case_31_sets_of_any_bytes_in_the_callers_order() {
         assert_eq!(status.verdict(), held);
     }
     // In another order, and one at a time, they are the same resources.
-    let mut turned = set;
-    turned.reverse();
-    for asked in [redlock.lock_all(turned), redlock.lock(&long)] {
-        let error = asked.try_acquire().await.unwrap_err();
+    let mut reversed = set;
+    reversed.reverse();
+    for request in [redlock.lock_all(reversed), redlock.lock(&long)] {
+        let error = request.try_acquire().await.unwrap_err();
         assert!(error.is_held(), "{error}");
     }
     assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
@@ -111,7 +111,7 @@ async fn a_set_of_one_is_the_plain_command() {
     guard.release().await.unwrap();
 }
 
-/// R20: a denial names the resource, on each master and in all.
+/// R20: a denial names the conflicting resource, for each master and for the whole attempt.
 #[tokio::test]
 async fn a_denial_names_the_resource() {
     let fleet = Fleet::start(3);
@@ -126,9 +126,9 @@ async fn a_denial_names_the_resource() {
     let holder = other_client.lock("p:b").acquire().await.unwrap();
     await_everywhere(&fleet, &["p:b"]);
     for (set, fenced) in [(["a", "b", "c"], false), (["c", "b", "a"], true)] {
-        let asked = redlock.lock_all(set).wait(ms(500));
-        let asked = if fenced { asked.fenced() } else { asked };
-        let error = asked.clone().try_acquire().await.unwrap_err();
+        let request = redlock.lock_all(set).wait(ms(500));
+        let request = if fenced { request.fenced() } else { request };
+        let error = request.clone().try_acquire().await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Held, "{error}");
         assert_eq!(
             error.conflicting_resource(),
@@ -145,7 +145,7 @@ async fn a_denial_names_the_resource() {
         }
         let text = error.to_string();
         assert!(text.starts_with("\"b\" (in the set of "), "{text}");
-        let error = asked.acquire().await.unwrap_err();
+        let error = request.acquire().await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::GaveUp, "{error}");
         let text = error.to_string();
         assert!(text.contains("blocked by \"b\""), "{text}");
@@ -153,11 +153,11 @@ async fn a_denial_names_the_resource() {
     // If masters report different conflicts, the error names the most frequent.
     let other = ["SET", "p:a", "x", "PX", "60000"];
     drop(fleet[2].command(&other).unwrap());
-    let asked = redlock.lock_all(["c", "b", "a"]);
+    let request = redlock.lock_all(["c", "b", "a"]);
     let mut outvoted = 0;
     // Two denials decide; which of the three come first differs.
     for _ in 0..100 {
-        let error = asked.clone().try_acquire().await.unwrap_err();
+        let error = request.clone().try_acquire().await.unwrap_err();
         let named = |name: &[u8]| {
             let names = error
                 .masters()
@@ -190,8 +190,8 @@ async fn a_key_that_is_no_lock_is_named() {
         for server in fleet.iter() {
             drop(server.command(&non_lock).unwrap());
         }
-        let asked = redlock.lock_all(["a", "b", "c"]);
-        let error = asked.acquire().await.unwrap_err();
+        let request = redlock.lock_all(["a", "b", "c"]);
+        let error = request.acquire().await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::NotALock, "{error}");
         assert_eq!(error.conflicting_resource(), Some(b"b".as_slice()));
         for server in fleet.iter() {

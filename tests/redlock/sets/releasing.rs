@@ -7,7 +7,7 @@ use quorumlock_masters::{Fleet, Network, Rule, eventually};
 
 const SET: [&str; 3] = ["c", "a", "b"];
 
-/// A master deleted the set when all of its keys were ours: some of them are not enough.
+/// A master counts towards `WasOurs` only if all keys of the set had our token.
 #[tokio::test]
 async fn was_ours_means_all_of_it_on_a_quorum() {
     let fleet = Fleet::start(3);
@@ -35,7 +35,7 @@ async fn was_ours_means_all_of_it_on_a_quorum() {
     check(&[(0, "a"), (1, "a"), (2, "c")], Released::NoLongerOurs).await;
 }
 
-/// A key of another type among them is not ours, and hinders no other one's deletion.
+/// A key of another type is left alone, and does not prevent deleting the others.
 #[tokio::test]
 async fn another_type_hinders_no_deletion() {
     let fleet = Fleet::start(1);
@@ -59,7 +59,7 @@ async fn a_set_is_handed_over_and_adopted() {
     let named = SET.map(str::as_bytes);
     assert_eq!(parts.resources().collect::<Vec<_>>(), named);
     assert_eq!(parts.resource(), b"c");
-    // Rebuilt from what travels, in another order.
+    // Rebuilt from the names and the token alone, in another order.
     let rebuilt = Parts::of_all(["a", "b", "c"], parts.token());
     let adopted = other.adopt(rebuilt).await.unwrap();
     assert!(adopted.is_held());
@@ -70,7 +70,7 @@ async fn a_set_is_handed_over_and_adopted() {
     for status in other.status_all(SET).await.unwrap() {
         assert_eq!(status.verdict(), held);
     }
-    // A part of it is not it: what the others lack is not extended, and nothing is deleted.
+    // A larger set cannot be adopted, and the failure creates and deletes nothing.
     let more = Parts::of_all(["a", "b", "c", "d"], parts.token());
     assert!(one.adopt(more).await.unwrap_err().is_lost());
     assert_eq!(fleet.total_keys(), 9);
@@ -119,21 +119,21 @@ async fn case_14_a_cut_release_of_a_set_is_finished() {
     assert!(redlock.close(SOON).await.is_empty());
 }
 
-/// R21 for sets: who takes turns between two runtimes is never refused by its own past, whichever
-/// resource the sets share.
+/// R21 for sets: a handle that alternates between two runtimes is never denied by its own released
+/// keys, whichever resource the sets share.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r21_sets_that_share_a_resource_keep_its_order() {
     let fleet = Fleet::start(3);
     let redlock = connect_all(fleet.urls()).await;
     redlock.status("warm").await.unwrap();
     let elsewhere = redlock.clone();
-    let (ask, asked) = std::sync::mpsc::channel::<tokio::sync::oneshot::Sender<()>>();
+    let (sender, turns) = std::sync::mpsc::channel::<tokio::sync::oneshot::Sender<()>>();
     let thread = std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
             .unwrap();
-        for done in asked {
+        for done in turns {
             let set = elsewhere.lock_all(["b", "x"]);
             runtime.block_on(async { drop(set.try_acquire().await.unwrap()) });
             done.send(()).unwrap();
@@ -148,10 +148,10 @@ async fn r21_sets_that_share_a_resource_keep_its_order() {
         };
         drop(redlock.lock_all(set).try_acquire().await.unwrap());
         let (done, turn) = tokio::sync::oneshot::channel();
-        ask.send(done).unwrap();
+        sender.send(done).unwrap();
         turn.await.unwrap();
     }
-    drop(ask);
+    drop(sender);
     thread.join().unwrap();
     assert_no_keys(&fleet, SOON);
 }

@@ -1,6 +1,6 @@
 //! Waiters that can hold a lock together are let in together.
 //!
-//! One per round trip would take far longer than they wait.
+//! Granting one waiter per round trip would exceed the wait limit.
 
 use super::{eventually, ms};
 use crate::support::{await_admission, connect_all, secs};
@@ -69,6 +69,8 @@ async fn a_reader_notifies_the_readers_of_other_handles() {
     let monitor = network[0].monitor().unwrap();
     writer.release().await.unwrap();
     drop(readers.join_all().await);
+    // `room` is the message that wakes a waiter behind the first in line, because both can hold the
+    // lock.
     let invited = |line: &String| line.ends_with("\"room\"");
     assert!(monitor.lines_of("publish").iter().any(invited));
 }

@@ -81,6 +81,7 @@ async fn a_client_that_cannot_win_stops_setting_keys_until_it_can() {
 #[tokio::test]
 async fn waiters_also_queue_on_a_fast_master_if_the_home_is_slow() {
     let network = Network::start(3);
+    // The key's home is the master that keeps its queue of waiters.
     let home = probe_master(b"a", Members::from_iter(0..3), 3).unwrap();
     network.relays[home].answers(Rule::Delay(ms(150)));
     let holder = connect_all(network.urls())

@@ -8,15 +8,16 @@ use quorumlock_masters::Fleet;
 const HANDLES: usize = 16;
 const TURNS: usize = 5;
 
-/// Passes a lock among many handles, and counts the SETs on a master that is not probed.
-async fn sets(one_first: bool) -> u64 {
+/// Passes a lock among many handles, and counts the SETs on a master that is not probed. With
+/// probing, a waiter asks one master first and the others only if that one grants.
+async fn sets(probing: bool) -> u64 {
     let fleet = Fleet::start(3);
     let mut handles = Vec::new();
     for _ in 0..HANDLES {
         let builder = Redlock::builder()
             .masters(fleet.urls())
             .without_fair_waiting();
-        let builder = if one_first {
+        let builder = if probing {
             builder
         } else {
             builder.without_probing()
@@ -45,11 +46,11 @@ async fn sets(one_first: bool) -> u64 {
 #[test]
 fn many_processes_keep_handing_a_lock_on_without_splitting_its_votes() {
     block_on(async {
-        // Most who are woken are refused by one master, and leave the others' votes to the next holder.
+        // With probing, most woken waiters are denied by one master and send no SET to the others.
         let (with, without) = (sets(true).await, sets(false).await);
         assert!(
             with * 2 < without,
-            "{with} SETs, and {without} without the rule"
+            "{with} SETs, and {without} without probing"
         );
     });
 }

@@ -1,6 +1,6 @@
 //! Handles are served in their order of arrival, through a queue that cannot affect safety.
 
-use super::{calls, connect_without_polling, eventually, late, listening, ms};
+use super::{calls, connect_without_polling, eventually, listening, ms, timer_slack};
 use crate::support::{block_on, completes, connect_all, secs};
 use quorumlock::{DisabledFeature, Redlock};
 use quorumlock_masters::{Fleet, Network, Rule, Server, Stopwatch};
@@ -121,7 +121,11 @@ fn stuck_waiters_cost_three_seconds_in_all() {
         queued(&fleet, 7).await;
         guard.release().await.unwrap();
         let _guard = completes(waiter).await.unwrap().unwrap();
-        assert!(watch.elapsed() < secs(3) + late(), "{:?}", watch.elapsed());
+        assert!(
+            watch.elapsed() < secs(3) + timer_slack(),
+            "{:?}",
+            watch.elapsed()
+        );
     });
 }
 

@@ -10,12 +10,12 @@ mod queue;
 mod refusals;
 mod wake;
 
-use crate::support::{block_on, calls, eventually, late, ms};
+use crate::support::{block_on, calls, eventually, ms, timer_slack};
 use quorumlock::{Redlock, WakeUps};
 use quorumlock_masters::Server;
 use std::time::Duration;
 
-/// Within this time what nothing hinders is done, on a busy machine too.
+/// An upper bound for unobstructed work, even on a busy host.
 pub(crate) const SOON: Duration = ms(3_000);
 
 /// Connects a client that pauses for up to a day between attempts, so that only a notification ends its wait.
@@ -29,11 +29,11 @@ pub(crate) async fn connect_without_polling(urls: Vec<String>) -> Redlock {
         .unwrap()
 }
 
-/// Waits until every master would wake those who wait here.
+/// Waits until the handle is subscribed to release notifications on every master.
 pub(crate) async fn listening(redlock: &Redlock) {
     let all_on = || {
-        let standings = redlock.wake_ups();
-        standings.iter().all(|one| matches!(one, WakeUps::On))
+        let wake_ups = redlock.wake_ups();
+        wake_ups.iter().all(|one| matches!(one, WakeUps::On))
     };
     let came = eventually(SOON, all_on).await;
     assert!(came, "{:?}", redlock.wake_ups());
@@ -48,7 +48,7 @@ pub(crate) fn channels(server: &Server) -> usize {
     channels.len()
 }
 
-/// How many connections a server has, the one that asks left out.
+/// The number of connections to a server, not counting the one for this query.
 pub(crate) fn connections(server: &Server) -> usize {
     let list = server.command(&["CLIENT", "LIST"]).unwrap().text();
     list.lines().filter(|line| line.contains("id=")).count() - 1

@@ -26,16 +26,16 @@ fn a_lock_that_others_keep_busy_without_a_word_is_asked_for_often() {
             pause(ms(20));
         };
         hands_over(0);
-        let strangers = thread::spawn(move || {
+        let other_clients = thread::spawn(move || {
             (1..)
                 .take_while(|_| !ended.load(Ordering::SeqCst))
                 .for_each(hands_over);
         });
         let waiter = tokio::spawn(redlock.lock("a").acquire());
-        // With pauses that grow to 5 s it takes a minute and more to make so many.
+        // With the usual backoff, which grows to 5 s, 40 attempts would take over a minute.
         let often = eventually(ms(20_000), || redlock.attempts().made >= 40).await;
         stop.store(true, Ordering::SeqCst);
-        strangers.join().unwrap();
+        other_clients.join().unwrap();
         waiter.abort();
         assert!(often, "{:?}", redlock.attempts());
     });

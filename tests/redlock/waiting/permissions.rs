@@ -1,18 +1,18 @@
 //! Missing pub/sub permissions are reported and disable only release notifications (R11).
 
-use super::{SOON, block_on, connect_without_polling, eventually, late, listening, ms};
+use super::{SOON, block_on, connect_without_polling, eventually, listening, ms, timer_slack};
 use crate::support::completes;
 use crate::support::connect_all;
 use quorumlock::{FaultKind, Redlock, Released, WakeUps};
 use quorumlock_masters::{Fleet, Server, Stopwatch};
 
-/// What a lock needs everywhere.
-const LEAST: [&str; 6] = ["+set", "+get", "+pttl", "+pexpire", "+del", "+eval"];
+/// The minimal ACL permissions for a lock.
+const MINIMAL: [&str; 6] = ["+set", "+get", "+pttl", "+pexpire", "+del", "+eval"];
 
 /// Creates a user with these permissions beyond the minimum, and returns its URL.
 fn user(server: &Server, more: &[&str]) -> String {
     let base = ["ACL", "SETUSER", "u", "reset", "on", ">pw", "~*", "-@all"];
-    let words: Vec<&str> = base.iter().chain(&LEAST).chain(more).copied().collect();
+    let words: Vec<&str> = base.iter().chain(&MINIMAL).chain(more).copied().collect();
     server.command(&words).unwrap();
     format!("redis://u:pw@{}", server.address())
 }
@@ -22,7 +22,7 @@ async fn connect(fleet: &Fleet, more: &[&str]) -> Redlock {
     Redlock::connect(urls).await.unwrap()
 }
 
-/// How many connections a server was ever asked for.
+/// The total number of connections that a server has accepted.
 fn connected(server: &Server) -> u64 {
     let info = server.command(&["INFO", "stats"]).unwrap().text();
     let line = info
@@ -53,7 +53,11 @@ fn without_the_right_to_listen_waiters_pause_and_it_is_told() {
             let watch = Stopwatch::start();
             guard.release().await.unwrap();
             let guard = waiting.await.unwrap().unwrap();
-            assert!(watch.elapsed() < ms(600) + late(), "{:?}", watch.elapsed());
+            assert!(
+                watch.elapsed() < ms(600) + timer_slack(),
+                "{:?}",
+                watch.elapsed()
+            );
             assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
             fleet.assert_no_key("a", SOON);
         }
@@ -75,8 +79,8 @@ fn one_master_that_forbids_it_leaves_the_others_to_wake() {
         let guard = holder.lock("a").acquire().await.unwrap();
         let waiting = tokio::spawn(redlock.lock("a").acquire());
         let as_expected = || {
-            let standings = redlock.wake_ups();
-            matches!(standings[..], [WakeUps::On, WakeUps::Off(_), WakeUps::On])
+            let wake_ups = redlock.wake_ups();
+            matches!(wake_ups[..], [WakeUps::On, WakeUps::Off(_), WakeUps::On])
         };
         assert!(
             eventually(SOON, as_expected).await,
@@ -91,7 +95,7 @@ fn one_master_that_forbids_it_leaves_the_others_to_wake() {
     });
 }
 
-/// A publish that is refused changes no release's answer; who waits finds out by pausing.
+/// A forbidden PUBLISH does not change a release's result. Waiters find the free lock by polling.
 #[test]
 fn without_the_right_to_tell_a_release_is_a_release() {
     block_on(async {
@@ -110,7 +114,11 @@ fn without_the_right_to_tell_a_release_is_a_release() {
                 "{more:?}"
             );
             let guard = waiting.await.unwrap().unwrap();
-            assert!(watch.elapsed() < ms(700) + late(), "{:?}", watch.elapsed());
+            assert!(
+                watch.elapsed() < ms(700) + timer_slack(),
+                "{:?}",
+                watch.elapsed()
+            );
             guard.release().await.unwrap();
             fleet.assert_no_key("a", SOON);
         }

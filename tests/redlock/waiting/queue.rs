@@ -1,7 +1,7 @@
 //! The local wait queue: FIFO order, cancellation at any position, and single tries behind waiters
 //! (R12).
 
-use super::{SOON, block_on, calls, connect_without_polling, eventually, late, ms};
+use super::{SOON, block_on, calls, connect_without_polling, eventually, ms, timer_slack};
 use crate::support::completes;
 use crate::support::connect_all;
 use quorumlock::{ErrorKind, Redlock};
@@ -122,7 +122,10 @@ fn a_bounded_wait_that_ends_in_the_queue_says_who_was_in_the_way() {
             let watch = Stopwatch::start();
             let error = redlock.lock("a").wait(ms(200)).acquire().await.unwrap_err();
             let waited = watch.elapsed();
-            assert!(waited >= ms(195) && waited < ms(400) + late(), "{waited:?}");
+            assert!(
+                waited >= ms(195) && waited < ms(400) + timer_slack(),
+                "{waited:?}"
+            );
             assert_eq!(error.kind(), ErrorKind::GaveUp, "{error}");
             assert!(error.is_held() && !error.is_unreachable(), "{error}");
             assert_eq!(error.waiters_ahead(), 1, "{error}");
@@ -140,8 +143,8 @@ fn a_bounded_wait_that_ends_in_the_queue_says_who_was_in_the_way() {
         let watch = Stopwatch::start();
         while !unreachable().await {
             assert!(
-                watch.elapsed() < ms(8_000) + late(),
-                "the head's news are not passed on"
+                watch.elapsed() < ms(8_000) + timer_slack(),
+                "the head's error is not passed on"
             );
         }
         head.abort();
@@ -200,7 +203,7 @@ fn a_hand_over_in_the_process_releases_and_acquires_on_the_masters() {
         assert_eq!(tokens.lock().unwrap().len(), 200, "a token was passed on");
         for server in fleet.iter() {
             let sets = calls(server, "set");
-            // Those who wait for their own process do not ask.
+            // Waiters behind a holder of the same handle send nothing.
             assert!(sets <= TURNS + TURNS / 4, "{sets} SETs");
             assert_eq!(channels_of(server), 0, "nobody else was waited for");
         }
@@ -212,7 +215,7 @@ fn channels_of(server: &quorumlock_masters::Server) -> usize {
     super::channels(server)
 }
 
-/// The lock of this process is taken from it: those behind it go to the masters again.
+/// When the local holder loses its lock, the next waiter contacts the masters.
 #[test]
 fn a_hold_that_is_lost_lets_the_next_one_ask() {
     block_on(async {
@@ -226,7 +229,7 @@ fn a_hold_that_is_lost_lets_the_next_one_ask() {
             server.command(&["DEL", "a"]).unwrap();
         }
         let next = completes(waiting).await.unwrap().unwrap();
-        // The end of its pause may have had the next one ask before the watchdog did.
+        // The waiter may have acquired the lock before the watchdog noticed the loss.
         assert!(eventually(SOON, || guard.loss().is_some()).await);
         next.release().await.unwrap();
         fleet.assert_no_key("a", SOON);
@@ -245,16 +248,16 @@ fn waits_that_are_dropped_anywhere_leave_nothing() {
                 let handle = handles[usize::from(number % 2 == 0)].clone();
                 let won = Arc::clone(&won);
                 tokio::spawn(async move {
-                    let mut dice = 0x9e37_79b9_7f4a_7c15_u64 ^ (number << 17);
+                    let mut rng = 0x9e37_79b9_7f4a_7c15_u64 ^ (number << 17);
                     for turn in 0..60 {
-                        dice ^= dice << 13;
-                        dice ^= dice >> 7;
-                        dice ^= dice << 17;
+                        rng ^= rng << 13;
+                        rng ^= rng >> 7;
+                        rng ^= rng << 17;
                         // Some waits run to the end, however slow the machine is.
                         let cancel_after = if turn % 30 == 15 {
                             SOON * 10
                         } else {
-                            Duration::from_micros(dice % 30_000)
+                            Duration::from_micros(rng % 30_000)
                         };
                         let wait = handle.lock("a").acquire();
                         if let Ok(guard) = tokio::time::timeout(cancel_after, wait).await {
@@ -309,7 +312,8 @@ fn a_waiter_in_another_runtime_is_told_as_well() {
     });
 }
 
-/// The head gives up behind a holder elsewhere: the next one asks, listens, and is woken.
+/// When the head of the queue gives up, the next waiter takes over: it tries, subscribes and is
+/// woken.
 #[test]
 fn when_the_head_gives_up_the_next_one_asks() {
     block_on(async {
@@ -380,7 +384,8 @@ fn tasks_of_one_process_share_evenly() {
         }
         let served = *served.lock().unwrap();
         let (least, most) = (served.iter().min().unwrap(), served.iter().max().unwrap());
-        // Nine tenths, and the turns that the end of the test cut off.
+        // Each task gets at least 90% of the most served one's turns, less two that the end of the
+        // test may cut off.
         assert!(*least > 10 && *least + 2 >= *most * 9 / 10, "{served:?}");
         fleet.assert_no_key("a", SOON);
     });

@@ -1,8 +1,8 @@
 //! Release notifications: fast hand-overs, and the delay after a lost message (case 26).
 
 use super::{
-    SOON, block_on, calls, channels, connect_without_polling, connections, eventually, late,
-    listening, ms,
+    SOON, block_on, calls, channels, connect_without_polling, connections, eventually, listening,
+    ms, timer_slack,
 };
 use crate::support::completes;
 use crate::support::connect_all;
@@ -29,7 +29,7 @@ async fn hand_over(clients: [&Redlock; 2], times: usize) {
     let mut guard = clients[0].lock("a").acquire().await.unwrap();
     for turn in 1..=times {
         let waiter = tokio::spawn(clients[turn % 2].lock("a").acquire());
-        // Time enough to be refused; it need not be, a release may come at any moment.
+        // Usually long enough for a refusal. A release before that must work too.
         tokio::time::sleep(ms(2)).await;
         guard.release().await.unwrap();
         guard = completes(waiter).await.unwrap().unwrap();
@@ -81,7 +81,11 @@ fn case_26_killed_subscribers_wake_within_the_short_pause() {
             let watch = Stopwatch::start();
             guard.release().await.unwrap();
             let guard = waiting.await.unwrap().unwrap();
-            assert!(watch.elapsed() < ms(600) + late(), "{:?}", watch.elapsed());
+            assert!(
+                watch.elapsed() < ms(600) + timer_slack(),
+                "{:?}",
+                watch.elapsed()
+            );
             guard.release().await.unwrap();
         }
         fleet.assert_no_key("a", SOON);
@@ -145,7 +149,7 @@ fn a_pub_sub_connection_only_while_somebody_waits() {
 }
 
 /// Sets the key on every master, as another Redlock client would.
-fn set_by_hand(fleet: &Fleet, key: &str, ttl: Duration) {
+fn set_foreign_lock(fleet: &Fleet, key: &str, ttl: Duration) {
     let ttl = ttl.as_millis().to_string();
     for server in fleet.iter() {
         let set = ["SET", key, "somebody", "NX", "PX", &ttl];
@@ -161,7 +165,7 @@ fn a_holder_that_tells_nobody_costs_at_most_the_pause() {
         let builder = Redlock::builder().masters(fleet.urls());
         let redlock = builder.long_pause(ms(300)).connect().await.unwrap();
         for _ in 0..5 {
-            set_by_hand(&fleet, "a", Duration::from_secs(30));
+            set_foreign_lock(&fleet, "a", Duration::from_secs(30));
             let waiting = tokio::spawn(redlock.lock("a").acquire());
             listening(&redlock).await;
             tokio::time::sleep(ms(400)).await;
@@ -170,7 +174,11 @@ fn a_holder_that_tells_nobody_costs_at_most_the_pause() {
                 server.command(&["DEL", "a"]).unwrap();
             }
             let guard = waiting.await.unwrap().unwrap();
-            assert!(watch.elapsed() < ms(600) + late(), "{:?}", watch.elapsed());
+            assert!(
+                watch.elapsed() < ms(600) + timer_slack(),
+                "{:?}",
+                watch.elapsed()
+            );
             guard.release().await.unwrap();
         }
         fleet.assert_no_key("a", SOON);
@@ -186,7 +194,7 @@ fn a_forced_release_wakes_those_who_wait() {
         let reported = || fleet.iter().map(|server| calls(server, "publish"));
         operator.force_release("a").await.unwrap();
         assert!(reported().all(|count| count == 0));
-        set_by_hand(&fleet, "a", Duration::from_secs(30));
+        set_foreign_lock(&fleet, "a", Duration::from_secs(30));
         let waiting = tokio::spawn(redlock.lock("a").acquire());
         listening(&redlock).await;
         operator.force_release("a").await.unwrap();
@@ -207,7 +215,7 @@ fn a_crashed_holder_is_followed_as_soon_as_its_keys_have_expired() {
         let ttl = ms(2_500);
         let names: Vec<_> = (0..8).map(|number| format!("a{number}")).collect();
         for name in &names {
-            set_by_hand(&fleet, name, ttl);
+            set_foreign_lock(&fleet, name, ttl);
         }
         let waiting: Vec<_> = names
             .iter()
@@ -280,13 +288,17 @@ fn wake_ups_can_be_switched_off() {
         let watch = Stopwatch::start();
         guard.release().await.unwrap();
         let guard = waiting.await.unwrap().unwrap();
-        assert!(watch.elapsed() < ms(600) + late(), "{:?}", watch.elapsed());
+        assert!(
+            watch.elapsed() < ms(600) + timer_slack(),
+            "{:?}",
+            watch.elapsed()
+        );
         guard.release().await.unwrap();
         fleet.assert_no_key("a", SOON);
     });
 }
 
-/// Of many resources that are waited for, none is subscribed to only after all others.
+/// Subscriptions for many resources are pipelined.
 #[test]
 fn many_channels_cost_no_round_trip_each() {
     const ALL: usize = 60;

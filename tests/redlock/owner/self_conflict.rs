@@ -11,10 +11,10 @@ use std::time::Duration;
 
 const TTL: Duration = ms(300);
 
-/// What a wait of this long ends with.
+/// The error of a wait with this limit.
 async fn wait(redlock: &Redlock, at_most: Duration) -> quorumlock::Error {
-    let asked = redlock.lock("a").ttl(TTL).wait(at_most);
-    asked.acquire().await.unwrap_err()
+    let request = redlock.lock("a").ttl(TTL).wait(at_most);
+    request.acquire().await.unwrap_err()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -47,7 +47,7 @@ async fn the_error_says_that_the_holder_is_this_handle() {
     assert_no_keys(&fleet);
 }
 
-/// After a TTL, and once a wait.
+/// `behind_own` counts a wait once, after it has been behind its own handle for a TTL.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wait_behind_its_own_handle_is_noticed_after_a_ttl() {
     let fleet = Fleet::start(3);
@@ -105,7 +105,10 @@ async fn what_is_in_the_way_of_a_set_is_not_what_we_hold_of_it() {
     });
     let error = both.try_acquire().await.unwrap_err();
     assert!(error.held_by_this_handle(), "{error}");
-    assert!(reported.load(Ordering::Relaxed), "told of somebody else");
+    assert!(
+        reported.load(Ordering::Relaxed),
+        "the callback blamed another client"
+    );
     ours.release().await.unwrap();
     assert_no_keys(&fleet);
 }
