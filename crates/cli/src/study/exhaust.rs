@@ -1,5 +1,7 @@
 //! `study exhaust`: model-checks every interleaving and prints the shortest counterexamples.
 
+use std::iter::once;
+
 use quorumlock_lab::model_check::{self, CheckSpec, Report};
 use serde_json::{Value, json};
 
@@ -9,28 +11,25 @@ use super::{unknown, verdict};
 use crate::failure::Failure;
 use crate::render::Answer;
 
-/// Runs the named check, or by default those with all rules enabled.
+/// The named check, all quick ones, or by default those with all rules enabled.
+fn select(name: Option<&str>) -> Result<Vec<&'static CheckSpec>, Failure> {
+    let all = model_check::all();
+    match name {
+        None => Ok(all.filter(|spec| spec.without.is_none()).collect()),
+        // A release accepted `complete` in place of `all`.
+        Some("all" | "complete") => Ok(all.collect()),
+        Some(name) => {
+            let names = all.chain(model_check::long()).map(|spec| spec.name);
+            let spec = model_check::find(name)
+                .ok_or_else(|| unknown("model check", name, once("all").chain(names)))?;
+            Ok(vec![spec])
+        }
+    }
+}
+
 pub(super) fn exhaust(name: Option<&str>) -> Result<Answer, Failure> {
-    let specs: Vec<&CheckSpec> = match name {
-        Some("complete") => model_check::all().collect(),
-        Some(name) => match model_check::find(name) {
-            Some(spec) => vec![spec],
-            None => {
-                return Err(unknown(
-                    "search",
-                    name,
-                    model_check::all()
-                        .chain(model_check::long())
-                        .map(|of| of.name),
-                ));
-            }
-        },
-        None => model_check::all()
-            .filter(|spec| spec.without.is_none())
-            .collect(),
-    };
     let (mut text, mut as_expected, mut json) = (String::new(), true, Vec::new());
-    for spec in specs {
+    for spec in select(name)? {
         let what = format!("states of '{}'", spec.name);
         let progress = match spec.states() {
             Some(states) => Progress::begin(&what, states),
@@ -104,4 +103,18 @@ fn to_json(spec: &CheckSpec, report: &Report) -> Value {
         "as_expected": report.is_as_expected(),
         "findings": findings.collect::<Vec<Value>>(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_released_names_select_all_checks() {
+        let count = |name| select(name).map_or(0, |specs| specs.len());
+        for name in ["all", "complete"] {
+            assert_eq!(count(Some(name)), model_check::all().count(), "{name}");
+            assert!(count(Some(name)) > count(None));
+        }
+    }
 }

@@ -104,8 +104,6 @@ fn with_file(
 
 /// The error for an unknown name, with the closest match and the valid names.
 fn unknown<'a>(what: &str, name: &str, names: impl Iterator<Item = &'a str>) -> Failure {
-    /// A longer list is replaced by the command that prints it.
-    const FEW: usize = 30;
     let names: Vec<&str> = names.collect();
     let similarity = |other: &str| strsim::normalized_damerau_levenshtein(name, other);
     let closest = names
@@ -114,11 +112,12 @@ fn unknown<'a>(what: &str, name: &str, names: impl Iterator<Item = &'a str>) -> 
         .max_by(|one, other| similarity(one).total_cmp(&similarity(other)));
     let meant = closest.filter(|closest| similarity(closest) > 0.6);
     let meant = meant.map_or(String::new(), |meant| format!(" Did you mean '{meant}'?"));
-    let there_are = if names.len() > FEW {
+    // The scenarios are too many for a message.
+    let choices = if what.ends_with("scenario") {
         "`quorumlock study list` prints the names".to_owned()
     } else {
         format!("possible values: {}", names.join(", "))
     };
     let name = names::show(name.as_bytes());
-    Failure::bad_input(format!("unknown {what} '{name}'; {there_are}.{meant}"))
+    Failure::bad_input(format!("unknown {what} '{name}'; {choices}.{meant}"))
 }

@@ -113,6 +113,15 @@ fn a_misspelt_name_is_answered_with_the_one_that_was_meant() {
     assert!(!said.expect(2).err.contains("mean"), "{said:?}");
 }
 
+/// No other output lists the model checks.
+#[test]
+fn an_unknown_model_check_lists_the_valid_names() {
+    let said = output(bare(), words("study exhaust zzz"));
+    for name in ["all,", "fence-lock,", "group-grant,", "lock-two-restarts"] {
+        assert!(said.expect(2).err.contains(name), "{name}: {said:?}");
+    }
+}
+
 /// The result is still printed: it may have taken hours, and real servers cannot reproduce it.
 #[test]
 fn a_page_that_cannot_be_written_costs_nothing_but_the_page() {
