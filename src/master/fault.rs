@@ -84,6 +84,8 @@ pub enum FaultKind {
     NoPrimary,
     /// The group has another primary, or the Cluster is down or is moving the slot.
     Redirected,
+    /// A setting of the server is invalid, or rules out the request (PostgreSQL).
+    BadSetting,
 }
 
 impl FaultKind {
@@ -104,6 +106,7 @@ impl FaultKind {
             | Self::TooOld
             | Self::WrongPlace
             | Self::Pooled
+            | Self::BadSetting
             | Self::Untrusted
             | Self::ClockSkew
             | Self::BadMarker => ErrorClass::Permanent,
@@ -164,6 +167,7 @@ impl FaultKind {
             Self::BehindOwnUndo => "an earlier delete of this key is still pending",
             Self::Terminated => "session terminated by the server",
             Self::Pooled => "behind a connection pooler",
+            Self::BadSetting => "unsuitable server setting",
             Self::Untrusted => "certificate not trusted",
             Self::Credentials => "no credentials are available",
             Self::RecordLost => "may have lost this period's record",
@@ -344,6 +348,7 @@ impl Fault {
             | FaultKind::BehindOwnUndo
             | FaultKind::Terminated
             | FaultKind::Pooled
+            | FaultKind::BadSetting
             | FaultKind::Untrusted
             | FaultKind::RecordLost
             | FaultKind::ClockSkew

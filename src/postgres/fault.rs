@@ -1,7 +1,4 @@
 //! Classifies server and connection errors as [`Fault`]s. The connection string is never quoted.
-//!
-//! The kinds are shared with Redis. Here `BadMarker` stands for a server setting that rules out the
-//! request.
 
 use crate::ErrorKind;
 use crate::config::without_verifier_prefix;
@@ -21,7 +18,7 @@ const BY_TEXT: [(&str, FaultKind, &str); 8] = [
     ),
     (
         "did not use channel binding",
-        FaultKind::BadMarker,
+        FaultKind::BadSetting,
         "channel_binding=require needs scram-sha-256 authentication in pg_hba.conf",
     ),
     (
@@ -121,13 +118,13 @@ pub(super) fn pooled(evidence: &str) -> Fault {
 
 /// A server setting rules out the request.
 pub(super) fn bad_setting(detail: String) -> Fault {
-    Fault::with_detail(FaultKind::BadMarker, detail)
+    Fault::with_detail(FaultKind::BadSetting, detail)
 }
 
 pub(super) fn error_kind(fault: &Fault) -> ErrorKind {
-    use FaultKind::{BadMarker, Pooled, Replica, TooOld};
+    use FaultKind::{BadSetting, Pooled, Replica, TooOld};
     match fault.kind() {
-        Replica | TooOld | Pooled | BadMarker => ErrorKind::BadConfiguration,
+        Replica | TooOld | Pooled | BadSetting => ErrorKind::BadConfiguration,
         _ => ErrorKind::Unreachable,
     }
 }

@@ -144,7 +144,12 @@ async fn a_longest_ttl_that_is_no_time_is_refused_by_its_name() {
         let options = format!("options=-c%20quorumlock.longest_ttl%3D{invalid}");
         let error = refused(&format!("{}?{options}", database.url())).await;
         assert_eq!(error.kind(), ErrorKind::BadConfiguration, "{error}");
-        assert!(error.to_string().contains("longest_ttl is not a valid"));
+        let message = error.to_string();
+        assert!(message.contains("longest_ttl is not a valid"), "{message}");
+        assert!(
+            !message.contains("marker") && !message.contains("all clients"),
+            "{message}"
+        );
     }
 }
 
