@@ -167,6 +167,12 @@ mod tests {
             text(&url);
         }
 
+        #[cfg(feature = "postgres")]
+        #[test]
+        fn a_postgres_password_stays_in_its_field(password in "[a-z0-9:/?#%@&=, ]{0,12}") {
+            crate::postgres::fuzz::connection_string(&password);
+        }
+
         #[test]
         fn no_text_causes_a_panic(words in "(run_id|role|redis_version)?:?\\PC{0,30}(\r\n)?\\PC{0,30}") {
             text(&words);

@@ -127,5 +127,12 @@ pub fn fuzz(bytes: &[u8]) {
     fuzz::text(&String::from_utf8_lossy(bytes));
 }
 
+/// The entry point for the fuzz target `postgres_url`.
+#[cfg(all(feature = "postgres", fuzzing))]
+#[doc(hidden)]
+pub fn fuzz_postgres_url(text: &str) {
+    postgres::fuzz::connection_string(text);
+}
+
 #[cfg(all(doctest, feature = "client"))]
 mod pages;

@@ -40,6 +40,8 @@ mod config;
 mod connect;
 mod conninfo;
 mod fault;
+#[cfg(any(test, fuzzing))]
+pub(crate) mod fuzz;
 mod guard;
 mod handle;
 mod key;
