@@ -317,3 +317,15 @@ fn an_extension_during_the_release_does_not_revive_the_hold() {
         );
     }
 }
+
+#[test]
+fn a_short_out_of_memory_fault_does_not_end_a_longer_one() {
+    let full = |at, span| (0..3).map(move |master| (at, FaultKind::Full(master, ms(span))));
+    let mut plan = plan(&Vec::from_iter(full(100, 2_000).chain(full(200, 10))));
+    plan.clients.truncate(1);
+    plan.clients[0].starts = ms(500);
+    let history = crate::run::<crate::rules::All>(&plan);
+    let is_hold = |event: &&Event| matches!(event.what, EventKind::Holds { .. });
+    let acquired = history.events.iter().find(is_hold).unwrap().at;
+    assert!(acquired >= Time::from_millis(2_100), "{acquired:?}");
+}

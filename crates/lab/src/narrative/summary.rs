@@ -202,7 +202,8 @@ impl Narrator<'_> {
             (Claim::NothingLeft, _) => self.orphaned_key(event.at, event.what),
             (Claim::Kept, _) => format!("{at} loses the lock, although it was being extended"),
             (Claim::AtOnce, _) => {
-                "No client acquires the lock for half a TTL, although all masters are up".to_owned()
+                "No client acquires the lock for half the maximum TTL, although all masters are up"
+                    .to_owned()
             }
             (Claim::Progress, _) => self.stalled(broken.at),
             (Claim::OneHolder | Claim::InOrder | Claim::Once, None) => {

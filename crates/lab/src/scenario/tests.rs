@@ -25,7 +25,7 @@ fn every_scenario_comes_to_the_verdicts_expected_for_any_seed() {
             }
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\\n"));
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
 /// A scenario that credits a rule must fail when that rule is disabled.

@@ -182,12 +182,14 @@ pub(crate) fn search_seeds(
     let work = || {
         let (mut history, mut judge) = (History::default(), Judge::default());
         loop {
-            let from = next.fetch_add(BLOCK, Ordering::Relaxed);
+            let advance = |from: u64| Some(from.saturating_add(BLOCK));
+            let (Ok(from) | Err(from)) =
+                next.fetch_update(Ordering::Relaxed, Ordering::Relaxed, advance);
             if from >= end.load(Ordering::Relaxed) {
                 return;
             }
             let (mut block, mut broke) = (Found::default(), false);
-            for seed in from..(from + BLOCK).min(seeds.end) {
+            for seed in from..from.saturating_add(BLOCK).min(seeds.end) {
                 let findings = simulate(seed, &mut history, &mut judge);
                 block.note(seed, history.events.len(), &findings);
                 if findings.all_broken().any(|claim| stops_at.contains(&claim)) {
@@ -233,13 +235,13 @@ mod tests {
         ),
         (
             "counters",
-            8_636_603_248_501_215_667,
+            13_905_587_780_568_898_298,
             16_813_007_421_318_533_325,
         ),
         (
             "births",
-            13_065_359_155_406_796_937,
-            1_517_457_095_031_984_095,
+            9_884_674_100_545_984_435,
+            16_140_881_531_065_175_585,
         ),
         (
             "careless",
@@ -327,6 +329,19 @@ mod tests {
         let (seed, _) = found.first_break().expect("it breaks");
         assert_eq!(found.histories, seed + 1, "later seeds must not count");
         assert_eq!(found, search(3, without_rollback, true));
+    }
+
+    #[test]
+    fn the_highest_seeds_are_searched_once() {
+        let search = Search {
+            world: World::Assumed,
+            faults: FAULTS,
+            run: run_into::<All>,
+            seeds: u64::MAX - 3..u64::MAX,
+            stops_at_break: false,
+            threads: 2,
+        };
+        assert_eq!(search.run(&|_| {}).histories, 3);
     }
 
     #[test]

@@ -82,7 +82,10 @@ impl<R: Rules> World<'_, R> {
                 server.expire(now);
                 self.note_key(master, self.masters[usize::from(master)].memory.key);
             }
-            FaultKind::Full(master, _) => self.masters[usize::from(master)].full_until = until,
+            FaultKind::Full(master, _) => {
+                let server = &mut self.masters[usize::from(master)];
+                server.full_until = server.full_until.max(until);
+            }
             FaultKind::Cut {
                 client,
                 master,
