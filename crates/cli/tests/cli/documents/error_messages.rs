@@ -39,7 +39,7 @@ fn no_fault_and_no_loss_is_left_out() {
     let page = fs::read_to_string(root().join(PAGE)).unwrap();
     let mut faults = Vec::new();
     for (file, function) in [
-        ("src/master/fault.rs", "fn words(self)"),
+        ("src/master/fault.rs", "fn description(self)"),
         ("src/quorum/loss.rs", "fn fmt("),
     ] {
         let text = fs::read_to_string(root().join(file)).unwrap();

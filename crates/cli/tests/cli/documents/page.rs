@@ -9,7 +9,15 @@
 
 use super::root;
 use std::fs;
-use std::path::Path;
+
+/// Pages whose blocks need special set-up, and so are run by the tests of their topics.
+const RUN_ELSEWHERE: [&str; 5] = [
+    "docs/fencing.md",
+    "docs/operating.md",
+    "docs/postgres.md",
+    "docs/scenarios.md",
+    "docs/studying.md",
+];
 
 pub(crate) enum Mark {
     None,
@@ -81,28 +89,10 @@ impl Page {
         }
     }
 
-    /// Whether these tests run the page's shell blocks. They skip a page, other than the README, whose
-    /// file name occurs anywhere in another test's source, assuming that this test runs it.
+    /// Whether these tests run the page's shell blocks.
     pub(crate) fn is_run_here(&self) -> bool {
-        let name = self.path.trim_start_matches("docs/");
-        let folders = ["tests", "crates/cli/tests"].map(|folder| root().join(folder));
-        name == "README.md" || !folders.iter().any(|folder| is_named(name, folder))
+        !RUN_ELSEWHERE.contains(&&*self.path)
     }
-}
-
-/// Whether a file in this folder mentions the page. Tests that read all pages do not count.
-fn is_named(page: &str, folder: &Path) -> bool {
-    let files = fs::read_dir(folder).unwrap().flatten();
-    files
-        .map(|file| file.path())
-        .any(|path| match path.is_dir() {
-            true => {
-                !path.ends_with("documents")
-                    && !path.ends_with("repository")
-                    && is_named(page, &path)
-            }
-            false => fs::read_to_string(path).is_ok_and(|text| text.contains(page)),
-        })
 }
 
 fn read_mark(line: &str) -> Option<Mark> {
