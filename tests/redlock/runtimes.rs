@@ -216,9 +216,8 @@ fn a_release_cancelled_in_a_new_runtime_is_known_to_the_next_call() {
     fleet.assert_no_key("a", SOON);
 }
 
-/// A release succeeds after another runtime that used the handle has shut down.
 #[test]
-fn a_release_goes_where_the_lock_was_taken_while_the_new_home_connects() {
+fn a_release_succeeds_after_the_runtime_that_connected_has_shut_down() {
     let fleet = Fleet::start(3);
     let (relays, first_runtime) = (relays_of(&fleet), multi_thread());
     let redlock = first_runtime.block_on(async {

@@ -287,7 +287,7 @@ fn a_silent_socket_becomes_suspect_then_stalled_and_recovers() {
 }
 
 #[test]
-fn r25_a_verdict_is_worth_nothing_on_the_next_connection() {
+fn r25_a_queued_set_is_not_sent_on_the_next_connection() {
     let mut fixture = Fixture::new(1);
     let _attempt = fixture.acquire("a");
     let lost = Status::Reconnecting(Fault::new(FaultKind::ConnectionLost));

@@ -29,7 +29,7 @@ async fn connect(network: &Network) -> Redlock {
 }
 
 /// Whether a request is a first round's script, which sets keys and increments their counters. Like
-/// the next two functions, it matches text from `src/master/lua`.
+/// the next function, it matches text from `src/master/lua`.
 fn is_fenced_set(request: &Request) -> bool {
     request.mentions("'NX'")
 }
@@ -37,11 +37,6 @@ fn is_fenced_set(request: &Request) -> bool {
 /// Whether a request is a second round's script, `raise.lua`.
 fn is_raise(request: &Request) -> bool {
     request.mentions("~=ARGV[1] then return 0") && !request.mentions("PEXPIRE")
-}
-
-/// Whether a request is a background raise, `spread.lua`.
-fn is_background_raise(request: &Request) -> bool {
-    request.mentions("result = -1")
 }
 
 fn counter(server: &Server, resource: &str) -> u64 {

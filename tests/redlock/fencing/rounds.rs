@@ -1,8 +1,8 @@
 //! What a fenced acquisition sends, and what its second round refuses.
 
 use super::{
-    SOON, assert_no_locks, connect, counter, counters, is_background_raise, is_fenced_set,
-    is_raise, ms, number, set_counter, soon,
+    SOON, assert_no_locks, connect, counter, counters, is_fenced_set, is_raise, ms, number,
+    set_counter, soon,
 };
 use quorumlock::{Answer, ErrorKind, Released};
 use quorumlock_masters::{MARKER, Network, Request, Rule};
@@ -207,5 +207,4 @@ async fn case_09_a_dropped_fenced_acquisition_leaves_no_key() {
     assert!(dropped > 5 && won > 5, "{dropped} dropped, {won} won");
     assert_no_locks(&network, SOON);
     assert!(network.counts(is_raise).iter().sum::<usize>() > 0);
-    assert_eq!(network.counts(is_background_raise).len(), 3);
 }

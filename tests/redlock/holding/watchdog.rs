@@ -136,9 +136,8 @@ async fn the_watchdog_extends_through_the_only_connection_there_is() {
     network.assert_no_key("a", SOON);
 }
 
-/// The watchdog extends the lock while the caller's runtime is blocked.
 #[tokio::test]
-async fn the_watchdog_waits_for_no_blocked_runtime_once_it_has_its_own_connections() {
+async fn the_watchdog_extends_while_the_callers_runtime_is_blocked() {
     const TTL: Duration = ms(2_000);
     let network = Network::start(3);
     let patient = Redlock::builder().attempt_timeout(TTL);

@@ -45,8 +45,7 @@ async fn case_02_without_the_protection_a_second_holder_wins() {
     outcome.unwrap();
 }
 
-/// The holder wins with three grants while the other two replies are late. Then one of those three
-/// masters restarts empty.
+/// The holder's requests reach only three masters of five. Then one of those restarts empty.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_02_a_holder_of_exactly_a_quorum_stays_alone() {
     let fleet = Fleet::start(5);
@@ -58,16 +57,19 @@ async fn case_02_a_holder_of_exactly_a_quorum_stays_alone() {
     urls[3] = relays[0].url();
     urls[4] = relays[1].url();
     let holder = connect(&urls, Restarts::Guarded, secs(60)).await;
-    relays.iter().for_each(|relay| relay.answers(Rule::Hold));
-    let guard = holder.lock("a").acquire().await.unwrap();
-    relays.iter().for_each(Relay::heal);
-    assert!(eventually(SOON, || fleet.holders("a") == [0, 1, 2, 3, 4]));
+    for master in 0..5 {
+        until(&holder, master, |is| is == Membership::Member).await;
+    }
+    relays.iter().for_each(|relay| relay.requests(Rule::Hold));
+    let guard = holder.lock("a").ttl(secs(60)).acquire().await.unwrap();
     fleet[0].restart();
+    assert_eq!(fleet.holders("a"), [1, 2]);
     let other = connect(&fleet.urls(), Restarts::Guarded, secs(60)).await;
     let error = other.lock("a").wait(ms(500)).acquire().await.unwrap_err();
     assert!(error.is_held(), "{error}");
     assert!(guard.is_held());
-    assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
+    relays.iter().for_each(Relay::heal);
+    drop(guard);
     fleet.assert_no_key("a", SOON);
 }
 

@@ -59,8 +59,8 @@ fn first_come_first_served_and_giving_up_anywhere_leaves_the_order() {
         queued(&redlock, 9).await;
         guard.release().await.unwrap();
         for task in tasks {
-            // An aborted one is no success, and no panic either.
-            assert!(task.await.is_ok_and(|()| true) || turns.lock().unwrap().len() <= 9);
+            let ended = task.await;
+            assert!(!ended.is_err_and(|error| error.is_panic()));
         }
         assert_eq!(*turns.lock().unwrap(), [1, 2, 3, 4, 6, 7, 8, 9, 10]);
         fleet.assert_no_key("a", SOON);

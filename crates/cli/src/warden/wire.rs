@@ -313,6 +313,7 @@ mod tests {
             Message::End,
             Message::Ready(i32::MAX),
             Message::Stopped(20),
+            Message::Signaled(2),
             Message::Continued,
             Message::Ending(1),
             Message::Exited(255),

@@ -128,28 +128,32 @@ fn a_server_that_cannot_start_says_why() {
     assert!(matches!(error, StartError::NoProgram(_)), "{error}");
 }
 
-#[test]
-#[expect(clippy::print_stderr, reason = "says which servers it could not have")]
-fn every_flavour_starts() {
-    for flavour in [Flavour::Redis, Flavour::Redis8, Flavour::Valkey9] {
-        if flavour.available().is_none() {
-            eprintln!("{flavour:?} cannot be had here");
-            continue;
-        }
-        let server = Server::builder().flavour(flavour.clone()).start().unwrap();
-        let info = server.command(&["INFO", "server"]).unwrap().text();
-        match flavour {
-            Flavour::Redis8 => assert!(info.contains("redis_version:8.")),
-            Flavour::Valkey9 => assert!(info.contains("valkey_version:9.")),
-            _ => assert!(info.contains("redis_version:")),
-        }
-        server.pause();
-        server.kill();
-        assert!(!server.is_running());
-    }
+fn assert_starts(flavour: Flavour, version: &str) {
+    let server = Server::builder().flavour(flavour).start().unwrap();
+    let info = server.command(&["INFO", "server"]).unwrap().text();
+    assert!(info.contains(version), "{info}");
+    server.pause();
+    server.kill();
+    assert!(!server.is_running());
 }
 
-/// `QUORUMLOCK_TEST_SERVER` applies to a whole process, so each case runs this test in a child.
+#[test]
+fn starts_the_installed_server() {
+    assert_starts(Flavour::Redis, "redis_version:");
+}
+
+#[test]
+#[ignore = "needs Redis 8"]
+fn starts_redis_8() {
+    assert_starts(Flavour::Redis8, "redis_version:8.");
+}
+
+#[test]
+#[ignore = "needs Valkey 9"]
+fn starts_valkey_9() {
+    assert_starts(Flavour::Valkey9, "valkey_version:9.");
+}
+
 #[test]
 fn a_variable_says_which_server_is_meant() {
     const CLIENT: &str = "QUORUMLOCK_TEST_SAYS_ITS_SERVER";
@@ -198,6 +202,7 @@ fn a_monitor_has_seen_all_that_ran_before() {
 fn a_fleet_knows_who_has_a_key() {
     let fleet = Fleet::start(5);
     let mut urls = fleet.urls();
+    urls.sort();
     urls.dedup();
     assert_eq!(urls.len(), 5);
     fleet.assert_no_key("k", Duration::ZERO);
