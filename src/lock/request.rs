@@ -111,8 +111,8 @@ impl Lock {
     ///
     /// The token is greater than all earlier ones for that resource, so the resource can reject
     /// stale holders; see [`Guard::fence`] and [`guarded`](crate::guarded). It costs a second round
-    /// trip only if the masters' counters differ. Each fenced resource leaves a permanent counter
-    /// on each master.
+    /// trip only if the masters' counters differ. Each fenced resource leaves a counter on each
+    /// master, which is permanent unless fencing storage is bounded.
     pub fn fenced(mut self) -> Self {
         self.fenced = true;
         self
