@@ -1,7 +1,7 @@
 //! First-come, first-served queues of one handle's waiters, one per key (R12).
 //!
-//! Only the head of a queue asks the masters. When it gets a read lock or a permit, it also invites
-//! the waiters behind it that can hold the lock too.
+//! Only the head of a queue asks the masters. When it gets a read lock or a permit, the waiters
+//! behind it that can hold the lock too may each make one attempt out of turn.
 //!
 //! A waiter *blocks* a key if later waiters for that key must wait for it. A waiter for several
 //! keys is *parked* while an earlier waiter blocks any of them. Once it is its turn, it blocks only

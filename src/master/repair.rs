@@ -1,8 +1,8 @@
 //! The record in which a master that lost its fencing counters keeps the progress of its repair.
 //!
 //! It is `ADMISSION;complete`, or the admission followed by `;SOURCE=STAGE` for each source.
-//! An *admission* identifies one run of a master: the `run_id` and timestamp of its restart marker.
-//! A source is another master whose counters are copied.
+//! An *admission* is the `run_id` and timestamp of a master's restart marker. It changes whenever
+//! the master may have lost data. A source is another master whose counters are copied.
 
 use crate::quorum::CopyStage;
 use std::sync::Arc;

@@ -89,8 +89,8 @@ scripts! {
     /// TTL for the notes after that, the first keys are floors, which are created even for zero.
     Restore = "restore",
     /// KEYS: counters, then floors. ARGV: TTL. Moves each valid counter into its floor, which it
-    /// creates. PEXPIRE comes first, because a server that is out of memory rejects only a script's
-    /// first write.
+    /// creates. PEXPIRE comes first: a server that is out of memory still accepts it, and lets a
+    /// script that has written finish.
     Bound = "bound",
     /// ARGV: a key. Returns 0 if the ACL is known to forbid setting it, without an ACL log entry.
     MaySet = "may_set",

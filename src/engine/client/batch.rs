@@ -36,7 +36,8 @@ pub(crate) enum Command {
         /// storage (see `master::counters`).
         floored: bool,
     },
-    /// Sets the keys on a master that lacks them, without a vote. Also writes a writer's mark.
+    /// Sets the keys on a master that lacks them, without a vote. A writer's mark is set with this
+    /// command too.
     Recreate {
         claim: Arc<Claim>,
         ttl_ms: u64,

@@ -19,7 +19,7 @@ pub(crate) struct Links {
     links: Vec<Link>,
     /// Admission's verdict on each master's current socket.
     voters: Vec<Voter>,
-    /// Whether admission has no request pending, so that only time can change a verdict.
+    /// Whether admission has no request pending.
     admission_idle: bool,
     quorum: usize,
     /// The master whose socket is served first.

@@ -9,8 +9,9 @@
 //!
 //! A marker is in one of three [states](MarkerState). *member*: admitted, and votes once its
 //! quarantine is over. *fresh*: claimed for a new deployment, and becomes a member without a
-//! quarantine. *seen*: its history is unknown, so it can become a member only by outlasting the
-//! quarantine period. `docs/restarts.md` describes the protocol.
+//! quarantine. *seen*: its history is unknown, so it must outlast the quarantine period, unless the
+//! deployment turns out to be new or an operator admits it. `docs/restarts.md` describes the
+//! protocol.
 //!
 //! # Calling order
 //! 1. [`Admission::new`].
