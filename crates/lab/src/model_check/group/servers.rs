@@ -66,7 +66,8 @@ impl Groups {
         }
     }
 
-    /// Assumption A7: a primary gains no replica once another primary has had a write confirmed.
+    /// Assumption A7: a superseded primary gains no replica. It is superseded if it has had a write
+    /// confirmed, and another primary has had one since.
     fn may_follow(&self, state: &State, replica: u8, primary: u8) -> bool {
         !state.node(primary).superseded
             || state.node(replica).history == History::Of(primary)
