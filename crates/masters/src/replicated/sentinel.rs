@@ -30,6 +30,12 @@ pub(crate) fn configuration(primary: u16, replicas: &[u16], down_after_ms: u32) 
     )
 }
 
+/// Sentinel 6 lacks this command, and takes seconds longer for each step.
+fn set_periods(sentinel: &Server, periods: &str) {
+    let command = ["SENTINEL", "DEBUG"].into_iter().chain(periods.split(' '));
+    drop(sentinel.command(&Vec::from_iter(command)));
+}
+
 /// A [`Group`], to which it dereferences, monitored under the name `locks`.
 ///
 /// The last Sentinel leads every failover and must keep running. It promotes the first node that
@@ -64,14 +70,20 @@ impl SentinelGroup {
         }
         let sentinels = started(start_all(vec![settings; 3]));
         for sentinel in &sentinels {
-            // Sentinel 6 lacks this command, and takes seconds longer for each step.
-            let faster = "SENTINEL DEBUG INFO-PERIOD 500 PUBLISH-PERIOD 300 ASK-PERIOD 100";
-            drop(sentinel.command(&faster.split(' ').collect::<Vec<_>>()));
+            set_periods(
+                sentinel,
+                "INFO-PERIOD 500 PUBLISH-PERIOD 300 ASK-PERIOD 100",
+            );
         }
         wait_until("the Sentinels know each other", || {
             let knows_all = |one| run(one, "INFO sentinel").text().contains("sentinels=3");
             sentinels.iter().all(knows_all)
         });
+        // A Sentinel demotes an unexpected primary after four publish periods. The others would do
+        // that to a node that the leader has just promoted, before they hear of the failover.
+        for follower in &sentinels[..2] {
+            set_periods(follower, "PUBLISH-PERIOD 600000");
+        }
         Self { sentinels, group }
     }
 
