@@ -28,7 +28,7 @@ use std::time::Duration;
 /// The number of pairs of healthy and faulty phases.
 const ROUNDS: usize = 5;
 /// Sequential cycles per phase; 2,000 over all rounds.
-const SINGLE: usize = 400;
+const SEQUENTIAL_CYCLES: usize = 400;
 /// The p99 target applies to this many cycles at the start of a phase.
 const FIRST: usize = 200;
 const TASKS: usize = 64;
@@ -36,7 +36,7 @@ const PHASE: Duration = Duration::from_millis(1_500);
 /// Long enough for many attempts to replace the silent connection.
 const LONG: Duration = Duration::from_secs(14);
 /// A backlog of 4,096 requests; with its delete, each runs up to six commands on the server.
-const OUTSTANDING: f64 = 6.0 * 4_096.0;
+const MAX_BACKLOG: f64 = 6.0 * 4_096.0;
 const SOON: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, Debug)]
@@ -82,8 +82,8 @@ async fn cycle(redlock: &Redlock, key: &str) {
     guard.release().await.unwrap();
 }
 
-async fn single(redlock: &Redlock, name: &str, into: &mut Times) {
-    for i in 0..SINGLE {
+async fn sequential_cycles(redlock: &Redlock, name: &str, into: &mut Times) {
+    for i in 0..SEQUENTIAL_CYCLES {
         let watch = Stopwatch::start();
         let guard = redlock.lock(format!("{name}:{i}")).acquire().await.unwrap();
         into.acquire.push(watch.elapsed());
@@ -105,9 +105,9 @@ async fn recovery_time(redlock: &Redlock, masters: usize) -> Duration {
         for _ in 0..20 {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
-        let there = guard.grants() == masters;
+        let all_granted = guard.grants() == masters;
         guard.release().await.unwrap();
-        if there || watch.elapsed() > SOON {
+        if all_granted || watch.elapsed() > SOON {
             break;
         }
     }
@@ -121,24 +121,24 @@ async fn one_of_three(fault: Fault, report: &mut Report) {
         .masters(fleet.urls())
         .restarts(Restarts::Off);
     let redlock = builder.connect().await.unwrap();
-    let (mut healthy, mut hit) = (Times::default(), Times::default());
-    let (mut acquire_p99, mut release_p99, mut again) = (vec![], vec![], vec![]);
-    for _ in 0..SINGLE {
+    let (mut healthy, mut faulty) = (Times::default(), Times::default());
+    let (mut acquire_p99, mut release_p99, mut recovery_secs) = (vec![], vec![], vec![]);
+    for _ in 0..SEQUENTIAL_CYCLES {
         cycle(&redlock, "warm-up").await;
     }
     for round in 0..ROUNDS {
-        single(&redlock, &format!("healthy:{round}"), &mut healthy).await;
+        sequential_cycles(&redlock, &format!("healthy:{round}"), &mut healthy).await;
         fault.inject(&fleet[2]);
-        let from = hit.acquire.len();
-        single(&redlock, &format!("hit:{round}"), &mut hit).await;
+        let from = faulty.acquire.len();
+        sequential_cycles(&redlock, &format!("hit:{round}"), &mut faulty).await;
         let first = from..from + FIRST;
-        acquire_p99.push(percentile(&mut hit.acquire[first.clone()].to_vec(), 99));
-        release_p99.push(percentile(&mut hit.release[first].to_vec(), 99));
+        acquire_p99.push(percentile(&mut faulty.acquire[first.clone()].to_vec(), 99));
+        release_p99.push(percentile(&mut faulty.release[first].to_vec(), 99));
         fault.recover(&fleet[2]);
-        again.push(recovery_time(&redlock, 3).await.as_secs_f64());
+        recovery_secs.push(recovery_time(&redlock, 3).await.as_secs_f64());
     }
-    let quiet = eventually(SOON, || fleet.total_keys() == 0);
-    let (good, bad) = (healthy.p50(), hit.p50());
+    let keys_gone = eventually(SOON, || fleet.total_keys() == 0);
+    let (good, bad) = (healthy.p50(), faulty.p50());
     let worst = |values: &[f64]| values.iter().copied().fold(0.0, f64::max);
     println!(
         "one of three {fault:?}: acquire and release p50 in us, healthy {good:.0?}, faulty {bad:.0?}"
@@ -163,10 +163,10 @@ async fn one_of_three(fault: Fault, report: &mut Report) {
         bad[1] / good[1],
         1.5,
     );
-    report.at_most("recovery time, worst phase, s", worst(&again), 1.0);
+    report.at_most("recovery time, worst phase, s", worst(&recovery_secs), 1.0);
     report.at_most(
         "keys left",
-        if quiet {
+        if keys_gone {
             0.0
         } else {
             fleet.total_keys() as f64
@@ -184,14 +184,14 @@ struct Load {
 
 /// Runs 64 tasks for `span`, sampling the connections to `watched`.
 async fn load(redlock: &Redlock, name: &str, span: Duration, watched: &Server) -> Load {
-    let over = Arc::new(AtomicBool::new(false));
+    let stop = Arc::new(AtomicBool::new(false));
     let watch = Stopwatch::start();
     let tasks: Vec<_> = (0..TASKS)
         .map(|task| {
-            let (redlock, over, name) = (redlock.clone(), Arc::clone(&over), name.to_owned());
+            let (redlock, stop, name) = (redlock.clone(), Arc::clone(&stop), name.to_owned());
             tokio::spawn(async move {
                 let mut cycles = 0_u32;
-                while !over.load(Ordering::Relaxed) {
+                while !stop.load(Ordering::Relaxed) {
                     cycle(&redlock, &format!("{name}:{task}:{cycles}")).await;
                     cycles += 1;
                 }
@@ -204,7 +204,7 @@ async fn load(redlock: &Redlock, name: &str, span: Duration, watched: &Server) -
         connections = connections.max(connections_to(watched.port()));
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    over.store(true, Ordering::Relaxed);
+    stop.store(true, Ordering::Relaxed);
     let mut cycles = 0;
     for task in tasks {
         cycles += task.await.unwrap();
@@ -247,7 +247,7 @@ struct Hang {
     /// The commands that the master executed after resuming.
     backlog: f64,
     recovery_secs: f64,
-    quiet: bool,
+    keys_gone: bool,
 }
 
 async fn hang(redlock: &Redlock, fleet: &Fleet, name: &str, span: Duration) -> Hang {
@@ -257,12 +257,12 @@ async fn hang(redlock: &Redlock, fleet: &Fleet, name: &str, span: Duration) -> H
     let load = load(redlock, name, span, victim).await;
     victim.resume();
     let recovery_secs = recovery_time(redlock, fleet.len()).await.as_secs_f64();
-    let quiet = eventually(SOON, || fleet.total_keys() == 0);
+    let keys_gone = eventually(SOON, || fleet.total_keys() == 0);
     Hang {
         load,
         backlog: commands_run(victim) - before,
         recovery_secs,
-        quiet,
+        keys_gone,
     }
 }
 
@@ -270,17 +270,17 @@ async fn one_of_five(report: &mut Report) {
     let fleet = Fleet::start(5);
     let redlock = Redlock::connect(fleet.urls()).await.unwrap();
     load(&redlock, "warm-up", PHASE, &fleet[4]).await;
-    let (mut healthy, mut hit) = (vec![], vec![]);
+    let (mut healthy, mut faulty) = (vec![], vec![]);
     for round in 0..ROUNDS {
         let name = format!("healthy:{round}");
         healthy.push(load(&redlock, &name, PHASE, &fleet[4]).await.per_second);
-        hit.push(hang(&redlock, &fleet, &format!("hit:{round}"), PHASE).await);
+        faulty.push(hang(&redlock, &fleet, &format!("hit:{round}"), PHASE).await);
     }
     let resident = resident_bytes();
     let long = hang(&redlock, &fleet, "long", LONG).await;
     let grown = (resident_bytes() - resident) / 1e6;
     let healthy = median(&healthy);
-    let rates: Vec<f64> = hit.iter().map(|hang| hang.load.per_second).collect();
+    let rates: Vec<f64> = faulty.iter().map(|hang| hang.load.per_second).collect();
     println!(
         "one of five stopped, {TASKS} tasks: cycles/s healthy {healthy:.0}, faulty {:.0}, for {LONG:?} {:.0}",
         median(&rates),
@@ -293,7 +293,7 @@ async fn one_of_five(report: &mut Report) {
         0.9,
     );
     report.at_most("resident memory growth in the long phase, MB", grown, 32.0);
-    let all: Vec<Hang> = hit.into_iter().chain([long]).collect();
+    let all: Vec<Hang> = faulty.into_iter().chain([long]).collect();
     let worst = |of: fn(&Hang) -> f64| all.iter().map(of).fold(0.0, f64::max);
     report.at_most(
         "connections to the stopped master",
@@ -303,12 +303,12 @@ async fn one_of_five(report: &mut Report) {
     report.at_most(
         "command backlog on the stopped master",
         worst(|hang| hang.backlog),
-        OUTSTANDING,
+        MAX_BACKLOG,
     );
     report.at_most("recovery time, s", worst(|hang| hang.recovery_secs), 1.0);
     report.at_most(
         "phases that left a key",
-        worst(|hang| f64::from(u8::from(!hang.quiet))),
+        worst(|hang| f64::from(u8::from(!hang.keys_gone))),
         0.0,
     );
 }

@@ -28,7 +28,7 @@ const BURST: usize = 20_000;
 const TASKS: usize = 64;
 /// The library's default, repeated here because the targets depend on it.
 const TTL: Duration = Duration::from_secs(30);
-const EVERY: Duration = Duration::from_millis(250);
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Acquires and holds `count` locks, using `tasks` tasks.
 async fn acquire(
@@ -58,11 +58,11 @@ async fn acquire(
 }
 
 /// Returns the minimum remaining validity and the minimum number of held locks during `span`.
-async fn watch_over(guards: &[Guard], span: Duration) -> (Duration, usize) {
+async fn sample_guards(guards: &[Guard], span: Duration) -> (Duration, usize) {
     let watch = Stopwatch::start();
     let (mut least, mut held) = (Duration::MAX, guards.len());
     while watch.elapsed() < span {
-        tokio::time::sleep(EVERY).await;
+        tokio::time::sleep(SAMPLE_INTERVAL).await;
         let left = guards.iter().map(Guard::remaining).min();
         least = least.min(left.unwrap());
         held = held.min(guards.iter().filter(|guard| guard.is_held()).count());
@@ -90,14 +90,14 @@ async fn hold(count: usize, span: Duration, report: &mut Report) {
             .as_secs_f64()
     };
     // Acquiring at full speed on the masters' host starves the watchdog, so let it catch up.
-    let (least, mut held) = watch_over(&guards, TTL).await;
+    let (least, mut held) = sample_guards(&guards, TTL).await;
     println!(
         "  maximum extension delay during ramp-up: {:.1} s",
         late(least)
     );
     let (cpu, watch) = (engine_cpu_micros(), Stopwatch::start());
-    let (least, still) = watch_over(&guards, span).await;
-    held = held.min(still);
+    let (least, still_held) = sample_guards(&guards, span).await;
+    held = held.min(still_held);
     let share = (engine_cpu_micros() - cpu) as f64 / watch.elapsed().as_micros() as f64;
     let bytes = (resident_bytes() - resident) / count as f64;
     println!(
@@ -109,8 +109,8 @@ async fn hold(count: usize, span: Duration, report: &mut Report) {
     while watch.elapsed() < TTL / 2 {
         drop(acquire(&redlock, "burst", BURST, BURST).await);
     }
-    let (after_burst, still) = watch_over(&guards, EVERY).await;
-    let (least, held) = (least.min(after_burst), held.min(still));
+    let (after_burst, still_held) = sample_guards(&guards, SAMPLE_INTERVAL).await;
+    let (least, held) = (least.min(after_burst), held.min(still_held));
     report.at_least("locks held throughout", held as f64, count as f64);
     report.at_most(
         "maximum extension delay, s",

@@ -76,7 +76,7 @@ async fn measure(locks: &Locks) -> f64 {
 }
 
 /// Acquires once per input line, and prints a line after each acquisition.
-async fn wait_for_ever(url: &str) {
+async fn run_waiter(url: &str) {
     let locks = Locks::connect(url).await.unwrap();
     let mut input = BufReader::new(std::io::stdin()).lines();
     while let Some(Ok(_)) = input.next() {
@@ -96,14 +96,14 @@ async fn hand_over(server: &Postgres, url: &str) -> f64 {
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
-    let mut ask = child.stdin.take().unwrap();
-    let mut notifications = BufReader::new(child.stdout.take().unwrap());
+    let mut waiter_input = child.stdin.take().unwrap();
+    let mut waiter_output = BufReader::new(child.stdout.take().unwrap());
     let watcher = Bare::connect(&server.url()).await;
     let waits = "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND NOT granted";
     let mut took = Vec::with_capacity(HAND_OVERS);
     for _ in 0..HAND_OVERS {
         let guard = locks.lock("handed over").acquire().await.unwrap();
-        ask.write_all(b"\n").unwrap();
+        waiter_input.write_all(b"\n").unwrap();
         while watcher
             .client
             .query_one(waits, &[])
@@ -114,10 +114,10 @@ async fn hand_over(server: &Postgres, url: &str) -> f64 {
         {}
         let watch = Stopwatch::start();
         guard.release().await.unwrap();
-        notifications.read_line(&mut String::new()).unwrap();
+        waiter_output.read_line(&mut String::new()).unwrap();
         took.push(watch.elapsed());
     }
-    drop(ask);
+    drop(waiter_input);
     child.wait().unwrap();
     percentile(&mut took, 99)
 }
@@ -128,7 +128,7 @@ fn main() -> ExitCode {
     if let [_, word, url, ..] = &*arguments
         && word == WAITER
     {
-        runtime.block_on(wait_for_ever(url));
+        runtime.block_on(run_waiter(url));
         return ExitCode::SUCCESS;
     }
     let server = Postgres::start();

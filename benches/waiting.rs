@@ -37,12 +37,12 @@ const MASTERS: usize = 5;
 /// How long the work under the lock takes.
 const HOLD: Duration = Duration::from_millis(1);
 /// How long a lock was held before it is handed over.
-const HELD: Duration = Duration::from_millis(500);
+const HAND_OVER_HOLD: Duration = Duration::from_millis(500);
 /// Consecutive hand-overs per strategy before the next takes its turn.
 const IN_A_ROW: usize = 10;
 const TASKS: usize = 16;
 const PROCESS_COUNTS: [usize; 5] = [1, 2, 4, 16, 64];
-const WAITING: usize = 50;
+const WAITERS: usize = 50;
 
 /// How long each part is measured.
 struct Times {
@@ -53,8 +53,8 @@ struct Times {
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
-    if let Some(order) = WorkerArgs::read(&args) {
-        serve(&order);
+    if let Some(worker_args) = WorkerArgs::read(&args) {
+        serve(&worker_args);
         return ExitCode::SUCCESS;
     }
     let has = |word: &str| args.iter().any(|arg| arg == word);
@@ -107,10 +107,10 @@ fn main() -> ExitCode {
 ///
 /// The strategies are interleaved, because CPU wake-up latency varies over time.
 fn hand_over(times: &Times, report: &mut Report) {
-    println!("hand-over between two processes, held {HELD:?}");
+    println!("hand-over between two processes, held {HAND_OVER_HOLD:?}");
     let start = |strategy| {
         let fleet = Fleet::start(MASTERS);
-        let pool = WorkerPool::start(2, &fleet.urls(), strategy, "turns", HELD);
+        let pool = WorkerPool::start(2, &fleet.urls(), strategy, "turns", HAND_OVER_HOLD);
         (strategy, fleet, pool, Vec::new())
     };
     let mut all = [Strategy::Default, Strategy::Unfair, Strategy::Raw].map(start);
@@ -177,11 +177,11 @@ fn tasks(times: &Times, report: &mut Report) {
                 .await
                 .unwrap(),
         ];
-        let crowd: Vec<_> = (0..TASKS)
+        let handles: Vec<_> = (0..TASKS)
             .map(|_| tokio::spawn(cycles(redlock.clone(), times.rates)))
             .collect();
         let mut together = Vec::new();
-        for task in crowd {
+        for task in handles {
             together.push(task.await.unwrap());
         }
         (alone, together)
@@ -203,31 +203,31 @@ fn processes(times: &Times, report: &mut Report) {
     println!("processes on one lock");
     let mut alone = 0.0;
     for strategy in [Strategy::Default, Strategy::Unfair] {
-        for crowd in PROCESS_COUNTS {
+        for count in PROCESS_COUNTS {
             let fleet = Fleet::start(MASTERS);
-            let mut pool = WorkerPool::start(crowd, &fleet.urls(), strategy, "crowd", HOLD);
-            let tallies = pool.crowd(times.rates);
+            let mut pool = WorkerPool::start(count, &fleet.urls(), strategy, "crowd", HOLD);
+            let tallies = pool.contend(times.rates);
             pool.end();
             let rate = rate(&tallies, times.rates);
-            if crowd == 1 && strategy == Strategy::Default {
+            if count == 1 && strategy == Strategy::Default {
                 alone = rate;
             }
             let sum = |part: fn(&Tally) -> u64| tallies.iter().map(part).sum::<u64>();
-            let made = sum(|tally| tally.attempts).max(1) as f64;
+            let attempts = sum(|tally| tally.attempts).max(1) as f64;
             let longest = tallies.iter().map(|tally| tally.longest).max().unwrap();
             let mut served: Vec<f64> = tallies.iter().map(|tally| tally.cycles as f64).collect();
             served.sort_by(f64::total_cmp);
             println!(
-                "  {strategy}, {crowd:2}: {rate:6.0} cycles/s ({:.2} of one alone), longest wait {longest:.1?}, \
+                "  {strategy}, {count:2}: {rate:6.0} cycles/s ({:.2} of one alone), longest wait {longest:.1?}, \
                  {:.1} attempts a cycle, split {:.2} %, served {:.0} to {:.0}, median {:.0}",
                 rate / alone,
-                made / sum(|tally| tally.cycles).max(1) as f64,
-                100.0 * sum(|tally| tally.split) as f64 / made,
+                attempts / sum(|tally| tally.cycles).max(1) as f64,
+                100.0 * sum(|tally| tally.split) as f64 / attempts,
                 served[0],
                 served[served.len() - 1],
                 median(&served),
             );
-            if crowd == 16 && strategy == Strategy::Default {
+            if count == 16 && strategy == Strategy::Default {
                 report.at_least(
                     "throughput of 16 processes, ratio to one",
                     rate / alone,
@@ -247,18 +247,23 @@ fn processes(times: &Times, report: &mut Report) {
 ///
 /// One process alone never waits, so its rate is what an unfair lock could reach.
 fn fairness(times: &Times, baseline: Option<&Path>, report: &mut Report) {
-    const FIVE: Duration = Duration::from_millis(5);
-    println!("16 processes on one lock, one of them {FIVE:?} farther away");
+    const FIVE_MS: Duration = Duration::from_millis(5);
+    println!("16 processes on one lock, one of them {FIVE_MS:?} farther away");
     let run = |name: &str, program: &Path, count: usize| {
         let network = Network::start(MASTERS);
-        network.requests(Rule::Delay(FIVE));
+        network.requests(Rule::Delay(FIVE_MS));
         let (near, far) = (network.urls(), network.relay_urls());
         let mut lists = [&near[..]; 16];
         lists[15] = &far;
-        let mut pool =
-            WorkerPool::start_each(program, &lists[..count], Strategy::Default, "crowd", FIVE);
+        let mut pool = WorkerPool::start_each(
+            program,
+            &lists[..count],
+            Strategy::Default,
+            "crowd",
+            FIVE_MS,
+        );
         let grants: Vec<u64> = pool
-            .crowd(times.rates / 2)
+            .contend(times.rates / 2)
             .iter()
             .map(|tally| tally.cycles)
             .collect();
@@ -300,7 +305,7 @@ fn slow_master(times: &Times, report: &mut Report) {
         let mut urls = network.urls();
         urls[slow] = network.relays[slow].url();
         let mut pool = WorkerPool::start(4, &urls, Strategy::Default, "crowd", 5 * HOLD);
-        let grants: u64 = pool.crowd(span).iter().map(|tally| tally.cycles).sum();
+        let grants: u64 = pool.contend(span).iter().map(|tally| tally.cycles).sum();
         pool.end();
         grants as f64 / span.as_secs_f64()
     });
@@ -325,7 +330,7 @@ fn all_calls(server: &Server) -> u64 {
 /// The load that waiting processes put on a master during a long hold.
 fn load(times: &Times, report: &mut Report) {
     println!(
-        "{WAITING} processes wait while one holds for {:?}",
+        "{WAITERS} processes wait while one holds for {:?}",
         times.load
     );
     let fleet = Fleet::start(MASTERS);
@@ -336,15 +341,15 @@ fn load(times: &Times, report: &mut Report) {
     runtime.block_on(async {
         let holder = Redlock::connect(fleet.urls()).await.unwrap();
         let guard = holder.lock("one").acquire().await.unwrap();
-        let pool = WorkerPool::start(WAITING, &fleet.urls(), Strategy::Default, "wait", HOLD);
-        let waiting: Vec<_> = fleet.iter().map(all_calls).collect();
+        let pool = WorkerPool::start(WAITERS, &fleet.urls(), Strategy::Default, "wait", HOLD);
+        let before: Vec<_> = fleet.iter().map(all_calls).collect();
         tokio::time::sleep(times.load).await;
         let after: Vec<_> = fleet.iter().map(all_calls).collect();
         guard.release().await.unwrap();
         pool.end();
         let rate =
             |(after, before): (&u64, &u64)| (after - before) as f64 / times.load.as_secs_f64();
-        let mut rates: Vec<f64> = after.iter().zip(&waiting).map(rate).collect();
+        let mut rates: Vec<f64> = after.iter().zip(&before).map(rate).collect();
         rates.sort_by(|a, b| b.total_cmp(a));
         // A renewal counts as four commands: EVAL, and TIME, GET and SET inside it.
         report.at_most("commands/s on the queue's master", rates[0], 275.0);

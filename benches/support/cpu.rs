@@ -15,5 +15,6 @@ pub(crate) fn cpu_micros_of(pid: u32) -> u64 {
         .split_whitespace()
         .collect();
     let ticks: u64 = fields[11].parse::<u64>().unwrap() + fields[12].parse::<u64>().unwrap();
+    // `utime` and `stime` are in ticks of 10 ms.
     ticks * 10_000
 }

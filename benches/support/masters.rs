@@ -20,8 +20,8 @@ pub(crate) fn client(url: &str) -> Client {
     let info = url.into_connection_info().unwrap();
     let tcp = info.tcp_settings().clone().set_nodelay(true);
     let redis = info.redis_settings().clone();
-    let newer = redis.set_protocol(redis::ProtocolVersion::RESP3);
-    Client::open(info.set_tcp_settings(tcp).set_redis_settings(newer)).unwrap()
+    let resp3 = redis.set_protocol(redis::ProtocolVersion::RESP3);
+    Client::open(info.set_tcp_settings(tcp).set_redis_settings(resp3)).unwrap()
 }
 
 impl Masters {

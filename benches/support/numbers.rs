@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 /// The given percentile (below 100) of the samples, in microseconds.
-pub(crate) fn percentile(samples: &mut [Duration], share: usize) -> f64 {
+pub(crate) fn percentile(samples: &mut [Duration], percent: usize) -> f64 {
     samples.sort_unstable();
-    samples[samples.len() * share / 100].as_secs_f64() * 1e6
+    samples[samples.len() * percent / 100].as_secs_f64() * 1e6
 }
 
 pub(crate) fn median(values: &[f64]) -> f64 {

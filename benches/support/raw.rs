@@ -28,12 +28,12 @@ impl Raw {
         let notifications = Arc::new(Semaphore::new(0));
         let mut subscribers = Vec::new();
         for url in urls {
-            let heard = Arc::clone(&notifications);
+            let permits = Arc::clone(&notifications);
             let config = AsyncConnectionConfig::new()
                 .set_response_timeout(None)
                 .set_push_sender(move |push: redis::PushInfo| {
                     if push.kind == PushKind::Message {
-                        heard.add_permits(1);
+                        permits.add_permits(1);
                     }
                     Ok::<(), ()>(())
                 });

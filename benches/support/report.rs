@@ -4,12 +4,12 @@ use std::process::ExitCode;
 
 /// The results of one benchmark, printed as they are measured.
 pub(crate) struct Report {
-    broken: Vec<String>,
+    missed: Vec<String>,
 }
 
 impl Report {
     pub(crate) fn new() -> Self {
-        Self { broken: Vec::new() }
+        Self { missed: Vec::new() }
     }
 
     /// Reports a value with an upper bound.
@@ -22,22 +22,22 @@ impl Report {
         self.line(what, value, ">=", bound, value >= bound);
     }
 
-    fn line(&mut self, what: &str, value: f64, sign: &str, bound: f64, kept: bool) {
-        let mark = if kept { "" } else { "  MISSED" };
+    fn line(&mut self, what: &str, value: f64, sign: &str, bound: f64, is_met: bool) {
+        let mark = if is_met { "" } else { "  MISSED" };
         println!("  {what:<58} {value:>10.2} {sign} {bound}{mark}");
-        if !kept {
-            self.broken
+        if !is_met {
+            self.missed
                 .push(format!("{what}: {value:.2}, must be {sign} {bound}"));
         }
     }
 
     /// Fails only if `--check` was given and a target was missed.
     pub(crate) fn finish(self) -> ExitCode {
-        for broken in &self.broken {
-            println!("target missed: {broken}");
+        for missed in &self.missed {
+            println!("target missed: {missed}");
         }
         let check = std::env::args().any(|arg| arg == "--check");
-        if check && !self.broken.is_empty() {
+        if check && !self.missed.is_empty() {
             return ExitCode::FAILURE;
         }
         ExitCode::SUCCESS

@@ -46,14 +46,18 @@ impl fmt::Display for Strategy {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Tally {
     pub(crate) cycles: u64,
+    /// The total time for which it held the lock.
     pub(crate) held: Duration,
+    /// Its longest wait.
     pub(crate) longest: Duration,
     pub(crate) attempts: u64,
+    /// The attempts that ended in a split vote.
     pub(crate) split: u64,
 }
 
 /// A worker's arguments.
 pub(crate) struct WorkerArgs {
+    /// `"turns"` runs [`alternate`], `"crowd"` runs [`contend`], and `"wait"` runs [`wait`].
     job: String,
     strategy: Strategy,
     hold: Duration,
@@ -88,23 +92,23 @@ fn shared_clock() -> u64 {
 }
 
 /// Runs the worker until stdin closes.
-pub(crate) fn serve(order: &WorkerArgs) {
+pub(crate) fn serve(config: &WorkerArgs) {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .unwrap();
     runtime.block_on(async {
-        if order.strategy == Strategy::Raw {
-            return raw_turns(&Raw::connect(&order.urls).await, order.hold).await;
+        if config.strategy == Strategy::Raw {
+            return alternate_raw(&Raw::connect(&config.urls).await, config.hold).await;
         }
-        let mut builder = Redlock::builder().masters(&order.urls);
-        if order.strategy == Strategy::Unfair {
+        let mut builder = Redlock::builder().masters(&config.urls);
+        if config.strategy == Strategy::Unfair {
             builder = builder.without_fair_waiting();
         }
         let redlock = builder.connect().await.unwrap();
-        match order.job.as_str() {
-            "turns" => turns(&redlock, order.hold).await,
-            "crowd" => crowd(&redlock, order.hold).await,
+        match config.job.as_str() {
+            "turns" => alternate(&redlock, config.hold).await,
+            "crowd" => contend(&redlock, config.hold).await,
             _ => wait(&redlock).await,
         }
     });
@@ -128,35 +132,35 @@ async fn receive() -> Option<String> {
 }
 
 /// For each input line, acquires, holds and releases, printing both timestamps.
-async fn turns(redlock: &Redlock, hold: Duration) {
+async fn alternate(redlock: &Redlock, hold: Duration) {
     print_line("ready");
     while receive().await.is_some() {
         let guard = redlock.lock("one").acquire().await.unwrap();
-        let got = shared_clock();
-        print_line(&format!("got {got}"));
+        let acquired_at = shared_clock();
+        print_line(&format!("got {acquired_at}"));
         tokio::time::sleep(hold).await;
-        let let_go = shared_clock();
+        let released = shared_clock();
         guard.release().await.unwrap();
-        print_line(&format!("released {let_go}"));
+        print_line(&format!("released {released}"));
     }
 }
 
-/// Like [`turns`], with the baseline client.
-async fn raw_turns(raw: &Raw, hold: Duration) {
+/// Like [`alternate`], with the baseline client.
+async fn alternate_raw(raw: &Raw, hold: Duration) {
     print_line("ready");
     let token = std::process::id().to_string();
     while receive().await.is_some() {
         raw.acquire(&token).await;
         print_line(&format!("got {}", shared_clock()));
         tokio::time::sleep(hold).await;
-        let let_go = shared_clock();
+        let released = shared_clock();
         raw.release(&token).await;
-        print_line(&format!("released {let_go}"));
+        print_line(&format!("released {released}"));
     }
 }
 
 /// For each input line, cycles for that many milliseconds and prints the counters.
-async fn crowd(redlock: &Redlock, hold: Duration) {
+async fn contend(redlock: &Redlock, hold: Duration) {
     print_line("ready");
     while let Some(line) = receive().await {
         let span = Duration::from_millis(line.parse().unwrap());
@@ -266,15 +270,15 @@ impl WorkerPool {
             // The next one waits while this one holds.
             self.0[turn % 2].send("go");
             let released = stamp(&self.0[(turn + 1) % 2].receive());
-            let got = stamp(&self.0[turn % 2].receive());
-            waits.push(Duration::from_nanos(got.saturating_sub(released)));
+            let acquired_at = stamp(&self.0[turn % 2].receive());
+            waits.push(Duration::from_nanos(acquired_at.saturating_sub(released)));
         }
         self.0[count % 2].receive();
         waits
     }
 
     /// Makes all workers contend for one lock during `span`.
-    pub(crate) fn crowd(&mut self, span: Duration) -> Vec<Tally> {
+    pub(crate) fn contend(&mut self, span: Duration) -> Vec<Tally> {
         let millis = span.as_millis().to_string();
         for worker in &mut self.0 {
             worker.send(&millis);

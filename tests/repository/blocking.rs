@@ -1,4 +1,4 @@
-//! The blocking API keeps up with the async one.
+//! Checks that the blocking API has every method of the async one.
 
 use crate::files::{report, sources};
 use std::collections::BTreeSet;
@@ -30,7 +30,7 @@ fn methods(folder: &str, name: &str) -> BTreeSet<String> {
 
 #[test]
 fn every_async_method_has_a_blocking_counterpart() {
-    // A blocking guard derefs to its view, and that to the async view.
+    // A blocking guard derefs to the blocking `Held`, and that to the async `Held`.
     let inherited = &methods("src/blocking", "Held") | &methods("src/lock", "Held");
     let mut faults = Vec::new();
     for name in [

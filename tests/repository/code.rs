@@ -4,7 +4,7 @@ use crate::files::{is_dependencies, read, report, section_keys, sources};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The modules of `src/` and their layers. A file may use its own module and lower layers.
-const ROOMS: [(&str, u8); 14] = [
+const MODULES: [(&str, u8); 14] = [
     ("quorum", 0),
     ("config", 1),
     ("master", 2),
@@ -48,22 +48,24 @@ fn tokio_is_built_without_parking_lot() {
 }
 
 #[test]
-fn imports_point_down() {
+fn modules_import_only_lower_layers() {
     let exports = exports(&read("src/lib.rs"));
     let mut faults = Vec::new();
     for file in sources(&["src"]) {
-        let Some((room, floor)) = room_of(&file.path) else {
+        let Some((module, layer)) = module_of(&file.path) else {
             continue;
         };
         for name in names_from_the_root(&file.code()) {
             let target = exports.get(&name).cloned().unwrap_or(name);
-            let upward = match floor_of(&target) {
-                Some(above) => above > floor || (above == floor && target != room),
-                None => floor == 0,
+            let upward = match layer_of(&target) {
+                Some(target_layer) => {
+                    target_layer > layer || (target_layer == layer && target != module)
+                }
+                None => layer == 0,
             };
             if upward {
                 faults.push(format!(
-                    "{}: names crate::{target}, which is not below {room}",
+                    "{}: uses crate::{target}, which is not in a layer below {module}",
                     file.path
                 ));
             }
@@ -101,18 +103,18 @@ fn one_file_reads_the_clock() {
     assert_eq!(readers, ["src/sys/clock.rs", "src/sys/simulated.rs"]);
 }
 
-/// Sets that lack a rule are the laboratory's, which only `quorumlock study` reaches.
+/// Only the laboratory may disable protocol rules, and only `quorumlock study` may use it.
 #[test]
-fn only_all_rules_ship() {
-    let files_with = |rooms: &[&str], words: &str| -> BTreeSet<String> {
-        let files = sources(rooms).into_iter();
+fn only_the_laboratory_disables_protocol_rules() {
+    let files_with = |folders: &[&str], words: &str| -> BTreeSet<String> {
+        let files = sources(folders).into_iter();
         let with = files.filter(|file| file.code().contains(words));
         with.map(|file| file.path).collect()
     };
     let shipped = ["src", "crates/cli", "crates/masters"];
-    let sets: Vec<String> = files_with(&shipped, "Rules for ").into_iter().collect();
+    let rule_sets: Vec<String> = files_with(&shipped, "Rules for ").into_iter().collect();
     assert_eq!(
-        sets,
+        rule_sets,
         ["src/quorum/admission/rules.rs", "src/quorum/fence/rules.rs"]
     );
     for path in files_with(&shipped, "quorumlock_lab") {
@@ -127,7 +129,7 @@ fn only_all_rules_ship() {
 }
 
 #[test]
-fn members_know_only_what_is_below_them() {
+fn workspace_crates_have_no_circular_dependencies() {
     let own = ["quorumlock", "quorumlock-cli", "quorumlock-lab"];
     let masters = read("crates/masters/Cargo.toml");
     let root = read("Cargo.toml");
@@ -140,13 +142,13 @@ fn members_know_only_what_is_below_them() {
     report(
         &upward
             .chain(circular)
-            .map(|name| format!("{name} is a dependency of what it stands on"))
+            .map(|name| format!("circular dependency on {name}"))
             .collect::<Vec<_>>(),
     );
 }
 
 #[test]
-fn every_public_async_function_says_what_dropping_it_does() {
+fn every_public_async_function_documents_cancel_safety() {
     let mut faults = Vec::new();
     for file in sources(&["src"]) {
         let mut documented = false;
@@ -164,33 +166,33 @@ fn every_public_async_function_says_what_dropping_it_does() {
     report(&faults);
 }
 
-fn floor_of(room: &str) -> Option<u8> {
-    ROOMS
+fn layer_of(module: &str) -> Option<u8> {
+    MODULES
         .iter()
-        .find(|(name, _)| *name == room)
-        .map(|(_, floor)| *floor)
+        .find(|(name, _)| *name == module)
+        .map(|(_, layer)| *layer)
 }
 
-fn room_of(path: &str) -> Option<(&str, u8)> {
-    let room = path.strip_prefix("src/")?.split(['/', '.']).next()?;
-    Some((room, floor_of(room)?))
+fn module_of(path: &str) -> Option<(&str, u8)> {
+    let module = path.strip_prefix("src/")?.split(['/', '.']).next()?;
+    Some((module, layer_of(module)?))
 }
 
 /// The crate root's re-exports, each with its source module.
-fn exports(front: &str) -> BTreeMap<String, String> {
+fn exports(lib_rs: &str) -> BTreeMap<String, String> {
     let mut found = BTreeMap::new();
-    for statement in front.split(';') {
+    for statement in lib_rs.split(';') {
         let Some((_, path)) = statement.split_once("pub use ") else {
             continue;
         };
-        let Some((room, names)) = path.trim_start_matches("crate::").split_once("::") else {
+        let Some((module, names)) = path.trim_start_matches("crate::").split_once("::") else {
             continue;
         };
         for name in names
             .split(['{', '}', ',', ':', ' ', '\n'])
             .filter(|name| !name.is_empty())
         {
-            found.insert(name.to_owned(), room.to_owned());
+            found.insert(name.to_owned(), module.to_owned());
         }
     }
     found
@@ -207,43 +209,48 @@ fn names_from_the_root(code: &str) -> Vec<String> {
     for (at, _) in code.match_indices("crate::") {
         let rest = &code[at + "crate::".len()..];
         match rest.strip_prefix('{') {
-            Some(list) => names.extend(heads_of(list).map(|head| identifier(head.trim_start()))),
+            Some(list) => {
+                names.extend(top_level_items(list).map(|item| identifier(item.trim_start())));
+            }
             None => names.push(identifier(rest)),
         }
     }
-    let climbed = code
+    let via_super = code
         .match_indices("super::")
         .map(|(at, found)| identifier(&code[at + found.len()..]));
-    names.extend(climbed.filter(|name| floor_of(name).is_some()));
+    names.extend(via_super.filter(|name| layer_of(name).is_some()));
     names
 }
 
-/// The items of a list in braces, up to its end, without what is nested in them.
-fn heads_of(list: &str) -> impl Iterator<Item = &str> {
-    let (mut depth, mut from, mut heads) = (0_u32, 0, Vec::new());
+/// Splits a `use` list at its top-level commas. `list` starts after the opening brace.
+fn top_level_items(list: &str) -> impl Iterator<Item = &str> {
+    let (mut depth, mut from, mut items) = (0_u32, 0, Vec::new());
     for (at, c) in list.char_indices() {
         match c {
             '{' => depth += 1,
             '}' if depth == 0 => {
-                heads.push(&list[from..at]);
+                items.push(&list[from..at]);
                 break;
             }
             '}' => depth -= 1,
             ',' if depth == 0 => {
-                heads.push(&list[from..at]);
+                items.push(&list[from..at]);
                 from = at + 1;
             }
             _ => {}
         }
     }
-    heads.into_iter().filter(|head| !head.trim().is_empty())
+    items.into_iter().filter(|item| !item.trim().is_empty())
 }
 
 fn has_word(line: &str, word: &str) -> bool {
-    let part = |c: char| c.is_alphanumeric() || c == '_' || c == '-';
+    let is_word_char = |c: char| c.is_alphanumeric() || c == '_' || c == '-';
     line.match_indices(word).any(|(at, _)| {
-        let before = line[..at].chars().next_back().is_some_and(part);
-        let after = line[at + word.len()..].chars().next().is_some_and(part);
+        let before = line[..at].chars().next_back().is_some_and(is_word_char);
+        let after = line[at + word.len()..]
+            .chars()
+            .next()
+            .is_some_and(is_word_char);
         !before && !after
     })
 }

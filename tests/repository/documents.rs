@@ -1,10 +1,10 @@
-//! What the documents say, compared with what is there: README, guarantees, cases.
+//! Checks the docs against the code: MSRV, features, exit statuses, cited tests and regression cases.
 
 use crate::files::{read, report, section_keys, sources, value_of};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[test]
-fn the_readme_tells_the_manifest() {
+fn documented_msrv_and_features_match_the_manifest() {
     let (readme, manifest) = (read("README.md"), read("Cargo.toml"));
 
     let msrv = value_of(&manifest, "rust-version").expect("a rust-version");
@@ -16,7 +16,7 @@ fn the_readme_tells_the_manifest() {
     let default = value_of(&manifest, "default")
         .expect("a default feature")
         .replace('"', "");
-    let on: BTreeSet<&str> = default
+    let default_features: BTreeSet<&str> = default
         .trim_matches(['[', ']'])
         .split(',')
         .map(str::trim)
@@ -27,7 +27,7 @@ fn the_readme_tells_the_manifest() {
         .map(|name| {
             (
                 name.clone(),
-                if on.contains(name.as_str()) {
+                if default_features.contains(name.as_str()) {
                     "yes"
                 } else {
                     "no"
@@ -47,7 +47,7 @@ fn the_readme_tells_the_manifest() {
 }
 
 #[test]
-fn the_readme_tells_the_exit_statuses() {
+fn documented_exit_statuses_match_the_command() {
     let code = read("crates/cli/src/exit.rs");
     let numbers: BTreeSet<String> = code
         .lines()
@@ -92,7 +92,7 @@ fn every_guarantee_names_tests_that_exist() {
         .collect();
     assert!(
         cited.len() > 30,
-        "only {} tests found on the page: was its form changed?",
+        "only {} tests found on the page: has its format changed?",
         cited.len()
     );
     let exists = |name: &str| {
@@ -110,7 +110,7 @@ fn every_guarantee_names_tests_that_exist() {
 }
 
 #[test]
-fn every_tested_case_is_told() {
+fn documented_regression_cases_match_the_tests() {
     let documented: BTreeSet<u32> = rows_below(&read("docs/verification.md"), "| case |")
         .iter()
         .filter_map(|row| row[0].parse().ok())
@@ -161,7 +161,7 @@ fn is_test_of_case(function: &str, case: &str) -> bool {
             .is_some_and(|rest| rest.starts_with('_'))
 }
 
-/// The rows of the first table at or below this line, without its head; none if there is no such line.
+/// The rows of the first table at or below this line, without its header; empty if the line is missing.
 pub(crate) fn rows_below(page: &str, line: &str) -> Vec<Vec<String>> {
     let from = page.find(&format!("\n{line}")).unwrap_or(page.len());
     let cells = |row: &str| {

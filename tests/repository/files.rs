@@ -9,14 +9,14 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// A file of the repository: its path from the root, and what is in it.
+/// A file of the repository: its path from the root, and its contents.
 pub(crate) struct File {
     pub(crate) path: String,
     pub(crate) text: String,
 }
 
 impl File {
-    /// The text without comments; a `//` behind a colon is an address.
+    /// The text without comments; a `//` after a colon is part of a URL.
     pub(crate) fn code(&self) -> String {
         let line_of_code = |line: &str| {
             let comment = line
@@ -33,6 +33,7 @@ impl File {
     }
 }
 
+/// Fails the test with all of `faults`, if there are any.
 pub(crate) fn report(faults: &[String]) {
     assert!(faults.is_empty(), "\n{}\n", faults.join("\n"));
 }
@@ -45,7 +46,7 @@ pub(crate) fn read(path: &str) -> String {
     fs::read_to_string(root().join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 
-/// Every Rust file and page under these folders, in a fixed order.
+/// Every Rust and Markdown file under these folders, in a fixed order.
 pub(crate) fn sources(folders: &[&str]) -> Vec<File> {
     let mut paths = Vec::new();
     for folder in folders {
@@ -84,19 +85,19 @@ pub(crate) fn walk(folder: &Path, found: &mut Vec<PathBuf>) {
     }
 }
 
-pub(crate) fn is_dependencies(head: &str) -> bool {
-    head.ends_with("dependencies")
-        && !head.ends_with("dev-dependencies")
-        && !head.starts_with("workspace")
+pub(crate) fn is_dependencies(header: &str) -> bool {
+    header.ends_with("dependencies")
+        && !header.ends_with("dev-dependencies")
+        && !header.starts_with("workspace")
 }
 
-/// The keys of those sections of a manifest whose head is wanted.
+/// The keys in the manifest sections whose header satisfies `wanted`.
 pub(crate) fn section_keys(manifest: &str, wanted: impl Fn(&str) -> bool) -> BTreeSet<String> {
     let mut inside = false;
     let mut keys = BTreeSet::new();
     for line in manifest.lines() {
-        if let Some(head) = line.strip_prefix('[') {
-            inside = wanted(head.trim_end_matches(']'));
+        if let Some(header) = line.strip_prefix('[') {
+            inside = wanted(header.trim_end_matches(']'));
         } else if let (true, Some((key, _))) = (
             inside && !line.starts_with([' ', '#']),
             line.split_once(" = "),

@@ -15,58 +15,65 @@ use std::path::Path;
 use std::process::Command;
 use std::{env, fs, io};
 
-/// A row of the page.
-struct Mistake {
-    what: String,
+/// A row of the table of mutations.
+struct Mutation {
+    description: String,
     path: String,
-    right: String,
-    wrong: String,
+    original: String,
+    mutated: String,
     tests: Vec<String>,
 }
 
-fn mistakes() -> Vec<Mistake> {
+fn mutations() -> Vec<Mutation> {
     let rows = rows_below(&read("docs/verification.md"), "| mutation |");
     let code = |cell: &str| backticked(cell).concat();
-    let mistake = |row: Vec<String>| Mistake {
-        what: row[0].clone(),
+    let mutation = |row: Vec<String>| Mutation {
+        description: row[0].clone(),
         path: format!("src/quorum/{}", code(&row[1])),
-        right: code(&row[2]),
-        wrong: code(&row[3]),
+        original: code(&row[2]),
+        mutated: code(&row[3]),
         tests: backticked(&row[4]),
     };
-    rows.into_iter().map(mistake).collect()
+    rows.into_iter().map(mutation).collect()
 }
 
 /// The `cargo test` target that contains this test.
 fn target_of(test: &str) -> Option<String> {
-    let written = format!("fn {test}(");
+    let signature = format!("fn {test}(");
     let files = sources(&["src", "crates", "tests"]);
-    let file = files.iter().find(|file| file.text.contains(&written))?;
-    let mut places = file.path.split(['/', '.']);
-    let alone = "-p quorumlock --no-default-features";
-    match (places.next()?, places.next()?) {
-        ("src", _) => Some(format!("{alone} --lib")),
-        ("tests", name) => Some(format!("{alone} --test {name}")),
+    let file = files.iter().find(|file| file.text.contains(&signature))?;
+    let mut components = file.path.split(['/', '.']);
+    let core_only = "-p quorumlock --no-default-features";
+    match (components.next()?, components.next()?) {
+        ("src", _) => Some(format!("{core_only} --lib")),
+        ("tests", name) => Some(format!("{core_only} --test {name}")),
         ("crates", "lab") => Some("--profile simulation -p quorumlock-lab --lib".to_owned()),
         _ => None,
     }
 }
 
 #[test]
-fn every_planted_mistake_is_possible_and_has_its_tests() {
-    let mistakes = mistakes();
-    assert!(mistakes.len() >= 10, "the page has {}", mistakes.len());
+fn every_planted_mutation_applies_and_has_tests() {
+    let mutations = mutations();
+    assert!(
+        mutations.len() >= 10,
+        "only {} mutations are documented",
+        mutations.len()
+    );
     let mut faults = Vec::new();
-    for mistake in &mistakes {
-        let places = read(&mistake.path).matches(&mistake.right).count();
+    for mutation in &mutations {
+        let places = read(&mutation.path).matches(&mutation.original).count();
         if places != 1 {
-            let Mistake { path, right, .. } = mistake;
-            faults.push(format!("{path} has `{right}` {places} times, not once"));
+            let Mutation { path, original, .. } = mutation;
+            faults.push(format!("{path} has `{original}` {places} times, not once"));
         }
-        let gone = mistake.tests.iter().filter(|of| target_of(of).is_none());
-        faults.extend(gone.map(|test| format!("docs/verification.md: no test `{test}`")));
-        if mistake.tests.is_empty() {
-            faults.push(format!("no test catches: {}", mistake.what));
+        let missing = mutation
+            .tests
+            .iter()
+            .filter(|test| target_of(test).is_none());
+        faults.extend(missing.map(|test| format!("docs/verification.md: no test `{test}`")));
+        if mutation.tests.is_empty() {
+            faults.push(format!("no test catches: {}", mutation.description));
         }
     }
     report(&faults);
@@ -78,49 +85,53 @@ fn every_planted_mistake_is_caught() {
     let wanted = env::var("QUORUMLOCK_PLANT").unwrap_or_else(|_| "all".to_owned());
     let copy = root().join("target/planted");
     copy_sources(&root(), &copy).expect("a copy of the sources");
-    let mut mistakes = mistakes();
-    mistakes.retain(|of| wanted == "all" || of.path.ends_with(&wanted));
-    assert!(!mistakes.is_empty(), "no mistake in {wanted}");
-    let all: Vec<String> = mistakes.iter().flat_map(|m| m.tests.clone()).collect();
-    let red = red_of(&copy, &all);
-    assert!(red.is_empty(), "red without any mistake: {red:?}");
+    let mut mutations = mutations();
+    mutations.retain(|m| wanted == "all" || m.path.ends_with(&wanted));
+    assert!(!mutations.is_empty(), "no mutation in {wanted}");
+    let all: Vec<String> = mutations.iter().flat_map(|m| m.tests.clone()).collect();
+    let failing = failing_tests(&copy, &all);
+    assert!(
+        failing.is_empty(),
+        "tests fail without any mutation: {failing:?}"
+    );
     let mut faults = Vec::new();
-    for mistake in &mistakes {
-        let file = copy.join(&mistake.path);
-        let whole = read(&mistake.path);
-        let planted = whole.replace(&mistake.right, &mistake.wrong);
+    for mutation in &mutations {
+        let file = copy.join(&mutation.path);
+        let source = read(&mutation.path);
+        let planted = source.replace(&mutation.original, &mutation.mutated);
         fs::write(&file, planted).expect("the copy can be written to");
-        let red = red_of(&copy, &mistake.tests);
-        fs::write(&file, whole).expect("the copy can be written to");
-        let green = mistake.tests.iter().filter(|test| !red.contains(test));
-        faults.extend(green.map(|test| format!("{}: `{test}` does not notice", mistake.what)));
+        let failing = failing_tests(&copy, &mutation.tests);
+        fs::write(&file, source).expect("the copy can be written to");
+        let passing = mutation.tests.iter().filter(|test| !failing.contains(test));
+        faults
+            .extend(passing.map(|test| format!("{}: `{test}` still passes", mutation.description)));
     }
     report(&faults);
 }
 
-/// Those of these tests that were run in the copy, and failed.
-fn red_of(copy: &Path, tests: &[String]) -> Vec<String> {
+/// Runs `tests` in the copy, and returns those that fail.
+fn failing_tests(copy: &Path, tests: &[String]) -> Vec<String> {
     let mut by_target: BTreeMap<String, Vec<&String>> = BTreeMap::new();
     for test in tests {
-        let target = target_of(test).expect("a test that is there");
+        let target = target_of(test).expect("the test exists");
         by_target.entry(target).or_default().push(test);
     }
-    let mut red = Vec::new();
+    let mut failing = Vec::new();
     for (target, tests) in by_target {
         let mut command = cargo_in(copy);
         command.arg("test").args(target.split(' ')).arg("--");
         command.args(&tests);
         let output = command.output().expect("cargo can be run");
-        let said = String::from_utf8_lossy(&output.stdout);
-        let complaint = String::from_utf8_lossy(&output.stderr);
-        assert!(said.contains("test result: "), "{complaint}");
+        let stdout = String::from_utf8_lossy(&output.stdout);
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(stdout.contains("test result: "), "{stderr}");
         let failed = |test: &str| {
             let line = format!("{test} ... FAILED");
-            said.lines().any(|said| said.ends_with(&line))
+            stdout.lines().any(|printed| printed.ends_with(&line))
         };
-        red.extend(tests.into_iter().filter(|test| failed(test)).cloned());
+        failing.extend(tests.into_iter().filter(|test| failed(test)).cloned());
     }
-    red
+    failing
 }
 
 /// Cargo in a copy of the sources, sharing the build of their dependencies.
@@ -129,8 +140,8 @@ pub(crate) fn cargo_in(copy: &Path) -> Command {
     command.current_dir(copy);
     // The outer Cargo's variables would cause rebuilds in the inner one.
     for (name, _) in env::vars_os() {
-        let is_cargos = name.to_str().is_some_and(|name| name.starts_with("CARGO_"));
-        if is_cargos && name != "CARGO_HOME" {
+        let is_from_cargo = name.to_str().is_some_and(|name| name.starts_with("CARGO_"));
+        if is_from_cargo && name != "CARGO_HOME" {
             command.env_remove(name);
         }
     }
@@ -138,7 +149,7 @@ pub(crate) fn cargo_in(copy: &Path) -> Command {
     command
 }
 
-/// Copies what the packages are built from, without what was built.
+/// Copies the source tree, without `target` and `.git`.
 pub(crate) fn copy_sources(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir_all(to)?;
     for entry in fs::read_dir(from)? {

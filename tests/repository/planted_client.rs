@@ -60,7 +60,7 @@ const BUGS: &[(&str, &str, &str)] = &[
         "unconfirmed.as_ref()",
         "unconfirmed.as_ref().filter(|_| request.creates().is_none())",
     ),
-    // So does its extension.
+    // A group's extension counts without a confirmation.
     (
         "Holders",
         "unconfirmed.as_ref()",
@@ -89,9 +89,11 @@ fn file_of(expression: &str) -> Option<String> {
 
 #[test]
 fn every_check_has_a_bug_that_can_be_planted() {
-    let missing = BUGS.iter().filter(|(_, right, _)| file_of(right).is_none());
+    let missing = BUGS
+        .iter()
+        .filter(|(_, original, _)| file_of(original).is_none());
     let mut faults =
-        Vec::from_iter(missing.map(|(_, right, _)| format!("`{right}` must occur once")));
+        Vec::from_iter(missing.map(|(_, original, _)| format!("`{original}` must occur once")));
     let source = read("src/simulation/checks.rs");
     let (_, variants) = source.split_once("enum Check {").expect("the checks");
     let lines = variants.lines().take_while(|line| *line != "}");
@@ -108,11 +110,12 @@ fn every_check_has_a_bug_that_can_be_planted() {
 fn every_planted_client_bug_is_caught() {
     let copy = root().join("target/planted-client");
     copy_sources(&root(), &copy).expect("a copy of the sources");
-    for (index, (_, right, wrong)) in BUGS.iter().enumerate() {
-        let file = copy.join(file_of(right).expect("one place"));
-        let switch = format!("(if crate::is_planted({index}) {{ {wrong} }} else {{ {right} }})");
+    for (index, (_, original, mutated)) in BUGS.iter().enumerate() {
+        let file = copy.join(file_of(original).expect("the expression occurs exactly once"));
+        let switch =
+            format!("(if crate::is_planted({index}) {{ {mutated} }} else {{ {original} }})");
         let text = fs::read_to_string(&file).expect("a source file");
-        fs::write(&file, text.replace(right, &switch)).expect("a writable copy");
+        fs::write(&file, text.replace(original, &switch)).expect("a writable copy");
     }
     let is_planted = "fn is_planted(bug: usize) -> bool {
         static PLANTED: std::sync::OnceLock<Option<usize>> = std::sync::OnceLock::new();
@@ -120,7 +123,7 @@ fn every_planted_client_bug_is_caught() {
     }";
     fs::write(copy.join("src/lib.rs"), read("src/lib.rs") + is_planted).expect("a writable copy");
     let mut faults = Vec::new();
-    for (index, (check, right, _)) in BUGS.iter().enumerate() {
+    for (index, (check, original, _)) in BUGS.iter().enumerate() {
         let mut search = cargo_in(&copy);
         search.args(
             "test --release -p quorumlock --features testing --lib random_histories".split(' '),
@@ -130,18 +133,18 @@ fn every_planted_client_bug_is_caught() {
             .env("QUORUMLOCK_CHECK", check)
             .env("QUORUMLOCK_SEEDS", "0..5000");
         let output = search.output().expect("cargo can be run");
-        let said = String::from_utf8_lossy(&output.stdout);
+        let stdout = String::from_utf8_lossy(&output.stdout);
         assert!(
-            said.contains("test result: "),
+            stdout.contains("test result: "),
             "{}",
             String::from_utf8_lossy(&output.stderr)
         );
-        match said.split_once(&format!("{check}, shrunk from ")) {
+        match stdout.split_once(&format!("{check}, shrunk from ")) {
             Some((_, plan)) => println!(
-                "`{right}`: {}",
+                "`{original}`: {}",
                 Vec::from_iter(plan.lines().take(2)).join(" ")
             ),
-            None => faults.push(format!("{check} does not notice a bug in `{right}`")),
+            None => faults.push(format!("{check} does not notice a bug in `{original}`")),
         }
     }
     report(&faults);
