@@ -33,7 +33,8 @@ pub(super) const NOMINAL_TTL: Duration = Duration::from_secs(10);
 /// A handle's validated settings.
 pub(crate) struct Settings {
     pub(crate) quorum_config: QuorumConfig,
-    /// While the maximum TTL is being changed, this has the shorter one and `markers` the longer.
+    /// While the maximum TTL is being changed, `admission` has the shorter value, which limits
+    /// TTLs, and `markers` the longer, which sets the quarantine.
     pub(crate) admission: AdmissionConfig,
     pub(crate) markers: MarkerEditor,
     /// How each master is replicated.
@@ -59,11 +60,12 @@ pub(crate) struct Core {
     pub(crate) contended: Arc<Contended>,
     /// Names this handle in the queues on the masters, which only its first waiter per key joins.
     pub(super) queue_id: String,
-    /// When each forbidden feature is tried again.
+    /// When each feature that was forbidden by an ACL is tried again.
     pub(super) disabled: Mutex<BTreeMap<DisabledFeature, Moment>>,
     pub(crate) telemetry: Arc<Telemetry>,
     pub(crate) attempts: Mutex<Attempts>,
     pub(crate) wake_ups: Mutex<Vec<WakeUps>>,
+    /// Whether each master may vote, as the restart protection last decided.
     pub(super) verdicts: Mutex<Vec<Verdict>>,
     pub(super) tokens: Tokens,
     pub(super) requests: UnboundedSender<Message>,
@@ -218,10 +220,14 @@ impl Core {
     }
 
     /// Reorders fencing tokens from sorted key order to the caller's order.
-    pub(crate) fn in_caller_order(&self, request: &AcquireRequest, of: &[Fence]) -> Box<[Fence]> {
+    pub(crate) fn in_caller_order(
+        &self,
+        request: &AcquireRequest,
+        fences: &[Fence],
+    ) -> Box<[Fence]> {
         let (keys, prefix) = (request.keys.as_slice(), self.settings.prefix.len());
         let place = |name: &Key| keys.binary_search_by(|key| key[prefix..].cmp(name)).ok();
-        let fence = |name| of.get(place(name)?).copied();
+        let fence = |name| fences.get(place(name)?).copied();
         request.resources.iter().filter_map(fence).collect()
     }
 

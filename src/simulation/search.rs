@@ -27,10 +27,13 @@ fn seeds() -> Range<u64> {
 }
 
 /// With `QUORUMLOCK_CHECK` set, the search ends at the first failure of that check and ignores others.
+///
+/// `covered` counts each non-empty hold by its kind of job, a procedure if it completed, and a
+/// group's topology if a lock was acquired after its first failover.
 #[test]
 fn random_histories_pass_every_check() {
     let only = std::env::var("QUORUMLOCK_CHECK").ok();
-    let counts = |check: Check| {
+    let is_selected = |check: Check| {
         only.as_ref()
             .is_none_or(|only| *only == format!("{check:?}"))
     };
@@ -42,7 +45,7 @@ fn random_histories_pass_every_check() {
         if let Some(Violation { check, at, detail }) = report
             .violations
             .iter()
-            .find(|violation| counts(violation.check))
+            .find(|violation| is_selected(violation.check))
         {
             println!("seed {seed} at {at} ms: {check:?}: {detail}");
             failures.entry(*check).or_default().push(seed);
@@ -175,6 +178,7 @@ fn words(bytes: &[u8]) -> String {
     let text = String::from_utf8_lossy(bytes);
     let shorten = |word: &str| match word {
         _ if word.contains("redis.") => crate::master::script_name(word.as_bytes()),
+        // A leader's holder record, which has the process ID. The workload's label comes last.
         _ if word.ends_with(" candidate") => "HOLDER".to_owned(),
         _ if word.starts_with("quorumlock:")
             && word.ends_with(&format!(":{}", std::process::id()))

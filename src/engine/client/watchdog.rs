@@ -1,4 +1,6 @@
-//! Decides when held locks are extended, and announces their loss on time (R15, R17).
+//! Decides when held locks are extended, and announces their loss on time.
+//!
+//! These are rules R15 and R17 of `docs/guarantees.md`.
 //!
 //! Invariants:
 //! 1. Every lock that is neither lost nor ended is in the timetable.
@@ -15,7 +17,7 @@ use std::time::Duration;
 const MAX_SLEEP: Duration = Duration::from_millis(100);
 /// How many locks are handled before the sockets get their turn.
 const LOCKS_PER_TURN: usize = 256;
-/// When to check again on a lock that is due, but that its caller has not picked up yet.
+/// When to check again on a lock that is due, but has no guard yet.
 const HANDOVER_RECHECK: Duration = Duration::from_millis(10);
 
 /// Locks ordered by a moment, then by their number.
@@ -23,6 +25,7 @@ type Timetable = BTreeMap<(Moment, u64), Arc<LockState>>;
 
 #[derive(Default)]
 pub(super) struct Watchdog {
+    /// The watched locks, by next wake-up.
     timetable: Timetable,
     /// The locks that wait for capacity to be extended, by the end of their validity.
     due: Timetable,

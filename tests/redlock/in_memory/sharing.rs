@@ -8,7 +8,7 @@ use std::thread;
 use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
 
-/// It can be shared, so that any task can inject faults.
+/// `InMemory` can be shared, so that any task can inject faults.
 #[test]
 fn it_can_be_shared() {
     fn check<T: Clone + Send + Sync + 'static>() {}
@@ -76,7 +76,7 @@ fn the_masters_outlive_the_runtime_that_made_them() {
         current_thread().block_on(cycle(&masters));
     }
     assert!(guard.is_held());
-    // From two runtimes at once.
+    // From a runtime on another thread.
     let other = masters.handle();
     let second = thread::spawn(move || current_thread().block_on(cycle(&other)));
     second.join().unwrap();
@@ -125,7 +125,8 @@ async fn every_master_votes() {
     for round in 0..100 {
         let masters = Redlock::in_memory(3).await.unwrap();
         let another = masters.another().await.unwrap();
-        // A resource each: a release reaches the last master after it was answered.
+        // Separate resources: a release does not wait for every master, so the first key could
+        // still be on one of them and deny the second handle its third grant.
         for (redlock, resource) in [(masters.handle(), "a"), (another, "b")] {
             let guard = redlock.lock(resource).try_acquire().await.unwrap();
             let all = eventually(|| guard.grants() == 3).await;

@@ -20,21 +20,21 @@ const MASTERS: &str = "QUORUMLOCK_TEST_TAKES_TURNS_ON";
 
 /// What happened, as times since the machine was started.
 #[derive(Debug, Default)]
-struct Seen {
+struct History {
     /// The start and end of each hold.
-    turns: Vec<(Duration, Duration)>,
+    holds: Vec<(Duration, Duration)>,
     /// When a master was killed.
     kills: Vec<Duration>,
 }
 
-impl Seen {
+impl History {
     /// How many holds began during another process's hold.
     fn overlaps(&self) -> usize {
-        let mut turns = self.turns.clone();
-        turns.sort_unstable();
+        let mut holds = self.holds.clone();
+        holds.sort_unstable();
         let mut held_until = Duration::ZERO;
         let mut overlaps = 0;
-        for (from, until) in turns {
+        for (from, until) in holds {
             overlaps += usize::from(from < held_until);
             held_until = held_until.max(until);
         }
@@ -43,12 +43,12 @@ impl Seen {
 
     /// How many masters were killed during a hold.
     fn kills_during_holds(&self) -> usize {
-        let met = |kill: &&Duration| {
-            self.turns
+        let during_a_hold = |kill: &&Duration| {
+            self.holds
                 .iter()
                 .any(|(from, to)| from < *kill && *kill < to)
         };
-        self.kills.iter().filter(met).count()
+        self.kills.iter().filter(during_a_hold).count()
     }
 }
 
@@ -94,7 +94,7 @@ async fn hold(guard: &Guard, from: Duration) -> Option<Duration> {
 
 /// Restarts masters while the clients take turns. In a child process it acts as a client instead,
 /// and yields `None`.
-fn restart_under_load(test: &str, restarts: Restarts) -> Option<Seen> {
+fn restart_under_load(test: &str, restarts: Restarts) -> Option<History> {
     if let Ok(masters) = env::var(MASTERS) {
         take_turns(&masters, restarts);
         return None;
@@ -106,10 +106,11 @@ fn restart_under_load(test: &str, restarts: Restarts) -> Option<Seen> {
     for client in &mut clients {
         assert_eq!(client.line().as_deref(), Some("ready"));
     }
-    let mut seen = Seen::default();
+    let mut history = History::default();
     for round in 0..ROUNDS {
         pause(ms(1_300));
-        // Restart at the start of a turn, while a second holder still has time to overlap with it.
+        // Restart early in a hold, when 5-20% of the TTL has passed, so that a second holder still
+        // has time to overlap with it.
         let survivor = &fleet[(round + 2) % 3];
         let fresh = || {
             survivor.pttl("a").is_some_and(|left| {
@@ -123,7 +124,7 @@ fn restart_under_load(test: &str, restarts: Restarts) -> Option<Seen> {
         std::thread::scope(|scope| {
             for step in [0, 1] {
                 let server = &fleet[(round + step) % 3];
-                seen.kills.push(since_boot());
+                history.kills.push(since_boot());
                 scope.spawn(|| server.restart());
             }
         });
@@ -131,25 +132,25 @@ fn restart_under_load(test: &str, restarts: Restarts) -> Option<Seen> {
     pause(ms(1_500));
     for client in &mut clients {
         client.kill();
-        seen.turns.extend(from_fn(|| client.line()).map(|said| {
-            let (from, until) = said.split_once(' ').unwrap();
+        history.holds.extend(from_fn(|| client.line()).map(|line| {
+            let (from, until) = line.split_once(' ').unwrap();
             let time = |text: &str| Duration::from_micros(text.parse().unwrap());
             (time(from), time(until))
         }));
     }
-    Some(seen)
+    Some(history)
 }
 
 #[test]
 fn r25_restarts_under_load_make_no_second_holder() {
     let this_test = "restarts::load::r25_restarts_under_load_make_no_second_holder";
-    let Some(seen) = restart_under_load(this_test, Restarts::Guarded) else {
+    let Some(history) = restart_under_load(this_test, Restarts::Guarded) else {
         return;
     };
-    assert_eq!(seen.overlaps(), 0, "{seen:?}");
-    // Without enough turns and kills, the check above would hold vacuously.
-    assert!(seen.turns.len() > ROUNDS, "{seen:?}");
-    assert!(seen.kills_during_holds() > 0, "{seen:?}");
+    assert_eq!(history.overlaps(), 0, "{history:?}");
+    // Without enough holds and kills, the check above would hold vacuously.
+    assert!(history.holds.len() > ROUNDS, "{history:?}");
+    assert!(history.kills_during_holds() > 0, "{history:?}");
 }
 
 /// Control: with restart detection off, the same harness finds two holders.
@@ -157,8 +158,8 @@ fn r25_restarts_under_load_make_no_second_holder() {
 fn r25_restarts_under_load_make_a_second_holder_without_the_protection() {
     let this_test =
         "restarts::load::r25_restarts_under_load_make_a_second_holder_without_the_protection";
-    let Some(seen) = restart_under_load(this_test, Restarts::Off) else {
+    let Some(history) = restart_under_load(this_test, Restarts::Off) else {
         return;
     };
-    assert!(seen.overlaps() > 0, "{seen:?}");
+    assert!(history.overlaps() > 0, "{history:?}");
 }

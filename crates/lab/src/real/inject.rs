@@ -69,6 +69,7 @@ impl Testbed {
                     Some(master) => self.masters[usize::from(master)].pause(),
                     None => self.for_each_relay(kind, |_, relay| relay.both(Rule::Hold)),
                 },
+                // Breaks the connection, and holds its in-flight requests until the fault ends.
                 FaultKind::Strand(..) => self.for_each_relay(kind, |_, relay| relay.strand()),
                 // The script delays the write with a breakpoint.
                 FaultKind::DelayWrites(..) => {}
@@ -174,9 +175,11 @@ impl Testbed {
     /// Blocks the application's threads.
     ///
     /// A client at a breakpoint is already blocked. Only a naive client, which runs its watchdog on
-    /// that thread, needs a message.
+    /// that thread, needs a message. The protocol's message for "block" is [`Reply::Failed`]: it
+    /// stops that watchdog, but does not end the wait at the breakpoint.
     fn block(&self, client: u8) {
-        if self.plan.clients[usize::from(client)].recipe != LockStrategy::Quorumlock {
+        let strategy = self.plan.clients[usize::from(client)].recipe;
+        if strategy != LockStrategy::Quorumlock {
             self.coordinator.answer(client, Reply::Failed);
         }
     }

@@ -154,6 +154,7 @@ fn starts_valkey_9() {
     assert_starts(Flavour::Valkey9, "valkey_version:9.");
 }
 
+/// `QUORUMLOCK_TEST_SERVER` applies to a whole process, so each case runs this test in a child.
 #[test]
 fn a_variable_says_which_server_is_meant() {
     const CLIENT: &str = "QUORUMLOCK_TEST_SAYS_ITS_SERVER";

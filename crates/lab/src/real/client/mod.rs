@@ -20,6 +20,8 @@ pub(super) const RESOURCE: &str = "payment:4821";
 type Failure = Box<dyn Error + Send + Sync>;
 
 /// Runs a client. The arguments are the scenario's name and the client's index in the plan.
+///
+/// In a soak test the name is `soak-SEED`, and the coordinator hands out the jobs.
 pub(super) fn main(arguments: &[OsString]) -> Result<(), Failure> {
     let argument = |index: usize| arguments.get(index).and_then(|argument| argument.to_str());
     let me: u8 = argument(1).ok_or("missing client index")?.parse()?;
@@ -35,6 +37,7 @@ pub(super) fn main(arguments: &[OsString]) -> Result<(), Failure> {
     let masters = control.masters()?;
     match strategy.ok_or("no such client")? {
         LockStrategy::Quorumlock => quorum::work(&mut control, &plan, me, &masters)?,
+        // A naive lock on a single server.
         LockStrategy::ByHand { expiry, compares } => {
             naive::work(&mut control, &plan, me, &masters, (expiry, compares))?;
         }
@@ -45,6 +48,9 @@ pub(super) fn main(arguments: &[OsString]) -> Result<(), Failure> {
 }
 
 /// Runs every job that is not done yet, without locking.
+///
+/// It stops at the same breakpoints as a locking client: [`Step::Wants`] before the acquisition,
+/// and [`Step::Works`] during the work.
 fn without_a_lock(control: &mut Control, plan: &Plan, me: u8) -> Result<(), Failure> {
     control.wait_at(Step::Wants)?;
     for job in jobs(plan, me) {
