@@ -154,7 +154,14 @@ fn every_subcommand_works_on_a_cluster() {
     assert!(said.expect(2).err.contains("{locks}:"), "{said:?}");
     doctor(&urls, "", "unknown").assert_finding("danger", "reachable", &[0], "hash tag");
     let new = doctor(&urls, "--prefix {locks}:", "confirmed");
-    new.assert_finding("danger", "restarts", &[0], "No lock can be acquired");
+    // A Redis replica that joins asks for a partial sync, as if it had followed another primary.
+    // A Valkey replica does not, so that cluster is known to be new.
+    let statistics = primary.command(&["INFO", "stats"]).unwrap().text();
+    if statistics.contains("sync_partial_err:0") {
+        new.said.expect(0);
+    } else {
+        new.assert_finding("danger", "restarts", &[0], "No lock can be acquired");
+    }
 
     // Put a lock with another hash tag on the same node: `status` must not list it.
     let mut others = (0..).map(|number| format!("{{{number}}}:k"));

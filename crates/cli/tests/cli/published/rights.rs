@@ -391,9 +391,9 @@ fn every_subcommand_works_with_the_published_permissions() {
     assert!(eventually(WAIT_LIMIT, || fleet
         .holders("locks:k")
         .is_empty()));
-    // A refused CLIENT command is harmless: it only identifies the connection.
-    let refused = refusals(&fleet[0]).into_iter();
-    let refused: Vec<_> = refused.filter(|what| !what.starts_with("client")).collect();
+    // These are optional: the published ACL cannot name them, because older servers would not start.
+    let mut refused = refusals(&fleet[0]);
+    refused.retain(|what| what != "delex" && what != "delifeq");
     assert!(refused.is_empty(), "{refused:?}");
 }
 
