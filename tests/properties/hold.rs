@@ -336,30 +336,24 @@ proptest! {
         for took in rounds {
             let took = lease.ttl() * took / 100;
             next_manual = next_manual.or_else(|| manual_extensions.next().map(|(wait, part)| (now.plus(lease.ttl() * wait / 100), part)));
-            let sent = now;
-            let proved = match (hold.poll(now), next_manual) {
+            match (hold.poll(now), next_manual) {
                 (HoldAction::Extend, _) => {
                     hold.handle_extension_begun();
-                    lease.max_validity()
+                    let valid_until = lease.valid_until(now);
+                    now = now.plus(took);
+                    hold.handle_extension(ExtendOutcome::Extended { valid_until }, now);
                 }
+                // A manual extension ends at `at`. It has run beside the watchdog, so no time passes for it.
                 (HoldAction::WaitUntil(next), Some((at, part))) if at <= next => {
-                    now = now.max(at);
-                    hold.handle_extension_begun();
-                    next_manual = None;
-                    lease.max_validity() * part / 100
+                    (now, next_manual) = (now.max(at), None);
+                    let valid_until = now.minus(took).plus(lease.max_validity() * part / 100);
+                    let outcome = if now < valid_until { ExtendOutcome::Extended { valid_until } } else { ExtendOutcome::Unsure };
+                    hold.handle_manual_extension(outcome, now);
                 }
-                (HoldAction::WaitUntil(next), _) => {
-                    now = next;
-                    continue;
-                }
+                (HoldAction::WaitUntil(next), _) => now = next,
                 (HoldAction::Lose(loss), _) => return Err(TestCaseError::fail(format!("lost: {loss}"))),
                 (HoldAction::Over, _) => return Err(TestCaseError::fail("over")),
-            };
-            let sent = sent.max(now);
-            now = now.plus(took);
-            let valid_until = sent.plus(proved);
-            let outcome = if now < valid_until { ExtendOutcome::Extended { valid_until } } else { ExtendOutcome::Unsure };
-            hold.handle_extension(outcome, now);
+            }
         }
     }
 }
