@@ -300,8 +300,8 @@ impl Dice {
         }
     }
 
-    /// Cuts or slows the first client's links to this many masters for good. The other clients may
-    /// lose a minority of the masters.
+    /// Cuts or slows the first client's links to this many masters permanently. The other clients
+    /// may lose a minority of the masters.
     fn isolate(&mut self, plan: &mut Plan, masters: usize, from: Millis) {
         let (first, is_slow) = (self.index(plan.masters), self.chance(60));
         for step in 0..masters {

@@ -224,7 +224,7 @@ pub(crate) fn relayed(fail: impl Fn(&Relay) + 'static) -> FaultyMaster {
     let server = Server::start();
     let relay = Arc::new(Relay::to(server.address()));
     let (url, to_recover) = (relay.url(), Arc::clone(&relay));
-    // Dropped bytes stall the connection for good, so recovery closes it.
+    // Dropped bytes stall the connection permanently, so recovery closes it.
     let recover = move |_: &Server| {
         to_recover.heal();
         to_recover.cut(Close::Reset);
