@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_label_fits_and_tells_names_apart() {
+    fn label_fits_and_distinguishes_names() {
         let label = |key: Key| key.on_server(b"").label;
         assert_eq!(label("payment:1".into()), "quorumlock \"payment:1\"");
         assert_eq!(label("a\"\n".into()), "quorumlock \"a\\\"\\n\"");

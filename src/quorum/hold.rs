@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn an_extension_that_succeeds_too_late_is_not_believed() {
+    fn late_extension_success_is_ignored() {
         let mut hold = hold(true, None);
         assert_eq!(hold.poll(at(100)), HoldAction::Extend);
         hold.handle_extension_begun();
@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn proved_loss_is_told_at_once_with_its_reason() {
+    fn proven_loss_is_reported_at_once_with_its_reason() {
         let mut hold = hold(true, None);
         assert_eq!(hold.poll(at(100)), HoldAction::Extend);
         hold.handle_extension_begun();
@@ -407,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_suspension_the_first_look_says_lost() {
+    fn first_check_after_a_suspension_reports_loss() {
         let mut hold = hold(true, None);
         assert_eq!(hold.poll(at(3_600_000)), HoldAction::Lose(Loss::Expired));
     }

@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn many_releases_are_told_apart_and_the_oldest_forgotten() {
+    fn distinguishes_many_releases_and_evicts_the_oldest() {
         let mut tracker = ReleaseTracker::new(3);
         for name in 0..100 {
             tracker.handle_release(0, name, at(name));

@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quorum_decides_early_and_doubt_waits() {
+    fn quorum_decides_early_and_mixed_replies_wait() {
         check(&[Deleted], None);
         check(&[Deleted, Deleted], Some(ReleaseOutcome::WasOurs));
         check(&[NotOurs, NotOurs], Some(ReleaseOutcome::NoLongerOurs));

@@ -7,7 +7,7 @@ use quorumlock_masters::Postgres;
 use quorumlock_masters::{Stopwatch, lateness, pause};
 
 #[tokio::test]
-async fn a_terminated_session_is_told_at_once() {
+async fn terminated_session_is_reported_at_once() {
     let (database, locks) = locks().await;
     let admin = client(database.url()).await;
     let guard = locks.lock("job").acquire().await.unwrap();
@@ -39,7 +39,7 @@ async fn a_terminated_session_is_told_at_once() {
 
 /// The release may be sent before the end of the session is noticed.
 #[tokio::test]
-async fn a_session_that_ended_under_short_work_is_told_by_its_release() {
+async fn release_reports_a_session_that_ended_during_short_work() {
     let (database, locks) = locks().await;
     let admin = client(database.url()).await;
     // The work below repeats this statement until no session holds the lock.

@@ -7,7 +7,7 @@ use quorumlock::{Released, RunError};
 use quorumlock_masters::{Postgres, eventually};
 
 #[tokio::test]
-async fn one_holds_the_others_are_told_who() {
+async fn refusal_names_the_holder() {
     let (_database, locks) = locks().await;
     let guard = locks.lock("job").acquire().await.unwrap();
     assert!(guard.is_held() && guard.remaining() > ms(20_000));
@@ -101,7 +101,7 @@ async fn psql_and_sqlx_are_excluded_by_the_number_of_a_name() {
 }
 
 #[tokio::test]
-async fn a_name_and_a_number_that_collide_are_told_apart() {
+async fn distinguishes_a_colliding_name_and_number() {
     let (_database, locks) = locks().await;
     let number = Key::from("job").number().unwrap();
     let guard = locks.lock(number).acquire().await.unwrap();

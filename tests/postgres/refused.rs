@@ -73,7 +73,7 @@ async fn urls_that_lead_nowhere_say_why() {
 }
 
 #[tokio::test]
-async fn input_that_can_never_be_right_is_refused_unasked() {
+async fn invalid_input_is_rejected_without_a_query() {
     let locks = Locks::connect("postgres://u@127.0.0.1:1/db").await.unwrap();
     let empty = locks.lock("").try_acquire().await.unwrap_err();
     let ours = locks.lock("quorumlock:x").try_acquire().await.unwrap_err();
@@ -193,7 +193,7 @@ async fn a_server_that_cannot_look_after_waiters_gives_locks() {
 
 /// The first host in the URL accepts connections but never replies, like a hung server.
 #[tokio::test]
-async fn a_silent_host_holds_up_none_that_stands_behind_it() {
+async fn silent_host_does_not_block_later_hosts() {
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let silent = silent.local_addr().unwrap().to_string();
     let database = Postgres::shared().database();

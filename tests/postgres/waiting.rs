@@ -36,7 +36,7 @@ async fn case_28_a_dropped_waiter_gets_nothing_later() {
 }
 
 #[tokio::test]
-async fn a_wait_that_is_over_says_who_was_in_the_way() {
+async fn wait_timeout_names_the_holder() {
     lateness();
     let (database, locks) = locks().await;
     let holder = locks.lock("job").acquire().await.unwrap();
@@ -132,7 +132,7 @@ async fn a_long_wait_lets_an_index_be_built_under_the_lock() {
 /// A stalled backend can be granted the lock and only then notice its timeout. It replies with an
 /// error although its session holds the lock, which must not stay held.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lock_that_was_granted_too_late_is_nobodys() {
+async fn late_grant_is_released() {
     let (database, locks) = locks().await;
     let others = Locks::connect(database.url()).await.unwrap();
     // The wait is short, so look for the waiter through a session that is already open.

@@ -274,14 +274,14 @@ proptest! {
     #![proptest_config(more_cases())]
 
     #[test]
-    fn fences_of_a_crowd_are_unique_and_grow_resource_by_resource(drawn in drawn()) {
+    fn contended_fences_are_unique_and_increase_per_resource(drawn in drawn()) {
         played(drawn)?;
     }
 }
 
 /// The generator covers one-round, two-round, multi-resource and successive acquisitions.
 #[test]
-fn a_crowd_comes_to_numbers_in_every_way() {
+fn generator_covers_every_kind_of_acquisition() {
     use proptest::strategy::ValueTree;
     use proptest::test_runner::TestRunner;
     let mut runner = TestRunner::new(more_cases());

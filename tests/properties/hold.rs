@@ -282,7 +282,7 @@ proptest! {
     /// Polled at its own deadlines, an unextended lock reports its loss once, before the validity
     /// ends.
     #[test]
-    fn loss_is_told_before_the_validity_ends(setting in setting(), unsure in any::<bool>()) {
+    fn loss_is_reported_before_the_validity_ends(setting in setting(), unsure in any::<bool>()) {
         let mut world = World::new(setting);
         for _ in 0..1_000 {
             world.play(0, Call::Poll { sends: true })?;
@@ -360,7 +360,7 @@ proptest! {
 
 /// A manual extension does not block the watchdog, and `max_hold` limits both.
 #[test]
-fn an_extension_by_hand_stands_beside_the_watchdogs() {
+fn manual_extension_does_not_block_the_watchdog() {
     let ms = Duration::from_millis;
     let at = |span| Moment::ZERO.plus(ms(span));
     let lease = Lease::new(ms(300), Drift::default(), MAX_TTL).unwrap();

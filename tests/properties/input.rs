@@ -9,7 +9,7 @@ proptest! {
     #![proptest_config(config())]
 
     #[test]
-    fn case_31_any_bytes_are_a_key_but_none_and_ours(
+    fn case_31_only_empty_and_reserved_keys_are_rejected(
         bytes in prop::collection::vec(any::<u8>(), 0..40), part in 0..=RESERVED_PREFIX.len(),
     ) {
         let key = [&RESERVED_PREFIX[..part], &bytes].concat();

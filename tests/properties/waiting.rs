@@ -155,7 +155,7 @@ proptest! {
     /// Notifications never delay the next attempt. A quorum of them triggers it at once, and the
     /// wait continues if it is refused.
     #[test]
-    fn what_is_heard_only_brings_the_next_try_nearer(
+    fn notifications_never_delay_the_next_attempt(
         masters in 1_usize..8, at_most in prop_oneof![Just(None), (1_u64..5_000).prop_map(Some)],
         began in ordinary_moment(),
         events in prop::collection::vec((0_u8..6, 0_usize..8, 0_u64..4, 0_u64..400, draws()), 1..60),

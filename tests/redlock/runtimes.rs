@@ -175,13 +175,13 @@ fn alternate(rounds: u32, ending: Ending, make: [fn() -> Runtime; 2]) {
 }
 
 #[test]
-fn r21_two_runtimes_that_take_turns_are_never_refused_by_their_own_past() {
+fn r21_alternating_runtimes_reacquire_after_release() {
     alternate(1_000, Ending::Released, [current_thread, current_thread]);
     alternate(1_000, Ending::Released, [multi_thread, current_thread]);
 }
 
 #[test]
-fn r21_nor_by_a_guard_that_the_other_has_just_dropped() {
+fn r21_alternating_runtimes_reacquire_after_drop() {
     alternate(1_000, Ending::Dropped, [current_thread, current_thread]);
     alternate(1_000, Ending::Dropped, [current_thread, multi_thread]);
 }

@@ -22,7 +22,7 @@ fn number(event: &LoggedEvent, name: &str) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lock_tells_its_life() {
+async fn lock_emits_lifecycle_events() {
     let watch = watch().await;
     let fleet = Fleet::start(3);
     let redlock = connect(&fleet).await;
@@ -82,7 +82,7 @@ async fn a_lock_tells_its_life() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_refusal_tells_its_votes_and_why_a_master_failed() {
+async fn refusal_event_has_votes_and_master_faults() {
     let watch = watch().await;
     let fleet = Fleet::start(3);
     let other = connect(&fleet).await;

@@ -33,7 +33,7 @@ fn unit(unit: Option<Unit>) -> &'static str {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_page_tells_every_figure() {
+async fn every_metric_is_documented() {
     let watch = watch().await;
     let fleet = Fleet::start(3);
     let redlock = connect(&fleet).await;
@@ -154,7 +154,7 @@ fn path(file: &str) -> std::path::PathBuf {
     std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join(file)
 }
 
-/// `the_page_tells_every_figure` ties the page to what the library emits.
+/// `every_metric_is_documented` ties the page to what the library emits.
 #[test]
 fn released_metrics_keep_their_names_types_and_labels() {
     let current = rows();

@@ -347,7 +347,7 @@ mod tests {
     const SEEDS: u64 = 60_000;
 
     #[test]
-    fn every_rule_that_chance_can_test_is_missed() {
+    fn random_search_finds_a_violation_for_each_disabled_rule() {
         for row in all() {
             if let Some(found) = row.search(SEEDS, 2, &|_| {}) {
                 assert!(

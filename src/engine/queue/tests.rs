@@ -85,7 +85,7 @@ fn the_oldest_waiter_can_always_go_and_nothing_is_left_behind() {
 }
 
 #[test]
-fn only_the_head_hears_of_a_local_release() {
+fn local_release_notifies_only_the_head() {
     let queues = WaitQueues::default();
     let [head, second] = ["a"; 2].map(|name| queues.enter(keys(name), Kind::Exclusive));
     queues.begin_hold(&keys("a"));
@@ -108,7 +108,7 @@ fn later_waiters_report_the_refusal_of_the_head() {
 }
 
 #[test]
-fn a_head_invites_only_its_own_kind_up_to_the_next_writer() {
+fn head_wakes_only_its_own_kind_up_to_the_next_writer() {
     let queues = WaitQueues::default();
     let kinds = [Kind::Shared, Kind::Shared, Kind::Exclusive, Kind::Shared];
     let [head, reader, writer, late] = kinds.map(|kind| queues.enter(keys("a"), kind));

@@ -158,7 +158,7 @@ mod tests {
     /// For every quorum that stored a token and every minority that lost it, `Raise` covers the
     /// token.
     #[test]
-    fn a_restored_counter_knows_every_number_that_stood_on_a_quorum() {
+    fn restored_counter_covers_every_number_stored_on_a_quorum() {
         let (mut raised, mut repeated) = (0, 0);
         for masters in 1..=6_usize {
             for holding in 0..1_u32 << masters {

@@ -37,7 +37,7 @@ fn printed(output: &Output) -> String {
 }
 
 #[tokio::test]
-async fn what_the_page_says_can_be_copied() {
+async fn documented_sql_runs_unchanged() {
     let ledger = Ledger::without_barriers();
     let shell = blocks("sh");
     let [install, fence] = &shell[..] else {

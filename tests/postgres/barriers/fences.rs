@@ -155,7 +155,7 @@ async fn each_resource_has_numbers_of_its_own_whatever_its_name() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_pooler_between_does_no_harm() {
+async fn works_through_a_pooler() {
     let ledger = Ledger::open().await;
     let pooler = PgBouncer::start(Postgres::shared(), "transaction");
     let mut clients = [

@@ -170,7 +170,7 @@ async fn a_crash_between_any_two_statements_leaves_one_effect() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn wrong_use_is_told_and_leaves_nothing() {
+async fn misuse_is_reported_and_leaves_nothing() {
     let ledger = Ledger::without_barriers();
     let mut client = ledger.client().await;
     let refused = pay_or_fail(&mut client, LEVELS[0], "k").await.unwrap_err();

@@ -67,7 +67,7 @@ async fn case_34_what_a_duplicate_was_sent_is_undone() {
 
 /// If the duplicate entry becomes unreachable, the other entry for that server votes again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn case_34_a_duplicate_that_is_gone_bars_nobody() {
+async fn case_34_removed_duplicate_blocks_no_master() {
     let fleet = Fleet::start(2);
     let relay = Relay::to(fleet[0].address());
     let urls = [fleet[0].url(), relay.url(), fleet[1].url()];

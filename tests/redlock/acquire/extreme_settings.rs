@@ -49,7 +49,7 @@ async fn the_usual_ttl_is_no_longer_than_the_longest() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn case_30_pauses_of_nothing_for_ever_and_upside_down() {
+async fn case_30_zero_and_inverted_backoff_bounds_work() {
     let fleet = Fleet::start(3);
     let none = Duration::ZERO;
     for (first, cap) in [(none, none), (none, ms(1)), (ms(50), none)] {
@@ -141,7 +141,7 @@ async fn case_30_an_extension_leaves_what_was_asked_for_under_the_greatest_drift
 }
 
 #[tokio::test]
-async fn case_30_what_can_never_work_is_said_when_building() {
+async fn case_30_builder_rejects_impossible_settings() {
     let check = |configure: &dyn Fn(Builder) -> Builder| {
         let builder = Redlock::builder().master("redis://127.0.0.1:1");
         let error = configure(builder).build().unwrap_err();

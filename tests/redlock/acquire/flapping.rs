@@ -90,7 +90,7 @@ async fn release(guard: &Guard) -> Released {
 /// The SET executes, but its reply is cut off after 0 to 4 bytes, first on one master and then on
 /// two.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn case_18_an_answer_that_is_cut_leaves_nothing_in_the_way() {
+async fn case_18_truncated_reply_leaves_no_blocking_key() {
     let fleet = Fleet::start(3);
     let relays = relays(&fleet);
     let urls: Vec<_> = relays.iter().map(|relay| relay.url()).collect();
@@ -165,7 +165,7 @@ async fn cycles(redlock: Redlock, resource: String, least: Duration, progress: A
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn case_18_masters_that_all_break_off_in_turn_leave_no_ghost() {
+async fn case_18_disconnecting_each_master_in_turn_leaves_no_orphan_key() {
     let fleet = Fleet::start(3);
     let relays = relays(&fleet);
     let urls: Vec<_> = relays.iter().map(|relay| relay.url()).collect();

@@ -94,7 +94,7 @@ async fn case_33_a_replicas_zero_does_not_say_that_the_lock_was_lost() {
 /// A delete for a master that is temporarily a replica is sent after its promotion, so the key does
 /// not stay until its TTL.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn case_33_what_a_demoted_master_is_owed_is_paid_when_it_is_promoted() {
+async fn case_33_pending_deletes_reach_a_demoted_master_after_promotion() {
     let fleet = Fleet::start(3);
     let redlock = connect(&fleet.urls()).await;
     await_admission(&redlock).await;

@@ -157,7 +157,7 @@ async fn check_refusal(taken: usize, down: usize, expected: ErrorKind) -> String
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn case_37_taken_and_down_are_told_apart() {
+async fn case_37_distinguishes_held_from_unavailable() {
     let two_taken = check_refusal(2, 1, ErrorKind::Held).await;
     let two_down = check_refusal(1, 2, ErrorKind::Unreachable).await;
     let all_down = check_refusal(0, 3, ErrorKind::Unreachable).await;

@@ -122,7 +122,7 @@ fn the_thread_ends_with_the_last_of_a_handle() {
 
 /// Bad settings are an error when building. An unreachable master is one only when locking.
 #[test]
-fn bad_configuration_is_told() {
+fn bad_configuration_is_reported() {
     let none: [&str; 0] = [];
     assert!(Redlock::connect(none).unwrap_err().is_bad_configuration());
     let settings = Redlock::builder().connect_timeout(Duration::ZERO);

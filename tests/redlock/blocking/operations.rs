@@ -134,7 +134,7 @@ impl From<RunError<u32>> for Failure {
 
 /// Blocking work cannot be cancelled, but its result is an error if the lock was lost.
 #[test]
-fn lost_work_goes_on_until_it_asks_and_is_no_success() {
+fn work_continues_after_loss_until_it_checks_and_then_fails() {
     let fleet = Fleet::start(3);
     let redlock = connect(&fleet);
     let request = || {
@@ -185,7 +185,7 @@ fn lost_work_goes_on_until_it_asks_and_is_no_success() {
 
 /// A release wakes a thread that is waiting for a loss.
 #[test]
-fn who_waits_for_loss_is_told_of_the_release() {
+fn release_wakes_a_waiter_for_loss() {
     let fleet = Fleet::start(3);
     let redlock = connect(&fleet);
     let guard = redlock.lock("a").acquire().unwrap();

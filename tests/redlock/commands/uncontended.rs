@@ -162,7 +162,7 @@ async fn an_acquisition_is_one_set_and_a_release_one_command() {
 
 /// Only a release publishes, once per master: in its script or after the native delete.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_a_release_tells_those_who_wait_and_once() {
+async fn only_a_release_notifies_waiters_and_only_once() {
     on_all(|watched| async move {
         let reported = || {
             let publishes = |monitor: &Monitor| monitor.lines_of("PUBLISH").len();

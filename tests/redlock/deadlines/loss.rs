@@ -8,7 +8,7 @@ use std::env;
 
 /// The signal is scheduled before the validity ends, so most holders receive it by then.
 #[test]
-fn lost_is_told_before_the_validity_ends() {
+fn lost_resolves_before_the_validity_ends() {
     block_on(async {
         let fleet = Fleet::start(3);
         let redlock = connect_all(fleet.urls()).await;
@@ -53,13 +53,12 @@ fn lost_is_told_before_the_validity_ends() {
     });
 }
 
-const THIS_TEST: &str =
-    "deadlines::loss::a_stopped_process_hears_of_its_loss_soon_after_it_goes_on";
+const THIS_TEST: &str = "deadlines::loss::stopped_process_detects_loss_soon_after_resuming";
 /// Set in the child process, which runs this same test: the URLs of the masters.
 const MASTERS: &str = "QUORUMLOCK_TEST_STOPPED_WITH";
 
 #[test]
-fn a_stopped_process_hears_of_its_loss_soon_after_it_goes_on() {
+fn stopped_process_detects_loss_soon_after_resuming() {
     match env::var(MASTERS) {
         Ok(masters) => holds_until_lost(&masters),
         Err(_) => block_on(async { stops_and_continues() }),

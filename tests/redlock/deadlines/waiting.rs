@@ -35,7 +35,7 @@ async fn gives_up_in_time(redlock: &Redlock) -> quorumlock::Error {
 }
 
 #[test]
-fn case_25_a_wait_ends_at_its_deadline_and_says_who_was_in_the_way() {
+fn case_25_wait_ends_at_its_deadline_and_names_the_conflict() {
     block_on(async {
         let fleet = Fleet::start(3);
         let holder = connect_all(fleet.urls()).await;

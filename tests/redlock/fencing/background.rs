@@ -158,7 +158,7 @@ async fn close_drains_raises_and_says_what_is_left() {
 
 /// Pending counter updates for one resource are coalesced into the latest.
 #[tokio::test]
-async fn the_latest_number_stands_for_those_before_it() {
+async fn pending_counter_updates_are_coalesced() {
     let network = Network::start(3);
     let redlock = connect(&network).await;
     network.relays[2].answers(Rule::Delay(ms(8)));

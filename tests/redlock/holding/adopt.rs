@@ -43,7 +43,7 @@ async fn a_lock_moves_to_another_handle_and_is_extended_there() {
 
 /// `close` waits for a transferred lock's in-flight SETs, so that a release elsewhere finds them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_on_its_way_has_come_when_the_handle_is_closed() {
+async fn close_waits_for_in_flight_sets_of_a_transferred_lock() {
     let network = Network::start(3);
     let first = network.connect().await;
     let elsewhere = Redlock::connect(network.urls()).await.unwrap();

@@ -93,7 +93,7 @@ async fn case_07_a_key_that_outlasts_its_lock_is_outvoted() {
 
 /// Clock jumps on a quorum expire the lock, and the next extension reports the loss.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn case_07_two_servers_clocks_jump_and_the_holder_is_told() {
+async fn case_07_clock_jumps_on_two_servers_are_reported_as_loss() {
     let (network, _ours, guard, others) = held_and_wanted().await;
     for server in &network[..2] {
         server.shift_clock(Shift::Ahead(HOUR));

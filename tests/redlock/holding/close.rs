@@ -72,7 +72,7 @@ async fn closing_ends_a_wait() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn close_says_what_is_left_and_when_it_was_told_to() {
+async fn close_returns_pending_work_at_its_deadline() {
     let network = Network::start(3);
     let redlock = network.connect().await;
     let guard = redlock.lock("a").acquire().await.unwrap();

@@ -96,7 +96,7 @@ async fn case_11_a_failed_extension_destroys_nothing() {
 
 /// A rejected delete is resent before the next SET, so a client is not blocked by its own key.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_refused_delete_does_not_bar_its_own_client() {
+async fn rejected_delete_does_not_block_its_own_client() {
     let master = ScriptedMaster::start();
     let builder = Redlock::builder().masters([master.url()]);
     let builder = builder.attempt_timeout(ms(20_000));

@@ -95,7 +95,7 @@ async fn case_03_an_extension_does_not_create_what_was_lost() {
 /// The key is stolen on two of three masters. Every observer gets the same loss, before the
 /// validity ends.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn case_13_whoever_asks_hears_the_same_once_and_before_the_deadline() {
+async fn case_13_all_observers_see_the_same_loss_before_the_deadline() {
     let network = Network::start(3);
     let redlock = network.connect().await;
     let guard = redlock.lock("a").ttl(TTL).acquire().await.unwrap();

@@ -8,7 +8,7 @@ use std::time::Duration;
 const TTL: Duration = Duration::from_secs(2);
 
 #[tokio::test]
-async fn a_minority_that_fails_is_in_nobodys_way() {
+async fn failed_minority_blocks_no_lock() {
     let masters = Redlock::in_memory(5).await.unwrap();
     let before = masters.lock("before").acquire().await.unwrap();
     masters.fail(1);
@@ -25,7 +25,7 @@ async fn a_minority_that_fails_is_in_nobodys_way() {
 }
 
 #[tokio::test]
-async fn a_majority_that_fails_is_told_and_mended() {
+async fn failed_majority_is_reported_and_recovers() {
     let masters = Redlock::in_memory(3).await.unwrap();
     masters.fail(0);
     masters.fail(1);
@@ -82,7 +82,7 @@ async fn a_minority_that_hangs_delays_nobody() {
 
 /// When the masters resume, they execute the queued SETs and then the deletes.
 #[tokio::test]
-async fn a_majority_that_hangs_is_told_as_silent_and_leaves_nothing() {
+async fn hung_majority_is_reported_as_silent_and_leaves_nothing() {
     let masters = Redlock::in_memory(3).await.unwrap();
     masters.hang(0);
     masters.hang(2);
@@ -100,7 +100,7 @@ async fn a_majority_that_hangs_is_told_as_silent_and_leaves_nothing() {
 
 /// A master that fails while it hangs ends the connections that wait for it.
 #[tokio::test]
-async fn a_hung_master_can_fail_and_be_mended() {
+async fn hung_master_can_fail_and_recover() {
     let masters = Redlock::in_memory(1).await.unwrap();
     masters.hang(0);
     let pending = masters.lock("a").ttl(Duration::from_secs(10));
@@ -119,7 +119,7 @@ async fn a_hung_master_can_fail_and_be_mended() {
 
 /// A failure simulates a partition, so the master votes as soon as it is reachable again.
 #[tokio::test]
-async fn a_mended_master_is_a_member_as_before() {
+async fn recovered_master_is_still_a_member() {
     let masters = Redlock::in_memory(3).await.unwrap();
     let members = || {
         let is_member = |membership: &Membership| *membership == Membership::Member;
@@ -136,7 +136,7 @@ async fn a_mended_master_is_a_member_as_before() {
 
 /// A flushed master is quarantined on reconnect, like a server that restarted empty.
 #[tokio::test]
-async fn a_master_that_forgot_is_kept_out() {
+async fn master_that_lost_its_data_is_quarantined() {
     let masters = Redlock::in_memory(3).await.unwrap();
     let held = masters.lock("a").acquire().await.unwrap();
     masters.command(1, &["FLUSHDB"]).unwrap();

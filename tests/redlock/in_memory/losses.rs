@@ -18,7 +18,7 @@ async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
 
 /// With the default TTL the watchdog would extend, and so find out, after ten seconds.
 #[tokio::test]
-async fn a_stolen_lock_is_lost_at_once_and_is_the_thiefs() {
+async fn stolen_lock_is_lost_at_once_and_stays_taken() {
     let masters = Redlock::in_memory(3).await.unwrap();
     let guard = masters.lock("a").acquire().await.unwrap();
     let token = masters.steal("a").unwrap();
@@ -54,7 +54,7 @@ async fn work_under_a_stolen_lock_is_cancelled() {
 
 /// Without a watchdog, only a manual extension detects the theft.
 #[tokio::test]
-async fn a_guard_without_a_watchdog_is_told_by_its_own_extension() {
+async fn guard_without_a_watchdog_detects_loss_on_extension() {
     let masters = Redlock::in_memory(3).await.unwrap();
     let request = masters.lock("a").without_watchdog();
     let guard = request.acquire().await.unwrap();
@@ -79,7 +79,7 @@ async fn only_the_stolen_lock_is_lost() {
 }
 
 #[tokio::test]
-async fn a_lost_guard_is_told_so() {
+async fn lost_guard_reports_the_loss() {
     let masters = Redlock::in_memory(3).await.unwrap();
     for request in [
         masters.lock("a"),

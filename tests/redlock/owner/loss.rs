@@ -34,7 +34,7 @@ async fn lost(guard: &Guard) -> Loss {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn loss_reaches_all_guards_and_bars_the_owner_until_they_are_dropped() {
+async fn loss_reaches_all_guards_and_blocks_the_owner_until_they_are_dropped() {
     let fleet = Fleet::start(3);
     let redlock = connect(&fleet).await;
     let owner = redlock.owner();
@@ -128,7 +128,7 @@ async fn loss_cancels_all_work_that_is_nested() {
 
 /// When one guard transfers the lock, the others are notified and their work is cancelled.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_gives_the_lock_up_tells_the_other_guards() {
+async fn giving_up_the_lock_notifies_the_other_guards() {
     let fleet = Fleet::start(3);
     let redlock = connect(&fleet).await;
     let owner = redlock.owner();

@@ -84,7 +84,7 @@ async fn an_owner_never_waits_for_itself() {
 
 /// The handle holds one resource of the set, but the conflict is on another.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_in_the_way_of_a_set_is_not_what_we_hold_of_it() {
+async fn set_conflict_names_the_resource_held_by_another_client() {
     let fleet = Fleet::start(3);
     let (redlock, other_client) = (connect(&fleet).await, connect(&fleet).await);
     let ours = redlock.lock("b").acquire().await.unwrap();

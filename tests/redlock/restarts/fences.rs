@@ -122,7 +122,7 @@ async fn r25_a_lost_counter_gives_no_number_twice() {
 /// If a quorum lost its counters, restoration is best-effort and the guard reports that the token
 /// may repeat.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn r25_where_a_quorum_forgot_a_number_may_repeat_and_is_told_so() {
+async fn r25_fence_is_flagged_after_a_quorum_lost_its_counters() {
     let fleet = without_scan(3);
     let redlock = connect(&fleet.urls(), Restarts::Guarded, SHORT_MAX_TTL).await;
     fleet.iter().for_each(|server| set_counter(server, "5"));
@@ -147,7 +147,7 @@ async fn r25_where_a_quorum_forgot_a_number_may_repeat_and_is_told_so() {
 /// Counter 7 was on M1 to M3. M1 lost it, M3 is about to be readmitted without it, and M2 is
 /// unreachable.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn r25_who_is_let_in_during_a_restoration_counts_only_after_its_own() {
+async fn r25_master_admitted_during_a_restoration_waits_for_its_own() {
     let fleet = without_scan(5);
     let builder = Redlock::builder()
         .masters(fleet.urls())
@@ -225,7 +225,7 @@ async fn r25_a_hung_master_that_is_to_be_restored_is_not_waited_for() {
 /// After two of three masters are replaced and admitted manually, the third may lack the last
 /// token, which is reported. A new deployment is not flagged.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn r25_who_is_admitted_by_hand_may_lack_counters() {
+async fn r25_manually_admitted_master_may_lack_counters() {
     let fleet = without_scan(5);
     let of = |masters: &[usize]| {
         masters

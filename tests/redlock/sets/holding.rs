@@ -155,7 +155,7 @@ async fn a_heal_gives_back_what_is_missing() {
 
 /// If another client takes one key before the script arrives, that master recreates none.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_heal_beside_a_stranger_gives_back_nothing() {
+async fn extension_recreates_no_key_if_another_client_took_one() {
     let network = Network::start(3);
     let redlock = connect(&network).await;
     let request = redlock.lock_all(SET).ttl(ms(10_000)).without_watchdog();

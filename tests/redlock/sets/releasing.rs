@@ -37,7 +37,7 @@ async fn was_ours_means_all_of_it_on_a_quorum() {
 
 /// A key of another type is left alone, and does not prevent deleting the others.
 #[tokio::test]
-async fn another_type_hinders_no_deletion() {
+async fn wrong_type_key_does_not_block_deletion() {
     let fleet = Fleet::start(1);
     let redlock = connect_all(fleet.urls()).await;
     let guard = redlock.lock_all(SET).acquire().await.unwrap();

@@ -9,7 +9,7 @@ use std::thread;
 
 /// Against holders that do not publish, a waiter polls as often as they do.
 #[test]
-fn a_lock_that_others_keep_busy_without_a_word_is_asked_for_often() {
+fn polls_often_when_other_clients_release_without_notifying() {
     block_on(async {
         // On several masters, a sample could fall into a hand-over and find no single holder.
         let fleet = Arc::new(Fleet::start(1));

@@ -32,7 +32,7 @@ fn connected(server: &Server) -> u64 {
 }
 
 #[test]
-fn without_the_right_to_listen_waiters_pause_and_it_is_told() {
+fn denied_subscription_is_reported_and_waiters_poll() {
     block_on(async {
         for more in [&[][..], &["+subscribe"], &["+subscribe", "&other:*"]] {
             let fleet = Fleet::start(3);
@@ -97,7 +97,7 @@ fn one_master_that_forbids_it_leaves_the_others_to_wake() {
 
 /// A forbidden PUBLISH does not change a release's result. Waiters find the free lock by polling.
 #[test]
-fn without_the_right_to_tell_a_release_is_a_release() {
+fn release_succeeds_without_publish_permission() {
     block_on(async {
         for more in [&[][..], &["+publish"], &["+publish", "&other:*"]] {
             let fleet = Fleet::start(3);

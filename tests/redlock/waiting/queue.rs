@@ -111,7 +111,7 @@ fn a_try_behind_others_asks_no_master_and_says_how_many() {
 }
 
 #[test]
-fn a_bounded_wait_that_ends_in_the_queue_says_who_was_in_the_way() {
+fn wait_timeout_in_the_queue_names_the_conflict() {
     block_on(async {
         let fleet = Fleet::start(3);
         let (holder, redlock) = (connect(&fleet).await, connect(&fleet).await);
@@ -287,7 +287,7 @@ fn waits_that_are_dropped_anywhere_leave_nothing() {
 
 /// A release also wakes a waiter in another runtime.
 #[test]
-fn a_waiter_in_another_runtime_is_told_as_well() {
+fn waiter_in_another_runtime_is_notified() {
     block_on(async {
         let fleet = Fleet::start(3);
         let redlock = connect_without_polling(fleet.urls()).await;

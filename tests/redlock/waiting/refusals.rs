@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 #[test]
-fn a_wait_tells_its_caller_each_refusal() {
+fn wait_reports_each_refusal_to_its_caller() {
     block_on(async {
         let fleet = Fleet::start(3);
         let holder = connect_all(fleet.urls()).await;

@@ -159,7 +159,7 @@ fn set_foreign_lock(fleet: &Fleet, key: &str, ttl: Duration) {
 
 /// Another library's unpublished release delays the waiter by at most one backoff.
 #[test]
-fn a_holder_that_tells_nobody_costs_at_most_the_pause() {
+fn release_without_notification_costs_at_most_one_backoff() {
     block_on(async {
         let fleet = Fleet::start(3);
         let builder = Redlock::builder().masters(fleet.urls());
@@ -233,7 +233,7 @@ fn a_crashed_holder_is_followed_as_soon_as_its_keys_have_expired() {
 
 /// A stale key on only the probed master blocks no waiter.
 #[test]
-fn a_stale_key_on_one_master_does_not_bar_those_who_are_woken() {
+fn stale_key_on_one_master_does_not_block_woken_waiters() {
     block_on(async {
         let fleet = Fleet::start(3);
         let (one, other) = (connect(&fleet).await, connect(&fleet).await);

@@ -188,7 +188,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stray_masters_are_told_from_resources_and_never_quoted() {
+    fn stray_master_urls_are_recognized_and_never_quoted() {
         for (line, cause) in [
             ("status --json --masters redis://a:1 https://x/@bob", None),
             ("status --masters redis://a:1 user:bob@example", None),

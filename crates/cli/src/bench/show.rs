@@ -179,7 +179,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bars_are_as_long_as_their_counts_are_great() {
+    fn bar_length_is_proportional_to_count() {
         let mut times = Latencies::new();
         (0..100).for_each(|_| times.record(Duration::from_micros(250)));
         times.record(Duration::from_micros(600));

@@ -471,7 +471,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tokens_are_told_from_other_values() {
+    fn distinguishes_tokens_from_other_values() {
         let check =
             |value: &str, expected| assert_eq!(is_token(value.as_bytes()), expected, "{value}");
         check("3f1c9a2b3f1c9a2b3f1c9a2b3f1c9a2b", true);

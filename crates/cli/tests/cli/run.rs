@@ -232,7 +232,7 @@ fn case_41_a_command_that_cannot_run_locks_nothing() {
 }
 
 #[test]
-fn case_41_not_acquired_is_told_apart() {
+fn case_41_not_acquired_has_a_distinct_outcome() {
     let fleet = Fleet::start(3);
     let token = acquire(&fleet, "k", "30s");
     output(on(&fleet), run("k --no-wait", &["true"])).expect(75);

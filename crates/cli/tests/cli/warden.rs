@@ -102,7 +102,7 @@ fn quorumlock_is_stopped_and_the_warden_acts_alone() {
 }
 
 #[test]
-fn quorumlock_that_was_stopped_too_long_says_so_when_it_goes_on() {
+fn reports_loss_after_resuming_from_a_long_stop() {
     let case = start("--ttl 2s --report -", OBEYS_TERM);
     case.running.signal(Signal::STOP);
     case.job_output.ended(WAIT_LIMIT);
@@ -115,7 +115,7 @@ fn quorumlock_that_was_stopped_too_long_says_so_when_it_goes_on() {
 const EXITS_ON_USR1: &str = "trap 'exit 5' USR1; echo ready; while :; do sleep 0.05; done";
 
 #[test]
-fn command_that_ended_in_time_keeps_its_status_whatever_quorumlock_slept_through() {
+fn timely_command_keeps_its_status_while_quorumlock_is_stopped() {
     let case = start("--ttl 3s --grace 100ms --report -", EXITS_ON_USR1);
     case.running.signal(Signal::STOP);
     let since = Stopwatch::start();
@@ -310,7 +310,7 @@ fn a_loss_before_command_starts_is_reported() {
 }
 
 #[test]
-fn what_goes_on_forking_is_ended_all_the_same() {
+fn kills_a_command_that_keeps_forking() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("again");
     // Each process starts the next in a new session, and exits. Deleting the file breaks the chain.

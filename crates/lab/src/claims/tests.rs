@@ -171,7 +171,7 @@ fn lost() -> Vec<(u64, EventKind)> {
 }
 
 #[test]
-fn a_loss_is_excused_by_what_struck_its_own_holder_since_it_was_extended() {
+fn only_faults_on_the_holder_since_its_extension_explain_a_loss() {
     let check = |faults: &[(u64, FaultKind)], is_broken| {
         let verdict = judge(Claim::Kept, faults, &lost());
         assert_eq!(verdict == Verdict::Broken, is_broken, "{faults:?}");
@@ -247,7 +247,7 @@ fn each_client_finishes_for_itself() {
 }
 
 #[test]
-fn somebody_gets_on_soon_after_all_is_well_again() {
+fn progress_resumes_soon_after_faults_end() {
     let holds = |at| {
         let what = EventKind::Holds {
             token: A,

@@ -202,7 +202,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lengths_of_time_are_said_in_the_unit_that_suits_them() {
+    fn durations_use_a_suitable_unit() {
         let check = |micros, expected| {
             assert_eq!(span(Duration::from_micros(micros)), expected);
         };

@@ -44,7 +44,7 @@ fn lines(narrative: &Narrative) -> Vec<String> {
 }
 
 #[test]
-fn the_paused_holder_is_told_in_two_dozen_sentences() {
+fn paused_holder_narrative_fits_two_dozen_sentences() {
     let pause = Fault {
         when: Trigger::Checks(0),
         strike: FaultKind::Pause(0, Duration::from_secs(3)),
@@ -91,7 +91,7 @@ fn the_paused_holder_is_told_in_two_dozen_sentences() {
 }
 
 #[test]
-fn faults_that_are_alike_and_strike_at_once_are_one_sentence() {
+fn simultaneous_similar_faults_share_one_sentence() {
     let cut = |client, master| Fault {
         when: Trigger::At(Time::from_millis(3)),
         strike: FaultKind::Cut {
@@ -109,7 +109,7 @@ fn faults_that_are_alike_and_strike_at_once_are_one_sentence() {
 
 /// The client reconnects long before the stranded requests are delivered.
 #[test]
-fn who_has_connected_again_is_not_told_to_be_cut_off() {
+fn reconnected_client_is_not_described_as_partitioned() {
     let strand = Fault {
         when: Trigger::At(Time::from_millis(3)),
         strike: FaultKind::Strand(0, 0, Duration::from_millis(200)),
@@ -125,7 +125,7 @@ fn who_has_connected_again_is_not_told_to_be_cut_off() {
 }
 
 #[test]
-fn what_strikes_all_masters_is_told_of_many() {
+fn faults_on_all_masters_are_described_in_the_plural() {
     let all = |at, kind: fn(u8) -> FaultKind| {
         let when = Trigger::At(Time::from_millis(at));
         (0..5).map(move |master| Fault {
@@ -210,7 +210,7 @@ fn scenario(name: &str) -> String {
 }
 
 #[test]
-fn what_is_said_of_a_run_is_true_of_it() {
+fn narrative_matches_the_history() {
     let check = |name: &str, says: &[&str], never: &[&str]| {
         let trace = scenario(name);
         says.iter()
@@ -290,7 +290,7 @@ fn a_late_request_leaves_a_key_only_where_it_arrived() {
 }
 
 #[test]
-fn every_drawn_setting_is_told_in_words() {
+fn every_random_setting_is_described() {
     let plan = draw(World::Births, 3);
     let mut other = plan.clone();
     other.setting.clocks_ppm[1] += 100;

@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn doubling_has_the_same_room_everywhere() {
+    fn doubling_axis_is_evenly_spaced() {
         let at = |value| place(Spacing::Doubling, value, Some(1.0), Some(16.0));
         assert_eq!([1.0, 2.0, 4.0, 16.0].map(at), [0.0, 25.0, 50.0, 100.0]);
     }

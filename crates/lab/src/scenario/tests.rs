@@ -30,7 +30,7 @@ fn every_scenario_comes_to_the_verdicts_expected_for_any_seed() {
 
 /// A scenario that credits a rule must fail when that rule is disabled.
 #[test]
-fn what_a_story_says_of_a_rule_is_wrong_without_the_rule() {
+fn scenario_fails_without_the_rule_it_credits() {
     let broken_without = |name: &str, run: fn(&Plan, &mut History), claim| {
         let scenario = find(name).expect(name);
         for seed in 0..200 {

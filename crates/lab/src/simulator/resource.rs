@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_was_too_old_for_the_last_jobs_is_too_old_for_the_next() {
+    fn stale_fence_stays_rejected_after_jobs_are_forgotten() {
         let mut account = Resource::new(Barrier {
             fence: true,
             idempotency_key: true,

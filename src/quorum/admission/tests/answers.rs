@@ -21,7 +21,7 @@ fn an_answer_that_was_asked_for_before_a_connect_is_no_second_reading() {
 }
 
 #[test]
-fn another_process_behind_a_standing_connection_is_a_new_connect() {
+fn new_process_on_an_open_connection_counts_as_a_reconnect() {
     let markers = vec![Some(member("now", ServerTime::ZERO)); 3];
     let mut fixture = Fixture::new(3, RestartPolicy::Usual, markers);
     fixture.settle(NOW);

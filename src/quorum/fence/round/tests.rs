@@ -80,7 +80,7 @@ fn one_round_is_enough_where_a_quorum_says_the_same() {
 }
 
 #[test]
-fn a_second_round_raises_who_is_below_and_nobody_else() {
+fn second_round_raises_only_lagging_masters() {
     let mut round = differing();
     assert_eq!((round.outcome(), round.fences()), (None, None));
     assert!(round.is_raising());

@@ -9,7 +9,7 @@ use std::path::Path;
 const PAGE: &str = "docs/errors.md";
 
 #[test]
-fn every_quoted_error_is_said_by_the_code() {
+fn every_quoted_error_exists_in_the_source() {
     let mut sources = String::new();
     for folder in ["src", "crates/cli/src", "crates/masters/src"] {
         collect(&root().join(folder), &mut sources);

@@ -85,7 +85,7 @@ fn local_development_masters_get_no_warning() {
 
 /// Each master gets a different fault of its settings, data or clock.
 #[test]
-fn masters_that_are_badly_set_are_named() {
+fn reports_misconfigured_masters() {
     const TOKEN: &str = "3f1c9a2b3f1c9a2b3f1c9a2b3f1c9a2b";
     let fleet = Fleet::with(9, |place| match place {
         3 => Server::builder().shifted_clock(),

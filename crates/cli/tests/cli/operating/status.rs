@@ -77,7 +77,7 @@ fn a_lock_is_found_among_many_other_keys() {
 }
 
 #[test]
-fn bare_status_tells_foreign_locks_from_other_data() {
+fn bare_status_distinguishes_foreign_locks_from_other_data() {
     let fleet = Fleet::start(3);
     let token = "c29tZSByYW5kb20gYnl0ZXM=";
     for (key, value, ttl, masters) in [

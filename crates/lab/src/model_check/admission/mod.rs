@@ -148,7 +148,7 @@ fn a_new_deployment_is_usable_at_once_by_all_who_meet_it() {
 }
 
 #[test]
-fn whatever_happened_all_that_is_reached_votes_after_t() {
+fn every_reachable_master_votes_after_the_max_ttl() {
     let found = search::<Full>(&TWO_REACHED, back_after_t);
     assert_upheld("two reached", &found);
     let all_reached = Bounds {

@@ -30,7 +30,7 @@ mod tests {
 
     /// The lock is lost while the application is blocked, and the virtual machine freezes later.
     #[test]
-    fn who_has_lost_the_lock_does_not_believe_in_it_again() {
+    fn lost_lock_stays_lost() {
         let ms = Duration::from_millis;
         let fault = |(at, kind)| Fault {
             when: Trigger::At(Time::from_millis(at)),
