@@ -1,7 +1,7 @@
 //! The Redlock client against real servers, one module per subject.
 //!
 //! Conventions: `R8` is a rule and `A3` an assumption in `docs/guarantees.md`, and `case_08` is a
-//! regression case in `docs/verification.md`. M1 is the first master, at index 0. A `Fleet` is a
+//! regression case in `tests/repository/cases.md`. M1 is the first master, at index 0. A `Fleet` is a
 //! set of real servers, and a `Network` puts a fault-injecting `Relay` in front of each; both are
 //! in `crates/masters`.
 #![cfg(feature = "client")]

@@ -111,7 +111,8 @@ fn every_guarantee_names_tests_that_exist() {
 
 #[test]
 fn documented_regression_cases_match_the_tests() {
-    let documented: BTreeSet<u32> = rows_below(&read("docs/verification.md"), "| case |")
+    const CASES: &str = "tests/repository/cases.md";
+    let documented: BTreeSet<u32> = rows_below(&read(CASES), "| case |")
         .iter()
         .filter_map(|row| row[0].parse().ok())
         .collect();
@@ -122,13 +123,13 @@ fn documented_regression_cases_match_the_tests() {
     report(
         &tested
             .difference(&documented)
-            .map(|case| format!("docs/verification.md: nothing about case {case}, which is tested"))
+            .map(|case| format!("{CASES}: nothing about case {case}, which is tested"))
             .collect::<Vec<_>>(),
     );
     report(
         &documented
             .difference(&tested)
-            .map(|case| format!("docs/verification.md: case {case} has no test"))
+            .map(|case| format!("{CASES}: case {case} has no test"))
             .collect::<Vec<_>>(),
     );
 }

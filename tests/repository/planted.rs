@@ -1,4 +1,4 @@
-//! The mutation tests listed in `docs/verification.md`.
+//! The mutation tests listed in `mutations.md`.
 //!
 //! By default, checks that each mutation applies and that its tests exist. With `--ignored`,
 //! applies each to a copy, where all its tests must fail. `QUORUMLOCK_PLANT=FILE` selects one
@@ -25,7 +25,7 @@ struct Mutation {
 }
 
 fn mutations() -> Vec<Mutation> {
-    let rows = rows_below(&read("docs/verification.md"), "| mutation |");
+    let rows = rows_below(&read("tests/repository/mutations.md"), "| mutation |");
     let code = |cell: &str| backticked(cell).concat();
     let mutation = |row: Vec<String>| Mutation {
         description: row[0].clone(),
@@ -71,7 +71,7 @@ fn every_planted_mutation_applies_and_has_tests() {
             .tests
             .iter()
             .filter(|test| target_of(test).is_none());
-        faults.extend(missing.map(|test| format!("docs/verification.md: no test `{test}`")));
+        faults.extend(missing.map(|test| format!("mutations.md: no test `{test}`")));
         if mutation.tests.is_empty() {
             faults.push(format!("no test catches: {}", mutation.description));
         }
