@@ -45,7 +45,7 @@ struct Entry {
 }
 
 impl MasterList {
-    /// Reads the list from a file; see [`read_file`] for encodings.
+    /// Reads the list from a file in UTF-8, or in UTF-16 with a byte order mark.
     ///
     /// # Errors
     /// The file is unreadable, too large or empty, or an entry is invalid ([`ConfigError::line`]).

@@ -41,8 +41,12 @@ pub use duration::parse_duration;
 pub(crate) use fingerprint::Fingerprint;
 pub use group::Topology;
 pub use list::MasterList;
-pub use text::{MAX_FILE_BYTES, check_prefix, read_file, unquote};
+pub use text::MAX_FILE_BYTES;
 pub use tls::Tls;
+
+// For the command and the Python package.
+#[doc(hidden)]
+pub use text::{check_prefix, read_file, unquote};
 pub(crate) use tls::{explain_tls_error, without_verifier_prefix};
 
 use std::fmt;

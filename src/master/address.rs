@@ -94,6 +94,7 @@ impl MasterAddress {
 
     /// Says which slot of a Cluster [`open_connection`](Self::open_connection) and
     /// [`marker_key`](Self::marker_key) refer to. A handle uses its own prefix instead.
+    #[doc(hidden)]
     #[must_use]
     pub fn with_prefix(mut self, prefix: &[u8]) -> Self {
         self.prefix = prefix.to_vec();
@@ -101,6 +102,7 @@ impl MasterAddress {
     }
 
     /// The key of its restart marker, which in a Cluster ends with the prefix's hash tag.
+    #[doc(hidden)]
     pub fn marker_key(&self) -> Vec<u8> {
         self.to_group().unwrap_or_default().marker_key()
     }

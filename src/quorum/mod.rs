@@ -11,20 +11,13 @@
 //! | state machine | scope | decides |
 //! |---|---|---|
 //! | [`AcquireRound`] | one attempt | the outcome, and what to roll back |
-//! | [`FencedRound`] | one fenced attempt | also the fencing tokens, and whether a second round is needed |
-//! | [`Attempt`] | one attempt | what is sent to which master, and when |
-//! | [`CleanupQueue`] | one master | when an unacknowledged delete is sent again |
-//! | [`SplitRetry`] | one single try | whether a denial is a holder or a split vote, and when to retry |
 //! | [`ExtendRound`] | one extension | the outcome, and where to recreate missing keys |
 //! | [`ReleaseRound`] | one release | whether the lock was still held |
-//! | [`Waiting`] | one wait | when and how to retry, and when to give up |
-//! | [`RttEstimator`] | one handle | how long to wait for a probe |
-//! | [`ReleaseTracker`] | one wait | whether release notifications trigger an attempt |
-//! | [`Restoration`] | one lost counter | its new value, or that tokens may repeat |
-//! | [`SlotSearch`] | one pass over a semaphore | which slot to try |
-//! | [`PeriodCheck`] | one periodic job | whether it has run, and when to record it |
 //! | [`Hold`] | one held lock | when to extend it, and when it is lost |
-//! | [`Admission`] | one handle | which masters may vote after restarts |
+//!
+//! A [`Tally`] counts a round's votes, and a [`Lease`] turns a TTL into a validity. The machines for
+//! fencing, waiting, restarts and the other kinds of lock are hidden from this page; this module's
+//! source lists them.
 //!
 //! # Calling order
 //! Report events through the `handle_*` methods, and read decisions from `poll_*` and the getters.
@@ -68,52 +61,76 @@ pub(crate) mod waiter;
 mod waiting;
 
 pub use acquire::{AcquireOutcome, AcquireRound};
-pub use admission::{
-    Admission, AdmissionConfig, Asked, Full, InvalidMarker, Known, MARKER_KEY, Marker,
-    MarkerEditor, MarkerError, MarkerState, Observation, Order, Reading, RestartPolicy, Rules,
-    RunId, ServerFacts, ServerTime, Verdict, View, Write,
-};
-#[cfg(feature = "client")]
-pub(crate) use admission::{GroupEvidence, TtlEvidence};
-pub use attempt::{Attempt, Transmit};
-pub use cleanup::CleanupQueue;
 pub use extend::{ExtendOutcome, ExtendRound, Extension};
-pub use fence::{
-    AllFenceRules, CopyStage, CounterReading, Fence, FenceRules, FencedRound, Raised, RepairStep,
-    Restoration, RestoreStep, Stale, Stored, check_fence,
-};
+pub use fence::{Fence, Stale, check_fence};
 pub use hold::{Hold, HoldAction};
 pub use input::{
     BadInput, MAX_KEY_BYTES, MAX_LABEL_BYTES, MAX_SET_BYTES, MAX_SET_SIZE, RESERVED_PREFIX,
-    check_key, sort_keys,
 };
-#[cfg(feature = "client")]
-pub(crate) use input::{bounded_name, bounded_set};
 pub use lease::{Drift, Lease, MAX_TIMEOUT, MAX_TTL, MIN_TIMEOUT, QuorumConfig};
 pub use loss::Loss;
 pub use members::{MAX_MASTERS, Members};
 pub use moment::Moment;
-pub use notifications::ReleaseTracker;
+pub use period::MAX_CLOCK_LEAD;
+pub use readers::MAX_READERS;
+pub use release::{Deletion, ReleaseOutcome, ReleaseRound};
+pub use slots::MAX_PERMITS;
+pub use tally::{ErrorClass, Standing, Tally, Vote, quorum_of};
+
+// For the client and the laboratory. These are hidden, but as stable as the items above.
+//
+// | state machine  | scope                     | decides                                                  |
+// |----------------|---------------------------|----------------------------------------------------------|
+// | Admission      | one handle                | which masters may vote after restarts                    |
+// | Attempt        | one attempt               | what is sent to which master, and when                   |
+// | CleanupQueue   | one master                | when an unacknowledged delete is sent again              |
+// | FencedRound    | one fenced attempt        | the fencing tokens, and whether a second round is needed |
+// | PeriodCheck    | one periodic job          | whether it has run, and when to record it                |
+// | ReleaseTracker | one wait                  | whether release notifications trigger an attempt         |
+// | Restoration    | one lost counter          | its new value, or that tokens may repeat                 |
+// | RttEstimator   | one handle                | how long to wait for a probe                             |
+// | SlotSearch     | one pass over a semaphore | which slot to try                                        |
+// | SplitRetry     | one single try            | whether a denial is a split vote, and when to retry      |
+// | Waiting        | one wait                  | when and how to retry, and when to give up               |
+#[doc(hidden)]
+pub use self::{
+    admission::{
+        Admission, AdmissionConfig, Asked, Full, InvalidMarker, Known, MARKER_KEY, Marker,
+        MarkerEditor, MarkerError, MarkerState, Observation, Order, Reading, RestartPolicy, Rules,
+        RunId, ServerFacts, ServerTime, Verdict, View, Write,
+    },
+    attempt::{Attempt, Transmit},
+    cleanup::CleanupQueue,
+    fence::{
+        AllFenceRules, CopyStage, CounterReading, FenceRules, FencedRound, Raised, RepairStep,
+        Restoration, RestoreStep, Stored,
+    },
+    input::{check_key, sort_keys},
+    notifications::ReleaseTracker,
+    period::{PeriodCheck, PeriodReply, PeriodVerdict, period_start},
+    readers::Readers,
+    retry::Retry,
+    rtt::RttEstimator,
+    slots::{SlotSearch, SlotStep, slot_name},
+    split::{Occupancy, SplitAction, SplitRetry},
+    token::Token,
+    waiting::{Fanout, Next, WaitPolicy, Waiting, expected_free, probe_master, stable_hash},
+};
+
+#[cfg(feature = "client")]
+pub(crate) use admission::{GroupEvidence, TtlEvidence};
+#[cfg(feature = "client")]
+pub(crate) use input::{bounded_name, bounded_set};
 #[cfg(feature = "client")]
 pub(crate) use options::Options;
 #[cfg(feature = "calendar")]
 pub(crate) use period::EARLY_START;
 #[cfg(feature = "client")]
 pub(crate) use period::PeriodStep;
-pub use period::{MAX_CLOCK_LEAD, PeriodCheck, PeriodReply, PeriodVerdict, period_start};
 #[cfg(feature = "client")]
 pub(crate) use readers::holder_of;
-pub use readers::{MAX_READERS, Readers};
-pub use release::{Deletion, ReleaseOutcome, ReleaseRound};
-pub use retry::Retry;
-pub use rtt::RttEstimator;
 #[cfg(feature = "client")]
 pub(crate) use silence::Silence;
-pub use slots::{MAX_PERMITS, SlotSearch, SlotStep, slot_name};
-pub use split::{Occupancy, SplitAction, SplitRetry};
-pub use tally::{ErrorClass, Standing, Tally, Vote, quorum_of};
-pub use token::Token;
-pub use waiting::{Fanout, Next, WaitPolicy, Waiting, expected_free, probe_master, stable_hash};
 
 // Earlier names, kept for compatibility.
 #[doc(hidden)]
