@@ -23,19 +23,6 @@ Examples:
     };
 }
 
-macro_rules! run_examples {
-    () => {
-        "\
-Examples:
-  quorumlock run nightly -- ./backup.sh --all
-  quorumlock run nightly --no-wait --conflict-exit 0 -- ./backup.sh      skip if already running
-  quorumlock run nightly --once-per day -- ./backup.sh                   skip if done today
-  quorumlock run gpu --permits 3 -- ./encode.sh
-  quorumlock run invoice:4821 --wait 10s --ttl 1m -- python3 charge.py
-  quorumlock run deploy --report - -- sh -c 'make && make install'"
-    };
-}
-
 pub(crate) const TOP: &str = concat!(
     top_examples!(),
     "\n\nSee `quorumlock run --help` for guarantees and `quorumlock --help` for exit statuses."
@@ -50,11 +37,19 @@ Waits for the lock (indefinitely by default) and extends it while COMMAND runs.
 Releases it once COMMAND and all its descendants have exited, and returns
 COMMAND's exit status.";
 
-pub(crate) const RUN_EXAMPLES: &str = run_examples!();
+pub(crate) const RUN_EXAMPLES: &str = "\
+Examples:
+  quorumlock run invoice:4821 --wait 10s -- python3 charge.py
+  quorumlock run nightly --once-per day -- ./backup.sh";
 
-pub(crate) const RUN_LONG: &str = concat!(
-    run_examples!(),
-    "
+pub(crate) const RUN_LONG: &str = "\
+Examples:
+  quorumlock run nightly -- ./backup.sh --all
+  quorumlock run nightly --no-wait --conflict-exit 0 -- ./backup.sh      skip if already running
+  quorumlock run nightly --once-per day -- ./backup.sh                   skip if done today
+  quorumlock run gpu --permits 3 -- ./encode.sh
+  quorumlock run invoice:4821 --wait 10s --ttl 1m -- python3 charge.py
+  quorumlock run deploy --report - -- sh -c 'make && make install'
 
 Environment and signals:
   COMMAND inherits the standard streams and the environment, plus
@@ -118,8 +113,7 @@ The report (--report FILE) is one JSON object:
                     whether it is recorded now
   waited_ms         time until the lock was acquired
   held_ms           time from then until the release
-If the lock was not acquired, it is {\"error\": …}, as with --json."
-);
+If the lock was not acquired, it is {\"error\": …}, as with --json.";
 
 pub(crate) const ACQUIRE: &str = "\
 Acquire a lock and keep it until it is released or expires.
@@ -138,7 +132,8 @@ fence_may_repeat (true if masters lost data, so it may be a duplicate).
 
 pub(crate) const ACQUIRE_EXAMPLES: &str = "\
 Examples:
-  lock=$(QUORUMLOCK_JSON=0 quorumlock acquire --resource=nightly --ttl 1m --wait 10s) || exit; eval \"$lock\"
+  lock=$(QUORUMLOCK_JSON=0 quorumlock acquire --resource=nightly --ttl 1m --wait 10s) || exit
+  eval \"$lock\"
   quorumlock acquire nightly --ttl 30s --no-wait --json";
 
 pub(crate) const EXTEND: &str = "\
@@ -282,7 +277,7 @@ Examples:
   quorumlock bench --json | jq .acquire.p99_us";
 
 pub(crate) const MASTERS: &str = "\
-Manage temporary local masters, or admit new ones.
+Start throwaway masters, or maintain your own.
 
 `start` runs redis-server or valkey-server on free loopback ports, without
 persistence. It prints a table on standard error, and shell code on standard

@@ -5,6 +5,7 @@
     reason = "these comments are the text of --help, where backticks would be seen"
 )]
 
+mod headings;
 mod kinds;
 mod parse;
 pub(crate) mod study;
@@ -21,6 +22,10 @@ pub(crate) use self::kinds::{Periodic, Sharing};
 use self::study::Study;
 use crate::{durations, help};
 
+// Headings of options in the help.
+const WAITING: &str = "Waiting";
+const STOPPING: &str = "Stopping COMMAND";
+
 /// Run jobs under a distributed lock: Redlock over N independent Redis or Valkey masters.
 #[derive(Debug, Parser)]
 #[command(name = "quorumlock", version, long_about = help::ABOUT, after_help = help::TOP, after_long_help = help::TOP_LONG)]
@@ -32,36 +37,9 @@ pub(crate) struct Cli {
     pub(crate) subcommand: Action,
 }
 
-/// Subcommands that accept the connection options but hide them. [`Maintenance`] shows them again.
-const WITHOUT_MASTERS: [&str; 3] = ["masters", "study", "completions"];
-
-/// Builds the clap command, hiding options where they have no effect.
-///
-/// A subcommand's own copy of a global option takes precedence, so a hidden copy hides the option.
+/// Builds the clap command, with its help arranged.
 pub(crate) fn definition() -> clap::Command {
-    let command = Cli::command();
-    let is_about_masters =
-        |option: &&clap::Arg| option.is_global_set() && option.get_id() != "json";
-    let shown: Vec<clap::Arg> = command
-        .get_arguments()
-        .filter(is_about_masters)
-        .cloned()
-        .collect();
-    let hidden = || shown.iter().map(|option| option.clone().hide(true));
-    let command = WITHOUT_MASTERS
-        .into_iter()
-        .fold(command, |command, subcommand| {
-            command.mut_subcommand(subcommand, |subcommand| subcommand.args(hidden()))
-        });
-    let command = command.mut_subcommand("study", study::with_groups);
-    command.mut_subcommand("masters", |masters| {
-        masters.mut_subcommands(|subcommand| {
-            match Maintenance::has_subcommand(subcommand.get_name()) {
-                true => subcommand.args(&shown),
-                false => subcommand,
-            }
-        })
-    })
+    headings::arrange(Cli::command())
 }
 
 /// Global options. Each overrides an environment variable.
@@ -161,7 +139,7 @@ pub(crate) enum Action {
     /// Measure lock latency on these masters
     #[command(long_about = help::BENCH, after_help = help::BENCH_EXAMPLES)]
     Bench(Bench),
-    /// Start temporary local masters, or maintain your own
+    /// Start throwaway masters, or maintain your own
     #[command(long_about = help::MASTERS, after_help = help::MASTERS_EXAMPLES)]
     #[command(subcommand_required = true, disable_help_subcommand = true)]
     Masters {
@@ -196,7 +174,7 @@ pub(crate) fn restarts(text: &str) -> Result<Restarts, String> {
 
 #[derive(Args, Debug)]
 pub(crate) struct Resource {
-    /// Name of the resource to lock: any non-empty bytes; the prefix quorumlock: is reserved
+    /// Name of the resource: any non-empty bytes; the prefix quorumlock: is reserved
     #[arg(
         value_name = "RESOURCE",
         required_unless_present = "named",
@@ -221,16 +199,16 @@ impl Resource {
 #[derive(Args, Clone, Copy, Debug, Default)]
 pub(crate) struct Wait {
     /// Maximum time to wait for the lock (default: no limit)
-    #[arg(long = "wait", value_name = "D", allow_hyphen_values = true, value_parser = durations::parse)]
+    #[arg(long = "wait", value_name = "D", allow_hyphen_values = true, value_parser = durations::parse, help_heading = WAITING)]
     pub(crate) at_most: Option<Duration>,
     /// Like --wait, in seconds, as in flock(1)
-    #[arg(short = 'w', value_name = "SECONDS", conflicts_with = "at_most", value_parser = durations::parse_seconds)]
+    #[arg(short = 'w', value_name = "SECONDS", conflicts_with = "at_most", value_parser = durations::parse_seconds, help_heading = WAITING)]
     pub(crate) seconds: Option<Duration>,
     /// Fail instead of waiting if the lock is unavailable
-    #[arg(short = 'n', long = "no-wait", aliases = ["nonblock", "nonblocking", "nb"], conflicts_with_all = ["at_most", "seconds"])]
+    #[arg(short = 'n', long = "no-wait", aliases = ["nonblock", "nonblocking", "nb"], conflicts_with_all = ["at_most", "seconds"], help_heading = WAITING)]
     pub(crate) once: bool,
-    /// Do not print progress on standard error while waiting, nor that a job was skipped
-    #[arg(short, long)]
+    /// Do not report waiting or a skipped job on standard error
+    #[arg(short, long, help_heading = WAITING)]
     pub(crate) quiet: bool,
 }
 
@@ -238,20 +216,18 @@ pub(crate) struct Wait {
 pub(crate) struct Run {
     #[command(flatten)]
     pub(crate) resource: Resource,
-    /// How long the lock outlives a crash; extended while COMMAND runs (default: 30s, or --max-ttl
-    /// if shorter)
+    /// How long the lock outlives a crash (default: 30s, at most --max-ttl)
     #[arg(long, value_name = "D", allow_hyphen_values = true, value_parser = durations::parse)]
     pub(crate) ttl: Option<Duration>,
     #[command(flatten)]
     pub(crate) wait: Wait,
     /// Stop waiting when the other end of standard input is closed
-    #[arg(long)]
+    #[arg(long, help_heading = WAITING)]
     pub(crate) until_eof: bool,
-    /// Text shown to others beside this host and pid while the lock is held; at most 512 bytes
+    /// Text shown to others beside this host and pid; at most 512 bytes
     #[arg(long, value_name = "TEXT")]
     pub(crate) label: Option<String>,
-    /// Pass COMMAND a fencing token in QUORUMLOCK_FENCE, greater than all earlier ones for this
-    /// resource
+    /// Pass COMMAND an increasing fencing token in QUORUMLOCK_FENCE
     #[arg(long)]
     pub(crate) fenced: bool,
     #[command(flatten)]
@@ -261,23 +237,25 @@ pub(crate) struct Run {
     /// Stop extending the lock after holding it this long
     ///
     /// COMMAND is terminated before the remaining validity expires, and the exit status is 76.
-    #[arg(long, value_name = "D", allow_hyphen_values = true, value_parser = durations::parse)]
+    #[arg(long, value_name = "D", allow_hyphen_values = true, value_parser = durations::parse, help_heading = STOPPING)]
     pub(crate) max_hold: Option<Duration>,
-    /// Grace period between TERM and KILL, at most TTL/2 (default: the smaller of 5s and TTL/4)
-    #[arg(long, value_name = "D", allow_hyphen_values = true, value_parser = durations::parse)]
+    /// Time between TERM and KILL (default: the smaller of 5s and TTL/4)
+    ///
+    /// It can be at most TTL/2.
+    #[arg(long, value_name = "D", allow_hyphen_values = true, value_parser = durations::parse, help_heading = STOPPING)]
     pub(crate) grace: Option<Duration>,
     /// Forward signals to COMMAND alone, not to its whole process group
     ///
     /// For a service that stops or reloads its own workers, such as Celery or gunicorn. A lost lock
     /// still terminates all of its processes.
-    #[arg(long)]
+    #[arg(long, help_heading = STOPPING)]
     pub(crate) signal_child: bool,
-    /// Exit with N instead of 75 if another client holds the lock; 0 also suppresses the message
+    /// Exit with N instead of 75 if another client holds the lock
     ///
-    /// A single try (--no-wait) that ends in a split vote still exits with 75: other clients' keys
-    /// prevent a quorum, but none of those clients holds the lock, so the job may not be running
-    /// anywhere.
-    #[arg(short = 'E', long, alias = "conflict-exit-code", value_name = "N")]
+    /// 0 also suppresses the message. A single try (--no-wait) that ends in a split vote still exits
+    /// with 75: other clients' keys prevent a quorum, but none of those clients holds the lock, so
+    /// the job may not be running anywhere.
+    #[arg(short = 'E', long, alias = "conflict-exit-code", value_name = "N", help_heading = WAITING)]
     pub(crate) conflict_exit: Option<u8>,
     /// Write a report in JSON to FILE; - is the last line of standard error
     #[arg(long, value_name = "FILE")]
@@ -301,7 +279,7 @@ pub(crate) struct Acquire {
     /// Also print a fencing token, greater than all earlier ones for this resource
     #[arg(long)]
     pub(crate) fenced: bool,
-    /// Text shown to others beside this host and pid while the lock is held; at most 512 bytes
+    /// Text shown to others beside this host and pid; at most 512 bytes
     #[arg(long, value_name = "TEXT")]
     pub(crate) label: Option<String>,
 }
@@ -441,7 +419,7 @@ pub(crate) enum Maintenance {
         #[arg(value_name = "N", value_parser = clap::value_parser!(u8).range(1..=64))]
         place: Vec<u8>,
     },
-    /// Wait for quarantines to end, then restore the fencing counters of restarted masters
+    /// Wait for restarted masters, then restore their fencing counters
     #[command(long_about = help::REPAIR, after_help = help::REPAIR_EXAMPLES)]
     Repair {
         /// If too few masters are intact, declare the highest remaining counters complete
@@ -455,7 +433,7 @@ pub(crate) enum Maintenance {
         #[arg(value_name = "D", value_parser = durations::parse)]
         ttl: Duration,
     },
-    /// Migrate to fencing counters that expire, so that their storage is bounded
+    /// Migrate to fencing counters that expire; this cannot be undone
     #[command(long_about = help::BOUND_FENCES, after_help = help::BOUND_FENCES_EXAMPLES)]
     BoundFences {
         /// Confirm that every fenced client is newer than the first release of 0.1.0 and may access quorumlock:floor:*

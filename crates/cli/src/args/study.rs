@@ -12,29 +12,6 @@ use crate::{durations, help};
 /// Upper limit of seeds and counts, so that their sum cannot overflow.
 const MOST: u64 = 1 << 62;
 
-/// The subcommands as `study --help` lists them.
-const GROUPS: [(&str, &[&str]); 3] = [
-    ("Start here", &["serve", "run", "client"]),
-    ("Explore", &["list", "export", "search", "sweep", "real"]),
-    (
-        "For maintainers of quorumlock",
-        &["all", "kinds", "ablate", "exhaust", "soak"],
-    ),
-];
-
-/// Lists the subcommands under headings, which clap has only for options.
-pub(super) fn with_groups(study: clap::Command) -> clap::Command {
-    let mut template = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
-    for (heading, names) in GROUPS {
-        template += &format!("\n{heading}:\n");
-        for command in names.iter().filter_map(|name| study.find_subcommand(name)) {
-            let about = command.get_about().map(ToString::to_string);
-            template += &format!("  {:8} {}\n", command.get_name(), about.unwrap_or_default());
-        }
-    }
-    study.help_template(template + "\nOptions:\n{options}{after-help}")
-}
-
 #[derive(Debug, Subcommand)]
 pub(crate) enum Study {
     /// Serve the interactive playground on this machine

@@ -87,6 +87,37 @@ fn offline_subcommands_hide_connection_options() {
 }
 
 #[test]
+fn short_run_help_fits_a_screen_and_names_every_option() {
+    let (short, long) = (
+        output(bare(), words("run -h")),
+        output(bare(), words("run --help")),
+    );
+    assert!(short.expect(0).out.lines().count() <= 50, "{}", short.out);
+    let listed: Vec<&str> = short.out.split_whitespace().collect();
+    let top = output(bare(), words("--help"));
+    let lines = long.out.lines().chain(top.out.lines());
+    let options = lines.filter_map(|line| line.strip_prefix("      --")?.split(' ').next());
+    let options: Vec<String> = options.map(|name| format!("--{name}")).collect();
+    assert!(options.len() > 20, "{options:?}");
+    for option in options {
+        assert!(listed.contains(&option.as_str()), "{option}");
+    }
+}
+
+#[test]
+fn only_the_top_help_describes_connection_options() {
+    for (line, is_described) in [("", true), ("run", false), ("masters repair", false)] {
+        let help = output(bare(), words(&format!("{line} --help")));
+        assert!(help.expect(0).out.contains("--tls-ca"), "{line}");
+        assert_eq!(
+            help.out.contains("QUORUMLOCK_TLS_CA"),
+            is_described,
+            "{line}"
+        );
+    }
+}
+
+#[test]
 fn run_help_lists_limitations_and_variables() {
     let help = output(bare(), words("run --help"));
     for part in [

@@ -38,7 +38,11 @@ fn flags(binary: fn() -> Command) -> BTreeSet<String> {
             // Clap indents subcommands and `-x, --flag` by 2, and a flag without a short form by 6.
             match (indent, &words(line)[..]) {
                 (0, _) => section = line,
-                (2, [name, ..]) if section == "Commands:" && *name != "help" => {
+                // A subcommand lists the global flags by name alone.
+                (2, names) if section.starts_with("Masters and output (") => {
+                    found.extend(names.iter().map(|flag| format!("{path}{flag}")));
+                }
+                (2, [name, ..]) if is_subcommand(&help, section, name) => {
                     pending.push(format!("{path}{name} "))
                 }
                 (2, [_, flag, ..]) | (6, [flag, ..]) if flag.starts_with("--") => {
@@ -49,6 +53,14 @@ fn flags(binary: fn() -> Command) -> BTreeSet<String> {
         }
     }
     found
+}
+
+/// Whether `name` starts a subcommand's line, under `Commands:` or under a heading of our own.
+fn is_subcommand(help: &str, section: &str, name: &str) -> bool {
+    help.contains("[OPTIONS] <COMMAND>")
+        && !section.starts_with("Example")
+        && name.starts_with(char::is_lowercase)
+        && name != "help"
 }
 
 #[test]
