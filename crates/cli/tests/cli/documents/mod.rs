@@ -6,6 +6,7 @@
 #![cfg(unix)]
 
 mod error_messages;
+mod helpers;
 mod links;
 mod numbers;
 mod page;

@@ -16,6 +16,7 @@ const BEGIN: &str = "@@ block ";
 /// Runs a page, including the blocks that need `tool`, and reports mismatches.
 pub(crate) fn run(page: &Page, tool: Option<&str>) -> Vec<String> {
     let folder = tempfile::tempdir().unwrap();
+    std::os::unix::fs::symlink(root().join("examples"), folder.path().join("examples")).unwrap();
     let mut script = String::from("set -e\nexec 2>&1\n");
     for (place, block) in page.blocks.iter().enumerate() {
         if let Mark::File(name) = &block.mark {
@@ -73,6 +74,7 @@ pub(crate) fn shell(folder: &Path, script: &str) -> Output {
         .env("PATH", format!("{programs}:/usr/bin:{path}"))
         .env("XDG_RUNTIME_DIR", folder)
         .env("TMPDIR", folder)
+        .env("GOCACHE", folder.join("go-cache"))
         .stdin(Stdio::null())
         .output()
         .unwrap()
