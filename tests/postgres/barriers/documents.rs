@@ -1,4 +1,4 @@
-//! The psql, shell and Python recipes in `docs/fencing.md` work as documented.
+//! The SQL and shell recipes in `docs/fencing.md` work as documented.
 
 use super::accounts::Ledger;
 use quorumlock::postgres::barriers;
@@ -16,10 +16,10 @@ fn blocks(language: &str) -> Vec<String> {
 
 /// Runs a recipe from the repository's root, with `psql` on the path. `holder` is the fencing token
 /// and the owner token.
-fn run(program: &str, text: &str, ledger: &Ledger, holder: (&str, &str)) -> Output {
+fn run(text: &str, ledger: &Ledger, holder: (&str, &str)) -> Output {
     let programs = Postgres::shared().programs().display();
     let path = std::env::var("PATH").unwrap();
-    Command::new(program)
+    Command::new("bash")
         .args(["-c", text])
         .current_dir(env!("CARGO_MANIFEST_DIR"))
         .env("PATH", format!("{programs}:{path}"))
@@ -44,7 +44,7 @@ async fn documented_sql_runs_unchanged() {
         panic!("another number of shell blocks: {shell:#?}");
     };
     for _ in 0..2 {
-        let installed = run("bash", install, &ledger, ("", ""));
+        let installed = run(install, &ledger, ("", ""));
         assert!(installed.status.success(), "{}", printed(&installed));
     }
 
@@ -53,33 +53,20 @@ async fn documented_sql_runs_unchanged() {
     for block in &sql {
         answers.push(ledger.database.sql(block).unwrap());
     }
-    let expected = [
-        "t|\nreceipt 12",
-        "f|receipt 12",
-        "f|receipt 12",
-        "t\n850",
-        "0",
-    ];
-    assert_eq!(answers, expected);
-    assert_eq!(ledger.state().0, 850);
-
-    for block in blocks("python") {
-        let paid = run("/usr/bin/python3", &block, &ledger, ("", ""));
-        assert_eq!(printed(&paid), "receipt of payment:4823\n".repeat(2));
-    }
-    assert_eq!(ledger.state().0, 750);
+    assert_eq!(answers, ["t|\nreceipt 12", "f|receipt 12", "0"]);
+    assert_eq!(ledger.state().0, 900);
 
     for (holder, passes) in [
         (("33", "a"), true),
         (("34", "b"), true),
         (("33", "a"), false),
     ] {
-        let debited = run("bash", fence, &ledger, holder);
+        let debited = run(fence, &ledger, holder);
         assert_eq!(debited.status.success(), passes, "{}", printed(&debited));
         let refused = printed(&debited).contains("it has the fencing number 33, and 34 was seen");
         assert_eq!(refused, !passes, "{}", printed(&debited));
     }
-    assert_eq!(ledger.state().0, 550);
+    assert_eq!(ledger.state().0, 700);
 }
 
 /// The roles `app` and `janitor` get only the GRANT statements from the comments of

@@ -43,18 +43,20 @@ fn the_example_passes_every_check() {
 fn python_libraries_get_the_published_grades() {
     let page = std::fs::read_to_string(format!("{ROOT}/docs/comparison.md")).unwrap();
     let packages = format!("PYTHONPATH={ROOT}/target/interop/python");
-    // Each library's column in the page's table of grades.
-    for (column, driver) in [
-        (4, "pottery_lock"),
-        (5, "redlock_py"),
-        (6, "aioredlock_lock"),
+    let (_, cards) = page.split_once("## Report cards").unwrap();
+    for (library, driver) in [
+        ("| pottery ", "pottery_lock"),
+        ("| redlock-py ", "redlock_py"),
+        ("| aioredlock ", "aioredlock_lock"),
     ] {
+        let row = cards.lines().find(|row| row.starts_with(library)).unwrap();
         let driver = format!("{ROOT}/tests/interop/drivers/{driver}.py");
         let json = study_client("--json", &["env", &packages, PYTHON, &driver]).json();
         for check in json["checks"].as_array().unwrap() {
-            let start = format!("| `{}`", check["check"].as_str().unwrap());
-            let row = page.lines().find(|row| row.starts_with(&start)).unwrap();
-            let published = row.split('|').nth(column).unwrap().trim_matches([' ', '*']);
+            let name = format!("`{}`", check["check"].as_str().unwrap());
+            let mut columns = row.split('|').skip(2).zip(["fail", "fail", "skip"]);
+            let listed = columns.find(|(checks, _)| checks.contains(&name));
+            let published = listed.map_or("pass", |(_, grade)| grade);
             assert_eq!(check["grade"], published, "{driver}: {check:#}");
         }
     }
