@@ -54,6 +54,8 @@ struct Inner {
     cause: Cause,
     /// Duration and attempt count of a wait that timed out.
     waited: Option<(Duration, u32)>,
+    /// Another holder or contender was the reason, even if the kind has become `GaveUp`.
+    conflict: bool,
     /// Local waiters queued ahead of the caller.
     ahead: usize,
     /// The requesting handle already holds the lock.
@@ -93,14 +95,10 @@ impl Error {
         Self::new(kind, Some(resources.clone()), masters, Cause::Answers)
     }
 
-    /// The caller is queued behind local waiters; `refused` is the first waiter's last error.
-    pub(crate) fn held_behind(resources: &Keys, ahead: usize, refused: Option<Self>) -> Self {
-        let (masters, holder, blocker) = refused
-            .map(|refused| (refused.0.masters, refused.0.holder, refused.0.blocker))
-            .unwrap_or_default();
-        let mut error = Self::of_masters(ErrorKind::Held, resources, masters);
-        error.0.ahead = ahead;
-        error.held_by(holder).blocked_by(blocker)
+    /// Makes this the error of a request for `resources` that is queued behind `ahead` local waiters.
+    pub(crate) fn behind(mut self, resources: &Keys, ahead: usize) -> Self {
+        (self.0.resources, self.0.ahead, self.0.own) = (Some(resources.clone()), ahead, false);
+        self
     }
 
     pub(crate) fn blocked_by(mut self, blocker: Option<Blocker>) -> Self {
@@ -201,6 +199,7 @@ impl Error {
             masters,
             cause,
             waited: None,
+            conflict: kind == ErrorKind::Held,
             ahead: 0,
             own: false,
             holder: None,
@@ -216,12 +215,16 @@ impl Error {
 
     /// Each master's answer to the last attempt, in list order; empty if no request was sent.
     ///
-    /// A caller queued behind other local waiters gets the answers to the first waiter's attempt.
+    /// A caller queued behind other local waiters gets the answers to the latest attempt of any of
+    /// them, or the state of the connections if too many have failed since.
     pub fn masters(&self) -> &[MasterAnswer] {
         &self.0.masters
     }
 
     /// The number of masters that denied the request.
+    ///
+    /// It can be zero although the lock is held: tasks of one handle wait for each other without
+    /// asking the masters. Use [`is_held`](Self::is_held) to tell a conflict from an outage.
     pub fn denied(&self) -> usize {
         self.count(|answer| matches!(answer, Answer::Denied))
     }
@@ -266,18 +269,13 @@ impl Error {
         crate::quorum::quorum_of(self.0.masters.len())
     }
 
-    /// Whether the last attempt found the resource locked.
+    /// Whether the resource was busy: another client or task held the lock, or contended for it.
     ///
-    /// Also true for a wait that timed out ([`ErrorKind::GaveUp`]) because of a holder.
+    /// Also true for a wait that timed out ([`ErrorKind::GaveUp`]) for that reason. It is never true
+    /// together with [`is_unreachable`](Self::is_unreachable). Both are false if a wait ended before
+    /// any answer had arrived.
     pub fn is_held(&self) -> bool {
-        match self.0.kind {
-            ErrorKind::Held => true,
-            ErrorKind::GaveUp => {
-                let queued_locally = self.0.own || self.0.ahead > 0;
-                self.denied() > 0 || queued_locally && !self.is_unreachable()
-            }
-            _ => false,
-        }
+        (self.0.conflict || self.0.own) && !self.is_unreachable()
     }
 
     /// Whether a single try found the vote split, even after retries: other clients' keys prevent a
@@ -298,12 +296,14 @@ impl Error {
 
     /// The number of local waiters that were queued ahead of the caller.
     ///
-    /// If it is not zero, the caller made no attempt of its own.
+    /// If it is not zero, the error rests on no attempt of the caller's own.
     pub fn waiters_ahead(&self) -> usize {
         self.0.ahead
     }
 
     /// Whether too many masters were down, failing or quarantined to form a quorum.
+    ///
+    /// Also true for a wait that timed out ([`ErrorKind::GaveUp`]) for that reason.
     pub fn is_unreachable(&self) -> bool {
         match self.0.kind {
             ErrorKind::Unreachable => true,

@@ -41,7 +41,7 @@ pub(crate) use acquire::{AcquireRequest, Refusal};
 pub use advisory::DisabledFeature;
 pub(crate) use lock_state::LockState;
 pub(crate) use mailbox::Mailbox;
-pub(crate) use queue::{Ahead, QueueEntry};
+pub(crate) use queue::{Ahead, Obstacle, QueueEntry};
 pub use release::PendingCleanup;
 pub(crate) use release::Report;
 pub(crate) use subscriptions::Subscription;

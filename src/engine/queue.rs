@@ -8,12 +8,15 @@
 //! the keys that it is asking or waiting for. Otherwise it could keep a free key from the very task
 //! whose lock it waits for, and deadlock.
 //!
+//! The others learn from the head why they wait: each line keeps the latest [`Obstacle`].
+//!
 //! Callers use the queues directly, so that any number of waiters costs the engine thread nothing.
 //!
 //! Invariants:
 //! 1. Waiters are numbered in order of arrival, and wait only for lower numbers.
 //! 2. A waiter is notified as soon as it becomes a head.
 //! 3. Entering and leaving do not visit the other waiters.
+//! 4. An obstacle outlives the head that met it, but only while a waiter from that time is left.
 
 use super::mailbox::Mailbox;
 use crate::error::Error;
@@ -23,6 +26,7 @@ use crate::quorum::waiter::{Kind, WaiterEvent};
 use crate::sys::lock;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 /// A hash map for speed: each acquisition makes eight lookups, and a B-tree would compare a dozen
 /// keys in each.
@@ -47,8 +51,6 @@ struct Waiter {
     mailbox: Arc<Mailbox>,
     /// A multi-key waiter whose turn has not come.
     parked: bool,
-    /// Its latest refusal, which the waiters behind it report as theirs.
-    refusal: Option<Error>,
 }
 
 /// The waiters for one key.
@@ -60,6 +62,28 @@ struct Line {
     sets: BTreeSet<u64>,
     /// Multi-key waiters that an earlier waiter blocks here. Each is parked on one line only.
     parked: BTreeSet<u64>,
+    latest: Option<Observation>,
+    /// The time that an attempt needs; zero until one was refused.
+    round_time: Duration,
+}
+
+/// What kept the head of a queue from the lock.
+#[derive(Clone)]
+pub(crate) enum Obstacle {
+    /// The masters refused an attempt.
+    Refusal(Arc<Error>),
+    /// Another task of this handle had the lock.
+    LocalHolder,
+    /// Other handles are ahead in the queue on the masters.
+    RemoteWaiters,
+}
+
+struct Observation {
+    obstacle: Obstacle,
+    /// The number of the first waiter to arrive after it.
+    made_before: u64,
+    /// The number of the first waiter to arrive after the head that made it had left.
+    valid_before: u64,
 }
 
 /// A waiter's position. Dropping it leaves the queues.
@@ -70,11 +94,24 @@ pub(crate) struct QueueEntry<'a> {
     pub(crate) mailbox: Arc<Mailbox>,
 }
 
-/// The waiters ahead of a request, and the latest refusal of the first.
+/// The waiters ahead of a request, and what they wait for.
 #[derive(Default)]
 pub(crate) struct Ahead {
     pub(crate) waiters: usize,
-    pub(crate) refusal: Option<Error>,
+    /// `None` until an attempt has been answered.
+    pub(crate) obstacle: Option<Obstacle>,
+    /// Whether the masters reported the obstacle while this request was waiting.
+    pub(crate) is_fresh: bool,
+}
+
+impl Obstacle {
+    /// Whether it is another holder or contender, as opposed to failing masters.
+    pub(crate) fn is_conflict(&self) -> bool {
+        match self {
+            Self::Refusal(error) => error.is_held(),
+            Self::LocalHolder | Self::RemoteWaiters => true,
+        }
+    }
 }
 
 impl WaitQueues {
@@ -96,7 +133,6 @@ impl WaitQueues {
             kind,
             mailbox: Arc::clone(&mailbox),
             parked,
-            refusal: None,
         };
         state.waiters.insert(id, waiter);
         QueueEntry {
@@ -134,6 +170,7 @@ impl WaitQueues {
         shrink(&mut state.holds);
         let heads: BTreeSet<u64> = keys.iter().filter_map(|key| state.first(key)).collect();
         for id in heads {
+            state.observe(id, keys, &Obstacle::LocalHolder);
             state.post(id, WaiterEvent::ReleasedLocally);
         }
     }
@@ -151,6 +188,11 @@ impl Line {
     fn first(&self) -> Option<u64> {
         let firsts = [self.singles.front(), self.sets.first()];
         firsts.into_iter().flatten().min().copied()
+    }
+
+    fn observation(&self) -> Option<&Observation> {
+        let first = self.first()?;
+        (self.latest.as_ref()).filter(|latest| first < latest.valid_before)
     }
 
     /// The earliest parked waiter, if this key no longer blocks it.
@@ -178,6 +220,21 @@ impl State {
         self.waiters[&id].mailbox.post(event);
     }
 
+    /// Records `obstacle` in those lines of `keys` that waiter `id` leads.
+    fn observe(&mut self, id: u64, keys: &Keys, obstacle: &Obstacle) {
+        for key in keys.iter() {
+            if let Some(line) = self.lines.get_mut(key)
+                && line.first() == Some(id)
+            {
+                line.latest = Some(Observation {
+                    obstacle: obstacle.clone(),
+                    made_before: self.next_id,
+                    valid_before: u64::MAX,
+                });
+            }
+        }
+    }
+
     /// Gives a multi-key waiter its turn and returns true, or parks it on a key that is blocked.
     fn admit_or_park(&mut self, id: u64, keys: &Keys) -> bool {
         let is_blocked = |key: &&Key| self.first(key).is_some_and(|first| first < id);
@@ -193,7 +250,7 @@ impl State {
 
     /// Makes waiter `id` block exactly `blocked` (sorted) of its `keys`, and promotes the next ones.
     fn set_blocked(&mut self, id: u64, keys: &Keys, blocked: &[Key]) {
-        let mut opened = Vec::new();
+        let (mut opened, next_id) = (Vec::new(), self.next_id);
         for key in keys.iter() {
             let line = self.line(key);
             if blocked.binary_search(key).is_ok() {
@@ -209,6 +266,9 @@ impl State {
             if line.first().is_none() && line.parked.is_empty() {
                 self.lines.remove(key);
             } else if was_first {
+                if let Some(latest) = &mut line.latest {
+                    latest.valid_before = latest.valid_before.min(next_id);
+                }
                 opened.push(key);
             }
         }
@@ -246,10 +306,32 @@ impl State {
             .map(|line| line.singles.partition_point(|other| *other < id))
             .sum();
         let sets: BTreeSet<_> = lines().flat_map(|line| line.sets.range(..id)).collect();
-        let first = lines().filter_map(Line::first).filter(|first| *first < id);
+        let waiters = singles + sets.len();
+        if waiters == 0 && id == u64::MAX {
+            return Ahead::default();
+        }
+        let observed = lines().filter_map(|line| Some((line.first()?, line.observation()?)));
+        let observed = observed.filter(|(first, _)| *first <= id);
+        let latest = observed.min_by_key(|(first, _)| *first).map(|(_, it)| it);
+        let is_conflict = latest.is_some_and(|latest| latest.obstacle.is_conflict());
+        let (obstacle, is_fresh) = match latest {
+            _ if !is_conflict && !self.held(keys).is_empty() => {
+                (Some(Obstacle::LocalHolder), false)
+            }
+            Some(Observation {
+                obstacle,
+                made_before,
+                ..
+            }) => {
+                let is_answer = matches!(obstacle, Obstacle::Refusal(_));
+                (Some(obstacle.clone()), is_answer && id < *made_before)
+            }
+            None => (None, false),
+        };
         Ahead {
-            waiters: singles + sets.len(),
-            refusal: first.min().and_then(|id| self.waiters[&id].refusal.clone()),
+            waiters,
+            obstacle,
+            is_fresh,
         }
     }
 }
@@ -284,7 +366,8 @@ impl QueueEntry<'_> {
     /// Invites the waiters of its kind that directly follow this head, one for each of `slots` if it
     /// has any. Returns how many there were.
     pub(crate) fn share_room(&self, slots: Option<&[usize]>) -> usize {
-        let state = lock(&self.queues.0);
+        let mut state = lock(&self.queues.0);
+        state.observe(self.id, &self.keys, &Obstacle::LocalHolder);
         let line = &state.lines[self.keys.first()];
         let kind = state.waiters[&self.id].kind;
         let sets = [line.sets.first(), line.parked.first()];
@@ -304,11 +387,28 @@ impl QueueEntry<'_> {
         lock(&self.queues.0).ahead(&self.keys, self.id)
     }
 
-    /// Shares this waiter's latest refusal with those behind it.
-    pub(crate) fn share(&self, refusal: &Error) {
-        if let Some(waiter) = lock(&self.queues.0).waiters.get_mut(&self.id) {
-            waiter.refusal = Some(refusal.clone());
+    /// Tells the waiters behind this head what it waits for.
+    pub(crate) fn share(&self, obstacle: &Obstacle) {
+        lock(&self.queues.0).observe(self.id, &self.keys, obstacle);
+    }
+
+    pub(crate) fn share_round_time(&self, round_time: Duration) {
+        let mut state = lock(&self.queues.0);
+        for key in self.keys.iter() {
+            if let Some(line) = state.lines.get_mut(key) {
+                line.round_time = round_time;
+            }
         }
+    }
+
+    /// Whether `left` is too short for an attempt, and a later waiter could make it instead.
+    pub(crate) fn should_yield(&self, left: Duration) -> bool {
+        let state = lock(&self.queues.0);
+        let mut lines = self.keys.iter().filter_map(|key| state.lines.get(key));
+        lines.any(|line| {
+            let last = line.singles.back().max(line.parked.last());
+            left < line.round_time && last > Some(&self.id)
+        })
     }
 }
 

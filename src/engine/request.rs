@@ -32,6 +32,8 @@ pub(super) enum Request {
     ExtendNow(Key),
     /// Join, renew or leave the fair queue.
     Queue(QueueUpdate),
+    /// See [`Core::outage`].
+    Outage(Duration, oneshot::Sender<Option<Vec<Answer>>>),
 }
 
 /// What the driver receives.
@@ -98,6 +100,13 @@ impl Core {
     /// Waits for the masters that are connecting, and returns those that may vote.
     pub(crate) async fn voters(&self) -> Result<Members, Error> {
         self.settled(self.settings.connect_timeout).await
+    }
+
+    /// Returns each master's state, if the connections show that no quorum can vote. A master counts
+    /// as failed once a request has been unanswered for `patience`. Nothing is sent to the masters.
+    pub(crate) async fn outage(&self, patience: Duration) -> Result<Option<Vec<Answer>>, Error> {
+        self.ask(|caller| Message::Client(Request::Outage(patience, caller)))
+            .await
     }
 
     /// Extends a lock for its holder.

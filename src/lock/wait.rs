@@ -8,11 +8,12 @@ mod queued;
 
 use super::readers::{blocker, obstacle};
 use super::semaphore::Slots;
-use crate::engine::{AcquireRequest, Ahead, Core, LockState, Lookup, Refusal};
+use crate::answer::Answer;
+use crate::engine::{AcquireRequest, Ahead, Core, LockState, Lookup, Obstacle, Refusal};
 use crate::error::{Blocker, Error, ErrorKind};
 use crate::master::{Key, KeyState, Keys, writers_of};
-use crate::quorum::AcquireOutcome;
 use crate::quorum::waiter::{Found, Kind};
+use crate::quorum::{AcquireOutcome, MIN_TIMEOUT};
 use crate::telemetry::{AcquireTrace, Votes};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -180,9 +181,32 @@ impl Acquisition<'_> {
         Ok(error.with_notes(&self.core.disabled_features()))
     }
 
-    fn error_behind(&self, ahead: Ahead) -> Error {
-        let error = Error::held_behind(&self.request.resources, ahead.waiters, ahead.refusal);
-        self.attribute(error)
+    /// The error of a request that has no answer of its own, from what its queue has seen.
+    async fn error_behind(&self, ahead: Ahead) -> Result<Error, Error> {
+        let (core, resources) = (self.core, &self.request.resources);
+        // The masters may have failed since. Only a long silence outweighs a known obstacle.
+        let outage = match ahead.obstacle {
+            Some(_) if ahead.is_fresh => None,
+            Some(_) => core.outage(self.timeout()).await?,
+            None => core.outage(MIN_TIMEOUT).await?,
+        };
+        let error = |kind, answers| core.error(kind, resources, answers);
+        let error = match (outage, ahead.obstacle) {
+            (Some(answers), _) => error(ErrorKind::Unreachable, answers),
+            (None, Some(Obstacle::Refusal(refusal))) => Error::clone(&refusal),
+            (None, Some(Obstacle::LocalHolder)) => {
+                let error = error(ErrorKind::Held, Vec::new());
+                return Ok(error.behind(resources, ahead.waiters).by_this_handle());
+            }
+            (None, Some(Obstacle::RemoteWaiters)) => {
+                error(ErrorKind::Held, Vec::new()).because("other clients are queued for it")
+            }
+            (None, None) => {
+                let answers = vec![Answer::Unanswered; core.addresses.len()];
+                error(ErrorKind::Unreachable, answers).because("no quorum had answered yet")
+            }
+        };
+        Ok(self.attribute(error.behind(resources, ahead.waiters)))
     }
 
     /// Marks a conflict whose holder is this same handle.

@@ -114,11 +114,18 @@ impl<'a> Acquisition<'a> {
         // Only the head of the handle's local queue waits on the server.
         let (mut queue_head, mut last_answer, mut retries) = (None, Answer::Unanswered, 0);
         loop {
-            last_answer = match (self.attempt(queue_head.is_some()).await, last_answer) {
+            let had_time = self.time_left() >= GRACE;
+            let attempt = match queue_head {
+                None => self.first_try().await,
+                Some(_) => self.attempt(true).await,
+            };
+            last_answer = match (attempt, last_answer) {
                 (Ok(guard), _) => return Ok(guard),
-                // A timeout caused by our own deadline says less than the failure before it.
-                (Err(Answer::Failed(fault)), earlier @ Answer::Failed(_))
-                    if self.time_left().is_zero() && fault.kind() == FaultKind::Timeout =>
+                // A timeout caused by our own deadline says less than the failure before it. It also
+                // says less than a denial, unless the server had time to answer.
+                (Err(Answer::Failed(fault)), earlier @ (Answer::Failed(_) | Answer::Denied))
+                    if self.is_cut_short(&fault)
+                        && !(had_time && matches!(earlier, Answer::Denied)) =>
                 {
                     earlier
                 }
@@ -150,6 +157,43 @@ impl<'a> Acquisition<'a> {
                 retries += 1;
             }
         }
+    }
+
+    /// Tries without waiting. Simultaneous requests for a lock take turns and share the answers, since
+    /// a connection for each would exhaust the server's, and make a busy lock look like an outage.
+    async fn first_try(&mut self) -> Result<Guard, Answer> {
+        let (pool, shared) = (self.pool, self.request.shared);
+        let turn = pool.first_tries.enter((self.key.id, shared));
+        let Ok(turn) = timeout(self.time_left().min(RESPONSE_TIMEOUT), turn).await else {
+            return self.attempt(false).await;
+        };
+        match turn.inherited().filter(|(at, _)| *at > self.began) {
+            Some((_, Answer::Granted)) if shared => {
+                drop(turn);
+                return self.attempt(false).await;
+            }
+            Some((_, answer @ (Answer::Denied | Answer::Failed(_)))) => return Err(answer.clone()),
+            Some(_) | None => {}
+        }
+        let sent = clock::now();
+        let result = self.attempt(false).await;
+        match &result {
+            Ok(_) => turn.leave_with((clock::now(), Answer::Granted)),
+            // A denial may predate a release that a later caller has already seen.
+            Err(Answer::Denied) => turn.leave_with((sent, Answer::Denied)),
+            // The other failures depend on this request's options.
+            Err(answer @ Answer::Failed(fault))
+                if !self.is_cut_short(fault) && !is_permanent(fault) =>
+            {
+                turn.leave_with((clock::now(), answer.clone()));
+            }
+            Err(_) => {}
+        }
+        result
+    }
+
+    fn is_cut_short(&self, fault: &Fault) -> bool {
+        self.time_left().is_zero() && fault.kind() == FaultKind::Timeout
     }
 
     /// Makes and records one attempt, which waits in the server's queue if `blocking`.
@@ -317,10 +361,8 @@ impl<'a> Acquisition<'a> {
         if !error.is_held() {
             return error;
         }
-        let holders = self
-            .query(self.pool.holders(self.key.id))
-            .await
-            .unwrap_or_default();
+        let holders = async { Ok(self.pool.recent_holders(self.key.id).await) };
+        let holders = self.query(holders).await.unwrap_or_default();
         let Some(holder) = holders.first() else {
             return error;
         };

@@ -35,7 +35,12 @@ pub(super) struct Pool {
     pub(super) address: Arc<str>,
     pub(super) prefix: Vec<u8>,
     pub(super) tokens: Tokens,
-    pub(super) queues: WaitQueues,
+    /// The requests that wait for a lock. Only the head waits on the server.
+    pub(super) queues: WaitQueues<LockId>,
+    /// The first tries at a lock, exclusive or shared, with the latest answer and when it was true.
+    pub(super) first_tries: WaitQueues<(LockId, bool), (Moment, Answer)>,
+    /// The lookups of a lock's holders, with the latest result and when it arrived.
+    lookups: WaitQueues<LockId, (Moment, Vec<Holder>)>,
     pub(super) telemetry: Arc<Telemetry>,
     /// Process ids of the backends that hold this handle's locks.
     pub(super) holding: Mutex<BTreeSet<i32>>,
@@ -62,6 +67,8 @@ impl Pool {
             prefix,
             tokens: Tokens::default(),
             queues: WaitQueues::default(),
+            first_tries: WaitQueues::default(),
+            lookups: WaitQueues::default(),
             holding: Mutex::default(),
             connector: Arc::new(connector),
             idle: Arc::default(),
@@ -202,6 +209,18 @@ impl Pool {
                 result => return result.inspect(|_| self.checkin(session)),
             }
         }
+    }
+
+    /// The holders for an error message; empty if unknown. Simultaneous calls share one query.
+    pub(super) async fn recent_holders(&self, id: LockId) -> Vec<Holder> {
+        let began = clock::now();
+        let turn = self.lookups.enter(id).await;
+        if let Some((_, holders)) = turn.inherited().filter(|(at, _)| *at >= began) {
+            return holders.clone();
+        }
+        let holders = self.holders(id).await.unwrap_or_default();
+        turn.leave_with((clock::now(), holders.clone()));
+        holders
     }
 
     /// Refuses new locks and waits for cleanups; returns how many are unfinished.

@@ -7,6 +7,7 @@ use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 /// Waits until this many sessions of the database are blocked on a lock.
@@ -243,4 +244,35 @@ async fn a_wait_that_ends_in_an_attempt_says_why_those_before_it_failed() {
     let error = locks.lock("job").wait(ms(1_000)).acquire().await;
     let error = error.unwrap_err().to_string();
     assert!(error.contains("53300 too many clients"), "{error}");
+}
+
+/// More tasks than the server has connections.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_crowd_of_waiters_reports_the_holder() {
+    let (database, locks) = locks().await;
+    let other = Locks::connect(database.url()).await.unwrap();
+    let _holder = other.lock("job").acquire().await.unwrap();
+    let waiting = locks.lock("job").wait(ms(1_000));
+    for lock in [
+        waiting.clone(),
+        waiting.shared(),
+        locks.lock("job").wait(ms(0)),
+    ] {
+        let waits: JoinSet<_> = (0..1_000).map(|_| lock.clone().acquire()).collect();
+        for error in waits.join_all().await.into_iter().map(Result::unwrap_err) {
+            assert!(error.is_held() && error.denied() == 1, "{error}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_crowd_of_waiters_reports_an_outage() {
+    let server = Postgres::start();
+    let locks = Locks::connect(server.url()).await.unwrap();
+    server.stop();
+    let wait = |_| locks.lock("job").wait(ms(500)).acquire();
+    let waits: JoinSet<_> = (0..100).map(wait).collect();
+    for error in waits.join_all().await.into_iter().map(Result::unwrap_err) {
+        assert!(error.is_unreachable() && !error.is_held(), "{error}");
+    }
 }

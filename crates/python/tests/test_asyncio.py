@@ -157,3 +157,23 @@ def test_tasks_and_finished_loops_cost_no_descriptors(memory):
         before = descriptors()
     for size in [1] * 10 + [500]:
         asyncio.run(crowd(size))
+
+
+async def refusals(client, key):
+    waits = (client.lock(key, wait=0.5).acquire_async() for _ in range(100))
+    return await asyncio.gather(*waits, return_exceptions=True)
+
+
+@in_loop
+async def test_every_task_of_a_crowd_reports_the_holder(either, urls, key):
+    with quorumlock.Redlock(urls) as other, other.lock(key):
+        for error in await refusals(either, key):
+            assert type(error) is quorumlock.LockHeld
+            assert "denied" in [master.answer for master in error.masters]
+
+
+@in_loop
+async def test_every_task_of_a_crowd_reports_an_outage(memory, key):
+    for master in range(3):
+        memory.fail(master)
+    assert {type(error) for error in await refusals(memory, key)} == {quorumlock.NoQuorum}

@@ -155,8 +155,13 @@ impl Link {
     /// Whether its latest reply took less than `timeout`, and no batch has been unanswered that
     /// long.
     pub(super) fn is_timely(&self, timeout: Duration, now: Moment) -> bool {
-        let is_recent = |sent: &InFlight| now.since(sent.sent_at) < timeout;
-        self.latency.latest() < timeout && self.in_flight.front().is_none_or(is_recent)
+        self.latency.latest() < timeout && !self.is_silent_for(timeout, now)
+    }
+
+    /// Whether a batch has been unanswered for `span`.
+    pub(super) fn is_silent_for(&self, span: Duration, now: Moment) -> bool {
+        let oldest = self.in_flight.front();
+        oldest.is_some_and(|sent| now.since(sent.sent_at) >= span)
     }
 
     pub(crate) fn backlog(&self) -> usize {

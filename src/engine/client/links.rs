@@ -3,7 +3,8 @@
 use super::batch::{Encoded, Replay};
 use super::operations::Id;
 use super::{Core, Link, Voter};
-use crate::master::Fault;
+use crate::answer::Answer;
+use crate::master::{Fault, FaultKind};
 use crate::quorum::{Members, Moment, Verdict, probe_master};
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
@@ -80,6 +81,22 @@ impl Links {
         // The marker of a group cannot be read while its replicas are silent.
         let cause = |fault| self[master].unconfirmed.clone().unwrap_or(fault);
         self.voters[master].check(now).map_err(cause)
+    }
+
+    /// Each master's state, if too many cannot vote or have been silent for `patience`.
+    pub(super) fn outage(&self, patience: Duration, now: Moment) -> Option<Vec<Answer>> {
+        let state = |link: &Link| match self.check_voter(link.index, now) {
+            Err(fault) => Answer::Failed(fault),
+            Ok(()) if !link.is_responsive() || link.is_silent_for(patience, now) => {
+                Answer::Failed(Fault::new(FaultKind::Timeout))
+            }
+            Ok(()) => Answer::Unanswered,
+        };
+        let answers = Vec::from_iter(self.iter().map(state));
+        let usable = answers
+            .iter()
+            .filter(|answer| answer.fault_kind().is_none());
+        (usable.count() < self.quorum).then_some(answers)
     }
 
     /// Another entry of the master list that leads to the same server process (R2).

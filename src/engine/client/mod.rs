@@ -152,6 +152,9 @@ impl Client {
             }
             #[cfg(feature = "testing")]
             Request::ExtendNow(key) => self.cx.watchdog.expedite(&key),
+            Request::Outage(patience, caller) => {
+                drop(caller.send(self.cx.links.outage(patience, now)));
+            }
             Request::Queue(update) => self.start(now, |id, cx| {
                 Running::Advisory(advisory::Run::update_queue(id, update, cx, now))
             }),

@@ -97,14 +97,42 @@ fn local_release_notifies_only_the_head() {
 }
 
 #[test]
-fn later_waiters_report_the_refusal_of_the_head() {
+fn a_refusal_lasts_as_long_as_the_waiters_that_overlapped_with_its_head() {
     let queues = WaitQueues::default();
-    let [head, second] = ["a"; 2].map(|name| queues.enter(keys(name), Kind::Exclusive));
-    assert!(second.ahead().refusal.is_none());
-    head.share(&Error::closed("a sample"));
-    assert!(second.ahead().refusal.unwrap().is_closed());
-    assert!(head.ahead().refusal.is_none());
-    assert_eq!(queues.ahead(&keys("a")).waiters, 2);
+    let enter = || queues.enter(keys("a"), Kind::Exclusive);
+    let seen = |ahead: Ahead| ahead.obstacle.map(|_| ahead.is_fresh);
+    let [head, second] = [enter(), enter()];
+    assert_eq!(seen(second.ahead()), None);
+    let error = Arc::new(Error::closed("a sample"));
+    head.share(&Obstacle::Refusal(error));
+    let third = enter();
+    drop(head);
+    let fourth = enter();
+    assert_eq!(seen(second.ahead()), Some(true));
+    drop(second);
+    assert_eq!(seen(third.ahead()), Some(false));
+    assert_eq!(seen(fourth.ahead()), Some(false));
+    drop(third);
+    assert_eq!(seen(fourth.ahead()), None);
+}
+
+#[test]
+fn a_local_holder_is_the_obstacle_until_the_next_attempt_is_answered() {
+    let queues = WaitQueues::default();
+    let is_local = || {
+        matches!(
+            queues.ahead(&keys("a")).obstacle,
+            Some(Obstacle::LocalHolder)
+        )
+    };
+    queues.begin_hold(&keys("a"));
+    let head = queues.enter(keys("a"), Kind::Exclusive);
+    assert!(is_local());
+    queues.end_hold(&keys("a"));
+    assert!(is_local());
+    let error = Arc::new(Error::closed("a sample"));
+    head.share(&Obstacle::Refusal(error));
+    assert!(!is_local());
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! A single try, which does not wait for a holder.
 
 use super::{Acquisition, conflicting_keys};
-use crate::engine::{LockState, Refusal};
+use crate::engine::{LockState, Obstacle, Refusal};
 use crate::error::{Error, ErrorKind};
 use crate::master::FaultKind;
 use crate::quorum::waiter::{Census, ReadTimeout};
@@ -14,8 +14,9 @@ impl Acquisition<'_> {
     pub(in crate::lock) async fn try_once(&mut self) -> Result<Arc<LockState>, Error> {
         if !self.kind.has_several_holders() {
             let ahead = self.core.queue.ahead(&self.request.keys);
-            if ahead.waiters > 0 {
-                return Err(self.error_behind(ahead));
+            // Waiters alone prove no conflict: they may be waiting for the masters.
+            if ahead.obstacle.as_ref().is_some_and(Obstacle::is_conflict) {
+                return Err(Box::pin(self.error_behind(ahead)).await?);
             }
         }
         match self.attempt().await? {

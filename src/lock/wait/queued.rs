@@ -3,7 +3,7 @@
 
 use super::super::readers::WriterMarks;
 use super::{Acquisition, conflicting_keys};
-use crate::engine::{LockState, QueueEntry, Refusal, Subscription, Ticket};
+use crate::engine::{LockState, Obstacle, QueueEntry, Refusal, Subscription, Ticket};
 use crate::error::Error;
 use crate::master::KeyState;
 use crate::quorum::waiter::{Position, Review, Step, Waiter, WaiterEvent};
@@ -25,6 +25,7 @@ struct Queued<'a, 'b> {
     subscription: Option<Subscription<'a>>,
     /// When to warn, once, if the holder is this handle: the task may be waiting for itself.
     warn_at: Moment,
+    /// The latest refusal of its own that had a known cause.
     last_error: Option<Error>,
 }
 
@@ -41,7 +42,10 @@ impl Acquisition<'_> {
         if self.kind.tries_before_queueing() {
             match self.attempt().await? {
                 Ok(lock) => return Ok(lock),
-                Err(refusal) => last_error = Some(self.error(&refusal, refusal.kind)),
+                Err(refusal) if has_cause(&refusal) => {
+                    last_error = Some(self.error(&refusal, refusal.kind));
+                }
+                Err(_) => {}
             }
         }
         let mut queued = Queued {
@@ -57,7 +61,7 @@ impl Acquisition<'_> {
         };
         match queued.run().await? {
             Some(lock) => Ok(lock),
-            None => Err(queued.gave_up()),
+            None => Err(Box::pin(queued.gave_up()).await?),
         }
     }
 }
@@ -69,7 +73,7 @@ impl Queued<'_, '_> {
             Box::pin(self.sleep_until(self.waiter.deadline())).await?;
             // This applies even to a waiter that has just become the head. Otherwise waiters with
             // the same deadline would each make an attempt in turn.
-            if clock::now() >= self.waiter.deadline() {
+            if clock::now() >= self.waiter.deadline() || self.is_too_late_to_lead() {
                 return Ok(None);
             }
             if let Some(lock) = Box::pin(self.use_room()).await? {
@@ -98,6 +102,14 @@ impl Queued<'_, '_> {
         Ok(None)
     }
 
+    /// Whether a new head should leave the next attempt to a waiter with more time. In a steady stream
+    /// of equal waits, every attempt would otherwise be cut short.
+    fn is_too_late_to_lead(&self) -> bool {
+        let now = clock::now();
+        let left = now.until(self.waiter.deadline());
+        left < now.since(self.began) && self.entry.is_head() && self.entry.should_yield(left)
+    }
+
     /// Makes one attempt out of turn, if the head of the queue has left room for it.
     async fn use_room(&mut self) -> Result<Option<Arc<LockState>>, Error> {
         for event in self.entry.mailbox.take() {
@@ -124,6 +136,7 @@ impl Queued<'_, '_> {
     async fn handle_refusal(&mut self, refusal: &Refusal) -> Result<bool, Error> {
         let (acquisition, refused) = (&mut *self.acquisition, refusal.summary);
         self.entry.block(&conflicting_keys(refusal));
+        self.entry.share_round_time(refused.round_time);
         let mut states = Vec::new();
         match self.waiter.handle_refusal(&refused, clock::now()) {
             Review::Fail => return Err(acquisition.error(refusal, refusal.kind)),
@@ -151,11 +164,14 @@ impl Queued<'_, '_> {
         if self.last_error.is_none() || refused.is_informative() {
             let error = acquisition.error(refusal, refusal.kind);
             let error = acquisition.explain(error, self.last_error.as_ref()).await?;
-            self.entry.share(&error);
+            if has_cause(refusal) {
+                self.entry
+                    .share(&Obstacle::Refusal(Arc::new(error.clone())));
+                self.last_error = Some(error.clone());
+            }
             acquisition
                 .on_refusal
                 .inspect(|callback| callback.call(&error));
-            self.last_error = Some(error);
         }
         Ok(self.waiter.schedule(&refused, clock::now(), random::draw()))
     }
@@ -198,6 +214,9 @@ impl Queued<'_, '_> {
         let ticket = self.ticket.as_mut();
         let position = ticket.map_or(Position::Unknown, |ticket| ticket.poll(now));
         self.waiter.handle_position(position, now);
+        if matches!(position, Position::Behind(_)) && self.entry.ahead().obstacle.is_none() {
+            self.entry.share(&Obstacle::RemoteWaiters);
+        }
         if !self.waiter.is_next() {
             self.stop_listening();
         } else if self.waiter.refusals() > 0
@@ -237,13 +256,20 @@ impl Queued<'_, '_> {
         Ok(())
     }
 
-    fn gave_up(&mut self) -> Error {
-        let behind = || self.acquisition.error_behind(self.entry.ahead());
-        let error = self.last_error.take().unwrap_or_else(behind);
+    async fn gave_up(&mut self) -> Result<Error, Error> {
+        let error = match self.last_error.take() {
+            Some(error) => error,
+            None => self.acquisition.error_behind(self.entry.ahead()).await?,
+        };
         let waited = clock::now().since(self.began);
-        self.acquisition
-            .attribute(error.gave_up(waited, self.waiter.refusals()))
+        let error = error.gave_up(waited, self.waiter.refusals());
+        Ok(self.acquisition.attribute(error))
     }
+}
+
+/// An attempt that the deadline cut short before any denial says nothing about the lock.
+fn has_cause(refusal: &Refusal) -> bool {
+    refusal.summary.is_informative() || refusal.summary.held
 }
 
 impl Drop for Queued<'_, '_> {

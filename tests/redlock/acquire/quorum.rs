@@ -147,8 +147,7 @@ async fn check_refusal(taken: usize, down: usize, expected: ErrorKind) -> String
     }
     let waited = redlock.lock("a").wait(ms(500)).acquire().await.unwrap_err();
     assert_eq!(waited.kind(), ErrorKind::GaveUp, "{waited}");
-    assert_eq!(waited.is_held(), waited.denied() > 0, "{waited}");
-    assert!(down == 2 || waited.is_held() == (down < 2), "{waited}");
+    assert_eq!(waited.is_held(), down < 2, "{waited}");
     assert_eq!(waited.is_unreachable(), down >= 2, "{waited}");
     assert!(fault(&waited, 2).is_some(), "{waited}");
     let answers = error.to_string();

@@ -3,6 +3,7 @@
 mod batches;
 mod bystanders;
 mod contention;
+mod crowds;
 mod fair;
 mod other_libraries;
 mod permissions;
