@@ -39,7 +39,8 @@ impl EngineHandle {
             // The engine's tasks end with it, as they do with its thread.
             let tasks = tokio::task::LocalSet::new();
             let engine = serve(shared, endpoints, requests);
-            tokio::task::spawn_local(async move { tasks.run_until(engine).await });
+            let host = crate::sys::simulated::Thread::of_engine();
+            tokio::task::spawn_local(host.run(async move { tasks.run_until(engine).await }));
             return Ok(Self {
                 core,
                 runtime: Handle::current(),

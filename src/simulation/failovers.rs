@@ -1,17 +1,17 @@
 //! Plans that show what the manual promises for a replicated group, and where that ends.
 
 use super::checks::Check;
+use super::draw::TOPOLOGIES;
 use super::group::{NODES, OTHERS};
 use super::plan::{Client, FOREVER, Fault, Job::*, Kind::*, Plan, Replicated, TTL};
 use super::regressions::{client, cut, passes, plan};
 use super::world;
 use crate::config::Topology;
 
-const TOPOLOGIES: [Topology; 3] = [Topology::Single, Topology::Sentinel, Topology::Cluster];
 const PROMOTED: usize = NODES.start + 1;
 
 /// One client holds the lock for as long as it can, and another wants it.
-fn contended(topology: Topology, replicas: u8, faults: Vec<Fault>) -> Plan {
+fn contended(topology: Topology, confirms: bool, faults: Vec<Fault>) -> Plan {
     let holder = client(Fenced, FOREVER, 1);
     let rival = Client {
         aligned: true,
@@ -19,7 +19,11 @@ fn contended(topology: Topology, replicas: u8, faults: Vec<Fault>) -> Plan {
     };
     Plan {
         masters: 1,
-        group: Some(Replicated { topology, replicas }),
+        group: Some(Replicated {
+            topology,
+            replicas: 2,
+            confirms,
+        }),
         duration: 7_000,
         ..plan(vec![holder, rival], faults)
     }
@@ -33,11 +37,11 @@ fn a_stale_primary_gives_two_holders_only_without_confirmed_writes() {
         faults.extend(hidden.map(|server| cut(Some(0), server, 1_000, FOREVER)));
         faults.push(cut(Some(1), NODES.start, 1_000, FOREVER));
 
-        let unconfirmed = world::run(&contended(topology, 0, faults.clone()), false);
+        let unconfirmed = world::run(&contended(topology, false, faults.clone()), false);
         let checks = Vec::from_iter(unconfirmed.violations.iter().map(|found| found.check));
         assert!(checks.contains(&Check::Holders), "{topology:?}: {checks:?}");
 
-        let confirmed = world::run(&contended(topology, 2, faults), false);
+        let confirmed = world::run(&contended(topology, true, faults), false);
         assert!(
             confirmed.violations.is_empty(),
             "{:?}",
@@ -56,7 +60,7 @@ fn a_holder_survives_a_short_failover_or_migration() {
         .into_iter()
         .chain([(Topology::Cluster, Migration)])
     {
-        let plan = contended(topology, 2, vec![Fault(kind, 1_000, 1_300)]);
+        let plan = contended(topology, true, vec![Fault(kind, 1_000, 1_300)]);
         let history = world::run(&plan, false).history;
         assert_eq!(history.primaries.len(), 1, "{topology:?}");
         assert_eq!(history.holds.len(), 1, "{topology:?}: {:?}", history.holds);
@@ -74,7 +78,7 @@ fn a_minority_of_sentinels_may_be_wrong_or_hung() {
         passes(&Plan {
             clients: vec![client(Exclusive, 20, 1_000)],
             duration: 15_000,
-            ..contended(Topology::Sentinel, 2, faults)
+            ..contended(Topology::Sentinel, true, faults)
         });
     }
 }

@@ -2,8 +2,12 @@
 
 use super::group::NODES;
 use super::history::{History, Request};
-use super::plan::{Fault, Kind, Millis, NEXT_MAX_TTL, Plan, Procedure, Replicated, TIMEOUT, TTL};
+use super::plan::{
+    FOREVER, Fault, Kind, Millis, NEXT_MAX_TTL, Plan, Procedure, Replicated, TIMEOUT, TTL,
+};
+use super::time::now;
 use crate::config::Topology;
+use crate::lock::Restarts;
 use crate::quorum::quorum_of;
 
 /// The time that a client gets to reconnect after a fault.
@@ -14,17 +18,36 @@ const TOLERATED_DELAY: Millis = TIMEOUT / 5;
 /// The state of the deployment in the interval `from..=until`.
 #[derive(Clone, Copy)]
 pub(super) struct Health<'a> {
-    pub(super) plan: &'a Plan,
-    pub(super) history: &'a History,
-    pub(super) from: Millis,
-    pub(super) until: Millis,
+    plan: &'a Plan,
+    history: &'a History,
+    from: Millis,
+    until: Millis,
 }
 
-impl Health<'_> {
+impl<'a> Health<'a> {
+    pub(super) fn during(
+        plan: &'a Plan,
+        history: &'a History,
+        from: Millis,
+        until: Millis,
+    ) -> Self {
+        Self {
+            plan,
+            history,
+            from,
+            until,
+        }
+    }
+
+    /// The health during the last `span`.
+    pub(super) fn recently(plan: &'a Plan, history: &'a History, span: Millis) -> Self {
+        Self::during(plan, history, now().saturating_sub(span), now())
+    }
+
     /// Whether `client` could use `master` throughout, and the master could vote.
     pub(super) fn is_link_healthy(self, client: usize, master: usize) -> bool {
         let mut faults =
-            self.plan.faults.iter().filter(|fault| {
+            self.history.faults.iter().filter(|fault| {
                 (self.from.saturating_sub(RECOVERY)..=self.until).contains(&fault.1)
             });
         let server = self.server_of(master);
@@ -53,7 +76,7 @@ impl Health<'_> {
         }
     }
 
-    /// Whether `client` could find and reach the primary, and a replica could confirm. A quarantine
+    /// Whether `client` could find and reach the primary, and enough replicas could confirm. A quarantine
     /// starts only then.
     fn is_group_healthy(self, client: usize, group: Replicated) -> bool {
         let primary = self.server_of(0);
@@ -62,7 +85,7 @@ impl Health<'_> {
             ..self
         };
         let is_free_of = |kind| {
-            let mut faults = self.plan.faults.iter().filter(|fault| fault.0 == kind);
+            let mut faults = self.history.faults.iter().filter(|fault| fault.0 == kind);
             faults.all(|fault| {
                 fault.1 > health.until || fault.2.saturating_add(RECOVERY) < health.from
             })
@@ -74,7 +97,7 @@ impl Health<'_> {
             node != primary && moved.map_or(group.shard_of(node).start, |moved| moved.2) == primary
         };
         // No client has this index, so a fault of one client's links does not count.
-        let confirms = |node| {
+        let confirms = |&node: &usize| {
             follows(node)
                 && is_free_of(Kind::Lag(node))
                 && health.is_server_healthy(usize::MAX, node)
@@ -93,7 +116,7 @@ impl Health<'_> {
             },
         );
         health.is_server_healthy(client, primary)
-            && group.shard_of(primary).any(confirms)
+            && group.shard_of(primary).filter(confirms).count() + 1 >= group.majority()
             && seeds.iter().filter(informs).count() >= needed
     }
 
@@ -102,9 +125,13 @@ impl Health<'_> {
         let overlaps = |from: Millis, until: Millis, after: Millis| {
             from <= self.until && until.saturating_add(after) >= self.from
         };
+        // In strict mode a new deployment is quarantined too.
+        if self.plan.restarts == Restarts::Strict && self.from <= NEXT_MAX_TTL + RECOVERY {
+            return false;
+        }
         let mut delay = 0;
         for Fault(kind, ..) in self
-            .plan
+            .history
             .faults
             .iter()
             .filter(|fault| overlaps(fault.1, fault.2, RECOVERY))
@@ -114,7 +141,8 @@ impl Health<'_> {
                 Kind::Cut(link, _) | Kind::Silence(link) if link.covers(client, master) => {
                     return false;
                 }
-                Kind::Death(dead) if dead == client => return false,
+                Kind::Death(other) | Kind::Pause(other, _) if other == client => return false,
+                Kind::Reject(other, _) if other == master => return false,
                 _ => {}
             }
         }
@@ -123,15 +151,47 @@ impl Health<'_> {
             .outages
             .iter()
             .filter(|outage| outage.master == master);
-        let quarantine = |restarts| if restarts { NEXT_MAX_TTL } else { 0 };
+        let quarantine = |applies| if applies { NEXT_MAX_TTL } else { 0 };
         delay <= TOLERATED_DELAY
             && !outages.any(|outage| {
                 overlaps(
                     outage.from,
                     outage.until,
-                    RECOVERY + quarantine(outage.restarts),
+                    RECOVERY + quarantine(outage.is_quarantined),
                 )
             })
+    }
+
+    /// Whether one fault certainly kept `client` from the independent `master` throughout.
+    pub(super) fn is_cut_off(self, client: usize, master: usize) -> bool {
+        let spans = |from: Millis, until: Millis| from <= self.from && self.until < until;
+        let cuts = |Fault(kind, from, until): &Fault| {
+            matches!(kind, Kind::Cut(link, _) if link.covers(client, master))
+                && spans(*from, *until)
+        };
+        let mut outages = self.history.outages.iter();
+        (master > 0 || self.plan.group.is_none())
+            && (self.history.faults.iter().any(cuts)
+                || outages.any(|outage| {
+                    outage.master == master && outage.is_down && spans(outage.from, outage.until)
+                }))
+    }
+
+    /// Whether some thread of `client` was paused.
+    pub(super) fn was_paused(self, client: usize) -> bool {
+        self.history.faults.iter().any(|Fault(kind, from, until)| {
+            matches!(kind, Kind::Pause(other, _) if *other == client)
+                && *from <= self.until
+                && *until >= self.from
+        })
+    }
+
+    /// Whether a master may have lost keys that it had granted.
+    pub(super) fn has_lost_keys(self) -> bool {
+        let mut outages = self.history.outages.iter();
+        outages.any(|outage| {
+            outage.loses_keys && outage.from <= self.until && outage.until >= self.from
+        })
     }
 
     pub(super) fn are_all_healthy(self, request: &Request) -> bool {
@@ -169,14 +229,24 @@ impl Health<'_> {
     pub(super) fn is_max_ttl_in_doubt(self) -> bool {
         let misconfigured = |fault: &Fault| matches!(fault.0, Kind::Misconfigured(_));
         self.plan.procedure == Some(Procedure::ChangeMaxTtl)
-            || self.plan.faults.iter().any(misconfigured)
+            || self.history.faults.iter().any(misconfigured)
     }
 
     /// Whether the master has never lost its fencing counters, or was repaired long enough ago.
     fn is_intact(self, master: usize) -> bool {
+        self.suspect_since(master).is_none_or(|lost| {
+            self.history.repairs.iter().any(|began| {
+                (lost..self.from.saturating_sub(NEXT_MAX_TTL + RECOVERY)).contains(began)
+            })
+        })
+    }
+
+    /// When clients last had a reason to think that `master` has lost data; [`FOREVER`] if it joins
+    /// or leaves the list.
+    pub(super) fn suspect_since(self, master: usize) -> Option<Millis> {
         let listed = |steps: &[usize]| steps.contains(&master);
         if matches!(&self.plan.procedure, Some(Procedure::ChangeList(steps)) if listed(steps)) {
-            return false;
+            return Some(FOREVER);
         }
         // A master that any client missed at the start may have been admitted as a restarted one.
         let start = Self {
@@ -187,19 +257,14 @@ impl Health<'_> {
         let late = !(0..self.plan.clients.len()).all(|client| {
             (0..self.plan.masters).all(|master| start.is_link_healthy(client, master))
         });
-        let lost = self.restarted(master).or(late.then_some(0));
-        lost.is_none_or(|lost| {
-            self.history.repairs.iter().any(|began| {
-                (lost..self.from.saturating_sub(NEXT_MAX_TTL + RECOVERY)).contains(began)
-            })
-        })
+        self.restarted(master).or(late.then_some(0))
     }
 
     /// The latest restart of `master` before the end of the interval.
     fn restarted(self, master: usize) -> Option<Millis> {
         let outages = self.history.outages.iter();
         let restarts = outages.filter(|outage| {
-            outage.master == master && outage.restarts && outage.from <= self.until
+            outage.master == master && outage.is_quarantined && outage.from <= self.until
         });
         restarts.map(|outage| outage.until).max()
     }

@@ -1,16 +1,20 @@
-//! What the clients observed. The safety checks run as it is recorded.
+//! What happened in one simulated run: the faults, and what the clients observed.
 
 use super::checks::{Check, Violation};
-use super::plan::{FOREVER, Job, Millis};
+use super::plan::{Fault, Job, Millis};
 use super::time::now;
+use crate::error::Error;
 use crate::lock::Held;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
 #[derive(Default)]
 pub(super) struct History {
+    /// Those of the plan, and those that its triggers have added.
+    pub(super) faults: Vec<Fault>,
     pub(super) holds: Vec<Hold>,
     pub(super) demands: Vec<Demand>,
+    pub(super) calls: Vec<Call>,
     pub(super) outages: Vec<Outage>,
     /// When each later primary of the group took over.
     pub(super) primaries: Vec<(Millis, usize)>,
@@ -25,11 +29,17 @@ pub(super) struct History {
     pub(super) accepts_loss: bool,
     pub(super) violations: Vec<Violation>,
     /// The holds that have not ended, by index.
-    pub(super) open: BTreeMap<usize, Held>,
-    /// The largest fencing token of each resource that was not flagged with `fence_may_repeat`.
-    pub(super) fences: BTreeMap<Vec<u8>, u64>,
+    pub(super) open: BTreeMap<usize, Open>,
+    /// The tokens that their tasks have handed over, and nobody has taken.
+    pub(super) handed_over: BTreeSet<String>,
+    /// The fencing tokens of each resource that were not flagged, each with the time of its grant.
+    pub(super) fences: BTreeMap<Vec<u8>, BTreeMap<u64, Millis>>,
     /// The periods in which each job must not run again.
     pub(super) periods: BTreeSet<(Job, SystemTime)>,
+    /// How many calls may have recorded each period.
+    pub(super) recorders: BTreeMap<(Job, SystemTime), usize>,
+    /// How often each dangerous situation arose. A check means little if nothing threatened it.
+    pub(super) situations: BTreeMap<String, usize>,
 }
 
 /// What a task asks for.
@@ -50,6 +60,15 @@ pub(super) struct Demand {
     pub(super) until: Millis,
 }
 
+/// One call, until it grants the lock, fails or is cancelled.
+#[derive(Debug)]
+pub(super) struct Call {
+    pub(super) request: Request,
+    pub(super) from: Millis,
+    pub(super) until: Millis,
+    pub(super) error: Option<Error>,
+}
+
 #[derive(Debug)]
 pub(super) struct Hold {
     pub(super) request: Request,
@@ -57,12 +76,33 @@ pub(super) struct Hold {
     pub(super) until: Millis,
 }
 
+/// A hold that has not ended.
+pub(super) struct Open {
+    pub(super) held: Held,
+    /// When each master of its list was last seen with its keys, or else when it began.
+    pub(super) seen: Vec<Millis>,
+}
+
+/// An interval in which a server cannot be relied on.
 #[derive(Debug)]
 pub(super) struct Outage {
     pub(super) master: usize,
     pub(super) from: Millis,
     pub(super) until: Millis,
-    pub(super) restarts: bool,
+    /// It answers nothing meanwhile.
+    pub(super) is_down: bool,
+    /// A quarantine follows.
+    pub(super) is_quarantined: bool,
+    pub(super) loses_keys: bool,
+}
+
+/// Ends an interval of the history when it is dropped, also by a cancellation.
+pub(super) struct OnDrop<F: FnMut()>(pub(super) F);
+
+impl<F: FnMut()> Drop for OnDrop<F> {
+    fn drop(&mut self) {
+        (self.0)();
+    }
 }
 
 impl Request {
@@ -87,57 +127,20 @@ impl History {
         self.violations.push(Violation { check, at, detail });
     }
 
-    /// Records a grant, and returns its index.
-    pub(super) fn begin_hold(&mut self, request: &Request, held: Held) -> usize {
-        if held.is_held() {
-            self.check_limit(request, &held);
-            self.check_fences(request, &held);
-        }
-        self.open.insert(self.holds.len(), held);
-        self.holds.push(Hold {
-            request: request.clone(),
-            from: now(),
-            until: FOREVER,
-        });
-        self.holds.len() - 1
+    pub(super) fn count(&mut self, situation: impl Into<String>) {
+        *self.situations.entry(situation.into()).or_default() += 1;
     }
 
-    pub(super) fn end_hold(&mut self, index: usize) {
-        self.open.remove(&index);
-        self.holds[index].until = now();
-    }
-
-    /// Checks the number of valid holders. Doing so at each grant suffices, since only a grant adds one.
-    fn check_limit(&mut self, request: &Request, held: &Held) {
-        let valid = self.open.iter().filter(|(_, other)| other.is_held());
-        let rivals = Vec::from_iter(
-            valid.filter(|(index, _)| request.competes_with(&self.holds[**index].request)),
-        );
-        let same_slot =
-            |(_, other): &(_, &Held)| held.slot().is_some() && other.slot() == held.slot();
-        if rivals.len() >= request.limit() || rivals.iter().any(same_slot) {
-            let rivals = Vec::from_iter(rivals.iter().map(|(index, _)| &self.holds[**index]));
-            let detail = format!("{request:?} was granted beside {rivals:?}");
-            self.fail(Check::Holders, detail);
+    /// Counts `event` if some lock is valid now.
+    pub(super) fn count_holder_at(&mut self, event: &str) {
+        if self.open.values().any(|open| open.held.is_held()) {
+            self.count(format!("a holder during {event}"));
         }
     }
 
-    fn check_fences(&mut self, request: &Request, held: &Held) {
-        if held.fence_may_repeat() || self.accepts_loss {
-            return;
-        }
-        for (name, fence) in held.resources().zip(held.fences()) {
-            let fence = fence.number();
-            if let Some(earlier) = self
-                .fences
-                .insert(name.to_vec(), fence)
-                .filter(|earlier| *earlier >= fence)
-            {
-                self.fail(
-                    Check::Fences,
-                    format!("{request:?} got {fence} after {earlier}"),
-                );
-            }
-        }
+    /// Records that the hold's validity is over, if it has not ended before.
+    pub(super) fn end_validity(&mut self, index: usize) {
+        let until = &mut self.holds[index].until;
+        *until = now().min(*until);
     }
 }

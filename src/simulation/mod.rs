@@ -8,6 +8,7 @@
 mod checks;
 mod draw;
 mod failovers;
+mod faults;
 mod group;
 mod health;
 mod history;

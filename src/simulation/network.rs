@@ -1,9 +1,10 @@
-//! Sockets between clients and in-memory masters, which follow the plan's link faults.
+//! Sockets between clients and in-memory masters, which follow the link faults.
 //!
 //! As in TCP, bytes arrive in order or the socket breaks, and closing it does not recall them.
 
+use super::faults::Faults;
 use super::group::Group;
-use super::plan::{Direction, FOREVER, Fault, Kind, Millis};
+use super::plan::{Direction, FOREVER, Fault, Kind, Link, Millis};
 use super::time::{now, sleep_until, span};
 use crate::config::group::Node;
 use crate::master::{Memory, Route, Stream};
@@ -11,7 +12,7 @@ use crate::sys::{lock, random};
 use futures_util::future::BoxFuture;
 use std::collections::VecDeque;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Poll, Waker};
 use std::{fmt, io};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -20,10 +21,12 @@ use tokio::time::Sleep;
 /// The client's `TCP_USER_TIMEOUT`.
 const USER_TIMEOUT: Millis = 5_000;
 /// When keepalive probes end an idle socket that has gone silent.
-const KEEPALIVE_TIMEOUT: Millis = 10_000;
+pub(super) const KEEPALIVE_TIMEOUT: Millis = 10_000;
 
 pub(super) struct Network {
-    faults: Vec<Fault>,
+    faults: Arc<Faults>,
+    /// Each with its client and master.
+    connections: Mutex<Vec<(usize, usize, Weak<Mutex<Connection>>)>>,
     traffic: Mutex<Vec<Segment>>,
 }
 
@@ -46,19 +49,34 @@ pub(super) struct Path {
 }
 
 impl Network {
-    pub(super) fn new(faults: Vec<Fault>) -> Arc<Self> {
-        let traffic = Mutex::default();
-        Arc::new(Self { faults, traffic })
+    pub(super) fn new(faults: Arc<Faults>) -> Arc<Self> {
+        Arc::new(Self {
+            faults,
+            connections: Mutex::default(),
+            traffic: Mutex::default(),
+        })
     }
 
-    /// The client that first sent `text`.
-    pub(super) fn sender_of(&self, text: &[u8]) -> Option<usize> {
-        let contains =
-            |segment: &&Segment| segment.bytes.windows(text.len()).any(|part| part == text);
-        lock(&self.traffic)
-            .iter()
-            .find(contains)
-            .map(|segment| segment.client)
+    /// The client that last sent `text`.
+    pub(super) fn sender_of(&self, text: &str) -> Option<usize> {
+        let contains = |segment: &&Segment| {
+            segment.direction == Direction::Requests
+                && String::from_utf8_lossy(&segment.bytes).contains(text)
+        };
+        let traffic = lock(&self.traffic);
+        traffic.iter().rfind(contains).map(|segment| segment.client)
+    }
+
+    /// Has the sockets that are now open on `link` break at `moment`, even if they are idle.
+    pub(super) fn break_sockets(&self, link: Link, moment: Millis) {
+        for (client, master, connection) in lock(&self.connections).iter() {
+            if let Some(connection) = connection
+                .upgrade()
+                .filter(|_| link.covers(*client, *master))
+            {
+                lock(&connection).break_at(moment);
+            }
+        }
     }
 
     pub(super) fn take_traffic(&self) -> Vec<Segment> {
@@ -81,7 +99,13 @@ impl Path {
     fn arrival(&self, direction: Direction, opened: Millis) -> Millis {
         let sent = now();
         let (mut leaves, mut latency) = (sent, 1 + random::draw() % 2);
-        for Fault(kind, from, until) in self.network.faults.iter().filter(|fault| fault.1 <= sent) {
+        for Fault(kind, from, until) in self
+            .network
+            .faults
+            .all()
+            .iter()
+            .filter(|fault| fault.1 <= sent)
+        {
             match *kind {
                 Kind::Delay(link, delay)
                     if link.covers(self.client, self.master) && sent < *until =>
@@ -97,24 +121,11 @@ impl Path {
                 Kind::Silence(link) if link.covers(self.client, self.master) && opened < *from => {
                     leaves = FOREVER
                 }
-                Kind::Death(client) if client == self.client => leaves = FOREVER,
+                Kind::Death(client) if client == self.client && opened < *until => leaves = FOREVER,
                 _ => {}
             }
         }
         leaves.saturating_add(latency)
-    }
-
-    /// The time at which a socket breaks even if it is idle. `opened` is when it was opened.
-    fn breaks(&self, opened: Millis) -> Millis {
-        let end = |Fault(kind, from, _): &Fault| match kind {
-            Kind::Reset(link) if link.covers(self.client, self.master) => *from,
-            Kind::Silence(link) if link.covers(self.client, self.master) => {
-                from + KEEPALIVE_TIMEOUT
-            }
-            _ => FOREVER,
-        };
-        let later = self.network.faults.iter().filter(|fault| opened < fault.1);
-        later.map(end).min().unwrap_or(FOREVER)
     }
 }
 
@@ -132,9 +143,11 @@ impl Route for Path {
             let opened = now();
             let connection = Arc::new(Mutex::new(Connection {
                 opened,
-                breaks: self.breaks(opened),
+                breaks: FOREVER,
                 pipes: Default::default(),
             }));
+            let entry = (self.client, self.master, Arc::downgrade(&connection));
+            lock(&self.network.connections).push(entry);
             let end = |sends| Socket {
                 path: Arc::clone(&self),
                 connection: Arc::clone(&connection),
@@ -165,6 +178,14 @@ struct Connection {
     pipes: [Pipe; 2],
 }
 
+impl Connection {
+    fn break_at(&mut self, moment: Millis) {
+        self.breaks = self.breaks.min(moment);
+        let readers = self.pipes.iter_mut().filter_map(|pipe| pipe.reader.take());
+        readers.for_each(Waker::wake);
+    }
+}
+
 #[derive(Default)]
 struct Pipe {
     /// Each with its arrival. An empty one ends the stream.
@@ -190,13 +211,8 @@ impl Socket {
         outgoing.segments.push_back((arrival, bytes));
         outgoing.reader.take().into_iter().for_each(Waker::wake);
         let limit = now() + USER_TIMEOUT;
-        if self.sends == Direction::Requests && limit < arrival.min(connection.breaks) {
-            connection.breaks = limit;
-            connection.pipes[1]
-                .reader
-                .take()
-                .into_iter()
-                .for_each(Waker::wake);
+        if self.sends == Direction::Requests && limit < arrival {
+            connection.break_at(limit);
         }
     }
 }
@@ -253,6 +269,7 @@ impl AsyncWrite for Socket {
             bytes: bytes.into(),
         };
         self.send(Arc::clone(&segment.bytes));
+        self.path.network.faults.handle_segment(&segment);
         lock(&self.path.network.traffic).push(segment);
         Poll::Ready(Ok(bytes.len()))
     }

@@ -1,7 +1,8 @@
 //! The operator, who follows the manual's procedures and runs each command until it succeeds.
 
+use super::history::OnDrop;
 use super::plan::{NEXT_MAX_TTL, Procedure};
-use super::time::{now, sleep, span};
+use super::time::{now, sleep, span, unless};
 use super::world::{Settings, World};
 use crate::engine::Membership;
 use crate::error::Error;
@@ -79,11 +80,12 @@ async fn repair(world: &World<'_>) {
                 .all(|master| master.membership == Membership::Member)
         {
             world.history.borrow_mut().accepts_loss = true;
-            let result = redlock.repair_masters_accepting_loss().await;
-            let history = &mut *world.history.borrow_mut();
-            history.accepts_loss = false;
-            history.fences.clear();
-            return result.map(|_| began);
+            let _accepted = OnDrop(|| {
+                let history = &mut *world.history.borrow_mut();
+                history.accepts_loss = false;
+                history.fences.clear();
+            });
+            return redlock.repair_masters_accepting_loss().await.map(|_| began);
         }
         redlock.repair_masters().await.map(|_| began)
     };
@@ -94,12 +96,14 @@ async fn repair(world: &World<'_>) {
 /// Runs a command until it succeeds, each time with a new handle, as a new process would.
 async fn run<T>(world: &World<'_>, command: impl AsyncFn(&Redlock) -> Result<T, Error>) -> T {
     loop {
-        let builder = world.builder(world.plan.clients.len(), &world.current_settings());
-        let redlock = builder.connect().await.unwrap();
-        if let Ok(output) = Box::pin(command(&redlock)).await {
+        let host = &world.hosts[world.plan.operator()];
+        let process = host.application.clone().run(async {
+            let settings = world.current_settings();
+            command(&world.connect(world.plan.operator(), &settings).await).await
+        });
+        if let Some(Ok(output)) = unless(host.death.notified(), Box::pin(process)).await {
             return output;
         }
-        drop(redlock);
         sleep(1_000).await;
     }
 }

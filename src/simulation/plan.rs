@@ -2,6 +2,7 @@
 
 use super::group::OTHERS;
 use crate::config::Topology;
+use crate::lock::Restarts;
 
 /// Virtual time since the start of the history, or a span of it.
 pub(super) type Millis = u64;
@@ -11,6 +12,9 @@ pub(super) const FOREVER: Millis = Millis::MAX;
 pub(super) const TTL: Millis = 2_000;
 /// The maximum TTL to which [`Procedure::ChangeMaxTtl`] changes.
 pub(super) const NEXT_MAX_TTL: Millis = 3_000;
+/// The maximum hold time and the minimum validity of [`Usage::Bounded`].
+pub(super) const MAX_HOLD: Millis = 1_000;
+pub(super) const MIN_VALIDITY: Millis = 1_500;
 /// The per-master timeout that follows from the TTL.
 pub(super) const TIMEOUT: Millis = TTL / 10;
 
@@ -24,6 +28,7 @@ pub(super) struct Plan {
     pub(super) group: Option<Replicated>,
     /// Whether the masters' ACL allows the shared counters that bounded fencing storage uses.
     pub(super) floors: bool,
+    pub(super) restarts: Restarts,
     /// How many resources the locks choose from.
     pub(super) names: u64,
     /// How long the clients work, unless the procedure takes longer.
@@ -31,20 +36,24 @@ pub(super) struct Plan {
     pub(super) clients: Vec<Client>,
     pub(super) procedure: Option<Procedure>,
     pub(super) faults: Vec<Fault>,
+    pub(super) triggers: Vec<Trigger>,
 }
 
-/// A primary with two replicas.
+/// A primary with its replicas.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Replicated {
     pub(super) topology: Topology,
-    /// The URL's parameter `replicas`.
+    /// One to four.
     pub(super) replicas: u8,
+    /// Whether the URL states them. Otherwise it says `replicas=0`.
+    pub(super) confirms: bool,
 }
 
 /// A process with one handle.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Client {
     pub(super) job: Job,
+    pub(super) usage: Usage,
     /// Without tasks, the process does not start.
     pub(super) tasks: usize,
     /// The wait limit of each request. Zero tries once.
@@ -75,6 +84,23 @@ pub(super) enum Job {
     Permit(usize),
     Periodic,
     AtMostOnce,
+}
+
+/// How a task holds its lock and ends the hold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Usage {
+    Release,
+    DropGuard,
+    /// The work runs under `Lock::run`.
+    Run,
+    /// The task extends the lock itself, without the watchdog.
+    Manual,
+    /// With a maximum hold time and a minimum validity.
+    Bounded,
+    /// The guard is turned into its parts, which are adopted.
+    Adopt,
+    /// The guard is turned into its parts, which are released by their token.
+    ByToken,
 }
 
 /// What the operator does, exactly as the manual says.
@@ -117,19 +143,68 @@ pub(super) enum Kind {
     Restart(usize, Data),
     /// The master is stopped, and then continued.
     Hang(usize),
-    /// The client's host disappears.
+    /// The master answers writes with this error, and for `LOADING` reads too.
+    Reject(usize, &'static str),
+    /// The master loses its keys, but no connection.
+    Flush(usize),
+    /// The master's clock runs faster by this many parts per million.
+    Drift(usize, i64),
+    /// The master's clock jumps by this many milliseconds.
+    Jump(usize, i64),
+    /// The client's host disappears, and a new process starts at the fault's end.
     Death(usize),
+    /// These threads of the client do not run.
+    Pause(usize, Threads),
     /// A client with this wrong maximum TTL is connected.
     Misconfigured(Millis),
     /// The replica receives nothing.
     Lag(usize),
-    /// The replica is promoted, and the other one follows it after this time. The old primary is
-    /// demoted at the fault's end.
+    /// The replica is promoted, and the others follow it after this time. The old primary is
+    /// demoted at the fault's end. Until then it keeps as many replicas as leave it a minority.
     Failover(usize, Millis),
     /// The Sentinel, or node of the other shard, names a wrong primary.
     Mislead(usize),
     /// The slot moves to the other shard.
     Migration,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Threads {
+    All,
+    Application,
+    Engine,
+}
+
+/// Faults that begin when a request is sent, which random times would rarely hit.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Trigger {
+    pub(super) step: Step,
+    /// The sender; `None` for any.
+    pub(super) client: Option<usize>,
+    /// Earlier requests are ignored.
+    pub(super) from: Millis,
+    /// How many more are ignored.
+    pub(super) skip: u64,
+    /// Their times count from the request, client indexes from its sender, and the indexes of
+    /// masters from its receiver.
+    pub(super) faults: Vec<Fault>,
+}
+
+/// What a request does.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Step {
+    Connect,
+    /// Reads or changes a restart marker.
+    Admit,
+    Acquire,
+    /// Raises a fencing counter to a new token.
+    Raise,
+    Extend,
+    Delete,
+    Queue,
+    Period,
+    /// Copies fencing counters to a master that lost them.
+    Restore,
 }
 
 /// A client and a master; `None` stands for all. The operator's index follows the last client's.
@@ -157,6 +232,24 @@ impl Plan {
         }
     }
 
+    /// The operator's index as a client.
+    pub(super) fn operator(&self) -> usize {
+        self.clients.len()
+    }
+
+    /// Whether nothing disturbs the clients but constant delays.
+    pub(super) fn is_steady(&self) -> bool {
+        let is_constant =
+            |fault: &Fault| matches!(fault, Fault(Kind::Delay(Link(None, _), ..=40), 0, FOREVER));
+        let persists = |client: &Client| !client.cancels && client.lifetime == FOREVER;
+        self.procedure.is_none()
+            && self.triggers.is_empty()
+            && self.restarts != Restarts::Strict
+            && self.faults.len() <= 1
+            && self.faults.iter().all(is_constant)
+            && self.clients.iter().all(persists)
+    }
+
     /// The plan as a Rust expression, for a regression test.
     pub(super) fn to_source(&self) -> String {
         let text = format!("{self:?}").replace('[', "vec![");
@@ -171,6 +264,10 @@ impl Link {
 }
 
 impl Job {
+    pub(super) fn is_periodic(self) -> bool {
+        matches!(self, Self::Periodic | Self::AtMostOnce)
+    }
+
     pub(super) fn is_fenced(self) -> bool {
         matches!(self, Self::Fenced | Self::Set | Self::Leader)
     }

@@ -2,9 +2,10 @@
 
 use super::plan::{
     Client, Data::*, Direction::*, FOREVER, Fault, Job, Job::*, Kind::*, Link, Millis, Plan,
-    Procedure::*,
+    Procedure::*, Usage::*,
 };
 use super::world;
+use crate::lock::Restarts::*;
 
 pub(super) fn passes(plan: &Plan) {
     for seed in plan.seed..plan.seed + 2 {
@@ -31,17 +32,20 @@ pub(super) fn plan(clients: Vec<Client>, faults: Vec<Fault>) -> Plan {
         masters: 3,
         group: None,
         floors: false,
+        restarts: Guarded,
         names: 1,
         duration: 14_000,
         clients,
         procedure: None,
         faults,
+        triggers: Vec::new(),
     }
 }
 
 pub(super) fn client(job: Job, hold: Millis, pause: Millis) -> Client {
     Client {
         job,
+        usage: Release,
         tasks: 1,
         wait: FOREVER,
         hold,

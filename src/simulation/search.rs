@@ -1,7 +1,7 @@
 //! The random search, and the tests of the simulation itself.
 #![expect(clippy::print_stdout, reason = "reports what was searched")]
 
-use super::checks::{Check, Violation};
+use super::checks::{Check, Violation, required_situations};
 use super::network::Segment;
 use super::plan::{Direction, Plan};
 use super::shrink::shrink;
@@ -11,7 +11,14 @@ use std::fmt::Write;
 use std::ops::Range;
 use std::process::Command;
 
-const DEFAULT_SEEDS: Range<u64> = 0..40;
+/// The number of histories in which every dangerous situation must arise.
+const HISTORIES: usize = 500;
+/// A debug build is ten times slower.
+const DEFAULT_SEEDS: Range<u64> = 0..if cfg!(debug_assertions) {
+    20
+} else {
+    HISTORIES as u64
+};
 
 /// The seeds in `QUORUMLOCK_SEEDS`, as `FIRST..END`.
 fn seeds() -> Range<u64> {
@@ -26,58 +33,33 @@ fn seeds() -> Range<u64> {
         .expect("QUORUMLOCK_SEEDS must be like 0..1000")
 }
 
-/// With `QUORUMLOCK_CHECK` set, the search ends at the first failure of that check and ignores others.
-///
-/// `covered` counts each non-empty hold by its kind of job, a procedure if it completed, and a
-/// group's topology if a lock was acquired after its first failover.
+/// With `QUORUMLOCK_CHECK` set, the search ends at the first failure of that check, or of `any`.
 #[test]
 fn random_histories_pass_every_check() {
     let only = std::env::var("QUORUMLOCK_CHECK").ok();
-    let is_selected = |check: Check| {
+    let is_selected = |violation: &&Violation| {
+        let name = format!("{:?}", violation.check);
         only.as_ref()
-            .is_none_or(|only| *only == format!("{check:?}"))
+            .is_none_or(|only| only == "any" || *only == name)
     };
     let mut failures = BTreeMap::<Check, Vec<u64>>::new();
-    let mut covered = BTreeMap::<String, usize>::new();
+    let mut situations =
+        BTreeMap::from_iter(required_situations().into_iter().map(|name| (name, 0)));
     for seed in seeds() {
-        let plan = draw::plan(seed);
-        let report = world::run(&plan, false);
-        if let Some(Violation { check, at, detail }) = report
-            .violations
-            .iter()
-            .find(|violation| is_selected(violation.check))
-        {
+        let report = world::run(&draw::plan(seed), false);
+        if let Some(Violation { check, at, detail }) = report.violations.iter().find(is_selected) {
             println!("seed {seed} at {at} ms: {check:?}: {detail}");
             failures.entry(*check).or_default().push(seed);
             if only.is_some() {
                 break;
             }
         }
-        let holds = report
-            .history
-            .holds
-            .iter()
-            .filter(|hold| hold.until > hold.from);
-        let done = plan
-            .procedure
-            .iter()
-            .filter(|_| report.history.procedure_done);
-        let jobs = holds.map(|hold| format!("{:?}", hold.request.job));
-        let moved = report.history.primaries.first().map(|(at, _)| *at);
-        let holds_later = |at| report.history.holds.iter().any(|hold| hold.from > at);
-        let group = plan.group.filter(|_| moved.is_some_and(holds_later));
-        let group = group.map(|group| format!("{:?}", group.topology));
-        for name in jobs
-            .chain(done.map(|procedure| format!("{procedure:?}")))
-            .chain(group)
-        {
-            *covered
-                .entry(name.split('(').next().unwrap().to_owned())
-                .or_default() += 1;
+        for situation in report.history.situations.into_keys() {
+            *situations.entry(situation).or_default() += 1;
         }
     }
     println!(
-        "seeds {:?}; holds, completed procedures and survived failovers: {covered:?}",
+        "of the seeds {:?}, this many histories had: {situations:#?}",
         seeds()
     );
     if std::env::var_os("QUORUMLOCK_NO_SHRINK").is_none() {
@@ -91,14 +73,12 @@ fn random_histories_pass_every_check() {
         }
     }
     assert!(failures.is_empty(), "failing seeds: {failures:?}");
-    if seeds().count() >= DEFAULT_SEEDS.count() {
-        assert_eq!(
-            covered.len(),
-            // Nine jobs, five procedures and three topologies.
-            9 + 5 + 3,
-            "every job and procedure must run, and every kind of group must fail over"
-        );
-    }
+    situations.retain(|_, count| *count == 0);
+    assert!(
+        situations.is_empty() || seeds().count() < HISTORIES,
+        "these never arose: {:?}",
+        situations.keys()
+    );
 }
 
 #[test]

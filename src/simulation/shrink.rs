@@ -1,7 +1,7 @@
 //! Simplifies a failing plan while it goes on failing the same check.
 
 use super::checks::Check;
-use super::plan::{Client, FOREVER, Plan};
+use super::plan::{Client, FOREVER, Plan, Usage};
 use super::world;
 
 /// Timing changes with every simplification, so each gets this many seeds.
@@ -41,8 +41,13 @@ fn simplifications(plan: &Plan) -> Vec<Plan> {
     for index in 0..plan.faults.len() {
         add(&|plan| _ = plan.faults.remove(index));
     }
+    for index in 0..plan.triggers.len() {
+        add(&|plan| drop(plan.triggers.remove(index)));
+        add(&|plan| plan.triggers[index].faults.truncate(1));
+    }
     add(&|plan| plan.procedure = None);
-    let changes: [fn(&mut Client); 4] = [
+    let changes: [fn(&mut Client); 5] = [
+        |client| client.usage = Usage::Release,
         |client| client.tasks = 0,
         |client| client.tasks = client.tasks.div_ceil(2),
         |client| client.cancels = false,

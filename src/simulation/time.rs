@@ -3,6 +3,7 @@
 use super::plan::{FOREVER, Millis};
 use crate::sys::simulated::START;
 use crate::sys::{clock, random};
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::time::Duration;
 
 pub(super) fn now() -> Millis {
@@ -42,4 +43,9 @@ pub(super) async fn unless<T>(limit: impl Future, work: impl Future<Output = T>)
         output = work => Some(output),
         _ = limit => None,
     }
+}
+
+/// Runs futures concurrently. Unlike `join_all`, it polls only those that were woken.
+pub(super) async fn together(futures: impl IntoIterator<Item: Future<Output = ()>>) {
+    FuturesUnordered::from_iter(futures).collect().await
 }

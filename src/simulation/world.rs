@@ -1,28 +1,30 @@
 //! Runs one history: the masters, their faults, the clients and the operator.
 
 use super::checks::{self, Violation};
+use super::faults::{Faults, Rejecting};
 use super::group::{Group, TAG};
 use super::history::{History, Outage};
-use super::network::{Network, Path, Segment};
-use super::plan::{Data, Fault, Kind, Millis, Plan, Procedure, TTL};
-use super::time::{now, sleep, sleep_until, span, unless};
+use super::network::{KEEPALIVE_TIMEOUT, Network, Path, Segment};
+use super::plan::{Data, Fault, Kind, Millis, Plan, Procedure, Step, TTL, Threads};
+use super::time::{now, sleep, sleep_until, span, together, unless};
 use super::{operator, workload};
 use crate::config::Topology;
 use crate::lock::{Builder, Redlock};
 use crate::master::{MasterAddress, Memory, Snapshot};
 use crate::quorum::{MARKER_KEY, Marker, MarkerState};
-use crate::sys::clock;
-use crate::sys::simulated::Simulated;
-use futures_util::future::{OptionFuture, join, join_all, join3};
+use crate::sys::simulated::{Simulated, Thread};
+use futures_channel::mpsc::UnboundedReceiver;
+use futures_util::future::OptionFuture;
+use futures_util::{FutureExt, StreamExt};
 use std::cell::RefCell;
 use std::sync::Arc;
 use tokio::runtime::{self, LocalOptions};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 /// When the snapshots for [`Data::Backup`] are taken.
 const BACKUP_AT: Millis = 1_500;
-/// The time that a procedure gets.
-const PROCEDURE_LIMIT: Millis = 50_000;
+/// The time that a procedure gets, and twice that if nothing blocks the operator.
+const PROCEDURE_LIMIT: Millis = 25_000;
 /// How long clients go on after a procedure.
 const AFTERMATH: Millis = 6_000;
 
@@ -38,11 +40,22 @@ pub(super) struct World<'a> {
     pub(super) plan: &'a Plan,
     pub(super) network: Arc<Network>,
     pub(super) servers: Vec<Arc<Memory>>,
+    pub(super) faults: Arc<Faults>,
+    /// One for each client, then the operator's.
+    pub(super) hosts: Vec<Host>,
     group: Option<Arc<Group>>,
     pub(super) history: RefCell<History>,
     /// Each handle keeps a receiver for as long as it uses these settings.
     pub(super) settings: RefCell<watch::Sender<Settings>>,
     backups: RefCell<Vec<Snapshot>>,
+}
+
+/// What faults can do to a client's process.
+#[derive(Default)]
+pub(super) struct Host {
+    pub(super) application: Thread,
+    engine: Thread,
+    pub(super) death: Notify,
 }
 
 pub(super) struct Report {
@@ -59,12 +72,14 @@ pub(super) fn run(plan: &Plan, keep_traffic: bool) -> Report {
         .build_local(LocalOptions::default())
         .unwrap();
     let _simulated = runtime.block_on(async { Simulated::begin(plan.seed) });
-    let world = World::new(plan, &runtime);
-    runtime.block_on(world.run());
+    let (faults, added) = Faults::new(plan);
+    let world = World::new(plan, faults, &runtime);
+    runtime.block_on(world.run(added));
     drop(runtime);
     let mut history = world.history.take();
     let mut violations = std::mem::take(&mut history.violations);
     violations.extend(checks::after(plan, &history));
+    checks::count_situations(plan, &mut history);
     let traffic = world.network.take_traffic();
     Report {
         violations,
@@ -74,20 +89,24 @@ pub(super) fn run(plan: &Plan, keep_traffic: bool) -> Report {
 }
 
 impl<'a> World<'a> {
-    fn new(plan: &'a Plan, runtime: &runtime::LocalRuntime) -> Self {
+    fn new(plan: &'a Plan, faults: Arc<Faults>, runtime: &runtime::LocalRuntime) -> Self {
         let _clock = runtime.enter();
-        let servers =
-            Vec::from_iter((0..plan.servers()).map(|index| Memory::new(index, clock::now)));
+        let servers = Vec::from_iter((0..plan.servers()).map(|index| {
+            let shared = Arc::clone(&faults);
+            let server = Memory::new(index, move || shared.clock_of(index));
+            server.put_behind(Arc::new(Rejecting(Arc::clone(&faults), index)));
+            server
+        }));
         if !plan.floors {
             servers.iter().for_each(|server| server.forbid_floors());
         }
         Self {
             plan,
-            network: Network::new(plan.faults.clone()),
-            group: plan
-                .group
-                .map(|group| Group::new(group, &plan.faults, &servers)),
+            network: Network::new(Arc::clone(&faults)),
+            group: plan.group.map(|group| Group::new(group, &faults, &servers)),
             servers,
+            faults,
+            hosts: (0..=plan.operator()).map(|_| Host::default()).collect(),
             history: RefCell::default(),
             settings: RefCell::new(watch::Sender::new(Settings {
                 list: Vec::from_iter(0..plan.masters),
@@ -98,9 +117,9 @@ impl<'a> World<'a> {
         }
     }
 
-    async fn run(&self) {
+    async fn run(&self, added: UnboundedReceiver<(Fault, Option<Step>)>) {
         let clients = (0..self.plan.clients.len()).map(|client| workload::run_client(self, client));
-        let faults = self.plan.faults.iter().map(|fault| self.inject(fault));
+        let faults = added.for_each_concurrent(None, |(fault, cause)| self.inject(fault, cause));
         let backup = async {
             sleep_until(BACKUP_AT).await;
             self.backups.replace(
@@ -111,24 +130,41 @@ impl<'a> World<'a> {
             );
         };
         let replication = OptionFuture::from(self.group.as_ref().map(|group| group.replicate()));
-        let background = join3(
-            replication,
-            join(join_all(clients), join_all(faults)),
-            join(backup, checks::watch_masters(self)),
-        );
+        let background = together([
+            faults.boxed_local(),
+            replication.map(drop).boxed_local(),
+            together(clients).boxed_local(),
+            backup.boxed_local(),
+            checks::watch_masters(self).boxed_local(),
+        ]);
         let length = async {
             if let Some(procedure) = &self.plan.procedure {
-                let done = unless(sleep(PROCEDURE_LIMIT), operator::follow(self, procedure)).await;
-                self.history.borrow_mut().procedure_done = done.is_some();
-                sleep(AFTERMATH).await;
+                let limit = async {
+                    sleep(PROCEDURE_LIMIT).await;
+                    if !checks::is_operator_blocked(self.plan, &self.history.borrow()) {
+                        sleep(PROCEDURE_LIMIT).await;
+                    }
+                };
+                if unless(limit, operator::follow(self, procedure))
+                    .await
+                    .is_some()
+                {
+                    self.history.borrow_mut().procedure_done = true;
+                    sleep(AFTERMATH).await;
+                }
             }
             sleep_until(self.plan.duration).await;
         };
         unless(length, Box::pin(background)).await;
     }
 
-    /// A builder for the handle of `client`.
-    pub(super) fn builder(&self, client: usize, settings: &Settings) -> Builder {
+    /// Starts a handle on the host of `client`.
+    pub(super) async fn connect(&self, client: usize, settings: &Settings) -> Redlock {
+        self.hosts[client].engine.host_next_engine();
+        self.builder(client, settings).connect().await.unwrap()
+    }
+
+    fn builder(&self, client: usize, settings: &Settings) -> Builder {
         let address = |master: &usize| {
             let group = self.group.clone().filter(|_| *master == 0);
             let config = group.as_ref().map(|group| group.config());
@@ -145,6 +181,7 @@ impl<'a> World<'a> {
         let builder = Redlock::builder()
             .masters(settings.list.iter().map(address))
             .prefix(self.tag())
+            .restarts(self.plan.restarts)
             .max_ttl(span(settings.max_ttl));
         match settings.next_max_ttl {
             Some(next) => builder.next_max_ttl(span(next)),
@@ -174,8 +211,12 @@ impl<'a> World<'a> {
     }
 
     fn server_of(&self, master: usize) -> &Memory {
+        &self.servers[self.server_index(master)]
+    }
+
+    pub(super) fn server_index(&self, master: usize) -> usize {
         let group = self.group.as_ref().filter(|_| master == 0);
-        &self.servers[group.map_or(master, |group| group.primary())]
+        group.map_or(master, |group| group.primary())
     }
 
     /// The marker that admits `master`'s running process.
@@ -191,24 +232,67 @@ impl<'a> World<'a> {
         })
     }
 
-    async fn inject(&self, Fault(kind, from, until): &Fault) {
-        sleep_until(*from).await;
-        match *kind {
+    async fn inject(&self, fault: Fault, cause: Option<Step>) {
+        let Fault(kind, from, ref until) = fault;
+        self.history.borrow_mut().faults.push(fault.clone());
+        if let Some(step) = cause {
+            self.history
+                .borrow_mut()
+                .count(format!("a fault at {step:?}"));
+        }
+        sleep_until(from).await;
+        let outage = |master, until| Outage {
+            master,
+            from,
+            until,
+            is_down: false,
+            is_quarantined: false,
+            loses_keys: false,
+        };
+        match kind {
+            Kind::Reset(link) => self.network.break_sockets(link, from),
+            Kind::Silence(link) => self.network.break_sockets(link, from + KEEPALIVE_TIMEOUT),
             Kind::Failover(node, delay) => self.group().fail_over(self, node, delay, *until).await,
             Kind::Migration => self.group().migrate(self, *until).await,
             Kind::Restart(master, data) => self.restart(master, data, *until).await,
-            Kind::Hang(master) if self.begin_outage(master, *until, false) => {
+            Kind::Hang(master)
+                if self.begin_outage(Outage {
+                    is_down: true,
+                    ..outage(master, *until)
+                }) =>
+            {
                 self.servers[master].hang();
                 sleep_until(*until).await;
                 self.servers[master].recover();
             }
+            Kind::Flush(master) if self.may_lose_data(master) => {
+                let outage = Outage {
+                    is_quarantined: true,
+                    loses_keys: true,
+                    ..outage(master, from)
+                };
+                if self.begin_outage(outage) {
+                    self.servers[master].call(&[b"FLUSHALL".into()]).unwrap();
+                }
+            }
+            // After a jump back, keys and quarantines last that much longer.
+            Kind::Jump(server, by) => {
+                let until = from + by.min(0).unsigned_abs();
+                let outage = Outage {
+                    loses_keys: by > 0,
+                    ..outage(self.faults.master_of(server), until)
+                };
+                self.history.borrow_mut().outages.push(outage);
+            }
+            Kind::Death(client) => self.hosts[client].death.notify_waiters(),
+            Kind::Pause(client, threads) => self.hosts[client].pause(threads, until - from),
             Kind::Misconfigured(max_ttl) => {
                 let settings = Settings {
                     max_ttl,
                     ..self.current_settings()
                 };
                 let _handle = self
-                    .builder(self.plan.clients.len() + 1, &settings)
+                    .builder(self.plan.operator() + 1, &settings)
                     .build()
                     .unwrap();
                 sleep_until(*until).await;
@@ -221,25 +305,37 @@ impl<'a> World<'a> {
         self.group.as_ref().expect("a plan with a group")
     }
 
-    /// Restarts a master, unless that would leave the documented assumptions: three masters without
-    /// a marker can look like a new deployment, and a change of the list needs all data.
-    pub(super) async fn restart(&self, master: usize, data: Data, until: Millis) {
-        let server = &self.servers[master];
+    /// Whether losing the data of `master` stays within the documented assumptions: three masters
+    /// without a marker can look like a new deployment, and a change of the list needs all data.
+    fn may_lose_data(&self, master: usize) -> bool {
         let unmarked = |other: &usize| *other != master && self.marker(*other).is_none();
         let changes_list = matches!(self.plan.procedure, Some(Procedure::ChangeList(_)))
             && !self.history.borrow().procedure_done;
-        let needs_data = changes_list
-            || self
+        !changes_list
+            && self
                 .masters()
                 .map(|(other, _)| other)
                 .filter(unmarked)
                 .count()
-                > 1
-            || self
+                <= 1
+            && self
                 .group
                 .as_ref()
-                .is_some_and(|group| !group.may_lose_data(master));
-        if data != Data::Kept && needs_data || !self.begin_outage(master, until, true) {
+                .is_none_or(|group| group.may_lose_data(master))
+    }
+
+    /// Restarts a master, unless it is in an outage or would lose data that it must keep.
+    pub(super) async fn restart(&self, master: usize, data: Data, until: Millis) {
+        let server = &self.servers[master];
+        let outage = Outage {
+            master,
+            from: now(),
+            until,
+            is_down: true,
+            is_quarantined: true,
+            loses_keys: data != Data::Kept,
+        };
+        if outage.loses_keys && !self.may_lose_data(master) || !self.begin_outage(outage) {
             return;
         }
         let snapshot = match data {
@@ -258,20 +354,30 @@ impl<'a> World<'a> {
         server.start();
     }
 
-    /// Records an outage, unless the master is in one.
-    fn begin_outage(&self, master: usize, until: Millis, restarts: bool) -> bool {
-        let (outages, from) = (&mut self.history.borrow_mut().outages, now());
-        let is_up = !outages
-            .iter()
-            .any(|outage| outage.master == master && outage.until >= from);
-        if is_up {
-            outages.push(Outage {
-                master,
-                from,
-                until,
-                restarts,
-            });
+    /// Records an outage, unless the master is down.
+    fn begin_outage(&self, outage: Outage) -> bool {
+        let history = &mut *self.history.borrow_mut();
+        let overlaps = |other: &Outage| {
+            other.master == outage.master && other.is_down && other.until >= outage.from
+        };
+        if history.outages.iter().any(overlaps) {
+            return false;
         }
-        is_up
+        if outage.loses_keys {
+            history.count_holder_at("a loss of data");
+        }
+        history.outages.push(outage);
+        true
+    }
+}
+
+impl Host {
+    fn pause(&self, threads: Threads, length: Millis) {
+        if threads != Threads::Engine {
+            self.application.pause_for(span(length));
+        }
+        if threads != Threads::Application {
+            self.engine.pause_for(span(length));
+        }
     }
 }

@@ -1,8 +1,12 @@
-//! Virtual time and seeded randomness for the thread that runs a simulation. Test builds only.
+//! Virtual time, seeded randomness and pauses for the thread that runs a simulation. Test builds only.
 
 use crate::quorum::Moment;
 use std::cell::Cell;
-use tokio::time::Instant;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::rc::Rc;
+use std::task::ready;
+use tokio::time::{Instant, sleep_until};
 
 /// The moment at which virtual time begins, which leaves room for earlier ones.
 pub(crate) const START: Moment = Moment::from_nanos(3_600_000_000_000);
@@ -19,6 +23,45 @@ struct Clock {
 thread_local! {
     static CLOCK: Cell<Option<Clock>> = const { Cell::new(None) };
     static RANDOM: Cell<Option<u64>> = const { Cell::new(None) };
+    static NEXT_ENGINE: Cell<Option<Thread>> = const { Cell::new(None) };
+}
+
+/// Stands for a thread of a simulated process, which can be paused.
+#[derive(Clone, Default)]
+pub(crate) struct Thread {
+    resumes_at: Rc<Cell<Option<Instant>>>,
+}
+
+impl Thread {
+    /// The thread for an engine that is starting.
+    pub(crate) fn of_engine() -> Self {
+        NEXT_ENGINE.take().unwrap_or_default()
+    }
+
+    /// Makes this the thread of the next engine that starts.
+    #[cfg(feature = "testing")]
+    pub(crate) fn host_next_engine(&self) {
+        NEXT_ENGINE.set(Some(self.clone()));
+    }
+
+    #[cfg(feature = "testing")]
+    pub(crate) fn pause_for(&self, span: std::time::Duration) {
+        let until = Some(Instant::now() + span);
+        self.resumes_at.set(self.resumes_at.get().max(until));
+    }
+
+    /// Polls `future`, except during a pause.
+    pub(crate) async fn run<F: Future>(self, future: F) -> F::Output {
+        let (mut future, mut timer) = (pin!(future), pin!(sleep_until(Instant::now())));
+        poll_fn(|cx| {
+            if let Some(until) = self.resumes_at.get().filter(|at| *at > Instant::now()) {
+                timer.as_mut().reset(until);
+                ready!(timer.as_mut().poll(cx));
+            }
+            future.as_mut().poll(cx)
+        })
+        .await
+    }
 }
 
 /// Makes this thread follow Tokio's paused time and `seed`, until it is dropped.

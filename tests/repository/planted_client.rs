@@ -14,6 +14,12 @@ const BUGS: &[(&str, &str, &str)] = &[
     ("Holders", "(0..permits)", "(0..permits + 1)"),
     // A quarantined master votes.
     ("Holders", "end > now", "false"),
+    // One replica confirms a write, however large the group is.
+    ("Backing", "replicas.div_ceil(2)", "1"),
+    // Nobody is woken when a lock expires.
+    ("Loss", "self.announce_loss(loss, Some(due))", "()"),
+    // A holder is reported as an outage.
+    ("Report", "!answers.iter().any(is_denial)", "true"),
     // A lost counter is trusted.
     ("Fences", "counters.intact.remove(master)", "()"),
     // An explicit repair does not copy the highest counters.
@@ -80,7 +86,12 @@ const BUGS: &[(&str, &str, &str)] = &[
 
 /// The file that has `expression`, if it occurs exactly once.
 fn file_of(expression: &str) -> Option<String> {
-    let files = sources(&["src/engine", "src/lock", "src/quorum/admission"]);
+    let files = sources(&[
+        "src/engine",
+        "src/lock",
+        "src/master/group",
+        "src/quorum/admission",
+    ]);
     let mut places = files
         .iter()
         .flat_map(|file| file.text.matches(expression).map(|_| file.path.clone()));
@@ -94,7 +105,7 @@ fn every_check_has_a_bug_that_can_be_planted() {
         .filter(|(_, original, _)| file_of(original).is_none());
     let mut faults =
         Vec::from_iter(missing.map(|(_, original, _)| format!("`{original}` must occur once")));
-    let source = read("src/simulation/checks.rs");
+    let source = read("src/simulation/checks/mod.rs");
     let (_, variants) = source.split_once("enum Check {").expect("the checks");
     let lines = variants.lines().take_while(|line| *line != "}");
     let checks = lines
@@ -126,7 +137,8 @@ fn every_planted_client_bug_is_caught() {
     for (index, (check, original, _)) in BUGS.iter().enumerate() {
         let mut search = cargo_in(&copy);
         search.args(
-            "test --release -p quorumlock --features testing --lib random_histories".split(' '),
+            "test --profile histories -p quorumlock --features testing --lib random_histories"
+                .split(' '),
         );
         search
             .env("QUORUMLOCK_BUG", index.to_string())

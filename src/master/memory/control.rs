@@ -100,6 +100,13 @@ impl Memory {
         self.lock().process.facts((self.clock)()).run_id
     }
 
+    /// The string under `key`, and for how many milliseconds of this master's clock it stays.
+    pub(crate) fn string(&self, key: &[u8]) -> Option<(Vec<u8>, i64)> {
+        let store = &mut self.lock().store;
+        store.advance((self.clock)());
+        Some((store.get(key).ok()??.to_vec(), store.ms_left(key)))
+    }
+
     /// The strings under all keys that are not reserved.
     pub(crate) fn locks(&self) -> Vec<(Vec<u8>, Vec<u8>)> {
         let store = &mut self.lock().store;

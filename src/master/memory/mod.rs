@@ -77,7 +77,7 @@ pub(super) async fn connect(
 pub(crate) struct Memory {
     /// Identifies it in its name and its `run_id`.
     number: usize,
-    clock: fn() -> Moment,
+    clock: Box<dyn Fn() -> Moment + Send + Sync + RefUnwindSafe>,
     state: Mutex<State>,
 }
 
@@ -117,11 +117,14 @@ enum Next {
 }
 
 impl Memory {
-    pub(crate) fn new(number: usize, clock: fn() -> Moment) -> Arc<Self> {
+    pub(crate) fn new(
+        number: usize,
+        clock: impl Fn() -> Moment + Send + Sync + RefUnwindSafe + 'static,
+    ) -> Arc<Self> {
         let began = clock();
         Arc::new(Self {
             number,
-            clock,
+            clock: Box::new(clock),
             state: Mutex::new(State {
                 process: Process::new(number, began),
                 store: Store::new(began),

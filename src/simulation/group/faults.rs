@@ -4,13 +4,13 @@ use super::super::history::Outage;
 use super::super::plan::{Fault, Kind, Millis, TTL};
 use super::super::time::{now, sleep, sleep_until};
 use super::super::world::World;
-use super::{Group, NODES, OTHERS};
+use super::Group;
 use crate::sys::{lock, random};
-use futures_util::future::join;
+use futures_util::future::{join, join_all};
 
 impl Group {
-    /// Promotes `node`, whatever it has received. The other replica follows it after `delay`, and
-    /// the old primary is demoted at `until`. Nothing happens during another failover.
+    /// Promotes `node`, whatever it has received. Enough replicas for a majority follow it after
+    /// `delay`, and the other nodes at `until`. Nothing happens during another failover.
     pub(in crate::simulation) async fn fail_over(
         &self,
         world: &World<'_>,
@@ -46,11 +46,18 @@ impl Group {
                 .followers
                 .push((now(), other, node));
         };
-        let replica = shard
-            .clone()
-            .find(|other| ![old, node].contains(other))
-            .unwrap();
-        join(follow(replica, settled), follow(old, until)).await;
+        let replicas = shard.filter(|other| ![old, node].contains(other));
+        let moves = replicas.enumerate().map(|(earlier, other)| {
+            follow(
+                other,
+                if earlier + 1 < self.plan.majority() {
+                    settled
+                } else {
+                    until
+                },
+            )
+        });
+        join(join_all(moves), follow(old, until)).await;
     }
 
     /// Moves the slot to the other shard, key by key until `until`. Nothing happens in a history
@@ -61,15 +68,15 @@ impl Group {
                 && *from <= until
                 && end.saturating_add(2 * TTL) >= now()
         };
-        if self.faults.iter().any(interferes) || lock(&self.state).migrating_to.is_some() {
+        if self.faults.all().iter().any(interferes) || lock(&self.state).migrating_to.is_some() {
             return;
         }
         let source = self.primary();
-        let mut shard = if NODES.contains(&source) {
-            OTHERS
-        } else {
-            NODES
-        };
+        let mut shard = self
+            .plan
+            .shards()
+            .find(|shard| !shard.contains(&source))
+            .unwrap();
         let target = shard
             .find(|node| lock(&self.state).node(*node).upstream.is_none())
             .unwrap();
@@ -90,6 +97,10 @@ impl Group {
     fn move_to(&self, world: &World<'_>, primary: usize, settled: Millis) {
         lock(&self.state).primary = primary;
         world.history.borrow_mut().primaries.push((now(), primary));
+        world
+            .history
+            .borrow_mut()
+            .count_holder_at("a change of the primary");
         Self::record_outage(world, settled);
     }
 
@@ -99,7 +110,9 @@ impl Group {
             master: 0,
             from: now(),
             until,
-            restarts: true,
+            is_down: false,
+            is_quarantined: true,
+            loses_keys: true,
         });
     }
 }

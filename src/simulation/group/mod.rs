@@ -6,8 +6,9 @@
 mod faults;
 mod server;
 
-use super::plan::{Fault, Kind, Millis, Replicated};
-use super::time::{now, sleep};
+use super::faults::Faults;
+use super::plan::{Kind, Millis, Replicated};
+use super::time::sleep;
 use crate::config::Topology;
 use crate::config::group::{self, GroupConfig};
 use crate::master::{Memory, Snapshot};
@@ -16,10 +17,11 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
-/// The server indexes of the group, after those of three masters. The first starts as its primary.
-pub(super) const NODES: Range<usize> = 3..6;
-/// The Sentinels, or the second shard of a Cluster.
-pub(super) const OTHERS: Range<usize> = 6..9;
+/// The server indexes that the group may use, after those of three masters. The first starts as
+/// its primary.
+pub(super) const NODES: Range<usize> = 3..8;
+/// The same for the Sentinels, or the second shard of a Cluster.
+pub(super) const OTHERS: Range<usize> = 8..13;
 /// A Cluster's prefix.
 pub(super) const TAG: &str = "{l}";
 /// How often replicas catch up.
@@ -27,7 +29,7 @@ const SYNC_EVERY: Millis = 3;
 
 pub(super) struct Group {
     plan: Replicated,
-    faults: Vec<Fault>,
+    faults: Arc<Faults>,
     pub(super) servers: Vec<Arc<Memory>>,
     state: Mutex<State>,
 }
@@ -62,7 +64,11 @@ struct Node {
 }
 
 impl Group {
-    pub(super) fn new(plan: Replicated, faults: &[Fault], servers: &[Arc<Memory>]) -> Arc<Self> {
+    pub(super) fn new(
+        plan: Replicated,
+        faults: &Arc<Faults>,
+        servers: &[Arc<Memory>],
+    ) -> Arc<Self> {
         let mut state = State {
             nodes: BTreeMap::new(),
             primary: NODES.start,
@@ -77,7 +83,7 @@ impl Group {
         }
         let group = Arc::new(Self {
             plan,
-            faults: faults.to_vec(),
+            faults: Arc::clone(faults),
             servers: servers.to_vec(),
             state: Mutex::new(state),
         });
@@ -95,7 +101,11 @@ impl Group {
         };
         GroupConfig {
             topology: self.plan.topology,
-            replicas: Some(self.plan.replicas),
+            replicas: Some(if self.plan.confirms {
+                self.plan.replicas
+            } else {
+                0
+            }),
             seeds: self.plan.seeds().into_iter().map(node).collect(),
             ..GroupConfig::default()
         }
@@ -107,9 +117,9 @@ impl Group {
 
     /// Copies the data of primaries to their replicas. Never returns.
     pub(super) async fn replicate(&self) {
-        let nodes = NODES.start..self.plan.shards().last().unwrap().end;
+        let nodes = Vec::from_iter(self.plan.shards().flatten());
         loop {
-            for index in nodes.clone() {
+            for &index in &nodes {
                 let state = &mut *lock(&self.state);
                 self.catch_up(state, index);
                 if !state.node(index).blocked.is_empty() {
@@ -125,14 +135,11 @@ impl Group {
         let (Some(upstream), id) = (replica.upstream, replica.id) else {
             return;
         };
-        let lags = |Fault(kind, from, until): &Fault| {
-            *kind == Kind::Lag(index) && (*from..*until).contains(&now())
-        };
         let primary = state.node(upstream);
         let is_behind =
             primary.acknowledged.get(&index) != Some(&primary.offset) || id != primary.id;
-        let is_linked = self.servers[index].is_up() && self.servers[upstream].is_up();
-        if !is_behind || !is_linked || self.faults.iter().any(lags) {
+        let is_linked = || self.servers[index].is_up() && self.servers[upstream].is_up();
+        if !is_behind || !is_linked() || self.faults.is_active(Kind::Lag(index)) {
             return;
         }
         if id != 0 && id != primary.id && Some(id) != primary.previous_id {
@@ -186,24 +193,41 @@ impl State {
 }
 
 impl Replicated {
-    pub(super) fn shards(self) -> Vec<Range<usize>> {
+    /// The first primary and its replicas.
+    pub(super) fn nodes(self) -> Range<usize> {
+        NODES.start..NODES.start + 1 + usize::from(self.replicas)
+    }
+
+    /// The Sentinels, or the second shard.
+    pub(super) fn others(self) -> Range<usize> {
         match self.topology {
-            Topology::Cluster => vec![NODES, OTHERS],
-            _ => vec![NODES],
+            Topology::Cluster => OTHERS.start..OTHERS.start + self.nodes().len(),
+            _ => OTHERS.start..OTHERS.start + 3,
         }
+    }
+
+    pub(super) fn shards(self) -> impl Iterator<Item = Range<usize>> {
+        let second = (self.topology == Topology::Cluster).then(|| self.others());
+        [self.nodes()].into_iter().chain(second)
+    }
+
+    /// How many nodes are a majority of a shard.
+    pub(super) fn majority(self) -> usize {
+        self.nodes().len() / 2 + 1
     }
 
     /// The nodes that replicate with `index`; none for a Sentinel or an independent master.
     pub(super) fn shard_of(self, index: usize) -> Range<usize> {
-        let mut shards = self.shards().into_iter();
-        shards.find(|shard| shard.contains(&index)).unwrap_or(0..0)
+        self.shards()
+            .find(|shard| shard.contains(&index))
+            .unwrap_or(0..0)
     }
 
     /// The hosts in the URL, unless it names the primary.
     pub(super) fn seeds(self) -> Vec<usize> {
         match self.topology {
             Topology::Single => Vec::new(),
-            Topology::Sentinel => OTHERS.collect(),
+            Topology::Sentinel => self.others().collect(),
             Topology::Cluster => vec![NODES.start, OTHERS.start],
         }
     }

@@ -1,8 +1,8 @@
 //! What a node or Sentinel answers beyond an independent master: roles, WAIT, slots and addresses.
 
-use super::super::plan::{Fault, Kind};
+use super::super::plan::Kind;
 use super::super::time::now;
-use super::{Group, NODES, State, TAG};
+use super::{Group, State, TAG};
 use crate::config::Topology;
 use crate::master::Front;
 use crate::sys::lock;
@@ -28,6 +28,9 @@ impl Front for Server {
         run: &dyn Fn() -> Vec<u8>,
     ) -> Option<Vec<u8>> {
         let (group, index) = (self.group.upgrade()?, self.index);
+        if let Some(error) = group.faults.rejection(index, &words[0]) {
+            return Some(error);
+        }
         let state = &mut *lock(&group.state);
         let text = Vec::from_iter(words.iter().map(|word| String::from_utf8_lossy(word)));
         let text = Vec::from_iter(text.iter().map(|word| &**word));
@@ -78,13 +81,11 @@ impl Group {
     /// The primary that the Sentinel or node `informant` names. A stale primary names itself, and its
     /// replicas name it too.
     fn named_by(&self, state: &mut State, informant: usize) -> usize {
-        let is_misled = |Fault(kind, from, until): &Fault| {
-            *kind == Kind::Mislead(informant) && (*from..*until).contains(&now())
-        };
         if self.plan.shard_of(state.primary).contains(&informant) {
             state.node(informant).upstream.unwrap_or(informant)
-        } else if self.faults.iter().any(is_misled) {
-            NODES.start + (state.primary + 2) % NODES.len()
+        } else if self.faults.is_active(Kind::Mislead(informant)) {
+            let mut others = self.plan.nodes().filter(|node| *node != state.primary);
+            others.next_back().unwrap()
         } else {
             state.primary
         }
@@ -95,7 +96,10 @@ impl Group {
         let replicas = self.plan.shard_of(primary).filter(|node| *node != primary);
         let nodes = String::from_iter([primary].into_iter().chain(replicas).map(address));
         // The reply to CLUSTER SLOTS: one range with all slots.
-        format!("*1\r\n*{}\r\n:0\r\n:16383\r\n{nodes}", 2 + NODES.len())
+        format!(
+            "*1\r\n*{}\r\n:0\r\n:16383\r\n{nodes}",
+            2 + self.plan.nodes().len()
+        )
     }
 
     /// The error with which a cluster node refuses a command on `keys`.

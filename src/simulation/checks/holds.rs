@@ -1,0 +1,321 @@
+//! Checks each hold against the other holds, and against the keys that the masters really have.
+
+use super::super::health::Health;
+use super::super::history::{History, Hold, Open, Outage, Request};
+use super::super::plan::{FOREVER, Job, MAX_HOLD, MIN_VALIDITY, Millis, TTL, Usage};
+use super::super::time::{now, sleep, span};
+use super::super::world::World;
+use super::Check;
+use crate::lock::Held;
+use crate::quorum::quorum_of;
+use std::time::Duration;
+
+/// How soon after a pause a holder hears of its loss (rule R15).
+const RESUME_LIMIT: Millis = 250;
+/// A healthy master gets a holder's missing key within this time, which is several extensions.
+const RECREATE_LIMIT: Millis = 2 * TTL;
+
+/// Records a grant, and returns its index. `asked` is when its call began; `None` for an adoption.
+pub(in crate::simulation) fn begin_hold(
+    world: &World<'_>,
+    request: &Request,
+    held: &Held,
+    asked: Option<Millis>,
+) -> usize {
+    let history = &mut *world.history.borrow_mut();
+    let least = if is_bounded(world, request) && asked.is_some() {
+        MIN_VALIDITY
+    } else {
+        0
+    };
+    if held.remaining() <= span(least) {
+        history.fail(
+            Check::Report,
+            format!("{request:?} got {held:?}, which is too late"),
+        );
+    }
+    check_limit(history, request, held);
+    check_backing(world, history, request, held);
+    if let Some(asked) = asked {
+        check_fences(world, history, request, held, asked);
+    }
+    let open = Open {
+        held: held.clone(),
+        seen: vec![now(); request.list.len()],
+    };
+    history.open.insert(history.holds.len(), open);
+    history.holds.push(Hold {
+        request: request.clone(),
+        from: now(),
+        until: FOREVER,
+    });
+    history.holds.len() - 1
+}
+
+/// Ends a hold, and fails `Lease` if nothing explains its loss.
+pub(in crate::simulation) fn end_hold(world: &World<'_>, index: usize) {
+    let history = &mut *world.history.borrow_mut();
+    history.end_validity(index);
+    let (held, hold) = (
+        history.open.remove(&index).unwrap().held,
+        &history.holds[index],
+    );
+    let (request, health) = (
+        &hold.request,
+        Health::recently(world.plan, history, 2 * TTL),
+    );
+    let Some(loss) = held
+        .loss()
+        .filter(|_| !is_bounded(world, request) || now() < hold.from + MAX_HOLD)
+    else {
+        return;
+    };
+    let could_extend = |master: &&usize| {
+        health.is_link_healthy(request.client, **master)
+            && has_keys(world, **master, &held, Duration::ZERO)
+    };
+    if health.are_all_healthy(request)
+        || request.list.iter().filter(could_extend).count() >= quorum_of(request.list.len())
+    {
+        history.fail(Check::Lease, format!("{request:?}: {loss:?}"));
+    } else if health.was_paused(request.client) {
+        history.count("a holder that was paused past its validity");
+    }
+}
+
+/// Fails `Loss` and returns if the work under `held` is still alive after its validity.
+pub(in crate::simulation) async fn watch_validity(
+    world: &World<'_>,
+    request: &Request,
+    held: &Held,
+) {
+    let was_paused = || {
+        Health::recently(world.plan, &world.history.borrow(), RESUME_LIMIT)
+            .was_paused(request.client)
+    };
+    while held.is_held() || was_paused() {
+        tokio::time::sleep(held.remaining()).await;
+        sleep(1).await;
+    }
+    let detail = format!("{request:?} works on after its validity");
+    world.history.borrow_mut().fail(Check::Loss, detail);
+}
+
+/// Checks the holds that have not ended.
+pub(super) fn inspect(world: &World<'_>) {
+    let history = &mut *world.history.borrow_mut();
+    for index in Vec::from_iter(history.open.keys().copied()) {
+        let (held, from) = (history.open[&index].held.clone(), history.holds[index].from);
+        if !held.is_held() {
+            history.end_validity(index);
+            continue;
+        }
+        let request = history.holds[index].request.clone();
+        check_backing(world, history, &request, &held);
+        check_recreation(world, history, index);
+        if is_bounded(world, &request) && now() > from + MAX_HOLD + TTL {
+            history.fail(
+                Check::Deadline,
+                format!("{request:?} has held since {from}"),
+            );
+        }
+    }
+}
+
+/// The end of the validity, rounded down; `None` if it is over.
+pub(in crate::simulation) fn valid_until(held: &Held) -> Option<Millis> {
+    let left = u64::try_from(held.remaining().as_millis()).unwrap();
+    held.is_held().then(|| now() + left)
+}
+
+/// Whether a lock that was valid at `since` may have lost its keys to a clock that jumped ahead.
+///
+/// That breaks assumption A3, so nothing is promised but fencing and at-most-once jobs.
+pub(in crate::simulation) fn has_clock_jumped(history: &History, since: Millis) -> bool {
+    let mut outages = history.outages.iter();
+    outages.any(|outage| outage.loses_keys && !outage.is_quarantined && outage.from + TTL >= since)
+}
+
+/// Whether the masters may show another leader than the one that holds the lock: the only master
+/// has just lost writes, or a jump of a clock has allowed two.
+pub(in crate::simulation) fn may_show_an_old_leader(world: &World<'_>) -> bool {
+    let history = world.history.borrow();
+    let has_lost_writes = Health::recently(world.plan, &history, TTL).has_lost_keys();
+    world.plan.masters == 1 && has_lost_writes || has_clock_jumped(&history, now())
+}
+
+fn is_bounded(world: &World<'_>, request: &Request) -> bool {
+    world.plan.clients[request.client].usage == Usage::Bounded
+        && request.job != Job::Leader
+        && !request.job.is_periodic()
+}
+
+/// Checks the number of valid holders. Doing so at each grant suffices, since only a grant adds one.
+fn check_limit(history: &mut History, request: &Request, held: &Held) {
+    let rivals = Vec::from_iter(history.open.iter().filter(|(index, other)| {
+        request.competes_with(&history.holds[**index].request) && other.held.is_held()
+    }));
+    let same_slot =
+        |(_, other): &(_, &Open)| held.slot().is_some() && other.held.slot() == held.slot();
+    if rivals.len() < request.limit() && !rivals.iter().any(same_slot) {
+        return;
+    }
+    if has_clock_jumped(history, now()) {
+        let fenced = if request.job.is_fenced() {
+            "fenced "
+        } else {
+            ""
+        };
+        return history.count(format!("a second {fenced}holder after a jump of a clock"));
+    }
+    let rivals = Vec::from_iter(rivals.iter().map(|(index, _)| &history.holds[**index]));
+    history.fail(
+        Check::Holders,
+        format!("{request:?} was granted beside {rivals:?}"),
+    );
+}
+
+/// A token is new, and exceeds all earlier ones. If two holders can overlap, it need only exceed
+/// those that were granted before its call began (rule R23).
+fn check_fences(
+    world: &World<'_>,
+    history: &mut History,
+    request: &Request,
+    held: &Held,
+    asked: Millis,
+) {
+    if held.fences().len()
+        != if request.job.is_fenced() {
+            request.names.len()
+        } else {
+            0
+        }
+    {
+        history.fail(
+            Check::Fences,
+            format!("{request:?} got {} tokens", held.fences().len()),
+        );
+    }
+    if held.fence_may_repeat() {
+        let health = Health::recently(world.plan, history, 0);
+        if request
+            .list
+            .iter()
+            .all(|master| health.suspect_since(*master).is_none())
+        {
+            history.fail(
+                Check::Report,
+                format!("{request:?} is flagged, but no counter was lost"),
+            );
+        }
+        return history.count("a flagged fencing token");
+    }
+    if history.accepts_loss {
+        return;
+    }
+    let before = if has_clock_jumped(history, asked) {
+        asked
+    } else {
+        FOREVER
+    };
+    for (name, fence) in held.resources().zip(held.fences()) {
+        let (fence, granted) = (
+            fence.number(),
+            history.fences.entry(name.to_vec()).or_default(),
+        );
+        let earlier = granted
+            .range(fence..)
+            .find(|(other, at)| **other == fence || **at < before);
+        let detail = earlier.map(|(earlier, _)| format!("{request:?} got {fence} after {earlier}"));
+        granted.insert(fence, now());
+        detail
+            .into_iter()
+            .for_each(|detail| history.fail(Check::Fences, detail));
+    }
+}
+
+/// Each master of a quorum must keep the keys until the validity ends. One that has lost them still
+/// counts for a validity that began before, since it is quarantined for that long.
+fn check_backing(world: &World<'_>, history: &mut History, request: &Request, held: &Held) {
+    let began = valid_until(held).unwrap_or(0).saturating_sub(TTL);
+    let has_lost = |server: usize| {
+        let last = |outage: &Outage| {
+            if outage.is_down {
+                outage.from
+            } else {
+                outage.until
+            }
+        };
+        let mut outages = history.outages.iter();
+        outages.any(|outage| outage.master == server && outage.loses_keys && last(outage) >= began)
+    };
+    let backs =
+        |server: &usize| has_keys_on(world, *server, held, held.remaining()) || has_lost(*server);
+    let backs = |master: &&usize| match world.plan.group.filter(|_| **master == 0) {
+        Some(group) => {
+            has_lost(0)
+                || group
+                    .shards()
+                    .any(|shard| shard.filter(backs).count() >= group.majority())
+        }
+        None => backs(master),
+    };
+    let (backers, quorum) = (
+        request.list.iter().filter(backs).count(),
+        quorum_of(request.list.len()),
+    );
+    if backers < quorum && held.is_held() {
+        history.fail(
+            Check::Backing,
+            format!("{request:?} has {held:?} on {backers} masters"),
+        );
+    } else if backers < request.list.len()
+        && backers == quorum
+        && request
+            .list
+            .iter()
+            .any(|master| has_lost(*master) && !has_keys(world, *master, held, Duration::ZERO))
+    {
+        history.count("a bare quorum that lost a key");
+    }
+}
+
+/// A master that no client has had trouble with gets a holder's missing keys back (rule R16).
+fn check_recreation(world: &World<'_>, history: &mut History, index: usize) {
+    let request = history.holds[index].request.clone();
+    for (place, master) in request.list.iter().enumerate() {
+        let Open { held, seen } = history.open.get_mut(&index).unwrap();
+        if has_keys(world, *master, held, Duration::ZERO) {
+            seen[place] = now();
+        }
+        if seen[place] + RECREATE_LIMIT > now() {
+            continue;
+        }
+        let health = Health::recently(world.plan, history, RECREATE_LIMIT);
+        if health.are_all_healthy(&request)
+            && (0..world.plan.clients.len()).all(|client| health.is_link_healthy(client, *master))
+        {
+            history.fail(
+                Check::Lease,
+                format!("{request:?} still lacks its key on m{master}"),
+            );
+        }
+    }
+}
+
+/// Whether `master` has the keys of `held` for at least `span`. For a group, its primary counts.
+fn has_keys(world: &World<'_>, master: usize, held: &Held, span: Duration) -> bool {
+    has_keys_on(world, world.server_index(master), held, span)
+}
+
+fn has_keys_on(world: &World<'_>, server: usize, held: &Held, span: Duration) -> bool {
+    let rate = 1_000_000 + world.faults.drift_of(server);
+    held.resources().all(|name| {
+        let found = world.servers[server].string(&[world.tag().as_bytes(), name].concat());
+        found.is_some_and(|(value, left)| {
+            let left = u64::try_from(left * 1_000_000_000 / rate)
+                .map_or(Duration::MAX, Duration::from_micros);
+            left >= span && String::from_utf8_lossy(&value).contains(held.token())
+        })
+    })
+}

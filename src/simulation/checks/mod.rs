@@ -1,0 +1,82 @@
+//! The properties that every history (one simulated run) must have.
+//!
+//! An exemption from a check is a weakness of the product, so each states its reason.
+
+mod cleanup;
+mod holds;
+mod liveness;
+mod reports;
+mod situations;
+
+pub(super) use cleanup::judge_close;
+pub(super) use holds::{
+    begin_hold, end_hold, has_clock_jumped, may_show_an_old_leader, valid_until, watch_validity,
+};
+pub(super) use liveness::{is_operator_blocked, judge_waiters_after_close};
+pub(super) use reports::{judge_extension, judge_record, judge_release};
+pub(super) use situations::{count_situations, required_situations};
+
+use super::history::History;
+use super::plan::{Millis, Plan};
+use super::time::sleep;
+use super::world::World;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Check {
+    /// No lock has more holders than its kind allows.
+    Holders,
+    /// A quorum keeps a guard's keys for as long as it is valid, even if no rival comes.
+    Backing,
+    /// A holder hears of its loss in time, and work under `run` ends then.
+    Loss,
+    /// Fencing tokens grow, unless they are flagged with `fence_may_repeat`.
+    Fences,
+    /// A recorded period does not run again, unless that is flagged. No other period is skipped.
+    Periods,
+    /// What a call reports is true: an error's kind, predicates and answers, and every result.
+    Report,
+    /// No key is left behind on a master that its client can reach.
+    Cleanup,
+    /// A client with a healthy quorum gets a free lock.
+    Progress,
+    /// On a steady network, that takes a few round trips on average, and nobody is passed over.
+    Latency,
+    /// A holder keeps its lock while it reaches a quorum that has it, and spreads it to the others.
+    Lease,
+    /// No call outlasts its wait, and no hold its maximum time.
+    Deadline,
+    /// A correctly configured client is not refused, and a changed maximum TTL stays.
+    Lockout,
+    /// A procedure completes once the faults have ended.
+    Procedure,
+}
+
+#[derive(Debug)]
+pub(super) struct Violation {
+    pub(super) check: Check,
+    pub(super) at: Millis,
+    pub(super) detail: String,
+}
+
+/// Inspects the masters four times a second. Never returns.
+pub(super) async fn watch_masters(world: &World<'_>) {
+    let mut strays = cleanup::Strays::default();
+    loop {
+        sleep(250).await;
+        holds::inspect(world);
+        strays.inspect(world);
+        liveness::inspect_markers(world);
+    }
+}
+
+/// The checks that need the whole history.
+pub(super) fn after(plan: &Plan, history: &History) -> Vec<Violation> {
+    let mut violations = liveness::after(plan, history);
+    violations.extend(
+        history
+            .calls
+            .iter()
+            .find_map(|call| reports::judge_error(plan, history, call)),
+    );
+    violations
+}

@@ -1,0 +1,82 @@
+//! Counts the situations that threaten the checks. A search in which one never arises has failed.
+
+use super::super::draw::{JOBS, STEPS, TOPOLOGIES, USAGES};
+use super::super::history::History;
+use super::super::plan::{Plan, TTL};
+use std::fmt::Debug;
+
+/// Those that need no list of their own.
+const OTHERS: [&str; 14] = [
+    "a holder during a change of the primary",
+    "a holder during a loss of data",
+    "a holder that was paused past its validity",
+    "a bare quorum that lost a key",
+    "a second fenced holder after a jump of a clock",
+    "a flagged fencing token",
+    "a hold longer than the maximum TTL",
+    "a queued caller that was told of a holder",
+    "a queued caller that was told of an outage",
+    "a completed RollingRestart",
+    "a completed Repair",
+    "a completed ChangeList",
+    "a completed ChangeMaxTtl",
+    "a completed BoundFences",
+];
+
+pub(in crate::simulation) fn required_situations() -> Vec<String> {
+    let mut required = Vec::from(OTHERS.map(str::to_owned));
+    required.extend(JOBS.map(hold_by));
+    required.extend(USAGES.map(hold_by));
+    required.extend(STEPS.map(|step| format!("a fault at {step:?}")));
+    required.extend(TOPOLOGIES.map(|topology| format!("a grant after a failover of {topology:?}")));
+    required.extend(
+        (1..=4).map(|replicas| format!("a grant after a failover with {replicas} replicas")),
+    );
+    required
+}
+
+/// Adds those that show only in the whole history.
+pub(in crate::simulation) fn count_situations(plan: &Plan, history: &mut History) {
+    let mut found = Vec::new();
+    for hold in history.holds.iter().filter(|hold| hold.until > hold.from) {
+        found.extend([
+            hold_by(hold.request.job),
+            hold_by(plan.clients[hold.request.client].usage),
+        ]);
+        found.extend(
+            (hold.until - hold.from > TTL).then(|| "a hold longer than the maximum TTL".to_owned()),
+        );
+    }
+    let errors = history.calls.iter().filter_map(|call| call.error.as_ref());
+    for error in errors.filter(|error| error.waiters_ahead() > 0) {
+        let cause = if error.is_unreachable() {
+            "an outage"
+        } else {
+            "a holder"
+        };
+        found.push(format!("a queued caller that was told of {cause}"));
+    }
+    let done = plan.procedure.iter().filter(|_| history.procedure_done);
+    found.extend(done.map(|procedure| format!("a completed {}", name(procedure))));
+    if let Some((group, (moved, _))) = plan.group.zip(history.primaries.first())
+        && history.holds.iter().any(|hold| hold.from > *moved)
+    {
+        found.push(format!("a grant after a failover of {:?}", group.topology));
+        found.push(format!(
+            "a grant after a failover with {} replicas",
+            group.replicas
+        ));
+    }
+    found
+        .into_iter()
+        .for_each(|situation| history.count(situation));
+}
+
+fn hold_by(kind: impl Debug) -> String {
+    format!("a hold by {}", name(kind))
+}
+
+/// The name of a variant, without its fields.
+fn name(variant: impl Debug) -> String {
+    format!("{variant:?}").split('(').next().unwrap().to_owned()
+}

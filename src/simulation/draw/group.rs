@@ -1,0 +1,124 @@
+//! Plans with a replicated group.
+
+use super::super::group::NODES;
+use super::super::plan::{
+    Client, Direction, FOREVER, Fault, Job, Kind, Link, Plan, Procedure, Replicated, TTL, Trigger,
+};
+use super::{Dice, JOBS, TOPOLOGIES};
+use crate::config::Topology;
+
+impl Dice {
+    /// A group, alone or as one of three masters, whose primary changes.
+    pub(super) fn fill_replicated(&mut self, plan: &mut Plan) {
+        let group = Replicated {
+            topology: TOPOLOGIES[usize::try_from(plan.seed / 4 % 3).unwrap()],
+            replicas: self.pick(&[1, 2, 2, 3, 4]),
+            confirms: true,
+        };
+        plan.group = Some(group);
+        (plan.masters, plan.floors) = (self.pick(&[1, 1, 3]), false);
+        plan.duration = 20_000;
+        plan.procedure = self.chance(15).then_some(Procedure::Repair);
+        let jobs = [self.pick(&JOBS), Job::Fenced, Job::Exclusive];
+        for _ in 0..2 + self.below(2) {
+            let job = self.pick(&jobs);
+            let hold = self.pick(&[20, 200, 3_000, 9_000]);
+            plan.clients.push(Client {
+                hold,
+                ..self.client(job)
+            });
+        }
+        if self.chance(70) {
+            self.add_swarm(plan, 3);
+        }
+        if self.chance(15) {
+            return self.add_failover_and_back(plan);
+        }
+        if self.chance(25) {
+            return self.add_failover_in_flight(plan, group);
+        }
+        for _ in 0..=self.below(3) {
+            self.add_group_fault(plan, group);
+        }
+    }
+
+    /// The first primary returns without the locks of its successor, and the first client's
+    /// connection to it outlasts both failovers.
+    fn add_failover_and_back(&mut self, plan: &mut Plan) {
+        let (first, from) = (NODES.start, 1_000 + self.below(5_000));
+        let back = from + 2 * TTL;
+        plan.faults.extend([
+            Fault(Kind::Failover(first + 1, 0), from, from + 20),
+            Fault(Kind::Lag(first), from, back + 1),
+            Fault(Kind::Failover(first, 0), back, back + 20),
+            Fault(Kind::Cut(Link(Some(0), None), Direction::Both), from, back),
+        ]);
+    }
+
+    /// Replication stops just as a request is sent, and a replica that lacks it is promoted.
+    fn add_failover_in_flight(&mut self, plan: &mut Plan, group: Replicated) {
+        let (promoted, at) = (NODES.start + 1, self.pick(&[5, 300, 1_000]));
+        let lagging = group
+            .nodes()
+            .skip(1)
+            .take(1 + self.index(group.nodes().len()));
+        let mut faults = Vec::from_iter(lagging.map(|node| Fault(Kind::Lag(node), 0, at + 1)));
+        faults.push(Fault(
+            Kind::Failover(promoted, 0),
+            at,
+            at + self.pick(&[20, 3_000]),
+        ));
+        plan.triggers.push(Trigger {
+            step: self.step(plan),
+            client: None,
+            from: 1_000 + self.below(6_000),
+            skip: 0,
+            faults,
+        });
+    }
+
+    fn add_group_fault(&mut self, plan: &mut Plan, group: Replicated) {
+        let (topology, others) = (group.topology, group.others());
+        let (node, from) = (
+            NODES.start + self.index(group.nodes().len()),
+            self.below(plan.duration / 2),
+        );
+        let until = from.saturating_add(self.pick(&[20, 300, 3_000, 7_000, FOREVER]));
+        let kind = match self.below(10) {
+            0 => Kind::Lag(node),
+            1 => Kind::Restart(node, self.data()),
+            2 if topology != Topology::Single => {
+                Kind::Mislead(others.start + self.index(others.len()))
+            }
+            3..6 if topology == Topology::Cluster && until != FOREVER => Kind::Migration,
+            _ => Kind::Failover(node, self.pick(&[0, 100, 3 * TTL])),
+        };
+        // A migration looks ahead for failovers and restarts, so triggers must not add any.
+        if kind == Kind::Migration {
+            plan.triggers.clear();
+        }
+        plan.faults.push(Fault(kind, from, until));
+        if !matches!(kind, Kind::Failover(..)) {
+            return;
+        }
+        // The promoted replica lacks the latest writes, or all of them.
+        if self.chance(60) {
+            let since = from.saturating_sub(self.pick(&[50, TTL, FOREVER]));
+            plan.faults.push(Fault(Kind::Lag(node), since, from + 1));
+        }
+        // A client that does not hear of the failover stays with the old primary.
+        if self.chance(50) {
+            let cut = |server| Kind::Cut(Link(Some(0), Some(server)), Direction::Both);
+            plan.faults.extend(
+                others
+                    .chain([node])
+                    .map(|server| Fault(cut(server), from, until)),
+            );
+        }
+        // Another one has never seen the old primary.
+        if self.chance(30) {
+            let cut = Kind::Cut(Link(Some(1), None), Direction::Both);
+            plan.faults.push(Fault(cut, 0, from));
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! The faults of a running history: those of the plan, and those that its triggers have added.
+
+use super::group::NODES;
+use super::network::Segment;
+use super::plan::{Direction, Fault, Kind, Link, Plan, Step, Trigger};
+use super::time::now;
+use crate::master::{Front, script_name};
+use crate::quorum::Moment;
+use crate::sys::{clock, lock};
+use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
+use std::sync::{Arc, Mutex, MutexGuard};
+
+pub(super) struct Faults {
+    all: Mutex<Vec<Fault>>,
+    /// The triggers that have not fired.
+    triggers: Mutex<Vec<Trigger>>,
+    /// Announces each fault, with the step that triggered it.
+    added: Mutex<UnboundedSender<(Fault, Option<Step>)>>,
+    clients: usize,
+    masters: usize,
+    has_group: bool,
+}
+
+impl Faults {
+    pub(super) fn new(plan: &Plan) -> (Arc<Self>, UnboundedReceiver<(Fault, Option<Step>)>) {
+        let (added, receiver) = unbounded();
+        let faults = Self {
+            all: Mutex::default(),
+            triggers: Mutex::new(plan.triggers.clone()),
+            added: Mutex::new(added),
+            clients: plan.clients.len(),
+            masters: plan.masters,
+            has_group: plan.group.is_some(),
+        };
+        for fault in &plan.faults {
+            faults.add(fault.clone(), None);
+        }
+        (Arc::new(faults), receiver)
+    }
+
+    pub(super) fn all(&self) -> MutexGuard<'_, Vec<Fault>> {
+        lock(&self.all)
+    }
+
+    pub(super) fn is_active(&self, kind: Kind) -> bool {
+        self.all()
+            .iter()
+            .any(|fault| fault.0 == kind && fault.is_active())
+    }
+
+    fn add(&self, fault: Fault, cause: Option<Step>) {
+        self.all().push(fault.clone());
+        // The receiver is gone once the history is over.
+        drop(lock(&self.added).unbounded_send((fault, cause)));
+    }
+
+    /// Fires the triggers that wait for this request.
+    pub(super) fn handle_segment(&self, segment: &Segment) {
+        lock(&self.triggers).retain_mut(|trigger| {
+            let matches = segment.direction == Direction::Requests
+                && segment.sent >= trigger.from
+                && trigger.client.is_none_or(|client| client == segment.client)
+                && steps(&segment.bytes).contains(&trigger.step);
+            if !matches || trigger.skip > 0 {
+                trigger.skip -= u64::from(matches);
+                return true;
+            }
+            for Fault(kind, from, until) in &trigger.faults {
+                let (from, until) = (segment.sent + from, segment.sent.saturating_add(*until));
+                let kind = self.relative_to(*kind, segment);
+                self.add(Fault(kind, from, until), Some(trigger.step));
+            }
+            false
+        });
+    }
+
+    /// Resolves indexes that count from the sender and the receiver of `segment`.
+    fn relative_to(&self, kind: Kind, segment: &Segment) -> Kind {
+        let client = |offset| match offset {
+            0 => segment.client,
+            _ => (segment.client + offset) % self.clients,
+        };
+        let master = |offset| match offset {
+            0 => segment.master,
+            _ if offset < self.masters => (self.master_of(segment.master) + offset) % self.masters,
+            _ => offset,
+        };
+        let link = |Link(from, to)| Link(from.map(client), to.map(master));
+        match kind {
+            Kind::Delay(on, delay) => Kind::Delay(link(on), delay),
+            Kind::Cut(on, direction) => Kind::Cut(link(on), direction),
+            Kind::Reset(on) => Kind::Reset(link(on)),
+            Kind::Silence(on) => Kind::Silence(link(on)),
+            Kind::Restart(offset, data) => Kind::Restart(master(offset), data),
+            Kind::Hang(offset) => Kind::Hang(master(offset)),
+            Kind::Reject(offset, code) => Kind::Reject(master(offset), code),
+            Kind::Flush(offset) => Kind::Flush(master(offset)),
+            Kind::Jump(offset, by) => Kind::Jump(master(offset), by),
+            Kind::Death(offset) => Kind::Death(client(offset)),
+            Kind::Pause(offset, threads) => Kind::Pause(client(offset), threads),
+            _ => kind,
+        }
+    }
+
+    /// The master that `server` belongs to.
+    pub(super) fn master_of(&self, server: usize) -> usize {
+        match self.has_group && server >= NODES.start {
+            true => 0,
+            false => server,
+        }
+    }
+
+    /// The time on the clock of `server`. The nodes of a group share one.
+    pub(super) fn clock_of(&self, server: usize) -> Moment {
+        let (real, master) = (clock::now(), self.master_of(server));
+        let offset = |Fault(kind, from, _): &Fault| match *kind {
+            Kind::Drift(other, ppm) if self.master_of(other) == master => {
+                ppm * i64::try_from(now().saturating_sub(*from)).unwrap()
+            }
+            Kind::Jump(other, by) if self.master_of(other) == master && *from <= now() => {
+                by * 1_000_000
+            }
+            _ => 0,
+        };
+        let nanos = self.all().iter().map(offset).sum();
+        Moment::from_nanos(real.as_nanos().saturating_add_signed(nanos))
+    }
+
+    /// How many parts per million the clock of `server` runs fast, now or later.
+    pub(super) fn drift_of(&self, server: usize) -> i64 {
+        let drift = |fault: &Fault| match fault.0 {
+            Kind::Drift(other, ppm) if self.master_of(other) == self.master_of(server) => ppm,
+            _ => 0,
+        };
+        self.all().iter().map(drift).sum()
+    }
+
+    /// The encoded error with which `server` now answers `command`, if any.
+    pub(super) fn rejection(&self, server: usize, command: &[u8]) -> Option<Vec<u8>> {
+        let writes = matches!(command, b"SET" | b"EVAL" | b"DEL" | b"DELIFEQ");
+        let reads = matches!(command, b"GET" | b"PTTL" | b"SCAN");
+        self.all().iter().find_map(|fault| match fault.0 {
+            Kind::Reject(other, code)
+                if other == server
+                    && fault.is_active()
+                    && (writes || reads && code == "LOADING") =>
+            {
+                Some(format!("-{code} try again later\r\n").into_bytes())
+            }
+            _ => None,
+        })
+    }
+}
+
+impl Fault {
+    fn is_active(&self) -> bool {
+        (self.1..self.2).contains(&now())
+    }
+}
+
+/// Applies [`Kind::Reject`] to the independent master with this index.
+pub(super) struct Rejecting(pub(super) Arc<Faults>, pub(super) usize);
+
+impl Front for Rejecting {
+    fn answer(&self, _: u64, words: &[Vec<u8>], run: &dyn Fn() -> Vec<u8>) -> Option<Vec<u8>> {
+        Some(self.0.rejection(self.1, &words[0]).unwrap_or_else(run))
+    }
+}
+
+/// What the requests in `bytes` do.
+fn steps(bytes: &[u8]) -> Vec<Step> {
+    let step = |word: &str| {
+        let script = word
+            .contains("redis.")
+            .then(|| script_name(word.as_bytes()));
+        Some(match script.as_deref().unwrap_or(word) {
+            "HELLO" => Step::Connect,
+            "Swap" => Step::Admit,
+            "NX" | "join" | "AcquireFenced" | "AcquireAllFenced" | "AcquireFloored" => {
+                Step::Acquire
+            }
+            "Raise" | "Spread" => Step::Raise,
+            "extend" | "Extend" | "ExtendAll" | "ExtendBatch" => Step::Extend,
+            "leave" | "DELIFEQ" | "Delete" | "Release" | "DeleteAll" | "DeleteBatch" => {
+                Step::Delete
+            }
+            "Queue" => Step::Queue,
+            "Period" => Step::Period,
+            "SCAN" | "Restore" | "Bound" => Step::Restore,
+            _ => return None,
+        })
+    };
+    String::from_utf8_lossy(bytes)
+        .split("\r\n")
+        .filter_map(step)
+        .collect()
+}

@@ -1,0 +1,206 @@
+//! One hold of a lock, in each of the ways that the API offers.
+
+use super::super::checks::{self, Check};
+use super::super::history::Request;
+use super::super::plan::{FOREVER, Job, MAX_HOLD, MIN_VALIDITY, Millis, TTL, Usage};
+use super::super::time::{now, sleep, span, unless, up_to};
+use super::Task;
+use crate::error::Error;
+use crate::lock::{Guard, Lock, Owner, Released, RunError};
+use futures_util::future::join;
+use std::cell::Cell;
+
+/// The longest pause before a failed call is repeated, for each task of the client.
+const RETRY: Millis = 100;
+
+impl Task<'_> {
+    /// Returns `None` if the task was cancelled, or its handle closed.
+    pub(super) async fn run_locked(self, request: &Request) -> Option<()> {
+        let (owner, name) = (self.redlock.owner(), &request.names[0]);
+        if self.client.usage == Usage::Run && request.job != Job::Leader {
+            return unless(self.cancellation(), self.run_under(request, &owner)).await;
+        }
+        let acquire = Box::pin(self.acquire(request, &owner));
+        let (mut guard, asked) = unless(self.cancellation(), acquire).await??;
+        let is_manual = self.client.usage == Usage::Manual && request.job != Job::Leader;
+        let work = async {
+            match request.job {
+                Job::Reentrant => self.check_nested(&guard, owner.lock(name)).await,
+                Job::Leader => self.check_leader(&guard, name).await,
+                _ => {}
+            }
+            self.work().await;
+        };
+        let extend = async {
+            while is_manual && guard.is_held() {
+                self.extend(request, &guard).await;
+            }
+            sleep(FOREVER).await;
+        };
+        let work = unless(guard.lost(), unless(extend, work));
+        self.hold(request, &guard.held(), Some(asked), work).await;
+        match self.client.usage {
+            Usage::DropGuard => return Some(()),
+            Usage::ByToken if guard.is_held() => {
+                return self.release_by_token(request, guard).await;
+            }
+            Usage::Adopt if guard.is_held() => guard = self.adopt(request, guard).await?,
+            _ => {}
+        }
+        let valid_until = checks::valid_until(&guard.held());
+        let released = unless(self.cancellation(), guard.release()).await?;
+        checks::judge_release(self.world, request, guard.token(), valid_until, &released);
+        Some(())
+    }
+
+    fn lock(self, request: &Request, owner: &Owner) -> Lock {
+        let name = &request.names[0];
+        let lock = self.limited(match request.job {
+            Job::Fenced => self.redlock.lock(name).fenced(),
+            Job::Set => self.redlock.lock_all(&request.names).fenced(),
+            Job::Reentrant => owner.lock(name),
+            Job::Reader => self.redlock.lock(name).shared(),
+            Job::Permit(permits) => self.redlock.lock(name).permits(permits),
+            _ => self.redlock.lock(name),
+        });
+        match self.client.usage {
+            Usage::Manual => lock.without_watchdog(),
+            Usage::Bounded => lock
+                .max_hold(span(MAX_HOLD))
+                .min_validity(span(MIN_VALIDITY)),
+            _ => lock,
+        }
+    }
+
+    async fn campaign(self, name: &str) -> Result<Guard, Error> {
+        let election = self.redlock.election(name).ttl(span(TTL));
+        let election = match self.client.wait {
+            FOREVER => election,
+            wait => election.wait(span(wait)),
+        };
+        Ok(election.campaign("candidate").await?.into_guard())
+    }
+
+    /// Calls until it gets the lock, or the handle is closed. Also returns when the last call began.
+    async fn acquire(self, request: &Request, owner: &Owner) -> Option<(Guard, Millis)> {
+        let _demand = self.demand(request);
+        while !self.is_closed.get() {
+            let (call, asked) = (self.call(request), now());
+            let acquired = match request.job {
+                Job::Leader => self.campaign(&request.names[0]).await,
+                _ => self.lock(request, owner).acquire().await,
+            };
+            match acquired {
+                Ok(guard) => return Some((guard, asked)),
+                Err(error) => call.fail(error),
+            }
+            self.back_off().await;
+        }
+        None
+    }
+
+    async fn back_off(self) {
+        sleep(up_to(RETRY * self.client.tasks.min(5) as u64)).await;
+    }
+
+    /// Leaves it to `Lock::run` to cancel the work and to release.
+    async fn run_under(self, request: &Request, owner: &Owner) {
+        let demand = Cell::new(Some(self.demand(request)));
+        while !self.is_closed.get() {
+            let (call, asked) = (Cell::new(Some(self.call(request))), now());
+            let work = async |held| {
+                drop((demand.take(), call.take()));
+                self.hold(request, &held, Some(asked), self.work()).await;
+                (held.token().to_owned(), checks::valid_until(&held))
+            };
+            match self.lock(request, owner).run(work).await {
+                Ok((_, None)) => {
+                    let detail = format!("{request:?} succeeded, but finished after its validity");
+                    return self.world.history.borrow_mut().fail(Check::Report, detail);
+                }
+                Err(RunError::Lost {
+                    loss: None,
+                    output: Some((token, valid_until)),
+                    ..
+                }) => {
+                    let released = Ok(Released::NoLongerOurs);
+                    return checks::judge_release(
+                        self.world,
+                        request,
+                        &token,
+                        valid_until,
+                        &released,
+                    );
+                }
+                Err(RunError::NotAcquired(error)) => call.take().unwrap().fail(error),
+                Ok(_) | Err(_) => return,
+            }
+            self.back_off().await;
+        }
+    }
+
+    /// Extends the lock when half of its validity is left.
+    async fn extend(self, request: &Request, guard: &Guard) {
+        join(tokio::time::sleep(guard.remaining() / 2), sleep(1)).await;
+        let wanted = TTL / 2 + up_to(TTL / 4);
+        let extended = guard.extend(span(wanted)).await;
+        checks::judge_extension(self.world, request, span(wanted), &extended);
+    }
+
+    async fn adopt(self, request: &Request, guard: Guard) -> Option<Guard> {
+        let (token, history) = (guard.token().to_owned(), &self.world.history);
+        history.borrow_mut().handed_over.insert(token.clone());
+        let adopted = self.redlock.adopt(guard.into_parts()).await;
+        let validity = adopted.as_ref().map(Guard::remaining).map_err(Error::clone);
+        if !self.is_closed.get() {
+            checks::judge_extension(self.world, request, span(TTL / 2), &validity);
+        }
+        let guard = adopted.ok()?;
+        history.borrow_mut().handed_over.remove(&token);
+        self.hold(
+            request,
+            &guard.held(),
+            None,
+            unless(guard.lost(), self.work()),
+        )
+        .await;
+        Some(guard)
+    }
+
+    async fn release_by_token(self, request: &Request, guard: Guard) -> Option<()> {
+        let valid_until = checks::valid_until(&guard.held());
+        let parts = guard.into_parts();
+        let released = self
+            .redlock
+            .release_all(parts.resources(), parts.token())
+            .await;
+        checks::judge_release(self.world, request, parts.token(), valid_until, &released);
+        Some(())
+    }
+
+    /// An owner gets its lock again, and keeps it when the inner guard is released.
+    async fn check_nested(self, outer: &Guard, again: Lock) {
+        let (asked, again) = (now(), again.ttl(span(TTL)));
+        let nested = async { again.try_acquire().await?.release().await };
+        let nested = nested.await;
+        let is_broken = match nested {
+            Ok(_) => !outer.is_held() || now() > asked,
+            Err(_) => !self.is_closed.get(),
+        };
+        if is_broken && outer.loss().is_none() {
+            let detail = format!("a nested guard gave {nested:?}, and left {outer:?}");
+            self.world.history.borrow_mut().fail(Check::Holders, detail);
+        }
+    }
+
+    async fn check_leader(self, guard: &Guard, name: &str) {
+        if let Ok(Some(leader)) = self.redlock.election(name).leader().await
+            && guard.is_held()
+            && !checks::may_show_an_old_leader(self.world)
+            && Some(leader.term()) != guard.fence().map(|term| term.number())
+        {
+            let detail = format!("{leader:?} is shown while {guard:?} leads");
+            self.world.history.borrow_mut().fail(Check::Holders, detail);
+        }
+    }
+}
