@@ -3,7 +3,7 @@
 //! A line is the JSON array `[INDEX, RUN_ID, COMMAND, REPLICATION_ID, UNIX_MS]`. The first
 //! release's dumps end after the command.
 
-use quorumlock_masters::{Fleet, MARKER, Reply, Server};
+use quorumlock_masters::{MARKER, Reply, Server};
 use serde_json::{Value, json};
 
 /// A number this close to the time of the recording is taken to be a timestamp.
@@ -21,7 +21,7 @@ fn unix_ms(server: &Server) -> u64 {
     info(server, "server_time_usec").parse::<u64>().unwrap() / 1000
 }
 
-pub(crate) fn dump(fleet: &Fleet) -> String {
+pub(crate) fn dump(fleet: &[Server]) -> String {
     let mut lines = Vec::new();
     for (index, server) in fleet.iter().enumerate() {
         let [run_id, replication_id] = ["run_id", "master_replid"].map(|id| info(server, id));
@@ -44,7 +44,7 @@ pub(crate) fn dump(fleet: &Fleet) -> String {
 }
 
 /// Loads the wanted keys as if each server had just written them: IDs and timestamps are replaced.
-pub(crate) fn load(fleet: &Fleet, dump: &str, wanted: impl Fn(&str) -> bool) {
+pub(crate) fn load(fleet: &[Server], dump: &str, wanted: impl Fn(&str) -> bool) {
     let now = unix_ms(&fleet[0]);
     let lines: Vec<Value> = dump.lines().map(|line| line.parse().unwrap()).collect();
     let recorded_at = lines[0][4].as_u64();

@@ -1,6 +1,6 @@
-"""Programs written against release 6646cc1 keep working.
+"""Programs written against a release keep working.
 
-The list is frozen. Running this file with that release's package on the path printed it.
+The lists are frozen. Running this file with a release's package on the path printed its list.
 Additions pass. A lost name, base class or parameter fails, and so does a new required parameter.
 """
 
@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-RECORDED = Path(__file__).parents[3] / "tests/compatibility/fixtures/6646cc1/python.jsonl"
+FIXTURES = Path(__file__).parents[3] / "tests/compatibility/fixtures"
 MODULES = ["quorumlock", "quorumlock.barriers", "quorumlock.compat", "quorumlock.testing"]
 PROTOCOLS = {"init", "call", "enter", "exit", "aenter", "aexit", "iter", "next", "aiter", "anext"}
 # Only the package creates these, from private objects.
@@ -77,8 +77,10 @@ def is_compatible(old, new):
     )
 
 
-def test_released_names_and_signatures_are_kept():
-    recorded = dict(map(json.loads, RECORDED.read_text().splitlines()))
+@pytest.mark.parametrize("release", ["6646cc1", "a6fb433"])
+def test_released_names_and_signatures_are_kept(release):
+    lines = (FIXTURES / release / "python.jsonl").read_text().splitlines()
+    recorded = dict(map(json.loads, lines))
     assert len(recorded) > 100
     current = public_api()
     broken = [name for name, old in recorded.items() if not is_compatible(old, current.get(name))]

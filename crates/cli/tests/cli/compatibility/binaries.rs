@@ -1,8 +1,10 @@
 //! The releases' binaries and this one on the same masters, under the released ACL files.
 
+use super::groups::on_group;
+use super::stored::MONTHLY;
 use super::{Release, as_user};
 use crate::support::{Said, bare, output, run, words};
-use quorumlock_masters::Fleet;
+use quorumlock_masters::{Cluster, Fleet, Group};
 use std::fs;
 use std::process::Command;
 
@@ -103,9 +105,8 @@ fn acquire(binary: Command, fleet: &Fleet, options: &str) -> Said {
 #[test]
 #[ignore = "needs the releases' binaries"]
 fn release_binary_and_this_one_share_readers_permits_periods_and_labels() {
-    let old: fn() -> Command = || Release::Second.command();
-    for (first, second) in [(old, bare as fn() -> Command), (bare, old)] {
-        let fleet = Release::Second.fleet(3);
+    for (release, first, second) in Release::SINCE_SECOND.into_iter().flat_map(both_orders) {
+        let fleet = release.fleet(3);
         acquire(first(), &fleet, "read --shared").expect(0);
         acquire(second(), &fleet, "read").expect(75);
         acquire(second(), &fleet, "read --shared").expect(0);
@@ -114,7 +115,7 @@ fn release_binary_and_this_one_share_readers_permits_periods_and_labels() {
         acquire(second(), &fleet, "pool --permits 2").expect(0);
         acquire(second(), &fleet, "pool --permits 2").expect(75);
 
-        for (binary, job) in [(first, "true"), (second, "false")] {
+        for (binary, job) in [(&first, "true"), (&second, "false")] {
             let arguments = run("job --once-per 36500d --offset 20000d", &[job]);
             output(as_user(binary(), &fleet, "quorumlock"), arguments).expect(0);
         }
@@ -122,5 +123,39 @@ fn release_binary_and_this_one_share_readers_permits_periods_and_labels() {
         acquire(first(), &fleet, "named --label deploy-42").expect(0);
         let refused = acquire(second(), &fleet, "named");
         assert!(refused.expect(75).err.contains("deploy-42"), "{refused:?}");
+    }
+}
+
+type Binary = Box<dyn Fn() -> Command>;
+
+/// The release before the current binary, and after it.
+fn both_orders(release: Release) -> [(Release, Binary, Binary); 2] {
+    let old = move || release.command();
+    [
+        (release, Box::new(old), Box::new(bare)),
+        (release, Box::new(bare), Box::new(old)),
+    ]
+}
+
+#[test]
+#[ignore = "needs the releases' binaries"]
+fn release_binary_and_this_one_share_a_group_and_a_calendar_period() {
+    for (_, first, second) in both_orders(Release::Third) {
+        let (group, cluster) = (Group::start(2), Cluster::start(2));
+        for url in [group.url(0), cluster.url()] {
+            let ask = |binary: &Binary, line: &str| on_group(binary(), &url, line);
+            ask(&first, "masters admit").expect(0);
+            let held = ask(&first, "acquire k --ttl 1m --fenced -n --json");
+            ask(&second, "acquire k --ttl 1m -n").expect(75);
+            let token = held.expect(0).json()["token"].as_str().unwrap().to_owned();
+            ask(&second, &format!("release k --token {token}")).expect(0);
+            let next = ask(&second, "acquire k --ttl 1m --fenced -n --json");
+            let next = next.expect(0).json();
+            assert!(next["fence"].as_u64() > held.json()["fence"].as_u64());
+            assert_eq!(next["fence_may_repeat"], false);
+
+            ask(&first, &format!("run job {MONTHLY} -- true")).expect(0);
+            ask(&second, &format!("run job {MONTHLY} -- false")).expect(0);
+        }
     }
 }

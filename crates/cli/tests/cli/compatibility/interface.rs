@@ -2,7 +2,7 @@
 
 use super::Release;
 use crate::support::{bare, output, words};
-use quorumlock_masters::{Fleet, Postgres};
+use quorumlock_masters::{Fleet, Group, Postgres};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -116,7 +116,9 @@ fn observe(binary: fn() -> Command, url: &str, script: &str) -> BTreeSet<String>
             .env("QUORUMLOCK_MASTERS", url);
         let mut args = Vec::new();
         for word in words(line) {
-            if let Some((name, value)) = word.split_once('=') {
+            if let Some((name, value)) = word.split_once('=')
+                && name.starts_with("QUORUMLOCK_")
+            {
                 if name.ends_with("MASTERS_FILE") {
                     command.env_remove("QUORUMLOCK_MASTERS");
                 }
@@ -189,13 +191,26 @@ const LOCKING: &str = "
     period run job --once-per 36500d --offset 20000d -- printenv QUORUMLOCK_PERIOD_START
     period-done run job --once-per 36500d --offset 20000d -- false
     at-most-once run once --once-per 36500d --at-most-once -- false
+    period-status status job
+    forget forget job
+    forget-nothing forget job
+    calendar run monthly --once-per month --time-zone Europe/Berlin -- true
+    permit-status status pool
+    service run k -x -q --signal-child -- true
     repair masters repair
     bound-unconfirmed masters bound-fences
     bound masters bound-fences --no-old-clients
     set-max-ttl QUORUMLOCK_NEXT_MAX_TTL=2m masters set-max-ttl 2m
     masters-start masters start --count 1 --dir local
     masters-status masters status --dir local
-    masters-stop masters stop --dir local";
+    masters-stop masters stop --dir local
+    group-start masters start --sentinel --dir group
+    group-status masters status --dir group
+    group-stop masters stop --dir group";
+
+const GROUP: &str = "
+    group-admit masters admit --timeout 20s
+    group-doctor doctor --timeout 20s";
 
 const STUDY: &str = "
     list study list
@@ -208,7 +223,10 @@ const STUDY: &str = "
     kinds study kinds --seeds 5
     kinds-design study kinds counted-permits
     client study client --check exclusion
-    sweep study sweep pause --each 1";
+    sweep study sweep pause --each 1
+    history study run payment-paused-holder --full
+    search-scenario study search payment-paused-holder --seeds 1
+    sweep-scenario study sweep payment-paused-holder --vary pause=1s,2s --each 1";
 
 #[test]
 fn released_variables_exit_codes_and_json_fields_are_unchanged() {
@@ -221,6 +239,8 @@ fn released_variables_exit_codes_and_json_fields_are_unchanged() {
             &fleet[0].url(),
             "unreachable acquire k --ttl 60s --no-wait",
         ));
+        let group = Group::start(2);
+        found.extend(observe(binary, &group.url(0), GROUP));
         let database = Postgres::shared().database();
         found.extend(observe(
             binary,

@@ -3,6 +3,9 @@
 //! The files in `tests/compatibility/fixtures` are frozen; its README says how they were recorded.
 
 mod binaries;
+#[path = "../../../../../tests/compatibility/dump.rs"]
+mod dump;
+mod groups;
 mod interface;
 mod stored;
 
@@ -12,22 +15,27 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Release {
     /// Commit e15418e.
     First,
     /// Commit 6646cc1.
     Second,
+    /// Commit a6fb433.
+    Third,
 }
 
 impl Release {
-    const ALL: [Self; 2] = [Self::First, Self::Second];
-    const LATEST: Self = Self::Second;
+    const ALL: [Self; 3] = [Self::First, Self::Second, Self::Third];
+    /// The releases that have readers, permits, periods, queues, repair records and scenario files.
+    const SINCE_SECOND: [Self; 2] = [Self::Second, Self::Third];
+    const LATEST: Self = Self::Third;
 
     pub(crate) fn fixture(self, name: &str) -> PathBuf {
         let folder = match self {
             Self::First => "../../tests/compatibility/fixtures",
             Self::Second => "../../tests/compatibility/fixtures/6646cc1",
+            Self::Third => "../../tests/compatibility/fixtures/a6fb433",
         };
         Path::new(env!("CARGO_MANIFEST_DIR"))
             .join(folder)
@@ -38,9 +46,9 @@ impl Release {
         fs::read_to_string(self.fixture(name)).unwrap()
     }
 
-    /// Writes a fixture if `QUORUMLOCK_RECORD` is set.
+    /// Writes a fixture of the latest release if `QUORUMLOCK_RECORD` is set.
     fn record(self, name: &str, text: impl FnOnce() -> String) {
-        if std::env::var_os("QUORUMLOCK_RECORD").is_some() {
+        if self == Self::LATEST && std::env::var_os("QUORUMLOCK_RECORD").is_some() {
             fs::write(self.fixture(name), text() + "\n").unwrap();
         }
     }
@@ -49,6 +57,7 @@ impl Release {
         let variable = match self {
             Self::First => "QUORUMLOCK_FIRST_RELEASE_BINARY",
             Self::Second => "QUORUMLOCK_RELEASE_BINARY",
+            Self::Third => "QUORUMLOCK_THIRD_RELEASE_BINARY",
         };
         let path = std::env::var(variable);
         program(

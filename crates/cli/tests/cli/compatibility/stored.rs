@@ -2,25 +2,28 @@
 //!
 //! `tests/compatibility` covers the first release's keys, through the library.
 
-#[path = "../../../../../tests/compatibility/dump.rs"]
-mod dump;
-
-use super::{Release, as_user, lost_settings};
-use crate::support::{Running, Said, WAIT_LIMIT, bare, output, words};
+use super::{Release, as_user, dump, lost_settings};
+use crate::support::{Running, Said, WAIT_LIMIT, bare, output, run, words};
+use quorumlock::Schedule;
 use quorumlock_masters::{Fleet, Server, eventually};
 use serde_json::Value;
 use std::fs;
 use std::net::TcpListener;
 use std::os::unix::fs::DirBuilderExt;
+use std::time::{Duration, UNIX_EPOCH};
 
-const RELEASE: Release = Release::Second;
 const QUEUE: &str = "quorumlock:queue:locks:named";
 /// A period from 2024 to 2124.
 const PERIOD: &str = "--once-per 36500d --offset 20000d";
+const PERMIT_QUEUE: &str = "quorumlock:queue:locks:pool#slots";
+pub(super) const MONTHLY: &str = "--once-per month --time-zone Europe/Berlin";
 
-/// Runs the release's binary.
+/// Runs the latest release's binary.
 fn old(fleet: &Fleet, line: &str) -> Said {
-    output(as_user(RELEASE.command(), fleet, "operator"), words(line))
+    output(
+        as_user(Release::LATEST.command(), fleet, "operator"),
+        words(line),
+    )
 }
 
 /// Runs the current binary.
@@ -28,35 +31,40 @@ fn new(fleet: &Fleet, line: &str) -> Said {
     output(as_user(bare(), fleet, "quorumlock"), words(line))
 }
 
-/// Two readers with a waiting writer, both permits of a semaphore, a completed period, and a
+/// Two readers with a waiting writer, a full semaphore with a waiter, two completed periods, and a
 /// labelled lock with a waiter.
 fn record_kinds() -> String {
-    let fleet = RELEASE.fleet(3);
+    let fleet = Release::LATEST.fleet(3);
+    old(&fleet, &format!("run monthly {MONTHLY} -- true")).expect(0);
     old(&fleet, &format!("run job {PERIOD} -- true")).expect(0);
     for options in ["read --shared", "pool --permits 2"].repeat(2) {
         old(&fleet, &format!("acquire {options} --ttl 1m")).expect(0);
     }
     old(&fleet, "acquire named --ttl 1m --fenced --label deploy-42").expect(0);
-    let _waiters = ["named", "read"].map(|name| {
-        let command = as_user(RELEASE.command(), &fleet, "operator");
-        Running::start(command, ["run", name, "--", "true"])
+    let _waiters = ["named", "read", "pool --permits 2"].map(|options| {
+        let command = as_user(Release::LATEST.command(), &fleet, "operator");
+        Running::start(command, run(options, &["true"]))
     });
     assert!(eventually(WAIT_LIMIT, || {
-        fleet.holders(QUEUE).len() == 1 && fleet.holders("locks:read#writers").len() == 3
+        [QUEUE, PERMIT_QUEUE, "locks:read#writers"].map(|key| fleet.holders(key).len()) == [1, 1, 3]
     }));
     dump::dump(&fleet)
 }
 
-fn restore_kinds() -> (Fleet, String) {
-    let (fleet, dump) = (RELEASE.fleet(3), RELEASE.read("kinds.jsonl"));
+fn restore_kinds(release: Release) -> (Fleet, String) {
+    let (fleet, dump) = (release.fleet(3), release.read("kinds.jsonl"));
     dump::load(&fleet, &dump, |_| true);
     (fleet, dump)
 }
 
 #[test]
 fn readers_permits_periods_and_holders_are_honoured() {
-    RELEASE.record("kinds.jsonl", record_kinds);
-    let (fleet, dump) = restore_kinds();
+    Release::LATEST.record("kinds.jsonl", record_kinds);
+    Release::SINCE_SECOND.into_iter().for_each(check_kinds);
+}
+
+fn check_kinds(release: Release) {
+    let (fleet, dump) = restore_kinds(release);
     let readers = || String::from_utf8(fleet[0].get("locks:read").unwrap()).unwrap();
     let before = readers();
     assert!(eventually(WAIT_LIMIT, || {
@@ -88,23 +96,68 @@ fn readers_permits_periods_and_holders_are_honoured() {
 
 #[test]
 fn a_waiter_joins_a_released_queue() {
-    let (fleet, dump) = restore_kinds();
-    let line = dump.lines().find(|line| line.contains(QUEUE)).unwrap();
+    join_queue(Release::Second, QUEUE, "named", 16);
+    join_queue(Release::Third, QUEUE, "named", 16);
+    join_queue(Release::Third, PERMIT_QUEUE, "pool --permits 2", 17);
+}
+
+fn join_queue(release: Release, name: &str, options: &str, id_digits: usize) {
+    let (fleet, dump) = restore_kinds(release);
+    let line = dump.lines().find(|line| line.contains(name)).unwrap();
     let entry: Value = serde_json::from_str(line).unwrap();
     let master = &fleet[usize::try_from(entry[0].as_u64().unwrap()).unwrap()];
     let (id, _times) = entry[2][2].as_str().unwrap().split_once(':').unwrap();
+    assert_eq!(id.len(), id_digits);
     let _waiter = Running::start(
         as_user(bare(), &fleet, "quorumlock"),
-        words("run named -- true"),
+        run(options, &["true"]),
     );
     assert!(eventually(WAIT_LIMIT, || {
-        let queue = String::from_utf8(master.get(QUEUE).unwrap_or_default()).unwrap();
+        let queue = String::from_utf8(master.get(name).unwrap_or_default()).unwrap();
         if !queue.contains(id) {
             // Nobody renews the recorded entry.
-            dump::load(&fleet, &dump, |key| key == QUEUE);
+            dump::load(&fleet, &dump, |key| key == name);
         }
         queue.contains(id) && queue.contains(' ')
     }));
+}
+
+/// The recorded month is over or has yet to come, so this computes its start instead of running a job.
+#[test]
+fn a_calendar_period_starts_where_the_release_recorded_it() {
+    let (fleet, dump) = restore_kinds(Release::Third);
+    let first: Value = dump.lines().next().unwrap().parse().unwrap();
+    let recorded_at = UNIX_EPOCH + Duration::from_millis(first[4].as_u64().unwrap());
+    let schedule = Schedule::monthly().time_zone("Europe/Berlin");
+    let start = schedule.at(recorded_at).unwrap().start();
+    let status = new(&fleet, "status monthly --json").expect(0).json();
+    assert_eq!(
+        status["resources"][0]["last_period"]["start"],
+        start.duration_since(UNIX_EPOCH).unwrap().as_secs(),
+        "{status}"
+    );
+}
+
+/// Two new masters whose first client had a maximum TTL of 5 s, and could not reach the third.
+fn record_unconfirmed() -> String {
+    let fleet = Release::LATEST.fleet(3);
+    fleet[2].kill();
+    old(&fleet, "--max-ttl 5s run job -- true").expect(0);
+    dump::dump(&fleet[..2])
+}
+
+#[test]
+fn an_unconfirmed_max_ttl_yields_to_a_confirmed_one() {
+    Release::LATEST.record("unconfirmed.jsonl", record_unconfirmed);
+    let dump = Release::Third.read("unconfirmed.jsonl");
+    // Without their notes, the same markers count as confirmed.
+    for (has_notes, status) in [(true, 0), (false, 2)] {
+        let fleet = Release::Third.fleet(3);
+        let admit = as_user(bare(), &fleet, "operator");
+        output(admit, words("--max-ttl 6s masters admit")).expect(0);
+        dump::load(&fleet, &dump, |key| has_notes || key != "quorumlock:repair");
+        new(&fleet, "--max-ttl 6s run job --wait 1m -- true").expect(status);
+    }
 }
 
 /// Makes a server a replica, and then a master again.
@@ -118,7 +171,7 @@ fn promote(server: &Server) {
 /// Bounded storage after token 42, with the first master restarted, the second promoted, and both
 /// repaired. Floors that are still 0 are left out.
 fn record_repaired() -> String {
-    let fleet = RELEASE.fleet(3);
+    let fleet = Release::LATEST.fleet(3);
     let check = |line: &str| {
         old(&fleet, &format!("--max-ttl 5s {line}")).expect(0);
     };
@@ -138,14 +191,18 @@ fn record_repaired() -> String {
 
 #[test]
 fn lineage_repair_records_and_floors_are_honoured() {
-    RELEASE.record("repaired.jsonl", record_repaired);
-    let fleet = RELEASE.fleet(3);
+    Release::LATEST.record("repaired.jsonl", record_repaired);
+    Release::SINCE_SECOND.into_iter().for_each(check_repaired);
+}
+
+fn check_repaired(release: Release) {
+    let fleet = release.fleet(3);
     promote(&fleet[1]);
     let floors = "for floor = 0, 4095 do redis.call('SET', 'quorumlock:floor:' .. floor, 0) end";
     for server in fleet.iter() {
         server.command(&["EVAL", floors, "0"]).unwrap();
     }
-    dump::load(&fleet, &RELEASE.read("repaired.jsonl"), |_| true);
+    dump::load(&fleet, &release.read("repaired.jsonl"), |_| true);
     let records = [
         (0, "member"),
         (0, "repair"),
@@ -170,8 +227,9 @@ fn lineage_repair_records_and_floors_are_honoured() {
 
 #[test]
 fn scenario_files_keep_their_settings_and_verdicts() {
-    let files = Vec::from_iter(fs::read_dir(RELEASE.fixture("scenarios")).unwrap());
-    assert!(files.len() > 20);
+    let folder = |release: Release| fs::read_dir(release.fixture("scenarios")).unwrap();
+    let files = Vec::from_iter(Release::SINCE_SECOND.into_iter().flat_map(folder));
+    assert!(files.len() > 30);
     for path in files.into_iter().map(|file| file.unwrap().path()) {
         let study = |verb| output(bare(), ["study", verb, path.to_str().unwrap()]);
         study("run").expect(0);
@@ -184,7 +242,8 @@ fn scenario_files_keep_their_settings_and_verdicts() {
 /// Scripts and playground URLs refer to built-in scenarios by name.
 #[test]
 fn scenario_names_are_kept() {
-    for name in RELEASE.read("scenarios.txt").lines() {
+    let lists = Release::SINCE_SECOND.map(|release| release.read("scenarios.txt"));
+    for name in lists.iter().flat_map(|list| list.lines()) {
         assert!(quorumlock_lab::scenario::file(name).is_some(), "{name}");
     }
 }
