@@ -113,14 +113,25 @@ fn format_report(seed: u64, report: &Report) -> String {
             &format!("{claim:14} {:>10} {:>8}", counts.tested, counts.broken),
         );
     }
-    line(
-        &mut text,
-        if report.is_good() {
-            "\nNo violations."
-        } else {
-            "\nNOT as expected."
-        },
-    );
+    text + &format_verdict(report)
+}
+
+fn format_verdict(report: &Report) -> String {
+    let mut text = String::from("\n");
+    let mut verdict = "No violations.";
+    for claim in Claim::ALL {
+        if let stalled @ 1.. = report.stalled(claim) {
+            let parts = report.parts;
+            text += &format!(
+                "{claim} is unknown in {stalled} of {parts} parts: a deadline passed while the host stalled.\n"
+            );
+            verdict = "No other violations. Repeat the test on an idle host.";
+        }
+    }
+    if !report.is_good() {
+        verdict = "NOT as expected.";
+    }
+    line(&mut text, verdict);
     text
 }
 
@@ -200,7 +211,7 @@ fn page_of(broke: &SoakFailure, replay: &str) -> String {
 fn figures(report: &Report) -> Value {
     let claim = |claim: Claim| {
         let counts = report.of(claim);
-        json!({ "claim": claim.name(), "tested": counts.tested, "broken": counts.broken })
+        json!({ "claim": claim.name(), "tested": counts.tested, "broken": counts.broken, "stalled": report.stalled(claim) })
     };
     let used = |of: &Usage| json!({ "resident_kib": of.resident_kib, "descriptors": of.descriptors, "threads": of.threads });
     let millis = |percentile: usize| report.wait(percentile).as_millis();

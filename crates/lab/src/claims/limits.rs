@@ -17,6 +17,8 @@ pub(crate) enum Reason {
     TimeLimit,
     EventLimit,
     MissingFault,
+    #[cfg(feature = "real")]
+    HostStall,
 }
 
 impl Reason {
@@ -25,6 +27,8 @@ impl Reason {
             Self::TimeLimit => "the run reached its time limit",
             Self::EventLimit => "the run reached the simulator's event limit",
             Self::MissingFault => "a planned fault was never triggered",
+            #[cfg(feature = "real")]
+            Self::HostStall => "the host stalled",
         }
     }
 }

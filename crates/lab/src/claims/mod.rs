@@ -219,6 +219,19 @@ impl Findings {
         }
     }
 
+    /// Replaces a violation that a stall of the host can explain with [`Verdict::Unknown`].
+    #[cfg(feature = "real")]
+    pub(crate) fn withdraw_stalled(&mut self, claim: Claim) {
+        self.ignore(&[claim]);
+        self.withdraw(&[claim], Reason::HostStall);
+    }
+
+    /// Whether `claim` is unknown because the host stalled.
+    #[cfg(feature = "real")]
+    pub(crate) fn is_stalled(&self, claim: Claim) -> bool {
+        self.withdrawn[claim as usize] == Some(Reason::HostStall)
+    }
+
     /// Drops the verdicts of claims that do not apply.
     fn ignore(&mut self, claims: &[Claim]) {
         for claim in claims {

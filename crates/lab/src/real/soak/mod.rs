@@ -7,12 +7,14 @@
 mod fault_schedule;
 mod part;
 mod report;
+mod stalls;
 mod usage;
 
 pub use self::report::{Counts, Failure, Report};
 pub use self::usage::Usage;
 
 use self::fault_schedule::FaultSchedule;
+use self::stalls::StallMonitor;
 use super::RunError;
 use super::clock::Timestamp;
 use super::scripts::SOON;
@@ -81,12 +83,13 @@ pub fn run(
     plan.faults = schedule.set_clocks();
     let mut testbed = Testbed::start(&format!("{NAME}{seed}"), plan)?;
     let mut report = Report::default();
+    let monitor = StallMonitor::start()?;
     let began = Timestamp::now();
     while let left = span.saturating_sub(Timestamp::now().since(began))
         && !left.is_zero()
         && report.broke.is_none()
     {
-        testbed.run_part(&mut schedule, left.min(PART), &mut report)?;
+        testbed.run_part(&mut schedule, left.min(PART), &monitor, &mut report)?;
         report.length = Timestamp::now().since(began);
         callback(&report);
     }

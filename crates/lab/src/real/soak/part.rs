@@ -3,6 +3,7 @@
 use super::Usage;
 use super::fault_schedule::FaultSchedule;
 use super::report::{Failure, Report};
+use super::stalls::{StallMonitor, withdraw_explained};
 use crate::claims::{Claim, Judge};
 use crate::plan::Trigger;
 use crate::real::clock::Timestamp;
@@ -26,13 +27,15 @@ impl Testbed {
         &mut self,
         schedule: &mut FaultSchedule,
         length: Duration,
+        monitor: &StallMonitor,
         report: &mut Report,
     ) -> Result<(), RunError> {
         self.begin(schedule, length)?;
         self.run_faults(length)?;
         let unfinished = self.drain_clients().err().map(|error| error.to_string());
         let failure = unfinished.or_else(|| self.leaked_key());
-        let part = self.outcome();
+        let mut part = self.outcome();
+        withdraw_explained(&mut part, &monitor.take(self.began), &mut self.judge());
         report.add(&part, &self.coordinator.waits());
         let broken = part.findings.all_broken().map(Claim::sentence).next();
         let broken = broken.map(|claim| format!("claim violated: {claim}"));
@@ -46,11 +49,15 @@ impl Testbed {
         Ok(())
     }
 
+    fn judge(&self) -> Judge {
+        Judge::after(self.coordinator.fence_before())
+    }
+
     /// The history of the current part, with its verdicts.
     fn outcome(&self) -> Outcome {
         let history = record::history(self);
         let plan = measured::measured(&self.plan, &history);
-        let findings = Judge::after(self.coordinator.fence_before()).judge(&plan, &history);
+        let findings = self.judge().judge(&plan, &history);
         Outcome {
             plan,
             history,

@@ -26,6 +26,7 @@ pub struct Report {
     /// The acquisition latencies, sorted.
     pub waits: Vec<Duration>,
     claims: [Counts; Claim::ALL.len()],
+    stalled: [u64; Claim::ALL.len()],
     /// The resource usage of the client that is never killed, after the first and the last part.
     pub usage: Option<(Usage, Usage)>,
     /// The failure that ended the test, if any.
@@ -36,6 +37,12 @@ impl Report {
     /// The counts for one claim.
     pub fn of(&self, claim: Claim) -> Counts {
         self.claims[claim as usize]
+    }
+
+    /// The number of parts in which `claim` is unknown, because a stall of the host can explain a
+    /// missed deadline. They count as neither tested nor broken.
+    pub fn stalled(&self, claim: Claim) -> u64 {
+        self.stalled[claim as usize]
     }
 
     /// Whether nothing failed and resource usage stayed steady.
@@ -75,6 +82,7 @@ impl Report {
             let counts = &mut self.claims[claim as usize];
             counts.tested += u64::from(part.findings.is_tested(claim));
             counts.broken += u64::from(part.findings.broken(claim).is_some());
+            self.stalled[claim as usize] += u64::from(part.findings.is_stalled(claim));
         }
     }
 
