@@ -1,6 +1,6 @@
 //! The memory that a million distinct fenced names leave on a master with bounded storage.
 //!
-//! `--check` exits with 1 if a target is missed.
+//! `--check` exits with 1 if a limit is missed.
 
 #![expect(clippy::unwrap_used, reason = "a benchmark panics on failure")]
 

@@ -2,7 +2,7 @@
 //!
 //! First, one resource is cycled back to back, so each SET must follow the previous delete on every
 //! master. Then distinct resources are cycled while memory, connections, tasks and threads are
-//! counted. `--check` exits with 1 if a target is missed.
+//! counted. `--check` exits with 1 if a limit is missed.
 
 #![expect(clippy::unwrap_used, reason = "a benchmark panics on failure")]
 #![expect(clippy::print_stdout, reason = "prints its results")]

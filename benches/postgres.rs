@@ -2,7 +2,7 @@
 //!
 //! Both sides use prepared statements on warm connections and take turns; medians are compared. A
 //! hand-over is timed from before the release until the waiter's output line is read. `--check`
-//! exits with 1 if the hand-over target is missed.
+//! exits with 1 if a limit is missed.
 
 #![expect(clippy::unwrap_used, reason = "a benchmark panics on failure")]
 #![expect(clippy::print_stdout, reason = "prints its results")]
@@ -87,8 +87,8 @@ async fn run_waiter(url: &str) {
     }
 }
 
-/// The p99 of hand-overs to a waiting process, in microseconds.
-async fn hand_over(server: &Postgres, url: &str) -> f64 {
+/// The p50 and p99 of hand-overs to a waiting process, in microseconds.
+async fn hand_over(server: &Postgres, url: &str) -> [f64; 2] {
     let locks = Locks::connect(url).await.unwrap();
     let mut child = Command::new(std::env::current_exe().unwrap())
         .args([WAITER, url])
@@ -119,7 +119,7 @@ async fn hand_over(server: &Postgres, url: &str) -> f64 {
     }
     drop(waiter_input);
     child.wait().unwrap();
-    percentile(&mut took, 99)
+    [50, 99].map(|rank| percentile(&mut took, rank))
 }
 
 fn main() -> ExitCode {
@@ -134,6 +134,7 @@ fn main() -> ExitCode {
     let server = Postgres::start();
     let url = server.url();
     let mut report = Report::new();
+    let mut bare_cycle = 0.0;
     for (name, mut builder) in [
         ("one thread", Builder::new_current_thread()),
         ("multi thread", Builder::new_multi_thread()),
@@ -151,9 +152,11 @@ fn main() -> ExitCode {
         });
         let (ours, bare) = (median(&ours), median(&bare));
         println!("{name}: the bare statements {bare:.0} us; acquire and release {ours:.0} us");
-        println!("{name}: ratio {:.2}", ours / bare);
+        report.at_most("cycle, ratio to the bare statements", ours / bare, 4.0);
+        bare_cycle = bare;
     }
-    let p99 = runtime.block_on(hand_over(&server, &url));
-    report.at_most("hand-over to a waiting process, p99 in ms", p99 / 1e3, 20.0);
+    let [p50, p99] = runtime.block_on(hand_over(&server, &url));
+    println!("hand-over to a waiting process: p50 {p50:.0} us, p99 {p99:.0} us");
+    report.at_most("its p50, ratio to a bare cycle", p50 / bare_cycle, 20.0);
     report.finish()
 }

@@ -37,6 +37,7 @@ async fn main() -> ExitCode {
         }
     }
     let mut report = report::Report::new();
-    report.at_most("allocations per cycle, 512 tasks", counts[0], 13.0);
+    let ratio = counts[0] / counts[1];
+    report.at_most("allocations, 512 tasks, ratio to rslock", ratio, 0.15);
     report.finish()
 }

@@ -1,4 +1,7 @@
-//! Prints measurements next to their targets. With `--check`, a missed target exits with 1.
+//! Prints measurements next to their limits. With `--check`, a figure beyond its limit exits with 1.
+//!
+//! A limit detects a regression on any host. So it bounds a count, a size or a ratio within one run,
+//! never a time, and leaves room for noise. The goals are in `docs/performance.md`.
 
 use std::process::ExitCode;
 
@@ -31,10 +34,10 @@ impl Report {
         }
     }
 
-    /// Fails only if `--check` was given and a target was missed.
+    /// Fails only if `--check` was given and a limit was missed.
     pub(crate) fn finish(self) -> ExitCode {
         for missed in &self.missed {
-            println!("target missed: {missed}");
+            println!("limit missed: {missed}");
         }
         let check = std::env::args().any(|arg| arg == "--check");
         if check && !self.missed.is_empty() {

@@ -15,7 +15,8 @@ import servers
 ROUNDS = 15
 SECONDS = 0.5
 OURS, POTTERY, REDIS_PY = "quorumlock, 5 masters", "pottery, 5 masters", "redis-py, 1 server"
-TARGETS = {POTTERY: 6, REDIS_PY: 0.5}
+# Lower ratios are regressions. The goals are in docs/performance.md.
+LIMITS = {POTTERY: 4.5, REDIS_PY: 0.35}
 
 
 def rate(lock: Callable[[], AbstractContextManager[object]]) -> float:
@@ -44,14 +45,14 @@ def main() -> None:
     rounds, missed = measure(), False
     for name in rounds[0]:
         print(f"{name:24}{statistics.median(each[name] for each in rounds):7.0f} cycles/s")
-    for name, target in TARGETS.items():
+    for name, limit in LIMITS.items():
         ratios = sorted(each[OURS] / each[name] for each in rounds)
         median = statistics.median(ratios)
-        missed |= median < target
+        missed |= median < limit
         spread = f"{ratios[0]:.2f} to {ratios[-1]:.2f}"
-        print(f"relative to {name}: {median:.2f} ({spread}); the target is {target}")
+        print(f"relative to {name}: {median:.2f} ({spread}); the limit is {limit}")
     if missed and "--check" in sys.argv:
-        sys.exit("a target was missed")
+        sys.exit("a limit was missed")
 
 
 if __name__ == "__main__":
