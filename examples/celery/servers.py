@@ -23,6 +23,18 @@ def wait_until(condition: Callable[[], object], what: str = "a condition") -> No
 
 
 @contextlib.contextmanager
+def watcher(group: int, stop: int) -> Iterator[None]:
+    """Signals the process group if this process dies within the block, which closes a pipe."""
+    script = f"read line; kill -{stop:d} -{group}"
+    command = ["sh", "-c", script, "quorumlock-watcher"]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, process_group=0) as shell:
+        try:
+            yield
+        finally:
+            shell.kill()
+
+
+@contextlib.contextmanager
 def process(
     command: list[str], ready: str, stop: int = signal.SIGKILL, **options: Any
 ) -> Iterator[subprocess.Popen[bytes]]:
@@ -32,6 +44,7 @@ def process(
         subprocess.Popen(
             command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, process_group=0, **options
         ) as child,
+        watcher(child.pid, stop),
     ):
         output = Path(log.name).read_text
         try:

@@ -2,7 +2,8 @@
 //!
 //! `cargo run --release --example payment --features postgres` starts its own PostgreSQL and Redis
 //! servers, has workers debit accounts while they are paused and killed, and counts the payments.
-//! `--rounds 1` is quicker. It cleans up even if it is interrupted.
+//! `--rounds 1` is quicker, and `--fault paused` plays one round of one fault. It cleans up even if
+//! it is interrupted.
 //!
 //! Seven strategies (`strategies.rs`) run against seven faults (`faults.rs`). Each round has its
 //! own account (`ledger.rs`) and worker processes (`worker.rs`). `round.rs` steps the workers
@@ -69,14 +70,21 @@ impl Masters {
 fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-        [] => show(5),
-        ["--rounds", rounds] => show(rounds.parse().unwrap()),
+        [] => show(5, &FAULTS),
+        ["--rounds", rounds] => show(rounds.parse().unwrap(), &FAULTS),
+        ["--fault", name] => {
+            let names = FAULTS.map(|fault| fault.describe().0);
+            match names.iter().position(|known| *known == name) {
+                Some(index) => show(1, &[FAULTS[index]]),
+                None => panic!("the faults are {names:?}"),
+            }
+        }
         ["worker", ..] => worker::start(arguments[1..].to_vec()),
-        _ => panic!("usage: payment [--rounds N]"),
+        _ => panic!("usage: payment [--rounds N | --fault NAME]"),
     }
 }
 
-fn show(rounds: usize) {
+fn show(rounds: usize, faults: &[Fault]) {
     println!("Starting PostgreSQL and Redis servers…");
     let server = Postgres::builder()
         .setting("max_connections", "400")
@@ -93,18 +101,24 @@ fn show(rounds: usize) {
 
     println!(
         "{} rounds of payments…\n",
-        STRATEGIES.len() * FAULTS.len() * rounds
+        STRATEGIES.len() * faults.len() * rounds
     );
-    let outcomes = play(&ledger, &steady, &restarting, rounds);
-    table::print(&outcomes, &times, rounds);
+    let outcomes = play(&ledger, &steady, &restarting, rounds, faults);
+    table::print(&outcomes, &times, rounds, faults);
     println!("\n{}", ledger.summary());
 }
 
 type Outcomes = BTreeMap<(Strategy, Fault), Vec<Outcome>>;
 
-fn play(ledger: &Ledger, steady: &Masters, restarting: &Masters, rounds: usize) -> Outcomes {
+fn play(
+    ledger: &Ledger,
+    steady: &Masters,
+    restarting: &Masters,
+    rounds: usize,
+    faults: &[Fault],
+) -> Outcomes {
     let all = (0..rounds)
-        .flat_map(|_| FAULTS)
+        .flat_map(|_| faults.iter().copied())
         .flat_map(|fault| STRATEGIES.map(|strategy| (strategy, fault)));
     // A restart affects all locks, so these rounds run sequentially on separate masters.
     let (restarts, others): (Vec<_>, Vec<_>) =

@@ -1,21 +1,27 @@
 //! Prints the results, with a row per strategy and a column per fault.
 
 use crate::Outcomes;
-use crate::faults::FAULTS;
+use crate::faults::{FAULTS, Fault};
 use crate::ledger::Outcome;
 use crate::strategies::{STRATEGIES, Strategy};
 
-pub(crate) fn print(outcomes: &Outcomes, times: &[u32], rounds: usize) {
+pub(crate) fn print(outcomes: &Outcomes, times: &[u32], rounds: usize, faults: &[Fault]) {
     println!("Payments that were made twice or never, of {rounds} each:\n");
-    let faults = FAULTS.map(|fault| cell(fault.describe().0)).concat();
-    println!("{:24}{faults}{:>9}", "", "time");
+    let names = String::from_iter(faults.iter().map(|fault| cell(fault.describe().0)));
+    println!("{:24}{names}{:>9}", "", "time");
     for (strategy, micros) in STRATEGIES.iter().zip(times) {
-        let cells = FAULTS.map(|fault| cell(&describe(&outcomes[&(*strategy, fault)])));
+        let cells = faults
+            .iter()
+            .map(|fault| cell(&describe(&outcomes[&(*strategy, *fault)])));
         let time = format!("{}.{} ms", micros / 1000, micros % 1000 / 100);
-        println!("{:24}{}{time:>9}", strategy.name(), cells.concat());
+        println!(
+            "{:24}{}{time:>9}",
+            strategy.name(),
+            String::from_iter(cells)
+        );
     }
     println!();
-    for fault in FAULTS {
+    for fault in faults {
         let (name, story) = fault.describe();
         println!("{name:10}{story}");
     }
@@ -24,9 +30,10 @@ pub(crate) fn print(outcomes: &Outcomes, times: &[u32], rounds: usize) {
         Strategy::Key,
         "Only the last row is always correct: the database covers what no lock can.",
     );
-    if FAULTS
-        .iter()
-        .all(|fault| describe(&outcomes[&(last.0, *fault)]) == "-")
+    if faults == FAULTS
+        && FAULTS
+            .iter()
+            .all(|fault| describe(&outcomes[&(last.0, *fault)]) == "-")
     {
         println!("\n{}", last.1);
     }

@@ -199,6 +199,7 @@ mod payment {
     use super::{Command, example};
     use quorumlock_masters::eventually;
     use std::fs::{self, Permissions};
+    use std::ops::Range;
     use std::os::unix::fs::PermissionsExt;
     use std::os::unix::process::CommandExt;
     use std::process::Stdio;
@@ -231,10 +232,10 @@ mod payment {
     const TWICE: &str = "1 twice";
     const NEVER: &str = "1 never";
 
-    #[test]
-    fn each_way_stops_the_faults_that_it_must_and_no_other() {
+    /// Runs the example, compares its table with these columns of `TABLE`, and returns its output.
+    fn check_table(arguments: [&str; 2], columns: Range<usize>) -> String {
         let output = Command::new(example("payment"))
-            .args(["--rounds", "1"])
+            .args(arguments)
             .output()
             .expect("the example was built");
         let stdout = String::from_utf8_lossy(&output.stdout);
@@ -254,8 +255,19 @@ mod payment {
         assert_eq!(table.len(), TABLE.len(), "{stdout}");
         for (row, (method, expected)) in table.iter().zip(TABLE) {
             assert_eq!(row[0], method);
-            assert_eq!(row[1..8], expected, "{stdout}{errors}");
+            assert_eq!(row[1..], expected[columns.clone()], "{stdout}{errors}");
         }
+        stdout.into_owned()
+    }
+
+    #[test]
+    fn only_fencing_stops_a_paused_worker() {
+        check_table(["--fault", "paused"], 5..6);
+    }
+
+    #[test]
+    fn each_way_stops_the_faults_that_it_must_and_no_other() {
+        let stdout = check_table(["--rounds", "1"], 0..7);
         assert!(
             stdout.contains("customers paid 1900 too much, and 100 was never paid"),
             "{stdout}"
@@ -281,7 +293,10 @@ mod payment {
         let folder = tempfile::tempdir().expect("a folder");
         fs::set_permissions(folder.path(), Permissions::from_mode(0o755)).expect("it is ours");
         let name = folder.path().display().to_string();
-        let mut child = Command::new(example("payment"))
+        // The test may have been started with SIGINT ignored.
+        let mut child = Command::new("env")
+            .arg("--default-signal")
+            .arg(example("payment"))
             .args(["--rounds", "1"])
             .env("TMPDIR", folder.path())
             // As under a shell: Ctrl-C reaches the group, and its stopped workers resume when it is orphaned.

@@ -16,6 +16,12 @@ from quorumlock.testing import InMemory
 for variable in [name for name in os.environ if name.startswith(("QUORUMLOCK_", "PG"))]:
     del os.environ[variable]
 
+# Children inherit ignored and blocked signals, as under nohup, but not a handler that does nothing.
+signal.pthread_sigmask(signal.SIG_SETMASK, [])
+for number in signal.valid_signals() - {signal.SIGPIPE, signal.SIGXFSZ}:  # Python ignores these.
+    if signal.getsignal(number) == signal.SIG_IGN:
+        signal.signal(number, lambda *_: None)
+
 
 class Fleet:
     def __init__(self, masters):

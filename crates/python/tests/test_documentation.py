@@ -3,7 +3,6 @@
 import re
 import subprocess
 import sys
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -26,14 +25,12 @@ def test_snippets_run(program, monkeypatch):
 
 
 @pytest.mark.timeout(300)
-def test_celery_charges_as_documented():
-    def run(pool):
-        command = [sys.executable, demo.__file__, pool]
-        return subprocess.run(command, stdout=subprocess.PIPE, text=True)
-
-    with ThreadPoolExecutor() as threads:
-        for result in threads.map(run, demo.POOLS):
-            assert result.returncode == 0, result.stdout
-            assert "1 (StaleFence)" in result.stdout
+@pytest.mark.parametrize("pool", ["prefork", pytest.param("threads", marks=pytest.mark.wide)])
+def test_celery_charges_as_documented(pool):
+    assert demo.POOLS == ["prefork", "threads"]
+    command = [sys.executable, demo.__file__, pool]
+    result = subprocess.run(command, stdout=subprocess.PIPE, text=True)
+    assert result.returncode == 0, result.stdout
+    assert "1 (StaleFence)" in result.stdout
     for fault, charges in demo.EXPECTED.items():
         assert "| {} | {} | {} | {} |".format(fault, *charges) in PAGE

@@ -39,8 +39,7 @@ def worker(fleet, key, tmp_path):
     command = ["sh", "-c", 'touch log; tail -f log --pid=$$ & exec "$@" >>log 2>&1', "sh"]
     with servers.redis() as broker, Celery(broker=broker.url, set_as_current=False) as app:
         app.send_task("work")
-        # Without cached bytecode, each start would compile all of Celery.
-        env = {**os.environ, "BROKER": broker.url, "PYTHONDONTWRITEBYTECODE": ""}
+        env = {**os.environ, "BROKER": broker.url}
         command += map(str, [*run, "--", *celery, *quick])
         with servers.process(command, "received", cwd=tmp_path, env=env) as process:
             started = tmp_path / "started"
@@ -49,7 +48,11 @@ def worker(fleet, key, tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("number", "message"), [(signal.SIGTERM, "Warm shutdown"), (signal.SIGHUP, "Restarting")]
+    ("number", "message"),
+    [
+        pytest.param(signal.SIGTERM, "Warm shutdown", marks=pytest.mark.wide),
+        (signal.SIGHUP, "Restarting"),
+    ],
 )
 def test_a_running_task_survives_a_stop_or_a_reload(worker, tmp_path, number, message):
     log = (tmp_path / "log").read_text

@@ -172,6 +172,17 @@ impl Page {
 
 #[test]
 #[ignore = "needs Chromium"]
+fn the_playground_works_by_keyboard_and_opens_released_urls() {
+    let (_server, url) = serve();
+    let mut page = Page(Browser::start(&browser::find().unwrap()));
+    page.0.visit(&url, LAPTOP);
+    page.shows("#result", DONE_TWICE);
+    pause_and_fence_by_keyboard(&mut page);
+    open_released_urls(&mut page, &url);
+}
+
+#[test]
+#[ignore = "needs Chromium"]
 fn the_playground_works_in_chromium() {
     let (_server, url) = serve();
     let mut page = Page(Browser::start(&browser::find().unwrap()));
@@ -191,7 +202,6 @@ fn the_playground_works_in_chromium() {
     add_move_and_remove_faults(&mut page);
     use_the_other_controls(&mut page);
     edit_the_file(&mut page);
-    open_released_urls(&mut page, &url);
 }
 
 fn open_released_urls(page: &mut Page, url: &str) {

@@ -30,7 +30,7 @@ pub(crate) fn bare() -> Command {
     program(env!("CARGO_BIN_EXE_quorumlock"))
 }
 
-/// As [`bare`], for another build of the command.
+/// As [`bare`], for another build of the command, or a shell that runs it.
 pub(crate) fn program(path: &str) -> Command {
     // A test may be started with signals ignored (`./check &`); what is ignored would not be forwarded.
     let mut command = Command::new("env");

@@ -14,12 +14,22 @@ use std::path::{Path, PathBuf};
 
 #[test]
 #[ignore = "needs Chromium"]
+fn pages_are_readable_on_a_phone() {
+    check_pages(&RUNS[..1], &[PHONE]);
+}
+
+#[test]
+#[ignore = "needs Chromium"]
 fn pages_are_readable_on_every_screen_and_can_be_walked_through() {
+    check_pages(&RUNS, &[PHONE, DESKTOP, DARK]);
+}
+
+fn check_pages(runs: &[(&str, &str)], devices: &[Device]) {
     let program = browser::find().expect("chromium is in PATH");
     let mut browser = Browser::start(&program);
-    for (name, headline) in RUNS {
+    for (name, headline) in runs {
         let file = write(name, &run(name));
-        for device in [PHONE, DESKTOP, DARK] {
+        for &device in devices {
             browser.open(&file, device);
             photograph(&mut browser, &file, device);
             check_fit(&mut browser, name, device);
@@ -31,7 +41,7 @@ fn pages_are_readable_on_every_screen_and_can_be_walked_through() {
         check_screen_reader(&mut browser);
     }
     let file = write("sweep", &sweep());
-    for device in [PHONE, DESKTOP, DARK] {
+    for &device in devices {
         browser.open(&file, device);
         photograph(&mut browser, &file, device);
         check_fit(&mut browser, "sweep", device);

@@ -5,7 +5,6 @@ mod input;
 mod output;
 
 use std::path::Path;
-use std::process::Command;
 
 use crate::support::Said;
 
@@ -15,7 +14,7 @@ fn shell(folder: impl AsRef<Path>, masters: &str, script: &str) -> Said {
         .parent()
         .unwrap();
     let path = format!("{}:{}", bin.display(), std::env::var("PATH").unwrap());
-    let mut command = Command::new("bash");
+    let mut command = crate::support::program("bash");
     command.current_dir(folder).env_clear();
     command.envs([
         ("PATH", &*path),

@@ -8,7 +8,7 @@ use super::root;
 use crate::support;
 use std::fs;
 use std::path::Path;
-use std::process::{Command, Output, Stdio};
+use std::process::{Output, Stdio};
 
 /// The marker line printed before each block's output.
 const BEGIN: &str = "@@ block ";
@@ -63,12 +63,8 @@ pub(crate) fn shell(folder: &Path, script: &str) -> Output {
     let command = Path::new(env!("CARGO_BIN_EXE_quorumlock"));
     let path = std::env::var("PATH").unwrap_or_default();
     let programs = command.parent().unwrap().display();
-    // Without the variables that would change what the command does.
-    let mut bash = Command::new("bash");
-    for (name, _) in support::bare().get_envs() {
-        bash.env_remove(name);
-    }
-    bash.args(["-c", script])
+    support::program("bash")
+        .args(["-c", script])
         .current_dir(folder)
         // Debian's own python comes first: `./check` installs its packages.
         .env("PATH", format!("{programs}:/usr/bin:{path}"))
