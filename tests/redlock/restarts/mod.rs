@@ -3,7 +3,6 @@
 mod bounded;
 mod failover;
 mod fences;
-mod lists;
 mod load;
 mod markers;
 mod max_ttl;

@@ -1,15 +1,14 @@
 //! Waiters that can hold a lock together are let in together.
 //!
-//! Granting one waiter per round trip would exceed the wait limit.
+//! `src/simulation/regressions.rs` checks how long that takes.
 
-use super::{eventually, ms};
+use super::eventually;
 use crate::support::{await_admission, connect_all, secs};
 use quorumlock::{Lock, Redlock};
-use quorumlock_masters::{Network, Rule};
+use quorumlock_masters::Network;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-const ROUND_TRIP: Duration = ms(300);
 const WAIT: Duration = secs(12);
 
 async fn handle(network: &Network) -> Redlock {
@@ -23,31 +22,6 @@ async fn handle(network: &Network) -> Redlock {
 fn request(locks: impl IntoIterator<Item = Lock>) -> JoinSet<quorumlock::Guard> {
     let acquire = |lock: Lock| async { lock.wait(WAIT).acquire().await.unwrap() };
     locks.into_iter().map(acquire).collect()
-}
-
-#[tokio::test]
-async fn free_permits_are_granted_together() {
-    let network = Network::start(3);
-    let permit = handle(&network).await.lock("a").permits(100);
-    network.answers(Rule::Delay(ROUND_TRIP));
-    assert_eq!(request(vec![permit; 80]).join_all().await.len(), 80);
-}
-
-#[tokio::test]
-async fn readers_behind_a_writer_are_granted_together() {
-    let network = Network::start(3);
-    let writer = connect_all(network.urls())
-        .await
-        .lock("a")
-        .acquire()
-        .await
-        .unwrap();
-    let redlock = handle(&network).await;
-    let readers = request(vec![redlock.lock("a").shared(); 80]);
-    assert!(eventually(WAIT, || redlock.attempts().made >= 80).await);
-    network.answers(Rule::Delay(ROUND_TRIP));
-    writer.release().await.unwrap();
-    assert_eq!(readers.join_all().await.len(), 80);
 }
 
 #[tokio::test]
