@@ -10,12 +10,13 @@ use crate::error::Error;
 use crate::lock::{Builder, Guard, Redlock};
 use crate::master::{Key, MasterAddress, Memory};
 use crate::quorum::{Loss, MARKER_KEY};
-use crate::sys::clock;
+use crate::sys::{clock, runtime_time};
 use redis::{RedisResult, Value};
 use std::collections::BTreeSet;
 use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use tokio::runtime::{Handle, RuntimeFlavor};
 
 /// The TTL of a stolen lock in milliseconds: longer than any test.
 const STOLEN_TTL_MS: u64 = 3_600_000;
@@ -25,8 +26,8 @@ const STOLEN_TTL_MS: u64 = 3_600_000;
 /// It derefs to [`Redlock`]; pass a [clone](Self::handle) to the code under test. The masters open
 /// no sockets, and live as long as anything uses them.
 ///
-/// Keys and locks expire in real time. Under Tokio's paused time, locking still works and backoff
-/// delays elapse at once, but expiry does not speed up.
+/// Keys and locks expire in real time. A test that pauses Tokio's time needs
+/// [`Builder::in_memory_paused`]; otherwise its timeouts fire while a request is in flight.
 ///
 /// Master indices are zero-based. Methods panic if an index is out of range.
 ///
@@ -88,6 +89,41 @@ impl Builder {
             settings,
             masters,
         })
+    }
+
+    /// As [`in_memory`](Self::in_memory), for a test that pauses Tokio's time.
+    ///
+    /// The client and the masters run as tasks of the current runtime and follow its clock, so waits,
+    /// extensions and expiries take no real time. The same applies to every handle that is built on
+    /// this runtime later. Do not use other handles on it, nor the blocking API.
+    ///
+    /// # Errors
+    /// As [`connect`](Self::connect). A multi-threaded runtime, which cannot be paused, is a
+    /// [`BadConfiguration`](crate::ErrorKind::BadConfiguration).
+    ///
+    /// # Cancel safety
+    /// Dropping the future drops handle and masters.
+    ///
+    /// # Examples
+    /// ```
+    /// # use {quorumlock::Redlock, std::time::Duration};
+    /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
+    /// # async fn main() -> Result<(), quorumlock::Error> {
+    /// let masters = Redlock::builder().in_memory_paused(3).await?;
+    /// let guard = masters.lock("a").without_watchdog().acquire().await?;
+    /// tokio::time::sleep(Duration::from_secs(30)).await;
+    /// assert!(!guard.is_held());
+    /// # Ok(()) }
+    /// ```
+    pub async fn in_memory_paused(self, masters: usize) -> Result<InMemory, Error> {
+        let flavor = Handle::try_current().map(|runtime| runtime.runtime_flavor());
+        if !matches!(flavor, Ok(RuntimeFlavor::CurrentThread)) {
+            return Err(Error::configuration(
+                "in_memory_paused needs a current-thread Tokio runtime; use in_memory on any other",
+            ));
+        }
+        runtime_time::follow(clock::now());
+        self.in_memory(masters).await
     }
 }
 

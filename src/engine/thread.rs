@@ -19,7 +19,8 @@ const DROP_TIMEOUT: Duration = Duration::from_millis(50);
 pub(crate) struct EngineHandle {
     core: Arc<Core>,
     runtime: Handle,
-    thread: ThreadId,
+    /// `None` if the engine is a task of a test's runtime.
+    thread: Option<ThreadId>,
 }
 
 impl EngineHandle {
@@ -44,7 +45,24 @@ impl EngineHandle {
             return Ok(Self {
                 core,
                 runtime: Handle::current(),
-                thread: thread::current().id(),
+                thread: None,
+            });
+        }
+        #[cfg(feature = "testing")]
+        if crate::sys::runtime_time::is_followed() {
+            // Paused time advances whenever its runtime is idle, so the engine must be part of it.
+            // That runtime has one thread, which the wrapper checks.
+            tokio::spawn(async move {
+                let engine = async move {
+                    let tasks = tokio::task::LocalSet::new();
+                    tasks.run_until(serve(shared, endpoints, requests)).await
+                };
+                send_wrapper::SendWrapper::new(engine).await
+            });
+            return Ok(Self {
+                core,
+                runtime: Handle::current(),
+                thread: None,
             });
         }
         let run = move || {
@@ -61,7 +79,7 @@ impl EngineHandle {
             runtime.shutdown_background();
         };
         let thread = crate::sys::thread::spawn("quorumlock", run);
-        let thread = thread.map_err(failed)?.thread().id();
+        let thread = Some(thread.map_err(failed)?.thread().id());
         let runtime = start
             .recv()
             .unwrap_or_else(|gone| Err(std::io::Error::other(gone)));
@@ -88,7 +106,7 @@ impl Drop for EngineHandle {
         // A forked child has no engine thread, and the engine thread cannot wait for itself.
         if !self.core.is_forked()
             && self.core.requests.send(Message::Stop(stopped)).is_ok()
-            && thread::current().id() != self.thread
+            && self.thread.is_some_and(|id| id != thread::current().id())
         {
             wait.recv_timeout(DROP_TIMEOUT).unwrap_or_default();
         }

@@ -12,6 +12,10 @@ pub(crate) fn now() -> Moment {
     if let Some(now) = super::simulated::now() {
         return now;
     }
+    #[cfg(feature = "testing")]
+    if let Some(now) = super::runtime_time::now() {
+        return now;
+    }
     monotonic()
 }
 

@@ -5,6 +5,8 @@ pub(crate) mod clock;
 mod own_thread;
 pub(crate) mod process;
 pub(crate) mod random;
+#[cfg(feature = "testing")]
+pub(crate) mod runtime_time;
 #[cfg(test)]
 pub(crate) mod simulated;
 pub(crate) mod thread;

@@ -100,7 +100,14 @@ fn one_file_reads_the_clock() {
         })
         .map(|file| file.path)
         .collect();
-    assert_eq!(readers, ["src/sys/clock.rs", "src/sys/simulated.rs"]);
+    assert_eq!(
+        readers,
+        [
+            "src/sys/clock.rs",
+            "src/sys/runtime_time.rs",
+            "src/sys/simulated.rs"
+        ]
+    );
 }
 
 /// Only the laboratory may disable protocol rules, and only `quorumlock study` may use it.

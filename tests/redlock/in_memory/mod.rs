@@ -5,6 +5,7 @@
 
 mod faults;
 mod losses;
+mod paused;
 mod sharing;
 
 use quorumlock::InMemory;
