@@ -1,12 +1,12 @@
 //! What each master answered, as errors and releases report it.
 
-use crate::master::{Fault, FaultKind, Holder};
+use crate::master::{Fault, FaultKind, Holder, Text};
 use crate::quorum::Tally;
 use std::fmt;
 use std::sync::Arc;
 
 /// One master's answer to a request.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct MasterAnswer {
     index: usize,
     address: Arc<str>,
@@ -69,6 +69,22 @@ impl MasterAnswer {
     #[doc(hidden)]
     pub fn in_the_way(&self) -> Option<&[u8]> {
         self.conflicting_resource()
+    }
+}
+
+impl fmt::Debug for MasterAnswer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("MasterAnswer")
+            .field("index", &self.index)
+            .field("address", &self.address)
+            .field("answer", &self.answer)
+            .field(
+                "conflicting_resource",
+                &self.conflicting_resource().map(Text),
+            )
+            .field("removed_token", &self.removed_token().map(Text))
+            .field("removed_holder", &self.removed_holder())
+            .finish()
     }
 }
 

@@ -9,7 +9,7 @@ use crate::master::{Holder, Keys};
 use crate::quorum::{BadInput, Loss};
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// The category of an [`Error`].
@@ -43,6 +43,9 @@ pub enum ErrorKind {
 /// Classify it with [`kind`](Self::kind) or the `is_*` predicates; [`masters`](Self::masters) has
 /// each master's answer. It displays as a summary line, one line per distinct denial or failure,
 /// and hints. It never contains a password.
+///
+/// Since the message includes the masters' faults, they are not repeated as its `source`. Each
+/// [`Fault`](crate::Fault) in [`masters`](Self::masters) leads to the underlying error.
 #[derive(Clone)]
 pub struct Error(Box<Inner>);
 
@@ -64,6 +67,10 @@ struct Inner {
     blocker: Option<Blocker>,
     /// Circumstances that are not the cause.
     notes: Vec<String>,
+    /// Displays only the kind.
+    brief: bool,
+    /// See [`Error::as_source`].
+    brief_copy: OnceLock<Error>,
 }
 
 /// What refused a request, if it was not an exclusive lock.
@@ -136,6 +143,27 @@ impl Error {
         )
     }
 
+    /// A loss during work under the lock; `None` if only the release detected it.
+    pub(crate) fn lost_during_work(
+        loss: Option<Loss>,
+        resources: Option<Keys>,
+        masters: Vec<MasterAnswer>,
+    ) -> Self {
+        let on_release = || Cause::Text("the loss was detected on release".into());
+        let cause = loss.map_or_else(on_release, Cause::Loss);
+        Self::new(ErrorKind::Lost, resources, masters, cause)
+    }
+
+    /// This error as the `source` of one that already displays it. Programs can downcast to it, and
+    /// a report of the whole chain does not repeat the details.
+    pub(crate) fn as_source(&self) -> &Self {
+        self.0.brief_copy.get_or_init(|| {
+            let mut copy = self.clone();
+            copy.0.brief = true;
+            copy
+        })
+    }
+
     /// An owner requested a lost lock again before dropping all its guards.
     pub(crate) fn lost_by_owner(loss: Loss, resources: &Keys) -> Self {
         let cause = Cause::LossOfOwner(loss);
@@ -205,6 +233,8 @@ impl Error {
             holder: None,
             blocker: None,
             notes: Vec::new(),
+            brief: false,
+            brief_copy: OnceLock::new(),
         }))
     }
 
@@ -412,15 +442,9 @@ impl From<ConfigError> for Error {
 
 impl std::error::Error for Error {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        if let Cause::Input(input) = &self.0.cause {
-            return Some(input);
+        match &self.0.cause {
+            Cause::Input(input) => Some(input),
+            _ => None,
         }
-        self.0
-            .masters
-            .iter()
-            .find_map(|master| match master.answer() {
-                Answer::Failed(fault) => Some(fault as _),
-                Answer::Granted | Answer::Denied | Answer::Unanswered => None,
-            })
     }
 }

@@ -100,7 +100,7 @@ impl Proof {
 impl fmt::Debug for Proof {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Proof")
-            .field("resource", &self.resource.escape_ascii().to_string())
+            .field("resource", &crate::master::Text(&self.resource))
             .field("fence", &self.fence)
             .field("token", &self.token())
             .finish()

@@ -14,8 +14,8 @@ pub(crate) async fn work(redlock: &Redlock, queue: &Queue) -> Result<(), Error> 
             .run(|_held| send_once(queue, &invoice));
         match sending.await {
             Ok(()) => {}
-            // Fail if no master reported a holder; otherwise requeue the invoice.
-            Err(RunError::NotAcquired(error)) if error.denied() == 0 => return Err(error),
+            // Fail if the masters are the problem; otherwise requeue the invoice.
+            Err(RunError::NotAcquired(error)) if !error.is_held() => return Err(error),
             Err(_) => queue.put_back(invoice),
         }
     }

@@ -209,6 +209,14 @@ impl Held {
         either!(self, held => held.lost().await)
     }
 
+    /// Waits until the lock is lost (`Some`) or released (`None`); see [`Held::ended`](crate::Held::ended).
+    ///
+    /// # Cancel safety
+    /// Cancel safe: a later call still reports the end.
+    pub async fn ended(&self) -> Option<Loss> {
+        either!(self, held => held.ended().await)
+    }
+
     /// The fencing token of a fenced lock.
     pub fn fence(&self) -> Option<Fence> {
         either!(self, held => held.fence())

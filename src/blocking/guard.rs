@@ -104,7 +104,7 @@ impl Deref for Guard {
 impl Held {
     /// Blocks until the lock is lost and returns the reason, or `None` if it is released.
     pub fn lost(&self) -> Option<Loss> {
-        wait(self.held.over())
+        wait(self.held.ended())
     }
 
     /// As [`lost`](Self::lost), but also returns `None` after `at_most`.
@@ -112,7 +112,7 @@ impl Held {
     /// Use it as a sleep that a loss interrupts.
     pub fn lost_within(&self, at_most: Duration) -> Option<Loss> {
         let deadline = clock::now().plus(at_most);
-        wait_until(self.held.over(), deadline).flatten()
+        wait_until(self.held.ended(), deadline).flatten()
     }
 
     /// Blocks until the lock is extended, lost or released.

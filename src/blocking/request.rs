@@ -87,6 +87,20 @@ impl Lock {
         wait(self.lock.clone().try_acquire()).map(Guard::new)
     }
 
+    /// As [`run`](Self::run), with a plain [`Error`]; see [`Lock::with`](crate::Lock::with).
+    ///
+    /// # Errors
+    /// The same as for the async method.
+    pub fn with<F, T>(self, work: F) -> Result<T, Error>
+    where
+        F: FnOnce(&Held) -> T,
+    {
+        let guard = self.acquire()?;
+        run_while_held(&guard, work)
+            .and_then(|output| RunError::judge(guard.release(), output))
+            .map_err(|error| guard.explain(error))
+    }
+
     /// Acquires the lock, runs the work on this thread, and releases.
     ///
     /// The lock is extended while the work runs. If it is lost, **the work continues**, because a

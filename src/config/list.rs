@@ -94,6 +94,50 @@ impl IntoIterator for MasterList {
     }
 }
 
+impl<'a> IntoIterator for &'a MasterList {
+    type Item = &'a str;
+    type IntoIter = std::vec::IntoIter<&'a str>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        Vec::from_iter(self.entries.iter().map(|entry| &*entry.url)).into_iter()
+    }
+}
+
+/// Reads a string as [`FromStr`] does, or a sequence with one master in each string.
+#[cfg(feature = "serde")]
+impl<'de> serde::Deserialize<'de> for MasterList {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        #[derive(serde::Deserialize)]
+        #[serde(
+            untagged,
+            expecting = "expected master URLs, in a string or a sequence of strings"
+        )]
+        enum Urls {
+            Text(String),
+            Sequence(Vec<String>),
+        }
+        let list = match Urls::deserialize(deserializer)? {
+            Urls::Text(text) => text.parse(),
+            Urls::Sequence(urls) => parse_sequence(&urls),
+        };
+        list.map_err(serde::de::Error::custom)
+    }
+}
+
+#[cfg(feature = "serde")]
+fn parse_sequence(urls: &[String]) -> Result<MasterList, ConfigError> {
+    if let Some(index) = urls.iter().position(|url| url.trim().is_empty()) {
+        return Err(entry_error(index, index + 1, EMPTY_ENTRY));
+    }
+    let list = parse(&urls.join("\n"), false)?;
+    match list.lines().eq(1..=urls.len()) {
+        true => Ok(list),
+        false => Err(ConfigError::new(
+            "each string of the sequence must be exactly one master",
+        )),
+    }
+}
+
 /// Shows addresses only.
 impl fmt::Debug for MasterList {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -211,7 +211,7 @@ impl LockState {
     }
 
     /// Stores a round's answers. A master that has not answered yet keeps its previous answer.
-    pub(super) fn record_answers(&self, mut answers: Vec<Answer>) {
+    pub(crate) fn record_answers(&self, mut answers: Vec<Answer>) {
         let mut inner = lock(&self.inner);
         if self.claim.is_ended() && !inner.answers.is_empty() {
             return;

@@ -13,7 +13,6 @@ use tokio::sync::oneshot;
 
 /// The cleanup that [`close`](crate::Redlock::close) could not finish in time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[must_use = "locks with pending cleanup may remain until their TTL expires"]
 pub struct PendingCleanup {
     pub(super) deletes: usize,
     pub(super) raises: usize,
@@ -57,7 +56,7 @@ impl PendingCleanup {
     }
 }
 
-/// A release's outcome and, if that is unconfirmed, each master's answer.
+/// A release's outcome and, unless it succeeded, each master's answer.
 pub(crate) type Report = (ReleaseOutcome, Vec<Answer>);
 
 impl LockState {

@@ -8,6 +8,9 @@ use std::fmt;
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.0.brief {
+            return write!(f, "{}", self.0.kind);
+        }
         self.write_summary(f)?;
         match &self.0.cause {
             Cause::Answers => {}
@@ -39,6 +42,23 @@ impl fmt::Display for Error {
             write!(f, "\n  note: {note}")?;
         }
         self.write_hints(f)
+    }
+}
+
+impl fmt::Display for ErrorKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Held => "lock held",
+            Self::Unreachable => "masters unreachable",
+            Self::TooSlow => "masters too slow",
+            Self::GaveUp => "wait timed out",
+            Self::Lost => "lock lost",
+            Self::BadInput => "bad input",
+            Self::BadConfiguration => "bad configuration",
+            Self::NotALock => "not a lock",
+            Self::Closed => "handle closed",
+            Self::System => "operating system error",
+        })
     }
 }
 
@@ -161,9 +181,9 @@ impl Error {
                     self.culprit()
                 )
             }
-            ErrorKind::BadInput => f.write_str("bad input"),
-            ErrorKind::BadConfiguration => f.write_str("bad configuration"),
-            ErrorKind::System => f.write_str("operating system error"),
+            ErrorKind::BadInput | ErrorKind::BadConfiguration | ErrorKind::System => {
+                write!(f, "{}", self.0.kind)
+            }
             ErrorKind::Closed => f.write_str("cannot acquire locks"),
         }
     }

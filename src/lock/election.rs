@@ -20,7 +20,7 @@ use std::time::Duration;
 const POLL_EVERY: Duration = Duration::from_secs(1);
 
 /// An election of one leader among all clients that use its name; created by [`Redlock::election`].
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 #[must_use = "an election does nothing until it is entered or observed"]
 pub struct Election {
     redlock: Redlock,
@@ -159,6 +159,12 @@ impl Election {
         }
         let name = Keys::One(self.name.clone());
         core.error(ErrorKind::Unreachable, &name, answers)
+    }
+}
+
+impl fmt::Debug for Election {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Election").field(&self.lock).finish()
     }
 }
 

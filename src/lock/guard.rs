@@ -5,7 +5,7 @@ use super::nesting::{Left, Share};
 use super::parts::Parts;
 use crate::engine::{Core, EngineHandle, LockState, Report};
 use crate::error::{Error, ErrorKind};
-use crate::master::Keys;
+use crate::master::{Keys, Text};
 use crate::quorum::{BadInput, ExtendOutcome, Lease, Loss, Options, ReleaseOutcome};
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -236,6 +236,9 @@ impl Guard {
             Left::Last => {
                 let report = state.release().await?;
                 state.trace.released(Some(report.0));
+                if report.0 == ReleaseOutcome::NoLongerOurs {
+                    state.record_answers(report.1.clone());
+                }
                 Released::of(report, &state.core, &state.resources)?
             }
             // The other guards may have released it by now; only an earlier loss matters.
@@ -301,7 +304,7 @@ impl Drop for Guard {
 impl fmt::Debug for Guard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Guard")
-            .field("resource", &self.resource().escape_ascii().to_string())
+            .field("resource", &Text(self.resource()))
             .field("token", &self.token())
             .field("remaining", &self.remaining())
             .finish()

@@ -1,9 +1,10 @@
 //! A view of a held lock for the work that runs under it.
 
+use super::run::RunError;
 use crate::answer::MasterAnswer;
 use crate::engine::LockState;
 use crate::error::Error;
-use crate::master::Keys;
+use crate::master::{Keys, Text};
 use crate::quorum::Loss;
 use std::fmt;
 use std::sync::Arc;
@@ -77,7 +78,8 @@ impl Held {
     ///
     /// If extensions fail, this is scheduled to resolve a few milliseconds before the validity
     /// ends, regardless of the network. After a pause of the process or host, it resolves within
-    /// 250 ms of resuming. It never resolves for a lock that was released.
+    /// 250 ms of resuming. It never resolves for a lock that was released, so a task that can
+    /// outlive the guard must wait for [`ended`](Self::ended) instead.
     ///
     /// # Cancel safety
     /// Cancel safe: a later call still reports the loss.
@@ -99,12 +101,36 @@ impl Held {
     }
 
     /// Waits until the lock is lost (`Some`) or released (`None`).
-    pub(crate) async fn over(&self) -> Option<Loss> {
+    ///
+    /// A spawned task should stop on this: if its parent is cancelled, the lock is released, not lost.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: a later call still reports the end.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn upload() {}
+    /// # fn example(held: quorumlock::Held) {
+    /// tokio::spawn(async move {
+    ///     tokio::select! {
+    ///         biased;
+    ///         _ = held.ended() => {}
+    ///         () = upload() => {}
+    ///     }
+    /// });
+    /// # }
+    /// ```
+    pub async fn ended(&self) -> Option<Loss> {
         let over = || match self.loss() {
             None => self.state.is_ended().then_some(None),
             loss => Some(loss),
         };
         self.state.wait_for(over).await
+    }
+
+    /// The error of work that ran under this lock.
+    pub(crate) fn explain<T>(&self, error: RunError<T>) -> Error {
+        error.into_error(Some(self.names().clone()), self.last_answers())
     }
 
     pub(super) fn names(&self) -> &Keys {
@@ -115,7 +141,7 @@ impl Held {
 impl fmt::Debug for Held {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Held")
-            .field("resource", &self.resource().escape_ascii().to_string())
+            .field("resource", &Text(self.resource()))
             .field("token", &self.token())
             .field("remaining", &self.remaining())
             .finish()

@@ -2,14 +2,16 @@
 
 use crate::engine::LockState;
 use crate::error::Error;
+use crate::master::Text;
 use crate::quorum::{BadInput, Fence, bounded_name, bounded_set};
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// The data needed to [adopt](crate::Redlock::adopt) a held lock elsewhere.
 ///
 /// Serializable with the feature `serde`. Anyone who has the token can extend and release the lock.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[must_use = "dropping the parts leaves the lock held until its TTL expires"]
 pub struct Parts {
@@ -19,6 +21,18 @@ pub struct Parts {
     /// `None` selects the default.
     ttl: Option<Duration>,
     fences: Vec<u64>,
+}
+
+impl fmt::Debug for Parts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Parts")
+            .field("resources", &Vec::from_iter(self.resources().map(Text)))
+            .field("token", &self.token)
+            .field("validity", &self.validity)
+            .field("ttl", &self.ttl)
+            .field("fences", &self.fences)
+            .finish()
+    }
 }
 
 impl Parts {

@@ -3,12 +3,16 @@
 use super::guard::{Guard, Released};
 use super::held::Held;
 use super::request::Lock;
+use crate::answer::MasterAnswer;
 use crate::error::Error;
+use crate::master::Keys;
 use crate::quorum::Loss;
 use std::error::Error as StdError;
 use std::fmt;
 
-/// The error of [`Lock::run`].
+/// The error of [`Lock::run`], which keeps the output of work that finished despite a loss.
+///
+/// If that output is of no use, [`Lock::with`] returns a plain [`Error`] with more detail.
 #[derive(Clone)]
 #[non_exhaustive]
 pub enum RunError<T> {
@@ -57,6 +61,15 @@ impl<T> RunError<T> {
         }
     }
 
+    /// Drops the output. A loss gets the lock's `resources` and the `masters`' last answers.
+    pub(crate) fn into_error(self, resources: Option<Keys>, masters: Vec<MasterAnswer>) -> Error {
+        match self {
+            Self::NotAcquired(error) => error,
+            Self::Lost { loss, output } => Error::lost_during_work(loss, resources, masters)
+                .with_notes(&[progress(output.as_ref())]),
+        }
+    }
+
     /// Merges the work's error and the lock's. The work's takes precedence.
     pub(crate) fn flatten<E>(outcome: Result<Result<T, E>, RunError<Result<T, E>>>) -> Result<T, E>
     where
@@ -83,42 +96,71 @@ impl<T> fmt::Display for RunError<T> {
                     Some(loss) => write!(f, ": {loss}")?,
                     None => f.write_str(": the loss was detected on release")?,
                 }
-                f.write_str(if output.is_some() {
-                    " (the work had finished)"
-                } else {
-                    " (the work was not finished)"
-                })
+                write!(f, " ({})", progress(output.as_ref()))
             }
         }
     }
 }
 
-/// Prints the `Display` text and any output, because `main` and `unwrap` use `Debug`.
-impl<T: fmt::Debug> fmt::Debug for RunError<T> {
+fn progress<T>(output: Option<&T>) -> &'static str {
+    output.map_or("the work was not finished", |_| "the work had finished")
+}
+
+/// Matches `Display`, because `main` and `unwrap` print this form.
+impl<T> fmt::Debug for RunError<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)?;
-        match self {
-            Self::Lost {
-                output: Some(output),
-                ..
-            } => write!(f, ": {output:?}"),
-            Self::Lost { output: None, .. } | Self::NotAcquired(_) => Ok(()),
-        }
+        fmt::Display::fmt(self, f)
     }
 }
 
-impl<T: fmt::Debug> StdError for RunError<T> {
+impl<T> StdError for RunError<T> {
     fn source(&self) -> Option<&(dyn StdError + 'static)> {
-        self.not_acquired().map(|error| error as _)
+        self.not_acquired().map(|error| error.as_source() as _)
     }
 }
 
+/// Drops the output.
+impl<T> From<RunError<T>> for Error {
+    fn from(error: RunError<T>) -> Self {
+        error.into_error(None, Vec::new())
+    }
+}
+
+/// # Running work under the lock
 impl Lock {
     /// Acquires the lock, runs the work under it, and releases.
     ///
     /// The lock is extended while the work runs. If it is lost, the work's future is dropped at its
     /// current await point. `Ok` means that the work finished within the validity and that the
     /// release did not detect a loss. A release that times out still yields `Ok`.
+    ///
+    /// # Errors
+    /// - As [`acquire`](Self::acquire); the work did not start.
+    /// - [`ErrorKind::Lost`](crate::ErrorKind::Lost), with the resource and each master's last
+    ///   answer. The work may have finished; use [`run`](Self::run) if you then need its output.
+    ///
+    /// # Cancel safety
+    /// Dropping the future drops the work, and releases in the background. Tasks that the work has
+    /// spawned must stop themselves when the hold has [ended](Held::ended).
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn charge() -> std::io::Result<u64> { Ok(1) }
+    /// # async fn example(redlock: quorumlock::Redlock) -> anyhow::Result<()> {
+    /// let receipt = redlock.lock("order:7").with(|_held| charge()).await??;
+    /// # Ok(()) }
+    /// ```
+    pub async fn with<F, Fut, T>(self, work: F) -> Result<T, Error>
+    where
+        F: FnOnce(Held) -> Fut,
+        Fut: Future<Output = T>,
+    {
+        let guard = self.acquire().await?;
+        let outcome = run_under(&guard, || work(guard.held())).await;
+        outcome.map_err(|error| guard.view.explain(error))
+    }
+
+    /// As [`with`](Self::with), but keeps the output of work that finished although the lock was lost.
     ///
     /// The work's output is returned unchanged; [`try_run`](Self::try_run) flattens a `Result`.
     ///
@@ -156,7 +198,8 @@ impl Lock {
 
     /// As [`run`](Self::run), for fallible work: one `?` propagates both kinds of error.
     ///
-    /// The work's error takes precedence, even if the lock was also lost.
+    /// The work's error takes precedence, even if the lock was also lost. `anyhow` and boxed errors
+    /// accept a [`RunError`] only if the output is `Sync`; [`with`](Self::with) has no such limit.
     ///
     /// # Errors
     /// The work's error, or a [`RunError`] converted with `From`.

@@ -24,7 +24,7 @@ const INSECURE: &str = "#insecure is not supported, since anyone could then pose
 ///
 /// Made from a URL (`redis://`, `rediss://`, `valkey://`, `unix://`, with user, password and
 /// database where they are needed), from `host:port`, or from redis-rs's own
-/// [`redis::ConnectionInfo`]. An invalid or ambiguous URL is reported when the handle is built.
+/// [`redis::ConnectionInfo`] or [`redis::Client`]. An invalid or ambiguous URL is reported when the handle is built.
 /// [`MasterList`](crate::config::MasterList) parses several addresses in one string.
 ///
 /// A replicated group is one master: `redis://host?replicas=2`,
@@ -274,6 +274,25 @@ impl From<String> for MasterAddress {
 impl From<&String> for MasterAddress {
     fn from(url: &String) -> Self {
         Self::from(url.as_str())
+    }
+}
+
+impl From<&&str> for MasterAddress {
+    fn from(url: &&str) -> Self {
+        Self::from(*url)
+    }
+}
+
+/// Takes the client's address, credentials and TLS settings. Its connections are not shared.
+impl From<&redis::Client> for MasterAddress {
+    fn from(client: &redis::Client) -> Self {
+        Self::from(client.get_connection_info().clone())
+    }
+}
+
+impl From<redis::Client> for MasterAddress {
+    fn from(client: redis::Client) -> Self {
+        Self::from(&client)
     }
 }
 

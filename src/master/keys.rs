@@ -2,13 +2,15 @@
 //!
 //! A single key needs no extra allocation. Prefixing, sorting and validation are up to the caller.
 
+use super::Text;
+use std::fmt;
 use std::sync::Arc;
 
 /// A key, shared by all commands for it.
 pub(crate) type Key = Arc<[u8]>;
 
 /// A lock's keys or resource names. Never empty after validation.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Keys {
     /// One resource, locked with the standard Redlock commands.
     One(Key),
@@ -52,6 +54,14 @@ impl Keys {
     /// The approximate encoded size, for sizing buffers: 16 bytes per key are for RESP framing.
     pub(crate) fn bytes(&self) -> usize {
         self.iter().map(|key| key.len() + 16).sum()
+    }
+}
+
+impl fmt::Debug for Keys {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list()
+            .entries(self.iter().map(|key| Text(key)))
+            .finish()
     }
 }
 

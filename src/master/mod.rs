@@ -49,7 +49,7 @@ pub(crate) use memory::{Front, Snapshot, Stream, script_name, wall_clock};
 pub(crate) use memory::{Memory, Route};
 pub(crate) use period::{period_record, period_record_of, was_recorded};
 pub(crate) use primitive::{DeleteCommand, NotifyMode, Primitive, primitive_for};
-pub(crate) use quoted::Quoted;
+pub(crate) use quoted::{Quoted, Text};
 pub(crate) use scripts::Script;
 pub(crate) use shared::{Listed, writers_of};
 pub(crate) use subscriber::{Push, Subscriber, channel};

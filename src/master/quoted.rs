@@ -23,6 +23,18 @@ impl fmt::Display for Quoted<'_> {
     }
 }
 
+/// Debugs a resource name or prefix as a string, or as escaped bytes if it is not UTF-8.
+pub(crate) struct Text<'a>(pub(crate) &'a [u8]);
+
+impl fmt::Debug for Text<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match str::from_utf8(self.0) {
+            Ok(text) => write!(f, "{}", Quoted(text)),
+            Err(_) => write!(f, "b\"{}\"", self.0.escape_ascii()),
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -5,7 +5,7 @@ use crate::answer::{Answer, MasterAnswer};
 use crate::error::Error;
 use crate::guarded::Proof;
 use crate::lock::{Released, RunGuard};
-use crate::master::Keys;
+use crate::master::{Keys, Text};
 use crate::quorum::{Fence, Loss};
 use std::fmt;
 use std::sync::Arc;
@@ -197,6 +197,17 @@ impl Held {
         self.state.lost().await
     }
 
+    /// Waits until the lock is lost (`Some`) or released (`None`); see [`Held::ended`](crate::Held::ended).
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub async fn ended(&self) -> Option<Loss> {
+        while self.is_held() {
+            self.changed().await;
+        }
+        self.loss()
+    }
+
     /// Waits until the lock is extended, lost or released.
     ///
     /// # Cancel safety
@@ -243,7 +254,7 @@ impl fmt::Debug for Held {
 
 fn describe(name: &str, state: &LockState, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     f.debug_struct(name)
-        .field("resource", &state.resource.escape_ascii().to_string())
+        .field("resource", &Text(&state.resource))
         .field("token", &state.token.as_str())
         .field("remaining", &state.remaining())
         .finish()

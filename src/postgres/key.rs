@@ -198,7 +198,10 @@ impl fmt::Display for Key {
 
 impl fmt::Debug for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Key({self})")
+        match &self.0 {
+            Repr::Name(name) => write!(f, "Key({:?})", crate::master::Text(name)),
+            Repr::Number(_) | Repr::Pair(..) => write!(f, "Key({self})"),
+        }
     }
 }
 

@@ -6,6 +6,7 @@ use super::key::Key;
 use super::pool::Pool;
 use crate::error::Error;
 use crate::lock::{OnRefusal, RunError, run_under};
+use crate::master::Keys;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -123,6 +124,27 @@ impl Lock {
     /// Dropping the future releases anything granted.
     pub async fn try_acquire(self) -> Result<Guard, Error> {
         self.wait(Duration::ZERO).acquire().await
+    }
+
+    /// Acquires the lock, runs the work, and releases, like [`Lock::with`](crate::Lock::with).
+    ///
+    /// # Errors
+    /// As [`acquire`](Self::acquire), or [`Lost`](crate::ErrorKind::Lost): the work was dropped, or
+    /// had finished.
+    ///
+    /// # Cancel safety
+    /// Dropping the future drops the work and releases in the background.
+    pub async fn with<F, Fut, T>(self, work: F) -> Result<T, Error>
+    where
+        F: FnOnce(Held) -> Fut,
+        Fut: Future<Output = T>,
+    {
+        let guard = self.acquire().await?;
+        let outcome = run_under(&guard, || work(guard.held())).await;
+        outcome.map_err(|error| {
+            let resource = Keys::One(Arc::clone(&guard.state.resource));
+            error.into_error(Some(resource), guard.state.last_answers())
+        })
     }
 
     /// Acquires the lock, runs the work, and releases, like [`Lock::run`](crate::Lock::run).

@@ -43,3 +43,5 @@ impl fmt::Display for Loss {
         }
     }
 }
+
+impl std::error::Error for Loss {}

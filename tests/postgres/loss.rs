@@ -199,3 +199,25 @@ async fn a_loss_carries_the_servers_error() {
     let answer = answers[0].answer().to_string();
     assert!(answer.contains("57P01"), "{answer}");
 }
+
+#[tokio::test]
+async fn with_names_the_lost_resource_and_ended_reports_both_ends() {
+    let (database, locks) = locks().await;
+    let mut view = None;
+    let lost = locks.lock("job").with(|held| {
+        view = Some(held);
+        let terminate = "SELECT pg_terminate_backend(pid) FROM pg_locks WHERE locktype = 'advisory' \
+                         AND database = (SELECT oid FROM pg_database WHERE datname = current_database())";
+        database.sql(terminate).unwrap();
+        std::future::pending::<()>()
+    });
+    let error = lost.await.unwrap_err();
+    assert!(error.is_lost() && error.failed() == 1, "{error}");
+    assert!(error.to_string().contains("\"job\""), "{error}");
+    assert_eq!(view.unwrap().ended().await, error.loss());
+
+    let guard = locks.lock("job").acquire().await.unwrap();
+    let held = guard.held();
+    let (ended, ()) = tokio::join!(biased; held.ended(), async { drop(guard) });
+    assert_eq!(ended, None);
+}

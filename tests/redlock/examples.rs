@@ -138,6 +138,70 @@ fn fenced() {
     assert!(third.starts_with(refused), "{stdout}");
 }
 
+mod web {
+    use quorumlock_masters::{Fleet, Server};
+    use std::io::{BufRead, BufReader, Read, Write};
+    use std::net::TcpStream;
+    use std::process::{Child, Command, Stdio};
+
+    struct Service(Child);
+
+    impl Drop for Service {
+        fn drop(&mut self) {
+            drop((self.0.kill(), self.0.wait()));
+        }
+    }
+
+    /// Sends all requests before it reads any response. Returns the sorted status codes.
+    fn pay(address: &str, orders: impl IntoIterator<Item = u64>) -> Vec<u16> {
+        let send = |order| {
+            let mut stream = TcpStream::connect(address).unwrap();
+            let request = format!("POST /orders/{order}/pay HTTP/1.0\r\n\r\n");
+            stream.write_all(request.as_bytes()).unwrap();
+            stream
+        };
+        let status = |mut stream: TcpStream| {
+            let mut response = String::new();
+            stream.read_to_string(&mut response).unwrap();
+            response.split(' ').nth(1).unwrap().parse().unwrap()
+        };
+        let streams = Vec::from_iter(orders.into_iter().map(send));
+        let mut codes = Vec::from_iter(streams.into_iter().map(status));
+        codes.sort_unstable();
+        codes
+    }
+
+    #[test]
+    fn tells_free_held_and_outage_apart() {
+        let fleet = Fleet::start(3);
+        let mut command = Command::new(super::example("web"));
+        command.env("QUORUMLOCK_MASTERS", fleet.urls().join(","));
+        let mut service = Service(
+            command
+                .arg("127.0.0.1:0")
+                .stdout(Stdio::piped())
+                .spawn()
+                .unwrap(),
+        );
+        let mut lines = BufReader::new(service.0.stdout.take().unwrap()).lines();
+        let line = lines.next().unwrap().unwrap();
+        let address = line.strip_prefix("listening on ").unwrap();
+
+        assert_eq!(pay(address, 0..20), [200; 20]);
+        let mut one_order = pay(address, [7; 10]);
+        one_order.dedup();
+        assert_eq!(one_order, [200, 409]);
+        for server in fleet.iter() {
+            server
+                .command(&["SET", "order:8", "other", "PX", "60000"])
+                .unwrap();
+        }
+        assert_eq!(pay(address, [8; 50]), [409; 50]);
+        fleet.iter().for_each(Server::kill);
+        assert_eq!(pay(address, [9; 50]), [503; 50]);
+    }
+}
+
 /// An error returned from `main` prints as a readable message.
 #[test]
 fn an_error_that_main_returns_is_a_sentence() {

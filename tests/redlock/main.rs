@@ -21,6 +21,7 @@ mod commands;
 mod config;
 mod conformance;
 mod deadlines;
+mod ergonomics;
 mod examples;
 mod fencing;
 mod fork;

@@ -100,9 +100,7 @@ impl Guard {
     fn ended(&self) -> Operation {
         let held = self.inner.held();
         Operation::new(async move {
-            while held.is_held() {
-                held.changed().await;
-            }
+            held.ended().await;
             loss(&held).map_or(Ok(()), Err)
         })
     }

@@ -97,7 +97,8 @@ impl Operation for Run {
         if let Some(outcome) = self.round.outcome() {
             let answers = match outcome {
                 ReleaseOutcome::Unconfirmed => answers(self.round.tally(), &self.faults, true),
-                ReleaseOutcome::WasOurs | ReleaseOutcome::NoLongerOurs => Vec::new(),
+                ReleaseOutcome::NoLongerOurs => answers(self.round.tally(), &self.faults, false),
+                ReleaseOutcome::WasOurs => Vec::new(),
             };
             drop(self.caller.take()?.send((outcome, answers)));
             return None;
