@@ -14,7 +14,7 @@
 //!         Redlock::connect(["redis://10.0.0.1", "redis://10.0.0.2", "redis://10.0.0.3"]).await?;
 //!
 //!     let lock = redlock.lock("payment:4821").wait(Duration::from_secs(5));
-//!     lock.run(|held| charge(held)).await??;
+//!     lock.with(|held| charge(held)).await??;
 //!     Ok(())
 //! }
 //! ```
@@ -33,17 +33,15 @@
 //! must never cause a stale write, the resource has to check too: a [fenced](Lock::fenced) lock
 //! provides a fencing token, and [`guarded`] checks it in Redis.
 //!
-//! The manual in the repository's `docs/` covers settings and errors. `docs/guarantees.md` lists
-//! each guarantee with its assumptions and tests.
-//!
 //! # Overview
 //! - [`Redlock`] is the handle, [`Builder`] its settings.
-//! - [`Lock`] is a request: [`run`](Lock::run), [`acquire`](Lock::acquire),
+//! - [`Lock`] is a request: [`with`](Lock::with), [`run`](Lock::run), [`acquire`](Lock::acquire),
 //!   [`try_acquire`](Lock::try_acquire).
 //! - [`shared`](Lock::shared), [`permits`](Lock::permits) and [`run_once`](Lock::run_once) make it a read
 //!   lock, a semaphore or a job that runs once per [`Period`].
 //! - [`Guard`] is a held lock, [`Held`] a view of it for the work.
-//! - [`Error`] describes a failure, with each master's [`Answer`].
+//! - [`Error`] describes a failure, with each master's [`Answer`]. [`is_held`](Error::is_held) tells
+//!   a busy lock from an outage.
 //! - [`Owner`] makes locks reentrant.
 //! - [`Holder`] says who has a lock, and [`Election`] elects a leader.
 //! - [`blocking`] is this client for synchronous code.
@@ -52,9 +50,19 @@
 //! - [`quorum`] has the protocol itself, as state machines without I/O.
 //!
 //! # Features
-//! The default feature `client` is everything but [`quorum`]. The optional ones are `calendar`,
-//! `durations`, `metrics`, `postgres`, `serde`, `testing`, `tls` and `tracing`; `docs/library.md`
-//! says what each adds.
+//! | feature | adds |
+//! |---|---|
+//! | `client` (default) | everything but the protocol's state machines |
+//! | `tls` | TLS through rustls; the application installs the crypto provider |
+//! | `calendar` | `Schedule`: jobs per day, week or month in a time zone |
+//! | `durations` | `config::parse_duration` |
+//! | `serde` | serialization of [`Parts`], deserialization of [`config::MasterList`] |
+//! | `tracing` | spans and events under the target `quorumlock` |
+//! | `metrics` | counters and histograms named `quorumlock_*` |
+//! | `postgres` | advisory locks, and fencing and idempotency checks in PostgreSQL |
+//! | `testing` | `InMemory` masters with fault injection |
+
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 pub mod quorum;
 

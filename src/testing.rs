@@ -54,6 +54,7 @@ pub struct InMemory {
     masters: Arc<[Arc<Memory>]>,
 }
 
+/// # Testing
 impl Redlock {
     /// Creates in-memory masters and a handle with default settings.
     ///

@@ -30,6 +30,7 @@ pub struct Election {
     wait: Option<Duration>,
 }
 
+/// # Leader election
 impl Redlock {
     /// Returns the election of this name, which is also the name of its lock. Nothing is sent yet.
     pub fn election(&self, name: impl AsRef<[u8]>) -> Election {

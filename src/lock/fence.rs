@@ -1,13 +1,12 @@
-//! Fencing token accessors, and raising a fencing counter manually (R23, R24).
+//! Fencing token accessors (R23, R24).
 
 use super::guard::Guard;
-use super::handle::{Redlock, name};
 use super::held::Held;
-use crate::error::{Error, ErrorKind};
 use crate::guarded::Proof;
-use crate::master::{Key, Keys};
+use crate::master::Key;
 use crate::quorum::Fence;
 
+/// # Fencing
 impl Guard {
     /// The fencing token of a [fenced](crate::Lock::fenced) lock; for a set, that of the first
     /// resource.
@@ -50,6 +49,7 @@ impl Guard {
     }
 }
 
+/// # Fencing
 impl Held {
     /// As [`Guard::fence`].
     pub fn fence(&self) -> Option<Fence> {
@@ -90,29 +90,5 @@ impl Held {
     fn fence_of(&self, resource: &[u8]) -> Option<Fence> {
         let mut named = self.state.resources.iter().zip(&self.state.fences);
         named.find_map(|(name, fence)| (**name == *resource).then_some(*fence))
-    }
-}
-
-impl Redlock {
-    /// Ensures that the resource's next fencing token is greater than `seen`.
-    ///
-    /// Use it after the masters lost their counters. Until the counter is raised, a resource that
-    /// has seen a higher token rejects new holders, and still accepts the holder from before the
-    /// loss.
-    ///
-    /// # Errors
-    /// - [`ErrorKind::BadInput`]: an invalid resource name.
-    /// - [`ErrorKind::Unreachable`]: no quorum confirmed it in time; it can be called again.
-    /// - [`ErrorKind::Closed`]: called in a fork of the process that built the handle.
-    ///
-    /// # Cancel safety
-    /// If the future is dropped, the counter may be raised on only some masters, which is harmless.
-    pub async fn raise_fence(&self, resource: impl AsRef<[u8]>, seen: Fence) -> Result<(), Error> {
-        let (core, resource) = (self.core(), name(resource));
-        let answers = core.raise_counter(core.key_of(&resource)?, seen).await?;
-        if answers.iter().filter(|answer| answer.is_granted()).count() >= core.quorum() {
-            return Ok(());
-        }
-        Err(core.error(ErrorKind::Unreachable, &Keys::One(resource), answers))
     }
 }

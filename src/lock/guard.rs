@@ -55,6 +55,7 @@ pub struct Guard {
     engine: Arc<EngineHandle>,
 }
 
+/// # Holding and releasing
 impl Guard {
     pub(crate) fn new(engine: Arc<EngineHandle>, state: Arc<LockState>) -> Self {
         Self {
@@ -93,6 +94,149 @@ impl Guard {
         &self.view.state
     }
 
+    /// Releases the lock and reports whether it was still held.
+    ///
+    /// Returns as soon as a quorum has deleted the key, or too many masters lack it to form a
+    /// quorum. The remaining deletes finish in the background. After an `Ok`, further calls return
+    /// the same result.
+    ///
+    /// If an [owner](crate::Owner) has other guards for the lock, nothing is sent, and the result
+    /// is `WasOurs` unless the lock is lost.
+    ///
+    /// # Errors
+    /// - [`ErrorKind::Unreachable`]: too few masters replied within the attempt timeout. The lock
+    ///   is no longer held and its keys are still being deleted; the call can be retried.
+    /// - [`ErrorKind::Lost`]: called in a fork of the process that acquired the lock.
+    ///
+    /// # Cancel safety
+    /// Once the future has been polled, the deletes are sent even if it is dropped. The call can be
+    /// repeated.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example(guard: quorumlock::Guard) -> anyhow::Result<()> {
+    /// if guard.release().await? == quorumlock::Released::NoLongerOurs {
+    ///     println!("another client may have done the work too");
+    /// }
+    /// # Ok(()) }
+    /// ```
+    #[must_use = "the release may report that the lock was already lost"]
+    pub fn release(&self) -> impl Future<Output = Result<Released, Error>> + Send + '_ {
+        self.release_inner()
+    }
+
+    /// Whether the lock is still valid. This reads the local clock and does no I/O.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example(guard: quorumlock::Guard) -> anyhow::Result<()> {
+    /// anyhow::ensure!(guard.is_held(), "the lock was lost");
+    /// # Ok(()) }
+    /// ```
+    pub fn is_held(&self) -> bool {
+        !self.is_released() && self.state().is_held()
+    }
+
+    /// Waits until the lock is lost and returns the reason; see [`Held::lost`].
+    ///
+    /// # Cancel safety
+    /// Cancel safe: a later call still reports the loss.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example(guard: quorumlock::Guard) -> anyhow::Result<()> {
+    /// # async fn work() {}
+    /// tokio::select! {
+    ///     biased;
+    ///     loss = guard.lost() => return Err(loss.into()),
+    ///     () = work() => {}
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub async fn lost(&self) -> Loss {
+        self.view.lost().await
+    }
+
+    /// Returns a read-only view to pass to the work that runs under the lock.
+    ///
+    /// For an [owner](crate::Owner)'s guards, the view reflects the lock that they share.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example(guard: quorumlock::Guard) -> anyhow::Result<()> {
+    /// let held = guard.held();
+    /// tokio::spawn(async move { held.ended().await });
+    /// # Ok(()) }
+    /// ```
+    pub fn held(&self) -> Held {
+        self.view.clone()
+    }
+
+    /// The remaining validity: how much longer the holder may rely on the lock.
+    ///
+    /// Zero once the lock is lost or released.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example(guard: quorumlock::Guard) -> anyhow::Result<()> {
+    /// # async fn query() {}
+    /// tokio::time::timeout(guard.remaining(), query()).await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn remaining(&self) -> Duration {
+        if self.is_released() {
+            return Duration::ZERO;
+        }
+        self.state().remaining()
+    }
+
+    /// Returns the reason if the lock is lost.
+    pub fn loss(&self) -> Option<Loss> {
+        self.state().loss()
+    }
+
+    /// As [`Held::loss_error`].
+    pub fn loss_error(&self) -> Option<Error> {
+        self.view.loss_error()
+    }
+
+    /// Extends the lock to at least `span` from now and returns the remaining validity.
+    ///
+    /// An extension never shortens the lock. If it times out, the validity is unchanged and the
+    /// call can be retried. `span` must not exceed the handle's maximum TTL; near that limit the
+    /// validity falls short of it by the drift allowance and the round trip.
+    ///
+    /// # Errors
+    /// - [`ErrorKind::BadInput`]: `span` is zero or above the maximum TTL, or
+    ///   [`max_hold`](crate::Lock::max_hold) has passed.
+    /// - [`ErrorKind::Lost`]: the lock was lost or released; this is final.
+    /// - [`ErrorKind::Unreachable`]: no quorum answered in time; the lock may still be held.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the lock may still be extended.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # async fn example(guard: quorumlock::Guard) -> anyhow::Result<()> {
+    /// guard.extend(Duration::from_secs(45)).await?;
+    /// # Ok(()) }
+    /// ```
+    pub async fn extend(&self, span: Duration) -> Result<Duration, Error> {
+        let core = &self.state().core;
+        if self.is_held() && !self.state().may_extend() {
+            return Err(Error::bad_input(BadInput::PastLongestHold));
+        }
+        core.lease(span)?;
+        // Add the drift allowance and the timeout, up to the maximum TTL.
+        let (quorum_config, config) = (&core.settings.quorum_config, &core.settings.admission);
+        let ttl = quorum_config.ttl_to_leave(span, config.drift, config.longest_ttl);
+        self.extend_by(core.lease(ttl)?).await
+    }
+}
+
+/// # Details and hand-over
+impl Guard {
     /// The locked resource, without the handle's prefix; for a set, the first one.
     pub fn resource(&self) -> &[u8] {
         self.view.resource()
@@ -115,75 +259,9 @@ impl Guard {
         self.view.token()
     }
 
-    /// The remaining validity: how much longer the holder may rely on the lock.
-    ///
-    /// Zero once the lock is lost or released.
-    pub fn remaining(&self) -> Duration {
-        if self.is_released() {
-            return Duration::ZERO;
-        }
-        self.state().remaining()
-    }
-
-    /// Whether the lock is still valid. This reads the local clock and does no I/O.
-    pub fn is_held(&self) -> bool {
-        !self.is_released() && self.state().is_held()
-    }
-
     /// How many masters are known to have granted, late grants included.
     pub fn grants(&self) -> usize {
         self.state().grants()
-    }
-
-    /// Returns a read-only view to pass to the work that runs under the lock.
-    ///
-    /// For an [owner](crate::Owner)'s guards, the view reflects the lock that they share.
-    pub fn held(&self) -> Held {
-        self.view.clone()
-    }
-
-    /// Returns the reason if the lock is lost.
-    pub fn loss(&self) -> Option<Loss> {
-        self.state().loss()
-    }
-
-    /// As [`Held::loss_error`].
-    pub fn loss_error(&self) -> Option<Error> {
-        self.view.loss_error()
-    }
-
-    /// Waits until the lock is lost and returns the reason; see [`Held::lost`].
-    ///
-    /// # Cancel safety
-    /// Cancel safe: a later call still reports the loss.
-    pub async fn lost(&self) -> Loss {
-        self.view.lost().await
-    }
-
-    /// Extends the lock to at least `span` from now and returns the remaining validity.
-    ///
-    /// An extension never shortens the lock. If it times out, the validity is unchanged and the
-    /// call can be retried. `span` must not exceed the handle's maximum TTL; near that limit the
-    /// validity falls short of it by the drift allowance and the round trip.
-    ///
-    /// # Errors
-    /// - [`ErrorKind::BadInput`]: `span` is zero or above the maximum TTL, or
-    ///   [`max_hold`](crate::Lock::max_hold) has passed.
-    /// - [`ErrorKind::Lost`]: the lock was lost or released; this is final.
-    /// - [`ErrorKind::Unreachable`]: no quorum answered in time; the lock may still be held.
-    ///
-    /// # Cancel safety
-    /// If the future is dropped, the lock may still be extended.
-    pub async fn extend(&self, span: Duration) -> Result<Duration, Error> {
-        let core = &self.state().core;
-        if self.is_held() && !self.state().may_extend() {
-            return Err(Error::bad_input(BadInput::PastLongestHold));
-        }
-        core.lease(span)?;
-        // Add the drift allowance and the timeout, up to the maximum TTL.
-        let (quorum_config, config) = (&core.settings.quorum_config, &core.settings.admission);
-        let ttl = quorum_config.ttl_to_leave(span, config.drift, config.longest_ttl);
-        self.extend_by(core.lease(ttl)?).await
     }
 
     /// Extends the lock by a validated lease.
@@ -199,28 +277,6 @@ impl Guard {
             }
             Some((ExtendOutcome::NotOurs { .. }, _)) | None => Err(state.lost_error()),
         }
-    }
-
-    /// Releases the lock and reports whether it was still held.
-    ///
-    /// Returns as soon as a quorum has deleted the key, or too many masters lack it to form a
-    /// quorum. The remaining deletes finish in the background. After an `Ok`, further calls return
-    /// the same result.
-    ///
-    /// If an [owner](crate::Owner) has other guards for the lock, nothing is sent, and the result
-    /// is `WasOurs` unless the lock is lost.
-    ///
-    /// # Errors
-    /// - [`ErrorKind::Unreachable`]: too few masters replied within the attempt timeout. The lock
-    ///   is no longer held and its keys are still being deleted; the call can be retried.
-    /// - [`ErrorKind::Lost`]: called in a fork of the process that acquired the lock.
-    ///
-    /// # Cancel safety
-    /// Once the future has been polled, the deletes are sent even if it is dropped. The call can be
-    /// repeated.
-    #[must_use = "the release may report that the lock was already lost"]
-    pub fn release(&self) -> impl Future<Output = Result<Released, Error>> + Send + '_ {
-        self.release_inner()
     }
 
     async fn release_inner(&self) -> Result<Released, Error> {

@@ -5,10 +5,11 @@ use super::guard::{Guard, Released};
 use super::parts::Parts;
 use super::request::Lock;
 use crate::PendingCleanup;
-use crate::answer::MasterAnswer;
 use crate::engine::{Attempts, Core, DisabledFeature, EngineHandle, LockState, WakeUps};
-use crate::error::{Error, ErrorKind};
-use crate::master::{FaultKind, Key, Keys, MasterAddress};
+use crate::error::Error;
+#[cfg(doc)]
+use crate::error::ErrorKind;
+use crate::master::{Key, Keys, MasterAddress};
 use crate::quorum::{Hold, bounded_name, bounded_set};
 use crate::sys::{clock, lock};
 use crate::telemetry::Stats;
@@ -28,12 +29,13 @@ pub struct Redlock {
     engine: Arc<EngineHandle>,
 }
 
+/// # Connecting, locking and closing
 impl Redlock {
     pub(crate) fn new(engine: Arc<EngineHandle>) -> Self {
         Self { engine }
     }
 
-    /// Connects to masters by URL, with default settings.
+    /// Connects to masters by URL, with default settings. For a single master, pass `[url]`.
     ///
     /// Returns once a quorum is connected and identified, or after one second. Unreachable masters
     /// are retried in the background.
@@ -45,6 +47,14 @@ impl Redlock {
     ///
     /// # Cancel safety
     /// Dropping the future drops the handle.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example() -> anyhow::Result<()> {
+    /// use quorumlock::Redlock;
+    /// let redlock = Redlock::connect(["redis://10.0.0.1", "redis://10.0.0.2", "redis://10.0.0.3"]).await?;
+    /// # Ok(()) }
+    /// ```
     pub async fn connect<I>(masters: I) -> Result<Self, Error>
     where
         I: IntoIterator,
@@ -54,6 +64,13 @@ impl Redlock {
     }
 
     /// Returns a builder, for settings other than the defaults.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example(url: &str) -> anyhow::Result<()> {
+    /// let redlock = quorumlock::Redlock::builder().master(url).prefix("locks:").connect().await?;
+    /// # Ok(()) }
+    /// ```
     pub fn builder() -> Builder {
         Builder::new()
     }
@@ -62,6 +79,15 @@ impl Redlock {
     /// `quorumlock:`.
     ///
     /// Nothing is sent until the request is [run](Lock::run) or [acquired](Lock::acquire).
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # async fn example(redlock: quorumlock::Redlock) -> anyhow::Result<()> {
+    /// let lock = redlock.lock("order:7").wait(Duration::from_secs(5));
+    /// lock.with(|_held| async { println!("one at a time") }).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn lock(&self, resource: impl AsRef<[u8]>) -> Lock {
         Lock::new(Arc::clone(&self.engine), Keys::One(name(resource)))
     }
@@ -72,6 +98,13 @@ impl Redlock {
     /// The set conflicts with any lock on one of its members. A set of one is an ordinary lock.
     ///
     /// An empty set or a duplicate name fails with [`ErrorKind::BadInput`] when it is acquired.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example(redlock: quorumlock::Redlock) -> anyhow::Result<()> {
+    /// let guard = redlock.lock_all(["account:1", "account:2"]).acquire().await?;
+    /// # Ok(()) }
+    /// ```
     pub fn lock_all<I>(&self, resources: I) -> Lock
     where
         I: IntoIterator,
@@ -80,6 +113,37 @@ impl Redlock {
         Lock::new(Arc::clone(&self.engine), names(resources))
     }
 
+    /// Rejects new acquisitions and waits for in-flight commands: releases, rollbacks, fencing
+    /// counter updates, and the SETs of locks handed over by [`Guard::into_parts`].
+    ///
+    /// Call it before the process exits. Keys not deleted within `at_most` may remain until they
+    /// expire. Existing guards stay valid and still release on drop.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the handle stays closed and cleanup continues in the background.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # async fn example(redlock: quorumlock::Redlock) -> anyhow::Result<()> {
+    /// redlock.close(Duration::from_secs(1)).await;
+    /// # Ok(()) }
+    /// ```
+    pub async fn close(&self, at_most: Duration) -> PendingCleanup {
+        let core = self.core();
+        if core.is_forked() {
+            return PendingCleanup::default();
+        }
+        core.close();
+        let end = clock::now().plus(at_most);
+        let remaining = core.drain(at_most).await;
+        core.telemetry.emitted(clock::now().until(end)).await;
+        remaining.unwrap_or_default()
+    }
+}
+
+/// # Locks from another process
+impl Redlock {
     /// Takes over a lock from [`Guard::into_parts`], which may come from another process.
     ///
     /// Ownership is confirmed by extending the lock. After that, the watchdog extends it as usual.
@@ -146,64 +210,13 @@ impl Redlock {
         let claim = core.foreign_claim(core.keys_of(&resources)?, token, max_ttl)?;
         Released::of(core.release(claim).await?, core, &resources)
     }
+}
 
-    /// Deletes a resource's key regardless of its holder, and returns each master's answer.
-    ///
-    /// This breaks mutual exclusion: a live holder continues until it detects the loss. It is meant
-    /// for an operator who knows that the holder is gone. `Granted` means deleted, `Denied` no such
-    /// key. [`MasterAnswer::removed_holder`] says whose lock it was.
-    ///
-    /// # Errors
-    /// - [`ErrorKind::BadInput`]: an invalid resource name.
-    /// - [`ErrorKind::NotALock`]: a master has another type of value there; nothing was deleted.
-    /// - [`ErrorKind::Unreachable`]: no quorum answered.
-    ///
-    /// # Cancel safety
-    /// If the future is dropped, the key may still be deleted.
-    pub async fn force_release(
-        &self,
-        resource: impl AsRef<[u8]>,
-    ) -> Result<Vec<MasterAnswer>, Error> {
-        let (core, resource) = (self.core(), name(resource));
-        let key = core.key_of(&resource)?;
-        core.voters().await?;
-        let answers = core.force_release(key).await?;
-        let fault = |master: &MasterAnswer| master.answer().fault_kind();
-        let faults: Vec<FaultKind> = answers.iter().filter_map(fault).collect();
-        let answered = answers.len() - faults.len();
-        let kind = if faults.contains(&FaultKind::WrongType) {
-            ErrorKind::NotALock
-        } else if answered < core.quorum() {
-            ErrorKind::Unreachable
-        } else {
-            return Ok(answers);
-        };
-        Err(Error::of_masters(kind, &Keys::One(resource), answers))
-    }
-
+/// # Statistics
+impl Redlock {
     /// Returns the counters of this handle and its clones.
     pub fn stats(&self) -> Stats {
         self.core().telemetry.stats()
-    }
-
-    /// Rejects new acquisitions and waits for in-flight commands: releases, rollbacks, fencing
-    /// counter updates, and the SETs of locks handed over by [`Guard::into_parts`].
-    ///
-    /// Call it before the process exits. Keys not deleted within `at_most` may remain until they
-    /// expire. Existing guards stay valid and still release on drop.
-    ///
-    /// # Cancel safety
-    /// If the future is dropped, the handle stays closed and cleanup continues in the background.
-    pub async fn close(&self, at_most: Duration) -> PendingCleanup {
-        let core = self.core();
-        if core.is_forked() {
-            return PendingCleanup::default();
-        }
-        core.close();
-        let end = clock::now().plus(at_most);
-        let remaining = core.drain(at_most).await;
-        core.telemetry.emitted(clock::now().until(end)).await;
-        remaining.unwrap_or_default()
     }
 
     /// Returns how many attempts this handle and its clones have made.

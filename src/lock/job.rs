@@ -64,6 +64,7 @@ pub struct PeriodRun<T> {
     pub record_error: Option<Error>,
 }
 
+/// # Once per period
 impl Lock {
     /// As [`try_run`](Self::try_run), but returns `None` without running the work if any client has
     /// completed it in this `period`.
@@ -180,6 +181,7 @@ impl Lock {
     }
 }
 
+/// # Once per period
 impl Guard {
     /// Finds out whether the job under this lock has run in `period`. If that is
     /// [at most once](Period::at_most_once), it is also recorded.

@@ -2,28 +2,33 @@
 //!
 //! Labels such as R19 in the submodules refer to the rules in `docs/guarantees.md`.
 
+// Rustdoc lists a type's methods in the order of these modules, so the everyday ones come first.
+mod guard;
+mod handle;
+mod held;
+mod run;
+
+mod request;
+
 mod builder;
 mod election;
 #[cfg(test)]
 mod engine_tests;
 mod fence;
-mod guard;
-mod handle;
-mod held;
 mod job;
 mod nesting;
 mod owner;
 mod parts;
 mod period;
 mod readers;
-mod request;
-mod restarts;
-mod run;
 #[cfg(feature = "calendar")]
 mod schedule;
 mod semaphore;
 mod status;
 mod wait;
+
+mod maintenance;
+mod restarts;
 
 pub use crate::telemetry::Stats;
 pub use builder::Builder;

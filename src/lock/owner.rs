@@ -72,6 +72,7 @@ impl Owner {
     }
 }
 
+/// # Reentrancy
 impl Redlock {
     /// Creates an owner, whose acquisitions are reentrant.
     pub fn owner(&self) -> Owner {

@@ -38,6 +38,7 @@ pub struct Lock {
     pub(super) owner: Option<Arc<Nesting>>,
 }
 
+/// # Acquiring a guard
 impl Lock {
     pub(crate) fn new(engine: Arc<EngineHandle>, resources: Keys) -> Self {
         Self {
@@ -65,23 +66,138 @@ impl Lock {
         &self.resources
     }
 
-    /// Sets the key's time to live, in whole milliseconds.
+    /// Waits for the lock and returns its guard.
     ///
-    /// The default is 30 s, capped by the handle's [maximum TTL](crate::Builder::max_ttl). The
-    /// watchdog extends the lock every third of its TTL, so the TTL limits how long the resource
-    /// stays locked after a crash, not how long the work may take.
-    pub fn ttl(mut self, ttl: Duration) -> Self {
-        self.ttl = Some(ttl);
-        self
+    /// # Errors
+    /// - [`ErrorKind::GaveUp`]: the [`wait`](Self::wait) timed out; the error describes the
+    ///   conflict.
+    /// - [`ErrorKind::Held`], [`ErrorKind::Unreachable`], [`ErrorKind::TooSlow`]: as
+    ///   [`try_acquire`](Self::try_acquire), for a wait of zero.
+    /// - [`ErrorKind::Unreachable`]: also without waiting, if permanent errors (missing
+    ///   permissions, a wrong password) rule out a quorum.
+    /// - [`ErrorKind::BadConfiguration`]: a quorum was admitted under another maximum TTL.
+    /// - [`ErrorKind::NotALock`]: a quorum stores something other than a lock under the key.
+    /// - [`ErrorKind::BadInput`]: the resource, label, TTL, minimum validity or number of permits is
+    ///   invalid, or two options cannot be combined.
+    /// - [`ErrorKind::Closed`]: the handle or the owner was closed, or the background thread has
+    ///   failed.
+    /// - [`ErrorKind::Lost`]: the [owner](crate::Owner) has lost this lock and still has guards for
+    ///   it.
+    ///
+    /// # Cancel safety
+    /// Dropping the future stops waiting and rolls back any attempt in flight.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example(redlock: quorumlock::Redlock) -> anyhow::Result<()> {
+    /// let guard = redlock.lock("order:7").acquire().await?;
+    /// // The work goes here.
+    /// guard.release().await?;
+    /// # Ok(()) }
+    /// ```
+    pub async fn acquire(self) -> Result<Guard, Error> {
+        if let Some(owner) = self.owner.clone() {
+            return Box::pin(self.acquire_reentrant(&owner)).await;
+        }
+        // This stays one function for speed: a nested future is copied twice, and these are
+        // kilobytes.
+        let core = self.engine.core();
+        let ttl = core.ttl(self.ttl);
+        let mut trace = AcquireTrace::begin(&core.telemetry, &self.resources, ttl, self.fenced);
+        let prepared = self
+            .validate()
+            .and_then(|mut request| Ok((Slots::of(core, &mut request, self.permits)?, request)));
+        let (slots, request) = prepared.inspect_err(|error| trace.failed(error.kind()))?;
+        let mut acquisition = Acquisition {
+            kind: match &slots {
+                Some(slots) => Kind::Permit(slots.0.len()),
+                None if self.shared => Kind::Shared,
+                None => Kind::Exclusive,
+            },
+            room: Room::UNLIMITED,
+            slots: slots.as_ref(),
+            core,
+            request,
+            on_refusal: self.on_refusal.as_ref(),
+            trace: &mut trace,
+            blocker: None,
+        };
+        let acquired = match (self.wait_policy, &slots) {
+            (WaitPolicy::Once, Some(slots)) => Box::pin(acquisition.try_any_slot(slots)).await,
+            (WaitPolicy::Once, None) => Box::pin(acquisition.try_once()).await,
+            (policy, _) => acquisition.wait(policy).await,
+        };
+        let state = acquired.inspect_err(|error| trace.failed(error.kind()))?;
+        let guard = Guard::new(Arc::clone(&self.engine), state);
+        trace.acquired(&guard.state().trace, guard.state().valid_until());
+        Ok(guard)
     }
 
+    /// Tries once, without waiting for a holder.
+    ///
+    /// If simultaneous clients split the vote, it retries for a few round trips so that one of them
+    /// wins. [`Error::is_split`] reports a split that persists.
+    ///
+    /// # Errors
+    /// - [`ErrorKind::Held`]: another client holds the resource.
+    /// - [`ErrorKind::Unreachable`]: no quorum of masters could be reached.
+    /// - [`ErrorKind::TooSlow`]: the quorum came too late for this TTL.
+    /// - [`ErrorKind::BadConfiguration`], [`ErrorKind::NotALock`], [`ErrorKind::BadInput`],
+    ///   [`ErrorKind::Closed`], [`ErrorKind::Lost`]: as [`acquire`](Self::acquire).
+    ///
+    /// # Cancel safety
+    /// Dropping the future rolls back the attempt.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example(redlock: quorumlock::Redlock) -> anyhow::Result<()> {
+    /// match redlock.lock("cleanup").try_acquire().await {
+    ///     Ok(_guard) => println!("cleaning up"),
+    ///     Err(error) if error.is_held() => println!("busy"),
+    ///     Err(error) => return Err(error.into()),
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub async fn try_acquire(self) -> Result<Guard, Error> {
+        self.wait(Duration::ZERO).acquire().await
+    }
+}
+
+/// # Options
+impl Lock {
     /// Sets the maximum time to wait for the lock; zero tries once.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # async fn example(redlock: quorumlock::Redlock) -> anyhow::Result<()> {
+    /// let guard = redlock.lock("order:7").wait(Duration::from_secs(5)).acquire().await?;
+    /// # Ok(()) }
+    /// ```
     pub fn wait(mut self, at_most: Duration) -> Self {
         self.wait_policy = if at_most.is_zero() {
             WaitPolicy::Once
         } else {
             WaitPolicy::AtMost(at_most)
         };
+        self
+    }
+
+    /// Sets the key's time to live, in whole milliseconds.
+    ///
+    /// The default is 30 s, capped by the handle's [maximum TTL](crate::Builder::max_ttl). The
+    /// watchdog extends the lock every third of its TTL, so the TTL limits how long the resource
+    /// stays locked after a crash, not how long the work may take.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # async fn example(redlock: quorumlock::Redlock) -> anyhow::Result<()> {
+    /// let guard = redlock.lock("leader").ttl(Duration::from_secs(10)).acquire().await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn ttl(mut self, ttl: Duration) -> Self {
+        self.ttl = Some(ttl);
         self
     }
 
@@ -155,82 +271,6 @@ impl Lock {
     pub fn on_refusal(mut self, callback: impl Fn(&Error) + Send + Sync + 'static) -> Self {
         self.on_refusal = Some(OnRefusal::new(callback));
         self
-    }
-
-    /// Waits for the lock and returns its guard.
-    ///
-    /// # Errors
-    /// - [`ErrorKind::GaveUp`]: the [`wait`](Self::wait) timed out; the error describes the
-    ///   conflict.
-    /// - [`ErrorKind::Held`], [`ErrorKind::Unreachable`], [`ErrorKind::TooSlow`]: as
-    ///   [`try_acquire`](Self::try_acquire), for a wait of zero.
-    /// - [`ErrorKind::Unreachable`]: also without waiting, if permanent errors (missing
-    ///   permissions, a wrong password) rule out a quorum.
-    /// - [`ErrorKind::BadConfiguration`]: a quorum was admitted under another maximum TTL.
-    /// - [`ErrorKind::NotALock`]: a quorum stores something other than a lock under the key.
-    /// - [`ErrorKind::BadInput`]: the resource, label, TTL, minimum validity or number of permits is
-    ///   invalid, or two options cannot be combined.
-    /// - [`ErrorKind::Closed`]: the handle or the owner was closed, or the background thread has
-    ///   failed.
-    /// - [`ErrorKind::Lost`]: the [owner](crate::Owner) has lost this lock and still has guards for
-    ///   it.
-    ///
-    /// # Cancel safety
-    /// Dropping the future stops waiting and rolls back any attempt in flight.
-    pub async fn acquire(self) -> Result<Guard, Error> {
-        if let Some(owner) = self.owner.clone() {
-            return Box::pin(self.acquire_reentrant(&owner)).await;
-        }
-        // This stays one function for speed: a nested future is copied twice, and these are
-        // kilobytes.
-        let core = self.engine.core();
-        let ttl = core.ttl(self.ttl);
-        let mut trace = AcquireTrace::begin(&core.telemetry, &self.resources, ttl, self.fenced);
-        let prepared = self
-            .validate()
-            .and_then(|mut request| Ok((Slots::of(core, &mut request, self.permits)?, request)));
-        let (slots, request) = prepared.inspect_err(|error| trace.failed(error.kind()))?;
-        let mut acquisition = Acquisition {
-            kind: match &slots {
-                Some(slots) => Kind::Permit(slots.0.len()),
-                None if self.shared => Kind::Shared,
-                None => Kind::Exclusive,
-            },
-            room: Room::UNLIMITED,
-            slots: slots.as_ref(),
-            core,
-            request,
-            on_refusal: self.on_refusal.as_ref(),
-            trace: &mut trace,
-            blocker: None,
-        };
-        let acquired = match (self.wait_policy, &slots) {
-            (WaitPolicy::Once, Some(slots)) => Box::pin(acquisition.try_any_slot(slots)).await,
-            (WaitPolicy::Once, None) => Box::pin(acquisition.try_once()).await,
-            (policy, _) => acquisition.wait(policy).await,
-        };
-        let state = acquired.inspect_err(|error| trace.failed(error.kind()))?;
-        let guard = Guard::new(Arc::clone(&self.engine), state);
-        trace.acquired(&guard.state().trace, guard.state().valid_until());
-        Ok(guard)
-    }
-
-    /// Tries once, without waiting for a holder.
-    ///
-    /// If simultaneous clients split the vote, it retries for a few round trips so that one of them
-    /// wins. [`Error::is_split`] reports a split that persists.
-    ///
-    /// # Errors
-    /// - [`ErrorKind::Held`]: another client holds the resource.
-    /// - [`ErrorKind::Unreachable`]: no quorum of masters could be reached.
-    /// - [`ErrorKind::TooSlow`]: the quorum came too late for this TTL.
-    /// - [`ErrorKind::BadConfiguration`], [`ErrorKind::NotALock`], [`ErrorKind::BadInput`],
-    ///   [`ErrorKind::Closed`], [`ErrorKind::Lost`]: as [`acquire`](Self::acquire).
-    ///
-    /// # Cancel safety
-    /// Dropping the future rolls back the attempt.
-    pub async fn try_acquire(self) -> Result<Guard, Error> {
-        self.wait(Duration::ZERO).acquire().await
     }
 
     pub(super) fn options(&self) -> Options {

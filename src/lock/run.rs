@@ -206,6 +206,14 @@ impl Lock {
     ///
     /// # Cancel safety
     /// As [`run`](Self::run).
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example(redlock: quorumlock::Redlock) -> anyhow::Result<()> {
+    /// let read = async |_held| anyhow::Ok(std::fs::read_to_string("report.txt")?);
+    /// let report = redlock.lock("report").try_run(read).await?;
+    /// # Ok(()) }
+    /// ```
     pub async fn try_run<F, Fut, T, E>(self, work: F) -> Result<T, E>
     where
         F: FnOnce(Held) -> Fut,

@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::SystemTime;
 
+/// # Inspecting locks
 impl Redlock {
     /// Reads what each master stores under a resource's name: its lock, readers, permits, waiters
     /// and last period.
