@@ -13,7 +13,7 @@ use crate::lock::OnRefusal;
 use crate::master::{Fault, FaultKind, Keys};
 use crate::quorum::{AcquireOutcome, BadInput, Drift, Hold, Lease, Moment, Retry};
 use crate::sys::{clock, random};
-use crate::telemetry::{AcquireTrace, HoldTrace, Votes};
+use crate::telemetry::{AcquireTrace, HoldTrace, Votes, long_wait};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, SetOnce};
@@ -87,7 +87,10 @@ struct Acquisition<'a> {
     lease: Lease,
     began: Moment,
     attempts: u32,
+    /// A name collision or a wait for this handle has been logged.
     warned: bool,
+    /// The time for the warning about any other long wait has passed.
+    is_long: bool,
 }
 
 impl<'a> Acquisition<'a> {
@@ -107,6 +110,7 @@ impl<'a> Acquisition<'a> {
             began: clock::now(),
             attempts: 0,
             warned: false,
+            is_long: false,
         })
     }
 
@@ -200,7 +204,13 @@ impl<'a> Acquisition<'a> {
     async fn attempt(&mut self, blocking: bool) -> Result<Guard, Answer> {
         self.attempts += 1;
         let mut votes = Votes::default();
-        let (outcome, result) = match self.request_lock(blocking).await {
+        let had_time = self.time_left() >= GRACE;
+        let answer = self.request_lock(blocking).await;
+        let fault = answer.as_ref().err();
+        if had_time || !fault.is_some_and(|fault| self.is_cut_short(fault)) {
+            self.pool.record_health(fault);
+        }
+        let (outcome, result) = match answer {
             Ok(Some(state)) => {
                 votes.granted.insert(0);
                 let validity = state.remaining();
@@ -347,8 +357,15 @@ impl<'a> Acquisition<'a> {
     }
 
     async fn report(&mut self, answer: &Answer) {
-        if self.request.on_refusal.is_some() || self.may_warn() {
+        let is_long = cfg!(feature = "tracing")
+            && !self.is_long
+            && self.waited() >= long_wait(self.lease.ttl());
+        if self.request.on_refusal.is_some() || self.may_warn() || is_long {
             let error = self.explain(answer.clone()).await;
+            self.is_long |= is_long;
+            if is_long && !self.warned && !error.held_by_this_handle() {
+                self.trace.still_waiting(Some(&error));
+            }
             if let Some(callback) = &self.request.on_refusal {
                 callback.call(&error);
             }

@@ -14,7 +14,7 @@ use crate::master::{Fault, FaultKind, Keys};
 use crate::quorum::Moment;
 use crate::sys::random::Tokens;
 use crate::sys::{OwnThread, clock};
-use crate::telemetry::Telemetry;
+use crate::telemetry::{MasterHealth, Telemetry};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -44,6 +44,7 @@ pub(super) struct Pool {
     pub(super) telemetry: Arc<Telemetry>,
     /// Process ids of the backends that hold this handle's locks.
     pub(super) holding: Mutex<BTreeSet<i32>>,
+    health: Mutex<MasterHealth>,
     connector: Arc<Connector>,
     idle: Arc<Idle>,
     idle_timeout: Duration,
@@ -61,8 +62,10 @@ impl Pool {
         idle_timeout: Duration,
     ) -> Result<Arc<Self>, Error> {
         let address: Arc<str> = connector.address().into();
+        let telemetry = Telemetry::new([Arc::clone(&address)]);
         let pool = Self {
-            telemetry: Telemetry::new([Arc::clone(&address)]),
+            health: MasterHealth::new(&telemetry, 0).into(),
+            telemetry,
             address,
             prefix,
             tokens: Tokens::default(),
@@ -103,6 +106,24 @@ impl Pool {
 
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.thread.runtime().spawn(task);
+    }
+
+    /// Takes in whether the server answered an attempt.
+    pub(super) fn record_health(&self, fault: Option<&Fault>) {
+        use FaultKind::{Auth, ConnectionLost, Loading, Terminated, Timeout, Unreachable};
+        let mut health = locked(&self.health);
+        match fault {
+            Some(fault) => match fault.kind() {
+                Auth | ConnectionLost | Loading | Terminated | Timeout | Unreachable => {
+                    health.handle_unreachable(fault);
+                }
+                _ => health.handle_rejection(fault),
+            },
+            None => {
+                health.handle_reachable();
+                health.handle_vote();
+            }
+        }
     }
 
     /// Returns a session that holds no lock, and whether it is a reused one.

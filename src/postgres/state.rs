@@ -199,6 +199,10 @@ impl LockState {
             ReleaseOutcome::WasOurs => self.pool.checkin(Arc::clone(session)),
             _ => session.close(),
         }
+        if let Err(fault) = &result {
+            let answer = MasterAnswer::lone(&self.pool.address, Answer::Failed(fault.clone()));
+            self.trace.unconfirmed(vec![answer]);
+        }
         self.trace.released(Some(outcome));
         self.released.set(result).unwrap_or(());
     }

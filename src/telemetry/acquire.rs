@@ -4,13 +4,19 @@ use super::event::{Completion, Event, Level, Votes};
 #[cfg(feature = "tracing")]
 use super::trace::OpenSpan;
 use super::{HoldTrace, Telemetry};
-use crate::ErrorKind;
+use crate::error::{Error, ErrorKind};
 use crate::master::Keys;
 use crate::quorum::{AcquireOutcome, Moment};
 use crate::sys::clock;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+
+/// When a wait is worth a warning: after a TTL, which outlasts a crashed holder's lock, or else after
+/// ten seconds, when most callers have timed out.
+pub(crate) fn long_wait(ttl: Duration) -> Duration {
+    ttl.min(Duration::from_secs(10))
+}
 
 /// An acquisition in progress. Dropping it without a result reports a cancelled acquisition.
 pub(crate) struct AcquireTrace {
@@ -78,6 +84,17 @@ impl AcquireTrace {
         self.record(Level::Warning, |now| Event::SelfWait {
             names: self.names.clone(),
             waited: now.since(self.began),
+            #[cfg(feature = "tracing")]
+            parent: self.span.as_parent(),
+        });
+    }
+
+    /// Warns of a [long wait](long_wait).
+    pub(crate) fn still_waiting(&self, refusal: Option<&Error>) {
+        self.record(Level::Warning, |now| Event::LongWait {
+            names: self.names.clone(),
+            waited: now.since(self.began),
+            refusal: refusal.cloned(),
             #[cfg(feature = "tracing")]
             parent: self.span.as_parent(),
         });

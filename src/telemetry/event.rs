@@ -1,7 +1,7 @@
 //! Telemetry events as plain data. No application code runs until they are emitted.
 
-use crate::ErrorKind;
 use crate::answer::{Answer, MasterAnswer};
+use crate::error::{Error, ErrorKind};
 use crate::master::{Fault, Keys};
 use crate::quorum::{AcquireOutcome, ExtendOutcome, Loss, Members, ReleaseOutcome};
 #[cfg(any(feature = "tracing", feature = "metrics"))]
@@ -12,6 +12,7 @@ use std::time::Duration;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Level {
     Debug,
+    Info,
     Warning,
     /// Closes a span, so it is never dropped.
     Span,
@@ -153,6 +154,21 @@ pub(super) enum Event {
         waited: Duration,
         #[cfg(feature = "tracing")]
         parent: super::trace::ParentSpan,
+    },
+    /// An acquisition is still waiting, for the reason in its latest refusal if it has one.
+    LongWait {
+        names: Keys,
+        waited: Duration,
+        refusal: Option<Error>,
+        #[cfg(feature = "tracing")]
+        parent: super::trace::ParentSpan,
+    },
+    /// A master has started failing, or has recovered if there is no fault.
+    Health { master: usize, fault: Option<Fault> },
+    /// No quorum has acknowledged a release.
+    UnconfirmedRelease {
+        subject: Subject,
+        answers: Vec<MasterAnswer>,
     },
     /// The lock's fencing tokens may be duplicates.
     MayRepeat { subject: Subject },

@@ -125,6 +125,16 @@ impl HoldTrace {
         }
     }
 
+    /// No quorum has acknowledged the release, awaited or not.
+    pub(crate) fn unconfirmed(&self, answers: Vec<MasterAnswer>) {
+        if self.phase.load(Relaxed) != NEW {
+            self.record(Level::Warning, |subject| Event::UnconfirmedRelease {
+                subject,
+                answers,
+            });
+        }
+    }
+
     fn record(&self, level: Level, event: impl FnOnce(Subject) -> Event) {
         self.telemetry.record(level, || event(self.subject.clone()));
     }

@@ -172,8 +172,12 @@ impl Meter {
                 self.count(RELEASES, "answer", answer_label(*answer));
             }
             Event::MayRepeat { .. } => counter!(FENCES_MAY_REPEAT).increment(1),
-            // The ratio histogram covers `HeldLong`; `SelfWait` is useless without the resource name.
-            Event::HeldLong { .. } | Event::SelfWait { .. } => {}
+            // Other metrics cover these, or they are useless without the resource name.
+            Event::HeldLong { .. }
+            | Event::SelfWait { .. }
+            | Event::LongWait { .. }
+            | Event::Health { .. }
+            | Event::UnconfirmedRelease { .. } => {}
         }
     }
 

@@ -1,7 +1,7 @@
 //! Counters, spans, events and metrics of a handle, for Redis and PostgreSQL alike.
 //!
-//! Clients report plain values through [`AcquireTrace`] and [`HoldTrace`]. The counters are always
-//! kept; events are queued only with feature `tracing` or `metrics`.
+//! Clients report plain values through [`AcquireTrace`], [`HoldTrace`] and [`MasterHealth`]. The
+//! counters are always kept; events are queued only with feature `tracing` or `metrics`.
 //!
 //! Invariants:
 //! 1. Reporting calls no application code. The one exception is an acquisition's span, opened in
@@ -14,6 +14,7 @@ mod acquire;
     expect(dead_code, reason = "only that feature reads every field")
 )]
 mod event;
+mod health;
 mod hold;
 #[cfg(feature = "metrics")]
 mod meter;
@@ -24,8 +25,9 @@ mod stats;
 mod trace;
 mod ttl_usage;
 
-pub(crate) use acquire::AcquireTrace;
+pub(crate) use acquire::{AcquireTrace, long_wait};
 pub(crate) use event::{By, Votes};
+pub(crate) use health::MasterHealth;
 pub(crate) use hold::HoldTrace;
 pub use stats::Stats;
 

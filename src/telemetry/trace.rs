@@ -3,8 +3,10 @@
 //! Only [`OpenSpan::acquire`] runs in the caller's task; everything else runs on the event thread.
 
 use super::event::{Completion, Event, Level, Votes, answer_label, attempt_label, by_label};
+use crate::answer::MasterAnswer;
+use crate::error::Error;
 use crate::error::names::Names;
-use crate::master::Keys;
+use crate::master::{Fault, Keys};
 use crate::quorum::{ExtendOutcome, quorum_of};
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -13,7 +15,7 @@ use std::time::Duration;
 use tracing::field::Empty;
 use tracing::level_filters::LevelFilter;
 use tracing::span::Id;
-use tracing::{Dispatch, Span, debug, dispatcher, info_span, warn};
+use tracing::{Dispatch, Span, debug, dispatcher, info, info_span, warn};
 
 const TARGET: &str = "quorumlock";
 /// The parent of events outside any span.
@@ -24,6 +26,7 @@ pub(super) fn is_enabled(level: Level) -> bool {
     LevelFilter::current()
         >= match level {
             Level::Debug => LevelFilter::DEBUG,
+            Level::Info => LevelFilter::INFO,
             Level::Warning => LevelFilter::WARN,
             Level::Span => LevelFilter::OFF,
         }
@@ -116,6 +119,18 @@ pub(super) fn emit(event: &Event, addresses: &[Arc<str>]) {
             waited,
             parent,
         } => parent.emit(|id| self_wait(names, *waited, id)),
+        Event::LongWait {
+            names,
+            waited,
+            refusal,
+            parent,
+        } => parent.emit(|id| long_wait(names, *waited, refusal.as_ref(), id)),
+        Event::Health { master, fault } => health(&addresses[*master], fault.as_ref()),
+        Event::UnconfirmedRelease { subject, answers } => {
+            let (resource, lock) = (Names(Some(&subject.names)), subject.lock);
+            let answers = one_line(answers);
+            warn!(target: TARGET, parent: ROOT, %resource, lock, answers, "release not confirmed: the lock may remain until its TTL expires");
+        }
         Event::MayRepeat { .. }
         | Event::Extended { .. }
         | Event::Lost { .. }
@@ -192,6 +207,29 @@ fn self_wait(names: &Keys, waited: Duration, parent: Option<Id>) {
     );
 }
 
+fn long_wait(names: &Keys, waited: Duration, refusal: Option<&Error>, parent: Option<Id>) {
+    let (resource, waited_ms) = (Names(Some(names)), millis(waited));
+    let reason = refusal.map(|error| error.to_string().replace("\n  ", "; "));
+    warn!(target: TARGET, parent: parent, %resource, waited_ms, reason, "still waiting");
+}
+
+fn health(master: &str, fault: Option<&Fault>) {
+    match fault {
+        Some(fault) => {
+            warn!(target: TARGET, parent: ROOT, master, reason = %fault, "master is failing")
+        }
+        None => info!(target: TARGET, parent: ROOT, master, "master has recovered"),
+    }
+}
+
+fn one_line(answers: &[MasterAnswer]) -> Option<String> {
+    let describe = |master: &MasterAnswer| format!("{} {}", master.address(), master.answer());
+    answers
+        .iter()
+        .map(describe)
+        .reduce(|all, next| all + "; " + &next)
+}
+
 /// Events of a held lock have no parent, because the lock may outlive any application span.
 fn hold(event: &Event) {
     match event {
@@ -226,10 +264,7 @@ fn hold(event: &Event) {
             late,
             held,
         } => {
-            let answers = answers
-                .iter()
-                .map(|master| format!("{} {}", master.address(), master.answer()));
-            let answers = answers.reduce(|all, next| all + "; " + &next);
+            let answers = one_line(answers);
             let (resource, lock) = (Names(Some(&subject.names)), subject.lock);
             let (late_ms, held_ms) = (late.map(millis), millis(*held));
             warn!(target: TARGET, parent: ROOT, %resource, lock, reason = %loss, answers, late_ms, held_ms, "lost");
@@ -254,7 +289,7 @@ fn hold(event: &Event) {
             warn_percent,
             "p99 hold time exceeds the configured percentage of the TTL: use a longer TTL or shorten the work",
         ),
-        Event::Attempt { .. } | Event::Completion { .. } | Event::SelfWait { .. } => {}
+        _ => {}
     }
 }
 

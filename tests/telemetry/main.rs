@@ -11,6 +11,7 @@
 mod counts;
 mod events;
 mod faulty_subscriber;
+mod health;
 mod page;
 mod recorder;
 mod secrets;

@@ -119,7 +119,7 @@ impl Run {
         }
     }
 
-    fn open_vote(&mut self, cx: &Context, now: Moment) {
+    fn open_vote(&mut self, cx: &mut Context, now: Moment) {
         self.phase = Phase::Voting;
         // A master whose fencing counter is lost still gets the key, although its grant does not
         // count. But if too few counters are intact for a quorum, it is not asked.
@@ -128,6 +128,10 @@ impl Run {
             .is_none_or(|counters| counters.intact.len() >= cx.quorum_config.quorum());
         for master in 0..cx.quorum_config.masters {
             if let Err(fault) = cx.links.check_voter(master, now) {
+                // A master is briefly `NotAdmitted` after every connect.
+                if cx.links[master].is_responsive() && fault.kind() != FaultKind::NotAdmitted {
+                    cx.links[master].health.handle_rejection(&fault);
+                }
                 self.exclude(master, fault, now);
             } else if !countable && let Some(fault) = self.counter_fault(master) {
                 self.exclude(master, fault, now);

@@ -13,12 +13,13 @@
 
 use super::batch::{Command, Encoded, Replay, Reply, ReplyTo, Request};
 use super::operations::Id;
-use super::{Claim, HIGH_WATER_MARK};
+use super::{Claim, Core, HIGH_WATER_MARK};
 use crate::engine::ticket::Contended;
 use crate::master::parse::{self, Acquired};
 use crate::master::{DeleteCommand, Fault, FaultKind, Group, NotifyMode};
 use crate::quorum::waiter::Latency;
 use crate::quorum::{CleanupQueue, Deletion, Extension, Moment, RttEstimator, Silence};
+use crate::telemetry::MasterHealth;
 use redis::Value;
 use std::collections::VecDeque;
 use std::iter::zip;
@@ -49,6 +50,7 @@ pub(crate) struct Link {
     pub(crate) reopen_fault: Option<Fault>,
     /// Why the latest confirmation failed. It explains the timeouts of the requests behind it.
     pub(super) unconfirmed: Option<Fault>,
+    pub(super) health: MasterHealth,
     status: Status,
     queued: VecDeque<Request>,
     in_flight: VecDeque<InFlight>,
@@ -105,10 +107,11 @@ struct Delete {
 }
 
 impl Link {
-    pub(super) fn new(index: usize, group: Arc<Group>, contended: Arc<Contended>) -> Self {
+    pub(super) fn new(index: usize, core: &Core) -> Self {
         Self {
             index,
-            group,
+            group: Arc::clone(&core.settings.groups[index]),
+            health: MasterHealth::new(&core.telemetry, index),
             run_id: None,
             floors: false,
             delete_command: DeleteCommand::Script,
@@ -127,7 +130,7 @@ impl Link {
             flushing: false,
             wake: false,
             disconnected_at: Moment::ZERO,
-            contended,
+            contended: Arc::clone(&core.contended),
         }
     }
 
@@ -331,7 +334,10 @@ impl Link {
         self.latency.handle_reply(now.since(sent.sent_at));
         match self.status {
             Status::Up => self.rtt.handle_round(now.since(sent.sent_at)),
-            Status::Stalled => self.status = Status::Up,
+            Status::Stalled => {
+                self.status = Status::Up;
+                self.health.handle_reachable();
+            }
             Status::Starting | Status::Reconnecting(_) | Status::Down(_) => {}
         }
         self.reopen_fault = None;
@@ -365,6 +371,11 @@ impl Link {
 
     /// Records a change of the socket's state. Without a socket, requests fail or wait for the next.
     pub(crate) fn set_status(&mut self, status: Status, now: Moment) {
+        match &status {
+            Status::Up => self.health.handle_reachable(),
+            Status::Down(fault) => self.health.handle_unreachable(fault),
+            Status::Starting | Status::Stalled | Status::Reconnecting(_) => {}
+        }
         let was_up = self.is_up();
         (self.status, self.wake) = (status.clone(), true);
         (self.reopen_fault, self.silence, self.rtt) = Default::default();
@@ -405,6 +416,8 @@ impl Link {
             self.wake = true;
             if silence.handle_deadline(now) {
                 self.status = Status::Stalled;
+                self.health
+                    .handle_unreachable(&Fault::new(FaultKind::Timeout));
             }
         }
     }
@@ -505,6 +518,15 @@ impl Link {
             return drop(responder.unbounded_send((self.index, result)));
         }
         let mut reply = request.parse(result);
+        match (&reply, &request.command) {
+            (Reply::Acquired(Ok(_)), Command::Acquire { .. }) => self.health.handle_vote(),
+            (Reply::Acquired(Err(fault)), _)
+                if fault.is_server_answer() || fault.kind() == FaultKind::Unconfirmed =>
+            {
+                self.health.handle_rejection(fault);
+            }
+            _ => {}
+        }
         match (&reply, request.claim()) {
             // A key of our own that the master refuses to delete is not another holder.
             (Reply::Acquired(Ok(Acquired::Denied { .. })), Some(claim)) => {

@@ -32,10 +32,9 @@ pub(crate) struct Links {
 impl Links {
     pub(super) fn new(core: &Core) -> Self {
         let quorum_config = core.settings.quorum_config;
-        let link =
-            |(index, group)| Link::new(index, Arc::clone(group), Arc::clone(&core.contended));
+        let link = |index| Link::new(index, core);
         Self {
-            links: core.settings.groups.iter().enumerate().map(link).collect(),
+            links: (0..quorum_config.masters).map(link).collect(),
             voters: vec![Voter::UNKNOWN; quorum_config.masters],
             admission_idle: true,
             quorum: quorum_config.quorum(),

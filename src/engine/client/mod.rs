@@ -132,9 +132,11 @@ impl Client {
                 self.sync_records(now);
             }
             Request::Release(release, lock) => {
-                lock.inspect(|lock| self.cx.watchdog.remove(lock));
+                if let Some(lock) = &lock {
+                    self.cx.watchdog.remove(lock);
+                }
                 self.start(now, |id, cx| {
-                    Running::Release(release::Run::begin(id, release, cx, now))
+                    Running::Release(release::Run::begin(id, release, lock, cx, now))
                 });
             }
             Request::Detach(lock) => self.cx.watchdog.remove(&lock),

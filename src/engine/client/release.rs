@@ -2,8 +2,8 @@
 
 use super::batch::{Replay, Reply};
 use super::operations::{Id, Operation};
-use super::{Claim, Context};
-use crate::answer::answers;
+use super::{Claim, Context, Link, LockState};
+use crate::answer::{Answer, answers};
 use crate::engine::Report;
 use crate::master::{Fault, NotifyMode};
 use crate::quorum::{Deletion, Moment, ReleaseOutcome, ReleaseRound};
@@ -23,6 +23,8 @@ pub(crate) struct Release {
 
 pub(super) struct Run {
     claim: Arc<Claim>,
+    /// Set if this handle held the lock.
+    lock: Option<Arc<LockState>>,
     round: ReleaseRound,
     faults: Vec<(usize, Fault)>,
     timeout: Duration,
@@ -33,11 +35,18 @@ pub(super) struct Run {
 }
 
 impl Run {
-    pub(super) fn begin(id: Id, release: Release, cx: &mut Context, now: Moment) -> Self {
+    pub(super) fn begin(
+        id: Id,
+        release: Release,
+        lock: Option<Arc<LockState>>,
+        cx: &mut Context,
+        now: Moment,
+    ) -> Self {
         let round = ReleaseRound::begin(&cx.quorum_config, release.ttl, now);
         let connect_by = now.plus(cx.core.settings.connect_timeout);
         let mut run = Self {
             claim: release.claim,
+            lock,
             faults: Vec::new(),
             timeout: now.until(round.deadline()),
             deadline: round.deadline(),
@@ -66,6 +75,12 @@ impl Run {
             .handle_answer(master, deletion.unwrap_or(Deletion::Failed));
     }
 
+    fn warn_unconfirmed(&self, answers: Vec<Answer>, cx: &Context) {
+        if let Some(lock) = &self.lock {
+            lock.trace.unconfirmed(cx.core.label(answers));
+        }
+    }
+
     /// Counts every master that has deleted the keys, also for an earlier release that was
     /// cancelled or unconfirmed.
     fn count_deleted(&mut self) {
@@ -91,8 +106,13 @@ impl Operation for Run {
     }
 
     fn poll(&mut self, cx: &mut Context, now: Moment) -> Option<Moment> {
-        // Without a caller there is nothing to report. The links repeat the deletes by themselves.
-        self.caller.as_ref()?;
+        // The links repeat the deletes by themselves. Without a caller, the replies matter only for
+        // a warning, and only if a quorum is known to be failing.
+        if self.caller.is_none()
+            && cx.links.matching(Link::is_responsive).len() >= cx.quorum_config.quorum()
+        {
+            return None;
+        }
         self.count_deleted();
         if let Some(outcome) = self.round.outcome() {
             let answers = match outcome {
@@ -100,6 +120,9 @@ impl Operation for Run {
                 ReleaseOutcome::NoLongerOurs => answers(self.round.tally(), &self.faults, false),
                 ReleaseOutcome::WasOurs => Vec::new(),
             };
+            if outcome == ReleaseOutcome::Unconfirmed {
+                self.warn_unconfirmed(answers.clone(), cx);
+            }
             drop(self.caller.take()?.send((outcome, answers)));
             return None;
         }

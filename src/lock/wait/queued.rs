@@ -9,6 +9,7 @@ use crate::master::KeyState;
 use crate::quorum::waiter::{Position, Review, Step, Waiter, WaiterEvent};
 use crate::quorum::{Moment, WaitPolicy};
 use crate::sys::{clock, lock, random};
+use crate::telemetry::long_wait;
 use futures_util::future::OptionFuture;
 use std::sync::Arc;
 
@@ -25,6 +26,8 @@ struct Queued<'a, 'b> {
     subscription: Option<Subscription<'a>>,
     /// When to warn, once, if the holder is this handle: the task may be waiting for itself.
     warn_at: Moment,
+    /// When to warn, once, of any other long wait. Only the head of the queue does.
+    long_at: Moment,
     /// The latest refusal of its own that had a known cause.
     last_error: Option<Error>,
 }
@@ -56,6 +59,7 @@ impl Acquisition<'_> {
             entry: core.queue.enter(self.request.keys.clone(), self.kind),
             subscription: None,
             warn_at: began.plus(self.request.lease.ttl()),
+            long_at: began.plus(long_wait(self.request.lease.ttl())),
             last_error,
             acquisition: self,
         };
@@ -238,7 +242,7 @@ impl Queued<'_, '_> {
     /// Sleeps until `due` or the next event. Fails if the handle was closed.
     async fn sleep_until(&mut self, due: Moment) -> Result<(), Error> {
         let core = self.acquisition.core;
-        let limit = clock::now().until(due.min(self.warn_at));
+        let limit = clock::now().until(due.min(self.warn_at).min(self.long_at));
         let queue = OptionFuture::from(self.ticket.as_ref().map(Ticket::changed));
         tokio::select! {
             biased;
@@ -246,14 +250,26 @@ impl Queued<'_, '_> {
             Some(()) = queue => {}
         }
         core.check_open()?;
-        if clock::now() >= self.warn_at {
-            self.warn_at = Moment::MAX;
-            if !core.queue.held(&self.acquisition.request.keys).is_empty() {
-                lock(&core.attempts).behind_own += 1;
-                self.acquisition.trace.behind_own();
+        self.warn(clock::now());
+        Ok(())
+    }
+
+    fn warn(&mut self, now: Moment) {
+        let (core, trace) = (self.acquisition.core, &self.acquisition.trace);
+        let is_own = || !core.queue.held(&self.acquisition.request.keys).is_empty();
+        if now >= self.long_at {
+            self.long_at = Moment::MAX;
+            if self.entry.is_head() && !is_own() {
+                trace.still_waiting(self.last_error.as_ref());
             }
         }
-        Ok(())
+        if now >= self.warn_at {
+            self.warn_at = Moment::MAX;
+            if is_own() {
+                lock(&core.attempts).behind_own += 1;
+                trace.behind_own();
+            }
+        }
     }
 
     async fn gave_up(&mut self) -> Result<Error, Error> {

@@ -1,0 +1,86 @@
+//! Reports when a master starts failing and when it recovers, however many requests fail in between.
+//!
+//! A master fails while it cannot be reached, or while it rejects acquisitions. The two are tracked
+//! apart, since a master that is out of memory or read-only accepts new connections.
+
+use super::Telemetry;
+use super::event::{Event, Level};
+use crate::master::{Fault, FaultKind};
+use crate::quorum::{ErrorClass, Moment};
+use crate::sys::clock;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A success this soon after a rejection is no recovery: the master may reject only some keys.
+const MIN_RECOVERY: Duration = Duration::from_secs(1);
+
+pub(crate) struct MasterHealth {
+    telemetry: Arc<Telemetry>,
+    master: usize,
+    unreachable: bool,
+    rejected_at: Option<Moment>,
+    /// The class of the failure that was reported, until the recovery is.
+    reported: Option<ErrorClass>,
+}
+
+impl MasterHealth {
+    pub(crate) fn new(telemetry: &Arc<Telemetry>, master: usize) -> Self {
+        Self {
+            telemetry: Arc::clone(telemetry),
+            master,
+            unreachable: false,
+            rejected_at: None,
+            reported: None,
+        }
+    }
+
+    /// Connecting or logging in failed, or replies have stopped.
+    pub(crate) fn handle_unreachable(&mut self, fault: &Fault) {
+        self.unreachable = true;
+        self.report_failure(fault);
+    }
+
+    pub(crate) fn handle_reachable(&mut self) {
+        self.unreachable = false;
+        self.report_recovery();
+    }
+
+    /// The master is connected, but could not vote on an acquisition.
+    pub(crate) fn handle_rejection(&mut self, fault: &Fault) {
+        // These are faults of one key.
+        if !matches!(fault.kind(), FaultKind::WrongType | FaultKind::BadCounter) {
+            self.rejected_at = Some(clock::now());
+            self.report_failure(fault);
+        }
+    }
+
+    /// The master granted or denied an acquisition.
+    pub(crate) fn handle_vote(&mut self) {
+        let is_old = |at: &mut Moment| clock::now().since(*at) >= MIN_RECOVERY;
+        if self.rejected_at.take_if(is_old).is_some() {
+            self.report_recovery();
+        }
+    }
+
+    /// A permanent fault is reported even after a transient one, because it needs an operator.
+    fn report_failure(&mut self, fault: &Fault) {
+        let class = fault.kind().error_class();
+        if self.reported != Some(class) && self.reported != Some(ErrorClass::Permanent) {
+            self.reported = Some(class);
+            self.record(Level::Warning, Some(fault));
+        }
+    }
+
+    fn report_recovery(&mut self) {
+        if !self.unreachable && self.rejected_at.is_none() && self.reported.take().is_some() {
+            self.record(Level::Info, None);
+        }
+    }
+
+    fn record(&self, level: Level, fault: Option<&Fault>) {
+        self.telemetry.record(level, || Event::Health {
+            master: self.master,
+            fault: fault.cloned(),
+        });
+    }
+}
