@@ -23,8 +23,6 @@ use tokio::time::sleep;
 /// How long the engine keeps trying after the last handle is dropped: enough to reconnect once and
 /// be answered.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
-/// How many requests are handled before the sockets get their turn.
-const REQUESTS_PER_TURN: usize = 512;
 
 /// Runs the engine until it is stopped. Drop the returned sender once the sockets are closed: the
 /// last handle's `drop` waits for that.
@@ -61,8 +59,14 @@ impl Driver {
         let mut requests = Vec::new();
         // The timer is only ever brought forward. One that fires early costs just an idle turn.
         let (mut timer, mut armed) = (pin!(sleep(Duration::ZERO)), Moment::MAX);
+        // When the previous turn began, if it was a busy one.
+        let mut busy_since = None;
         loop {
             let now = clock::now();
+            if let Some(since) = busy_since {
+                self.client().handle_lag(now.since(since), now);
+            }
+            let per_turn = engine.client.borrow().requests_per_turn(now);
             let due = engine.client.borrow().poll_timeout(now);
             if due <= now {
                 // After a stall of this thread, the replies may be waiting in the sockets.
@@ -75,12 +79,14 @@ impl Driver {
             tokio::select! {
                 biased;
                 () = &mut timer, if armed != Moment::MAX => armed = Moment::MAX,
-                1.. = channel.recv_many(&mut requests, REQUESTS_PER_TURN) => {}
+                1.. = channel.recv_many(&mut requests, per_turn) => {}
                 () = engine.changed.notified() => {}
             }
             // Under load the channel is always ready, so yield to let the sockets write.
             let busy = requests.len() > 1;
-            self.turn(&mut requests, (due <= now).then_some(now));
+            let began = clock::now();
+            self.turn(&mut requests, began, (due <= now).then_some(now));
+            busy_since = busy.then_some(began);
             if busy {
                 yield_now().await;
             }
@@ -88,8 +94,8 @@ impl Driver {
     }
 
     /// Handles `requests`, the replies that have arrived, and the deadlines up to `expired`.
-    fn turn(&mut self, requests: &mut Vec<Message>, expired: Option<Moment>) {
-        let (engine, now) = (Rc::clone(&self.engine), clock::now());
+    fn turn(&mut self, requests: &mut Vec<Message>, now: Moment, expired: Option<Moment>) {
+        let engine = Rc::clone(&self.engine);
         let guarded = |step: &mut dyn FnMut()| {
             if catch_unwind(AssertUnwindSafe(step)).is_err() {
                 engine.handle_panic();

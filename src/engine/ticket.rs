@@ -17,6 +17,7 @@ use crate::quorum::waiter::{Kind, Position, WaiterEvent};
 use crate::quorum::{Members, Moment, stable_hash};
 use crate::sys::lock;
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 /// How many contended keys a handle remembers. Forgetting one lets one attempt jump the queue.
@@ -67,6 +68,8 @@ pub(crate) struct Entry {
     pub(super) id: String,
     /// The masters that the latest update chose to queue on.
     pub(super) joined: Mutex<Members>,
+    /// A renewal has not reached the engine yet. More would only pile up behind an overloaded one.
+    pub(super) is_submitted: AtomicBool,
 }
 
 impl<'a> Ticket<'a> {
@@ -80,6 +83,7 @@ impl<'a> Ticket<'a> {
                 key: Arc::clone(key),
                 id: queue::entry_id(&core.queue_id, kind.has_several_holders()),
                 joined: Mutex::new(Members::NONE),
+                is_submitted: AtomicBool::new(false),
             }),
             arrived,
             renew_at: arrived,
@@ -126,7 +130,9 @@ impl<'a> Ticket<'a> {
         }
         if now >= self.renew_at {
             self.renew_at = now.plus(queue::RENEW_EVERY);
-            self.submit(queue::Change::Stay(now.since(self.arrived)));
+            if !self.entry.is_submitted.swap(true, Ordering::Relaxed) {
+                self.submit(queue::Change::Stay(now.since(self.arrived)));
+            }
         }
         match self.at_home {
             Position::First => Position::First,

@@ -16,6 +16,7 @@ use crate::quorum::{MAX_TIMEOUT, Members, Moment};
 use crate::sys::lock;
 use redis::Cmd;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// An advisory request times out after a few round trips plus this. It exceeds a busy host's
@@ -59,6 +60,7 @@ impl Run {
 
     pub(super) fn update_queue(id: Id, update: QueueUpdate, cx: &mut Context, now: Moment) -> Self {
         let (feature, entry) = (DisabledFeature::FairWaiting, &update.entry);
+        entry.is_submitted.store(false, Ordering::Relaxed);
         let mut run = Self::new(id, feature, cx.advisory_deadline(now).max(update.deadline));
         // A new handle must choose the same master as the others, even if that one connects last.
         let usable = cx
@@ -72,6 +74,9 @@ impl Run {
         let before = std::mem::replace(&mut *lock(&entry.joined), chosen.all);
         // Update the chosen masters, and leave the queues of those that are no longer chosen.
         let concerned = |master: &usize| before.contains(*master) || chosen.all.contains(*master);
+        // Places are renewed on a timer, without backpressure. Thousands of waiters would fill the
+        // connections and keep extensions out, so they go without a place instead.
+        let (limit, mut skipped) = (cx.high_water_mark(now) * 3 / 2, Members::NONE);
         for master in usable.iter().filter(concerned) {
             // A waiter that cannot be notified of its turn would hold up everyone behind it.
             let change = match lock(&cx.core.wake_ups)[master] {
@@ -80,12 +85,17 @@ impl Run {
                 _ => update.change,
             };
             if let Change::Stay(_) = change {
+                if cx.links[master].backlog() >= limit {
+                    skipped.insert(master);
+                    continue;
+                }
                 run.staying.insert(master);
             }
             let cmd = queue::update(&entry.key, &entry.id, change);
             run.send(&mut cx.links[master], cmd);
         }
         run.queue = Some((update, chosen));
+        skipped.iter().for_each(|master| run.post(master, None, cx));
         run
     }
 

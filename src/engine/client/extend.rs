@@ -84,6 +84,13 @@ impl Run {
         self.record_answers(now);
         let caller = self.extend.caller.take();
         let by = caller.as_ref().map_or(By::Watchdog, |_| By::Hand);
+        if by == By::Watchdog && outcome == ExtendOutcome::Unsure {
+            // Our own load may be the cause. This outlasts the retry, which is due in a twentieth.
+            let retried = now
+                .plus(self.extend.lease.ttl() / 10)
+                .plus(self.requests.timeout);
+            cx.throttled_until = cx.throttled_until.max(retried);
+        }
         self.extend.lock.handle_extension(outcome, by);
         cx.watchdog.schedule(&self.extend.lock, now);
         if let Some(caller) = caller {

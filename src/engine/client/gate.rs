@@ -15,8 +15,9 @@ pub(super) enum Work {
     Query(oneshot::Sender<()>),
 }
 
-#[derive(Default)]
 pub(super) struct Gate {
+    /// The backlog up to which a master has capacity.
+    pub(super) limit: usize,
     /// By order of arrival.
     waiting: BTreeMap<u64, Waiting>,
     deadlines: BTreeSet<(Moment, u64)>,
@@ -32,8 +33,18 @@ struct Waiting {
 }
 
 impl Gate {
+    pub(super) fn new() -> Self {
+        Self {
+            limit: HIGH_WATER_MARK,
+            waiting: BTreeMap::new(),
+            deadlines: BTreeSet::new(),
+            arrived: 0,
+            reserved: 0,
+        }
+    }
+
     pub(super) fn has_capacity(&self, links: &Links) -> bool {
-        links.has_capacity(HIGH_WATER_MARK.saturating_sub(self.reserved))
+        links.has_capacity(self.limit.saturating_sub(self.reserved))
     }
 
     /// Whether new work may pass without queueing.

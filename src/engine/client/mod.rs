@@ -34,7 +34,7 @@ use super::request::Request;
 use super::tasks::Counters;
 use super::{Claim, Core, LockState};
 use crate::master::NotifyMode;
-use crate::quorum::{Members, Moment, QuorumConfig, RttEstimator};
+use crate::quorum::{MIN_TIMEOUT, Members, Moment, QuorumConfig, RttEstimator};
 use gate::{Gate, Work};
 use operations::{Id, Operations, Running};
 use std::collections::VecDeque;
@@ -49,6 +49,12 @@ const HIGH_WATER_MARK: usize = 1_024;
 /// The backlog limit for the watchdog's extensions. It is higher, so that a burst of acquisitions
 /// cannot hold them up.
 const WATCHDOG_MARK: usize = 2 * HIGH_WATER_MARK;
+/// Replaces [`HIGH_WATER_MARK`] while an extension is at risk, so that it finds short queues.
+const THROTTLED_MARK: usize = 64;
+/// A generous count of the driver's turns from an extension's start to its last reply, with a retry.
+const TURNS_PER_EXTENSION: u32 = 20;
+/// The most that one turn counts for, since a pause of the process looks like a slow turn too.
+const MAX_LAG: Duration = Duration::from_millis(250);
 
 /// What the client needs from the background tasks.
 pub(super) enum Event {
@@ -70,6 +76,8 @@ struct Context {
     quorum_config: QuorumConfig,
     links: Links,
     watchdog: Watchdog,
+    /// Until then, an extension is at risk: it has failed, or this thread is overloaded.
+    throttled_until: Moment,
     /// The moving average of an attempt's duration.
     rtt: RttEstimator,
     /// The claims whose holder records must be updated after a grant, an extension or a release.
@@ -80,13 +88,14 @@ struct Context {
 impl Client {
     pub(super) fn new(core: &Arc<Core>) -> Self {
         Self {
-            gate: Gate::default(),
+            gate: Gate::new(),
             operations: Operations::default(),
             cx: Context {
                 core: Arc::clone(core),
                 quorum_config: core.settings.quorum_config,
                 links: Links::new(core),
                 watchdog: Watchdog::default(),
+                throttled_until: Moment::ZERO,
                 rtt: RttEstimator::default(),
                 stale_records: VecDeque::new(),
                 events: VecDeque::new(),
@@ -116,6 +125,22 @@ impl Client {
     pub(super) fn has_pending_advisory(&self) -> bool {
         let mut operations = self.operations.iter();
         operations.any(|operation| matches!(operation, Running::Advisory(_)))
+    }
+
+    /// How many requests to handle before the sockets get their turn.
+    pub(super) fn requests_per_turn(&self, now: Moment) -> usize {
+        self.cx.high_water_mark(now) / 2
+    }
+
+    /// A busy turn took `lag`, with the work of the sockets and tasks. If that is long and a lock
+    /// needs attention soon, less work is admitted, which shortens the turns.
+    pub(super) fn handle_lag(&mut self, lag: Duration, now: Moment) {
+        if lag >= MIN_TIMEOUT {
+            let until = now.plus(lag.min(MAX_LAG) * TURNS_PER_EXTENSION);
+            if self.cx.watchdog.next_due() <= until {
+                self.cx.throttled_until = self.cx.throttled_until.max(until);
+            }
+        }
     }
 
     /// Attempts and manual extensions start once a quorum is connected and has capacity.
@@ -206,7 +231,7 @@ impl Client {
     /// Loses every lock, and fails every operation, since their state cannot be trusted any more.
     pub(super) fn handle_panic(&mut self) {
         self.cx.watchdog.lose_all();
-        self.gate = Gate::default();
+        self.gate = Gate::new();
         self.operations.clear();
     }
 
@@ -225,6 +250,7 @@ impl Client {
             };
             self.begin(Work::Extend(extend), now);
         }
+        self.gate.limit = self.cx.high_water_mark(now);
         while let Some(work) = self.gate.poll(&self.cx.links, now) {
             self.begin(work, now);
         }
@@ -321,6 +347,13 @@ impl Client {
 }
 
 impl Context {
+    fn high_water_mark(&self, now: Moment) -> usize {
+        match now < self.throttled_until {
+            true => THROTTLED_MARK,
+            false => HIGH_WATER_MARK,
+        }
+    }
+
     fn advisory_deadline(&self, now: Moment) -> Moment {
         now.plus(advisory::SLACK)
             .plus(self.rtt.probe_timeout(Duration::MAX))

@@ -235,6 +235,88 @@ fn a_burst_waits_for_capacity_but_not_beyond_its_deadline() {
     assert_eq!(fixture.written(0), 9);
 }
 
+/// A client with one master and one lock, whose first extension is due.
+fn holding() -> (Fixture, Arc<LockState>) {
+    let mut fixture = Fixture::new(1);
+    let (_, mut result) = fixture.acquire("held");
+    fixture.exchange(0, &Value::Okay);
+    let (lock, _) = result.try_recv().unwrap().unwrap();
+    lock.activate();
+    fixture.now = fixture.now.plus(TTL / 3);
+    (fixture, lock)
+}
+
+fn extensions(fixture: &Fixture) -> usize {
+    let running = fixture.client.operations.iter();
+    running
+        .filter(|it| matches!(it, Running::Extend(_)))
+        .count()
+}
+
+#[test]
+fn renewals_of_queue_places_leave_room_for_extensions() {
+    let (mut fixture, _lock) = holding();
+    let mailbox = Arc::<crate::engine::Mailbox>::default();
+    for number in 0..WATCHDOG_MARK {
+        let entry = crate::engine::ticket::Entry {
+            key: number.to_string().into_bytes().into(),
+            id: String::new(),
+            joined: Members::NONE.into(),
+            is_submitted: true.into(),
+        };
+        fixture.send(Request::Queue(QueueUpdate {
+            entry: Arc::new(entry),
+            change: crate::master::queue::Change::Stay(Duration::ZERO),
+            deadline: Moment::ZERO,
+            mailbox: Arc::clone(&mailbox),
+        }));
+    }
+    fixture.client.advance(fixture.now);
+    assert_eq!(extensions(&fixture), 1);
+    let written = fixture.client.links()[0].backlog() - 1;
+    assert_eq!(mailbox.take().len(), WATCHDOG_MARK - written);
+}
+
+#[test]
+fn attempts_are_throttled_while_a_failed_extension_is_retried() {
+    let (mut fixture, _lock) = holding();
+    fixture.written(0);
+    fixture.now = fixture.now.plus(TIMEOUT);
+    fixture.client.handle_time(fixture.now);
+    fixture.reply(0, vec![Value::Int(1)]);
+    let _results = Vec::from_iter((0..100).map(|number| fixture.acquire(&number.to_string())));
+    assert_eq!(fixture.client.links()[0].backlog(), THROTTLED_MARK);
+    fixture.now = fixture.now.plus(TTL / 10 + TIMEOUT);
+    fixture.client.advance(fixture.now);
+    assert_eq!(
+        fixture.client.links()[0].backlog(),
+        100 + extensions(&fixture)
+    );
+}
+
+#[test]
+fn slow_turns_throttle_only_while_an_extension_is_near() {
+    let (
+        Fixture {
+            mut client,
+            now: due,
+            ..
+        },
+        _lock,
+    ) = holding();
+    let mut after = |lag, now| {
+        client.handle_lag(lag, now);
+        client.requests_per_turn(now)
+    };
+    assert_eq!(after(TIMEOUT, due.minus(TTL / 4)), HIGH_WATER_MARK / 2);
+    assert_eq!(after(TIMEOUT / 100, due), HIGH_WATER_MARK / 2);
+    assert_eq!(after(TIMEOUT, due), THROTTLED_MARK / 2);
+    assert_eq!(
+        after(Duration::ZERO, due.plus(TTL / 4)),
+        HIGH_WATER_MARK / 2
+    );
+}
+
 #[test]
 fn requests_wait_for_a_busy_quorum_at_most_a_millisecond() {
     for (in_flight, answered, at_once) in [(63, false, 1), (64, false, 0), (64, true, 1)] {

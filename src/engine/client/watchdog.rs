@@ -108,6 +108,14 @@ impl Watchdog {
         self.due.pop_first().map(|(_, lock)| lock)
     }
 
+    /// When the next lock needs attention.
+    pub(super) fn next_due(&self) -> Moment {
+        self.timetable
+            .keys()
+            .next()
+            .map_or(Moment::MAX, |(at, _)| *at)
+    }
+
     pub(super) fn poll_timeout(&self, now: Moment) -> Moment {
         let first = self.timetable.first_key_value();
         first.map_or(Moment::MAX, |((at, _), _)| now.plus(MAX_SLEEP).min(*at))
