@@ -170,7 +170,7 @@ async fn free_together(count: usize, report: &mut Report) {
     let holder = Redlock::connect(fleet.urls()).await.unwrap();
     let redlock = Redlock::connect(fleet.urls()).await.unwrap();
     let guards = acquire(&holder, "freed", count, TASKS).await;
-    let wait = |i| redlock.lock(format!("freed:{i}")).with(|_| async {});
+    let wait = |i| redlock.lock(format!("freed:{i}")).while_held(|_| async {});
     let mut waits: tokio::task::JoinSet<_> = (0..count).map(wait).collect();
     while redlock.attempts().made < count as u64 {
         tokio::time::sleep(SAMPLE_INTERVAL).await;

@@ -20,7 +20,7 @@ async fn pay(State(redlock): State<Redlock>, Path(order): Path<u64>) -> Response
     let lock = redlock.lock(format!("order:{order}"));
     let lock = lock.wait(Duration::from_secs(1));
     // A server drops the handler when its client disconnects. A task of its own finishes the charge.
-    match tokio::spawn(lock.with(move |_held| charge_unless_paid(order))).await {
+    match tokio::spawn(lock.while_held(move |_held| charge_unless_paid(order))).await {
         Ok(Ok(response)) => response,
         Ok(Err(error)) if error.is_held() => StatusCode::CONFLICT.into_response(),
         Ok(Err(error)) if !error.is_lost() => StatusCode::SERVICE_UNAVAILABLE.into_response(),

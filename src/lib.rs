@@ -14,7 +14,7 @@
 //!         Redlock::connect(["redis://10.0.0.1", "redis://10.0.0.2", "redis://10.0.0.3"]).await?;
 //!
 //!     let lock = redlock.lock("payment:4821").wait(Duration::from_secs(5));
-//!     lock.with(|held| charge(held)).await??;
+//!     lock.while_held(|held| charge(held)).await??;
 //!     Ok(())
 //! }
 //! ```
@@ -35,7 +35,7 @@
 //!
 //! # Overview
 //! - [`Redlock`] is the handle, [`Builder`] its settings.
-//! - [`Lock`] is a request: [`with`](Lock::with), [`run`](Lock::run), [`acquire`](Lock::acquire),
+//! - [`Lock`] is a request: [`while_held`](Lock::while_held), [`run`](Lock::run), [`acquire`](Lock::acquire),
 //!   [`try_acquire`](Lock::try_acquire).
 //! - [`shared`](Lock::shared), [`permits`](Lock::permits) and [`run_once`](Lock::run_once) make it a read
 //!   lock, a semaphore or a job that runs once per [`Period`].

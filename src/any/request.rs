@@ -106,23 +106,23 @@ impl Lock {
     /// Acquires the lock, runs the work under it, and releases.
     ///
     /// # Errors
-    /// As [`Lock::with`](crate::Lock::with).
+    /// As [`Lock::while_held`](crate::Lock::while_held).
     ///
     /// # Cancel safety
     /// Dropping the future drops the work, and releases in the background.
-    pub async fn with<F, Fut, T>(self, work: F) -> Result<T, Error>
+    pub async fn while_held<F, Fut, T>(self, work: F) -> Result<T, Error>
     where
         F: FnOnce(Held) -> Fut,
         Fut: Future<Output = T>,
     {
         match self {
-            Self::Redlock(lock) => lock.with(|held| work(Held::Redlock(held))).await,
+            Self::Redlock(lock) => lock.while_held(|held| work(Held::Redlock(held))).await,
             #[cfg(feature = "postgres")]
-            Self::Postgres(lock) => lock.with(|held| work(Held::Postgres(held))).await,
+            Self::Postgres(lock) => lock.while_held(|held| work(Held::Postgres(held))).await,
         }
     }
 
-    /// As [`with`](Self::with), but keeps the output of work that finished although the lock was lost.
+    /// As [`while_held`](Self::while_held), but keeps the output of work that finished although the lock was lost.
     ///
     /// # Errors
     /// As [`Lock::run`](crate::Lock::run).

@@ -87,11 +87,11 @@ impl Lock {
         wait(self.lock.clone().try_acquire()).map(Guard::new)
     }
 
-    /// As [`run`](Self::run), with a plain [`Error`]; see [`Lock::with`](crate::Lock::with).
+    /// As [`run`](Self::run), with a plain [`Error`]; see [`Lock::while_held`](crate::Lock::while_held).
     ///
     /// # Errors
     /// The same as for the async method.
-    pub fn with<F, T>(self, work: F) -> Result<T, Error>
+    pub fn while_held<F, T>(self, work: F) -> Result<T, Error>
     where
         F: FnOnce(&Held) -> T,
     {

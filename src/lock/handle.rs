@@ -85,7 +85,7 @@ impl Redlock {
     /// # use std::time::Duration;
     /// # async fn example(redlock: quorumlock::Redlock) -> anyhow::Result<()> {
     /// let lock = redlock.lock("order:7").wait(Duration::from_secs(5));
-    /// lock.with(|_held| async { println!("one at a time") }).await?;
+    /// lock.while_held(|_held| async { println!("one at a time") }).await?;
     /// # Ok(()) }
     /// ```
     pub fn lock(&self, resource: impl AsRef<[u8]>) -> Lock {

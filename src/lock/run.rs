@@ -12,7 +12,7 @@ use std::fmt;
 
 /// The error of [`Lock::run`], which keeps the output of work that finished despite a loss.
 ///
-/// If that output is of no use, [`Lock::with`] returns a plain [`Error`] with more detail.
+/// If that output is of no use, [`Lock::while_held`] returns a plain [`Error`] with more detail.
 #[derive(Clone)]
 #[non_exhaustive]
 pub enum RunError<T> {
@@ -147,10 +147,10 @@ impl Lock {
     /// ```no_run
     /// # async fn charge() -> std::io::Result<u64> { Ok(1) }
     /// # async fn example(redlock: quorumlock::Redlock) -> anyhow::Result<()> {
-    /// let receipt = redlock.lock("order:7").with(|_held| charge()).await??;
+    /// let receipt = redlock.lock("order:7").while_held(|_held| charge()).await??;
     /// # Ok(()) }
     /// ```
-    pub async fn with<F, Fut, T>(self, work: F) -> Result<T, Error>
+    pub async fn while_held<F, Fut, T>(self, work: F) -> Result<T, Error>
     where
         F: FnOnce(Held) -> Fut,
         Fut: Future<Output = T>,
@@ -160,7 +160,7 @@ impl Lock {
         outcome.map_err(|error| guard.view.explain(error))
     }
 
-    /// As [`with`](Self::with), but keeps the output of work that finished although the lock was lost.
+    /// As [`while_held`](Self::while_held), but keeps the output of work that finished although the lock was lost.
     ///
     /// The work's output is returned unchanged; [`try_run`](Self::try_run) flattens a `Result`.
     ///
@@ -199,7 +199,7 @@ impl Lock {
     /// As [`run`](Self::run), for fallible work: one `?` propagates both kinds of error.
     ///
     /// The work's error takes precedence, even if the lock was also lost. `anyhow` and boxed errors
-    /// accept a [`RunError`] only if the output is `Sync`; [`with`](Self::with) has no such limit.
+    /// accept a [`RunError`] only if the output is `Sync`; [`while_held`](Self::while_held) has no such limit.
     ///
     /// # Errors
     /// The work's error, or a [`RunError`] converted with `From`.

@@ -126,7 +126,7 @@ impl Lock {
         self.wait(Duration::ZERO).acquire().await
     }
 
-    /// Acquires the lock, runs the work, and releases, like [`Lock::with`](crate::Lock::with).
+    /// Acquires the lock, runs the work, and releases, like [`Lock::while_held`](crate::Lock::while_held).
     ///
     /// # Errors
     /// As [`acquire`](Self::acquire), or [`Lost`](crate::ErrorKind::Lost): the work was dropped, or
@@ -134,7 +134,7 @@ impl Lock {
     ///
     /// # Cancel safety
     /// Dropping the future drops the work and releases in the background.
-    pub async fn with<F, Fut, T>(self, work: F) -> Result<T, Error>
+    pub async fn while_held<F, Fut, T>(self, work: F) -> Result<T, Error>
     where
         F: FnOnce(Held) -> Fut,
         Fut: Future<Output = T>,

@@ -201,10 +201,10 @@ async fn a_loss_carries_the_servers_error() {
 }
 
 #[tokio::test]
-async fn with_names_the_lost_resource_and_ended_reports_both_ends() {
+async fn while_held_names_the_lost_resource_and_ended_reports_both_ends() {
     let (database, locks) = locks().await;
     let mut view = None;
-    let lost = locks.lock("job").with(|held| {
+    let lost = locks.lock("job").while_held(|held| {
         view = Some(held);
         let terminate = "SELECT pg_terminate_backend(pid) FROM pg_locks WHERE locktype = 'advisory' \
                          AND database = (SELECT oid FROM pg_database WHERE datname = current_database())";

@@ -23,7 +23,7 @@ async fn question_mark_converts_to_an_applications_error() {
     struct NoDebug;
     let fleet = Fleet::start(1);
     let redlock = connect_all(fleet.urls()).await;
-    let own = async |name| Ok::<_, AppError>(redlock.lock(name).with(|_| async { 1 }).await?);
+    let own = async |name| Ok::<_, AppError>(redlock.lock(name).while_held(|_| async { 1 }).await?);
     assert_eq!(own("a").await.unwrap(), 1);
     assert!(own("").await.unwrap_err().0.is_bad_input());
 
@@ -32,7 +32,7 @@ async fn question_mark_converts_to_an_applications_error() {
 
     // A response is not `Sync`.
     let respond = async |_: Held| anyhow::Ok("paid".into_response());
-    let handler = async { redlock.lock("a").with(respond).await? };
+    let handler = async { redlock.lock("a").while_held(respond).await? };
     let response: Response = handler.await.unwrap();
     assert!(response.status().is_success());
 
@@ -54,7 +54,7 @@ async fn connect_takes_slices_lists_and_clients() {
     ];
     for redlock in handles {
         let lock = redlock.unwrap().lock("a");
-        lock.with(|_| async {}).await.unwrap();
+        lock.while_held(|_| async {}).await.unwrap();
     }
     any::Locks::connect(&list).await.unwrap();
     blocking::Redlock::connect(&list).unwrap();
@@ -148,7 +148,7 @@ fn steal(fleet: &Fleet) {
 }
 
 #[tokio::test]
-async fn a_loss_under_with_names_the_resource_and_the_answers() {
+async fn a_loss_under_while_held_names_the_resource_and_the_answers() {
     let fleet = Fleet::start(3);
     let redlock = connect_all(fleet.urls()).await;
     let lock = redlock.lock("a").ttl(secs(2));
@@ -158,13 +158,13 @@ async fn a_loss_under_with_names_the_resource_and_the_answers() {
     };
     let threads = blocking::Redlock::from(redlock.clone());
     let emptied = || assert!(eventually(secs(5), || fleet.total_keys() == 0));
-    let cancelled = lock.clone().with(|_| endless()).await;
+    let cancelled = lock.clone().while_held(|_| endless()).await;
     emptied();
     let on_release = any::Lock::from(lock)
-        .with(|_| async { steal(&fleet) })
+        .while_held(|_| async { steal(&fleet) })
         .await;
     emptied();
-    let blocked = threads.lock("a").with(|_| steal(&fleet));
+    let blocked = threads.lock("a").while_held(|_| steal(&fleet));
     for (result, progress) in [
         (cancelled, "not finished"),
         (on_release, "had finished"),
@@ -189,7 +189,7 @@ async fn a_subtask_sees_the_end_of_a_cancelled_or_lost_hold() {
     let locks = any::Locks::connect(fleet.urls()).await.unwrap();
     for is_lost in [false, true] {
         let (sender, subtask) = oneshot::channel();
-        let handler = tokio::spawn(locks.lock("a").ttl(secs(2)).with(|held| {
+        let handler = tokio::spawn(locks.lock("a").ttl(secs(2)).while_held(|held| {
             drop(sender.send(tokio::spawn(async move { held.ended().await })));
             pending::<()>()
         }));

@@ -13,7 +13,7 @@ async fn masters() -> InMemory {
 async fn a_timeout_does_not_fire_on_a_free_lock() {
     let masters = masters().await;
     for number in 0..100 {
-        let work = masters.lock(number.to_string()).with(|_| async {});
+        let work = masters.lock(number.to_string()).while_held(|_| async {});
         timeout(secs(30), work).await.unwrap().unwrap();
     }
     assert!(masters.close(secs(1)).await.is_empty() && masters.keys().is_empty());
@@ -40,7 +40,7 @@ async fn tasks_of_two_handles_take_turns() {
     let handles = [masters.handle(), masters.another().await.unwrap()];
     let turn = |number: usize| {
         let lock = handles[number % 2].lock("a").wait(secs(25));
-        lock.with(|_| sleep(secs(1)))
+        lock.while_held(|_| sleep(secs(1)))
     };
     let results = (0..40).map(turn).collect::<JoinSet<_>>().join_all().await;
     let errors = Vec::from_iter(results.into_iter().filter_map(Result::err));
