@@ -168,7 +168,7 @@ impl<'a> Acquisition<'a> {
     async fn first_try(&mut self) -> Result<Guard, Answer> {
         let (pool, shared) = (self.pool, self.request.shared);
         let turn = pool.first_tries.enter((self.key.id, shared));
-        let Ok(turn) = timeout(self.time_left().min(RESPONSE_TIMEOUT), turn).await else {
+        let Ok(turn) = self.query(async { Ok(turn.await) }).await else {
             return self.attempt(false).await;
         };
         match turn.inherited().filter(|(at, _)| *at > self.began) {

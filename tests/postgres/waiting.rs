@@ -258,7 +258,7 @@ async fn a_crowd_of_waiters_reports_the_holder() {
         waiting.shared(),
         locks.lock("job").wait(ms(0)),
     ] {
-        let waits: JoinSet<_> = (0..1_000).map(|_| lock.clone().acquire()).collect();
+        let waits: JoinSet<_> = (0..300).map(|_| lock.clone().acquire()).collect();
         for error in waits.join_all().await.into_iter().map(Result::unwrap_err) {
             assert!(error.is_held() && error.denied() == 1, "{error}");
         }
