@@ -3,8 +3,8 @@
 //! Invariant: within one runtime, time never goes back. Its clock starts at the host's present
 //! moment, and stays in use until the runtime shuts down.
 
-use super::lock;
 use crate::quorum::Moment;
+use crate::sys::lock;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::runtime::{Handle, Id};
