@@ -6,7 +6,7 @@
 //! There is no `async`, clock or source of randomness here. Time is passed in as a [`Moment`] and
 //! random numbers as integers; requests and decisions are returned.
 //!
-//! Labels such as R7, here and in the submodules, refer to the rules in `docs/guarantees.md`.
+//! Labels such as R7, here and in the submodules, refer to the rules in the manual's "Guarantees" chapter.
 //!
 //! | state machine | scope | decides |
 //! |---|---|---|
