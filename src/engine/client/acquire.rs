@@ -7,6 +7,7 @@
 
 use super::batch::{Command, Replay, Reply};
 use super::operations::{Id, Operation, Requests};
+use super::revalidation::Revalidation;
 use super::{Claim, Context, Counters, Event, Link, LockState};
 use crate::answer::{Answer, answers, failure};
 use crate::engine::acquire::AttemptResult;
@@ -16,8 +17,8 @@ use crate::master::parse::Acquired;
 use crate::master::{Fault, FaultKind, Holder, Key, ask, raise, spread};
 use crate::quorum::waiter::{Refused, slow_masters};
 use crate::quorum::{
-    AcquireOutcome, AcquireRound, Attempt, Fanout, FencedRound, Hold, MIN_TIMEOUT, Moment,
-    Standing, Transmit, Vote,
+    AcquireOutcome, AcquireRound, Attempt, Extension, Fanout, FencedRound, Hold, MIN_TIMEOUT,
+    Moment, Standing, Transmit, Vote,
 };
 use crate::sys::{clock, lock};
 use crate::telemetry::Votes;
@@ -55,6 +56,8 @@ pub(super) struct Run {
     /// Background raises of fencing counters that are in flight.
     unanswered_spreads: usize,
     phase: Phase,
+    /// Set once a slow attempt has reached its quorum.
+    revalidation: Option<Box<Revalidation>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -87,6 +90,7 @@ impl Run {
             conflicts: Vec::new(),
             unanswered_spreads: 0,
             phase: Phase::New,
+            revalidation: None,
         }
     }
 
@@ -266,6 +270,32 @@ impl Run {
             .then(|| Fault::with_detail(FaultKind::NotAdmitted, detail))
     }
 
+    /// The final outcome, or when to ask again while a slow quorum is being revalidated.
+    fn revalidate(
+        &mut self,
+        outcome: AcquireOutcome,
+        cx: &mut Context,
+        now: Moment,
+    ) -> Result<AcquireOutcome, Moment> {
+        let AcquireOutcome::Granted { valid_until } = outcome else {
+            return Ok(outcome);
+        };
+        if self.caller.is_none() || !Revalidation::is_needed(now.since(self.began), cx) {
+            return Ok(outcome);
+        }
+        let (request, granted) = (&self.request, self.attempt.tally().granted());
+        let round = self.revalidation.get_or_insert_with(|| {
+            let end = valid_until.minus(request.min_validity);
+            let end = end.min(request.deadline.unwrap_or(Moment::MAX));
+            let lock = (&self.claim, &request.lease);
+            Revalidation::begin(lock, granted, end, &mut self.requests, cx, now).into()
+        });
+        match round.succeeded(now).ok_or(round.deadline())? {
+            true => Ok(outcome),
+            false => Ok(AcquireOutcome::TooSlow),
+        }
+    }
+
     /// Updates the handle's statistics.
     fn record(&self, outcome: AcquireOutcome, cx: &mut Context, now: Moment) {
         let granted = matches!(outcome, AcquireOutcome::Granted { .. });
@@ -435,6 +465,12 @@ impl Operation for Run {
                 let raised = raised.map_err(|fault| self.faults.push((master, fault)));
                 self.attempt.handle_raised(master, raised.ok(), now);
             }
+            Reply::Extended(answer) => {
+                let failed = |fault: Fault| Extension::Failed(fault.kind().error_class());
+                if let Some(round) = &mut self.revalidation {
+                    round.handle_answer(master, answer.unwrap_or_else(failed), now);
+                }
+            }
             Reply::Spread(raised) => {
                 self.unanswered_spreads -= 1;
                 if let Ok(raised) = raised {
@@ -466,6 +502,10 @@ impl Operation for Run {
         };
         let Some(outcome) = self.attempt.outcome().or_else(skipped) else {
             return Some(self.attempt.deadline());
+        };
+        let outcome = match self.revalidate(outcome, cx, now) {
+            Ok(outcome) => outcome,
+            Err(deadline) => return Some(deadline),
         };
         if let Some(caller) = self.caller.take() {
             self.record(outcome, cx, now);

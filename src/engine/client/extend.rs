@@ -2,6 +2,7 @@
 
 use super::batch::{Command, Replay, Reply};
 use super::operations::{Id, Operation, Requests};
+use super::revalidation::may_recreate;
 use super::{Context, Event, LockState};
 use crate::answer::{Answer, answers};
 use crate::master::parse::Acquired;
@@ -103,6 +104,11 @@ impl Run {
         let (lock, ttl_ms) = (&self.extend.lock, self.extend.lease.ttl_ms());
         let missing = self.round.to_recreate(now);
         for master in missing.iter().filter(|_| lock.is_held_at(now)) {
+            let proved = self.round.outcome();
+            if !matches!(proved, Some(ExtendOutcome::Extended { valid_until }) if may_recreate(master, valid_until, cx))
+            {
+                continue;
+            }
             self.round.handle_recreate_sent(master);
             let claim = Arc::clone(&lock.claim);
             let command = Command::Recreate { claim, ttl_ms };

@@ -69,6 +69,8 @@ pub(crate) struct Link {
     flushing: bool,
     /// Whether the socket has something to do.
     wake: bool,
+    /// When the current socket was opened. Its server process was running by then.
+    pub(super) connected_at: Moment,
     disconnected_at: Moment,
     /// Receives the keys whose release had subscribers.
     contended: Arc<Contended>,
@@ -129,6 +131,7 @@ impl Link {
             silence: None,
             flushing: false,
             wake: false,
+            connected_at: Moment::ZERO,
             disconnected_at: Moment::ZERO,
             contended: Arc::clone(&core.contended),
         }
@@ -380,6 +383,7 @@ impl Link {
         (self.status, self.wake) = (status.clone(), true);
         (self.reopen_fault, self.silence, self.rtt) = Default::default();
         let (Status::Reconnecting(fault) | Status::Down(fault)) = &status else {
+            self.connected_at = now;
             return;
         };
         if was_up {

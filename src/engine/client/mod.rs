@@ -18,6 +18,7 @@ mod link;
 mod links;
 mod operations;
 mod release;
+mod revalidation;
 mod voter;
 mod watchdog;
 

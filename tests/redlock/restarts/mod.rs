@@ -6,6 +6,7 @@ mod fences;
 mod load;
 mod markers;
 mod max_ttl;
+mod mid_attempt;
 mod new_deployment;
 mod quarantine;
 mod repair;
