@@ -110,6 +110,7 @@ async fn main() -> ExitCode {
     let mut confirmed = Vec::new();
     for (name, group) in [("on loopback", &near), ("5 ms away", &distant)] {
         let redlock = Redlock::connect([group.url(0)]).await.unwrap();
+        redlock.admit_masters(&[0]).await.unwrap();
         let mut rounds = Vec::new();
         for _ in 0..ROUNDS {
             rounds.push([

@@ -165,6 +165,11 @@ impl Core {
         self.settings.quorum_config.quorum()
     }
 
+    /// Whether the only master is a replicated group.
+    pub(crate) fn is_sole_group(&self) -> bool {
+        matches!(&self.settings.groups[..], [group] if group.can_fail_over())
+    }
+
     pub(crate) fn all_masters(&self) -> Members {
         (0..self.addresses.len()).collect()
     }

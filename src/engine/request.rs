@@ -6,7 +6,7 @@ use crate::answer::{Answer, MasterAnswer};
 use crate::error::Error;
 use crate::master::{Entry, Fault, Key, KeyState, Keys, NotifyMode};
 use crate::quorum::{
-    Fence, Lease, Members, Moment, PeriodCheck, PeriodReply, RestartPolicy, ServerTime,
+    Fence, Lease, Members, Moment, PeriodCheck, PeriodReply, PeriodStart, RestartPolicy,
 };
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
@@ -87,7 +87,7 @@ queries! {
     FindLeader = find_leader(key: Key) -> Lookup;
     ForceRelease = force_release(key: Key) -> Vec<MasterAnswer>;
     RaiseCounter = raise_counter(key: Key, value: Fence) -> Vec<Answer>;
-    PeriodRound = period_round(key: Key, start: ServerTime, check: PeriodCheck) -> Vec<Result<PeriodReply, Fault>>;
+    PeriodRound = period_round(key: Key, start: PeriodStart, check: PeriodCheck) -> Vec<Result<PeriodReply, Fault>>;
     DeletePeriod = delete_period(key: Key) -> Vec<Result<Option<Vec<u8>>, Fault>>;
     Diagnose = diagnose(policy: RestartPolicy) -> Vec<Diagnosis>;
     Admit = admit(masters: Members) -> Vec<Answer>;

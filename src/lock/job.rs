@@ -281,12 +281,17 @@ impl Guard {
     }
 
     fn period_error(&self, results: Results, consequence: &str) -> Error {
+        let core = &self.state().core;
         let answers = results.into_iter().map(|result| match result {
+            Ok(PeriodReply::Unsure) if core.is_sole_group() => {
+                let remedy =
+                    "if the group is new or has lost nothing, run `quorumlock masters admit`";
+                Answer::Failed(Fault::with_detail(FaultKind::RecordLost, remedy))
+            }
             Ok(PeriodReply::Unsure) => Answer::Failed(Fault::new(FaultKind::RecordLost)),
             Ok(_) => Answer::Granted,
             Err(fault) => Answer::Failed(fault),
         });
-        let core = &self.state().core;
         failure(core, self.view.names(), answers.collect(), consequence)
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::error::Error;
 use crate::master::holder::MAX_DATE_MS;
-use crate::quorum::{ServerTime, period_start};
+use crate::quorum::{PeriodStart, period_start};
 use crate::sys::clock;
 #[cfg(doc)]
 use crate::{ErrorKind, Guard, Lock};
@@ -17,7 +17,7 @@ use std::time::{Duration, SystemTime};
 /// For days, weeks and months in a time zone, use `Schedule`, from the feature `calendar`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Period {
-    pub(super) start: ServerTime,
+    pub(super) start: PeriodStart,
     pub(super) at_most_once: bool,
 }
 
@@ -43,11 +43,14 @@ impl Period {
         let now = time
             .duration_since(SystemTime::UNIX_EPOCH)
             .unwrap_or_default();
-        let start = period_start(now, length, offset).map_err(Error::bad_input)?;
-        Ok(Self::starting(start))
+        let time = period_start(now, length, offset).map_err(Error::bad_input)?;
+        Ok(Self::starting(PeriodStart {
+            time,
+            is_zoned: false,
+        }))
     }
 
-    pub(super) fn starting(start: ServerTime) -> Self {
+    pub(super) fn starting(start: PeriodStart) -> Self {
         Self {
             start,
             at_most_once: false,
@@ -63,8 +66,10 @@ impl Period {
     }
 
     /// When the period starts. All hosts agree on it, so it can serve as an idempotency key.
+    ///
+    /// In a time zone, that needs the same rules for the zone on all hosts.
     pub fn start(&self) -> SystemTime {
-        SystemTime::UNIX_EPOCH + Duration::from_millis(self.start.as_millis())
+        SystemTime::UNIX_EPOCH + Duration::from_millis(self.start.time.as_millis())
     }
 }
 

@@ -22,7 +22,7 @@ pub enum Restarts {
     /// a master with replication is checked as in `Watchful`.
     ///
     /// A new deployment, in which no master was ever admitted, is usable at once if all masters are
-    /// reachable.
+    /// reachable. A replicated group that is the only master must be [admitted](Redlock::admit_masters).
     #[default]
     Guarded,
     /// As `Guarded`, but without the exception for new deployments.
@@ -70,6 +70,10 @@ impl Redlock {
     /// in a new deployment and for a newly added master, but not for one just restored from a
     /// backup. The masters record this handle's maximum TTL. `Granted` means admitted; masters that
     /// were not selected are `Unanswered`.
+    ///
+    /// A replicated group that is the only master needs this call once, before or after its first
+    /// use. The caller then also asserts that it has lost no fencing token and no period's record, so
+    /// tokens are no longer flagged, and at-most-once jobs no longer refused.
     ///
     /// # Errors
     /// - [`ErrorKind::Unreachable`]: a selected master could not be admitted (the others were), or

@@ -6,7 +6,7 @@
 use super::period::Period;
 use crate::config::{ConfigError, parse_duration, unquote};
 use crate::error::Error;
-use crate::quorum::{BadInput, EARLY_START, ServerTime};
+use crate::quorum::{BadInput, EARLY_START, PeriodStart, ServerTime};
 use crate::sys::clock;
 use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::{AmbiguousOffset, TimeZone};
@@ -80,7 +80,8 @@ impl Schedule {
     /// Sets the calendar's IANA time zone, such as `Europe/Berlin`.
     ///
     /// The default is UTC and never the host's zone, because all hosts must agree. The rules come
-    /// from the host's time zone database, or from a bundled copy if it has none.
+    /// from the host's time zone database, or from a bundled copy if it has none. Hosts whose rules
+    /// differ still run a job once per period.
     pub fn time_zone(mut self, name: impl Into<String>) -> Self {
         self.time_zone = Some(name.into());
         self
@@ -132,7 +133,7 @@ impl Schedule {
         }
     }
 
-    fn calendar_start(&self, unit: Unit, time: SystemTime) -> Result<ServerTime, BadInput> {
+    fn calendar_start(&self, unit: Unit, time: SystemTime) -> Result<PeriodStart, BadInput> {
         let (offset, length) = (self.offset, unit.shortest());
         if offset >= length {
             return Err(BadInput::OffsetBeyondPeriod { offset, length });
@@ -140,9 +141,10 @@ impl Schedule {
         let zone = self.time_zone.as_deref().map_or(Ok(TimeZone::UTC), zone)?;
         let start =
             latest_start(unit, offset, &zone, time).map_err(|_| BadInput::TimeOutOfRange)?;
-        Ok(ServerTime::from_millis(
-            start.as_millisecond().try_into().unwrap_or_default(),
-        ))
+        Ok(PeriodStart {
+            time: ServerTime::from_millis(start.as_millisecond().try_into().unwrap_or_default()),
+            is_zoned: zone.to_fixed_offset().is_err(),
+        })
     }
 }
 

@@ -149,6 +149,15 @@ impl MasterAddress {
         Ok(Self::new(Ok(self.locate(credentials, timeout).await?)))
     }
 
+    /// The plain address of another server with the same settings, for `quorumlock doctor`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn at(&self, host: &str, port: u16) -> Self {
+        let host = host.to_owned();
+        let node = crate::config::group::Node { host, port };
+        Self::new(self.endpoint.clone().map(|endpoint| endpoint.at(&node)))
+    }
+
     async fn locate(
         &self,
         credentials: Option<&Credentials>,

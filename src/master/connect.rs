@@ -79,6 +79,7 @@ pub(crate) async fn connect(
             named?;
             let identity = identity?;
             if identity.objection().is_none() {
+                group.check_cluster(&mut connection).await?;
                 check_confirmation(&mut connection, group).await?;
             }
             let delete_command =

@@ -181,6 +181,8 @@ impl FaultKind {
 #[derive(Clone)]
 pub struct Fault {
     kind: FaultKind,
+    /// The detail is the whole message, because the kind's description would name a wrong cause.
+    is_verbatim: bool,
     detail: Option<Arc<str>>,
     source: Option<Arc<redis::RedisError>>,
 }
@@ -189,6 +191,7 @@ impl Fault {
     pub(crate) fn new(kind: FaultKind) -> Self {
         Self {
             kind,
+            is_verbatim: false,
             detail: None,
             source: None,
         }
@@ -196,9 +199,20 @@ impl Fault {
 
     pub(crate) fn with_detail(kind: FaultKind, detail: impl AsRef<str>) -> Self {
         Self {
-            kind,
             detail: Some(Arc::from(detail.as_ref())),
-            source: None,
+            ..Self::new(kind)
+        }
+    }
+
+    /// The quarantine of a group that is the only master. Its marker does not record the cause.
+    pub(crate) fn quarantined_group(left: std::time::Duration) -> Self {
+        let text = format!(
+            "quarantined for another {left:.1?} (the group has failed over, restarted or was never \
+             admitted; if it is new, or `replicas` was just added to its URL, run `quorumlock masters admit`)"
+        );
+        Self {
+            is_verbatim: true,
+            ..Self::with_detail(FaultKind::Quarantined, text)
         }
     }
 
@@ -224,6 +238,7 @@ impl Fault {
         };
         Self {
             kind,
+            is_verbatim: false,
             detail: Some(Arc::from(detail)),
             source: Some(Arc::new(error)),
         }
@@ -374,10 +389,11 @@ impl From<redis::RedisError> for Fault {
 
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.kind.description())?;
+        let description = self.kind.description();
         match &self.detail {
-            Some(detail) => write!(f, " ({detail})"),
-            None => Ok(()),
+            Some(detail) if self.is_verbatim => f.write_str(detail),
+            Some(detail) => write!(f, "{description} ({detail})"),
+            None => f.write_str(description),
         }
     }
 }

@@ -8,7 +8,7 @@
 //! refuse `INFO`. A write that reaches another process is harmless, because it names the `run_id`.
 
 use super::connect::field;
-use super::{Fault, FaultKind, Script, ask, parse};
+use super::{Fault, FaultKind, Script, Syncs, ask, parse};
 use crate::quorum::{ServerFacts, ServerTime};
 use redis::{Cmd, Value};
 use std::time::Duration;
@@ -46,8 +46,8 @@ pub(crate) struct ServerReport {
     pub(crate) never_deleted: bool,
     /// It has keys with an expiry, which may be locks.
     pub(crate) has_expiring_keys: bool,
-    /// A replica may have followed another primary: `sync_partial_err` is above zero, or unknown.
-    pub(crate) has_foreign_replica: bool,
+    /// `None` if the statistics were not read, or lack the count.
+    pub(crate) syncs: Option<Syncs>,
 }
 
 impl ServerReport {
@@ -113,7 +113,7 @@ impl ServerReport {
             has_lineage,
             replicated: has_lineage || number(&replication, "connected_slaves") > Some(0),
             never_deleted: never_deleted(&stats, &commands),
-            has_foreign_replica: number(&stats, "sync_partial_err") != Some(0),
+            syncs: Syncs::parse(&replication, &stats),
             has_expiring_keys: optional(3)?
                 .lines()
                 .any(|line| line.contains("expires=") && !line.contains("expires=0")),
@@ -174,25 +174,43 @@ pub(crate) struct AdmissionCheck {
     /// The marker's text without its last field, the maximum TTL, which may change.
     pub(crate) marker: String,
     pub(crate) replication_id: Option<String>,
+    /// In a group that can be taken over behind its primary's back, the record of [`Syncs`].
+    pub(crate) syncs: Option<Vec<u8>>,
 }
 
 impl AdmissionCheck {
     pub(crate) fn commands(&self) -> impl Iterator<Item = Cmd> {
         let identity = self.replication_id.as_ref().map(|_| info("replication"));
-        identity.into_iter().chain([ask(&[b"GET", &self.key])])
+        let stats = self.syncs.as_ref().map(|_| info("stats"));
+        identity
+            .into_iter()
+            .chain(stats)
+            .chain([ask(&[b"GET", &self.key])])
     }
 
     /// Whether both have the same commands.
     pub(crate) fn encodes_like(&self, other: &Self) -> bool {
-        self.key == other.key && self.replication_id.is_some() == other.replication_id.is_some()
+        self.key == other.key
+            && self.replication_id.is_some() == other.replication_id.is_some()
+            && self.syncs.is_some() == other.syncs.is_some()
     }
 
     /// Removes the replies to [`commands`](Self::commands) from the end of `replies`, and verifies them.
     pub(crate) fn verify(&self, replies: &mut Vec<Value>) -> Result<(), Fault> {
         let mut pop = || Some(parse::text(&replies.pop()?)?.to_owned());
         let same_marker = pop().is_some_and(|stored| stored.starts_with(&self.marker));
-        let info = self.replication_id.as_ref().and_then(|_| pop());
-        if same_marker && info.and_then(|info| field(&info, "master_replid")) == self.replication_id
+        let stats = self.syncs.as_ref().and_then(|_| pop()).unwrap_or_default();
+        let info = self
+            .replication_id
+            .as_ref()
+            .and_then(|_| pop())
+            .unwrap_or_default();
+        let is_recorded = |record: &Vec<u8>| {
+            Syncs::parse(&info, &stats).and_then(|syncs| syncs.since(record)) == Some(0)
+        };
+        if same_marker
+            && field(&info, "master_replid") == self.replication_id
+            && self.syncs.as_ref().is_none_or(is_recorded)
         {
             return Ok(());
         }
@@ -200,7 +218,7 @@ impl AdmissionCheck {
     }
 
     pub(crate) fn failure() -> Fault {
-        let detail = "its restart marker or replication ID changed while the client was connected";
+        let detail = "its restart marker or its replication changed while the client was connected";
         Fault::with_detail(FaultKind::NotAdmitted, detail)
     }
 }
@@ -212,12 +230,12 @@ pub(crate) fn swap(keys: &[impl AsRef<[u8]>], arguments: &[&[u8]]) -> Cmd {
     cmd
 }
 
-/// Parses the reply to [`swap`]: whether it wrote, and the values of up to two keys.
-pub(crate) fn swapped(reply: &Value) -> Result<(bool, [Vec<u8>; 2]), Fault> {
+/// Parses the reply to [`swap`]: whether it wrote, and the values of up to three keys.
+pub(crate) fn swapped(reply: &Value) -> Result<(bool, [Vec<u8>; 3]), Fault> {
     let value = |value: Option<&Value>| value.and_then(parse::bytes).unwrap_or_default().to_vec();
     match reply.as_sequence() {
-        Some([Value::Int(wrote), first, rest @ ..]) => {
-            Ok((*wrote == 1, [value(Some(first)), value(rest.first())]))
+        Some([Value::Int(wrote), values @ ..]) if !values.is_empty() => {
+            Ok((*wrote == 1, [0, 1, 2].map(|index| value(values.get(index)))))
         }
         _ => Err(parse::unexpected("a compare-and-set", reply)),
     }

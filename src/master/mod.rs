@@ -39,7 +39,7 @@ pub(crate) use endpoint::Endpoint;
 pub(crate) use entry::Entry;
 pub use entry::KeyState;
 pub use fault::{Fault, FaultKind};
-pub(crate) use group::{Confirmation, Group};
+pub(crate) use group::{Confirmation, Group, Syncs};
 pub use holder::Holder;
 pub(crate) use keys::{Key, Keys};
 pub(crate) use marker::{AdmissionCheck, LINEAGE_KEY, ServerReport, swap, swapped};

@@ -1,7 +1,7 @@
 //! The command that reads or raises the record of a periodic job.
 
 use super::{Fault, FaultKind, Key, Script, parse};
-use crate::quorum::{MAX_CLOCK_LEAD, ServerTime};
+use crate::quorum::{MAX_CLOCK_LEAD, PeriodStart};
 use redis::{Cmd, Value};
 
 /// The key that stores the start of the last recorded period of the job whose lock is `key`.
@@ -10,10 +10,11 @@ pub(crate) fn period_record_of(key: &[u8]) -> Key {
 }
 
 /// Asks whether the job under `key` is done for the period at `start`, and records it if `writes`.
-pub(crate) fn period_record(key: &[u8], start: ServerTime, writes: bool) -> Cmd {
+pub(crate) fn period_record(key: &[u8], start: PeriodStart, writes: bool) -> Cmd {
     let mut cmd = Script::Period.eval([period_record_of(key)].iter());
-    cmd.arg(start.as_millis())
-        .arg(MAX_CLOCK_LEAD.as_secs() * 1_000);
+    cmd.arg(start.time.as_millis())
+        .arg(MAX_CLOCK_LEAD.as_secs() * 1_000)
+        .arg(start.lowest_record().as_millis());
     cmd.arg(writes.then_some("write"));
     cmd
 }

@@ -74,8 +74,9 @@ scripts! {
     /// as `SET NX`, `Extend` and `Delete`. A server that is out of memory rejects only a script's first
     /// write, so the PEXPIRE lets a listed reader extend and leave there.
     Readers = "readers",
-    /// KEYS: record. ARGV: the period's start, how far that may be ahead of the server's clock, and any
-    /// third value to record it. Returns 1 if it was recorded before, 0 if not, -1 if it is too far ahead.
+    /// KEYS: record. ARGV: the period's start, how far that may be ahead of the server's clock, the
+    /// lowest record that means this period, and any fourth value to record it. Returns 1 if it was
+    /// recorded before, 0 if not, -1 if it is too far ahead.
     Period = "period",
     /// KEYS: any. Returns the one-based indexes of those that exist. Unlike EXISTS, PTTL is in every ACL for locks.
     Existing = "existing",
@@ -97,6 +98,8 @@ scripts! {
     /// ARGV: nothing, or the expected value of the first key and then new values. Returns 1 if they
     /// were set, followed by the value of each key. A missing key reads as empty.
     Swap = "swap",
+    /// KEYS: one key. Writes its value again, or `1` if it has none.
+    Touch = "touch",
 }
 
 impl Script {

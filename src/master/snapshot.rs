@@ -2,7 +2,7 @@
 //!
 //! `marker.rs` explains the marker and the lineage.
 
-use super::{Fault, ServerReport};
+use super::{Fault, ServerReport, Syncs};
 use crate::quorum::{GroupEvidence, Marker, Observation};
 use std::time::Duration;
 
@@ -10,12 +10,14 @@ use std::time::Duration;
 #[derive(Clone, Debug)]
 pub(crate) struct Snapshot {
     pub(crate) report: ServerReport,
-    /// The marker's text, and the replication ID that was recorded with it.
-    pub(crate) stored: [Vec<u8>; 2],
+    /// The marker's text, and the replication ID and count of synchronizations recorded with it.
+    pub(crate) stored: [Vec<u8>; 3],
     /// Where a promoted server records its replication ID, or why it cannot.
     pub(crate) lineage_key: Result<Option<Vec<u8>>, Fault>,
-    /// What the statistics of a replicated group show, if they were read.
-    pub(crate) group: Option<GroupEvidence>,
+    /// Whether its URL has `replicas`.
+    pub(crate) is_group: bool,
+    /// Set in a group whose primary can be replaced without learning it.
+    pub(crate) syncs: Option<Syncs>,
 }
 
 impl Snapshot {
@@ -23,10 +25,35 @@ impl Snapshot {
         let mut seen = Observation::new(self.report.facts, Marker::parse(&self.stored[0]).ok());
         seen.never_deleted = self.report.never_deleted;
         seen.has_expiring_keys = self.report.has_expiring_keys;
-        seen.lineage_changed =
-            matches!(self.lineage_key, Ok(Some(_))) && self.stored[1] != self.replication_id();
-        seen.group = self.group;
+        let may_be_replaced = self.unrecorded_syncs() > Some(0);
+        seen.lineage_changed = may_be_replaced
+            || matches!(self.lineage_key, Ok(Some(_))) && self.stored[1] != self.replication_id();
+        // With `replicas=0`, a server that shows no replication is like any single server.
+        let is_plain = matches!(self.lineage_key, Ok(None)) && !self.report.replicated;
+        seen.group = self.is_group.then_some(GroupEvidence {
+            may_be_new: is_plain || self.is_declared_new() && !may_be_replaced,
+        });
         seen
+    }
+
+    /// Whether `masters start` has started this primary, and no client has given it a marker since.
+    fn is_declared_new(&self) -> bool {
+        self.stored[1].strip_prefix(b"new ") == Some(self.replication_id())
+    }
+
+    /// The full synchronizations since this primary's record; `None` if it has none.
+    pub(crate) fn unrecorded_syncs(&self) -> Option<u64> {
+        let is_own = self.stored[1] == self.replication_id() || self.is_declared_new();
+        self.syncs.filter(|_| is_own)?.since(&self.stored[2])
+    }
+
+    /// The snapshot as it would be after recording all synchronizations.
+    pub(crate) fn with_recorded_syncs(&self) -> Self {
+        let mut recorded = self.clone();
+        if let Some(syncs) = self.syncs {
+            recorded.stored[2] = syncs.record();
+        }
+        recorded
     }
 
     /// The maximum TTL in a valid marker.
@@ -48,10 +75,10 @@ impl Snapshot {
 
     /// The snapshot as it would be after storing `marker`.
     pub(crate) fn with_marker(&self, marker: Marker) -> Self {
-        Self {
-            stored: [marker.to_string().into(), self.replication_id().into()],
-            ..self.clone()
-        }
+        let mut changed = self.with_recorded_syncs();
+        changed.stored[0] = marker.to_string().into();
+        changed.stored[1] = self.replication_id().into();
+        changed
     }
 
     /// The snapshot with only the marker's maximum TTL changed. Unlike `with_marker`, this keeps the

@@ -126,6 +126,8 @@ pub(crate) use options::Options;
 #[cfg(feature = "calendar")]
 pub(crate) use period::EARLY_START;
 #[cfg(feature = "client")]
+pub(crate) use period::PeriodStart;
+#[cfg(feature = "client")]
 pub(crate) use period::PeriodStep;
 #[cfg(feature = "client")]
 pub(crate) use readers::holder_of;

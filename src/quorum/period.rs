@@ -21,6 +21,37 @@ pub(crate) const EARLY_START: Duration = Duration::from_secs(30);
 /// Without a limit, one host with a wrong date could mark years as done.
 pub const MAX_CLOCK_LEAD: Duration = Duration::from_secs(90);
 
+/// The start of a period by this host's rules, which in a time zone may not be another host's.
+///
+/// Suppose that a zone has abolished summer time, and only host B's database says so. A's day then
+/// starts at 07:00 UTC and B's at 08:00, and B must take A's record for its own.
+#[cfg(feature = "client")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct PeriodStart {
+    pub(crate) time: ServerTime,
+    /// Whether it depends on the rules of a time zone.
+    pub(crate) is_zoned: bool,
+}
+
+#[cfg(feature = "client")]
+impl PeriodStart {
+    /// The lowest record of this same period. Starts six hours apart cannot be different days.
+    pub(crate) fn lowest_record(self) -> ServerTime {
+        self.earlier_by(6)
+    }
+
+    /// The start for which a master must be a witness. Each hour also refuses at-most-once jobs after
+    /// a restart in that hour, so this covers only the usual difference between two sets of rules.
+    pub(crate) fn witnessed(self) -> ServerTime {
+        self.earlier_by(1)
+    }
+
+    fn earlier_by(self, hours: u64) -> ServerTime {
+        let span = Duration::from_secs(if self.is_zoned { hours * 3_600 } else { 0 });
+        self.time.minus(span)
+    }
+}
+
 /// Returns the start of the period for a job that starts at `now`, counted from 1970.
 ///
 /// # Errors
@@ -58,9 +89,12 @@ pub enum PeriodReply {
 impl PeriodReply {
     /// Judges an admitted master that has no record of the period at `start`, by its restart marker.
     ///
-    /// No master accepts a record earlier than [`MAX_CLOCK_LEAD`] before `start` by its own clock.
-    /// One that has been intact since before then cannot have lost it, whatever other clocks say.
-    /// The `quarantine` is added because a manual admission backdates the marker by that much.
+    /// Take a period that starts at 03:00, and a `quarantine` of a minute:
+    ///
+    /// | the master's clock | what it means |
+    /// |---|---|
+    /// | 02:58:30 | It accepts the record from now on ([`MAX_CLOCK_LEAD`]), whatever other clocks say. A master that lost data before this moment cannot have lost the record. |
+    /// | 02:57:30 | Its marker must be older than this, because a manual admission backdates the marker by the `quarantine`. |
     pub fn without_record(marker: Option<Marker>, start: ServerTime, quarantine: Duration) -> Self {
         let is_witness = marker.is_some_and(|Marker { state, since, .. }| {
             state == MarkerState::Member

@@ -3,7 +3,7 @@
 use super::checks::Check;
 use super::draw::TOPOLOGIES;
 use super::group::{NODES, OTHERS};
-use super::plan::{Client, FOREVER, Fault, Job::*, Kind::*, Plan, Replicated, TTL};
+use super::plan::{Client, Data, FOREVER, Fault, Job::*, Kind::*, Plan, Replicated, TTL};
 use super::regressions::{client, cut, passes, plan};
 use super::world;
 use crate::config::Topology;
@@ -24,7 +24,7 @@ fn contended(topology: Topology, confirms: bool, faults: Vec<Fault>) -> Plan {
             replicas: 2,
             confirms,
         }),
-        duration: 7_000,
+        duration: 8_000,
         ..plan(vec![holder, rival], faults)
     }
 }
@@ -32,10 +32,10 @@ fn contended(topology: Topology, confirms: bool, faults: Vec<Fault>) -> Plan {
 #[test]
 fn a_stale_primary_gives_two_holders_only_without_confirmed_writes() {
     for topology in TOPOLOGIES {
-        let mut faults = vec![Fault(Failover(PROMOTED, 0), 1_000, FOREVER)];
+        let mut faults = vec![Fault(Failover(PROMOTED, 0), 3_000, FOREVER)];
         let hidden = OTHERS.chain(NODES.skip(1));
-        faults.extend(hidden.map(|server| cut(Some(0), server, 1_000, FOREVER)));
-        faults.push(cut(Some(1), NODES.start, 1_000, FOREVER));
+        faults.extend(hidden.map(|server| cut(Some(0), server, 3_000, FOREVER)));
+        faults.push(cut(Some(1), NODES.start, 3_000, FOREVER));
 
         let unconfirmed = world::run(&contended(topology, false, faults.clone()), false);
         let checks = Vec::from_iter(unconfirmed.violations.iter().map(|found| found.check));
@@ -48,7 +48,7 @@ fn a_stale_primary_gives_two_holders_only_without_confirmed_writes() {
             confirmed.violations
         );
         let holds = &confirmed.history.holds;
-        assert!(holds[0].until <= 1_000 + TTL, "{topology:?}: {holds:?}");
+        assert!(holds[0].until <= 3_000 + TTL, "{topology:?}: {holds:?}");
         assert_eq!(holds[1].request.client, 1, "{topology:?}");
     }
 }
@@ -80,5 +80,38 @@ fn a_minority_of_sentinels_may_be_wrong_or_hung() {
             duration: 15_000,
             ..contended(Topology::Sentinel, true, faults)
         });
+    }
+}
+
+#[test]
+fn replicas_that_restart_in_turn_cause_no_quarantine() {
+    for replicas in 2..=4 {
+        let mut plan = contended(Topology::Sentinel, true, Vec::new());
+        plan.clients = vec![client(Fenced, 20, 100)];
+        plan.group = plan.group.map(|group| Replicated { replicas, ..group });
+        for (node, at) in plan
+            .group
+            .unwrap()
+            .nodes()
+            .skip(1)
+            .zip([1_000, 2_000, 3_000, 4_000])
+        {
+            plan.faults
+                .push(Fault(Restart(node, Data::Empty), at, at + 300));
+        }
+        let report = world::run(&plan, false);
+        assert!(report.violations.is_empty(), "{:?}", report.violations);
+        let gaps = report
+            .history
+            .holds
+            .windows(2)
+            .map(|pair| pair[1].from - pair[0].until);
+        assert!(gaps.max().unwrap() < 300, "{replicas} replicas");
+        assert!(
+            !report
+                .history
+                .situations
+                .contains_key("a flagged fencing token")
+        );
     }
 }

@@ -248,6 +248,9 @@ impl<'a> Health<'a> {
         if matches!(&self.plan.procedure, Some(Procedure::ChangeList(steps)) if listed(steps)) {
             return Some(FOREVER);
         }
+        if let Some(admitted) = self.history.admitted.filter(|at| at + RECOVERY < self.from) {
+            return self.restarted(master).filter(|at| *at > admitted);
+        }
         // A master that any client missed at the start may have been admitted as a restarted one.
         let start = Self {
             from: 0,

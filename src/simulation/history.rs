@@ -24,6 +24,8 @@ pub(super) struct History {
     pub(super) repairs: Vec<Millis>,
     /// The maximum TTL, once `set-max-ttl` has succeeded.
     pub(super) changed_max_ttl: Option<Millis>,
+    /// When `masters admit` succeeded.
+    pub(super) admitted: Option<Millis>,
     pub(super) procedure_done: bool,
     /// The operator is giving up lost fencing tokens.
     pub(super) accepts_loss: bool,

@@ -90,7 +90,7 @@ impl Path {
             network: Arc::clone(&self.network),
             client: self.client,
             master,
-            server: Arc::clone(&group.servers[master]),
+            server: Arc::clone(group.server_at(master)),
             group: Some(Arc::clone(group)),
         })
     }

@@ -36,6 +36,10 @@ pub(super) async fn follow(world: &World<'_>, procedure: &Procedure) {
                 repair(world).await;
             }
         }
+        Procedure::Admit => {
+            run(world, async |redlock| redlock.admit_masters(&[]).await).await;
+            world.history.borrow_mut().admitted = Some(now());
+        }
         Procedure::ChangeMaxTtl => change_max_ttl(world).await,
         Procedure::BoundFences => {
             repair(world).await;

@@ -113,6 +113,8 @@ pub(super) enum Procedure {
     ChangeList(Vec<usize>),
     ChangeMaxTtl,
     BoundFences,
+    /// Runs `masters admit` on a new group that is the only master, after clients have met it.
+    Admit,
 }
 
 /// What a master has after a restart.
@@ -166,6 +168,8 @@ pub(super) enum Kind {
     Mislead(usize),
     /// The slot moves to the other shard.
     Migration,
+    /// For clients, the replica's address leads to a node of another Cluster.
+    Foreign(usize),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]

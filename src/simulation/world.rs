@@ -129,7 +129,8 @@ impl<'a> World<'a> {
                     .collect(),
             );
         };
-        let replication = OptionFuture::from(self.group.as_ref().map(|group| group.replicate()));
+        let replication =
+            OptionFuture::from(self.group.as_ref().map(|group| group.replicate(self)));
         let background = together([
             faults.boxed_local(),
             replication.map(drop).boxed_local(),
@@ -318,10 +319,6 @@ impl<'a> World<'a> {
                 .filter(unmarked)
                 .count()
                 <= 1
-            && self
-                .group
-                .as_ref()
-                .is_none_or(|group| group.may_lose_data(master))
     }
 
     /// Restarts a master, unless it is in an outage or would lose data that it must keep.

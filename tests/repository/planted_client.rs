@@ -80,8 +80,12 @@ const BUGS: &[(&str, &str, &str)] = &[
     ),
     // A failover and back goes unnoticed on an open connection.
     ("Holders", "request.is_denied(&result)", "true"),
-    // A promoted replica without a marker is taken for a new deployment.
-    ("Holders", "self.may_replace_a_primary(seen)", "false"),
+    // A group that has restarted empty is taken for a new deployment.
+    ("Fences", "!it.may_be_new", "seen.server.promoted"),
+    // A primary that regains its majority is not quarantined.
+    ("Holders", "self.config.replicas.unwrap_or(0) / 2", "0"),
+    // A client follows another Cluster.
+    ("Backing", "ids.is_disjoint(known)", "false"),
 ];
 
 /// The file that has `expression`, if it occurs exactly once.

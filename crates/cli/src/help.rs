@@ -53,7 +53,8 @@ Examples:
 
 Environment and signals:
   COMMAND inherits the standard streams and the environment, plus
-  QUORUMLOCK_RESOURCE, QUORUMLOCK_TOKEN and, with --fenced, QUORUMLOCK_FENCE.
+  QUORUMLOCK_RESOURCE, QUORUMLOCK_TOKEN and, with --fenced, QUORUMLOCK_FENCE and
+  QUORUMLOCK_FENCE_MAY_REPEAT (1 if that token may be a duplicate, otherwise 0).
   --permits adds QUORUMLOCK_SLOT, and --once-per QUORUMLOCK_PERIOD_START. COMMAND
   is looked up in PATH before the lock is acquired, and runs in its own process
   group, which gets the terminal. Signals sent to quorumlock are forwarded to
@@ -299,16 +300,21 @@ Examples:
   quorumlock masters stop";
 
 pub(crate) const ADMIT: &str = "\
-Let new masters vote immediately, skipping quarantine.
+Let masters vote immediately, skipping quarantine.
 
-A restarted, flushed or added master is quarantined for the maximum TTL, because
-it may have lost locks that are still held. Admit only servers that have never
-been used, never one that has just restarted.
+You vouch that these masters have lost no lock that may still be held. That is
+true of servers that were never used, and not of one that has just restarted or
+failed over. The masters record this --max-ttl. Running clients notice within a
+second.
 
-The masters record this --max-ttl.
+A replicated group that is the only master needs this once: when it is new, or
+when all its clients have had ?replicas= added to the URL. There you also vouch
+that it has lost no fencing token and no record of a periodic job. Tokens are
+then no longer flagged, and --at-most-once jobs no longer refused. Do not run it
+at every start: that would also admit a group that has lost its data.
 
-Admission does not vouch for fencing counters. Admit the masters of a new
-deployment together, or fencing tokens may be flagged as possible repeats.
+Otherwise admission does not vouch for fencing counters. Admit the masters of a
+new deployment together, or fencing tokens may be flagged as possible repeats.
 
 With --json: {\"masters\": [{index, address, answer, detail}]}.";
 

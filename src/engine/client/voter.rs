@@ -12,6 +12,8 @@ pub(crate) struct Voter {
     pub(crate) fault: Option<Fault>,
     /// This client's maximum TTL.
     pub(crate) max_ttl: Duration,
+    /// The only master is a replicated group, which clients never take for a new one.
+    pub(crate) is_sole_group: bool,
     /// A grant counts only if this check succeeds after it.
     pub(crate) grant_check: Option<Arc<AdmissionCheck>>,
 }
@@ -21,6 +23,7 @@ impl Voter {
         verdict: Verdict::Away,
         fault: None,
         max_ttl: Duration::ZERO,
+        is_sole_group: false,
         grant_check: None,
     };
 
@@ -36,10 +39,13 @@ impl Voter {
     /// Returns why a grant would not count, if so.
     pub(crate) fn check(&self, now: Moment) -> Result<(), Fault> {
         let (kind, detail) = match self.verdict {
-            Verdict::QuarantinedUntil(end) if end > now => (
-                FaultKind::Quarantined,
-                format!("for another {:.1?}", now.until(end)),
-            ),
+            Verdict::QuarantinedUntil(end) if end > now => {
+                let left = now.until(end);
+                if self.is_sole_group {
+                    return Err(Fault::quarantined_group(left));
+                }
+                (FaultKind::Quarantined, format!("for another {left:.1?}"))
+            }
             Verdict::Counts | Verdict::Unwatched | Verdict::QuarantinedUntil(_) => return Ok(()),
             Verdict::Undecided { until: None } => return Err(Fault::new(FaultKind::NotAdmitted)),
             Verdict::Undecided { until: Some(end) } => (

@@ -6,7 +6,8 @@
 //! Invariant: a verdict is always about the current socket. A new socket resets it before any
 //! request is accepted, and requests that depend on it are never replayed.
 
-use crate::engine::client::{Link, Voter};
+use crate::engine::client::{Command, Link, Replay, ReplyTo, Voter};
+use crate::engine::replies::Replies;
 use crate::engine::{Engine, until};
 use crate::master::snapshot::Snapshot;
 use crate::master::{AdmissionCheck, Fault, FaultKind};
@@ -17,6 +18,7 @@ use crate::quorum::{
 use crate::sys::{clock, lock};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use redis::Value;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -27,6 +29,8 @@ use tokio::sync::Notify;
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 /// When to read an invalid marker again, which an operator has to fix.
 const INVALID_RETRY_AFTER: Duration = Duration::from_secs(2);
+/// How often a master is checked while its admission can change without any request noticing.
+const WATCH_EVERY: Duration = Duration::from_secs(1);
 
 /// Whether restart protection lets a master vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,6 +82,8 @@ pub(crate) struct AdmissionDriver {
     /// Whether no marker request is pending, so that only time can change a verdict.
     idle: Cell<bool>,
     wake: Notify,
+    /// Wakes the tasks that watch a master, after each change of the state.
+    published: Notify,
 }
 
 /// The state machine, and the readings that it was given.
@@ -107,6 +113,7 @@ impl AdmissionDriver {
             state: RefCell::new(State::new(engine.core.settings.markers)),
             idle: Cell::new(true),
             wake: Notify::new(),
+            published: Notify::new(),
         };
         driver.publish();
         driver
@@ -137,12 +144,59 @@ impl AdmissionDriver {
 
     /// A check that the master still has its current admission.
     pub(super) fn continuity_check(&self, master: usize) -> Option<AdmissionCheck> {
+        self.admission(master)?;
+        self.marker_check(master)
+    }
+
+    /// A check that nothing has changed since the master's marker was read.
+    fn marker_check(&self, master: usize) -> Option<AdmissionCheck> {
         let state = self.state.borrow();
+        let snapshot = state.snapshot(master)?;
+        let marker = snapshot.observation().marker?;
+        let (stage, since) = (marker.state.as_str(), marker.since.as_millis());
         Some(AdmissionCheck {
             key: self.engine.group(master).marker_key(),
-            marker: format!("member {} ", state.admission(master)?),
-            replication_id: state.snapshot(master)?.report.replication_id.clone(),
+            marker: format!("{stage} {} {since} ", marker.run_id),
+            replication_id: snapshot.report.replication_id.clone(),
+            syncs: snapshot
+                .unrecorded_syncs()
+                .map(|_| snapshot.stored[2].clone()),
         })
+    }
+
+    /// Notices that a waiting master was admitted by hand, and that a replica has synchronized. The
+    /// latter must be recorded before the next one does, even if no lock is taken. Never returns.
+    pub(super) async fn run_watch(&self, master: usize) {
+        let due_check = || {
+            let is_watched = self.state.borrow().is_watched(master, clock::now());
+            is_watched.then(|| self.marker_check(master))?
+        };
+        loop {
+            while due_check().is_none() {
+                self.published.notified().await;
+            }
+            tokio::time::sleep(WATCH_EVERY).await;
+            let Some(check) = due_check() else {
+                continue;
+            };
+            // Without a timeout the request is not confirmed, and so writes nothing.
+            let (responder, mut replies) = Replies::channel();
+            let (command, to) = (
+                Command::Many(check.commands().collect()),
+                ReplyTo::Task(responder),
+            );
+            self.engine
+                .update_link(master, |link| link.send(command, Replay::Never, to, None));
+            if let Some((_, Ok(Value::Array(mut values)))) = replies.next(Moment::MAX).await
+                && !values
+                    .iter()
+                    .any(|value| matches!(value, Value::ServerError(_)))
+                && check.verify(&mut values).is_err()
+                && due_check() == Some(check)
+            {
+                self.recheck_admission(master);
+            }
+        }
     }
 
     /// Identifies the master's current admission.
@@ -175,6 +229,7 @@ impl AdmissionDriver {
         *lock(&self.engine.core.verdicts) = voters.iter().map(|voter| voter.verdict).collect();
         self.engine
             .update(|client| client.handle_verdicts(voters, self.idle.get()));
+        self.published.notify_waiters();
     }
 
     /// Reads and writes the masters' markers as the state machine asks. Never returns.
@@ -312,7 +367,23 @@ impl State {
 
     pub(super) fn readmission(&self, master: usize) -> Option<Arc<str>> {
         let marker = self.machine.admitted(master, Moment::MAX)?;
-        (marker.since > ServerTime::ZERO).then(|| self.admission(master))?
+        let is_intact = marker.since == ServerTime::ZERO
+            || marker.since == ServerTime::LONG_AGO && self.is_sole_group();
+        (!is_intact).then(|| self.admission(master))?
+    }
+
+    fn is_sole_group(&self) -> bool {
+        self.masters.len() == 1 && self.snapshot(0).is_some_and(|snapshot| snapshot.is_group)
+    }
+
+    /// Whether the master is waiting to vote, or is a group whose synchronizations are counted. A
+    /// read-only client stores nothing, so it would always find a change.
+    fn is_watched(&self, master: usize, now: Moment) -> bool {
+        let (Known::Member(from) | Known::Seen(from)) = self.machine.view(master).known else {
+            return false;
+        };
+        let counts_syncs = self.snapshot(master).is_some_and(|it| it.syncs.is_some());
+        (from > now || counts_syncs) && self.editor.config().policy != RestartPolicy::ReadOnly
     }
 
     pub(super) fn voter(&self, master: usize) -> Voter {
@@ -327,6 +398,7 @@ impl State {
             },
             fault,
             max_ttl: self.editor.config().longest_ttl,
+            is_sole_group: self.is_sole_group(),
             grant_check: None,
         }
     }

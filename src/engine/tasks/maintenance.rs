@@ -1,13 +1,14 @@
 //! An operator's work on restart markers: diagnosis, manual admission and a new maximum TTL.
 
 use super::admission::{AdmissionDriver, State};
-use super::repair::Repairs;
+use super::repair::{Repairs, repair_keys};
 use crate::answer::Answer;
 use crate::engine::client::Replay;
 use crate::engine::{Engine, Membership};
+use crate::master::repair::complete_record;
 use crate::master::snapshot::Snapshot;
-use crate::master::{Fault, FaultKind};
-use crate::quorum::{MarkerState, Members, Order, RestartPolicy, Write};
+use crate::master::{Fault, FaultKind, ask};
+use crate::quorum::{MarkerState, Members, Order, RestartPolicy, ServerTime, Write};
 use crate::sys::clock;
 use futures_util::future::join_all;
 use std::rc::Rc;
@@ -118,7 +119,8 @@ impl Maintenance {
 
     /// Admits `masters` on the operator's word that they lost no lock that is still held.
     ///
-    /// That says nothing about fencing counters, which are trusted only in a new deployment.
+    /// That says nothing about fencing counters, which are trusted only in a new deployment, or on
+    /// a group that is the only master.
     pub(crate) async fn admit(&self, masters: Members) -> Vec<Answer> {
         let state = self.survey(RestartPolicy::Usual).await;
         let writes: &[Write] = match state.machine.is_new() {
@@ -131,7 +133,30 @@ impl Maintenance {
             let apply = |old, order| state.edit(master, order, &old).unwrap_or(old);
             Ok(orders.fold(old.clone(), apply))
         };
-        self.rewrite(masters, change).await
+        let answers = self.rewrite(masters, change).await;
+        if self.engine.core.is_sole_group() && answers[0].is_granted() {
+            drop(self.record_as_repaired(0).await);
+        }
+        answers
+    }
+
+    /// Version 0.1.1 trusts the counters of a manually admitted master only with a repair record.
+    /// Without one it flags its tokens, which is safe.
+    async fn record_as_repaired(&self, master: usize) -> Result<(), Fault> {
+        let seen = self
+            .admission
+            .read_marker(master, false)
+            .await?
+            .observation();
+        if let Some(marker) = seen.marker.filter(|it| it.since == ServerTime::LONG_AGO) {
+            let record =
+                complete_record(&format!("{} {}", marker.run_id, marker.since.as_millis()));
+            let [key, _] = repair_keys(&self.engine.core, master);
+            self.engine
+                .query(master, ask(&[b"SET", &key, record.as_bytes()]))
+                .await?;
+        }
+        Ok(())
     }
 
     /// Changes the maximum TTL in every marker, and nothing else.

@@ -6,7 +6,7 @@
 use super::admission::AdmissionDriver;
 use crate::master::snapshot::Snapshot;
 use crate::master::{Fault, FaultKind, LINEAGE_KEY, ServerReport, swap, swapped};
-use crate::quorum::GroupEvidence;
+use crate::quorum::RestartPolicy;
 use futures_util::future::try_join;
 
 impl AdmissionDriver {
@@ -20,24 +20,10 @@ impl AdmissionDriver {
         if !self.engine.group(master).confirms() {
             return self.read_with_lineage(master, statistics).await;
         }
-        // A replicated master is read twice (R31). Its replicas confirm the first reading before
-        // the second is taken, and a replication ID is never reused. So if the ID is unchanged, the
-        // server led its group before the second reading, and a quarantine may start at that time.
-        let read = async {
-            let first = self.read_with_lineage(master, false).await?;
-            first.lineage_key.clone()?;
-            if !statistics {
-                return Ok(first);
-            }
-            let second = self.read_with_lineage(master, true).await?;
-            let same = first.report.replication_id == second.report.replication_id;
-            let detail = "its replication ID has just changed";
-            same.then_some(second)
-                .ok_or_else(|| Fault::with_detail(FaultKind::Unconfirmed, detail))
-        };
         // A plain server that forbids these commands votes without restart detection. A replicated
         // master must not, so the fault is changed to one that keeps it out.
-        read.await
+        self.read_group(master, statistics)
+            .await
             .map_err(|fault: Fault| match fault.is_unsupported() {
                 true => Fault::with_detail(
                     FaultKind::NotAdmitted,
@@ -45,6 +31,58 @@ impl AdmissionDriver {
                 ),
                 false => fault,
             })
+    }
+
+    /// Reads a master with confirmed writes (R31), twice if anything is to be decided.
+    ///
+    /// Its replicas confirm the first reading before the second is taken, and a replication ID is
+    /// never reused. So if the ID is unchanged, the server led its group before the second reading,
+    /// and a quarantine may start at that time.
+    async fn read_group(&self, master: usize, statistics: bool) -> Result<Snapshot, Fault> {
+        let (engine, group) = (&self.engine, self.engine.group(master));
+        let mut first = self.read_with_lineage(master, false).await?;
+        first.lineage_key.clone()?;
+        loop {
+            let since = first.unrecorded_syncs();
+            let awaited = first
+                .syncs
+                .map_or(0, |syncs| syncs.to_await(since, group.must_stay()));
+            let mut has_stayed = false;
+            if awaited > 0 {
+                let timeout = engine.core.settings.connect_timeout / 2;
+                let request = group.acknowledgement(awaited, timeout);
+                let mut replies = engine.query_many(master, request.commands().into()).await?;
+                has_stayed = request.verify(&mut replies).is_ok();
+            }
+            let second = match statistics || awaited > 0 {
+                true => self.read_with_lineage(master, true).await?,
+                false => first.clone(),
+            };
+            if first.report.replication_id != second.report.replication_id {
+                let detail = "its replication ID has just changed";
+                return Err(Fault::with_detail(FaultKind::Unconfirmed, detail));
+            }
+            match second.unrecorded_syncs() {
+                // A further replica has finished, which the acknowledgements do not account for.
+                Some(ended @ 1..) if Some(ended) != since => first = second,
+                Some(1..) if has_stayed => return self.record_syncs(master, second).await,
+                None if second.syncs.is_some() => return self.record_syncs(master, second).await,
+                Some(_) | None => return Ok(second),
+            }
+        }
+    }
+
+    /// Stores the count of synchronizations. If the marker must be replaced, that stores it instead.
+    async fn record_syncs(&self, master: usize, old: Snapshot) -> Result<Snapshot, Fault> {
+        let new = old.with_recorded_syncs();
+        let (seen, policy) = (
+            new.observation(),
+            self.engine.core.settings.admission.policy,
+        );
+        if seen.marker.is_some() && !seen.lineage_changed && policy != RestartPolicy::ReadOnly {
+            self.write_marker(master, &old, &new).await?;
+        }
+        Ok(new)
     }
 
     async fn read_with_lineage(&self, master: usize, statistics: bool) -> Result<Snapshot, Fault> {
@@ -73,16 +111,15 @@ impl AdmissionDriver {
     ) -> Result<Snapshot, Fault> {
         let keys = self.keys(master, lineage_key.as_ref());
         let stored = self.engine.query(master, swap(&keys, &[]));
-        let commands = ServerReport::commands(statistics);
+        let group = self.engine.group(master);
+        let counts_syncs = group.must_stay() > 0;
+        let commands = ServerReport::commands(statistics || counts_syncs);
         let report = self.engine.query_many(master, commands);
         let (stored, report) = try_join(stored, report).await?;
         let report = ServerReport::parse(&report)?;
-        let has_foreign_replica = report.has_foreign_replica;
-        let is_group = statistics && self.engine.group(master).can_fail_over();
         Ok(Snapshot {
-            group: is_group.then_some(GroupEvidence {
-                has_foreign_replica,
-            }),
+            is_group: group.can_fail_over(),
+            syncs: report.syncs.filter(|_| counts_syncs),
             report,
             stored: swapped(&stored)?.1,
             lineage_key: Ok(lineage_key),
@@ -98,14 +135,23 @@ impl AdmissionDriver {
     ) -> Result<bool, Fault> {
         let lineage_key = old.lineage_key.as_ref().ok().and_then(Option::as_ref);
         let keys = self.keys(master, lineage_key);
-        // The expected marker, the new marker and, if there is a second key, the new lineage.
-        let arguments = [&*old.stored[0], &new.stored[0], &new.stored[1]];
+        // The expected marker, and the new value of each key.
+        let arguments = [
+            &*old.stored[0],
+            &new.stored[0],
+            &new.stored[1],
+            &new.stored[2],
+        ];
         let write = swap(&keys, &arguments[..=keys.len()]);
         Ok(swapped(&self.engine.query(master, write).await?)?.0)
     }
 
     fn keys(&self, master: usize, lineage_key: Option<&Vec<u8>>) -> Vec<Vec<u8>> {
-        let marker = self.engine.group(master).marker_key();
-        [marker].into_iter().chain(lineage_key.cloned()).collect()
+        let group = self.engine.group(master);
+        let syncs = lineage_key
+            .filter(|_| group.must_stay() > 0)
+            .map(|_| group.confirm_key());
+        let keys = [Some(group.marker_key()), lineage_key.cloned(), syncs];
+        keys.into_iter().flatten().collect()
     }
 }

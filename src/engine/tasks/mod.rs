@@ -77,6 +77,7 @@ impl Tasks {
                 master,
             };
             engine.spawn(async move |_| supervisor.run_connection().await);
+            tasks.spawn(async move |tasks| tasks.admission.run_watch(master).await);
             tasks.spawn(async move |tasks| tasks.subscriptions.run_subscriber(master).await);
         }
         tasks
@@ -123,7 +124,7 @@ impl Tasks {
             FindLeader(key) => holder::find_holder(&tasks.engine, &key, clock::now().plus(tasks.engine.core.timeout())),
             ForceRelease(key) => inspect::force_release(&tasks.engine, &key),
             RaiseCounter(key, value) => inspect::raise_counter(&tasks.engine, key, value),
-            PeriodRound(key, start, check) => period::period_round(&tasks.engine, &key, start, check),
+            PeriodRound(key, start, check) => period::period_round(&tasks.admission, &key, start, check),
             DeletePeriod(key) => period::delete_period(&tasks.engine, &key),
             Diagnose(policy) => tasks.maintenance.diagnose(policy),
             Admit(masters) => tasks.maintenance.admit(masters),

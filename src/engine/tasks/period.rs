@@ -3,42 +3,59 @@
 //! A round ends when its replies decide. A read then waits a little for the other masters that are
 //! responsive, because any one may have the last copy of a record.
 
+use super::admission::AdmissionDriver;
 use super::inspect::broadcast;
 use crate::engine::client::{Command, Link, Replay};
 use crate::engine::{Engine, Membership};
 use crate::master::parse::{self, into_result};
-use crate::master::{Fault, FaultKind, ask, period_record, period_record_of, was_recorded};
-use crate::quorum::{MAX_TIMEOUT, Marker, PeriodCheck, PeriodReply, PeriodStep, ServerTime};
+use crate::master::{
+    AdmissionCheck, Fault, FaultKind, ask, period_record, period_record_of, was_recorded,
+};
+use crate::quorum::{MAX_TIMEOUT, Marker, PeriodCheck, PeriodReply, PeriodStart, PeriodStep};
 use crate::sys::clock;
 use redis::Value;
-use std::rc::Rc;
 
 type Results = Vec<Result<PeriodReply, Fault>>;
 
 /// Performs the next step of `check`, and returns what each master knew about the period.
 pub(super) async fn period_round(
-    engine: &Rc<Engine>,
+    admission: &AdmissionDriver,
     key: &[u8],
-    start: ServerTime,
+    start: PeriodStart,
     check: PeriodCheck,
 ) -> Results {
+    let engine = &admission.engine;
+    // A claim cannot be repeated: it would find its own record and take the period for done. So it
+    // waits for a marker that is being read again.
+    if check.step() == PeriodStep::Claim {
+        let is_ready = || engine.links().is_ready(clock::now());
+        engine
+            .wait_until(clock::now().plus(engine.core.timeout()), is_ready)
+            .await;
+        return ask_period(admission, key, start, check).await;
+    }
     let was_settled = engine.links().is_settled();
-    let results = ask_period(engine, key, start, check).await;
-    // If masters were still connecting, ask once more. A claim cannot be repeated: it would find
-    // its own record and take the period for done.
-    if was_settled || check.step() == PeriodStep::Claim || is_decided(check, &results) {
+    let results = ask_period(admission, key, start, check).await;
+    // If masters were still connecting, or an admission has changed, ask once more.
+    let has_changed = |result: &Result<_, Fault>| {
+        result
+            .as_ref()
+            .is_err_and(|fault| fault.kind() == FaultKind::NotAdmitted)
+    };
+    if was_settled && !results.iter().any(has_changed) || is_decided(check, &results) {
         return results;
     }
     engine.settled(engine.core.timeout()).await;
-    ask_period(engine, key, start, check).await
+    ask_period(admission, key, start, check).await
 }
 
 async fn ask_period(
-    engine: &Rc<Engine>,
+    admission: &AdmissionDriver,
     key: &[u8],
-    start: ServerTime,
+    start: PeriodStart,
     check: PeriodCheck,
 ) -> Results {
+    let engine = &admission.engine;
     let (core, reads) = (&engine.core, check.step() == PeriodStep::Read);
     let (memberships, timeout) = (core.memberships(), core.timeout());
     // A new socket may lead to a restarted server, for which `memberships` is out of date. Only a
@@ -47,10 +64,18 @@ async fn ask_period(
         PeriodStep::Write => Replay::Always,
         PeriodStep::Read | PeriodStep::Claim => Replay::Never,
     };
+    // The lock may have been granted without a group whose primary was replaced meanwhile.
+    let guard = |master| {
+        let is_needed = reads && engine.group(master).confirms();
+        is_needed.then(|| admission.grant_check(master))?
+    };
+    let guards = Vec::from_iter((0..memberships.len()).map(guard));
     // The marker is read second, so that it reveals a flush before the record was read.
     let command = |master: usize| {
         let marker = ask(&[b"GET", &engine.group(master).marker_key()]);
-        Command::Many(vec![period_record(key, start, !reads), marker])
+        let mut commands = vec![period_record(key, start, !reads), marker];
+        commands.extend(guards[master].iter().flat_map(AdmissionCheck::commands));
+        Command::Many(commands)
     };
     let (mut pending, end) = (core.all_masters(), clock::now().plus(timeout));
     let mut replies = engine.send(pending, replay, timeout.max(MAX_TIMEOUT), command);
@@ -58,8 +83,18 @@ async fn ask_period(
     let mut deadline = end;
     while let Some((master, result)) = replies.next(deadline).await {
         pending.remove(master);
-        results[master] =
-            result.and_then(|value| period_reply(engine, value, memberships[master], start));
+        results[master] = result.and_then(|value| {
+            let mut values = Vec::from_iter(parse::values(value));
+            let verified = guards[master]
+                .as_ref()
+                .map_or(Ok(()), |guard| guard.verify(&mut values));
+            match period_reply(engine, values, memberships[master], start)? {
+                PeriodReply::Recorded => Ok(PeriodReply::Recorded),
+                reply => verified
+                    .map(|()| reply)
+                    .inspect_err(|_| admission.recheck_admission(master)),
+            }
+        });
         if is_decided(check, &results) {
             let responsive = engine.links().matching(Link::is_responsive);
             if !reads || !pending.iter().any(|master| responsive.contains(master)) {
@@ -75,11 +110,11 @@ async fn ask_period(
 
 fn period_reply(
     engine: &Engine,
-    values: Value,
+    values: Vec<Value>,
     membership: Membership,
-    start: ServerTime,
+    start: PeriodStart,
 ) -> Result<PeriodReply, Fault> {
-    let mut values = parse::values(values);
+    let mut values = values.into_iter();
     if was_recorded(into_result(values.next()))? {
         return Ok(PeriodReply::Recorded);
     }
@@ -87,7 +122,7 @@ fn period_reply(
     Ok(match (membership, values.next()) {
         (Membership::Unwatched, _) => PeriodReply::Unrecorded,
         (Membership::Member, Some(Value::BulkString(marker))) => {
-            PeriodReply::without_record(Marker::parse(&marker).ok(), start, quarantine)
+            PeriodReply::without_record(Marker::parse(&marker).ok(), start.witnessed(), quarantine)
         }
         _ => PeriodReply::Unsure,
     })

@@ -335,7 +335,7 @@ impl Transfer<'_> {
         let engine = &self.repairs.engine;
         let key = &repair_keys(&engine.core, self.target)[self.scope as usize];
         let reply = engine.query(self.target, swap(&[key], arguments)).await?;
-        let (wrote, [record, _]) = swapped(&reply)?;
+        let (wrote, [record, ..]) = swapped(&reply)?;
         Ok((wrote, record))
     }
 }

@@ -4,19 +4,19 @@
 //! and its locks end within the maximum TTL.
 
 use super::Group;
-use crate::master::{Fault, FaultKind, ask, parse};
+use crate::master::{Fault, FaultKind, Script, ask, parse};
 use redis::{Cmd, Value};
 use std::time::Duration;
 
 /// `WAIT` covers a connection's own writes, so after a read it would succeed on old acknowledgements.
-/// Setting this key gives it a new write.
+/// Rewriting this key gives it a new write. `syncs.rs` explains its value.
 const CONFIRM_KEY: &str = "quorumlock:confirm";
 
 /// The commands that confirm everything before them on a connection.
 #[derive(Clone, Debug)]
 pub(crate) struct Confirmation {
     key: Vec<u8>,
-    needed: u8,
+    needed: u64,
     /// How long the server waits for its replicas, and serves nothing else on this connection.
     pub(crate) timeout: Duration,
 }
@@ -31,13 +31,22 @@ impl Group {
     /// so that the error can name the replicas.
     pub(crate) fn confirmation(&self, timeout: Duration) -> Option<Confirmation> {
         let replicas = self.config.replicas.filter(|_| self.confirms())?;
-        Some(Confirmation {
-            key: self.key(CONFIRM_KEY),
-            // With the primary, that is a majority of `replicas + 1`.
-            needed: replicas.div_ceil(2),
+        // With the primary, that is a majority of `replicas + 1`.
+        Some(self.acknowledgement(replicas.div_ceil(2).into(), timeout / 4 * 3))
+    }
+
+    /// A confirmation by `needed` replicas, which waits for them for `timeout`.
+    pub(crate) fn acknowledgement(&self, needed: u64, timeout: Duration) -> Confirmation {
+        Confirmation {
+            key: self.confirm_key(),
+            needed,
             // Zero would wait for ever.
-            timeout: (timeout / 4 * 3).max(Duration::from_millis(1)),
-        })
+            timeout: timeout.max(Duration::from_millis(1)),
+        }
+    }
+
+    pub(crate) fn confirm_key(&self) -> Vec<u8> {
+        self.key(CONFIRM_KEY)
     }
 }
 
@@ -46,7 +55,7 @@ impl Confirmation {
         let mut wait = redis::cmd("WAIT");
         let timeout = u32::try_from(self.timeout.as_millis()).unwrap_or(u32::MAX);
         wait.arg(self.needed).arg(timeout);
-        [ask(&[b"SET", &self.key, b"1"]), wait]
+        [Script::Touch.eval([&self.key].into_iter()), wait]
     }
 
     /// Removes the replies to [`commands`](Self::commands) from the end of `replies`, and verifies them.
@@ -58,7 +67,9 @@ impl Confirmation {
         let (waited, written) = (pop(), pop());
         let (needed, timeout) = (self.needed, self.timeout);
         let detail = match written.and(waited) {
-            Ok(Value::Int(count)) if count >= i64::from(needed) => return Ok(()),
+            Ok(Value::Int(count)) if u64::try_from(count).is_ok_and(|count| count >= needed) => {
+                return Ok(());
+            }
             Ok(Value::Int(count)) => format!(
                 "{count} of the {needed} needed answered within {timeout:.0?}; they are down or \
                  slow, or follow another primary"

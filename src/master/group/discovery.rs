@@ -2,6 +2,10 @@
 //!
 //! All informants (the Sentinels, or the cluster's nodes) are asked at once, and the address that
 //! most of them name wins. redis-rs takes the first answer, which one stale Sentinel can give.
+//!
+//! Addresses are reused, so one that led to our Cluster may later lead to another, where the same
+//! lock is free. Node IDs are not reused. An answer that has none of the IDs seen before is
+//! therefore ignored, unless most of the URL's own hosts give one: then the Cluster was rebuilt.
 
 use super::Group;
 use crate::config::Topology;
@@ -14,6 +18,8 @@ use crate::quorum::ErrorClass;
 use futures_util::future::OptionFuture;
 use futures_util::{Stream, StreamExt, stream};
 use redis::Value;
+use redis::aio::MultiplexedConnection;
+use std::collections::BTreeSet;
 use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::sleep;
@@ -24,14 +30,27 @@ const WATCH_EVERY: Duration = Duration::from_millis(500);
 /// The result of the latest search.
 #[derive(Default)]
 pub(super) struct Found {
-    /// The primary, then the replicas that a cluster node has named.
-    nodes: Vec<Node>,
+    named: Named,
     /// No majority named that primary, so the next search waits for every informant.
     lacked_majority: bool,
 }
 
-/// The latest answer of each informant: the primary, and any replicas.
-struct Answers(Vec<Option<Result<Vec<Node>, Fault>>>);
+/// One informant's answer.
+#[derive(Clone, Default)]
+struct Named {
+    /// The primary, then the replicas that a cluster node has named.
+    nodes: Vec<Node>,
+    /// The IDs of a Cluster's nodes, in all shards.
+    ids: BTreeSet<String>,
+}
+
+struct Answers {
+    /// The latest answer of each informant. The first `seeds` are the URL's hosts.
+    latest: Vec<Option<Result<Named, Fault>>>,
+    seeds: usize,
+    /// The node IDs from the previous search.
+    known: BTreeSet<String>,
+}
 
 impl Group {
     /// The endpoint of the present primary. `endpoint` is that of the URL's first host.
@@ -47,30 +66,46 @@ impl Group {
             return Ok(endpoint.clone());
         }
         let (informants, wait_for_all) = (self.informants(), self.found().lacked_majority);
-        let mut answers = Answers(vec![None; informants.len()]);
+        let mut answers = self.no_answers(informants.len());
         let mut replies = self.ask_all(endpoint, &informants, timeout);
         let mut grace = None;
-        while answers.majority().is_none() && answers.0.iter().any(Option::is_none) {
+        while answers.majority().is_none() && answers.latest.iter().any(Option::is_none) {
             let (index, answer) = tokio::select! {
                 biased;
                 Some(reply) = replies.next() => reply,
                 Some(()) = OptionFuture::from(grace.as_mut()) => break,
             };
+            answers.latest[index] = Some(answer);
             // After the first answer, wait only half the timeout for a majority. The others may be
             // hung, and connecting to the primary needs the rest of the time.
-            if answer.is_ok() && !wait_for_all {
+            if answers.most_named().is_some() && !wait_for_all {
                 grace.get_or_insert_with(|| Box::pin(sleep(timeout / 2)));
             }
-            answers.0[index] = Some(answer);
         }
-        let Some((_, nodes)) = answers.most_named() else {
+        let Some((_, named)) = answers.most_named() else {
             return Err(answers.failure(&informants));
         };
         *self.found() = Found {
-            nodes: nodes.to_vec(),
+            named: named.clone(),
             lacked_majority: answers.majority().is_none(),
         };
-        Ok(endpoint.at(&nodes[0]))
+        Ok(endpoint.at(&named.nodes[0]))
+    }
+
+    /// Refuses a primary of another Cluster. Our own nodes keep naming an address for a while after
+    /// the primary has left it.
+    pub(in crate::master) async fn check_cluster(
+        &self,
+        connection: &mut MultiplexedConnection,
+    ) -> Result<(), Fault> {
+        if !self.is_cluster() {
+            return Ok(());
+        }
+        let ids = node_ids(&send(connection, &[b"CLUSTER", b"SLOTS"]).await?);
+        match is_foreign(&ids, &self.found().named.ids) {
+            true => Err(foreign_cluster()),
+            false => Ok(()),
+        }
     }
 
     /// As [`locate`](Self::locate), but reuses the result of the latest search if there is one.
@@ -87,31 +122,46 @@ impl Group {
 
     /// The primary that the latest search found.
     pub(crate) fn primary(&self) -> Option<Node> {
-        self.found().nodes.first().cloned()
+        self.found().named.nodes.first().cloned()
     }
 
     /// Resolves when a majority of the Sentinels names another primary than `current`.
     ///
-    /// A Cluster needs no such watch, since a node that has lost the slot says so itself.
+    /// A cluster node that has lost the slot says so itself. So a Cluster is watched only if no
+    /// majority has named its primary, in case most of the URL's hosts turn out to be in another one.
     pub(crate) async fn failed_over(
         &self,
         endpoint: &Endpoint,
         current: Option<&Node>,
         timeout: Duration,
     ) -> Fault {
-        if self.config.topology == Topology::Sentinel {
+        let is_doubtful = self.is_cluster() && self.found().lacked_majority;
+        if self.config.topology == Topology::Sentinel || is_doubtful {
             sleep(WATCH_EVERY).await;
-            let mut answers = Answers(vec![None; self.config.seeds.len()]);
+            let mut answers = self.no_answers(self.config.seeds.len());
             let mut replies = self.ask_all(endpoint, &self.config.seeds, timeout);
             while let Some((index, answer)) = replies.next().await {
-                answers.0[index] = Some(answer);
-                if let Some(primary) = answers.majority().filter(|new| Some(*new) != current) {
+                answers.latest[index] = Some(answer);
+                if answers.is_rebuilt() {
+                    let detail = "most hosts of the URL are in another Cluster";
+                    return Fault::with_detail(FaultKind::Redirected, detail);
+                }
+                let is_new = |primary: &&Node| !is_doubtful && Some(*primary) != current;
+                if let Some(primary) = answers.majority().filter(is_new) {
                     let detail = format!("the Sentinels name {primary} as the primary");
                     return Fault::with_detail(FaultKind::Redirected, detail);
                 }
             }
         }
         std::future::pending().await
+    }
+
+    fn no_answers(&self, informants: usize) -> Answers {
+        Answers {
+            latest: vec![None; informants],
+            seeds: self.config.seeds.len(),
+            known: self.found().named.ids.clone(),
+        }
     }
 
     fn found(&self) -> MutexGuard<'_, Found> {
@@ -121,7 +171,11 @@ impl Group {
     /// The URL's hosts and, in a Cluster, the nodes last seen serving the slot, in case the former are gone.
     fn informants(&self) -> Vec<Node> {
         let (seeds, found) = (&self.config.seeds, self.found());
-        let learned = found.nodes.iter().filter(|node| !seeds.contains(node));
+        let learned = found
+            .named
+            .nodes
+            .iter()
+            .filter(|node| !seeds.contains(node));
         let learned = learned.filter(|_| self.is_cluster());
         seeds.iter().chain(learned).cloned().collect()
     }
@@ -132,12 +186,12 @@ impl Group {
         endpoint: &'a Endpoint,
         informants: &'a [Node],
         timeout: Duration,
-    ) -> impl Stream<Item = (usize, Result<Vec<Node>, Fault>)> + Unpin + 'a {
+    ) -> impl Stream<Item = (usize, Result<Named, Fault>)> + Unpin + 'a {
         let ask = move |(index, node): (usize, &'a Node)| {
             let round = move |(reusable, pause): (Option<Connection>, Duration)| async move {
                 sleep(pause).await;
                 let (reusable, answer) = match self.ask(endpoint, node, reusable, timeout).await {
-                    Ok((connection, nodes)) => (Some(connection), Ok(nodes)),
+                    Ok((connection, named)) => (Some(connection), Ok(named)),
                     Err(fault) => (None, Err(fault)),
                 };
                 Some(((index, answer), (reusable, WATCH_EVERY)))
@@ -153,7 +207,7 @@ impl Group {
         node: &Node,
         reusable: Option<Connection>,
         timeout: Duration,
-    ) -> Result<(Connection, Vec<Node>), Fault> {
+    ) -> Result<(Connection, Named), Fault> {
         let informant = match self.is_cluster() {
             true => endpoint.at(node),
             false => endpoint.at(node).as_sentinel(&self.config.sentinel_login),
@@ -165,11 +219,11 @@ impl Group {
                     Some(connection) => connection,
                     None => open(&informant, timeout, || ()).await?,
                 };
-                let nodes = match self.is_cluster() {
+                let named = match self.is_cluster() {
                     true => self.ask_cluster(&mut connection, node).await?,
                     false => self.ask_sentinel(&mut connection).await?,
                 };
-                Ok((connection, nodes))
+                Ok((connection, named))
             }
         };
         let answer = informant.log_in(timeout, exchange).await;
@@ -181,7 +235,7 @@ impl Group {
         })
     }
 
-    async fn ask_sentinel(&self, connection: &mut Connection) -> Result<Vec<Node>, Fault> {
+    async fn ask_sentinel(&self, connection: &mut Connection) -> Result<Named, Fault> {
         let name = &self.config.name;
         let question = [
             b"SENTINEL",
@@ -194,17 +248,16 @@ impl Group {
                 FaultKind::WrongPlace,
                 format!("it monitors no group named '{name}'"),
             )),
-            reply => Ok(vec![
-                node_in(&reply, None).ok_or_else(|| parse::unexpected("SENTINEL", &reply))?,
-            ]),
+            reply => Ok(Named {
+                nodes: vec![
+                    node_in(&reply, None).ok_or_else(|| parse::unexpected("SENTINEL", &reply))?,
+                ],
+                ids: BTreeSet::new(),
+            }),
         }
     }
 
-    async fn ask_cluster(
-        &self,
-        connection: &mut Connection,
-        asked: &Node,
-    ) -> Result<Vec<Node>, Fault> {
+    async fn ask_cluster(&self, connection: &mut Connection, asked: &Node) -> Result<Named, Fault> {
         let slot = send(connection, &[b"CLUSTER", b"KEYSLOT", &self.tag]).await;
         let slot = slot.map_err(|fault| wrong_kind(fault, "it is not a node of a Cluster"))?;
         let Value::Int(slot) = slot else {
@@ -221,38 +274,57 @@ impl Group {
             }
             _ => None,
         };
+        let ids = node_ids(&ranges);
         let mut ranges = ranges.as_sequence().unwrap_or_default().iter();
-        ranges.find_map(serves).ok_or_else(|| {
+        let nodes = ranges.find_map(serves).ok_or_else(|| {
             let detail = format!("it knows no node that serves slot {slot}");
             Fault::with_detail(FaultKind::NoPrimary, detail)
-        })
+        })?;
+        Ok(Named { nodes, ids })
     }
 }
 
 impl Answers {
+    /// Whether most of the URL's hosts are in a Cluster that was not seen before.
+    fn is_rebuilt(&self) -> bool {
+        let seeds = self.latest[..self.seeds].iter().flatten().flatten();
+        let foreign = seeds.filter(|named| is_foreign(&named.ids, &self.known));
+        2 * foreign.count() > self.seeds
+    }
+
     /// The answer whose primary is named most often, and how often. The URL's order breaks a tie.
-    fn most_named(&self) -> Option<(usize, &[Node])> {
-        let valid = || self.0.iter().flatten().flatten();
-        let count = |nodes: &[Node]| valid().filter(|other| other[0] == nodes[0]).count();
-        let counted = valid().rev().map(|nodes| (count(nodes), &**nodes));
+    fn most_named(&self) -> Option<(usize, &Named)> {
+        let is_rebuilt = self.is_rebuilt();
+        let asked = if is_rebuilt {
+            self.seeds
+        } else {
+            self.latest.len()
+        };
+        let valid = || {
+            let answers = self.latest[..asked].iter().flatten().flatten();
+            answers.filter(|named| is_foreign(&named.ids, &self.known) == is_rebuilt)
+        };
+        let count = |primary: &Node| valid().filter(|other| other.nodes[0] == *primary).count();
+        let counted = valid().rev().map(|named| (count(&named.nodes[0]), named));
         counted.max_by_key(|(count, _)| *count)
     }
 
     fn majority(&self) -> Option<&Node> {
-        let (count, nodes) = self.most_named()?;
-        (2 * count > self.0.len()).then(|| &nodes[0])
+        let (count, named) = self.most_named()?;
+        (2 * count > self.latest.len()).then(|| &named.nodes[0])
     }
 
     /// Why nobody has named a primary. It is permanent only if each informant's fault is.
     fn failure(&self, informants: &[Node]) -> Fault {
-        let faults = informants.iter().zip(&self.0);
-        let faults =
-            faults.filter_map(|(node, answer)| Some((node, answer.as_ref()?.as_ref().err()?)));
+        let faults = informants.iter().zip(&self.latest);
+        let faults = faults.filter_map(|(node, answer)| {
+            Some((node, answer.clone()?.err().unwrap_or_else(foreign_cluster)))
+        });
         let faults = Vec::from_iter(faults);
         let is_permanent = |fault: &Fault| fault.kind().error_class() == ErrorClass::Permanent;
         match faults.first() {
             Some((node, first)) if faults.iter().all(|(_, fault)| is_permanent(fault)) => {
-                (*first).clone().explained(&format!("at {node}"))
+                first.clone().explained(&format!("at {node}"))
             }
             _ => {
                 let each = faults
@@ -262,6 +334,23 @@ impl Answers {
             }
         }
     }
+}
+
+/// The node IDs in a reply to `CLUSTER SLOTS`: ranges of `[first, last, [host, port, id, ...], ...]`.
+fn node_ids(ranges: &Value) -> BTreeSet<String> {
+    let ranges = ranges.as_sequence().unwrap_or_default().iter();
+    let nodes = ranges.filter_map(Value::as_sequence).flatten();
+    let ids = nodes.filter_map(|node| parse::text(node.as_sequence()?.get(2)?));
+    ids.map(str::to_owned).collect()
+}
+
+fn is_foreign(ids: &BTreeSet<String>, known: &BTreeSet<String>) -> bool {
+    !ids.is_empty() && !known.is_empty() && ids.is_disjoint(known)
+}
+
+fn foreign_cluster() -> Fault {
+    let detail = "a node of another Cluster has taken its address";
+    Fault::with_detail(FaultKind::Redirected, detail)
 }
 
 /// Reads `[host, port, ...]`. A cluster node leaves out a host that is the one it was `asked` at.

@@ -1,12 +1,14 @@
 //! A replicated group that acts as one master (rule R31 in `docs/guarantees.md`).
 //!
-//! Safety rests on [confirmed writes](confirm) and the quarantine alone. [Discovery](discovery) only
-//! finds an address, and a wrong one costs time.
+//! Safety rests on [confirmed writes](confirm), and on the quarantine of a primary that is new or
+//! [may have been replaced](syncs). [Discovery](discovery) must stay within the group, where a wrong address only costs time.
 
 mod confirm;
 mod discovery;
+mod syncs;
 
 pub(crate) use confirm::Confirmation;
+pub(crate) use syncs::Syncs;
 
 use super::counters::note_of;
 use super::{Fault, FaultKind};

@@ -105,16 +105,17 @@ pub(super) fn run(
         Script::Restore => floors::restore(store, call),
         Script::Bound => floors::bound(store, call),
         Script::Swap => swap(store, call),
+        Script::Touch => touch(store, call),
         Script::MaySet => Ok(Value::Int(1)),
     }
 }
 
 /// Unlike the script, this accepts any future period, so that tests can choose the date.
 fn period(store: &mut Store, call: &Call<'_>) -> Answer {
-    let ([key], [start, _, writes @ ..]) = (call.keys, call.args) else {
+    let ([key], [start, _, lowest, writes @ ..]) = (call.keys, call.args) else {
         return Err(ErrorReply::new("ERR too few arguments"));
     };
-    let recorded = store.number(key)? >= Some(number_of(start)?);
+    let recorded = store.number(key)? >= Some(number_of(lowest)?);
     if !recorded && !writes.is_empty() {
         store.set(key, start, None);
     }
@@ -283,6 +284,14 @@ fn swap(store: &mut Store, call: &Call<'_>) -> Answer {
         ));
     }
     Ok(Value::Array(reply))
+}
+
+fn touch(store: &mut Store, call: &Call<'_>) -> Answer {
+    for key in call.keys {
+        let value = store.get(key)?.unwrap_or(b"1").to_vec();
+        store.set(key, &value, None);
+    }
+    Ok(Value::Okay)
 }
 
 fn fence(number: i64) -> Option<Fence> {

@@ -86,7 +86,10 @@ fn random_command(draw: &mut Draw) -> (Cmd, Cmd) {
         ),
         16 => same(period_record(
             name,
-            ServerTime::from_millis(draw.below(3)),
+            crate::quorum::PeriodStart {
+                time: ServerTime::from_millis(draw.below(3)),
+                is_zoned: draw.of(&[false, true]),
+            },
             draw.of(&[false, true]),
         )),
         14 => same(

@@ -21,7 +21,7 @@ pub struct Observation {
     pub marker: Option<Marker>,
     /// The server's statistics show that this process has never deleted or evicted a key.
     pub never_deleted: bool,
-    /// The server was promoted, and its replication ID is not the one recorded with the marker.
+    /// The server was promoted, or may have been replaced, since its marker was written.
     pub lineage_changed: bool,
     /// The server has keys with an expiry, which may be locks.
     pub has_expiring_keys: bool,
@@ -29,11 +29,11 @@ pub struct Observation {
     pub(crate) group: Option<GroupEvidence>,
 }
 
-/// What a primary's statistics show about its group.
+/// What is known about a replicated group beside its marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct GroupEvidence {
-    /// It has refused a partial resynchronization, so a replica may have followed another primary.
-    pub(crate) has_foreign_replica: bool,
+    /// Whoever started its primary has recorded that it was never used, or it has no replication.
+    pub(crate) may_be_new: bool,
 }
 
 impl Observation {
@@ -152,7 +152,10 @@ impl<R: Rules> MarkerEditor<R> {
             .copied()
             .flatten()
             .filter(|_| R::WITNESS);
-        let had_members = before.is_some() || self.may_replace_a_primary(seen);
+        // Nothing shows whether the only master is a new group, or one that has lost its marker
+        // with its data. Replicas copy an empty primary, and restarts erase all statistics (R31).
+        let sole_group = seen.group.filter(|_| self.config.masters == 1);
+        let had_members = before.is_some() || sole_group.is_some_and(|it| !it.may_be_new);
         if had_members && matches!(order.write, Write::Claim | Write::Seen) {
             order.write = Write::Quarantine;
         }
@@ -166,9 +169,15 @@ impl<R: Rules> MarkerEditor<R> {
             server.uptime = Duration::ZERO;
         }
         let current = self.interpret(seen, before);
-        let mut marker = order
-            .result_under::<R>(current, &server)
-            .filter(|new| Some(*new) != current)?;
+        let mut marker = order.result_under::<R>(current, &server)?;
+        // With no other master to restore from, the operator vouches for all data. Running clients
+        // would take `ZERO` for the mistake of a client that saw a new server.
+        if order.write == Write::AdmitByHand && sole_group.is_some() {
+            marker.since = marker.since.min(ServerTime::LONG_AGO);
+        }
+        if Some(marker) == current {
+            return None;
+        }
         if R::QUARANTINE_FROM_START
             && order.write == Write::Quarantine
             && self.config.policy != RestartPolicy::Strict
@@ -182,13 +191,6 @@ impl<R: Rules> MarkerEditor<R> {
             .filter(|ttl| self.accepts(*ttl));
         marker.longest_ttl = stored.unwrap_or_else(|| self.prevailing_ttl(witnessed));
         Some(marker)
-    }
-
-    /// Whether the only master is a group that may have lost its marker in a failover, or by copying
-    /// a primary that restarted empty. No other master can show that the deployment is not new (R31).
-    fn may_replace_a_primary(&self, seen: &Observation) -> bool {
-        let group = seen.group.filter(|_| self.config.masters == 1);
-        group.is_some_and(|group| seen.server.promoted || group.has_foreign_replica)
     }
 
     /// The maximum TTL for a new marker: the next one once any master was seen to have it.

@@ -23,7 +23,8 @@ impl ServerTime {
     /// As [`ZERO`](Self::ZERO) for locks, but fencing counters may have been lost.
     ///
     /// The earliest time that a manual admission records, since the operator vouches only for
-    /// locks.
+    /// locks. On a replicated group that is the only master, the operator vouches for the counters
+    /// too.
     pub const LONG_AGO: Self = Self(1);
 
     /// Creates a time from milliseconds since 1970.

@@ -7,11 +7,29 @@
 //!
 //! Only new attempts are restricted. Extensions, deletes, denials and existing grants are not.
 //!
-//! A marker is in one of three [states](MarkerState). *member*: admitted, and votes once its
-//! quarantine is over. *fresh*: claimed for a new deployment, and becomes a member without a
-//! quarantine. *seen*: its history is unknown, so it must outlast the quarantine period, unless the
-//! deployment turns out to be new or an operator admits it. `docs/restarts.md` describes the
-//! protocol.
+//! # The protocol
+//! A marker has a [state](MarkerState), a `run_id`, a timestamp and T. The `run_id` changes at every
+//! start, so a mismatch shows that the marker came from disk or from replication. A marker from
+//! before the server's latest promotion counts as a mismatch too. The client reads `INFO` and `TIME`
+//! on the same connection, changes the marker by compare-and-set, and clamps a future timestamp.
+//!
+//! | state | meaning | votes |
+//! |---|---|---|
+//! | *member* | admitted | once T and the drift have passed since the timestamp |
+//! | *fresh* | claimed for a new deployment | no |
+//! | *seen* | history unknown; can become *member* after T | no |
+//!
+//! A *fresh* or *seen* marker with another `run_id` counts as missing. The first rule that fits applies:
+//! 1. *member* with another `run_id`: quarantine it.
+//! 2. Missing, and another master is a member, or the handle knew this one as a member, or it is a
+//!    replicated group and the only master: quarantine it, keeping a *seen* timestamp.
+//! 3. Missing, and more than 2(N − quorum) masters answered (all, for odd N): a new deployment. Mark
+//!    them *fresh*, then *member* once a quorum is ready. With a single phase, a second client could
+//!    find A a member and B still missing, and would quarantine B.
+//! 4. Missing, and a quorum answered: mark it *seen* since its process started.
+//!
+//! A missing marker stays missing if at least half of the other markers have another T. `max_ttl.rs`
+//! says when a client replaces another T with its own.
 //!
 //! # Calling order
 //! 1. [`Admission::new`].

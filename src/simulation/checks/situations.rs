@@ -6,7 +6,7 @@ use super::super::plan::{Plan, TTL};
 use std::fmt::Debug;
 
 /// Those that need no list of their own.
-const OTHERS: [&str; 14] = [
+const OTHERS: [&str; 16] = [
     "a holder during a change of the primary",
     "a holder during a loss of data",
     "a holder that was paused past its validity",
@@ -17,6 +17,8 @@ const OTHERS: [&str; 14] = [
     "a queued caller that was told of a holder",
     "a queued caller that was told of an outage",
     "a completed RollingRestart",
+    "a primary that returned before its demotion",
+    "a completed Admit",
     "a completed Repair",
     "a completed ChangeList",
     "a completed ChangeMaxTtl",

@@ -2,7 +2,8 @@
 
 use super::super::group::NODES;
 use super::super::plan::{
-    Client, Direction, FOREVER, Fault, Job, Kind, Link, Plan, Procedure, Replicated, TTL, Trigger,
+    Client, Data, Direction, FOREVER, Fault, Job, Kind, Link, Plan, Procedure, Replicated, TTL,
+    Trigger,
 };
 use super::{Dice, JOBS, TOPOLOGIES};
 use crate::config::Topology;
@@ -27,6 +28,18 @@ impl Dice {
                 hold,
                 ..self.client(job)
             });
+        }
+        match (self.below(100), group.topology) {
+            (0..8, _) if plan.masters == 1 => {
+                plan.procedure = Some(Procedure::Admit);
+                return;
+            }
+            (8..20, Topology::Cluster) => return self.add_foreign_node(plan, group),
+            (8..20 | 28..40, Topology::Single | Topology::Sentinel) => {
+                return self.add_undemoted_return(plan);
+            }
+            (20..28, _) => return self.add_group_restart(plan, group),
+            _ => {}
         }
         if self.chance(70) {
             self.add_swarm(plan, 3);
@@ -53,6 +66,60 @@ impl Dice {
             Fault(Kind::Failover(first, 0), back, back + 20),
             Fault(Kind::Cut(Link(Some(0), None), Direction::Both), from, back),
         ]);
+    }
+
+    /// The first primary is promoted again before it has learned that it was replaced. The first
+    /// client has not met its successor.
+    fn add_undemoted_return(&mut self, plan: &mut Plan) {
+        let (first, from) = (NODES.start, 1_000 + self.below(2_000));
+        let back = from + self.pick(&[300, 2 * TTL, 2 * TTL]);
+        let absence = self.pick(&[
+            Kind::Death(0),
+            Kind::Cut(Link(Some(0), None), Direction::Both),
+        ]);
+        plan.faults.extend([
+            Fault(Kind::Failover(first + 1, 0), from, FOREVER),
+            Fault(
+                Kind::Failover(first, 0),
+                back,
+                back + self.pick(&[20, 3_000]),
+            ),
+            Fault(absence, from, back),
+        ]);
+    }
+
+    /// All nodes restart, the primary without its data, and all clients but one are replaced.
+    fn add_group_restart(&mut self, plan: &mut Plan, group: Replicated) {
+        let from = 1_000 + self.below(5_000);
+        let until = from + self.pick(&[20, 300]);
+        let kept = self.pick(&[Data::Empty, Data::Kept]);
+        let data = |node| {
+            if node == NODES.start {
+                Data::Empty
+            } else {
+                kept
+            }
+        };
+        let restarts = group.nodes().map(|node| Kind::Restart(node, data(node)));
+        let deaths = (1..plan.clients.len()).map(Kind::Death);
+        plan.faults
+            .extend(restarts.chain(deaths).map(|kind| Fault(kind, from, until)));
+        let cut = Kind::Cut(Link(Some(0), None), Direction::Both);
+        plan.faults.push(Fault(cut, from, until + TTL));
+    }
+
+    /// The Cluster restarts, and a node of another one gets the address of a replica.
+    fn add_foreign_node(&mut self, plan: &mut Plan, group: Replicated) {
+        let from = 1_000 + self.below(3_000);
+        let until = from + self.pick(&[300, 3_000]);
+        let restarts = group
+            .shards()
+            .flatten()
+            .map(|node| Kind::Restart(node, Data::Kept));
+        plan.faults
+            .extend(restarts.map(|kind| Fault(kind, from, until)));
+        plan.faults
+            .push(Fault(Kind::Foreign(NODES.start + 1), from, FOREVER));
     }
 
     /// Replication stops just as a request is sent, and a replica that lacks it is promoted.

@@ -10,7 +10,8 @@ use futures_util::future::{join, join_all};
 
 impl Group {
     /// Promotes `node`, whatever it has received. Enough replicas for a majority follow it after
-    /// `delay`, and the other nodes at `until`. Nothing happens during another failover.
+    /// `delay`, and the other nodes at `until`. Nothing happens during another failover, except that
+    /// its old primary can be promoted again, which that node does not notice.
     pub(in crate::simulation) async fn fail_over(
         &self,
         world: &World<'_>,
@@ -22,16 +23,22 @@ impl Group {
         let shard = self.plan.shard_of(old);
         let follows_old =
             |other: usize| other == old || lock(&self.state).node(other).upstream == Some(old);
+        let returns = lock(&self.state).node(node).upstream.is_none();
         if node == old
             || !shard.contains(&node)
             || !self.servers[node].is_up()
-            || !shard.clone().all(follows_old)
+            || !returns && !shard.clone().all(follows_old)
         {
             return;
         }
-        {
+        if returns {
+            world
+                .history
+                .borrow_mut()
+                .count("a primary that returned before its demotion");
+        } else {
             let state = &mut *lock(&self.state);
-            let previous = state.node(node).id;
+            let previous = (state.node(node).id, state.node(node).offset);
             state.begin_history(node, Some(previous));
         }
         let settled = until.min(now().saturating_add(delay));
@@ -39,6 +46,9 @@ impl Group {
         let follow = async |other: usize, at: Millis| {
             sleep_until(at).await;
             let state = &mut *lock(&self.state);
+            if state.primary != node && shard.contains(&state.primary) {
+                return;
+            }
             state.node(other).upstream = Some(node);
             world
                 .history
@@ -46,7 +56,7 @@ impl Group {
                 .followers
                 .push((now(), other, node));
         };
-        let replicas = shard.filter(|other| ![old, node].contains(other));
+        let replicas = shard.clone().filter(|other| ![old, node].contains(other));
         let moves = replicas.enumerate().map(|(earlier, other)| {
             follow(
                 other,
@@ -102,6 +112,18 @@ impl Group {
             .borrow_mut()
             .count_holder_at("a change of the primary");
         Self::record_outage(world, settled);
+    }
+
+    /// Records that clients may quarantine the first master, although it has lost nothing.
+    pub(super) fn record_quarantine(world: &World<'_>) {
+        world.history.borrow_mut().outages.push(Outage {
+            master: 0,
+            from: now(),
+            until: now(),
+            is_down: false,
+            is_quarantined: true,
+            loses_keys: false,
+        });
     }
 
     /// Records that the first master cannot vote until `until`, and is quarantined then.

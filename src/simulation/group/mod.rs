@@ -7,8 +7,9 @@ mod faults;
 mod server;
 
 use super::faults::Faults;
-use super::plan::{Kind, Millis, Replicated};
+use super::plan::{Kind, Millis, Procedure, Replicated};
 use super::time::sleep;
+use super::world::World;
 use crate::config::Topology;
 use crate::config::group::{self, GroupConfig};
 use crate::master::{Memory, Snapshot};
@@ -22,6 +23,8 @@ use std::sync::{Arc, Mutex};
 pub(super) const NODES: Range<usize> = 3..8;
 /// The same for the Sentinels, or the second shard of a Cluster.
 pub(super) const OTHERS: Range<usize> = 8..13;
+/// The server that plays a node of another Cluster. The group leaves the first master's unused.
+const FOREIGN: usize = 0;
 /// A Cluster's prefix.
 pub(super) const TAG: &str = "{l}";
 /// How often replicas catch up.
@@ -49,14 +52,14 @@ struct Node {
     upstream: Option<usize>,
     /// Its replication ID; zero for a replica without data.
     id: u64,
-    /// The ID before its promotion.
-    previous_id: Option<u64>,
+    /// The ID and the offset at its promotion.
+    previous: Option<(u64, u64)>,
     /// How many writes its data has had.
     offset: u64,
     /// How far each replica has acknowledged. As in Redis, a dead link keeps its last offset.
     acknowledged: BTreeMap<usize, u64>,
-    /// How many replicas have attached with an unrelated replication ID: `sync_partial_err`.
-    foreign_replicas: u64,
+    /// How many replicas could not continue their history here: `sync_full`.
+    full_syncs: u64,
     /// The offset of each connection's latest write.
     written: BTreeMap<u64, u64>,
     /// When the WAIT of each blocked connection ends.
@@ -75,6 +78,7 @@ impl Group {
             migrating_to: None,
             last_id: 0,
         };
+        state.begin_history(FOREIGN, None);
         for shard in plan.shards() {
             state.begin_history(shard.start, None);
             for replica in shard.clone().skip(1) {
@@ -87,7 +91,7 @@ impl Group {
             servers: servers.to_vec(),
             state: Mutex::new(state),
         });
-        for index in NODES.chain(OTHERS) {
+        for index in NODES.chain(OTHERS).chain([FOREIGN]) {
             servers[index].put_behind(server::Server::new(&group, index));
         }
         group
@@ -115,13 +119,26 @@ impl Group {
         lock(&self.state).primary
     }
 
+    /// The server that a client reaches at the address of `index`.
+    pub(super) fn server_at(&self, index: usize) -> &Arc<Memory> {
+        let is_taken = self.faults.is_active(Kind::Foreign(index));
+        &self.servers[if is_taken { FOREIGN } else { index }]
+    }
+
     /// Copies the data of primaries to their replicas. Never returns.
-    pub(super) async fn replicate(&self) {
+    pub(super) async fn replicate(&self, world: &World<'_>) {
         let nodes = Vec::from_iter(self.plan.shards().flatten());
+        for &index in &nodes {
+            self.catch_up(&mut lock(&self.state), index);
+        }
+        self.declare_new(world);
         loop {
             for &index in &nodes {
                 let state = &mut *lock(&self.state);
-                self.catch_up(state, index);
+                // Unless a client sees another replica acknowledge, this looks like a failover and back.
+                if self.catch_up(state, index) && self.plan.replicas > 1 {
+                    Self::record_quarantine(world);
+                }
                 if !state.node(index).blocked.is_empty() {
                     self.servers[index].retry_blocked();
                 }
@@ -130,36 +147,49 @@ impl Group {
         }
     }
 
-    fn catch_up(&self, state: &mut State, index: usize) {
+    /// Does what `masters start` does, unless the operator is going to admit the group.
+    fn declare_new(&self, world: &World<'_>) {
+        if world.plan.procedure == Some(Procedure::Admit) || !self.plan.confirms {
+            return Self::record_quarantine(world);
+        }
+        let state = &mut *lock(&self.state);
+        let node = state.node(NODES.start);
+        for (key, value) in [
+            ("lineage", format!("new {}", node.id)),
+            ("confirm", format!("syncs {}", node.full_syncs)),
+        ] {
+            let key = format!("quorumlock:{key}{}", world.tag());
+            drop(self.servers[NODES.start].call(&[b"SET".into(), key.into(), value.into()]));
+        }
+        node.offset += 1;
+    }
+
+    /// Returns whether the replica needed a full synchronization.
+    fn catch_up(&self, state: &mut State, index: usize) -> bool {
         let replica = state.node(index);
-        let (Some(upstream), id) = (replica.upstream, replica.id) else {
-            return;
+        let (Some(upstream), id, offset) = (replica.upstream, replica.id, replica.offset) else {
+            return false;
         };
         let primary = state.node(upstream);
         let is_behind =
             primary.acknowledged.get(&index) != Some(&primary.offset) || id != primary.id;
         let is_linked = || self.servers[index].is_up() && self.servers[upstream].is_up();
         if !is_behind || !is_linked() || self.faults.is_active(Kind::Lag(index)) {
-            return;
+            return false;
         }
-        if id != 0 && id != primary.id && Some(id) != primary.previous_id {
-            primary.foreign_replicas += 1;
-        }
+        let continues = |(previous, end)| id != 0 && id == previous && offset <= end;
+        let is_full = id != primary.id && !primary.previous.is_some_and(continues);
+        primary.full_syncs += u64::from(is_full);
         primary.acknowledged.insert(index, primary.offset);
         let position = (primary.id, primary.offset);
         let replica = state.node(index);
         (replica.id, replica.offset) = position;
         self.servers[index].restore(self.servers[upstream].snapshot());
+        is_full
     }
 
-    /// Whether `index` may lose its data: two empty nodes look like a new deployment.
-    pub(super) fn may_lose_data(&self, index: usize) -> bool {
-        let state = &mut *lock(&self.state);
-        let mut others = self.plan.shard_of(index).filter(|other| *other != index);
-        others.all(|other| self.servers[other].is_up() && state.node(other).id != 0)
-    }
-
-    /// Records that the process of `index` has ended. It keeps its role.
+    /// Records that the process of `index` has ended. It keeps its role. As after loading an AOF, a
+    /// replica with data cannot continue its history.
     pub(super) fn handle_crash(&self, index: usize, data: Option<&Snapshot>) {
         let state = &mut *lock(&self.state);
         let old = std::mem::take(state.node(index));
@@ -184,10 +214,10 @@ impl State {
     }
 
     /// Makes `index` a primary with a new replication ID and no replicas.
-    fn begin_history(&mut self, index: usize, previous_id: Option<u64>) {
+    fn begin_history(&mut self, index: usize, previous: Option<(u64, u64)>) {
         let id = self.new_id();
         let node = self.node(index);
-        (node.upstream, node.id, node.previous_id) = (None, id, previous_id);
+        (node.upstream, node.id, node.previous) = (None, id, previous);
         node.acknowledged.clear();
     }
 }

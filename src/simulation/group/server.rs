@@ -2,9 +2,9 @@
 
 use super::super::plan::Kind;
 use super::super::time::now;
-use super::{Group, State, TAG};
+use super::{FOREIGN, Group, State, TAG};
 use crate::config::Topology;
-use crate::master::Front;
+use crate::master::{Front, script_name};
 use crate::sys::lock;
 use std::sync::{Arc, Weak};
 
@@ -37,18 +37,20 @@ impl Front for Server {
         let reply = match text[..] {
             ["SENTINEL", ..] => address(group.named_by(state, index)),
             ["CLUSTER", "KEYSLOT", _] => ":1\r\n".to_owned(),
+            ["CLUSTER", "SLOTS"] if index == FOREIGN => group.foreign_slots(),
+            ["WAIT", needed, _] if index == FOREIGN => format!(":{needed}\r\n"),
             ["CLUSTER", "SLOTS"] => group.slots(state, index),
             ["INFO", "replication"] => bulk(&state.info(index)),
             ["INFO", "stats"] => bulk(&format!(
-                "evicted_keys:0\r\nsync_partial_err:{}\r\n",
-                state.node(index).foreign_replicas
+                "evicted_keys:0\r\nsync_full:{}\r\n",
+                state.node(index).full_syncs
             )),
             ["WAIT", needed, timeout] => {
                 state.wait(index, session, needed.parse().ok()?, timeout.parse().ok()?)?
             }
             _ => match group.redirect(state, index, keys(&text)) {
                 Some(error) => format!("-{error}\r\n"),
-                None => return Some(group.execute(state, index, session, run)),
+                None => return Some(group.execute(state, index, session, words, run)),
             },
         };
         Some(reply.into_bytes())
@@ -56,17 +58,20 @@ impl Front for Server {
 }
 
 impl Group {
-    /// Runs a command, and counts it as a write only if it has changed something, as Redis does.
+    /// Runs a command, and counts it as a write only if it has changed or rewritten something, as
+    /// Redis does.
     fn execute(
         &self,
         state: &mut State,
         index: usize,
         session: u64,
+        words: &[Vec<u8>],
         run: &dyn Fn() -> Vec<u8>,
     ) -> Vec<u8> {
         let (server, node) = (&self.servers[index], state.node(index));
         let (before, reply) = (server.snapshot(), run());
-        if server.snapshot() == before {
+        let rewrites = words[0] == b"EVAL" && script_name(&words[1]) == "Touch";
+        if !rewrites && server.snapshot() == before {
             return reply;
         }
         if node.upstream.is_some() {
@@ -94,17 +99,23 @@ impl Group {
     fn slots(&self, state: &mut State, informant: usize) -> String {
         let primary = self.named_by(state, informant);
         let replicas = self.plan.shard_of(primary).filter(|node| *node != primary);
-        let nodes = String::from_iter([primary].into_iter().chain(replicas).map(address));
-        // The reply to CLUSTER SLOTS: one range with all slots.
-        format!(
-            "*1\r\n*{}\r\n:0\r\n:16383\r\n{nodes}",
-            2 + self.plan.nodes().len()
-        )
+        let serving = Vec::from_iter([primary].into_iter().chain(replicas));
+        let other = self.plan.shards().find(|shard| !shard.contains(&primary));
+        let ranges = [(1, serving), (0, Vec::from_iter(other.unwrap()))];
+        let ranges = ranges.map(|(slot, nodes)| slot_range(slot, &nodes, "own"));
+        format!("*2\r\n{}", ranges.concat())
+    }
+
+    /// The other Cluster has one shard, whose primary has the address that it has taken over.
+    fn foreign_slots(&self) -> String {
+        let is_taken = |node: &usize| self.faults.is_active(Kind::Foreign(*node));
+        let nodes = Vec::from_iter(self.plan.nodes().filter(is_taken));
+        format!("*1\r\n{}", slot_range(1, &nodes, "foreign"))
     }
 
     /// The error with which a cluster node refuses a command on `keys`.
     fn redirect(&self, state: &mut State, index: usize, keys: &[&str]) -> Option<String> {
-        if self.plan.topology != Topology::Cluster || keys.is_empty() {
+        if self.plan.topology != Topology::Cluster || keys.is_empty() || index == FOREIGN {
             return None;
         }
         assert!(keys.iter().all(|key| key.contains(TAG)), "{keys:?}");
@@ -124,12 +135,16 @@ impl Group {
 impl State {
     fn info(&mut self, index: usize) -> String {
         let node = self.node(index);
+        let link = |(place, (port, offset))| {
+            format!("slave{place}:ip=host,port={port},state=online,offset={offset},lag=0\r\n")
+        };
+        let links = String::from_iter(node.acknowledged.iter().enumerate().map(link));
         format!(
-            "role:{}\r\nconnected_slaves:{}\r\nmaster_replid:{}\r\nsecond_repl_offset:{}\r\n",
+            "{links}role:{}\r\nconnected_slaves:{}\r\nmaster_replid:{}\r\nsecond_repl_offset:{}\r\n",
             node.upstream.map_or("master", |_| "slave"),
             node.acknowledged.len(),
             node.id,
-            node.previous_id.map_or(-1, |_| 1),
+            node.previous.map_or(-1, |_| 1),
         )
     }
 
@@ -168,4 +183,17 @@ fn bulk(text: &str) -> String {
 
 fn address(index: usize) -> String {
     format!("*2\r\n{}:{index}\r\n", bulk("host"))
+}
+
+/// One element of the reply to CLUSTER SLOTS. The nodes' IDs start with `cluster`.
+fn slot_range(slot: u16, nodes: &[usize], cluster: &str) -> String {
+    let node = |index| {
+        format!(
+            "*3\r\n{}:{index}\r\n{}",
+            bulk("host"),
+            bulk(&format!("{cluster}{index}"))
+        )
+    };
+    let listed = String::from_iter(nodes.iter().map(node));
+    format!("*{}\r\n:{slot}\r\n:{slot}\r\n{listed}", 2 + nodes.len())
 }

@@ -143,3 +143,44 @@ fn unclear_schedules_are_refused() {
         BadInput::TimeOutOfRange
     );
 }
+
+/// Two zones an hour apart stand in for two versions of one zone's rules.
+#[tokio::test]
+async fn hosts_whose_zone_rules_differ_run_a_job_once_per_day() {
+    let (_fleet, one, other) = super::two_clients().await;
+    for at_most_once in [false, true] {
+        for (day, zones) in [
+            (10, ["Denver", "Vancouver"]),
+            (11, ["Vancouver", "Denver"]),
+            (12, ["Denver", "Vancouver"]),
+        ] {
+            let now = time(&format!("2024-01-{day}T12:00:00Z"));
+            for (host, zone, expected) in [(&one, zones[0], true), (&other, zones[1], false)] {
+                let schedule = Schedule::daily().time_zone(format!("America/{zone}"));
+                let period = schedule.at(now).unwrap();
+                let period = [period, period.at_most_once()][usize::from(at_most_once)];
+                let ran = runs(host.lock(at_most_once.to_string()), period).await;
+                assert_eq!(ran.unwrap(), expected, "{zone}, day {day}");
+            }
+        }
+    }
+}
+
+/// The other host's day may have begun an hour earlier, and its record have been lost since.
+#[tokio::test]
+async fn a_restart_shortly_before_a_zones_midnight_counts_against_the_day() {
+    let server = quorumlock_masters::Server::start();
+    let redlock = crate::support::connect_all([server.url()]).await;
+    let marker = crate::restarts::marker(&server);
+    let schedule = Schedule::daily().time_zone("America/Vancouver");
+    let period = schedule.at(time("2024-01-10T12:00:00Z")).unwrap();
+    for (restart, is_due) in [("07:30", false), ("06:50", true)] {
+        let since: Timestamp = format!("2024-01-10T{restart}:00Z").parse().unwrap();
+        let text = format!("member {} {} 60000", marker[1], since.as_millisecond());
+        server
+            .command(&["SET", "quorumlock:member", &text])
+            .unwrap();
+        let ran = runs(redlock.lock("job"), period.at_most_once()).await;
+        assert_eq!(ran.ok(), is_due.then_some(true), "{restart}");
+    }
+}

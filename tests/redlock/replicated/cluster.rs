@@ -150,7 +150,6 @@ fn written_keys(mut feed: Wire) -> Vec<Vec<u8>> {
     std::iter::from_fn(key).collect()
 }
 
-/// `CLUSTER REPLICATE` looks like a replica's return to a primary that has restarted empty.
 #[test]
 fn tokens_are_flagged_after_a_failover_until_the_repair() {
     block_on(async {

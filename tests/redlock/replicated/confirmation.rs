@@ -1,6 +1,6 @@
 //! Confirmed writes on a plain URL: what `?replicas=` prevents, and which commands it costs.
 
-use super::{SHORT_MAX_TTL, SOON, acquire, builder, command, connect};
+use super::{SHORT_MAX_TTL, SOON, acquire, admit, admitted, builder, command, connect};
 use crate::restarts::faults;
 use crate::support::{block_on, secs};
 use futures_util::future::join_all;
@@ -11,7 +11,7 @@ use quorumlock_masters::{Group, Relay, Request, Rule};
 async fn has_two_holders(parameter: &str) -> bool {
     let group = Group::start(2);
     let url = |index: usize| format!("{}{parameter}", group[index].url());
-    let first = acquire(&connect(&url(0), SHORT_MAX_TTL).await, "a").await;
+    let first = acquire(&admitted(&url(0), SHORT_MAX_TTL).await, "a").await;
     group.isolate(0);
     group.promote(1);
     let second = acquire(&connect(&url(1), SHORT_MAX_TTL).await, "a").await;
@@ -33,6 +33,7 @@ fn a_stale_primary_gives_a_second_holder_without_confirmation() {
 fn a_grant_needs_a_majority_of_the_group_and_is_otherwise_rolled_back() {
     block_on(async {
         let group = Group::start(2);
+        admit(builder(&group.url(0), secs(60))).await;
         let client = builder(&group.url(0), secs(60))
             .attempt_timeout(SHORT_MAX_TTL)
             .connect_timeout(SHORT_MAX_TTL);
@@ -75,7 +76,7 @@ fn one_wait_confirms_a_whole_batch_and_a_release_needs_none() {
     block_on(async {
         let group = Group::start(2);
         let relay = Relay::to(group[0].address());
-        let redlock = connect(&format!("{}?replicas=2", relay.url()), secs(60)).await;
+        let redlock = admitted(&format!("{}?replicas=2", relay.url()), secs(60)).await;
         let waits = || relay.log_of("WAIT").len();
         let _admitted = acquire(&redlock, "first").await;
         relay.clear_log();

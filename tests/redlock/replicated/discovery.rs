@@ -1,6 +1,6 @@
 //! Finding the primary through Sentinels that are faulty or need credentials.
 
-use super::{KEY, SHORT_MAX_TTL, SOON, acquire, builder, command, connect};
+use super::{KEY, SHORT_MAX_TTL, SOON, acquire, admit, admitted, builder, command, connect};
 use crate::support::{block_on, eventually, secs};
 use quorumlock::{Redlock, Released};
 use quorumlock_masters::{Group, SentinelGroup, Server};
@@ -18,6 +18,7 @@ async fn assert_locks_on(url: &str, primary: &Server) {
 fn a_sentinel_that_is_wrong_is_outvoted() {
     block_on(async {
         let (group, other) = (SentinelGroup::start(2), Group::start(2));
+        admit(builder(&group.url(), SHORT_MAX_TTL)).await;
         let wrong = &group.sentinels()[0];
         command(wrong, "SENTINEL REMOVE locks");
         assert_locks_on(&group.url(), &group[0]).await;
@@ -41,6 +42,7 @@ fn a_sentinel_that_is_wrong_is_outvoted() {
 
 async fn follows_a_failover_despite(fault: fn(&Server)) {
     let group = SentinelGroup::start(2);
+    admit(builder(&group.url(), SHORT_MAX_TTL)).await;
     fault(&group.sentinels()[0]);
     assert_locks_on(&group.url(), &group[0]).await;
     let redlock = connect(&group.url(), SHORT_MAX_TTL).await;
@@ -66,7 +68,7 @@ fn sentinels_have_credentials_of_their_own() {
     block_on(async {
         let group = Group::with(2, &Server::builder().password("data-secret"));
         let group = SentinelGroup::around(group, &Server::builder().password("sentinel-secret"));
-        let guard = acquire(&connect(&group.url(), secs(60)).await, "a").await;
+        let guard = acquire(&admitted(&group.url(), secs(60)).await, "a").await;
         assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
 
         for (right, wrong) in [("sentinel-secret", "data-secret"), (":data-", ":sentinel-")] {

@@ -7,6 +7,9 @@ mod confirmation;
 mod contention;
 mod discovery;
 mod failover;
+mod first_use;
+mod foreign;
+mod returning;
 #[cfg(feature = "tls")]
 mod tls;
 
@@ -36,8 +39,7 @@ async fn connect(url: &str, max_ttl: Duration) -> Redlock {
     builder(url, max_ttl).connect().await.unwrap()
 }
 
-/// Admits a new deployment manually, as `masters admit` does, so that it is not quarantined. This
-/// must precede any other client's first connection.
+/// Admits the group as `masters admit` does, so that it is not quarantined.
 async fn admit(client: Builder) {
     let redlock = client.restarts(Restarts::Off).connect().await.unwrap();
     redlock.admit_masters(&[0]).await.unwrap();
@@ -61,4 +63,15 @@ fn has_key(server: &Server, key: &str) -> bool {
 fn command(server: &Server, line: &str) -> String {
     let args: Vec<&str> = line.split(' ').collect();
     server.command(&args).unwrap().text()
+}
+
+/// Kills a server, and deletes its AOF and the snapshot that a synchronization leaves.
+fn wipe(server: &Server) {
+    server.kill();
+    for name in ["dump.rdb", "appendonly.aof"] {
+        drop(std::fs::remove_file(server.folder().join(name)));
+    }
+    drop(std::fs::remove_dir_all(
+        server.folder().join("appendonlydir"),
+    ));
 }

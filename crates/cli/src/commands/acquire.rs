@@ -11,8 +11,7 @@ use crate::render::Answer;
 use crate::waiting::Waiting;
 use crate::{holder, names, session, settings};
 
-pub(crate) const MAY_REPEAT: &str =
-    "the fencing token may repeat: too many masters lost their counters";
+pub(crate) const MAY_REPEAT: &str = "the fencing token may repeat: too many masters may have lost their counters; `quorumlock doctor` names the remedy";
 
 pub(crate) async fn acquire(
     redlock: &Redlock,

@@ -350,6 +350,8 @@ async fn run_command(
         return Ok(Ending::default());
     }
     let fence = guard.fence().map(|fence| fence.to_string());
+    let flag = if guard.fence_may_repeat() { "1" } else { "0" };
+    let may_repeat = fence.as_ref().map(|_| flag);
     let slot = guard.slot().map(|slot| slot.to_string());
     let start = plan.job.map(|job| job.start().to_string());
     let enclosing = enclosing::with(settings, guard.resource());
@@ -362,6 +364,7 @@ async fn run_command(
         (enclosing::VARIABLE, Some(OsStr::new(&enclosing))),
         // `None` unsets a value inherited from an enclosing `run` on another resource.
         ("QUORUMLOCK_FENCE", fence.as_deref().map(OsStr::new)),
+        ("QUORUMLOCK_FENCE_MAY_REPEAT", may_repeat.map(OsStr::new)),
         ("QUORUMLOCK_SLOT", slot.as_deref().map(OsStr::new)),
         ("QUORUMLOCK_PERIOD_START", start.as_deref().map(OsStr::new)),
     ];

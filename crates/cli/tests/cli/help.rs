@@ -125,6 +125,7 @@ fn run_help_lists_limitations_and_variables() {
         "sudo",
         "QUORUMLOCK_TOKEN",
         "QUORUMLOCK_FENCE",
+        "QUORUMLOCK_FENCE_MAY_REPEAT",
         "Ctrl-Z",
         "Background processes",
     ] {

@@ -58,8 +58,7 @@ pub(super) fn arguments(
     let mut args = vec!["--repl-diskless-sync-delay".into(), "0".into()];
     let primary = named_primary(state).or_else(|| acting_primary(state));
     let primary = primary.unwrap_or(ports[0]);
-    // Start as a replica. A later REPLICAOF would leave traces of an earlier replication history, for
-    // which clients would quarantine the node.
+    // Start as a replica, so that no client finds a second primary.
     if primary != ports[index] {
         args.extend(["--replicaof", "127.0.0.1", &primary.to_string()].map(Into::into));
     }
@@ -80,6 +79,34 @@ pub(super) fn await_replicas(state: &State) -> Result<(), LocalError> {
         }
     }
     Ok(())
+}
+
+/// Tells clients that the group was never used, so that they do not quarantine it.
+///
+/// `masters admit` would also fix the maximum TTL, which is left to the first client here.
+pub(super) fn declare_new(state: &State) -> Result<(), LocalError> {
+    let port = ports(&state.masters)[0];
+    let info = replication(port);
+    let id = info
+        .lines()
+        .find_map(|line| line.strip_prefix("master_replid:"));
+    let (lineage, syncs) = (
+        format!("new {}", id.unwrap_or_default()),
+        format!("syncs {REPLICAS}"),
+    );
+    let write = [
+        "MSET",
+        "quorumlock:lineage",
+        &lineage,
+        "quorumlock:confirm",
+        &syncs,
+    ];
+    ask(port, &write)
+        .map(drop)
+        .ok_or_else(|| LocalError::NotReady {
+            port,
+            log: "it refused a write".to_owned(),
+        })
 }
 
 /// The group as one master, with the port and process of its primary.

@@ -299,7 +299,7 @@ fn quarantine_note(status: &LockStatus) -> Option<String> {
 fn membership_note(membership: Membership) -> String {
     match membership {
         Membership::Quarantined { left } => {
-            format!("; quarantined for another {} after a restart", show(left))
+            format!("; quarantined for another {}", show(left))
         }
         Membership::Undecided { left: Some(left) } => {
             format!("; not admitted for another {}", show(left))

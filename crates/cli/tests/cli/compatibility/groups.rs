@@ -37,7 +37,7 @@ fn check(fixture: &str, url: &str, primary: &Server, tag: &str) {
         &Release::Third.read(fixture),
         |_| true,
     );
-    let records = ["member", "lineage", "confirm"].map(|name| format!("quorumlock:{name}{tag}"));
+    let records = ["member", "lineage"].map(|name| format!("quorumlock:{name}{tag}"));
     let stored = || records.each_ref().map(|key| primary.get(key).unwrap());
     let before = stored();
     on_group(bare(), url, "acquire held --ttl 1m -n").expect(75);
@@ -46,6 +46,9 @@ fn check(fixture: &str, url: &str, primary: &Server, tag: &str) {
     assert_eq!(lock["fence"], 43, "{said:?}");
     assert_eq!(lock["fence_may_repeat"], false, "{said:?}");
     assert_eq!(stored(), before);
+    // The release wrote `1` here, and never read it.
+    let syncs = primary.get(format!("quorumlock:confirm{tag}")).unwrap();
+    assert!(syncs.starts_with(b"syncs "), "{syncs:?}");
 }
 
 #[test]

@@ -1,0 +1,1 @@
+return redis.call('SET',KEYS[1],redis.call('GET',KEYS[1]) or '1')

@@ -1,0 +1,151 @@
+//! A primary that is replaced and gets its majority back, and replicas that merely restart.
+
+use super::{SOON, acquire, admit, admitted, builder, command, connect, wipe};
+use crate::restarts::{faults, is_quarantined, until};
+use crate::support::{block_on, eventually, secs};
+use quorumlock::{FaultKind, Guard, Membership, Redlock};
+use quorumlock_masters::{Group, SentinelGroup, Server};
+
+fn info_has(server: &Server, section: &str, text: &str) -> bool {
+    command(server, &format!("INFO {section}")).contains(text)
+}
+
+/// Waits until all `replicas` have acknowledged a new write.
+async fn await_acknowledgements(primary: &Server, replicas: usize) {
+    let mut wire = quorumlock_masters::Wire::connect(primary.address(), SOON).unwrap();
+    let acknowledged = || {
+        wire.call(&["SET", "probe", "1"]).unwrap();
+        let count = wire.call(&["WAIT", &replicas.to_string(), "100"]).unwrap();
+        count.as_int() == replicas.try_into().ok()
+    };
+    assert!(eventually(SOON, acknowledged).await);
+}
+
+fn restart_empty(replica: &Server) {
+    wipe(replica);
+    replica.restart();
+}
+
+/// The former primary must not grant the lock that its rival has granted.
+async fn assert_quarantined(redlock: &Redlock, rival: &Guard) {
+    until(redlock, 0, |state| state != Membership::Unknown).await;
+    let refused = redlock.lock("a").try_acquire().await.unwrap_err();
+    assert!(rival.is_held() && !refused.is_held(), "{refused}");
+    until(redlock, 0, is_quarantined).await;
+}
+
+#[test]
+fn sentinel_promotes_a_former_primary_that_it_never_demoted() {
+    block_on(async {
+        let group = SentinelGroup::start(2);
+        command(&group[2], "CONFIG SET replica-priority 0");
+        admit(builder(&group.url(), secs(60))).await;
+        group[0].pause();
+        assert_eq!(group.await_failover(), 1);
+        let leader = &group.sentinels()[2];
+        let has_ended = || !command(leader, "SENTINEL MASTER locks").contains("in_progress");
+        assert!(eventually(SOON, has_ended).await);
+        await_acknowledgements(&group[1], 1).await;
+        // The admission saves waiting for the quarantine.
+        let lock = admitted(&Group::url(&group, 1), secs(60)).await.lock("a");
+        let rival = lock.ttl(secs(60)).acquire().await.unwrap();
+        // Sentinel demotes an unexpected primary after four of these periods, 8 s by default.
+        drop(leader.command(&["SENTINEL", "DEBUG", "PUBLISH-PERIOD", "600000"]));
+        group[1].kill();
+        group[0].resume();
+        assert_eq!(group.await_failover(), 0);
+        await_acknowledgements(&group[0], 1).await;
+        let client = builder(&group.url(), secs(60)).restarts(quorumlock::Restarts::Strict);
+        assert_quarantined(&client.connect().await.unwrap(), &rival).await;
+    });
+}
+
+#[test]
+fn a_primary_that_regains_its_majority_is_quarantined() {
+    block_on(async {
+        // The promoted replica dies or returns too. The client stays connected, or is new.
+        for (returning, is_running) in [(&[2][..], true), (&[2, 1], false)] {
+            let (group, ttl) = (Group::start(2), secs(60));
+            let running = Some(admitted(&group.url(0), ttl).await).filter(|_| is_running);
+            group.promote(1);
+            let rival = acquire(&admitted(&group.url(1), ttl).await, "a").await;
+            for replica in returning {
+                group.follow(*replica, 0);
+            }
+            await_acknowledgements(&group[0], returning.len()).await;
+            let redlock = match running {
+                Some(redlock) => redlock,
+                None => connect(&group.url(0), ttl).await,
+            };
+            assert_quarantined(&redlock, &rival).await;
+        }
+    });
+}
+
+/// The primary still lists the replicas that have left, so only an acknowledgement counts.
+#[test]
+fn a_silent_replica_does_not_count_as_one_that_stayed() {
+    block_on(async {
+        let group = Group::start(2);
+        admit(builder(&group.url(0), secs(60))).await;
+        group[1].pause();
+        restart_empty(&group[2]);
+        await_acknowledgements(&group[0], 1).await;
+        assert!(info_has(&group[0], "replication", "connected_slaves:2"));
+        let client = builder(&group.url(0), secs(60)).connect_timeout(secs(1));
+        until(&client.build().unwrap(), 0, is_quarantined).await;
+    });
+}
+
+#[test]
+fn restarting_one_replica_at_a_time_pauses_no_lock() {
+    block_on(async {
+        let group = Group::start(2);
+        let redlock = admitted(&group.url(0), secs(60)).await;
+        let assert_locks = async |redlock: &Redlock| {
+            let guard = redlock.lock("a").fenced().try_acquire().await.unwrap();
+            assert!(!guard.fence_may_repeat());
+            guard.release().await.unwrap();
+        };
+        // Locks are granted before, during and after a synchronization.
+        command(&group[0], "CONFIG SET repl-diskless-sync yes");
+        command(&group[0], "CONFIG SET repl-diskless-sync-delay 600");
+        restart_empty(&group[1]);
+        let is_waiting = || info_has(&group[0], "replication", "state=wait_bgsave");
+        assert!(eventually(SOON, is_waiting).await);
+        assert_locks(&redlock).await;
+        assert_locks(&connect(&group.url(0), secs(60)).await).await;
+        command(&group[0], "CONFIG SET repl-diskless-sync-delay 0");
+        await_acknowledgements(&group[0], 2).await;
+        assert_locks(&redlock).await;
+
+        // An idle client keeps the record up to date.
+        for replica in [2, 1] {
+            let record = || group[0].get("quorumlock:confirm");
+            let before = record();
+            restart_empty(&group[replica]);
+            assert!(eventually(SOON, || record() != before).await);
+        }
+        assert_locks(&redlock).await;
+        assert_locks(&connect(&group.url(0), secs(60)).await).await;
+    });
+}
+
+/// Version 0.1.1 overwrites the record with each confirmation.
+#[test]
+fn a_missing_record_is_rewritten_and_reset_statistics_are_not_trusted() {
+    block_on(async {
+        let group = Group::start(2);
+        admit(builder(&group.url(0), secs(60))).await;
+        command(&group[0], "SET quorumlock:confirm 1");
+        let redlock = connect(&group.url(0), secs(60)).await;
+        drop(redlock.lock("a").try_acquire().await.unwrap());
+        assert_eq!(group[0].get("quorumlock:confirm").unwrap(), b"syncs 2");
+
+        command(&group[0], "CONFIG RESETSTAT");
+        let refused = redlock.lock("b").try_acquire().await.unwrap_err();
+        until(&redlock, 0, is_quarantined).await;
+        let kinds = [FaultKind::NotAdmitted, FaultKind::Quarantined].map(Some);
+        assert!(kinds.contains(&faults(&refused)[0]), "{refused}");
+    });
+}
