@@ -82,6 +82,15 @@ impl Entry {
             .primary(self.credentials.as_ref(), self.connect_timeout)
             .await;
         let server = found.map_err(|fault| query_error(&fault, self.password().unwrap_or("")))?;
+        self.with_server(server)
+    }
+
+    /// The same entry for another server of its group.
+    pub(crate) fn at(&self, host: &str, port: u16) -> QueryResult<Self> {
+        self.with_server(self.server.at(host, port))
+    }
+
+    fn with_server(&self, server: MasterAddress) -> QueryResult<Self> {
         let located = server.connection_info().map_err(|_| unreadable())?;
         Ok(Self {
             info: self.info.clone().set_addr(located.addr().clone()),

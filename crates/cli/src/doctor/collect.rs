@@ -221,6 +221,7 @@ async fn examine(
         open: open(entry, reply_timeout).await,
         clock,
         confirmations: None,
+        chained: chained(entry, info.as_ref().ok(), reply_timeout).await,
         latencies: Vec::new(),
         permissions: permissions::try_all(
             entry,
@@ -237,6 +238,36 @@ async fn examine(
         info,
     };
     Ok((connection, server))
+}
+
+/// Asks each replica of a group how many replicas it has. The primary does not list those.
+async fn chained(
+    entry: &Entry,
+    info: Option<&Info>,
+    reply_timeout: Duration,
+) -> Vec<(String, QueryResult<usize>)> {
+    let count = async |address: Option<(&str, u16)>| {
+        let (host, port) = address.ok_or_else(unreadable)?;
+        let mut conn = entry.at(host, port)?.connect(reply_timeout).await?;
+        let reply = conn.query(&[b"INFO", b"replication"]).await?;
+        let info = Info::read(&text(&reply).unwrap_or_default());
+        if !info.is_replica() {
+            let text = "no replica answers at that address".to_owned();
+            let kind = FaultKind::WrongPlace;
+            return Err(QueryError { kind, text });
+        }
+        info.replicas().ok_or_else(unreadable)
+    };
+    let examine = async |address: Option<(&str, u16)>| {
+        let shown = address.map(|(host, port)| format!("{}:{port}", host.escape_debug()));
+        (
+            shown.unwrap_or_else(|| "?".to_owned()),
+            count(address).await,
+        )
+    };
+    let info = info.filter(|_| entry.master.replicas() > Some(0));
+    let addresses = info.map(Info::replica_addresses).unwrap_or_default();
+    join_all(addresses.into_iter().map(examine)).await
 }
 
 /// Whether the error affects only this command, so that others are worth trying.

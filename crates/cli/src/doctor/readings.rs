@@ -28,6 +28,11 @@ impl Deployment {
         quorum_of(self.masters.len())
     }
 
+    /// Whether the only master is a replicated group, which clients never take for a new one.
+    pub(super) fn is_sole_group(&self) -> bool {
+        matches!(&self.masters[..], [master] if master.replicas.is_some())
+    }
+
     /// The reachable masters and their indices.
     pub(super) fn reached(&self) -> impl Iterator<Item = (usize, &Server)> {
         let masters = self.masters.iter().enumerate();
@@ -163,6 +168,9 @@ pub(super) struct Server {
     pub(super) clock: QueryResult<[ClockReading; 2]>,
     /// The reply to `WAIT` after a write; `None` if the URL needs no replica, or the write failed.
     pub(super) confirmations: Option<QueryResult<usize>>,
+    /// The address of each connected replica, and how many replicas it has itself. Empty if the URL
+    /// needs no replica.
+    pub(super) chained: Vec<(String, QueryResult<usize>)>,
     /// Latencies of consecutive writes, with their confirmation if the URL asks for one.
     pub(super) latencies: Vec<Duration>,
     pub(super) permissions: Vec<Permission>,
@@ -224,6 +232,19 @@ impl Info {
 
     pub(super) fn replicas(&self) -> Option<usize> {
         self.number("connected_slaves")?.try_into().ok()
+    }
+
+    /// The host and port that each connected replica has announced.
+    pub(super) fn replica_addresses(&self) -> Vec<Option<(&str, u16)>> {
+        let address = |index: usize| {
+            let line = self.get(&format!("slave{index}"))?;
+            let value = |name| line.split(',').find_map(|part| part.strip_prefix(name));
+            Some((value("ip=")?, value("port=")?.parse().ok()?))
+        };
+        // No URL can state more than 255.
+        (0..self.replicas().unwrap_or(0).min(256))
+            .map(address)
+            .collect()
     }
 
     pub(super) fn mode(&self) -> Option<&str> {

@@ -154,14 +154,7 @@ fn every_subcommand_works_on_a_cluster() {
     assert!(said.expect(2).err.contains("{locks}:"), "{said:?}");
     doctor(&urls, "", "unknown").assert_finding("danger", "reachable", &[0], "hash tag");
     let new = doctor(&urls, "--prefix {locks}:", "confirmed");
-    // A Redis replica that joins asks for a partial sync, as if it had followed another primary.
-    // A Valkey replica does not, so that cluster is known to be new.
-    let statistics = primary.command(&["INFO", "stats"]).unwrap().text();
-    if statistics.contains("sync_partial_err:0") {
-        new.said.expect(0);
-    } else {
-        new.assert_finding("danger", "restarts", &[0], "No lock can be acquired");
-    }
+    new.assert_finding("danger", "restarts", &[0], "No lock can be acquired");
 
     // Put a lock with another hash tag on the same node: `status` must not list it.
     let mut others = (0..).map(|number| format!("{{{number}}}:k"));
@@ -242,4 +235,40 @@ fn doctor_compares_the_url_with_the_replicas() {
     let alone = run_doctor(&with("?replicas=2"), "--max-ttl 10m");
     alone.assert_finding("danger", "replicas", &[0], "0 of 2 replicas");
     assert_eq!(alone.said.expect(1).json()["guarantee"]["kind"], "unknown");
+}
+
+#[test]
+fn doctor_finds_a_replica_of_a_replica() {
+    let group = Group::start(3);
+    group.follow(3, 1);
+    let info = || group[0].command(&["INFO", "replication"]).unwrap().text();
+    assert!(eventually(WAIT_LIMIT, || info().contains("connected_slaves:2")));
+    let urls = [format!("{}?replicas=2", group[0].url())];
+    let chained = doctor(&urls, "", "unknown");
+    chained.assert_finding("danger", "replicas", &[0], "has a replica of its own");
+
+    group[3].kill();
+    group[1]
+        .command(&words("ACL SETUSER default -info"))
+        .unwrap();
+    let hidden = doctor(&urls, "", "unknown");
+    hidden.assert_finding("unknown", "replicas", &[0], "replicas of its own");
+}
+
+#[test]
+fn the_child_sees_a_flagged_token_until_the_group_is_admitted() {
+    let group = Group::start(1);
+    let ask = |arguments: Vec<String>| {
+        let mut command = on_urls(&[group.url(0)]);
+        command.args(words("--max-ttl 2s --timeout 1s"));
+        output(command, arguments)
+    };
+    let flag = || {
+        let child = ["printenv", "QUORUMLOCK_FENCE_MAY_REPEAT"];
+        let arguments = run("k --fenced --wait 1m", &child);
+        ask(Vec::from_iter(arguments.iter().map(ToString::to_string)))
+    };
+    assert_eq!(flag().expect(0).out, "1\n");
+    ask(vec!["masters".into(), "admit".into()]).expect(0);
+    assert_eq!(flag().expect(0).out, "0\n");
 }

@@ -2,8 +2,9 @@
 
 use quorumlock::FaultKind;
 
+use crate::direct::QueryResult;
 use crate::doctor::findings::{Finding, named, on, undetermined};
-use crate::doctor::readings::Deployment;
+use crate::doctor::readings::{Deployment, Info, Server};
 
 const CHECK: &str = "replicas";
 
@@ -40,8 +41,46 @@ pub(super) fn confirmations(deployment: &Deployment) -> Vec<Finding> {
             None => Some(unknown("it refuses writes", "Resolve that first.")),
         });
         findings.extend(surplus);
+        findings.extend(chains(deployment, index, server));
+        let uncounted = |info: &Info| info.lacks_number("sync_full").is_some();
+        if configured > 1 && server.info.as_ref().is_ok_and(uncounted) {
+            let what = "whether a replaced primary would be noticed";
+            let (cause, fix) = (
+                "INFO does not report sync_full",
+                "Make sure that a former primary is demoted or restarted before it is promoted again.",
+            );
+            findings.push(undetermined(CHECK, deployment, &[index], what, cause, fix));
+        }
     }
     findings
+}
+
+/// Reports the replicas that have replicas of their own, or could not be asked.
+fn chains(deployment: &Deployment, index: usize, server: &Server) -> Vec<Finding> {
+    const FIX: &str = "Attach every replica directly to the primary, and count it in replicas=.";
+    let finding = |(address, count): &(String, QueryResult<usize>)| match count {
+        Ok(0) => None,
+        Ok(_) => {
+            let master = named(deployment, &[index]);
+            let what = format!("The replica {address} of {master} has a replica of its own.");
+            Some(Finding::danger(CHECK, &[index], what).with_advice(
+                "If it is promoted, its own replicas confirm its locks while the others confirm those of the old primary.",
+                FIX,
+            ))
+        }
+        Err(error) => {
+            let what = format!("whether the replica {address} has replicas of its own");
+            Some(undetermined(
+                CHECK,
+                deployment,
+                &[index],
+                &what,
+                &error.text,
+                FIX,
+            ))
+        }
+    };
+    server.chained.iter().filter_map(finding).collect()
 }
 
 fn too_many(deployment: &Deployment, index: usize, configured: usize, found: usize) -> Finding {

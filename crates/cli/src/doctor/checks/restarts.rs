@@ -97,6 +97,7 @@ fn waiting(deployment: &Deployment) -> Option<Finding> {
     {
         let is_group = |index: &usize| deployment.masters[*index].replicas.is_some();
         let cause = match indices.iter().any(is_group) {
+            true if deployment.is_sole_group() => "restarted or promoted, or never admitted",
             true => "restarted, promoted or added",
             false => "restarted or added",
         };
@@ -111,6 +112,12 @@ fn waiting(deployment: &Deployment) -> Option<Finding> {
         )
     };
     let fix = "Run `quorumlock masters repair`, which starts the quarantine if necessary and waits for it, before restarting another master. If the server has never been used, run `quorumlock masters admit`.";
+    let fix = match deployment.is_sole_group() {
+        true => {
+            "If the group is new, or replicas= was just added to its URL, run `quorumlock masters admit`. After a failover or restart, wait."
+        }
+        false => fix,
+    };
     let voting = deployment
         .diagnosed(|it| matches!(it.membership, Membership::Member | Membership::Unwatched));
     let finding = match voting.len() < deployment.quorum() {

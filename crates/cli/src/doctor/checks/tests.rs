@@ -23,7 +23,7 @@ fn info(index: usize) -> String {
     format!(
         "redis_version:8.4.0\nredis_mode:standalone\nrun_id:run{index}\nrole:master\nmaster_replid:a{index}\n\
          maxmemory:1000\nused_memory:10\nmaxmemory_policy:noeviction\naof_enabled:1\n\
-         connected_slaves:0\nlatest_fork_usec:0\nuptime_in_seconds:900"
+         connected_slaves:0\nsync_full:0\nlatest_fork_usec:0\nuptime_in_seconds:900"
     )
 }
 
@@ -61,6 +61,7 @@ fn master(index: usize) -> Master {
         open: Ok(false),
         clock: Ok(clock(Duration::ZERO)),
         confirmations: None,
+        chained: Vec::new(),
         latencies: vec![Duration::from_micros(300); 20],
         permissions: Vec::new(),
         stalls: Ok(Vec::new()),
