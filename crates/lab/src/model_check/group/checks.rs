@@ -7,9 +7,8 @@ use super::super::spec::{CLOCKS, CheckSpec, ONE_HOLDER, Space};
 use super::{Groups, Variant};
 use crate::claims::Verdict;
 
-const EMPTY: &str = "at most one node of a group is empty at a time (A2)";
 const MAJORITY: &str =
-    "the majority does not return to a primary that was not demoted or restarted (A7)";
+    "the group has the stated replicas, and none returns to a former primary from a snapshot (A7)";
 const SLOT: &str = "a migration is finished or reversed, between shards with stable primaries (A8)";
 
 /// A group of three as the only master.
@@ -38,8 +37,8 @@ const fn upheld(name: &'static str, title: &'static str, groups: Groups) -> Chec
         title,
         without: None,
         assumed: match groups.migrations {
-            0 => &[CLOCKS, EMPTY, MAJORITY],
-            _ => &[CLOCKS, EMPTY, MAJORITY, SLOT],
+            0 => &[CLOCKS, MAJORITY],
+            _ => &[CLOCKS, MAJORITY, SLOT],
         },
         expected: &[(ONE_HOLDER, Verdict::Upheld)],
         space: Space::Groups(groups),
@@ -56,15 +55,15 @@ const fn broken(
     CheckSpec {
         without: Some(without),
         assumed: match without.as_bytes() {
-            b"A7" => &[CLOCKS, EMPTY],
-            _ => &[CLOCKS, EMPTY, MAJORITY],
+            b"A7" => &[CLOCKS],
+            _ => &[CLOCKS, MAJORITY],
         },
         expected: &[(ONE_HOLDER, Verdict::Broken)],
         ..upheld(name, title, Groups { variant, ..groups })
     }
 }
 
-pub(in super::super) const ALL: [CheckSpec; 19] = [
+pub(in super::super) const ALL: [CheckSpec; 22] = [
     upheld(
         "group",
         "confirmed writes, failovers and restarts",
@@ -131,6 +130,13 @@ pub(in super::super) const ALL: [CheckSpec; 19] = [
         Variant::AlwaysNew,
     ),
     broken(
+        "group-new-statistics",
+        "R31",
+        "a primary without a marker is taken for a new deployment if its statistics show no history",
+        Groups { faults: 2, ..ALONE },
+        Variant::NewByStatistics,
+    ),
+    broken(
         "group-new-early",
         "R31",
         "a deployment is judged to be new before a WAIT has succeeded",
@@ -152,11 +158,25 @@ pub(in super::super) const ALL: [CheckSpec; 19] = [
         Variant::QuarantinedExtension,
     ),
     broken(
+        "group-syncs",
+        "R31",
+        "full synchronizations are not counted, so the majority returns to a stale primary unnoticed",
+        ALONE,
+        Variant::UncountedSyncs,
+    ),
+    broken(
+        "group-syncs-unproved",
+        "R31",
+        "a full synchronization is accepted although no other replica has stayed",
+        ALONE,
+        Variant::UnprovedSyncs,
+    ),
+    broken(
         "group-replica-returns",
         "A7",
-        "the majority returns to a stale primary",
-        ALONE,
-        Variant::MajorityReturns,
+        "a replica returns to a stale primary from an old snapshot",
+        Groups { faults: 2, ..ALONE },
+        Variant::OldSnapshot,
     ),
     broken(
         "group-extra-replica",

@@ -6,7 +6,7 @@
 use super::super::engine::Successor;
 use super::super::report::{CoverageEvent, Property};
 use super::super::symmetry::{has, only};
-use super::state::{Evidence, Key, Marker, Phase, Round, State, T};
+use super::state::{Evidence, History, Key, Marker, Phase, Round, State, T};
 use super::{Groups, Server, Step, Variant};
 use crate::claims::Claim;
 use quorumlock::quorum::quorum_of;
@@ -52,6 +52,10 @@ impl Groups {
                 self.requests(state, client, to, found);
             }
         }
+        let recordable = primaries
+            .clone()
+            .filter(|node| self.may_record(state, *node));
+        found.extend(recordable.map(Step::Record));
         found.extend(
             primaries
                 .filter(|node| self.may_admit(state, *node))
@@ -180,12 +184,23 @@ impl Groups {
         round.votes.count_ones() as usize >= quorum_of(usize::from(self.independent) + 1)
     }
 
+    /// Whether more replicas can acknowledge than have synchronized, so that one has stayed.
+    fn may_record(&self, state: &State, index: u8) -> bool {
+        let follows = |other: &u8| state.node(*other).history == History::Of(index);
+        let (acknowledged, unrecorded) = (
+            self.nodes().filter(follows).count(),
+            state.node(index).unrecorded,
+        );
+        unrecorded > 0
+            && (acknowledged > usize::from(unrecorded) || self.variant == Variant::UnprovedSyncs)
+    }
+
     fn may_admit(&self, state: &State, index: u8) -> bool {
         let node = state.node(index);
         let is_due = match node.marker {
             Marker::Missing => state.migrating != Some(index),
             Marker::Inherited => true,
-            Marker::Of { node, .. } => node != index,
+            Marker::Of { node: of, .. } => of != index || node.unrecorded > 0,
         };
         let skips_wait = match self.variant {
             Variant::QuarantineBeforeWait => !self.looks_new(state, index),
@@ -199,7 +214,8 @@ impl Groups {
     fn looks_new(&self, state: &State, node: u8) -> bool {
         let node = state.node(node);
         let is_unused = match (self.variant, node.evidence) {
-            (Variant::AlwaysNew, _) | (_, Evidence::None) => true,
+            (Variant::AlwaysNew, _) => true,
+            (_, Evidence::None) => self.guesses(),
             (Variant::NewByUptime, Evidence::FailedResync) => node.young == 0,
             (_, Evidence::FailedResync | Evidence::Promoted) => false,
         };
@@ -214,5 +230,6 @@ impl Groups {
             _ => T,
         };
         state.node_mut(node).marker = Marker::Of { node, left };
+        state.node_mut(node).unrecorded = 0;
     }
 }

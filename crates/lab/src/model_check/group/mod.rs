@@ -6,7 +6,7 @@
 //! the library's state machines.
 //!
 //! A primary may grant locks once it is *admitted*: its marker key names its own *lineage*, and its
-//! quarantine is over. A lineage is one uninterrupted term as primary, which the run ID and the
+//! quarantine is over, and it has had no full synchronization that is not recorded. A lineage is one uninterrupted term as primary, which the run ID and the
 //! replication ID identify. `docs/replicas.md` has the rules, and the assumptions A7 and A8.
 //!
 //! # Reductions
@@ -16,8 +16,8 @@
 //! 3. A replica catches up and acknowledges in one step, which also completes each `WAIT`. A later
 //!    reply would give part of the same validity.
 //! 4. A missing key is recreated in the tick of the extension that found it missing.
-//!
-//! At most one node of a group is empty at a time: an emptied majority looks like a new deployment.
+//! 5. A replica that changes its primary always synchronizes fully. One that really continues after
+//!    a promotion has confirmed no write that the promoted node lacks.
 
 pub(super) mod checks;
 mod client;
@@ -48,14 +48,20 @@ pub(super) enum Variant {
     /// A sole master without a marker is always taken for a new deployment, and skips the
     /// quarantine.
     AlwaysNew,
-    /// Whether a deployment is new is decided before a `WAIT` has succeeded.
+    /// A sole master without a marker is new unless it was promoted, or a resynchronization failed.
+    NewByStatistics,
+    /// As `NewByStatistics`, and that is decided before a `WAIT` has succeeded.
     NewBeforeWait,
-    /// Once the uptime is T, a failed resynchronization no longer shows that a deployment is old.
+    /// As `NewByStatistics`, but once the uptime is T, a failed resynchronization is ignored.
     NewByUptime,
     /// Beside other masters, an extension counts although the group is not admitted.
     QuarantinedExtension,
-    /// The majority can move back to a superseded primary.
-    MajorityReturns,
+    /// Full synchronizations are not counted.
+    UncountedSyncs,
+    /// A full synchronization is recorded although no other replica has acknowledged.
+    UnprovedSyncs,
+    /// A replica can restart from an old snapshot, and continue that history.
+    OldSnapshot,
     AbandonedMigration,
     /// A primary can change during a migration, or within T before it.
     FailoverNearMigration,
@@ -102,6 +108,13 @@ pub(super) enum Step {
     /// The holder recreates its missing key.
     Recreate(Server),
     Admit(u8),
+    /// A client records the primary's full synchronizations, because another replica has stayed.
+    Record(u8),
+    /// A replica restarts from a snapshot that it took while it followed `primary`.
+    LoadSnapshot {
+        replica: u8,
+        primary: u8,
+    },
     Sync {
         replica: u8,
         primary: u8,
@@ -137,6 +150,14 @@ impl Groups {
         format!(
             "2 clients, a group of {size} nodes (N1 is the primary) {others}; promotions or restarts: {}; any demotions and extensions",
             self.faults
+        )
+    }
+
+    /// Whether clients guess from statistics that a sole master is new, as version 0.1.1 does.
+    fn guesses(&self) -> bool {
+        matches!(
+            self.variant,
+            Variant::NewByStatistics | Variant::NewBeforeWait | Variant::NewByUptime
         )
     }
 
@@ -206,6 +227,11 @@ impl World for Groups {
                 after.happened.note(CoverageEvent::Healed);
             }
             Step::Admit(node) => self.admit(state, node),
+            Step::Record(node) => state.node_mut(node).unrecorded = 0,
+            Step::LoadSnapshot { replica, primary } => {
+                state.faults -= 1;
+                state.node_mut(replica).history = History::Of(primary);
+            }
             Step::Sync { replica, primary } => {
                 self.sync(state, replica, primary);
                 self.confirm(&mut after, primary);

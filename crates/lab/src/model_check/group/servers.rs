@@ -1,7 +1,7 @@
 //! The servers' steps: replication, failovers, restarts and slot migration.
 //!
 //! A primary's *lineage* is one uninterrupted term as primary, which its run ID and replication ID
-//! identify. T is the TTL in ticks. A7 and A8 are the assumptions in `docs/replicas.md`.
+//! identify. T is the TTL in ticks. A8 is an assumption in `docs/replicas.md`.
 
 use super::state::{Evidence, History, Marker, Node, State, T};
 use super::{Groups, Restart, Step, Variant};
@@ -43,9 +43,12 @@ impl Groups {
             let (node, [group, _]) = (state.node(index), self.groups(index));
             if !node.is_primary {
                 let replica = index;
-                let all = primaries(state, group.clone());
-                let allowed = all.filter(|primary| self.may_follow(state, replica, *primary));
-                found.extend(allowed.map(|primary| Step::Sync { replica, primary }));
+                for primary in primaries(state, group.clone()) {
+                    found.push(Step::Sync { replica, primary });
+                    if self.variant == Variant::OldSnapshot && state.faults > 0 {
+                        found.push(Step::LoadSnapshot { replica, primary });
+                    }
+                }
             } else if may_change {
                 found.push(Step::Demote(index));
             }
@@ -58,35 +61,34 @@ impl Groups {
             if node.marker != Marker::Missing {
                 found.push(Step::Restart(index, Restart::PrimaryWithData));
             }
+            // These two variants must fail even if only one node is empty at a time.
+            let is_limited = matches!(self.variant, Variant::NewBeforeWait | Variant::NewByUptime);
             let mut others = group.filter(|other| *other != index);
-            if others.all(|other| state.node(other).history != History::Empty) {
+            if !is_limited || others.all(|other| state.node(other).history != History::Empty) {
                 let kinds = [Restart::EmptyPrimary, Restart::EmptyReplica];
                 found.extend(kinds.map(|how| Step::Restart(index, how)));
             }
         }
     }
 
-    /// Assumption A7: a superseded primary gains no replica. It is superseded if it has had a write
-    /// confirmed, and another primary has had one since.
-    fn may_follow(&self, state: &State, replica: u8, primary: u8) -> bool {
-        !state.node(primary).superseded
-            || state.node(replica).history == History::Of(primary)
-            || self.variant == Variant::MajorityReturns
-    }
-
     /// The replica copies the primary's data, and acknowledges all its writes.
     pub(super) fn sync(&self, state: &mut State, replica: u8, primary: u8) {
         let offered = state.node(replica).history;
-        for other in self.groups(primary)[0]
-            .clone()
-            .filter(|other| *other != primary)
-        {
-            let other = state.node_mut(other);
-            other.superseded |= other.confirmed;
-        }
+        let [group, _] = self.groups(primary);
+        let replicas = group.end - group.start - 1;
         let source = state.node_mut(primary);
-        if ![History::Empty, History::Of(primary)].contains(&offered) {
+        if self.guesses() && ![History::Empty, History::Of(primary)].contains(&offered) {
             source.evidence = source.evidence.max(Evidence::FailedResync);
+        }
+        // Those up to the first confirmation are recorded with the marker. A count above `replicas`
+        // would say no more.
+        if offered != History::Of(primary)
+            && replicas > 1
+            && source.confirmed
+            && matches!(source.marker, Marker::Of { node, .. } if node == primary)
+            && self.variant != Variant::UncountedSyncs
+        {
+            source.unrecorded = replicas.min(source.unrecorded + 1);
         }
         (source.confirmed, source.history) = (true, History::Other);
         let source = *source;

@@ -45,7 +45,7 @@ pub(super) enum History {
 pub(super) enum Evidence {
     #[default]
     None,
-    /// `sync_partial_err`: a replica came with another history.
+    /// `sync_partial_err`: a replica came with another history. Only in variants that guess.
     FailedResync,
     Promoted,
 }
@@ -59,8 +59,8 @@ pub(super) struct Node {
     pub(super) evidence: Evidence,
     /// A `WAIT` has succeeded in its present lineage.
     pub(super) confirmed: bool,
-    /// After that `WAIT`, one has succeeded on another primary.
-    pub(super) superseded: bool,
+    /// Its full synchronizations since the record that goes with its own marker.
+    pub(super) unrecorded: u8,
     /// A client may have seen this process admitted, and still be connected.
     pub(super) trusted: bool,
     /// The node believes that its group owns the lock's cluster slot.
@@ -125,7 +125,7 @@ impl State {
 
     /// Whether the node's own marker lets it grant.
     pub(super) fn is_admitted(&self, node: u8) -> bool {
-        self.node(node).marker == Marker::Of { node, left: 0 }
+        self.node(node).marker == Marker::Of { node, left: 0 } && self.node(node).unrecorded == 0
     }
 
     /// Invalidates all references to the node's present lineage.
@@ -139,7 +139,7 @@ impl State {
             }
         }
         let node = self.node_mut(of);
-        (node.confirmed, node.superseded) = (false, false);
+        (node.confirmed, node.unrecorded) = (false, 0);
     }
 
     pub(super) fn tick(&mut self) {

@@ -4,7 +4,7 @@ use super::super::engine::{Successor, World, search};
 use super::super::{exhaust, find};
 use super::checks::{ALONE, LONG, SHARDS};
 use super::state::{Evidence, Phase, State};
-use super::{Groups, Step};
+use super::{Groups, Restart, Step};
 
 /// Recognizes the transition to reach: a replica's acknowledgement to this primary, with the states
 /// before and after it.
@@ -93,6 +93,29 @@ fn a_new_lock_is_granted_after_a_failover() {
             "N3 acknowledges N2; b holds the lock",
         ]
     );
+}
+
+#[test]
+fn a_restarted_replica_needs_no_quarantine() {
+    let mut groups = ALONE;
+    let restart = Step::Restart(1, Restart::EmptyReplica);
+    let sync = Step::Sync {
+        replica: 1,
+        primary: 0,
+    };
+    let mut state = groups.first();
+    for step in [restart, sync, Step::Record(0)] {
+        let mut enabled = Vec::new();
+        groups.steps(&state, &mut enabled);
+        assert!(
+            enabled
+                .iter()
+                .any(|other| format!("{other:?}") == format!("{step:?}")),
+            "{step:?}"
+        );
+        state = groups.after(&state, step).state;
+    }
+    assert!(state.is_admitted(0));
 }
 
 #[test]
