@@ -32,8 +32,8 @@ pub(super) struct History {
     pub(super) violations: Vec<Violation>,
     /// The holds that have not ended, by index.
     pub(super) open: BTreeMap<usize, Open>,
-    /// The tokens that their tasks have handed over, and nobody has taken.
-    pub(super) handed_over: BTreeSet<String>,
+    /// The tokens that their tasks have handed over and nobody has adopted, with how long they stay.
+    pub(super) handed_over: BTreeMap<String, Hold>,
     /// The fencing tokens of each resource that were not flagged, each with the time of its grant.
     pub(super) fences: BTreeMap<Vec<u8>, BTreeMap<u64, Millis>>,
     /// The periods in which each job must not run again.
@@ -52,6 +52,8 @@ pub(super) struct Request {
     pub(super) names: Vec<String>,
     /// The masters of its handle.
     pub(super) list: Vec<usize>,
+    /// When its handle was built.
+    pub(super) built: Millis,
 }
 
 /// The interval in which a task waits for a lock, over any number of failed calls.

@@ -91,7 +91,7 @@ fn is_in_use(history: &History, client: usize, stray: &Stray) -> bool {
 
 fn strays(world: &World<'_>, history: &History) -> Vec<Stray> {
     let held = history.open.values().map(|open| open.held.token());
-    let owned = BTreeSet::from_iter(held.chain(history.handed_over.iter().map(String::as_str)));
+    let owned = BTreeSet::from_iter(held.chain(history.handed_over.keys().map(String::as_str)));
     let mut strays = Vec::new();
     for (master, server) in world.masters() {
         for (key, value) in server.locks() {

@@ -236,6 +236,7 @@ fn holds<'a>(
     let holds = history
         .holds
         .iter()
+        .chain(history.handed_over.values())
         .map(|hold| (&hold.request, hold.from, hold.until));
     holds.chain(paused.map(|call| (&call.request, call.from, call.until)))
 }

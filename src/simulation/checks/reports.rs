@@ -1,6 +1,6 @@
 //! Checks that what a call reports is true of the simulated world.
 
-use super::super::health::Health;
+use super::super::health::{Health, RECOVERY};
 use super::super::history::{Call, History, Request};
 use super::super::plan::{Job, Millis, Plan, TIMEOUT, TTL};
 use super::super::time::now;
@@ -69,7 +69,7 @@ fn untruth(plan: &Plan, history: &History, call: &Call, error: &Error) -> Option
     if error
         .masters()
         .iter()
-        .any(|answer| is_wrongly_blamed(health, request, answer))
+        .any(|answer| is_wrongly_blamed(health, call, answer))
     {
         return Some("blames a healthy master");
     }
@@ -121,7 +121,8 @@ fn untruth(plan: &Plan, history: &History, call: &Call, error: &Error) -> Option
     }
 }
 
-fn is_wrongly_blamed(health: Health<'_>, request: &Request, answer: &MasterAnswer) -> bool {
+fn is_wrongly_blamed(health: Health<'_>, call: &Call, answer: &MasterAnswer) -> bool {
+    let (request, asked) = (&call.request, call.from);
     let master = request.list[answer.index()];
     let is_explained = match answer.answer().fault_kind() {
         None => return false,
@@ -132,6 +133,7 @@ fn is_wrongly_blamed(health: Health<'_>, request: &Request, answer: &MasterAnswe
             | FaultKind::RecordLost
             | FaultKind::BadMarker,
         ) => health.suspect_since(master).is_some() || health.is_max_ttl_in_doubt(),
+        Some(FaultKind::NotConnected) => asked < request.built + RECOVERY,
         Some(_) => false,
     };
     !is_explained && health.is_link_healthy(request.client, master)

@@ -48,7 +48,7 @@ impl Dice {
                 ],
                 self.pick(&[0, 1]),
             ),
-            4 => (vec![client(job, self.pick(&[1, 3]), 100, 1); 3], 5),
+            4 => (vec![client(job, self.pick(&[1, 3]), 300, 1); 3], 5),
             _ => (
                 vec![client(self.pick(&[Job::Exclusive, Job::Fenced]), 1, 30, 1); 4],
                 0,

@@ -1,7 +1,7 @@
 //! One hold of a lock, in each of the ways that the API offers.
 
 use super::super::checks::{self, Check};
-use super::super::history::Request;
+use super::super::history::{Hold, Request};
 use super::super::plan::{FOREVER, Job, MAX_HOLD, MIN_VALIDITY, Millis, TTL, Usage};
 use super::super::time::{now, sleep, span, unless, up_to};
 use super::Task;
@@ -149,7 +149,13 @@ impl Task<'_> {
 
     async fn adopt(self, request: &Request, guard: Guard) -> Option<Guard> {
         let (token, history) = (guard.token().to_owned(), &self.world.history);
-        history.borrow_mut().handed_over.insert(token.clone());
+        let (from, until) = (now(), now() + TTL);
+        let hold = Hold {
+            request: request.clone(),
+            from,
+            until,
+        };
+        history.borrow_mut().handed_over.insert(token.clone(), hold);
         let adopted = self.redlock.adopt(guard.into_parts()).await;
         let validity = adopted.as_ref().map(Guard::remaining).map_err(Error::clone);
         if !self.is_closed.get() {

@@ -40,6 +40,7 @@ pub(super) async fn run_client(world: &World<'_>, index: usize) {
 async fn run_handle(world: &World<'_>, index: usize, client: &Client) {
     let mut receiver = world.settings.borrow().subscribe();
     let settings = receiver.borrow().clone();
+    let built = now();
     let redlock = world.connect(index, &settings).await;
     let task = Task {
         world,
@@ -47,7 +48,7 @@ async fn run_handle(world: &World<'_>, index: usize, client: &Client) {
         redlock: &redlock,
         is_closed: &Cell::new(false),
     };
-    let tasks = together((0..client.tasks).map(|_| task.run(index, &settings.list)));
+    let tasks = together((0..client.tasks).map(|_| task.run(index, &settings.list, built)));
     let end = async {
         let outdated = async {
             drop(receiver.changed().await);
@@ -99,7 +100,7 @@ impl Drop for Calling<'_> {
 }
 
 impl<'a> Task<'a> {
-    async fn run(self, client: usize, list: &[usize]) {
+    async fn run(self, client: usize, list: &[usize], built: Millis) {
         let Client {
             job,
             pause,
@@ -129,6 +130,7 @@ impl<'a> Task<'a> {
                 job,
                 names,
                 list,
+                built,
             };
             match job.is_periodic() {
                 true => unless(self.cancellation(), Box::pin(self.run_periodic(&request))).await,

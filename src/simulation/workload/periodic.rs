@@ -1,8 +1,8 @@
 //! One call of a periodic job, and the checks of its result.
 
 use super::super::checks::{self, Check};
-use super::super::history::{Hold, Request};
-use super::super::plan::Job;
+use super::super::history::{Hold, OnDrop, Request};
+use super::super::plan::{FOREVER, Job};
 use super::super::time::now;
 use super::Task;
 use crate::lock::{Period, RunError};
@@ -13,7 +13,7 @@ const PERIOD: Duration = Duration::from_secs(2);
 
 type Key = (Job, SystemTime);
 
-impl Task<'_> {
+impl<'a> Task<'a> {
     pub(super) async fn run_periodic(self, request: &Request) {
         let (history, at_most_once) = (&self.world.history, request.job == Job::AtMostOnce);
         let mut period = Period::current(PERIOD, Duration::ZERO).unwrap();
@@ -24,7 +24,7 @@ impl Task<'_> {
             period = period.at_most_once();
             may_record();
         }
-        let (asked, repeats) = (now(), Cell::new(false));
+        let (asked, repeats, finishing) = (now(), Cell::new(false), Cell::new(None));
         let (demand, call) = (
             Cell::new(Some(self.demand(request))),
             Cell::new(Some(self.call(request))),
@@ -37,6 +37,7 @@ impl Task<'_> {
             }
             self.hold(request, &held, Some(asked), self.work()).await;
             may_record();
+            finishing.set(Some(self.hold_without_work(request)));
             Ok::<(), RunError<()>>(())
         };
         let lock = self.limited(self.redlock.lock(&request.names[0]));
@@ -65,16 +66,22 @@ impl Task<'_> {
             }
             Err(_) => {}
         }
-        // The lock was also held while the period's record was read, even if no work ran. An empty
-        // hold records that for the liveness checks.
-        if !was_refused {
-            let (request, from) = (request.clone(), now());
-            history.borrow_mut().holds.push(Hold {
-                request,
-                from,
-                until: from,
-            });
+        if !was_refused && finishing.take().is_none() {
+            drop(self.hold_without_work(request));
         }
+    }
+
+    /// Records that the job has its lock while it reads or writes its record, until the result is
+    /// dropped. The liveness and cleanup checks need that.
+    fn hold_without_work(self, request: &Request) -> impl Drop + use<'a> {
+        let holds = &mut self.world.history.borrow_mut().holds;
+        let (index, request) = (holds.len(), request.clone());
+        holds.push(Hold {
+            request,
+            from: now(),
+            until: FOREVER,
+        });
+        OnDrop(move || self.world.history.borrow_mut().end_validity(index))
     }
 
     fn fail_repeated(self, request: &Request, key: Key) {
