@@ -36,6 +36,8 @@ pub(super) struct History {
     pub(super) handed_over: BTreeMap<String, Hold>,
     /// The fencing tokens of each resource that were not flagged, each with the time of its grant.
     pub(super) fences: BTreeMap<Vec<u8>, BTreeMap<u64, Millis>>,
+    /// The grants whose fencing tokens some master still lacked, in order of time.
+    pub(super) spreading: Vec<(Millis, Request, Held)>,
     /// The periods in which each job must not run again.
     pub(super) periods: BTreeSet<(Job, SystemTime)>,
     /// How many calls may have recorded each period.

@@ -25,8 +25,7 @@ pub(super) const KEEPALIVE_TIMEOUT: Millis = 10_000;
 
 pub(super) struct Network {
     faults: Arc<Faults>,
-    /// Each with its client and master.
-    connections: Mutex<Vec<(usize, usize, Weak<Mutex<Connection>>)>>,
+    connections: Mutex<Vec<Weak<Mutex<Connection>>>>,
     traffic: Mutex<Vec<Segment>>,
 }
 
@@ -69,12 +68,10 @@ impl Network {
 
     /// Has the sockets that are now open on `link` break at `moment`, even if they are idle.
     pub(super) fn break_sockets(&self, link: Link, moment: Millis) {
-        for (client, master, connection) in lock(&self.connections).iter() {
-            if let Some(connection) = connection
-                .upgrade()
-                .filter(|_| link.covers(*client, *master))
-            {
-                lock(&connection).break_at(moment);
+        for connection in lock(&self.connections).iter().filter_map(Weak::upgrade) {
+            let connection = &mut *lock(&connection);
+            if link.covers(connection.client, connection.master) {
+                connection.break_at(moment);
             }
         }
     }
@@ -142,12 +139,13 @@ impl Route for Path {
         Box::pin(async move {
             let opened = now();
             let connection = Arc::new(Mutex::new(Connection {
+                client: self.client,
+                master: self.master,
                 opened,
                 breaks: FOREVER,
                 pipes: Default::default(),
             }));
-            let entry = (self.client, self.master, Arc::downgrade(&connection));
-            lock(&self.network.connections).push(entry);
+            lock(&self.network.connections).push(Arc::downgrade(&connection));
             let end = |sends| Socket {
                 path: Arc::clone(&self),
                 connection: Arc::clone(&connection),
@@ -172,6 +170,8 @@ impl fmt::Debug for Path {
 }
 
 struct Connection {
+    client: usize,
+    master: usize,
     opened: Millis,
     breaks: Millis,
     /// Requests, then replies.

@@ -1,7 +1,8 @@
 //! The operator, who follows the manual's procedures and runs each command until it succeeds.
 
-use super::history::OnDrop;
-use super::plan::{NEXT_MAX_TTL, Procedure};
+use super::checks::Check;
+use super::history::{OnDrop, Outage};
+use super::plan::{NEXT_MAX_TTL, Procedure, TIMEOUT};
 use super::time::{now, sleep, span, unless};
 use super::world::{Settings, World};
 use crate::engine::Membership;
@@ -45,6 +46,29 @@ pub(super) async fn follow(world: &World<'_>, procedure: &Procedure) {
             repair(world).await;
             run(world, async |redlock| redlock.bound_fence_storage().await).await;
         }
+    }
+}
+
+/// Runs `release --force`, in a plan without other faults.
+pub(super) async fn force_release(world: &World<'_>) {
+    let (settings, from) = (world.current_settings(), now());
+    let (redlock, until) = (world.visitor(&settings), from + TIMEOUT);
+    world
+        .history
+        .borrow_mut()
+        .outages
+        .extend(settings.list.iter().map(|&master| Outage {
+            master,
+            from,
+            until,
+            is_down: false,
+            is_quarantined: false,
+            loses_keys: true,
+        }));
+    let released = redlock.force_release("r0").await;
+    if released.is_err() {
+        let detail = format!("a forced release gave {released:?}");
+        world.history.borrow_mut().fail(Check::Report, detail);
     }
 }
 

@@ -157,6 +157,8 @@ pub(super) enum Kind {
     Death(usize),
     /// These threads of the client do not run.
     Pause(usize, Threads),
+    /// The operator runs `release --force` on the first resource, whoever holds it.
+    ForceRelease,
     /// A client with this wrong maximum TTL is connected.
     Misconfigured(Millis),
     /// The replica receives nothing.

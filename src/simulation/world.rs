@@ -165,6 +165,13 @@ impl<'a> World<'a> {
         self.builder(client, settings).connect().await.unwrap()
     }
 
+    /// Starts a handle on a host that no fault names.
+    pub(super) fn visitor(&self, settings: &Settings) -> Redlock {
+        self.builder(self.plan.operator() + 1, settings)
+            .build()
+            .unwrap()
+    }
+
     fn builder(&self, client: usize, settings: &Settings) -> Builder {
         let address = |master: &usize| {
             let group = self.group.clone().filter(|_| *master == 0);
@@ -285,6 +292,7 @@ impl<'a> World<'a> {
                 };
                 self.history.borrow_mut().outages.push(outage);
             }
+            Kind::ForceRelease => operator::force_release(self).await,
             Kind::Death(client) => self.hosts[client].death.notify_waiters(),
             Kind::Pause(client, threads) => self.hosts[client].pause(threads, until - from),
             Kind::Misconfigured(max_ttl) => {
@@ -292,10 +300,7 @@ impl<'a> World<'a> {
                     max_ttl,
                     ..self.current_settings()
                 };
-                let _handle = self
-                    .builder(self.plan.operator() + 1, &settings)
-                    .build()
-                    .unwrap();
+                let _handle = self.visitor(&settings);
                 sleep_until(*until).await;
             }
             _ => {}

@@ -6,6 +6,7 @@ use super::super::plan::{FOREVER, Job, MAX_HOLD, MIN_VALIDITY, Millis, TTL, Usag
 use super::super::time::{now, sleep, span};
 use super::super::world::World;
 use super::Check;
+use super::fences::check_fences;
 use crate::lock::Held;
 use crate::quorum::quorum_of;
 use std::time::Duration;
@@ -123,25 +124,26 @@ pub(super) fn inspect(world: &World<'_>) {
 }
 
 /// The end of the validity, rounded down; `None` if it is over.
-pub(in crate::simulation) fn valid_until(held: &Held) -> Option<Millis> {
+pub(super) fn valid_until(held: &Held) -> Option<Millis> {
     let left = u64::try_from(held.remaining().as_millis()).unwrap();
     held.is_held().then(|| now() + left)
 }
 
-/// Whether a lock that was valid at `since` may have lost its keys to a clock that jumped ahead.
+/// Whether a lock that was valid at `since` may have lost its keys without a quarantine: to a clock
+/// that jumped ahead, or to a forced release.
 ///
-/// That breaks assumption A3, so nothing is promised but fencing and at-most-once jobs.
-pub(in crate::simulation) fn has_clock_jumped(history: &History, since: Millis) -> bool {
+/// That breaks assumption A2 or A3, so nothing is promised but fencing and at-most-once jobs.
+pub(in crate::simulation) fn may_overlap(history: &History, since: Millis) -> bool {
     let mut outages = history.outages.iter();
-    outages.any(|outage| outage.loses_keys && !outage.is_quarantined && outage.from + TTL >= since)
+    outages.any(|outage| outage.loses_keys && !outage.is_quarantined && outage.until + TTL >= since)
 }
 
 /// Whether the masters may show another leader than the one that holds the lock: the only master
-/// has just lost writes, or a jump of a clock has allowed two.
+/// has just lost writes, or two holders [may overlap](may_overlap).
 pub(in crate::simulation) fn may_show_an_old_leader(world: &World<'_>) -> bool {
     let history = world.history.borrow();
     let has_lost_writes = Health::recently(world.plan, &history, TTL).has_lost_keys();
-    world.plan.masters == 1 && has_lost_writes || has_clock_jumped(&history, now())
+    world.plan.masters == 1 && has_lost_writes || may_overlap(&history, now())
 }
 
 fn is_bounded(world: &World<'_>, request: &Request) -> bool {
@@ -160,78 +162,21 @@ fn check_limit(history: &mut History, request: &Request, held: &Held) {
     if rivals.len() < request.limit() && !rivals.iter().any(same_slot) {
         return;
     }
-    if has_clock_jumped(history, now()) {
+    if may_overlap(history, now()) {
         let fenced = if request.job.is_fenced() {
             "fenced "
         } else {
             ""
         };
-        return history.count(format!("a second {fenced}holder after a jump of a clock"));
+        return history.count(format!(
+            "a second {fenced}holder after keys were taken away"
+        ));
     }
     let rivals = Vec::from_iter(rivals.iter().map(|(index, _)| &history.holds[**index]));
     history.fail(
         Check::Holders,
         format!("{request:?} was granted beside {rivals:?}"),
     );
-}
-
-/// A token is new, and exceeds all earlier ones. If two holders can overlap, it need only exceed
-/// those that were granted before its call began (rule R23).
-fn check_fences(
-    world: &World<'_>,
-    history: &mut History,
-    request: &Request,
-    held: &Held,
-    asked: Millis,
-) {
-    if held.fences().len()
-        != if request.job.is_fenced() {
-            request.names.len()
-        } else {
-            0
-        }
-    {
-        history.fail(
-            Check::Fences,
-            format!("{request:?} got {} tokens", held.fences().len()),
-        );
-    }
-    if held.fence_may_repeat() {
-        let health = Health::recently(world.plan, history, 0);
-        if request
-            .list
-            .iter()
-            .all(|master| health.suspect_since(*master).is_none())
-        {
-            history.fail(
-                Check::Report,
-                format!("{request:?} is flagged, but no counter was lost"),
-            );
-        }
-        return history.count("a flagged fencing token");
-    }
-    if history.accepts_loss {
-        return;
-    }
-    let before = if has_clock_jumped(history, asked) {
-        asked
-    } else {
-        FOREVER
-    };
-    for (name, fence) in held.resources().zip(held.fences()) {
-        let (fence, granted) = (
-            fence.number(),
-            history.fences.entry(name.to_vec()).or_default(),
-        );
-        let earlier = granted
-            .range(fence..)
-            .find(|(other, at)| **other == fence || **at < before);
-        let detail = earlier.map(|(earlier, _)| format!("{request:?} got {fence} after {earlier}"));
-        granted.insert(fence, now());
-        detail
-            .into_iter()
-            .for_each(|detail| history.fail(Check::Fences, detail));
-    }
 }
 
 /// Each master of a quorum must keep the keys until the validity ends. One that has lost them still
@@ -304,7 +249,7 @@ fn check_recreation(world: &World<'_>, history: &mut History, index: usize) {
 }
 
 /// Whether `master` has the keys of `held` for at least `span`. For a group, its primary counts.
-fn has_keys(world: &World<'_>, master: usize, held: &Held, span: Duration) -> bool {
+pub(super) fn has_keys(world: &World<'_>, master: usize, held: &Held, span: Duration) -> bool {
     has_keys_on(world, world.server_index(master), held, span)
 }
 

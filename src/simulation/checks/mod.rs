@@ -3,17 +3,16 @@
 //! An exemption from a check is a weakness of the product, so each states its reason.
 
 mod cleanup;
+mod fences;
 mod holds;
 mod liveness;
 mod reports;
 mod situations;
 
 pub(super) use cleanup::judge_close;
-pub(super) use holds::{
-    begin_hold, end_hold, has_clock_jumped, may_show_an_old_leader, valid_until, watch_validity,
-};
+pub(super) use holds::{begin_hold, end_hold, may_overlap, may_show_an_old_leader, watch_validity};
 pub(super) use liveness::{is_operator_blocked, judge_waiters_after_close};
-pub(super) use reports::{judge_extension, judge_record, judge_release};
+pub(super) use reports::{Releasing, judge_extension, judge_record, judge_status};
 pub(super) use situations::{count_situations, required_situations};
 
 use super::history::History;
@@ -29,7 +28,7 @@ pub(super) enum Check {
     Backing,
     /// A holder hears of its loss in time, and work under `run` ends then.
     Loss,
-    /// Fencing tokens grow, unless they are flagged with `fence_may_repeat`.
+    /// Fencing tokens are on a quorum and grow, unless they are flagged with `fence_may_repeat`.
     Fences,
     /// A recorded period does not run again, unless that is flagged. No other period is skipped.
     Periods,
@@ -64,6 +63,7 @@ pub(super) async fn watch_masters(world: &World<'_>) {
     loop {
         sleep(250).await;
         holds::inspect(world);
+        fences::inspect(world);
         strays.inspect(world);
         liveness::inspect_markers(world);
     }

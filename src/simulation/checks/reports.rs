@@ -2,13 +2,14 @@
 
 use super::super::health::{Health, RECOVERY};
 use super::super::history::{Call, History, Request};
-use super::super::plan::{Job, Millis, Plan, TIMEOUT, TTL};
+use super::super::plan::{Fault, Job, Kind, Millis, Plan, TIMEOUT, TTL};
 use super::super::time::now;
 use super::super::world::World;
+use super::holds::{has_keys, valid_until};
 use super::{Check, Violation};
 use crate::answer::MasterAnswer;
 use crate::error::{Error, ErrorKind};
-use crate::lock::{PeriodRun, Released};
+use crate::lock::{Held, PeriodRun, Released, Status, Verdict};
 use crate::master::FaultKind;
 use crate::quorum::quorum_of;
 use std::time::Duration;
@@ -98,6 +99,21 @@ fn untruth(plan: &Plan, history: &History, call: &Call, error: &Error) -> Option
             return Some("reached no quorum, but does not say so");
         }
     }
+    // An attempt is repeated when its sockets break, even in a single try.
+    let is_reset = |fault: &&Fault| {
+        matches!(fault.0, Kind::Reset(_))
+            && (call.from.saturating_sub(RECOVERY)..=call.until).contains(&fault.1)
+    };
+    let is_intact = |master: &usize| {
+        health.is_route_healthy(request.client, *master) && health.suspect_since(*master).is_none()
+    };
+    if error.is_unreachable()
+        && plan.group.is_none()
+        && history.faults.iter().filter(is_reset).count() == 1
+        && request.list.iter().all(is_intact)
+    {
+        return Some("reports an outage after one reset");
+    }
     if !health.are_all_healthy(request)
         || request
             .list
@@ -106,14 +122,23 @@ fn untruth(plan: &Plan, history: &History, call: &Call, error: &Error) -> Option
     {
         return None;
     }
-    let throughout =
+    let mut throughout =
         holds(0).filter(|hold| hold.from + TIMEOUT < call.from && hold.until > call.until);
     if error.is_unreachable() || error.is_too_slow() {
         Some("reports an outage of healthy masters")
-    } else if throughout.count() >= request.limit() && (!error.is_held() || error.is_split()) {
+    } else if throughout.clone().count() >= request.limit()
+        && (!error.is_held() || error.is_split())
+    {
         Some("does not report the holder")
     } else if error.is_held() && error.denied() == 0 && !is_own && error.is_wait_timeout() {
         Some("reports a holder without a master's answer")
+    } else if throughout
+        .any(|hold| hold.request.client == request.client && hold.request.job != Job::Reader)
+        && request.limit() == 1
+        && request.job != Job::Set
+        && !error.held_by_this_handle()
+    {
+        Some("does not name its own handle as the holder")
     } else if is_first_single_try(plan, request, error) && holds(TIMEOUT).next().is_none() {
         Some("reports a holder, but there was none")
     } else {
@@ -148,37 +173,98 @@ fn is_first_single_try(plan: &Plan, request: &Request, error: &Error) -> bool {
         && request.job != Job::Reader
 }
 
-/// `valid_until` is the end of the validity when the release began; `None` if it was over.
-pub(in crate::simulation) fn judge_release(
+/// A lock at the moment when its release begins.
+#[derive(Debug)]
+pub(in crate::simulation) struct Releasing {
+    held: Held,
+    /// `None` if the validity is over.
+    pub(in crate::simulation) valid_until: Option<Millis>,
+    /// How many masters have its keys.
+    copies: usize,
+}
+
+impl Releasing {
+    pub(in crate::simulation) fn begin(world: &World<'_>, request: &Request, held: Held) -> Self {
+        Self {
+            valid_until: valid_until(&held),
+            copies: copies(world, request, &held),
+            held,
+        }
+    }
+
+    pub(in crate::simulation) fn judge(
+        &self,
+        world: &World<'_>,
+        request: &Request,
+        released: &Result<Released, Error>,
+    ) {
+        let history = &mut *world.history.borrow_mut();
+        let health = Health::recently(world.plan, history, 2 * TTL);
+        let is_forced = history
+            .faults
+            .iter()
+            .any(|fault| fault.0 == Kind::ForceRelease);
+        let is_true = match released {
+            Ok(Released::WasOurs) if is_forced => self.copies > 0,
+            // A snapshot or a promoted replica can bring deleted keys back.
+            Ok(Released::WasOurs) => {
+                health.has_lost_keys()
+                    || copies(world, request, &self.held) < quorum_of(request.list.len())
+            }
+            Ok(Released::NoLongerOurs) => {
+                self.valid_until.is_none_or(|end| end <= now()) || health.has_lost_keys()
+            }
+            Err(error) => error.is_unreachable() && !is_forced && !health.are_all_healthy(request),
+        };
+        if !is_true {
+            history.fail(
+                Check::Report,
+                format!("{request:?} released {self:?} with {released:?}"),
+            );
+        } else if self.copies == 0 && self.valid_until.is_some() {
+            history.count("a release of a lock that was taken away");
+        }
+    }
+
+    /// As [`judge`](Self::judge), for a `run` that succeeded. It does so after an unconfirmed release too.
+    pub(in crate::simulation) fn judge_success(&self, world: &World<'_>, request: &Request) {
+        let history = &mut *world.history.borrow_mut();
+        let is_forced = history
+            .faults
+            .iter()
+            .any(|fault| fault.0 == Kind::ForceRelease);
+        if self.valid_until.is_none() || is_forced && self.copies == 0 {
+            history.fail(
+                Check::Report,
+                format!("{request:?} succeeded under {self:?}"),
+            );
+        }
+    }
+}
+
+fn copies(world: &World<'_>, request: &Request, held: &Held) -> usize {
+    let has_keys = |master: &&usize| has_keys(world, **master, held, Duration::ZERO);
+    request.list.iter().filter(has_keys).count()
+}
+
+/// On healthy masters, `status` names the holder of an exclusive lock.
+pub(in crate::simulation) fn judge_status(
     world: &World<'_>,
     request: &Request,
-    token: &str,
-    valid_until: Option<Millis>,
-    released: &Result<Released, Error>,
+    held: &Held,
+    status: &Result<Status, Error>,
 ) {
     let history = &mut *world.history.borrow_mut();
-    let health = Health::recently(world.plan, history, 2 * TTL);
-    let has_key = |master: &&usize| {
-        let mut locks = world.servers[world.server_index(**master)]
-            .locks()
-            .into_iter();
-        locks.any(|(_, value)| String::from_utf8_lossy(&value).contains(token))
-    };
-    let is_true = match released {
-        Ok(Released::WasOurs) => {
-            world.plan.names > 100
-                || health.has_lost_keys()
-                || request.list.iter().filter(has_key).count() < quorum_of(request.list.len())
-        }
-        Ok(Released::NoLongerOurs) => {
-            valid_until.is_none_or(|end| end <= now()) || health.has_lost_keys()
-        }
-        Err(error) => error.is_unreachable() && !health.are_all_healthy(request),
-    };
-    if !is_true {
+    let verdict = status.as_ref().map(Status::verdict);
+    let is_shown =
+        matches!(&verdict, Ok(Verdict::Held { token, .. }) if token == held.token().as_bytes());
+    if !is_shown
+        && held.is_held()
+        && Health::recently(world.plan, history, 2 * TTL).are_all_healthy(request)
+    {
         history.fail(
             Check::Report,
-            format!("{request:?}, valid until {valid_until:?}, released with {released:?}"),
+            format!("{request:?} holds, but its status is {verdict:?}"),
         );
     }
 }

@@ -6,12 +6,13 @@ use super::super::plan::{Plan, TTL};
 use std::fmt::Debug;
 
 /// Those that need no list of their own.
-const OTHERS: [&str; 16] = [
+const OTHERS: &[&str] = &[
     "a holder during a change of the primary",
     "a holder during a loss of data",
     "a holder that was paused past its validity",
     "a bare quorum that lost a key",
-    "a second fenced holder after a jump of a clock",
+    "a second fenced holder after keys were taken away",
+    "a release of a lock that was taken away",
     "a flagged fencing token",
     "a hold longer than the maximum TTL",
     "a queued caller that was told of a holder",
@@ -26,7 +27,7 @@ const OTHERS: [&str; 16] = [
 ];
 
 pub(in crate::simulation) fn required_situations() -> Vec<String> {
-    let mut required = Vec::from(OTHERS.map(str::to_owned));
+    let mut required = Vec::from_iter(OTHERS.iter().map(ToString::to_string));
     required.extend(JOBS.map(hold_by));
     required.extend(USAGES.map(hold_by));
     required.extend(STEPS.map(|step| format!("a fault at {step:?}")));

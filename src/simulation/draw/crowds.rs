@@ -97,13 +97,16 @@ impl Dice {
         }
     }
 
-    /// More requests at once than the engine lets through, beside a holder that must keep its lock.
+    /// More requests at once than the engine lets through. The seed cycles through four variants.
     pub(super) fn fill_burst(&mut self, plan: &mut Plan) {
         (plan.masters, plan.names, plan.duration) = (3, 1_000_000, 2_900);
-        let job = self.pick(&[Job::Exclusive, Job::Fenced]);
+        let job = [Job::Fenced, Job::Exclusive][usize::from(plan.seed & 128 != 0)];
         plan.clients.push(client(job, 1_200, 1_000, 1_500));
         plan.faults
             .push(Fault(Kind::Delay(Link(None, None), 10), 0, FOREVER));
+        if plan.seed & 256 == 0 {
+            return;
+        }
         let link = Link(None, Some(self.index(3)));
         let kind = self.pick(&[Kind::Reset(link), Kind::Cut(link, Direction::Replies)]);
         let from = 1_500 + self.below(30);

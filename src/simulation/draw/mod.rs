@@ -7,7 +7,7 @@ mod crowds;
 mod faults;
 mod group;
 
-use super::plan::{Client, FOREVER, Job, Plan, Procedure, Step, Usage};
+use super::plan::{Client, FOREVER, Fault, Job, Kind, Plan, Procedure, Step, Usage};
 use crate::config::Topology;
 use crate::lock::Restarts;
 use crate::sys::simulated::splitmix;
@@ -69,7 +69,8 @@ pub(super) fn plan(seed: u64) -> Plan {
         _ if seed % 128 == 6 => dice.fill_burst(&mut plan),
         0..8 => dice.fill_steady(&mut plan),
         8..14 => dice.fill_crowd(&mut plan),
-        14..72 => dice.fill_faulty(&mut plan),
+        14..18 => dice.fill_forced(&mut plan),
+        18..72 => dice.fill_faulty(&mut plan),
         _ => {
             plan.procedure = Some(dice.procedure(plan.masters));
             plan.floors |= plan.procedure == Some(Procedure::BoundFences);
@@ -124,6 +125,28 @@ impl Dice {
         }
         self.add_swarm(plan, if plan.procedure.is_some() { 5 } else { 10 });
         self.add_pattern(plan);
+    }
+
+    /// Holders on a healthy network, whose lock the operator takes away.
+    fn fill_forced(&mut self, plan: &mut Plan) {
+        plan.duration = 8_000;
+        for _ in 0..2 {
+            let job = self.pick(&[
+                Job::Fenced,
+                Job::Fenced,
+                Job::Set,
+                Job::Reentrant,
+                Job::Reader,
+            ]);
+            let hold = self.pick(&[400, 3_000]);
+            plan.clients.push(Client {
+                hold,
+                ..self.client(job)
+            });
+        }
+        for from in [1_000, 4_000].map(|earliest| earliest + self.below(1_000)) {
+            plan.faults.push(Fault(Kind::ForceRelease, from, from));
+        }
     }
 
     fn client(&mut self, job: Job) -> Client {

@@ -1,13 +1,14 @@
 //! One hold of a lock, in each of the ways that the API offers.
 
-use super::super::checks::{self, Check};
+use super::super::checks::{self, Check, Releasing};
 use super::super::history::{Hold, Request};
 use super::super::plan::{FOREVER, Job, MAX_HOLD, MIN_VALIDITY, Millis, TTL, Usage};
 use super::super::time::{now, sleep, span, unless, up_to};
 use super::Task;
 use crate::error::Error;
 use crate::lock::{Guard, Lock, Owner, Released, RunError};
-use futures_util::future::join;
+use crate::sys::random;
+use futures_util::future::{join, select};
 use std::cell::Cell;
 
 /// The longest pause before a failed call is repeated, for each task of the client.
@@ -27,6 +28,10 @@ impl Task<'_> {
             match request.job {
                 Job::Reentrant => self.check_nested(&guard, owner.lock(name)).await,
                 Job::Leader => self.check_leader(&guard, name).await,
+                Job::Exclusive if random::draw().is_multiple_of(8) => {
+                    let status = self.redlock.status(name).await;
+                    checks::judge_status(self.world, request, &guard.held(), &status);
+                }
                 _ => {}
             }
             self.work().await;
@@ -44,12 +49,12 @@ impl Task<'_> {
             Usage::ByToken if guard.is_held() => {
                 return self.release_by_token(request, guard).await;
             }
-            Usage::Adopt if guard.is_held() => guard = self.adopt(request, guard).await?,
+            Usage::Adopt if guard.is_held() => guard = self.adopt(request, guard, &owner).await?,
             _ => {}
         }
-        let valid_until = checks::valid_until(&guard.held());
+        let releasing = Releasing::begin(self.world, request, guard.held());
         let released = unless(self.cancellation(), guard.release()).await?;
-        checks::judge_release(self.world, request, guard.token(), valid_until, &released);
+        releasing.judge(self.world, request, &released);
         Some(())
     }
 
@@ -72,6 +77,25 @@ impl Task<'_> {
         }
     }
 
+    /// Two tasks of one owner ask at once. The first guard is dropped, and the second keeps the lock.
+    async fn acquire_twice(self, request: &Request, owner: &Owner) -> Result<Guard, Error> {
+        let acquire = || Box::pin(self.lock(request, owner).acquire());
+        if self.client.wait != FOREVER {
+            return acquire().await;
+        }
+        let (first, second) = select(acquire(), acquire()).await.factor_first();
+        let (first, granted) = (first?, now());
+        let second = second.await;
+        if now() > granted && first.is_held() {
+            let detail = format!("{request:?} waited for its own owner's {first:?}");
+            self.world
+                .history
+                .borrow_mut()
+                .fail(Check::Progress, detail);
+        }
+        second
+    }
+
     async fn campaign(self, name: &str) -> Result<Guard, Error> {
         let election = self.redlock.election(name).ttl(span(TTL));
         let election = match self.client.wait {
@@ -88,6 +112,7 @@ impl Task<'_> {
             let (call, asked) = (self.call(request), now());
             let acquired = match request.job {
                 Job::Leader => self.campaign(&request.names[0]).await,
+                Job::Reentrant => self.acquire_twice(request, owner).await,
                 _ => self.lock(request, owner).acquire().await,
             };
             match acquired {
@@ -111,29 +136,19 @@ impl Task<'_> {
             let work = async |held| {
                 drop((demand.take(), call.take()));
                 self.hold(request, &held, Some(asked), self.work()).await;
-                (held.token().to_owned(), checks::valid_until(&held))
+                Releasing::begin(self.world, request, held)
             };
             match self.lock(request, owner).run(work).await {
-                Ok((_, None)) => {
-                    let detail = format!("{request:?} succeeded, but finished after its validity");
-                    return self.world.history.borrow_mut().fail(Check::Report, detail);
-                }
+                Ok(releasing) => return releasing.judge_success(self.world, request),
                 Err(RunError::Lost {
                     loss: None,
-                    output: Some((token, valid_until)),
+                    output: Some(releasing),
                     ..
                 }) => {
-                    let released = Ok(Released::NoLongerOurs);
-                    return checks::judge_release(
-                        self.world,
-                        request,
-                        &token,
-                        valid_until,
-                        &released,
-                    );
+                    return releasing.judge(self.world, request, &Ok(Released::NoLongerOurs));
                 }
                 Err(RunError::NotAcquired(error)) => call.take().unwrap().fail(error),
-                Ok(_) | Err(_) => return,
+                Err(_) => return,
             }
             self.back_off().await;
         }
@@ -147,7 +162,7 @@ impl Task<'_> {
         checks::judge_extension(self.world, request, span(wanted), &extended);
     }
 
-    async fn adopt(self, request: &Request, guard: Guard) -> Option<Guard> {
+    async fn adopt(self, request: &Request, guard: Guard, owner: &Owner) -> Option<Guard> {
         let (token, history) = (guard.token().to_owned(), &self.world.history);
         let (from, until) = (now(), now() + TTL);
         let hold = Hold {
@@ -156,7 +171,16 @@ impl Task<'_> {
             until,
         };
         history.borrow_mut().handed_over.insert(token.clone(), hold);
-        let adopted = self.redlock.adopt(guard.into_parts()).await;
+        let nested = match request.job {
+            Job::Reentrant => self.lock(request, owner).try_acquire().await.ok(),
+            _ => None,
+        };
+        let parts = guard.into_parts();
+        if nested.is_some_and(|nested| nested.loss().is_none()) {
+            let detail = format!("{request:?} was handed over, but its nested guard is not told");
+            history.borrow_mut().fail(Check::Loss, detail);
+        }
+        let adopted = self.redlock.adopt(parts).await;
         let validity = adopted.as_ref().map(Guard::remaining).map_err(Error::clone);
         if !self.is_closed.get() {
             checks::judge_extension(self.world, request, span(TTL / 2), &validity);
@@ -174,13 +198,13 @@ impl Task<'_> {
     }
 
     async fn release_by_token(self, request: &Request, guard: Guard) -> Option<()> {
-        let valid_until = checks::valid_until(&guard.held());
+        let releasing = Releasing::begin(self.world, request, guard.held());
         let parts = guard.into_parts();
         let released = self
             .redlock
             .release_all(parts.resources(), parts.token())
             .await;
-        checks::judge_release(self.world, request, parts.token(), valid_until, &released);
+        releasing.judge(self.world, request, &released);
         Some(())
     }
 

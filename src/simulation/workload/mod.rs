@@ -22,7 +22,10 @@ const CLOSE_LIMIT: Millis = 300;
 
 pub(super) async fn run_client(world: &World<'_>, index: usize) {
     let (client, host) = (&world.plan.clients[index], &world.hosts[index]);
-    while client.tasks > 0 {
+    if client.tasks == 0 {
+        return;
+    }
+    loop {
         let process = host
             .application
             .clone()

@@ -50,7 +50,7 @@ impl<'a> Task<'a> {
             Ok(Some(run)) => {
                 if repeats.get()
                     && !run.may_repeat
-                    && !checks::has_clock_jumped(&history.borrow(), asked)
+                    && !checks::may_overlap(&history.borrow(), asked)
                 {
                     self.fail_repeated(request, key);
                 }
