@@ -1,7 +1,7 @@
 //! Decides from the faults whether a client could be expected to work in some interval.
 
 use super::group::NODES;
-use super::history::{History, Request};
+use super::history::{History, Outage, Request};
 use super::plan::{
     FOREVER, Fault, Kind, Millis, NEXT_MAX_TTL, Plan, Procedure, Replicated, TIMEOUT, TTL,
 };
@@ -160,6 +160,33 @@ impl<'a> Health<'a> {
                     RECOVERY + quarantine(outage.is_quarantined),
                 )
             })
+    }
+
+    /// Whether `client` could delete keys on `master`. That needs no admission, and is repeated soon
+    /// after a brief fault.
+    pub(super) fn can_delete(self, client: usize, master: usize) -> bool {
+        let is_clear = |from: Millis, until: Millis| {
+            let recovery = (until - from).saturating_mul(2).min(RECOVERY);
+            from > self.until || until.saturating_add(recovery) < self.from
+        };
+        let allows = |Fault(kind, from, until): &Fault| match *kind {
+            Kind::Delay(link, _) | Kind::Silence(link) if link.covers(client, master) => {
+                *from > self.until
+            }
+            Kind::Death(other) if other == client => *from > self.until,
+            Kind::Cut(link, _) if link.covers(client, master) => is_clear(*from, *until),
+            Kind::Pause(other, _) if other == client => is_clear(*from, *until),
+            Kind::Reject(other, _) if other == master => is_clear(*from, *until),
+            _ => true,
+        };
+        // A snapshot can bring back keys that were deleted.
+        let is_over = |outage: &Outage| {
+            outage.master != master || !outage.loses_keys && is_clear(outage.from, outage.until)
+        };
+        self.is_route_healthy(client, master)
+            || (master > 0 || self.plan.group.is_none())
+                && self.history.faults.iter().all(allows)
+                && self.history.outages.iter().all(is_over)
     }
 
     /// Whether one fault certainly kept `client` from the independent `master` throughout.

@@ -37,7 +37,7 @@ impl Strays {
             if now() - since >= CLEANUP_LIMIT
                 && let Some(client) = world.network.sender_of(&stray.token)
                 && Health::recently(world.plan, history, CLEANUP_LIMIT)
-                    .is_route_healthy(client, stray.master)
+                    .can_delete(client, stray.master)
                 && !is_in_use(history, client, stray)
             {
                 history.fail(
