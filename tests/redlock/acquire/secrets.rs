@@ -1,6 +1,7 @@
 //! Passwords appear in no error or debug output.
 
-use super::{connect, ms, secs};
+use super::{SOON, connect, ms, secs};
+use crate::support::eventually;
 use quorumlock::{MasterAddress, Redlock, WakeUps};
 use quorumlock_masters::{Fault, Fleet, ScriptedMaster, Server};
 use std::error::Error;
@@ -126,9 +127,15 @@ async fn case_35_no_beginning_of_a_password_that_a_server_cuts() {
     let guard = redlock.lock("a").acquire().await.unwrap();
     let other = connect(&[format!("redis://u:{long}@{}", master.address())]).await;
     check_error(&other.lock("a").wait(ms(200)).acquire().await.unwrap_err());
-    let wake_ups = other.wake_ups();
-    assert!(matches!(wake_ups[..], [WakeUps::Off(_)]), "{wake_ups:?}");
-    check_debug(&wake_ups);
+    // On a busy host, that wait can end before it has tried to subscribe.
+    let waiter = tokio::spawn(other.lock("a").acquire());
+    let is_off = || {
+        let wake_ups = other.wake_ups();
+        check_debug(&wake_ups);
+        matches!(wake_ups[..], [WakeUps::Off(_)])
+    };
+    assert!(eventually(SOON, is_off).await, "{:?}", other.wake_ups());
+    waiter.abort();
     drop(guard);
 }
 
