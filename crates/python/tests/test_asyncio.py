@@ -176,4 +176,10 @@ async def test_every_task_of_a_crowd_reports_the_holder(either, urls, key):
 async def test_every_task_of_a_crowd_reports_an_outage(memory, key):
     for master in range(3):
         memory.fail(master)
-    assert {type(error) for error in await refusals(memory, key)} == {quorumlock.NoQuorum}
+    crowd = asyncio.create_task(refusals(memory, key))
+    while not crowd.done():
+        # The tasks queued ahead of this try are no evidence of a holder.
+        with pytest.raises(quorumlock.NoQuorum):
+            await memory.lock(key, wait=0).acquire_async()
+        await asyncio.wait([crowd], timeout=0.05)
+    assert {type(error) for error in crowd.result()} == {quorumlock.NoQuorum}
