@@ -5,7 +5,7 @@ pub(crate) mod names;
 
 use crate::answer::{Answer, MasterAnswer};
 use crate::config::ConfigError;
-use crate::master::{Holder, Keys};
+use crate::master::{Fault, Holder, Keys};
 use crate::quorum::{BadInput, Loss};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -44,8 +44,8 @@ pub enum ErrorKind {
 /// each master's answer. It displays as a summary line, one line per distinct denial or failure,
 /// and hints. It never contains a password.
 ///
-/// Since the message includes the masters' faults, they are not repeated as its `source`. Each
-/// [`Fault`](crate::Fault) in [`masters`](Self::masters) leads to the underlying error.
+/// Its `source` is the [`BadInput`], or the first master's [`Fault`], which leads to the underlying
+/// error. That fault displays without the details that the message already has.
 #[derive(Clone)]
 pub struct Error(Box<Inner>);
 
@@ -71,6 +71,8 @@ struct Inner {
     brief: bool,
     /// See [`Error::as_source`].
     brief_copy: OnceLock<Error>,
+    /// The first master's fault, as the `source`.
+    brief_fault: OnceLock<Fault>,
 }
 
 /// What refused a request, if it was not an exclusive lock.
@@ -235,6 +237,7 @@ impl Error {
             notes: Vec::new(),
             brief: false,
             brief_copy: OnceLock::new(),
+            brief_fault: OnceLock::new(),
         }))
     }
 
@@ -442,9 +445,14 @@ impl From<ConfigError> for Error {
 
 impl std::error::Error for Error {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match &self.0.cause {
-            Cause::Input(input) => Some(input),
-            _ => None,
+        if let Cause::Input(input) = &self.0.cause {
+            return Some(input);
         }
+        let mut answers = self.0.masters.iter().map(MasterAnswer::answer);
+        let fault = answers.find_map(|answer| match answer {
+            Answer::Failed(fault) => Some(fault),
+            Answer::Granted | Answer::Denied | Answer::Unanswered => None,
+        })?;
+        Some(self.0.brief_fault.get_or_init(|| fault.brief()))
     }
 }

@@ -37,6 +37,7 @@
 
 mod keys;
 
+use crate::master::Text;
 use crate::quorum::{Fence, Stale, Token};
 use redis::aio::ConnectionLike;
 use redis::{Arg, Cmd, RedisError, Value};
@@ -100,7 +101,7 @@ impl Proof {
 impl fmt::Debug for Proof {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Proof")
-            .field("resource", &crate::master::Text(&self.resource))
+            .field("resource", &Text(&self.resource))
             .field("fence", &self.fence)
             .field("token", &self.token())
             .finish()
@@ -108,7 +109,6 @@ impl fmt::Debug for Proof {
 }
 
 /// Why a guarded write was rejected, or may have failed.
-#[derive(Debug)]
 #[non_exhaustive]
 pub enum Refused {
     /// The record has already accepted a newer holder.
@@ -152,6 +152,20 @@ impl fmt::Display for Refused {
             ),
             Self::BadCommand => f.write_str("the command is empty or has a cursor argument"),
             Self::Server(error) => write!(f, "the guarded write failed: {error}"),
+        }
+    }
+}
+
+impl fmt::Debug for Refused {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Stale(stale) => f.debug_tuple("Stale").field(stale).finish(),
+            Self::OtherResource { resource } => f
+                .debug_struct("OtherResource")
+                .field("resource", &Text(resource))
+                .finish(),
+            Self::BadCommand => f.write_str("BadCommand"),
+            Self::Server(error) => f.debug_tuple("Server").field(error).finish(),
         }
     }
 }

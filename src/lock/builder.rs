@@ -6,10 +6,11 @@ use crate::config::credentials::Provider;
 use crate::config::{Credentials, CredentialsRequest, Tls};
 use crate::engine::{EngineHandle, Settings};
 use crate::error::Error;
-use crate::master::{Endpoint, Group, MasterAddress};
+use crate::master::{Endpoint, Group, MasterAddress, Text};
 use crate::quorum::{
     AdmissionConfig, Drift, MAX_MASTERS, MarkerEditor, QuorumConfig, RESERVED_PREFIX, Retry,
 };
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,7 +33,7 @@ pub struct Builder {
     masters: Vec<MasterAddress>,
     tls: Box<Tls>,
     credentials: Option<Provider>,
-    prefix: Vec<u8>,
+    prefix: Prefix,
     drift_ppm: u32,
     attempt_timeout: Option<Duration>,
     connect_timeout: Option<Duration>,
@@ -49,13 +50,22 @@ pub struct Builder {
     warn_held_percent: u32,
 }
 
+#[derive(Clone)]
+struct Prefix(Vec<u8>);
+
+impl fmt::Debug for Prefix {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        Text(&self.0).fmt(f)
+    }
+}
+
 impl Builder {
     pub(crate) fn new() -> Self {
         Self {
             masters: Vec::new(),
             tls: Box::default(),
             credentials: None,
-            prefix: Vec::new(),
+            prefix: Prefix(Vec::new()),
             drift_ppm: 10_000,
             attempt_timeout: None,
             connect_timeout: None,
@@ -128,7 +138,7 @@ impl Builder {
     ///
     /// There is none by default, so that other Redlock clients use the same key for the same name.
     pub fn prefix(mut self, prefix: impl Into<Vec<u8>>) -> Self {
-        self.prefix = prefix.into();
+        self.prefix = Prefix(prefix.into());
         self
     }
 
@@ -321,7 +331,7 @@ impl Builder {
             wake_ups: self.wake_ups,
             fair: self.fair && self.wake_ups,
             identify: self.identify,
-            prefix: self.prefix,
+            prefix: self.prefix.0,
             retry,
         };
         let engine = EngineHandle::start(settings, masters)?;
@@ -365,7 +375,7 @@ impl Builder {
 
     fn groups(&self) -> Result<Vec<Arc<Group>>, Error> {
         let group = |(index, address): (usize, &MasterAddress)| {
-            let group = Group::new(address.group.clone(), &self.prefix);
+            let group = Group::new(address.group.clone(), &self.prefix.0);
             group
                 .map(Arc::new)
                 .map_err(|reason| Error::configuration(format!("master {}: {reason}", index + 1)))
@@ -375,7 +385,7 @@ impl Builder {
 
     fn check(&self) -> Result<(), Error> {
         let refuse = |text: &str| Err(Error::configuration(text));
-        if self.prefix.starts_with(RESERVED_PREFIX) {
+        if self.prefix.0.starts_with(RESERVED_PREFIX) {
             return refuse(
                 "the prefix begins with 'quorumlock:', which is reserved for internal keys",
             );

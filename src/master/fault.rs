@@ -264,6 +264,14 @@ impl Fault {
         self
     }
 
+    /// A copy that displays only its kind, unless that would name a wrong cause.
+    pub(crate) fn brief(&self) -> Self {
+        Self {
+            detail: self.detail.clone().filter(|_| self.is_verbatim),
+            ..self.clone()
+        }
+    }
+
     /// Prepends the client's diagnosis to the server's message.
     pub(crate) fn explained(mut self, why: &str) -> Self {
         let text = self.detail.take();

@@ -34,6 +34,7 @@
 
 use super::fault::describe;
 use crate::guarded::Proof;
+use crate::master::Text;
 use crate::quorum::{Fence, Stale};
 use std::borrow::Cow;
 use std::fmt;
@@ -60,7 +61,6 @@ pub enum Once {
 }
 
 /// Why a barrier rejected a transaction, or failed. Roll the transaction back.
-#[derive(Debug)]
 #[non_exhaustive]
 pub enum Refused {
     /// A newer holder has passed the fence.
@@ -124,6 +124,23 @@ impl fmt::Display for Refused {
                 describe(error)
             ),
             Self::Server(error) => write!(f, "the barrier failed: {}", explained(error)),
+        }
+    }
+}
+
+impl fmt::Debug for Refused {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Stale(stale) => f.debug_tuple("Stale").field(stale).finish(),
+            Self::OtherResource { resource } => f
+                .debug_struct("OtherResource")
+                .field("resource", &Text(resource))
+                .finish(),
+            Self::OtherPayload => f.write_str("OtherPayload"),
+            Self::NotClaimed => f.write_str("NotClaimed"),
+            Self::NotInstalled => f.write_str("NotInstalled"),
+            Self::TryAgain(error) => f.debug_tuple("TryAgain").field(error).finish(),
+            Self::Server(error) => f.debug_tuple("Server").field(error).finish(),
         }
     }
 }

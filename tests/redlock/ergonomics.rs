@@ -3,7 +3,8 @@
 use crate::support::{completes, connect_all, secs};
 use axum::response::{IntoResponse, Response};
 use quorumlock::config::MasterList;
-use quorumlock::{Error, ErrorKind, Fence, Held, Loss, Redlock, RunError, any, blocking};
+use quorumlock::{Error, ErrorKind, Fault, FaultKind, Fence, Held, Loss, Redlock};
+use quorumlock::{RunError, any, blocking, guarded};
 use quorumlock_masters::{Fleet, eventually};
 use std::future::pending;
 use tokio::sync::oneshot;
@@ -104,6 +105,20 @@ async fn debug_shows_resource_names_as_text() {
     let refusal = lock.clone().try_acquire().await.unwrap_err();
     for text in [
         format!("{lock:?}"),
+        format!("{:?}", Redlock::builder().prefix("café")),
+        format!(
+            "{:?}",
+            guarded::Refused::OtherResource {
+                resource: "café".into()
+            }
+        ),
+        #[cfg(feature = "postgres")]
+        format!(
+            "{:?}",
+            quorumlock::postgres::barriers::Refused::OtherResource {
+                resource: "café".into()
+            }
+        ),
         format!("{:?}", redlock.lock_all(["a", "café"])),
         format!("{:?}", redlock.election("café")),
         format!("{refusal:#?}"),
@@ -118,7 +133,7 @@ async fn debug_shows_resource_names_as_text() {
 }
 
 #[tokio::test]
-async fn anyhow_reports_a_wrong_password_once() {
+async fn the_source_chain_is_whole_and_only_redis_rs_repeats_a_cause() {
     let fleet = Fleet::start(3);
     let url =
         |server: &quorumlock_masters::Server| format!("redis://nobody:x@{}", server.address());
@@ -126,13 +141,15 @@ async fn anyhow_reports_a_wrong_password_once() {
     let run = redlock.lock("a").run(|_| async {}).await.unwrap_err();
     let acquire = redlock.lock("a").acquire().await.unwrap_err();
     for report in [anyhow::Error::new(run), acquire.into()] {
-        for text in [
-            format!("{report}"),
-            format!("{report:#}"),
-            format!("{report:?}"),
-        ] {
-            assert_eq!(text.matches("WRONGPASS").count(), 1, "{text}");
-        }
+        let own = report
+            .chain()
+            .take_while(|cause| !cause.is::<redis::RedisError>());
+        let text: String = own.map(ToString::to_string).collect();
+        assert_eq!(text.matches("WRONGPASS").count(), 1, "{text}");
+        let fault = report.chain().find_map(|cause| cause.downcast_ref());
+        assert_eq!(fault.map(Fault::kind), Some(FaultKind::Auth));
+        let reply = report.chain().find_map(|cause| cause.downcast_ref());
+        assert_eq!(reply.and_then(redis::RedisError::code), Some("WRONGPASS"));
         let found = report
             .chain()
             .find_map(|cause| cause.downcast_ref::<Error>());

@@ -132,8 +132,8 @@ async fn check_refusal(taken: usize, down: usize, expected: ErrorKind) -> String
     for master in &error.masters()[..3 - down] {
         assert!(!matches!(master.answer(), Answer::Failed(_)), "{error}");
     }
-    // A fault's source chain reaches the operating system's error.
-    let mut cause = fault(&error, 2).unwrap().source();
+    // The source chain reaches the operating system's error.
+    let mut cause = error.source();
     let mut refused = false;
     while let Some(inner) = cause {
         refused |= inner
