@@ -45,10 +45,14 @@ impl Report {
         self.stalled[claim as usize]
     }
 
-    /// Whether nothing failed and resource usage stayed steady.
+    /// Whether nothing failed, resource usage stayed steady, and stalls left no claim unknown
+    /// throughout.
     pub fn is_good(&self) -> bool {
         let is_steady = |(first, last): &(Usage, Usage)| last.is_steady_since(first);
-        self.broke.is_none() && self.usage.as_ref().is_none_or(is_steady)
+        let is_known = |claim| self.stalled(claim) == 0 || self.of(claim).tested > 0;
+        self.broke.is_none()
+            && Claim::ALL.into_iter().all(is_known)
+            && self.usage.as_ref().is_none_or(is_steady)
     }
 
     /// The given percentile (0 to 100) of the acquisition latency.
@@ -132,4 +136,18 @@ pub struct Failure {
     pub why: String,
     /// The part that failed.
     pub part: Outcome,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_claim_that_is_unknown_throughout_is_no_success() {
+        let (mut report, claim) = (Report::default(), Claim::ALL[0] as usize);
+        report.stalled[claim] = 1;
+        assert!(!report.is_good());
+        report.claims[claim].tested = 1;
+        assert!(report.is_good());
+    }
 }
