@@ -13,7 +13,7 @@ use crate::quorum::quorum_of;
 /// The time that a client gets to reconnect after a fault.
 pub(super) const RECOVERY: Millis = 1_500;
 /// A round trip with more delay than this in each direction leaves a fenced attempt too little time.
-const TOLERATED_DELAY: Millis = TIMEOUT / 5;
+pub(super) const TOLERATED_DELAY: Millis = TIMEOUT / 5;
 
 /// The state of the deployment in the interval `from..=until`.
 #[derive(Clone, Copy)]
@@ -189,7 +189,8 @@ impl<'a> Health<'a> {
                 && self.history.outages.iter().all(is_over)
     }
 
-    /// Whether one fault certainly kept `client` from the independent `master` throughout.
+    /// Whether one fault certainly kept `client` from `master` throughout. That is not known
+    /// for a group, whose other nodes may have answered.
     pub(super) fn is_cut_off(self, client: usize, master: usize) -> bool {
         let spans = |from: Millis, until: Millis| from <= self.from && self.until < until;
         let cuts = |Fault(kind, from, until): &Fault| {
@@ -278,7 +279,8 @@ impl<'a> Health<'a> {
         if let Some(admitted) = self.history.admitted.filter(|at| at + RECOVERY < self.from) {
             return self.restarted(master).filter(|at| *at > admitted);
         }
-        // A master that any client missed at the start may have been admitted as a restarted one.
+        // If a client missed any master at the start, it cannot tell that the deployment is new. All
+        // masters may then have been admitted as restarted ones, as they are in strict mode.
         let start = Self {
             from: 0,
             until: RECOVERY,
@@ -288,6 +290,14 @@ impl<'a> Health<'a> {
             (0..self.plan.masters).all(|master| start.is_link_healthy(client, master))
         });
         self.restarted(master).or(late.then_some(0))
+    }
+
+    /// Whether clients have no reason to think that a master of `request` has lost data.
+    pub(super) fn is_unsuspected(self, request: &Request) -> bool {
+        request
+            .list
+            .iter()
+            .all(|master| self.suspect_since(*master).is_none())
     }
 
     /// The latest restart of `master` before the end of the interval.

@@ -37,11 +37,7 @@ pub(super) fn check_fences(
     }
     if held.fence_may_repeat() {
         let health = Health::recently(world.plan, history, 0);
-        if request
-            .list
-            .iter()
-            .all(|master| health.suspect_since(*master).is_none())
-        {
+        if health.is_unsuspected(request) {
             history.fail(
                 Check::Report,
                 format!("{request:?} is flagged, but no counter was lost"),
@@ -102,11 +98,10 @@ pub(super) fn inspect(world: &World<'_>) {
         .partition_point(|(at, ..)| at + SPREAD_LIMIT <= now());
     for (at, request, held) in Vec::from_iter(history.spreading.drain(..due)) {
         let health = Health::during(world.plan, history, at.saturating_sub(TTL), now());
-        let is_intact = |master: &usize| health.suspect_since(*master).is_none();
         // A master that is still connecting is not waited for.
         if at > request.built + RECOVERY
             && health.are_all_healthy(&request)
-            && request.list.iter().all(is_intact)
+            && health.is_unsuspected(&request)
             && copies(world, &request, &held) < request.list.len()
         {
             history.fail(

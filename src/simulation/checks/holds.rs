@@ -180,7 +180,8 @@ fn check_limit(history: &mut History, request: &Request, held: &Held) {
 }
 
 /// Each master of a quorum must keep the keys until the validity ends. One that has lost them still
-/// counts for a validity that began before, since it is quarantined for that long.
+/// counts for a validity that began before: no client can prevent that, and the quarantine or a
+/// broken [assumption](may_overlap) answers for it. A group loses keys until its failover is over.
 fn check_backing(world: &World<'_>, history: &mut History, request: &Request, held: &Held) {
     let began = valid_until(held).unwrap_or(0).saturating_sub(TTL);
     let has_lost = |server: usize| {

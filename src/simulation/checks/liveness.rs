@@ -1,6 +1,6 @@
 //! Checks that clients and procedures make progress, and soon enough.
 
-use super::super::health::{Health, RECOVERY};
+use super::super::health::{Health, RECOVERY, TOLERATED_DELAY};
 use super::super::history::{Call, Demand, History, Request};
 use super::super::plan::{FOREVER, Fault, Job, Kind, Link, Millis, Plan, TTL};
 use super::super::time::span;
@@ -42,7 +42,7 @@ pub(in crate::simulation) fn is_operator_blocked(plan: &Plan, history: &History)
     history.faults.iter().any(|Fault(kind, _, until)| {
         *until == FOREVER
             && match *kind {
-                Kind::Drift(..) => false,
+                Kind::Drift(..) | Kind::Delay(_, ..=TOLERATED_DELAY) => false,
                 Kind::Death(client)
                 | Kind::Cut(Link(Some(client), _), _)
                 | Kind::Delay(Link(Some(client), _), _) => client == plan.operator(),
@@ -93,8 +93,17 @@ fn overdue(plan: &Plan, history: &History, call: &Call) -> Option<Violation> {
         wait if call.request.job.is_periodic() => wait.saturating_add(PROGRESS_LIMIT),
         wait => wait.saturating_add(2),
     };
-    let health = Health::during(plan, history, call.from, call.until);
-    (call.until - call.from > limit && !health.was_paused(call.request.client)).then(|| Violation {
+    // After a pause, the call may need a further round to learn where it stands.
+    let pause = |Fault(kind, from, until): &Fault| match kind {
+        Kind::Pause(client, _)
+            if *client == call.request.client && *from <= call.until && *until >= call.from =>
+        {
+            until - from + TTL
+        }
+        _ => 0,
+    };
+    let limit = limit.saturating_add(history.faults.iter().map(pause).sum());
+    (call.until - call.from > limit).then(|| Violation {
         check: Check::Deadline,
         at: call.until,
         detail: format!("{call:?} outlasts its limit of {limit}"),
@@ -187,6 +196,7 @@ fn high_latency(plan: &Plan, history: &History) -> Option<Violation> {
     let [Fault(Kind::Delay(Link(None, master), delay), ..)] = plan.faults[..] else {
         return None;
     };
+    // A group adds round trips to its replicas.
     if !is_steady_queue(plan) || plan.group.is_some() {
         return None;
     }

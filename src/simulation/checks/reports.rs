@@ -1,7 +1,7 @@
 //! Checks that what a call reports is true of the simulated world.
 
 use super::super::health::{Health, RECOVERY};
-use super::super::history::{Call, History, Request};
+use super::super::history::{Call, History, Hold, Request};
 use super::super::plan::{Fault, Job, Kind, Millis, Plan, TIMEOUT, TTL};
 use super::super::time::now;
 use super::super::world::World;
@@ -21,7 +21,11 @@ pub(super) fn judge_error(plan: &Plan, history: &History, call: &Call) -> Option
     let error = call.error.as_ref()?;
     let (check, flaw) = match is_lockout(plan, history, call, error) {
         true => (Check::Lockout, "is refused"),
-        false => (Check::Report, untruth(plan, history, call, error)?),
+        false => (
+            Check::Report,
+            misreported_outage(plan, history, call, error)
+                .or_else(|| misreported_holder(plan, history, call, error))?,
+        ),
     };
     let Call {
         request,
@@ -50,23 +54,37 @@ fn is_lockout(plan: &Plan, history: &History, call: &Call, error: &Error) -> boo
     }
 }
 
-/// What is wrong with the error of `call`, if anything.
-fn untruth(plan: &Plan, history: &History, call: &Call, error: &Error) -> Option<&'static str> {
-    let (request, quorum) = (&call.request, quorum_of(call.request.list.len()));
-    let since =
-        |earlier| Health::during(plan, history, call.from.saturating_sub(earlier), call.until);
-    let health = since(if error.waiters_ahead() > 0 {
+/// The health during `call`, and since the answers that its error may report.
+fn health_of<'a>(plan: &'a Plan, history: &'a History, call: &Call, error: &Error) -> Health<'a> {
+    let age = if error.waiters_ahead() > 0 {
         ANSWER_AGE
     } else {
         0
-    });
-    let holds = |margin: Millis| {
-        history.holds.iter().filter(move |hold| {
-            hold.from <= call.until + margin
-                && hold.until + margin >= call.from
-                && request.competes_with(&hold.request)
-        })
     };
+    Health::during(plan, history, call.from.saturating_sub(age), call.until)
+}
+
+/// The competing holds that come within `margin` of `call`.
+fn rivals<'a>(
+    history: &'a History,
+    call: &'a Call,
+    margin: Millis,
+) -> impl Iterator<Item = &'a Hold> + Clone {
+    history.holds.iter().filter(move |hold| {
+        hold.from <= call.until + margin
+            && hold.until + margin >= call.from
+            && call.request.competes_with(&hold.request)
+    })
+}
+
+/// What the error of `call` gets wrong about the masters, if anything.
+fn misreported_outage(
+    plan: &Plan,
+    history: &History,
+    call: &Call,
+    error: &Error,
+) -> Option<&'static str> {
+    let (request, health) = (&call.request, health_of(plan, history, call, error));
     if error
         .masters()
         .iter()
@@ -74,22 +92,16 @@ fn untruth(plan: &Plan, history: &History, call: &Call, error: &Error) -> Option
     {
         return Some("blames a healthy master");
     }
-    // A periodic job holds its lock at times that the history does not show.
-    if request.job.is_periodic() {
-        return None;
-    }
-    let is_own = holds(1).any(|hold| hold.request.client == request.client);
-    if error.held_by_this_handle() && !is_own && !health.was_paused(request.client) {
-        return Some("names its own handle as the holder");
-    }
     // After a TTL without a reply, no earlier answer says anything about the lock.
-    let silent = request
+    let lately = Health::during(plan, history, call.from.saturating_sub(TTL), call.until);
+    let answering = request
         .list
         .iter()
-        .filter(|master| since(TTL).is_cut_off(request.client, **master));
-    let answering = request.list.len() - silent.count();
-    if answering < quorum
-        && !is_own
+        .filter(|master| !lately.is_cut_off(request.client, **master))
+        .count();
+    let is_own = || rivals(history, call, 1).any(|hold| hold.request.client == request.client);
+    if answering < quorum_of(request.list.len())
+        && !is_own()
         && !error.is_bad_configuration()
         && !health.was_paused(request.client)
     {
@@ -99,47 +111,63 @@ fn untruth(plan: &Plan, history: &History, call: &Call, error: &Error) -> Option
             return Some("reached no quorum, but does not say so");
         }
     }
-    // An attempt is repeated when its sockets break, even in a single try.
+    // An attempt is repeated when its sockets break, even in a single try. A period's record is not
+    // read again, and a group's primary must first be found.
     let is_reset = |fault: &&Fault| {
         matches!(fault.0, Kind::Reset(_))
             && (call.from.saturating_sub(RECOVERY)..=call.until).contains(&fault.1)
     };
-    let is_intact = |master: &usize| {
-        health.is_route_healthy(request.client, *master) && health.suspect_since(*master).is_none()
+    let survives_reset = || {
+        plan.group.is_none()
+            && !request.job.is_periodic()
+            && history.faults.iter().filter(is_reset).count() == 1
+            && request
+                .list
+                .iter()
+                .all(|master| health.is_route_healthy(request.client, *master))
     };
-    if error.is_unreachable()
-        && plan.group.is_none()
-        && history.faults.iter().filter(is_reset).count() == 1
-        && request.list.iter().all(is_intact)
-    {
-        return Some("reports an outage after one reset");
-    }
-    if !health.are_all_healthy(request)
-        || request
-            .list
-            .iter()
-            .any(|master| health.suspect_since(*master).is_some())
-    {
+    ((error.is_unreachable() || error.is_too_slow())
+        && health.is_unsuspected(request)
+        && (health.are_all_healthy(request) || survives_reset()))
+    .then_some("reports an outage of healthy masters")
+}
+
+/// What the error of `call` gets wrong about the holder, if anything.
+fn misreported_holder(
+    plan: &Plan,
+    history: &History,
+    call: &Call,
+    error: &Error,
+) -> Option<&'static str> {
+    let (request, health) = (&call.request, health_of(plan, history, call, error));
+    // A periodic job holds its lock at times that the history does not show.
+    if request.job.is_periodic() {
         return None;
     }
-    let mut throughout =
-        holds(0).filter(|hold| hold.from + TIMEOUT < call.from && hold.until > call.until);
-    if error.is_unreachable() || error.is_too_slow() {
-        Some("reports an outage of healthy masters")
-    } else if throughout.clone().count() >= request.limit()
-        && (!error.is_held() || error.is_split())
-    {
+    let is_own = rivals(history, call, 1).any(|hold| hold.request.client == request.client);
+    if error.held_by_this_handle() && !is_own && !health.was_paused(request.client) {
+        return Some("names its own handle as the holder");
+    }
+    if !health.are_all_healthy(request) || !health.is_unsuspected(request) {
+        return None;
+    }
+    let mut throughout = rivals(history, call, 0)
+        .filter(|hold| hold.from + TIMEOUT < call.from && hold.until > call.until);
+    let is_own_writer =
+        |hold: &Hold| hold.request.client == request.client && hold.request.job != Job::Reader;
+    if throughout.clone().count() >= request.limit() && (!error.is_held() || error.is_split()) {
         Some("does not report the holder")
     } else if error.is_held() && error.denied() == 0 && !is_own && error.is_wait_timeout() {
         Some("reports a holder without a master's answer")
-    } else if throughout
-        .any(|hold| hold.request.client == request.client && hold.request.job != Job::Reader)
+    } else if throughout.any(is_own_writer)
         && request.limit() == 1
         && request.job != Job::Set
         && !error.held_by_this_handle()
     {
         Some("does not name its own handle as the holder")
-    } else if is_first_single_try(plan, request, error) && holds(TIMEOUT).next().is_none() {
+    } else if is_first_single_try(plan, request, error)
+        && rivals(history, call, TIMEOUT).next().is_none()
+    {
         Some("reports a holder, but there was none")
     } else {
         None
@@ -290,17 +318,13 @@ pub(in crate::simulation) fn judge_extension(
 pub(in crate::simulation) fn judge_record(
     world: &World<'_>,
     request: &Request,
+    asked: Millis,
     run: &PeriodRun<()>,
 ) {
     let history = &mut *world.history.borrow_mut();
-    let health = Health::recently(world.plan, history, 2 * TTL);
-    let is_intact = request
-        .list
-        .iter()
-        .all(|master| health.suspect_since(*master).is_none());
-    let has_faults = history.faults.iter().any(|fault| fault.1 <= now());
-    if run.record_error.is_some() && health.are_all_healthy(request)
-        || run.may_repeat && is_intact && !has_faults
+    let health = Health::during(world.plan, history, asked.saturating_sub(TTL), now());
+    if health.are_all_healthy(request)
+        && (run.record_error.is_some() || run.may_repeat && health.is_unsuspected(request))
     {
         history.fail(Check::Report, format!("{request:?} ended with {run:?}"));
     }

@@ -5,7 +5,7 @@ use super::super::history::History;
 use super::super::plan::{Plan, TTL};
 use std::fmt::Debug;
 
-/// Those that need no list of their own.
+/// The required situations, apart from one for each job, usage, step and kind of group.
 const OTHERS: &[&str] = &[
     "a holder during a change of the primary",
     "a holder during a loss of data",
@@ -15,8 +15,8 @@ const OTHERS: &[&str] = &[
     "a release of a lock that was taken away",
     "a flagged fencing token",
     "a hold longer than the maximum TTL",
-    "a queued caller that was told of a holder",
-    "a queued caller that was told of an outage",
+    "a queued caller whose error names a holder",
+    "a queued caller whose error names an outage",
     "a completed RollingRestart",
     "a primary that returned before its demotion",
     "a completed Admit",
@@ -51,13 +51,15 @@ pub(in crate::simulation) fn count_situations(plan: &Plan, history: &mut History
         );
     }
     let errors = history.calls.iter().filter_map(|call| call.error.as_ref());
-    for error in errors.filter(|error| error.waiters_ahead() > 0) {
+    for error in errors
+        .filter(|error| error.waiters_ahead() > 0 && (error.is_held() || error.is_unreachable()))
+    {
         let cause = if error.is_unreachable() {
             "an outage"
         } else {
             "a holder"
         };
-        found.push(format!("a queued caller that was told of {cause}"));
+        found.push(format!("a queued caller whose error names {cause}"));
     }
     let done = plan.procedure.iter().filter(|_| history.procedure_done);
     found.extend(done.map(|procedure| format!("a completed {}", name(procedure))));

@@ -177,7 +177,8 @@ impl Task<'_> {
         };
         let parts = guard.into_parts();
         if nested.is_some_and(|nested| nested.loss().is_none()) {
-            let detail = format!("{request:?} was handed over, but its nested guard is not told");
+            let detail =
+                format!("{request:?} was handed over, but its nested guard reports no loss");
             history.borrow_mut().fail(Check::Loss, detail);
         }
         let adopted = self.redlock.adopt(parts).await;

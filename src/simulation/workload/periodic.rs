@@ -54,7 +54,7 @@ impl<'a> Task<'a> {
                 {
                     self.fail_repeated(request, key);
                 }
-                checks::judge_record(self.world, request, &run);
+                checks::judge_record(self.world, request, asked, &run);
                 history
                     .borrow_mut()
                     .periods
