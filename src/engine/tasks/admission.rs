@@ -10,7 +10,7 @@ use crate::engine::client::{Command, Link, Replay, ReplyTo, Voter};
 use crate::engine::replies::Replies;
 use crate::engine::{Engine, until};
 use crate::master::snapshot::Snapshot;
-use crate::master::{AdmissionCheck, Fault, FaultKind};
+use crate::master::{AdmissionCheck, Fault, FaultKind, Syncs, ask, parse, swap};
 use crate::quorum::{
     Admission, InvalidMarker, Known, Marker, MarkerEditor, Moment, Order, Reading, RestartPolicy,
     ServerTime, Verdict, Write,
@@ -181,19 +181,28 @@ impl AdmissionDriver {
             };
             // Without a timeout the request is not confirmed, and so writes nothing.
             let (responder, mut replies) = Replies::channel();
-            let (command, to) = (
-                Command::Many(check.commands().collect()),
-                ReplyTo::Task(responder),
-            );
+            let key = self.engine.group(master).confirm_key();
+            let read = check.syncs.as_ref().map(|_| ask(&[b"GET", &key]));
+            let command = Command::Many(read.into_iter().chain(check.commands()).collect());
+            let to = ReplyTo::Task(responder);
             self.engine
                 .update_link(master, |link| link.send(command, Replay::Never, to, None));
-            if let Some((_, Ok(Value::Array(mut values)))) = replies.next(Moment::MAX).await
-                && !values
-                    .iter()
-                    .any(|value| matches!(value, Value::ServerError(_)))
-                && check.verify(&mut values).is_err()
-                && due_check() == Some(check)
+            let Some((_, Ok(Value::Array(mut values)))) = replies.next(Moment::MAX).await else {
+                continue;
+            };
+            let is_error = |value: &Value| matches!(value, Value::ServerError(_));
+            if values.iter().any(is_error) {
+                continue;
+            }
+            let has_changed = check.verify(&mut values).is_err();
+            // Nobody else would restore the record after the last client of version 0.1.1 has gone.
+            if let Some(record) = &check.syncs
+                && values.first().and_then(parse::bytes) == Some(Syncs::ERASED)
             {
+                let restore = swap(&[key], &[Syncs::ERASED, record]);
+                drop(self.engine.query(master, restore).await);
+            }
+            if has_changed && due_check() == Some(check) {
                 self.recheck_admission(master);
             }
         }

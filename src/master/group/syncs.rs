@@ -16,7 +16,8 @@
 //! | C returns from following B, which has died | 1 | 1 | promoted |
 //!
 //! The record is the value of the confirmation key, which every ACL for a group allows and all
-//! prefixes share. Version 0.1.1 overwrites it with `1`; counting then starts anew.
+//! prefixes share. Version 0.1.1 overwrites it with `1`. A running client then restores it, and
+//! otherwise counting starts anew.
 
 use super::Group;
 use crate::master::connect::field;
@@ -42,6 +43,9 @@ impl Group {
 }
 
 impl Syncs {
+    /// What version 0.1.1 writes in place of the record.
+    pub(crate) const ERASED: &[u8] = b"1";
+
     /// Reads two sections of `INFO`. `stats` must be the later one, so that it counts each listed link.
     pub(crate) fn parse(replication: &str, stats: &str) -> Option<Self> {
         // Valkey can list two links for one synchronization.
