@@ -207,8 +207,9 @@ impl Fault {
     /// The quarantine of a group that is the only master. Its marker does not record the cause.
     pub(crate) fn quarantined_group(left: std::time::Duration) -> Self {
         let text = format!(
-            "quarantined for another {left:.1?} (the group has failed over, restarted or was never \
-             admitted; if it is new, or `replicas` was just added to its URL, run `quorumlock masters admit`)"
+            "quarantined for another {left:.1?} (the group has failed over or restarted, its replicas \
+             have resynchronized, or it was never admitted; if it is new, or `replicas` was just added to \
+             its URL, run `quorumlock masters admit`)"
         );
         Self {
             is_verbatim: true,

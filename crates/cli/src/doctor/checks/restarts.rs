@@ -97,7 +97,9 @@ fn waiting(deployment: &Deployment) -> Option<Finding> {
     {
         let is_group = |index: &usize| deployment.masters[*index].replicas.is_some();
         let cause = match indices.iter().any(is_group) {
-            true if deployment.is_sole_group() => "restarted or promoted, or never admitted",
+            true if deployment.is_sole_group() => {
+                "restarted, promoted or resynchronized, or never admitted"
+            }
             true => "restarted, promoted or added",
             false => "restarted or added",
         };
