@@ -318,6 +318,14 @@ impl State {
             _ if !is_conflict && !self.held(keys).is_empty() => {
                 (Some(Obstacle::LocalHolder), false)
             }
+            // A hold that ended before this waiter came is not why it waits.
+            Some(Observation {
+                obstacle: Obstacle::LocalHolder,
+                made_before,
+                ..
+            }) if (*made_before..u64::MAX).contains(&id) && self.held(keys).is_empty() => {
+                (None, false)
+            }
             Some(Observation {
                 obstacle,
                 made_before,

@@ -136,6 +136,20 @@ fn a_local_holder_is_the_obstacle_until_the_next_attempt_is_answered() {
 }
 
 #[test]
+fn a_hold_that_ended_before_a_waiter_came_is_not_its_obstacle() {
+    let queues = WaitQueues::default();
+    queues.begin_hold(&keys("a"));
+    let early = queues.enter(keys("a"), Kind::Exclusive);
+    queues.end_hold(&keys("a"));
+    let late = queues.enter(keys("a"), Kind::Exclusive);
+    assert!(matches!(
+        early.ahead().obstacle,
+        Some(Obstacle::LocalHolder)
+    ));
+    assert!(late.ahead().obstacle.is_none());
+}
+
+#[test]
 fn head_wakes_only_its_own_kind_up_to_the_next_writer() {
     let queues = WaitQueues::default();
     let kinds = [Kind::Shared, Kind::Shared, Kind::Exclusive, Kind::Shared];
