@@ -211,11 +211,12 @@ fn high_latency(plan: &Plan, history: &History) -> Option<Violation> {
         let rivals = holds(plan, history)
             .chain(writers.map(|other| (&other.request, other.from, other.until)));
         let stretches = free_stretches(demand, rivals);
-        stretches
-            .iter()
-            .map(|(from, until)| until - from)
-            .max()
-            .unwrap_or(0)
+        let spans = stretches.iter().map(|(from, until)| until - from);
+        match demand.request.job {
+            // Permits that are freed together are handed over in turn, within one stretch.
+            Job::Permit(_) => spans.sum::<Millis>() / stretches.len().max(1) as u64,
+            _ => spans.max().unwrap_or(0),
+        }
     };
     let after_warm_up = history
         .demands
