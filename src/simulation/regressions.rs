@@ -205,3 +205,29 @@ fn a_campaign_ends_within_its_wait() {
         ..plan(vec![candidate; 2], vec![])
     });
 }
+
+#[test]
+fn a_silent_socket_is_replaced_soon_after_a_partition() {
+    let (all, healed) = (Link(None, None), 4_700);
+    let faults = vec![
+        Fault(Cut(all, Replies), 2_000, healed),
+        Fault(Silence(all), 2_600, 2_600),
+    ];
+    let impatient = Client {
+        tasks: 3,
+        wait: 300,
+        ..client(Exclusive, 20, 100)
+    };
+    let report = world::run(
+        &Plan {
+            duration: 9_000,
+            ..plan(vec![impatient], faults)
+        },
+        false,
+    );
+    let next = report.history.holds.iter().find(|hold| hold.from > healed);
+    assert!(
+        next.is_some_and(|hold| hold.from < healed + 1_000),
+        "{next:?}"
+    );
+}

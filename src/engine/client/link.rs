@@ -72,6 +72,8 @@ pub(crate) struct Link {
     /// When the current socket was opened. Its server process was running by then.
     pub(super) connected_at: Moment,
     disconnected_at: Moment,
+    /// When the latest stall ended.
+    resumed_at: Moment,
     /// Receives the keys whose release had subscribers.
     contended: Arc<Contended>,
 }
@@ -133,6 +135,7 @@ impl Link {
             wake: false,
             connected_at: Moment::ZERO,
             disconnected_at: Moment::ZERO,
+            resumed_at: Moment::ZERO,
             contended: Arc::clone(&core.contended),
         }
     }
@@ -336,9 +339,11 @@ impl Link {
         let sent = self.in_flight.pop_front()?;
         self.latency.handle_reply(now.since(sent.sent_at));
         match self.status {
+            // A batch that sat through a stall would delay the next suspicion by seconds.
+            Status::Up if sent.sent_at < self.resumed_at => {}
             Status::Up => self.rtt.handle_round(now.since(sent.sent_at)),
             Status::Stalled => {
-                self.status = Status::Up;
+                (self.status, self.resumed_at) = (Status::Up, now);
                 self.health.handle_reachable();
             }
             Status::Starting | Status::Reconnecting(_) | Status::Down(_) => {}
