@@ -2,6 +2,7 @@
 
 use super::group::NODES;
 use super::history::{History, Outage, Request};
+use super::network::KEEPALIVE_TIMEOUT;
 use super::plan::{
     FOREVER, Fault, Kind, Millis, NEXT_MAX_TTL, Plan, Procedure, Replicated, TIMEOUT, TTL,
 };
@@ -94,7 +95,12 @@ impl<'a> Health<'a> {
             let mut followers = self.history.followers.iter();
             let moved =
                 followers.rfind(|(at, other, _)| *other == node && at + RECOVERY < health.from);
-            node != primary && moved.map_or(group.shard_of(node).start, |moved| moved.2) == primary
+            let (since, upstream) =
+                moved.map_or((0, group.shard_of(node).start), |moved| (moved.0, moved.2));
+            let mut promotions = self.history.primaries.iter();
+            let was_promoted =
+                promotions.any(|(at, other)| *other == node && (since..=self.until).contains(at));
+            node != primary && upstream == primary && !was_promoted
         };
         // No client has this index, so a fault of one client's links does not count.
         let confirms = |&node: &usize| {
@@ -203,6 +209,16 @@ impl<'a> Health<'a> {
                 || outages.any(|outage| {
                     outage.master == master && outage.is_down && spans(outage.from, outage.until)
                 }))
+    }
+
+    /// Whether `client` may still have a silent socket to `master`. Only a request reveals that, so
+    /// an idle one stays until its keepalive probes end it.
+    pub(super) fn may_be_silent(self, client: usize, master: usize) -> bool {
+        self.history.faults.iter().any(|Fault(kind, from, _)| {
+            matches!(kind, Kind::Silence(link) if link.covers(client, self.server_of(master)))
+                && *from <= self.until
+                && from + KEEPALIVE_TIMEOUT >= self.from
+        })
     }
 
     /// Whether some thread of `client` was paused.

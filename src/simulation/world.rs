@@ -248,7 +248,6 @@ impl<'a> World<'a> {
                 .borrow_mut()
                 .count(format!("a fault at {step:?}"));
         }
-        sleep_until(from).await;
         let outage = |master, until| Outage {
             master,
             from,
@@ -257,6 +256,19 @@ impl<'a> World<'a> {
             is_quarantined: false,
             loses_keys: false,
         };
+        // A clock jumps without this task, so the checks must know of it in advance. After a jump
+        // back, keys and quarantines last that much longer.
+        if let Kind::Jump(server, by) = kind {
+            let outage = Outage {
+                loses_keys: by > 0,
+                ..outage(
+                    self.faults.master_of(server),
+                    from + by.min(0).unsigned_abs(),
+                )
+            };
+            self.history.borrow_mut().outages.push(outage);
+        }
+        sleep_until(from).await;
         match kind {
             Kind::Reset(link) => self.network.break_sockets(link, from),
             Kind::Silence(link) => self.network.break_sockets(link, from + KEEPALIVE_TIMEOUT),
@@ -282,15 +294,6 @@ impl<'a> World<'a> {
                 if self.begin_outage(outage) {
                     self.servers[master].call(&[b"FLUSHALL".into()]).unwrap();
                 }
-            }
-            // After a jump back, keys and quarantines last that much longer.
-            Kind::Jump(server, by) => {
-                let until = from + by.min(0).unsigned_abs();
-                let outage = Outage {
-                    loses_keys: by > 0,
-                    ..outage(self.faults.master_of(server), until)
-                };
-                self.history.borrow_mut().outages.push(outage);
             }
             Kind::ForceRelease => operator::force_release(self).await,
             Kind::Death(client) => self.hosts[client].death.notify_waiters(),

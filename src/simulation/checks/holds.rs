@@ -135,7 +135,12 @@ pub(super) fn valid_until(held: &Held) -> Option<Millis> {
 /// That breaks assumption A2 or A3, so nothing is promised but fencing and at-most-once jobs.
 pub(in crate::simulation) fn may_overlap(history: &History, since: Millis) -> bool {
     let mut outages = history.outages.iter();
-    outages.any(|outage| outage.loses_keys && !outage.is_quarantined && outage.until + TTL >= since)
+    outages.any(|outage| {
+        outage.loses_keys
+            && !outage.is_quarantined
+            && outage.from <= now()
+            && outage.until + TTL >= since
+    })
 }
 
 /// Whether the masters may show another leader than the one that holds the lock: the only master
@@ -193,7 +198,12 @@ fn check_backing(world: &World<'_>, history: &mut History, request: &Request, he
             }
         };
         let mut outages = history.outages.iter();
-        outages.any(|outage| outage.master == server && outage.loses_keys && last(outage) >= began)
+        outages.any(|outage| {
+            outage.master == server
+                && outage.loses_keys
+                && outage.from <= now()
+                && last(outage) >= began
+        })
     };
     let backs =
         |server: &usize| has_keys_on(world, *server, held, held.remaining()) || has_lost(*server);

@@ -107,7 +107,9 @@ fn misreported_outage(
     {
         if answering == 0 && error.is_held() {
             return Some("reports a holder, but reached no master");
-        } else if !error.is_unreachable() {
+        }
+        // A denial can decide an attempt before the silent masters have timed out.
+        if !(error.is_unreachable() || error.is_held() && error.denied() > 0) {
             return Some("reached no quorum, but does not say so");
         }
     }
@@ -128,6 +130,10 @@ fn misreported_outage(
     };
     ((error.is_unreachable() || error.is_too_slow())
         && health.is_unsuspected(request)
+        && !request
+            .list
+            .iter()
+            .any(|master| health.may_be_silent(request.client, *master))
         && (health.are_all_healthy(request) || survives_reset()))
     .then_some("reports an outage of healthy masters")
 }
@@ -187,6 +193,7 @@ fn is_wrongly_blamed(health: Health<'_>, call: &Call, answer: &MasterAnswer) -> 
             | FaultKind::BadMarker,
         ) => health.suspect_since(master).is_some() || health.is_max_ttl_in_doubt(),
         Some(FaultKind::NotConnected) => asked < request.built + RECOVERY,
+        Some(FaultKind::Timeout) => health.may_be_silent(request.client, master),
         Some(_) => false,
     };
     !is_explained && health.is_link_healthy(request.client, master)
