@@ -283,9 +283,14 @@ impl Queued<'_, '_> {
     }
 }
 
-/// An attempt that the deadline cut short before any denial says nothing about the lock.
+/// An attempt that the deadline cut short says nothing, unless it met a denial or an outage first.
 fn has_cause(refusal: &Refusal) -> bool {
-    refusal.summary.is_informative() || refusal.summary.held
+    let failed = refusal
+        .answers
+        .iter()
+        .filter(|answer| answer.fault_kind().is_some());
+    let (summary, tally) = (refusal.summary, refusal.summary.tally);
+    summary.is_informative() || summary.held || failed.count() > tally.masters() - tally.quorum()
 }
 
 impl Drop for Queued<'_, '_> {
