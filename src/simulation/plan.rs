@@ -157,7 +157,7 @@ pub(super) enum Kind {
     Death(usize),
     /// These threads of the client do not run.
     Pause(usize, Threads),
-    /// The operator runs `release --force` on the first resource, whoever holds it.
+    /// The operator runs `release --force` on the first resource.
     ForceRelease,
     /// A client with this wrong maximum TTL is connected.
     Misconfigured(Millis),

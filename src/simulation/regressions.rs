@@ -2,7 +2,7 @@
 
 use super::plan::{
     Client, Data::*, Direction::*, FOREVER, Fault, Job, Job::*, Kind::*, Link, Millis, Plan,
-    Procedure::*, Usage::*,
+    Procedure::*, Threads, Usage::*,
 };
 use super::world;
 use crate::lock::Restarts::*;
@@ -230,4 +230,24 @@ fn a_silent_socket_is_replaced_soon_after_a_partition() {
         next.is_some_and(|hold| hold.from < healed + 1_000),
         "{next:?}"
     );
+}
+
+#[test]
+fn a_paused_process_loses_its_lock_to_a_rival() {
+    let rival = Client {
+        aligned: true,
+        ..client(Fenced, 20, 500)
+    };
+    let faults = vec![Fault(Pause(0, Threads::All), 1_000, 5_000)];
+    let clients = vec![client(Fenced, FOREVER, 1), rival];
+    let report = world::run(
+        &Plan {
+            duration: 6_000,
+            ..plan(clients, faults)
+        },
+        false,
+    );
+    assert!(report.violations.is_empty(), "{:?}", report.violations);
+    let next = &report.history.holds[1];
+    assert!(next.request.client == 1 && next.from < 5_000, "{next:?}");
 }

@@ -18,8 +18,9 @@ use futures_util::future::OptionFuture;
 use futures_util::{FutureExt, StreamExt};
 use std::cell::RefCell;
 use std::sync::Arc;
-use tokio::runtime::{self, LocalOptions};
+use tokio::runtime;
 use tokio::sync::{Notify, watch};
+use tokio::task::LocalSet;
 
 /// When the snapshots for [`Data::Backup`] are taken.
 const BACKUP_AT: Millis = 1_500;
@@ -66,15 +67,12 @@ pub(super) struct Report {
 
 pub(super) fn run(plan: &Plan, keep_traffic: bool) -> Report {
     let mut runtime = runtime::Builder::new_current_thread();
-    let runtime = runtime
-        .enable_time()
-        .start_paused(true)
-        .build_local(LocalOptions::default())
-        .unwrap();
+    let runtime = runtime.enable_time().start_paused(true).build().unwrap();
     let _simulated = runtime.block_on(async { Simulated::begin(plan.seed) });
     let (faults, added) = Faults::new(plan);
     let world = World::new(plan, faults, &runtime);
-    runtime.block_on(world.run(added));
+    // On a local runtime, an engine's tasks would bypass its own set, and neither pause nor end with it.
+    runtime.block_on(async { LocalSet::new().run_until(world.run(added)).await });
     drop(runtime);
     let mut history = world.history.take();
     let mut violations = std::mem::take(&mut history.violations);
@@ -89,7 +87,7 @@ pub(super) fn run(plan: &Plan, keep_traffic: bool) -> Report {
 }
 
 impl<'a> World<'a> {
-    fn new(plan: &'a Plan, faults: Arc<Faults>, runtime: &runtime::LocalRuntime) -> Self {
+    fn new(plan: &'a Plan, faults: Arc<Faults>, runtime: &runtime::Runtime) -> Self {
         let _clock = runtime.enter();
         let servers = Vec::from_iter((0..plan.servers()).map(|index| {
             let shared = Arc::clone(&faults);

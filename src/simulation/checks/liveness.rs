@@ -144,11 +144,15 @@ fn starvation(plan: &Plan, history: &History, demand: &Demand) -> Option<Violati
         .iter()
         .filter(|other| is_reader(&demand.request) && !is_reader(&other.request));
     let waiting = writers.flat_map(|writer| {
-        let readers = history.holds.iter().filter(|hold| {
-            hold.from < writer.until
-                && hold.until > writer.from
-                && hold.request.competes_with(&writer.request)
-        });
+        let readers = history
+            .holds
+            .iter()
+            .chain(history.handed_over.values())
+            .filter(|hold| {
+                hold.from < writer.until
+                    && hold.until > writer.from
+                    && hold.request.competes_with(&writer.request)
+            });
         readers.map(|hold| (&writer.request, hold.from, hold.until))
     });
     let (from, until) = free_stretches(demand, holds(plan, history).chain(waiting))
