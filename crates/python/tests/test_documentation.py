@@ -14,13 +14,13 @@ PAGE = (Path(__file__).parents[3] / "docs/python.md").read_text()
 QUIET = "import logging; logging.disable()"
 
 
-def test_snippets_run(program, monkeypatch):
-    snippets = re.findall(r"tests run it -->\n```python\n(.*?)```", PAGE, re.DOTALL)
+def test_snippets_run(program):
+    snippets = "".join(re.findall(r"tests run it -->\n```python\n(.*?)```", PAGE, re.DOTALL))
     with servers.redis() as master:
-        monkeypatch.setenv("QUORUMLOCK_MASTERS", master.url)
-        program("".join(snippets) + "pay(1); asyncio.run(transfer())", before=QUIET).finish(
-            "charging with fencing token 1\nbacking up\nleading in term 1\n"
-            "cancelled if the lock is lost\n"
+        code, urls = re.subn(r"redis://[\w.:]+", master.url, snippets)
+        assert urls == 1
+        program(code + "pay(1); asyncio.run(transfer())", before=QUIET).finish(
+            "charging\nreporting\nbacking up\nleading in term 1\ncancelled if the lock is lost\n"
         )
 
 
