@@ -4,9 +4,8 @@
 //! before any socket writes, so that the masters get the same batch and can share its encoding.
 
 use super::client::{Client, Event};
-use super::request::Message;
-use super::tasks::Tasks;
-use super::{Core, Engine};
+use super::shared::{Core, Message};
+use super::tasks::{Engine, Tasks};
 use crate::master::Endpoint;
 use crate::quorum::Moment;
 use crate::sys::clock;
@@ -139,7 +138,9 @@ impl Driver {
             }
             Message::Query(query) => self.tasks.answer(query),
             #[cfg(test)]
-            Message::Run(job) => job(&self.engine),
+            Message::Run(job) => job(),
+            #[cfg(test)]
+            Message::Spawn(task) => self.engine.spawn(async move |_| task()),
             Message::Stop(stopped) => drop(self.stop.take().map(|stop| stop.send(stopped))),
         }
     }

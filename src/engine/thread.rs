@@ -1,8 +1,7 @@
 //! Starts the engine thread, and stops it when the last handle or guard is dropped.
 
 use super::driver::serve;
-use super::request::Message;
-use super::{Core, Settings};
+use super::shared::{Core, Message, Settings};
 use crate::error::Error;
 use crate::master::Endpoint;
 use std::sync::{Arc, mpsc};

@@ -1,10 +1,9 @@
 //! Tests that need to stall or break the engine thread.
 
-use crate::sys::clock;
 use crate::{ErrorKind, Guard, Loss, Redlock, Released};
 use futures_util::future::join_all;
 use quorumlock_masters::{Fleet, Network, Server, eventually};
-use std::sync::{Arc, mpsc};
+use std::sync::mpsc;
 use std::time::Duration;
 
 const fn secs(seconds: u64) -> Duration {
@@ -14,7 +13,7 @@ const fn secs(seconds: u64) -> Duration {
 /// Blocks the engine thread until the result is dropped.
 fn stall(redlock: &Redlock) -> mpsc::Sender<()> {
     let (resume, resumed) = mpsc::channel();
-    redlock.core().submit(move |_| resumed.recv().unwrap_or(()));
+    redlock.core().submit(move || resumed.recv().unwrap_or(()));
     resume
 }
 
@@ -31,13 +30,9 @@ async fn hold(redlock: &Redlock, name: impl ToString, ttl: u64) -> Guard {
 
 /// Makes the watchdog find the locks of all `guards` due at once, after the engine has stalled for `pause`.
 fn make_due(redlock: &Redlock, guards: &[Guard], pause: Duration) {
-    let locks = Vec::from_iter(guards.iter().map(|guard| Arc::clone(guard.state())));
-    redlock.core().submit(move |engine| {
-        for lock in &locks {
-            engine.update(|client| client.request_recreation(lock, clock::now()));
-        }
-        quorumlock_masters::pause(pause);
-    });
+    let (core, _stalled) = (redlock.core(), stall(redlock));
+    core.recreate_now(Vec::from_iter(guards.iter().map(Guard::state).cloned()));
+    core.submit(move || quorumlock_masters::pause(pause));
 }
 
 #[tokio::test]
@@ -45,9 +40,7 @@ async fn a_panic_loses_every_lock_and_closes_the_handle() {
     let fleet = Fleet::start(3);
     let redlock = Redlock::connect(fleet.urls()).await.unwrap();
     let guard = redlock.lock("a").acquire().await.unwrap();
-    redlock
-        .core()
-        .submit(|engine| engine.spawn(async |_| panic!("on purpose")));
+    redlock.core().spawn(|| panic!("on purpose"));
     assert_eq!(guard.lost().await, Loss::WatchdogDied);
     let error = redlock.lock("b").try_acquire().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Closed, "{error}");

@@ -8,17 +8,16 @@
 use super::batch::{Command, Replay, Reply};
 use super::operations::{Id, Operation, Requests};
 use super::revalidation::Revalidation;
-use super::{Claim, Context, Counters, Event, Link, LockState};
+use super::{Context, Event, Link};
 use crate::answer::{Answer, answers, failure};
-use crate::engine::acquire::AttemptResult;
-use crate::engine::{AcquireRequest, Refusal};
+use crate::engine::shared::{Acquire, AcquireRequest, AttemptResult, Claim, LockState, Refusal};
 use crate::error::ErrorKind;
 use crate::master::parse::Acquired;
 use crate::master::{Fault, FaultKind, Holder, Key, ask, raise, spread};
 use crate::quorum::waiter::{Refused, slow_masters};
 use crate::quorum::{
     AcquireOutcome, AcquireRound, Attempt, Extension, Fanout, FencedRound, Hold, MIN_TIMEOUT,
-    Moment, Standing, Transmit, Vote,
+    Members, Moment, Standing, Transmit, Vote,
 };
 use crate::sys::{clock, lock};
 use crate::telemetry::Votes;
@@ -29,11 +28,13 @@ use tokio::sync::oneshot;
 /// How long after the attempt's timeout a background raise may still be answered.
 const SPREAD_GRACE: Duration = Duration::from_secs(1);
 
-pub(crate) struct Acquire {
-    pub(crate) request: AcquireRequest,
-    /// Ended if the caller is gone.
-    pub(crate) claim: Arc<Claim>,
-    pub(crate) caller: oneshot::Sender<AttemptResult>,
+/// The state of some keys' counters across the masters.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Counters {
+    /// The masters whose grants may count in a fenced attempt.
+    pub(crate) intact: Members,
+    /// Too many masters lost data at once, so a fencing token may have been issued before.
+    pub(crate) may_repeat: bool,
 }
 
 pub(super) struct Run {

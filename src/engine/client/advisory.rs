@@ -6,32 +6,20 @@
 
 use super::batch::{Command, Replay, Reply};
 use super::operations::{Id, Operation, Requests};
-use super::{Claim, Context, Link};
-use crate::engine::ticket::Entry;
-use crate::engine::{DisabledFeature, Mailbox, WakeUps};
+use super::{Context, Link};
+use crate::engine::shared::{Claim, DisabledFeature, QueueUpdate, WakeUps};
 use crate::master::queue::Change;
 use crate::master::{holder, queue};
 use crate::quorum::waiter::{Position, QueueMasters, WaiterEvent};
 use crate::quorum::{MAX_TIMEOUT, Members, Moment};
 use crate::sys::lock;
 use redis::Cmd;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// An advisory request times out after a few round trips plus this. It exceeds a busy host's
 /// scheduling delays, yet keeps short the time that a hung master costs a waiter.
 pub(super) const SLACK: Duration = Duration::from_millis(100);
-
-/// A change of a ticket's place in the queue.
-pub(crate) struct QueueUpdate {
-    pub(crate) entry: Arc<Entry>,
-    pub(crate) change: Change,
-    /// The answer is waited for at least until then.
-    pub(crate) deadline: Moment,
-    /// Receives the resulting positions.
-    pub(crate) mailbox: Arc<Mailbox>,
-}
 
 pub(super) struct Run {
     /// Turned off if a master forbids the command.

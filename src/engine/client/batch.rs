@@ -7,15 +7,15 @@
 //! 2. The *admission check*: a read of the restart marker and the replication ID, which reveals a
 //!    flush or a failover on an open connection (R25).
 
-use super::Claim;
 use super::operations::Id;
-use crate::engine::replies::Responder;
+use crate::engine::shared::Claim;
 use crate::master::parse::{self, Acquired, into_result};
 use crate::master::{
     AdmissionCheck, Confirmation, DeleteCommand, Fault, Group, NotifyMode, Script,
     counters::acquire_floored,
 };
 use crate::quorum::{Deletion, Extension, Raised};
+use futures_channel::mpsc::UnboundedSender;
 use redis::{Cmd, Pipeline, Value};
 use std::sync::Arc;
 use std::time::Duration;
@@ -79,6 +79,9 @@ pub(super) enum Reply {
     /// To any other command; `None` unless it is an integer.
     Number(Result<Option<i64>, Fault>),
 }
+
+/// Takes a master's index and its reply to a task. Each request holds one until it is answered.
+pub(crate) type Responder = UnboundedSender<(usize, Result<Value, Fault>)>;
 
 /// Who gets a reply. A request is withdrawn if they are gone before it is written.
 pub(crate) enum ReplyTo {

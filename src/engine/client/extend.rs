@@ -3,24 +3,14 @@
 use super::batch::{Command, Replay, Reply};
 use super::operations::{Id, Operation, Requests};
 use super::revalidation::may_recreate;
-use super::{Context, Event, LockState};
+use super::{Context, Event};
 use crate::answer::{Answer, answers};
+use crate::engine::shared::Extend;
 use crate::master::parse::Acquired;
 use crate::master::{Fault, FaultKind};
-use crate::quorum::{ExtendOutcome, ExtendRound, Extension, Lease, Moment};
+use crate::quorum::{ExtendOutcome, ExtendRound, Extension, Moment};
 use crate::telemetry::By;
 use std::sync::Arc;
-use tokio::sync::oneshot;
-
-/// The result of a manual extension; `None` if the lock was no longer held.
-pub(crate) type Extended = Option<(ExtendOutcome, Vec<Answer>)>;
-
-pub(crate) struct Extend {
-    pub(crate) lock: Arc<LockState>,
-    pub(crate) lease: Lease,
-    /// `None` for the watchdog.
-    pub(crate) caller: Option<oneshot::Sender<Extended>>,
-}
 
 pub(super) struct Run {
     extend: Extend,

@@ -3,7 +3,8 @@
 //! Work passes when a quorum may vote and has capacity. After the connect timeout, capacity alone
 //! is enough. At its own deadline, work passes in any case.
 
-use super::{Acquire, Extend, HIGH_WATER_MARK, Links};
+use super::{HIGH_WATER_MARK, Links};
+use crate::engine::shared::{Acquire, Extend};
 use crate::quorum::Moment;
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::oneshot;

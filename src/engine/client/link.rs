@@ -11,10 +11,10 @@
 //! 3. A delete that could have been reordered with its SET below this layer, and found nothing, is
 //!    sent again. No key is left behind if redis-rs reorders concurrent pipelines.
 
+use super::HIGH_WATER_MARK;
 use super::batch::{Command, Encoded, Replay, Reply, ReplyTo, Request};
 use super::operations::Id;
-use super::{Claim, Core, HIGH_WATER_MARK};
-use crate::engine::ticket::Contended;
+use crate::engine::shared::{Claim, Contended, Core};
 use crate::master::parse::{self, Acquired};
 use crate::master::{DeleteCommand, Fault, FaultKind, Group, NotifyMode};
 use crate::quorum::waiter::Latency;

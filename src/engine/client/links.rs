@@ -2,8 +2,9 @@
 
 use super::batch::{Encoded, Replay};
 use super::operations::Id;
-use super::{Core, Link, Voter};
+use super::{Link, Voter};
 use crate::answer::Answer;
+use crate::engine::shared::Core;
 use crate::master::{Fault, FaultKind};
 use crate::quorum::{Members, Moment, Verdict, probe_master};
 use std::ops::{Deref, DerefMut};

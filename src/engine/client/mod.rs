@@ -22,18 +22,13 @@ mod revalidation;
 mod voter;
 mod watchdog;
 
-pub(super) use acquire::Acquire;
-pub(super) use advisory::QueueUpdate;
-pub(super) use batch::{Command, Encoded, Replay, ReplyTo};
-pub(super) use extend::{Extend, Extended};
+pub(super) use acquire::Counters;
+pub(super) use batch::{Command, Encoded, Replay, ReplyTo, Responder};
 pub(super) use link::{Link, Status};
 pub(super) use links::Links;
-pub(super) use release::Release;
 pub(super) use voter::Voter;
 
-use super::request::Request;
-use super::tasks::Counters;
-use super::{Claim, Core, LockState};
+use crate::engine::shared::{Acquire, Claim, Core, Extend, Request};
 use crate::master::NotifyMode;
 use crate::quorum::{MIN_TIMEOUT, Members, Moment, QuorumConfig, RttEstimator};
 use gate::{Gate, Work};
@@ -180,6 +175,12 @@ impl Client {
             }
             #[cfg(feature = "testing")]
             Request::ExtendNow(key) => self.cx.watchdog.expedite(&key),
+            #[cfg(test)]
+            Request::RecreateNow(locks) => {
+                for lock in &locks {
+                    self.cx.watchdog.request_recreation(lock, now);
+                }
+            }
             Request::Outage(patience, caller) => {
                 drop(caller.send(self.cx.links.outage(patience, now)));
             }
@@ -210,12 +211,6 @@ impl Client {
         self.start(now, |id, cx| {
             Running::Acquire(acquire::Run::begin(id, acquire, counters, cx, now))
         });
-    }
-
-    /// Brings the next extension forward, because a master lacks the key and may take it soon.
-    #[cfg(test)]
-    pub(crate) fn request_recreation(&mut self, lock: &Arc<LockState>, now: Moment) {
-        self.cx.watchdog.request_recreation(lock, now);
     }
 
     /// Takes admission's verdicts. It is `idle` if only time can change them.

@@ -2,24 +2,14 @@
 
 use super::batch::{Replay, Reply};
 use super::operations::{Id, Operation};
-use super::{Claim, Context, Link, LockState};
+use super::{Context, Link};
 use crate::answer::{Answer, answers};
-use crate::engine::Report;
+use crate::engine::shared::{Claim, LockState, Release, Report};
 use crate::master::{Fault, NotifyMode};
 use crate::quorum::{Deletion, Moment, ReleaseOutcome, ReleaseRound};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
-
-pub(crate) struct Release {
-    pub(crate) claim: Arc<Claim>,
-    /// Selects the timeout.
-    pub(crate) ttl: Duration,
-    /// Whether the timeout starts only once a quorum is connected. A release by token may be the
-    /// first request of a handle that is still connecting.
-    pub(crate) patient: bool,
-    pub(crate) caller: oneshot::Sender<Report>,
-}
 
 pub(super) struct Run {
     claim: Arc<Claim>,

@@ -8,9 +8,10 @@
 //! 2. A longer attempt is granted only after an extension has found its keys on a quorum again.
 //!    They were then all there at the same time, which leaves no quorum for a holder.
 
+use super::Context;
 use super::batch::{Command, Replay};
 use super::operations::Requests;
-use super::{Claim, Context};
+use crate::engine::shared::Claim;
 use crate::quorum::{
     ErrorClass, ExtendOutcome, ExtendRound, Extension, Lease, MAX_TIMEOUT, Members, Moment,
 };

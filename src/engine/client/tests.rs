@@ -3,8 +3,9 @@
 use super::*;
 use crate::answer::Answer;
 use crate::config::group::GroupConfig;
-use crate::engine::acquire::AttemptResult;
-use crate::engine::{AcquireRequest, Settings};
+use crate::engine::shared::{
+    AcquireRequest, AttemptResult, Entry, LockState, QueueUpdate, Release, Settings,
+};
 use crate::master::{DeleteCommand, Fault, FaultKind, Group, Key, Keys, primitive_for};
 use crate::quorum::{
     AcquireOutcome, AdmissionConfig, Drift, ExtendOutcome, Fanout, MarkerEditor, ReleaseOutcome,
@@ -258,7 +259,7 @@ fn renewals_of_queue_places_leave_room_for_extensions() {
     let (mut fixture, _lock) = holding();
     let mailbox = Arc::<crate::engine::Mailbox>::default();
     for number in 0..WATCHDOG_MARK {
-        let entry = crate::engine::ticket::Entry {
+        let entry = Entry {
             key: number.to_string().into_bytes().into(),
             id: String::new(),
             joined: Members::NONE.into(),

@@ -6,7 +6,7 @@
 //! 1. Every lock that is neither lost nor ended is in the timetable.
 //! 2. When more extensions are due than the masters can take, the lock that expires first goes first.
 
-use super::LockState;
+use crate::engine::shared::LockState;
 use crate::quorum::{Hold, HoldAction, Loss, Moment};
 use std::collections::BTreeMap;
 use std::sync::Arc;

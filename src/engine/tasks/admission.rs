@@ -6,9 +6,10 @@
 //! Invariant: a verdict is always about the current socket. A new socket resets it before any
 //! request is accepted, and requests that depend on it are never replayed.
 
+use super::Engine;
+use super::replies::Replies;
 use crate::engine::client::{Command, Link, Replay, ReplyTo, Voter};
-use crate::engine::replies::Replies;
-use crate::engine::{Engine, until};
+use crate::engine::shared::until;
 use crate::master::snapshot::Snapshot;
 use crate::master::{AdmissionCheck, Fault, FaultKind, Syncs, ask, parse, swap};
 use crate::quorum::{
@@ -31,48 +32,6 @@ const RETRY_AFTER: Duration = Duration::from_millis(200);
 const INVALID_RETRY_AFTER: Duration = Duration::from_secs(2);
 /// How often a master is checked while its admission can change without any request noticing.
 const WATCH_EVERY: Duration = Duration::from_secs(1);
-
-/// Whether restart protection lets a master vote.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Membership {
-    /// Its grants count.
-    Member,
-    /// Its grants count, but restarts or failovers go unnoticed: the check is forbidden there, or turned off.
-    Unwatched,
-    /// It restarted and may have lost locks, so its grants do not count yet.
-    Quarantined {
-        /// The time until they do.
-        left: Duration,
-    },
-    /// It is not admitted yet.
-    Undecided {
-        /// The time until that can be decided without other masters, if known.
-        left: Option<Duration>,
-    },
-    /// Its restart marker is invalid or has another maximum TTL; its faults say which.
-    BadMarker,
-    /// It is not connected, or did not answer.
-    Unknown,
-}
-
-impl Membership {
-    pub(crate) fn of(verdict: Verdict, now: Moment) -> Self {
-        match verdict {
-            Verdict::Counts => Self::Member,
-            Verdict::Unwatched => Self::Unwatched,
-            Verdict::QuarantinedUntil(end) if end <= now => Self::Member,
-            Verdict::QuarantinedUntil(end) => Self::Quarantined {
-                left: now.until(end),
-            },
-            Verdict::Undecided { until } => Self::Undecided {
-                left: until.map(|end| now.until(end)),
-            },
-            Verdict::Away => Self::Unknown,
-            Verdict::Spoilt(_) => Self::BadMarker,
-        }
-    }
-}
 
 pub(crate) struct AdmissionDriver {
     pub(super) engine: Rc<Engine>,

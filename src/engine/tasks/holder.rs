@@ -1,24 +1,15 @@
 //! Looks up holder records.
 
+use super::Engine;
 use super::inspect;
 use crate::answer::Answer;
-use crate::engine::{Core, DisabledFeature, Engine};
-use crate::master::{Entry, Holder, Key, holder};
+use crate::engine::shared::Lookup;
+use crate::master::{Key, holder};
 use crate::quorum::{Moment, Occupancy, stable_hash};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// What the masters say about the holder of one key.
-pub(crate) enum Lookup {
-    /// A token with this hash is on a quorum.
-    Held(u64, Option<Holder>),
-    /// No token can be on a quorum.
-    Vacant,
-    /// It depends on the masters that failed.
-    Unknown(Vec<Answer>),
-}
 
 /// Reads `key` and its record on all masters, until the replies are conclusive.
 pub(super) async fn find_holder(engine: &Engine, key: &Key, deadline: Moment) -> Lookup {
@@ -52,18 +43,4 @@ pub(super) async fn find_holder(engine: &Engine, key: &Key, deadline: Moment) ->
         }
     }
     Lookup::Unknown(answers)
-}
-
-impl Core {
-    /// The holder according to one master's `lock` and `record`. Notes a forbidden record.
-    pub(crate) fn holder_in(&self, lock: &Entry, record: &Entry) -> Option<Holder> {
-        match (lock, record) {
-            (Ok(Some((token, _))), Ok(Some((record, _)))) => Holder::parse(record, token),
-            (Ok(_), Err(fault)) => {
-                self.disable_if_forbidden(DisabledFeature::HolderIdentity, fault);
-                None
-            }
-            _ => None,
-        }
-    }
 }

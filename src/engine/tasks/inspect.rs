@@ -1,7 +1,7 @@
 //! Operations that wait for every master: reading keys, forced release, and raising a counter.
 
+use super::Engine;
 use crate::answer::{Answer, MasterAnswer};
-use crate::engine::Engine;
 use crate::engine::client::{Command, Replay};
 use crate::master::{
     Entry, Fault, FaultKind, Key, KeyState, Keys, Script, ask, channel, entry, parse, spread,

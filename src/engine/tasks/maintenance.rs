@@ -1,10 +1,11 @@
 //! An operator's work on restart markers: diagnosis, manual admission and a new maximum TTL.
 
+use super::Engine;
 use super::admission::{AdmissionDriver, State};
 use super::repair::{Repairs, repair_keys};
 use crate::answer::Answer;
 use crate::engine::client::Replay;
-use crate::engine::{Engine, Membership};
+use crate::engine::shared::{Diagnosis, Membership};
 use crate::master::repair::complete_record;
 use crate::master::snapshot::Snapshot;
 use crate::master::{Fault, FaultKind, ask};
@@ -13,42 +14,6 @@ use crate::sys::clock;
 use futures_util::future::join_all;
 use std::rc::Rc;
 use std::time::Duration;
-
-/// How a client that connects now would treat one master; see
-/// [`Redlock::diagnose`](crate::Redlock::diagnose).
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct Diagnosis {
-    /// Whether it would vote.
-    pub membership: Membership,
-    /// Why it would not vote, or would be unwatched.
-    pub fault: Option<Fault>,
-    /// The maximum TTL in its marker; `None` without a valid one.
-    pub max_ttl: Option<Duration>,
-    /// Whether a client has admitted this server before.
-    pub was_admitted: bool,
-    /// Whether it has a replica or was one, and so may be subject to failovers.
-    pub replicated: bool,
-    /// Whether it may have lost fencing counters, and has not been repaired since.
-    pub needs_repair: bool,
-    /// Whether its fencing storage is bounded; `None` if this user cannot access the floors.
-    pub bounded: Option<bool>,
-}
-
-impl Default for Diagnosis {
-    /// A master of which nothing is known.
-    fn default() -> Self {
-        Self {
-            membership: Membership::Unknown,
-            fault: None,
-            max_ttl: None,
-            was_admitted: false,
-            replicated: false,
-            needs_repair: false,
-            bounded: None,
-        }
-    }
-}
 
 pub(super) struct Maintenance {
     pub(super) engine: Rc<Engine>,

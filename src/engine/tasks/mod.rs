@@ -4,6 +4,7 @@
 //! name the other tasks that it depends on.
 
 mod admission;
+mod engine;
 mod fence_storage;
 mod holder;
 mod inspect;
@@ -12,19 +13,16 @@ mod markers;
 mod max_ttl;
 mod period;
 mod repair;
+mod replies;
 mod restore;
 mod subscriber;
 mod supervisor;
 
-pub use admission::Membership;
-pub(crate) use holder::Lookup;
-pub use maintenance::Diagnosis;
+pub(super) use engine::Engine;
 pub(crate) use period::period_replies;
-pub(super) use restore::Counters;
 
-use super::client::{Acquire, Link};
-use super::request::Query;
-use super::{Engine, PendingCleanup, until};
+use crate::engine::client::Link;
+use crate::engine::shared::{Acquire, PendingCleanup, Query, until};
 use crate::quorum::Moment;
 use crate::sys::clock;
 use admission::AdmissionDriver;

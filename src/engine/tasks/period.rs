@@ -3,10 +3,11 @@
 //! A round ends when its replies decide. A read then waits a little for the other masters that are
 //! responsive, because any one may have the last copy of a record.
 
+use super::Engine;
 use super::admission::AdmissionDriver;
 use super::inspect::broadcast;
 use crate::engine::client::{Command, Link, Replay};
-use crate::engine::{Engine, Membership};
+use crate::engine::shared::Membership;
 use crate::master::parse::{self, into_result};
 use crate::master::{
     AdmissionCheck, Fault, FaultKind, ask, period_record, period_record_of, was_recorded,

@@ -11,9 +11,10 @@
 mod copy;
 
 use self::copy::Copier;
+use super::Engine;
 use super::admission::AdmissionDriver;
 use crate::answer::Answer;
-use crate::engine::{Core, Engine, Membership, until};
+use crate::engine::shared::{Core, Membership, until};
 use crate::master::repair::{self, REPAIR_KEY};
 use crate::master::{Fault, FaultKind, ask, parse, swap, swapped};
 use crate::quorum::{CopyStage, Members, Moment, RepairStep, RestartPolicy};

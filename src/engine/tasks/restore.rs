@@ -13,10 +13,10 @@
 mod plan;
 
 use self::plan::{Plan, Readings};
+use super::Engine;
 use super::admission::AdmissionDriver;
 use super::repair::{Repairs, repair_reads};
-use crate::engine::Engine;
-use crate::engine::client::{Command, Replay};
+use crate::engine::client::{Command, Counters, Replay};
 use crate::master::{Key, Keys, ask, counters::storage_of, note_of, parse};
 use crate::quorum::{Members, Moment};
 use crate::sys::clock;
@@ -34,15 +34,6 @@ const GRACE: Duration = Duration::from_millis(10);
 
 /// For each master and key: the admission that it was restored for, and whether tokens may repeat.
 type RestoredCounters = BTreeMap<(usize, Key), (Arc<str>, bool)>;
-
-/// The state of some keys' counters across the masters.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Counters {
-    /// The masters whose grants may count in a fenced attempt.
-    pub(crate) intact: Members,
-    /// Too many masters lost data at once, so a fencing token may have been issued before.
-    pub(crate) may_repeat: bool,
-}
 
 pub(super) struct Restorer {
     engine: Rc<Engine>,

@@ -2,7 +2,8 @@
 //!
 //! Invariant: a waiter learns of every confirmed and every lost subscription, in order.
 
-use crate::engine::{Engine, Mailbox, WakeUps};
+use super::Engine;
+use crate::engine::shared::{Mailbox, WakeUps};
 use crate::master::{Fault, FaultKind, Key, Keys, Push, Subscriber};
 use crate::quorum::waiter::WaiterEvent;
 use crate::quorum::{ErrorClass, Members, Moment, Retry};

@@ -5,10 +5,11 @@
 //! from a slow server, which would answer the old socket first. Every connect resolves the name, or
 //! finds the primary of a group, anew.
 
+use super::Engine;
 use super::admission::AdmissionDriver;
 use crate::config::group::Node;
 use crate::engine::client::{Encoded, Replay, Status};
-use crate::engine::{Engine, until};
+use crate::engine::shared::until;
 use crate::master::{Connected, Fault, FaultKind, NotifyMode, ask, connect};
 use crate::quorum::{ErrorClass, Moment, Retry};
 use crate::sys::{clock, random};

@@ -15,7 +15,7 @@ pub(crate) struct Mailbox {
 }
 
 impl Mailbox {
-    pub(super) fn post(&self, event: WaiterEvent) {
+    pub(in crate::engine) fn post(&self, event: WaiterEvent) {
         let mut events = lock(&self.events);
         if events.len() < MAX_UNREAD || !matches!(event, WaiterEvent::Released(..)) {
             events.push(event);

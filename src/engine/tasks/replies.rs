@@ -1,17 +1,15 @@
 //! Delivers the replies to a task's requests in their order of arrival.
 
-use super::until;
+use crate::engine::client::Responder;
+use crate::engine::shared::until;
 use crate::master::Fault;
 use crate::quorum::Moment;
-use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
+use futures_channel::mpsc::{UnboundedReceiver, unbounded};
 use futures_util::{FutureExt, StreamExt};
 use redis::Value;
 
 /// A master, and its reply to one request.
 type Reply = (usize, Result<Value, Fault>);
-
-/// Each request holds one until it is answered.
-pub(crate) type Responder = UnboundedSender<Reply>;
 
 /// Dropping it withdraws the requests that are not yet written.
 pub(super) struct Replies(UnboundedReceiver<Reply>);

@@ -153,14 +153,14 @@ impl WaitQueues {
         lock(&self.0).held(keys)
     }
 
-    pub(super) fn begin_hold(&self, keys: &Keys) {
+    pub(in crate::engine) fn begin_hold(&self, keys: &Keys) {
         let mut state = lock(&self.0);
         for key in keys.iter() {
             *state.holds.entry(Arc::clone(key)).or_default() += 1;
         }
     }
 
-    pub(super) fn end_hold(&self, keys: &Keys) {
+    pub(in crate::engine) fn end_hold(&self, keys: &Keys) {
         let mut state = lock(&self.0);
         for key in keys.iter() {
             if let Some(count @ 2..) = state.holds.remove(key) {
@@ -176,7 +176,7 @@ impl WaitQueues {
     }
 
     /// Makes every waiter check whether the handle is still open.
-    pub(super) fn wake_all(&self) {
+    pub(in crate::engine) fn wake_all(&self) {
         for waiter in lock(&self.0).waiters.values() {
             waiter.mailbox.post(WaiterEvent::Recheck);
         }

@@ -85,7 +85,7 @@ impl LockState {
         }
     }
 
-    pub(super) fn is_active(&self) -> bool {
+    pub(in crate::engine) fn is_active(&self) -> bool {
         lock(&self.inner).active
     }
 
@@ -93,7 +93,7 @@ impl LockState {
         !self.core.is_forked() && self.is_held_at(clock::now())
     }
 
-    pub(super) fn is_held_at(&self, now: Moment) -> bool {
+    pub(in crate::engine) fn is_held_at(&self, now: Moment) -> bool {
         self.update(|hold| hold.is_held(now))
     }
 
@@ -141,7 +141,7 @@ impl LockState {
         lock(&self.inner).fence_durability
     }
 
-    pub(super) fn set_fence_durability(&self, durability: Option<usize>) {
+    pub(in crate::engine) fn set_fence_durability(&self, durability: Option<usize>) {
         lock(&self.inner).fence_durability = durability;
     }
 
@@ -188,7 +188,7 @@ impl LockState {
     }
 
     /// Returns what the watchdog must do now, and announces a loss.
-    pub(super) fn poll(&self, now: Moment) -> HoldAction {
+    pub(in crate::engine) fn poll(&self, now: Moment) -> HoldAction {
         let (action, due) = self.update(|hold| (hold.poll(now), hold.lose_at()));
         if let HoldAction::Lose(loss) = action {
             self.announce_loss(loss, Some(due));
@@ -196,7 +196,7 @@ impl LockState {
         action
     }
 
-    pub(super) fn handle_extension(&self, outcome: ExtendOutcome, by: By) {
+    pub(in crate::engine) fn handle_extension(&self, outcome: ExtendOutcome, by: By) {
         // The clock is read under the mutex, so that a lock that a getter saw expire stays lost.
         let validity = self.update(|hold| {
             let now = clock::now();
@@ -225,12 +225,12 @@ impl LockState {
     }
 
     /// Replaces the lock's key in the watchdog's timetable, and returns the previous one.
-    pub(super) fn reschedule(&self, due: Option<Moment>) -> Option<Moment> {
+    pub(in crate::engine) fn reschedule(&self, due: Option<Moment>) -> Option<Moment> {
         std::mem::replace(&mut lock(&self.inner).scheduled_at, due)
     }
 
     /// Ends the hold: no extension or recreation is written after this. Returns its TTL.
-    pub(super) fn end(&self) -> Duration {
+    pub(in crate::engine) fn end(&self) -> Duration {
         self.claim.end();
         let (ttl, loss) = self.update(|hold| {
             hold.end();
@@ -245,13 +245,13 @@ impl LockState {
     }
 
     /// Lets the next local waiter try.
-    pub(super) fn leave_queue(&self) {
+    pub(in crate::engine) fn leave_queue(&self) {
         if std::mem::take(&mut lock(&self.inner).active) && !self.claim.token.is_shared() {
             self.core.queue.end_hold(&self.claim.keys);
         }
     }
 
-    pub(super) fn update<T>(&self, change: impl FnOnce(&mut Hold) -> T) -> T {
+    pub(in crate::engine) fn update<T>(&self, change: impl FnOnce(&mut Hold) -> T) -> T {
         change(&mut lock(&self.inner).hold)
     }
 

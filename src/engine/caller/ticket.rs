@@ -8,40 +8,13 @@
 //! 2. The waiting future renews the place, so one that is stuck or dead drops out.
 //! 3. A handle uses the queue only after a denial, or after a reply has shown that others wait.
 
-use super::client::QueueUpdate;
-use super::mailbox::Mailbox;
-use super::request::Request;
-use super::{Core, DisabledFeature, Subscription};
-use crate::master::{Key, Keys, queue};
+use super::Subscription;
+use crate::engine::shared::{Core, DisabledFeature, Entry, Mailbox, QueueUpdate, Request, until};
+use crate::master::{Keys, queue};
 use crate::quorum::waiter::{Kind, Position, WaiterEvent};
 use crate::quorum::{Members, Moment, stable_hash};
-use crate::sys::lock;
-use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
-
-/// How many contended keys a handle remembers. Forgetting one lets one attempt jump the queue.
-const MAX_CONTENDED: usize = 4_096;
-
-/// The hashes of the keys that other handles were last seen waiting for.
-#[derive(Default)]
-pub(crate) struct Contended(Mutex<BTreeSet<u64>>);
-
-impl Contended {
-    pub(super) fn insert(&self, key: &[u8]) {
-        let mut keys = lock(&self.0);
-        if keys.len() >= MAX_CONTENDED {
-            keys.clear();
-        }
-        keys.insert(stable_hash(key));
-    }
-
-    /// Returns whether `key` is contended, and forgets it.
-    pub(crate) fn take(&self, key: &[u8]) -> bool {
-        let mut keys = lock(&self.0);
-        !keys.is_empty() && keys.remove(&stable_hash(key))
-    }
-}
 
 /// A place in the queue of one key. Dropping it leaves the queue, which notifies the next in line.
 pub(crate) struct Ticket<'a> {
@@ -60,16 +33,6 @@ pub(crate) struct Ticket<'a> {
     room: Option<usize>,
     mailbox: Arc<Mailbox>,
     turn: Option<Subscription<'a>>,
-}
-
-/// What the engine knows of a ticket.
-pub(crate) struct Entry {
-    pub(super) key: Key,
-    pub(super) id: String,
-    /// The masters that the latest update chose to queue on.
-    pub(super) joined: Mutex<Members>,
-    /// A renewal has not reached the engine yet. More would only pile up behind an overloaded one.
-    pub(super) is_submitted: AtomicBool,
 }
 
 impl<'a> Ticket<'a> {
@@ -147,7 +110,7 @@ impl<'a> Ticket<'a> {
 
     /// Waits until [`poll`](Self::poll) has something to do.
     pub(crate) async fn changed(&self) {
-        super::until(self.renew_at, self.mailbox.posted()).await;
+        until(self.renew_at, self.mailbox.posted()).await;
     }
 
     fn is_behind_on(&self, master: usize) -> bool {

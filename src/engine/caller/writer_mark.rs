@@ -2,8 +2,7 @@
 //!
 //! The mark is advisory: it only ever refuses a reader, so its failures are ignored.
 
-use super::request::Request;
-use super::{Claim, Core};
+use crate::engine::shared::{Claim, Core, Request};
 use crate::master::{Key, Keys, Listed, NotifyMode};
 use crate::quorum::Moment;
 use std::sync::Arc;

@@ -1,10 +1,9 @@
-//! Everything that callers ask of the engine thread. Requests are handled in the order of sending.
+//! The channel from callers to the engine thread. Messages are handled in the order of sending.
 
-use super::client::{Acquire, Extend, Extended, QueueUpdate, Release};
-use super::{Claim, Core, Diagnosis, LockState, Lookup, Mailbox, PendingCleanup};
+use super::{Core, Diagnosis, Extend, Extended, LockState, Mailbox, PendingCleanup, Request};
 use crate::answer::{Answer, MasterAnswer};
 use crate::error::Error;
-use crate::master::{Entry, Fault, Key, KeyState, Keys, NotifyMode};
+use crate::master::{Entry, Fault, Holder, Key, KeyState, Keys};
 use crate::quorum::{
     Fence, Lease, Members, Moment, PeriodCheck, PeriodReply, PeriodStart, RestartPolicy,
 };
@@ -12,39 +11,18 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-#[cfg(test)]
-type Job = Box<dyn FnOnce(&std::rc::Rc<super::Engine>) + Send>;
-
-/// What the [client](super::client) is asked to do.
-pub(super) enum Request {
-    Acquire(Acquire),
-    /// The caller of this attempt is gone.
-    RollBack(Arc<Claim>),
-    Extend(Extend),
-    /// Queue the deletes, whether or not the caller waits. With the lock, if this handle holds it.
-    Release(Release, Option<Arc<LockState>>),
-    /// Stop extending a lock that was handed over.
-    Detach(Arc<LockState>),
-    /// Write or renew a waiting writer's mark, with this TTL in milliseconds.
-    Mark(Arc<Claim>, u64),
-    Unmark(Arc<Claim>, NotifyMode),
-    #[cfg(feature = "testing")]
-    ExtendNow(Key),
-    /// Join, renew or leave the fair queue.
-    Queue(QueueUpdate),
-    /// See [`Core::outage`].
-    Outage(Duration, oneshot::Sender<Option<Vec<Answer>>>),
-}
-
 /// What the driver receives.
-pub(super) enum Message {
+pub(in crate::engine) enum Message {
     Client(Request),
     Subscribe(Keys, Arc<Mailbox>),
     /// The subscription lingers for this long.
     Unsubscribe(Keys, Arc<Mailbox>, Duration),
     Query(Query),
+    /// Block the thread.
     #[cfg(test)]
-    Run(Job),
+    Run(Box<dyn FnOnce() + Send>),
+    #[cfg(test)]
+    Spawn(fn()),
     /// Finish pending cleanup and stop. The sender is dropped once the sockets are closed.
     Stop(mpsc::Sender<()>),
 }
@@ -52,8 +30,8 @@ pub(super) enum Message {
 /// Declares each [`Query`] with the method of [`Core`] that sends it and awaits its result.
 macro_rules! queries {
     ($($(#[$doc:meta])* $variant:ident = $method:ident($($name:ident: $type:ty),*) -> $result:ty;)*) => {
-        /// A request that a [task](super::tasks) answers.
-        pub(super) enum Query {
+        /// A request that a task answers.
+        pub(in crate::engine) enum Query {
             $($variant($($type,)* oneshot::Sender<$result>),)*
         }
 
@@ -96,6 +74,16 @@ queries! {
     BoundFences = bound_fences() -> Vec<Answer>;
 }
 
+/// What the masters say about the holder of one key.
+pub(crate) enum Lookup {
+    /// A token with this hash is on a quorum.
+    Held(u64, Option<Holder>),
+    /// No token can be on a quorum.
+    Vacant,
+    /// It depends on the masters that failed.
+    Unknown(Vec<Answer>),
+}
+
 impl Core {
     /// Waits for the masters that are connecting, and returns those that may vote.
     pub(crate) async fn voters(&self) -> Result<Members, Error> {
@@ -130,17 +118,29 @@ impl Core {
         self.send(Request::ExtendNow(key));
     }
 
-    /// Runs `job` on the engine thread, to stall or break it.
+    /// Blocks the engine thread while `job` runs.
     #[cfg(test)]
-    pub(crate) fn submit(&self, job: impl FnOnce(&std::rc::Rc<super::Engine>) + Send + 'static) {
+    pub(crate) fn submit(&self, job: impl FnOnce() + Send + 'static) {
         self.post(Message::Run(Box::new(job)));
     }
 
-    pub(super) fn send(&self, request: Request) {
+    /// Runs `task` as a task of the engine.
+    #[cfg(test)]
+    pub(crate) fn spawn(&self, task: fn()) {
+        self.post(Message::Spawn(task));
+    }
+
+    /// Has the watchdog extend `locks` soon.
+    #[cfg(test)]
+    pub(crate) fn recreate_now(&self, locks: Vec<Arc<LockState>>) {
+        self.send(Request::RecreateNow(locks));
+    }
+
+    pub(in crate::engine) fn send(&self, request: Request) {
         self.post(Message::Client(request));
     }
 
-    pub(super) fn post(&self, message: Message) {
+    pub(in crate::engine) fn post(&self, message: Message) {
         // If the engine is gone, dropping the message closes its reply channel.
         drop(self.requests.send(message));
     }
@@ -149,7 +149,7 @@ impl Core {
     ///
     /// # Cancel safety
     /// Once the future has been polled, the request is carried out.
-    pub(super) async fn ask<T>(
+    pub(in crate::engine) async fn ask<T>(
         &self,
         request: impl FnOnce(oneshot::Sender<T>) -> Message,
     ) -> Result<T, Error> {

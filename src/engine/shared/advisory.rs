@@ -1,9 +1,12 @@
-//! The record of the advisory features that an ACL forbids.
+//! What a handle has learned about its advisory features: holder records and the fair queue.
 
 use super::Core;
-use crate::master::{Fault, FaultKind};
+use crate::master::{Entry, Fault, FaultKind, Holder};
+use crate::quorum::stable_hash;
 use crate::sys::{clock, lock};
+use std::collections::BTreeSet;
 use std::fmt;
+use std::sync::Mutex;
 use std::time::Duration;
 
 /// How long a feature stays off after a master has forbidden it.
@@ -50,5 +53,42 @@ impl Core {
         if fault.kind() == FaultKind::NoPermission {
             lock(&self.disabled).insert(feature, clock::now().plus(RETRY_AFTER));
         }
+    }
+}
+
+impl Core {
+    /// The holder according to one master's `lock` and `record`. Notes a forbidden record.
+    pub(crate) fn holder_in(&self, lock: &Entry, record: &Entry) -> Option<Holder> {
+        match (lock, record) {
+            (Ok(Some((token, _))), Ok(Some((record, _)))) => Holder::parse(record, token),
+            (Ok(_), Err(fault)) => {
+                self.disable_if_forbidden(DisabledFeature::HolderIdentity, fault);
+                None
+            }
+            _ => None,
+        }
+    }
+}
+
+/// How many contended keys a handle remembers. Forgetting one lets one attempt jump the queue.
+const MAX_CONTENDED: usize = 4_096;
+
+/// The hashes of the keys that other handles were last seen waiting for.
+#[derive(Default)]
+pub(crate) struct Contended(Mutex<BTreeSet<u64>>);
+
+impl Contended {
+    pub(in crate::engine) fn insert(&self, key: &[u8]) {
+        let mut keys = lock(&self.0);
+        if keys.len() >= MAX_CONTENDED {
+            keys.clear();
+        }
+        keys.insert(stable_hash(key));
+    }
+
+    /// Returns whether `key` is contended, and forgets it.
+    pub(crate) fn take(&self, key: &[u8]) -> bool {
+        let mut keys = lock(&self.0);
+        !keys.is_empty() && keys.remove(&stable_hash(key))
     }
 }

@@ -1,9 +1,7 @@
 //! The part of a handle that callers and the engine thread share.
 
 use super::queue::WaitQueues;
-use super::request::Message;
-use super::ticket::Contended;
-use super::{AcquireRequest, Attempts, DisabledFeature, Membership, WakeUps};
+use super::{AcquireRequest, Attempts, Contended, DisabledFeature, Membership, Message, WakeUps};
 use crate::answer::{Answer, MasterAnswer};
 use crate::error::{Error, ErrorKind};
 use crate::master::{Group, Key, Keys};
@@ -28,7 +26,7 @@ use tokio::sync::mpsc::UnboundedSender;
 const DEFAULT_TTL: Duration = Duration::from_secs(30);
 
 /// The TTL from which operations without a lease derive their timeout.
-pub(super) const NOMINAL_TTL: Duration = Duration::from_secs(10);
+pub(in crate::engine) const NOMINAL_TTL: Duration = Duration::from_secs(10);
 
 /// A handle's validated settings.
 pub(crate) struct Settings {
@@ -59,16 +57,16 @@ pub(crate) struct Core {
     pub(crate) queue: WaitQueues,
     pub(crate) contended: Arc<Contended>,
     /// Names this handle in the queues on the masters, which only its first waiter per key joins.
-    pub(super) queue_id: String,
+    pub(in crate::engine) queue_id: String,
     /// When each feature that was forbidden by an ACL is tried again.
-    pub(super) disabled: Mutex<BTreeMap<DisabledFeature, Moment>>,
+    pub(in crate::engine) disabled: Mutex<BTreeMap<DisabledFeature, Moment>>,
     pub(crate) telemetry: Arc<Telemetry>,
     pub(crate) attempts: Mutex<Attempts>,
     pub(crate) wake_ups: Mutex<Vec<WakeUps>>,
     /// Whether each master may vote, as the restart protection last decided.
-    pub(super) verdicts: Mutex<Vec<Verdict>>,
-    pub(super) tokens: Tokens,
-    pub(super) requests: UnboundedSender<Message>,
+    pub(in crate::engine) verdicts: Mutex<Vec<Verdict>>,
+    pub(in crate::engine) tokens: Tokens,
+    pub(in crate::engine) requests: UnboundedSender<Message>,
     /// The process that built the handle. A forked child has no engine thread (R30).
     process: u32,
     closed: AtomicBool,
@@ -76,7 +74,7 @@ pub(crate) struct Core {
 }
 
 impl Core {
-    pub(super) fn new(
+    pub(in crate::engine) fn new(
         settings: Settings,
         addresses: Vec<String>,
         requests: UnboundedSender<Message>,
@@ -122,20 +120,20 @@ impl Core {
         self.queue.wake_all();
     }
 
-    pub(super) fn mark_failed(&self) {
+    pub(in crate::engine) fn mark_failed(&self) {
         self.failed.store(true, Ordering::Release);
         self.queue.wake_all();
     }
 
-    pub(super) fn has_failed(&self) -> bool {
+    pub(in crate::engine) fn has_failed(&self) -> bool {
         self.failed.load(Ordering::Acquire)
     }
 
-    pub(super) fn failed() -> Error {
+    pub(in crate::engine) fn failed() -> Error {
         Error::closed("the watchdog has died, so locks cannot be extended or monitored")
     }
 
-    pub(super) fn check_process(&self) -> Result<(), Error> {
+    pub(in crate::engine) fn check_process(&self) -> Result<(), Error> {
         if self.is_forked() {
             return Err(Error::closed(
                 "this process is a fork of the one that built the handle",

@@ -13,20 +13,20 @@ use std::time::Duration;
 pub(crate) struct Claim {
     pub(crate) keys: Keys,
     pub(crate) token: Token,
-    pub(super) primitive: &'static dyn Primitive,
+    pub(in crate::engine) primitive: &'static dyn Primitive,
     /// Masters that were sent a SET, and so need a delete.
-    pub(super) written: AtomicMembers,
+    pub(in crate::engine) written: AtomicMembers,
     /// Masters that confirmed having the keys.
-    pub(super) granted: AtomicMembers,
+    pub(in crate::engine) granted: AtomicMembers,
     /// Masters for which a delete was queued.
-    pub(super) deleting: AtomicMembers,
+    pub(in crate::engine) deleting: AtomicMembers,
     /// Masters that confirmed deleting the keys. A repeated release finds nothing there.
-    pub(super) deleted: AtomicMembers,
+    pub(in crate::engine) deleted: AtomicMembers,
     /// Set when the lock is handed to another process, which could release it before our last SET
     /// arrives. `close` therefore waits for those SETs.
-    pub(super) detached: AtomicBool,
+    pub(in crate::engine) detached: AtomicBool,
     /// The holder record without its token, once a labelled lock is granted.
-    pub(super) record: OnceLock<Box<str>>,
+    pub(in crate::engine) record: OnceLock<Box<str>>,
     max_ttl_ms: AtomicU64,
     ended: AtomicBool,
 }
@@ -52,7 +52,7 @@ impl Core {
 
 impl Claim {
     /// Creates a claim whose keys will exist for at most `ttl_ms`, unless they are extended.
-    pub(super) fn new(
+    pub(in crate::engine) fn new(
         primitive: &'static dyn Primitive,
         keys: Keys,
         token: Token,
@@ -74,24 +74,24 @@ impl Claim {
     }
 
     /// Withdraws every SET and extension that is not yet written, and all later ones (R9, R22).
-    pub(super) fn end(&self) {
+    pub(in crate::engine) fn end(&self) {
         self.ended.store(true, Release);
     }
 
-    pub(super) fn is_ended(&self) -> bool {
+    pub(in crate::engine) fn is_ended(&self) -> bool {
         self.ended.load(Acquire)
     }
 
-    pub(super) fn record_ttl(&self, ttl_ms: u64) {
+    pub(in crate::engine) fn record_ttl(&self, ttl_ms: u64) {
         self.max_ttl_ms.fetch_max(ttl_ms, Relaxed);
     }
 
     /// The longest TTL that any master was given.
-    pub(super) fn max_ttl(&self) -> Duration {
+    pub(in crate::engine) fn max_ttl(&self) -> Duration {
         Duration::from_millis(self.max_ttl_ms.load(Relaxed))
     }
 
-    pub(super) fn shares_a_key_with(&self, other: &Self) -> bool {
+    pub(in crate::engine) fn shares_a_key_with(&self, other: &Self) -> bool {
         let sorted = other.keys.as_slice();
         self.keys
             .iter()
@@ -101,20 +101,20 @@ impl Claim {
 
 /// A set of masters that the engine updates and any thread may read.
 #[derive(Default)]
-pub(super) struct AtomicMembers(AtomicU64);
+pub(in crate::engine) struct AtomicMembers(AtomicU64);
 
 impl AtomicMembers {
-    pub(super) fn get(&self) -> Members {
+    pub(in crate::engine) fn get(&self) -> Members {
         Members::from_bits(self.0.load(Relaxed))
     }
 
-    pub(super) fn insert(&self, master: usize) {
+    pub(in crate::engine) fn insert(&self, master: usize) {
         let mut members = self.get();
         members.insert(master);
         self.0.store(members.to_bits(), Relaxed);
     }
 
-    pub(super) fn take(&self) -> Members {
+    pub(in crate::engine) fn take(&self) -> Members {
         Members::from_bits(self.0.swap(0, Relaxed))
     }
 }

@@ -1,0 +1,39 @@
+//! The state and the messages that callers share with the engine thread. Any thread may run this.
+
+mod advisory;
+mod claim;
+mod core;
+mod lock_state;
+mod mailbox;
+mod message;
+mod queue;
+mod reports;
+mod request;
+
+pub(super) use self::core::NOMINAL_TTL;
+pub(crate) use self::core::{Core, Settings};
+pub(super) use advisory::Contended;
+pub use advisory::DisabledFeature;
+pub(super) use claim::Claim;
+pub(crate) use lock_state::LockState;
+pub(crate) use mailbox::Mailbox;
+pub(crate) use message::Lookup;
+pub(super) use message::{Message, Query};
+pub(crate) use queue::{Ahead, Obstacle, QueueEntry};
+pub use reports::{Attempts, Diagnosis, Membership, PendingCleanup, WakeUps};
+pub(super) use request::{
+    Acquire, AttemptResult, Entry, Extend, Extended, QueueUpdate, Release, Request,
+};
+pub(crate) use request::{AcquireRequest, Refusal, Report};
+
+use crate::quorum::Moment;
+use crate::sys::clock;
+
+/// Runs `future` at most until `deadline`.
+pub(super) async fn until<F: Future>(deadline: Moment, future: F) -> Option<F::Output> {
+    if deadline == Moment::MAX {
+        return Some(future.await);
+    }
+    let limit = clock::now().until(deadline);
+    tokio::time::timeout(limit, future).await.ok()
+}

@@ -1,0 +1,134 @@
+//! The requests that the client handles by itself, and their results.
+
+use super::{Claim, LockState, Mailbox};
+use crate::answer::Answer;
+use crate::error::ErrorKind;
+use crate::master::queue::Change;
+use crate::master::{Key, Keys, NotifyMode};
+use crate::quorum::waiter::Refused;
+use crate::quorum::{ExtendOutcome, Fanout, Lease, Members, Moment, ReleaseOutcome};
+use crate::telemetry::Votes;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::sync::oneshot;
+
+/// What the client is asked to do.
+pub(in crate::engine) enum Request {
+    Acquire(Acquire),
+    /// The caller of this attempt is gone.
+    RollBack(Arc<Claim>),
+    Extend(Extend),
+    /// Queue the deletes, whether or not the caller waits. With the lock, if this handle holds it.
+    Release(Release, Option<Arc<LockState>>),
+    /// Stop extending a lock that was handed over.
+    Detach(Arc<LockState>),
+    /// Write or renew a waiting writer's mark, with this TTL in milliseconds.
+    Mark(Arc<Claim>, u64),
+    Unmark(Arc<Claim>, NotifyMode),
+    #[cfg(feature = "testing")]
+    ExtendNow(Key),
+    /// Bring their next extensions forward, as if a master lacked the keys.
+    #[cfg(test)]
+    RecreateNow(Vec<Arc<LockState>>),
+    /// Join, renew or leave the fair queue.
+    Queue(QueueUpdate),
+    /// See [`Core::outage`](super::Core::outage).
+    Outage(Duration, oneshot::Sender<Option<Vec<Answer>>>),
+}
+
+pub(crate) struct Acquire {
+    pub(crate) request: AcquireRequest,
+    /// Ended if the caller is gone.
+    pub(crate) claim: Arc<Claim>,
+    pub(crate) caller: oneshot::Sender<AttemptResult>,
+}
+
+/// The parameters of one attempt, and of the lock that it may yield.
+#[derive(Clone, Debug)]
+pub(crate) struct AcquireRequest {
+    /// The names in the caller's order.
+    pub(crate) resources: Keys,
+    /// The prefixed names, sorted.
+    pub(crate) keys: Keys,
+    pub(crate) fenced: bool,
+    pub(crate) shared: bool,
+    /// Set if the key is a slot of a semaphore.
+    pub(crate) slot: Option<usize>,
+    pub(crate) lease: Lease,
+    pub(crate) min_validity: Duration,
+    pub(crate) watchdog: bool,
+    pub(crate) max_hold: Option<Duration>,
+    /// Set if the holder is recorded, and looked up after a refusal.
+    pub(crate) label: Option<Arc<str>>,
+    /// The end of the caller's wait.
+    pub(crate) deadline: Option<Moment>,
+    pub(crate) fanout: Fanout,
+    /// After a denial, the attempt does not wait for masters that are much slower than a quorum.
+    pub(crate) skips_slow: bool,
+}
+
+impl AcquireRequest {
+    /// The [`deadline`](Self::deadline), or a moment that never comes.
+    pub(crate) fn end(&self) -> Moment {
+        self.deadline.unwrap_or(Moment::MAX)
+    }
+}
+
+/// An attempt that did not yield a lock. Its rollback is queued.
+#[derive(Debug)]
+pub(crate) struct Refusal {
+    /// What a waiter decides by.
+    pub(crate) summary: Refused,
+    pub(crate) kind: ErrorKind,
+    pub(crate) answers: Vec<Answer>,
+    /// The masters that denied, each with the conflicting key.
+    pub(crate) conflicts: Vec<(usize, Key)>,
+    /// The attempt went ahead without a master that was still connecting.
+    pub(crate) incomplete: bool,
+}
+
+pub(crate) type AttemptResult = Result<(Arc<LockState>, Votes), Box<Refusal>>;
+
+/// The result of a manual extension; `None` if the lock was no longer held.
+pub(crate) type Extended = Option<(ExtendOutcome, Vec<Answer>)>;
+
+pub(crate) struct Extend {
+    pub(crate) lock: Arc<LockState>,
+    pub(crate) lease: Lease,
+    /// `None` for the watchdog.
+    pub(crate) caller: Option<oneshot::Sender<Extended>>,
+}
+
+pub(crate) struct Release {
+    pub(crate) claim: Arc<Claim>,
+    /// Selects the timeout.
+    pub(crate) ttl: Duration,
+    /// Whether the timeout starts only once a quorum is connected. A release by token may be the
+    /// first request of a handle that is still connecting.
+    pub(crate) patient: bool,
+    pub(crate) caller: oneshot::Sender<Report>,
+}
+
+/// A release's outcome and, unless it succeeded, each master's answer.
+pub(crate) type Report = (ReleaseOutcome, Vec<Answer>);
+
+/// A change of a ticket's place in the queue.
+pub(crate) struct QueueUpdate {
+    pub(crate) entry: Arc<Entry>,
+    pub(crate) change: Change,
+    /// The answer is waited for at least until then.
+    pub(crate) deadline: Moment,
+    /// Receives the resulting positions.
+    pub(crate) mailbox: Arc<Mailbox>,
+}
+
+/// What the engine knows of a ticket.
+pub(crate) struct Entry {
+    pub(in crate::engine) key: Key,
+    pub(in crate::engine) id: String,
+    /// The masters that the latest update chose to queue on.
+    pub(in crate::engine) joined: Mutex<Members>,
+    /// A renewal has not reached the engine yet. More would only pile up behind an overloaded one.
+    pub(in crate::engine) is_submitted: AtomicBool,
+}
