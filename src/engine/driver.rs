@@ -4,11 +4,12 @@
 //! before any socket writes, so that the masters get the same batch and can share its encoding.
 
 use super::client::{Client, Event};
-use super::shared::{Core, Message};
+use super::shared::{Core, LockFactory, Message};
 use super::tasks::{Engine, Tasks};
 use crate::master::Endpoint;
 use crate::quorum::Moment;
 use crate::sys::clock;
+use std::cell::{RefCell, RefMut};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
 use std::rc::Rc;
@@ -30,10 +31,14 @@ pub(super) async fn serve(
     endpoints: Vec<Endpoint>,
     requests: UnboundedReceiver<Message>,
 ) -> Option<mpsc::Sender<()>> {
-    let engine = Engine::new(core, endpoints);
+    let locks = LockFactory::new(&core);
+    let client = Client::new(&core.settings, &core.advisory, &core.telemetry, locks);
+    let client = Rc::new(RefCell::new(client));
+    let engine = Engine::new(core, endpoints, Rc::clone(&client));
     let tasks = Tasks::start(&engine);
     let (stop, stopping) = oneshot::channel();
     let driver = Driver {
+        client,
         engine,
         tasks: Rc::clone(&tasks),
         stop: Some(stop),
@@ -47,6 +52,7 @@ pub(super) async fn serve(
 }
 
 struct Driver {
+    client: Rc<RefCell<Client>>,
     engine: Rc<Engine>,
     tasks: Rc<Tasks>,
     stop: Option<oneshot::Sender<mpsc::Sender<()>>>,
@@ -65,8 +71,8 @@ impl Driver {
             if let Some(since) = busy_since {
                 self.client().handle_lag(now.since(since), now);
             }
-            let per_turn = engine.client.borrow().requests_per_turn(now);
-            let due = engine.client.borrow().poll_timeout(now);
+            let per_turn = self.client().requests_per_turn(now);
+            let due = self.client().poll_timeout(now);
             if due <= now {
                 // After a stall of this thread, the replies may be waiting in the sockets.
                 yield_now().await;
@@ -145,7 +151,7 @@ impl Driver {
         }
     }
 
-    fn client(&self) -> std::cell::RefMut<'_, Client> {
-        self.engine.client.borrow_mut()
+    fn client(&self) -> RefMut<'_, Client> {
+        self.client.borrow_mut()
     }
 }

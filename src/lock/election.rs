@@ -155,7 +155,7 @@ impl Election {
         let (core, feature) = (self.redlock.core(), DisabledFeature::HolderIdentity);
         let forbidden = |answer: &&Answer| answer.fault_kind() == Some(FaultKind::NoPermission);
         let allowed = answers.len() - answers.iter().filter(forbidden).count();
-        if allowed < core.quorum() && core.is_disabled(feature) {
+        if allowed < core.quorum() && core.advisory.is_disabled(feature) {
             return Error::configuration(format!("elections are unavailable while {feature}"));
         }
         let name = Keys::One(self.name.clone());

@@ -229,12 +229,12 @@ impl Redlock {
     /// The ACL user needs `SUBSCRIBE` on the channels `quorumlock:free:*`, and `PUBLISH` there to wake
     /// others. A missing permission shows here while a task waits, and for a minute afterwards.
     pub fn wake_ups(&self) -> Vec<WakeUps> {
-        lock(&self.core().wake_ups).clone()
+        lock(&self.core().advisory.wake_ups).clone()
     }
 
     /// Returns the advisory features that a master's ACL has forbidden within the last minute.
     pub fn disabled_features(&self) -> Vec<DisabledFeature> {
-        self.core().disabled_features()
+        self.core().advisory.disabled_features()
     }
 
     /// Waits until a quorum is connected and admitted; an error names two entries that reach one server.

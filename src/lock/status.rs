@@ -81,7 +81,7 @@ impl Redlock {
                 state: KeyState::of(lock.clone()),
                 membership: memberships[index],
                 fence: fence_in(counter),
-                holder: core.holder_in(lock, record),
+                holder: core.advisory.holder_in(lock, record),
                 writers: writers_in(writers),
                 period: value_of(period).map(recorded_start),
                 waiters: waiters_in(queues),

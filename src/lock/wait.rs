@@ -80,7 +80,7 @@ impl Acquisition<'_> {
 
     /// Whether other handles were last seen waiting for this lock, or for any slot of this semaphore.
     fn is_contended(&self) -> bool {
-        let contended = &self.core.contended;
+        let contended = &self.core.advisory.contended;
         let slots = self.slots.iter().flat_map(|slots| slots.0.iter());
         slots.fold(contended.take(self.request.keys.first()), |any, key| {
             contended.take(key) || any
@@ -178,7 +178,7 @@ impl Acquisition<'_> {
                 Lookup::Unknown(_) => previous.and_then(Error::holder).cloned(),
             });
         }
-        Ok(error.with_notes(&self.core.disabled_features()))
+        Ok(error.with_notes(&self.core.advisory.disabled_features()))
     }
 
     /// The error of a request that has no answer of its own, from what its queue has seen.

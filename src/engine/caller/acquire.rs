@@ -5,12 +5,13 @@
 
 use crate::answer::answers;
 use crate::engine::shared::{
-    Acquire, AcquireRequest, AttemptResult, Claim, Core, Refusal, Request,
+    Acquire, AcquireRequest, AttemptResult, Attempts, Claim, Core, Refusal, Request,
 };
 use crate::error::{Error, ErrorKind};
 use crate::master::primitive_for;
 use crate::quorum::waiter::Refused;
 use crate::quorum::{AcquireOutcome, Members, Tally, Vote};
+use crate::sys::lock;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -39,6 +40,7 @@ impl Core {
             caller,
         }));
         let result = result.await.map_err(|_| Self::failed())?;
+        lock(&self.attempts).count(&result);
         // The validity is checked again, because the caller may have been slow to run (R8).
         if let Ok((lock, votes)) = &result
             && !lock.has_more_than(request.min_validity)
@@ -61,6 +63,19 @@ impl Drop for RollbackOnDrop<'_> {
         if let Some(claim) = self.claim.take().filter(|_| !self.core.is_forked()) {
             claim.end();
             self.core.send(Request::RollBack(claim));
+        }
+    }
+}
+
+impl Attempts {
+    fn count(&mut self, result: &AttemptResult) {
+        self.made += 1;
+        match result {
+            Ok(_) => self.granted += 1,
+            Err(refusal) => {
+                self.refused_by_one += u64::from(refusal.summary.denied_by_probe);
+                self.split += u64::from(!refusal.summary.tally.granted().is_empty());
+            }
         }
     }
 }

@@ -39,7 +39,7 @@ impl<'a> Ticket<'a> {
     /// Returns `None` for a set of keys, which has no queue, and if fair waiting is off.
     pub(crate) fn new(core: &'a Core, keys: &Keys, kind: Kind, arrived: Moment) -> Option<Self> {
         let Keys::One(key) = keys else { return None };
-        let forbidden = core.is_disabled(DisabledFeature::FairWaiting);
+        let forbidden = core.advisory.is_disabled(DisabledFeature::FairWaiting);
         (core.settings.fair && !forbidden).then(|| Self {
             core,
             entry: Arc::new(Entry {

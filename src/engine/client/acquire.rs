@@ -13,13 +13,12 @@ use crate::answer::{Answer, answers, failure};
 use crate::engine::shared::{Acquire, AcquireRequest, AttemptResult, Claim, LockState, Refusal};
 use crate::error::ErrorKind;
 use crate::master::parse::Acquired;
-use crate::master::{Fault, FaultKind, Holder, Key, ask, raise, spread};
+use crate::master::{Fault, FaultKind, Key, ask, raise, spread};
 use crate::quorum::waiter::{Refused, slow_masters};
 use crate::quorum::{
-    AcquireOutcome, AcquireRound, Attempt, Extension, Fanout, FencedRound, Hold, MIN_TIMEOUT,
-    Members, Moment, Standing, Transmit, Vote,
+    AcquireOutcome, AcquireRound, Attempt, Extension, Fanout, FencedRound, MIN_TIMEOUT, Members,
+    Moment, Standing, Transmit, Vote,
 };
-use crate::sys::{clock, lock};
 use crate::telemetry::Votes;
 use std::sync::Arc;
 use std::time::Duration;
@@ -297,37 +296,24 @@ impl Run {
         }
     }
 
-    /// Updates the handle's statistics.
-    fn record(&self, outcome: AcquireOutcome, cx: &mut Context, now: Moment) {
+    /// Updates the estimate of an attempt's duration.
+    fn record_duration(&self, outcome: AcquireOutcome, cx: &mut Context, now: Moment) {
         let granted = matches!(outcome, AcquireOutcome::Granted { .. });
         let answered = granted || outcome == AcquireOutcome::Refused && !self.conflicts.is_empty();
         if answered && self.request.fanout == Fanout::All {
             cx.rtt.handle_round(now.since(self.began));
         }
-        let mut attempts = lock(&cx.core.attempts);
-        attempts.made += 1;
-        attempts.granted += u64::from(granted);
-        attempts.refused_by_one += u64::from(self.attempt.denied_by_probe());
-        attempts.split += u64::from(!granted && !self.attempt.tally().granted().is_empty());
     }
 
     fn grant(&mut self, valid_until: Moment, cx: &mut Context, now: Moment) -> AttemptResult {
-        let (request, claim) = (&self.request, &self.claim);
-        let (lease, watched) = (request.lease, request.watchdog);
-        let hold = Hold::begin(lease, valid_until, watched, request.max_hold, now);
-        let resources = request.resources.clone();
-        let mut lock = LockState::new(&cx.core, resources, Arc::clone(claim), hold, now);
-        lock.slot = request.slot;
-        if let Some(round) = self.attempt.fencing() {
-            let fences = round.fences().unwrap_or_default();
-            lock.fences = cx.core.in_caller_order(request, fences);
+        let (request, claim, round) = (&self.request, &self.claim, self.attempt.fencing());
+        let fences = round.and_then(FencedRound::fences).unwrap_or_default();
+        let mut lock = cx.locks.create(request, claim, valid_until, fences, now);
+        if let Some(round) = round {
             lock.fence_may_repeat = self.counters.is_some_and(|counters| counters.may_repeat);
             lock.set_fence_durability(round.durability());
         }
-        if let Some(label) = &request.label {
-            let fence = lock.fences.first().filter(|_| claim.keys.len() == 1);
-            let record = || Holder::record(label, fence.copied(), clock::wall()).into();
-            claim.record.get_or_init(record);
+        if request.label.is_some() {
             cx.sync_record(claim);
         }
         let lock = Arc::new(lock);
@@ -509,7 +495,7 @@ impl Operation for Run {
             Err(deadline) => return Some(deadline),
         };
         if let Some(caller) = self.caller.take() {
-            self.record(outcome, cx, now);
+            self.record_duration(outcome, cx, now);
             let result = match outcome {
                 AcquireOutcome::Granted { valid_until } => self.grant(valid_until, cx, now),
                 _ => self.refuse(outcome, cx, now),

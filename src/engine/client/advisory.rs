@@ -55,7 +55,7 @@ impl Run {
             .links
             .matching(|link| link.is_responsive() || link.is_starting());
         let chosen = QueueMasters::choose(&entry.key, usable, &cx.links.latencies());
-        let Some(chosen) = chosen.filter(|_| !cx.core.is_disabled(feature)) else {
+        let Some(chosen) = chosen.filter(|_| !cx.advisory.is_disabled(feature)) else {
             update.mailbox.post(WaiterEvent::Queued(Position::Unknown));
             return run;
         };
@@ -67,7 +67,7 @@ impl Run {
         let (limit, mut skipped) = (cx.high_water_mark(now) * 3 / 2, Members::NONE);
         for master in usable.iter().filter(concerned) {
             // A waiter that cannot be notified of its turn would hold up everyone behind it.
-            let change = match lock(&cx.core.wake_ups)[master] {
+            let change = match lock(&cx.advisory.wake_ups)[master] {
                 _ if !chosen.all.contains(master) => Change::Leave(0),
                 WakeUps::Off(_) => Change::Leave(0),
                 _ => update.change,
@@ -115,7 +115,7 @@ impl Run {
         };
         if master == chosen.followed {
             if let Some(1..) = ahead {
-                cx.core.contended.insert(&update.entry.key);
+                cx.advisory.contended.insert(&update.entry.key);
             }
             update.mailbox.post(WaiterEvent::Queued(position));
         } else if master == chosen.home {
@@ -128,7 +128,7 @@ impl Operation for Run {
     fn handle_reply(&mut self, master: usize, reply: Reply, cx: &mut Context, _: Moment) {
         self.unanswered.remove(master);
         let Reply::Number(ahead) = reply else { return };
-        let ahead = ahead.map_err(|fault| cx.core.disable_if_forbidden(self.feature, &fault));
+        let ahead = ahead.map_err(|fault| cx.advisory.disable_if_forbidden(self.feature, &fault));
         self.post(master, ahead.ok().flatten(), cx);
     }
 

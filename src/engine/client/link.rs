@@ -14,9 +14,9 @@
 use super::HIGH_WATER_MARK;
 use super::batch::{Command, Encoded, Replay, Reply, ReplyTo, Request};
 use super::operations::Id;
-use crate::engine::shared::{Claim, Contended, Core};
+use crate::engine::shared::{Advisory, Claim};
 use crate::master::parse::{self, Acquired};
-use crate::master::{DeleteCommand, Fault, FaultKind, Group, NotifyMode};
+use crate::master::{Connected, DeleteCommand, Fault, FaultKind, Group, NotifyMode};
 use crate::quorum::waiter::Latency;
 use crate::quorum::{CleanupQueue, Deletion, Extension, Moment, RttEstimator, Silence};
 use crate::telemetry::MasterHealth;
@@ -45,9 +45,9 @@ pub(crate) struct Link {
     pub(crate) run_id: Option<String>,
     /// Whether the latest handshake found the floors of fencing counters accessible.
     pub(crate) floors: bool,
-    pub(crate) delete_command: DeleteCommand,
+    pub(super) delete_command: DeleteCommand,
     /// The error with which the server refused a second socket, opened because this one is silent.
-    pub(crate) reopen_fault: Option<Fault>,
+    pub(super) reopen_fault: Option<Fault>,
     /// Why the latest confirmation failed. It explains the timeouts of the requests behind it.
     pub(super) unconfirmed: Option<Fault>,
     pub(super) health: MasterHealth,
@@ -75,7 +75,7 @@ pub(crate) struct Link {
     /// When the latest stall ended.
     resumed_at: Moment,
     /// Receives the keys whose release had subscribers.
-    contended: Arc<Contended>,
+    advisory: Arc<Advisory>,
 }
 
 #[derive(Clone)]
@@ -111,11 +111,16 @@ struct Delete {
 }
 
 impl Link {
-    pub(super) fn new(index: usize, core: &Core) -> Self {
+    pub(super) fn new(
+        index: usize,
+        group: &Arc<Group>,
+        health: MasterHealth,
+        advisory: &Arc<Advisory>,
+    ) -> Self {
         Self {
             index,
-            group: Arc::clone(&core.settings.groups[index]),
-            health: MasterHealth::new(&core.telemetry, index),
+            group: Arc::clone(group),
+            health,
             run_id: None,
             floors: false,
             delete_command: DeleteCommand::Script,
@@ -136,7 +141,7 @@ impl Link {
             connected_at: Moment::ZERO,
             disconnected_at: Moment::ZERO,
             resumed_at: Moment::ZERO,
-            contended: Arc::clone(&core.contended),
+            advisory: Arc::clone(advisory),
         }
     }
 
@@ -377,6 +382,19 @@ impl Link {
         misdirected
     }
 
+    /// Records what a new socket has found, or `None` if it could not be opened.
+    pub(crate) fn handle_handshake(&mut self, connected: Option<&Connected>) {
+        self.run_id = connected.and_then(|connected| connected.identity.run_id.clone());
+        if let Some(connected) = connected {
+            (self.floors, self.delete_command) = (connected.floors, connected.delete_command);
+        }
+    }
+
+    /// A second socket, opened because this one is silent, has failed.
+    pub(crate) fn handle_reopen_failure(&mut self, fault: Fault) {
+        self.reopen_fault = Some(fault).filter(Fault::is_server_answer);
+    }
+
     /// Records a change of the socket's state. Without a socket, requests fail or wait for the next.
     pub(crate) fn set_status(&mut self, status: Status, now: Moment) {
         match &status {
@@ -575,7 +593,7 @@ impl Link {
             Ok(Deletion::Deleted) => {
                 // The reply is one plus the number of subscribers, so other handles are waiting.
                 if let Ok(Value::Int(2..)) = result {
-                    self.contended.insert(claim.keys.first());
+                    self.advisory.contended.insert(claim.keys.first());
                 }
                 claim.deleted.insert(self.index);
                 report(&mut self.replies, release, Ok(Deletion::Deleted));

@@ -4,9 +4,10 @@ use super::batch::{Encoded, Replay};
 use super::operations::Id;
 use super::{Link, Voter};
 use crate::answer::Answer;
-use crate::engine::shared::Core;
+use crate::engine::shared::{Advisory, Settings};
 use crate::master::{Fault, FaultKind};
 use crate::quorum::{Members, Moment, Verdict, probe_master};
+use crate::telemetry::{MasterHealth, Telemetry};
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,9 +32,16 @@ pub(crate) struct Links {
 }
 
 impl Links {
-    pub(super) fn new(core: &Core) -> Self {
-        let quorum_config = core.settings.quorum_config;
-        let link = |index| Link::new(index, core);
+    pub(super) fn new(
+        settings: &Settings,
+        advisory: &Arc<Advisory>,
+        telemetry: &Arc<Telemetry>,
+    ) -> Self {
+        let quorum_config = settings.quorum_config;
+        let link = |index| {
+            let health = MasterHealth::new(telemetry, index);
+            Link::new(index, &settings.groups[index], health, advisory)
+        };
         Self {
             links: (0..quorum_config.masters).map(link).collect(),
             voters: vec![Voter::UNKNOWN; quorum_config.masters],

@@ -28,9 +28,10 @@ pub(super) use link::{Link, Status};
 pub(super) use links::Links;
 pub(super) use voter::Voter;
 
-use crate::engine::shared::{Acquire, Claim, Core, Extend, Request};
+use crate::engine::shared::{Acquire, Advisory, Claim, Extend, LockFactory, Request, Settings};
 use crate::master::NotifyMode;
 use crate::quorum::{MIN_TIMEOUT, Members, Moment, QuorumConfig, RttEstimator};
+use crate::telemetry::Telemetry;
 use gate::{Gate, Work};
 use operations::{Id, Operations, Running};
 use std::collections::VecDeque;
@@ -68,7 +69,9 @@ pub(crate) struct Client {
 
 /// Everything that an operation may touch.
 struct Context {
-    core: Arc<Core>,
+    settings: Arc<Settings>,
+    advisory: Arc<Advisory>,
+    locks: LockFactory,
     quorum_config: QuorumConfig,
     links: Links,
     watchdog: Watchdog,
@@ -82,14 +85,21 @@ struct Context {
 }
 
 impl Client {
-    pub(super) fn new(core: &Arc<Core>) -> Self {
+    pub(super) fn new(
+        settings: &Arc<Settings>,
+        advisory: &Arc<Advisory>,
+        telemetry: &Arc<Telemetry>,
+        locks: LockFactory,
+    ) -> Self {
         Self {
             gate: Gate::new(),
             operations: Operations::default(),
             cx: Context {
-                core: Arc::clone(core),
-                quorum_config: core.settings.quorum_config,
-                links: Links::new(core),
+                settings: Arc::clone(settings),
+                advisory: Arc::clone(advisory),
+                locks,
+                quorum_config: settings.quorum_config,
+                links: Links::new(settings, advisory, telemetry),
                 watchdog: Watchdog::default(),
                 throttled_until: Moment::ZERO,
                 rtt: RttEstimator::default(),
@@ -103,6 +113,7 @@ impl Client {
         &self.cx.links
     }
 
+    /// For what its socket does.
     pub(super) fn link_mut(&mut self, master: usize) -> &mut Link {
         &mut self.cx.links[master]
     }
@@ -149,7 +160,7 @@ impl Client {
                 self.enter(extend.lock.valid_until(), Work::Extend(extend), now)
             }
             Request::RollBack(claim) => {
-                self.cx.roll_back(&claim, self.cx.core.all_masters(), now);
+                self.cx.roll_back(&claim, claim.written.get(), now);
                 self.sync_records(now);
             }
             Request::Release(release, lock) => {
@@ -295,7 +306,7 @@ impl Client {
         if self.gate.is_open(&self.cx.links, now) {
             return self.begin(work, now);
         }
-        let connect_by = now.plus(self.cx.core.settings.connect_timeout);
+        let connect_by = now.plus(self.cx.settings.connect_timeout);
         self.gate.push(work, connect_by, deadline);
     }
 
@@ -357,7 +368,7 @@ impl Context {
 
     /// Schedules an update of the claim's holder records, if it may have any.
     fn sync_record(&mut self, claim: &Arc<Claim>) {
-        let recorded = claim.record.get().is_some() || self.core.settings.identify;
+        let recorded = claim.record.get().is_some() || self.settings.identify;
         if recorded && !claim.token.is_shared() {
             self.stale_records.push_back(Arc::clone(claim));
         }

@@ -3,7 +3,7 @@
 use super::batch::{Replay, Reply};
 use super::operations::{Id, Operation};
 use super::{Context, Link};
-use crate::answer::{Answer, answers};
+use crate::answer::answers;
 use crate::engine::shared::{Claim, LockState, Release, Report};
 use crate::master::{Fault, NotifyMode};
 use crate::quorum::{Deletion, Moment, ReleaseOutcome, ReleaseRound};
@@ -33,7 +33,7 @@ impl Run {
         now: Moment,
     ) -> Self {
         let round = ReleaseRound::begin(&cx.quorum_config, release.ttl, now);
-        let connect_by = now.plus(cx.core.settings.connect_timeout);
+        let connect_by = now.plus(cx.settings.connect_timeout);
         let mut run = Self {
             claim: release.claim,
             lock,
@@ -63,12 +63,6 @@ impl Run {
         let deletion = deletion.map_err(|fault| self.faults.push((master, fault)));
         self.round
             .handle_answer(master, deletion.unwrap_or(Deletion::Failed));
-    }
-
-    fn warn_unconfirmed(&self, answers: Vec<Answer>, cx: &Context) {
-        if let Some(lock) = &self.lock {
-            lock.trace.unconfirmed(cx.core.label(answers));
-        }
     }
 
     /// Counts every master that has deleted the keys, also for an earlier release that was
@@ -110,8 +104,8 @@ impl Operation for Run {
                 ReleaseOutcome::NoLongerOurs => answers(self.round.tally(), &self.faults, false),
                 ReleaseOutcome::WasOurs => Vec::new(),
             };
-            if outcome == ReleaseOutcome::Unconfirmed {
-                self.warn_unconfirmed(answers.clone(), cx);
+            if let (ReleaseOutcome::Unconfirmed, Some(lock)) = (outcome, &self.lock) {
+                lock.warn_unconfirmed(answers.clone());
             }
             drop(self.caller.take()?.send((outcome, answers)));
             return None;

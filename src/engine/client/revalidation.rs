@@ -24,7 +24,7 @@ const UNCHECKED: Duration = MAX_TIMEOUT;
 
 /// Whether a holder that has proved a quorum until `valid_until` may recreate its key on `master`.
 pub(super) fn may_recreate(master: usize, valid_until: Moment, cx: &Context) -> bool {
-    let drift = cx.core.settings.admission.drift.of(UNCHECKED);
+    let drift = cx.settings.admission.drift.of(UNCHECKED);
     cx.links.voter(master).is_admitted(valid_until)
         || cx.links[master].connected_at.plus(UNCHECKED).plus(drift) <= valid_until
 }

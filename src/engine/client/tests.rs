@@ -4,7 +4,7 @@ use super::*;
 use crate::answer::Answer;
 use crate::config::group::GroupConfig;
 use crate::engine::shared::{
-    AcquireRequest, AttemptResult, Entry, LockState, QueueUpdate, Release, Settings,
+    AcquireRequest, AttemptResult, Core, Entry, LockState, QueueUpdate, Release, Settings,
 };
 use crate::master::{DeleteCommand, Fault, FaultKind, Group, Key, Keys, primitive_for};
 use crate::quorum::{
@@ -57,7 +57,12 @@ impl Fixture {
         };
         let (requests, _) = tokio::sync::mpsc::unbounded_channel();
         let core = Arc::new(Core::new(settings, vec![String::new(); masters], requests));
-        let mut client = Client::new(&core);
+        let mut client = Client::new(
+            &core.settings,
+            &core.advisory,
+            &core.telemetry,
+            LockFactory::new(&core),
+        );
         let voter = Voter {
             verdict: Verdict::Counts,
             ..Voter::UNKNOWN

@@ -1,10 +1,10 @@
-//! What a handle has learned about its advisory features: holder records and the fair queue.
+//! What a handle has learned about its advisory features: holder records, wake-ups and the fair queue.
 
-use super::Core;
+use super::{Settings, WakeUps};
 use crate::master::{Entry, Fault, FaultKind, Holder};
-use crate::quorum::stable_hash;
+use crate::quorum::{Moment, stable_hash};
 use crate::sys::{clock, lock};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Mutex;
 use std::time::Duration;
@@ -37,7 +37,26 @@ impl fmt::Display for DisabledFeature {
     }
 }
 
-impl Core {
+pub(crate) struct Advisory {
+    /// When each feature that was forbidden by an ACL is tried again.
+    disabled: Mutex<BTreeMap<DisabledFeature, Moment>>,
+    pub(crate) contended: Contended,
+    pub(crate) wake_ups: Mutex<Vec<WakeUps>>,
+}
+
+impl Advisory {
+    pub(super) fn new(settings: &Settings) -> Self {
+        let wake_ups = match settings.wake_ups {
+            true => WakeUps::Idle,
+            false => WakeUps::Disabled,
+        };
+        Self {
+            disabled: Mutex::default(),
+            contended: Contended::default(),
+            wake_ups: Mutex::new(vec![wake_ups; settings.groups.len()]),
+        }
+    }
+
     pub(crate) fn disabled_features(&self) -> Vec<DisabledFeature> {
         let (mut disabled, now) = (lock(&self.disabled), clock::now());
         disabled.retain(|_, until| now < *until);
@@ -54,9 +73,7 @@ impl Core {
             lock(&self.disabled).insert(feature, clock::now().plus(RETRY_AFTER));
         }
     }
-}
 
-impl Core {
     /// The holder according to one master's `lock` and `record`. Notes a forbidden record.
     pub(crate) fn holder_in(&self, lock: &Entry, record: &Entry) -> Option<Holder> {
         match (lock, record) {

@@ -1,18 +1,16 @@
 //! The part of a handle that callers and the engine thread share.
 
 use super::queue::WaitQueues;
-use super::{AcquireRequest, Attempts, Contended, DisabledFeature, Membership, Message, WakeUps};
+use super::{AcquireRequest, Advisory, Attempts, Membership, Message, Settings};
 use crate::answer::{Answer, MasterAnswer};
 use crate::error::{Error, ErrorKind};
-use crate::master::{Group, Key, Keys};
+use crate::master::{Key, Keys};
 use crate::quorum::{
-    AdmissionConfig, BadInput, Fence, Lease, MarkerEditor, Members, Moment, QuorumConfig,
-    RestartPolicy, Retry, Verdict, check_key, sort_keys,
+    BadInput, Fence, Lease, Members, RestartPolicy, Verdict, check_key, sort_keys,
 };
 use crate::sys::random::Tokens;
 use crate::sys::{clock, lock};
 use crate::telemetry::Telemetry;
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -28,41 +26,17 @@ const DEFAULT_TTL: Duration = Duration::from_secs(30);
 /// The TTL from which operations without a lease derive their timeout.
 pub(in crate::engine) const NOMINAL_TTL: Duration = Duration::from_secs(10);
 
-/// A handle's validated settings.
-pub(crate) struct Settings {
-    pub(crate) quorum_config: QuorumConfig,
-    /// While the maximum TTL is being changed, `admission` has the shorter value, which limits
-    /// TTLs, and `markers` the longer, which sets the quarantine.
-    pub(crate) admission: AdmissionConfig,
-    pub(crate) markers: MarkerEditor,
-    /// How each master is replicated.
-    pub(crate) groups: Vec<Arc<Group>>,
-    /// Whether each grant is followed by a read of the restart marker.
-    pub(crate) watchful: bool,
-    pub(crate) connect_timeout: Duration,
-    pub(crate) wake_ups: bool,
-    /// Whether waiters queue on a master.
-    pub(crate) fair: bool,
-    /// Whether every lock has a holder record.
-    pub(crate) identify: bool,
-    pub(crate) prefix: Vec<u8>,
-    pub(crate) retry: Retry,
-}
-
 /// Settings, the channel to the engine, and what the engine publishes for synchronous getters.
 pub(crate) struct Core {
-    pub(crate) settings: Settings,
+    pub(crate) settings: Arc<Settings>,
     /// The masters' display names, without credentials.
     pub(crate) addresses: Vec<Arc<str>>,
     pub(crate) queue: WaitQueues,
-    pub(crate) contended: Arc<Contended>,
+    pub(crate) advisory: Arc<Advisory>,
     /// Names this handle in the queues on the masters, which only its first waiter per key joins.
     pub(in crate::engine) queue_id: String,
-    /// When each feature that was forbidden by an ACL is tried again.
-    pub(in crate::engine) disabled: Mutex<BTreeMap<DisabledFeature, Moment>>,
     pub(crate) telemetry: Arc<Telemetry>,
     pub(crate) attempts: Mutex<Attempts>,
-    pub(crate) wake_ups: Mutex<Vec<WakeUps>>,
     /// Whether each master may vote, as the restart protection last decided.
     pub(in crate::engine) verdicts: Mutex<Vec<Verdict>>,
     pub(in crate::engine) tokens: Tokens,
@@ -80,25 +54,18 @@ impl Core {
         requests: UnboundedSender<Message>,
     ) -> Self {
         let addresses: Vec<Arc<str>> = addresses.into_iter().map(Arc::from).collect();
-        let wake_ups = if settings.wake_ups {
-            WakeUps::Idle
-        } else {
-            WakeUps::Disabled
-        };
         let verdict = match settings.admission.policy {
             RestartPolicy::Off => Verdict::Unwatched,
             _ => Verdict::Away,
         };
         Self {
-            settings,
+            advisory: Arc::new(Advisory::new(&settings)),
+            settings: Arc::new(settings),
             queue: WaitQueues::default(),
-            contended: Arc::default(),
             // 16 random hex digits. The queue's script relies on all IDs having this length.
             queue_id: Tokens::default().draw().as_str()[16..].to_owned(),
-            disabled: Mutex::default(),
             telemetry: Telemetry::new(addresses.iter().cloned()),
             attempts: Mutex::default(),
-            wake_ups: Mutex::new(vec![wake_ups; addresses.len()]),
             verdicts: Mutex::new(vec![verdict; addresses.len()]),
             addresses,
             tokens: Tokens::default(),

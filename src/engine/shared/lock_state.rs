@@ -3,10 +3,10 @@
 //! The getters compare the deadline with the clock themselves, so they are right even if the engine
 //! thread is stuck (R15). In a forked child they touch no mutex and report a loss (R30).
 
-use super::{Claim, Core};
+use super::{AcquireRequest, Claim, Core};
 use crate::answer::{Answer, MasterAnswer};
 use crate::error::Error;
-use crate::master::Keys;
+use crate::master::{Holder, Keys};
 use crate::quorum::{ExtendOutcome, Fence, Hold, HoldAction, Lease, Loss, Moment};
 use crate::sys::{clock, lock};
 use crate::telemetry::{By, HoldTrace};
@@ -38,6 +38,40 @@ struct Inner {
     fence_durability: Option<usize>,
     /// Each master's last answer since extensions began to fail.
     answers: Box<[Answer]>,
+}
+
+/// Creates the locks that the client grants, without giving the client the rest of [`Core`].
+pub(crate) struct LockFactory(Arc<Core>);
+
+impl LockFactory {
+    pub(in crate::engine) fn new(core: &Arc<Core>) -> Self {
+        Self(Arc::clone(core))
+    }
+
+    /// `fences` are in the order of the keys. A labelled claim gets its holder record.
+    pub(in crate::engine) fn create(
+        &self,
+        request: &AcquireRequest,
+        claim: &Arc<Claim>,
+        valid_until: Moment,
+        fences: &[Fence],
+        now: Moment,
+    ) -> LockState {
+        let (lease, watched) = (request.lease, request.watchdog);
+        let hold = Hold::begin(lease, valid_until, watched, request.max_hold, now);
+        let resources = request.resources.clone();
+        let mut lock = LockState::new(&self.0, resources, Arc::clone(claim), hold, now);
+        lock.slot = request.slot;
+        if !fences.is_empty() {
+            lock.fences = self.0.in_caller_order(request, fences);
+        }
+        if let Some(label) = &request.label {
+            let fence = fences.first().filter(|_| claim.keys.len() == 1);
+            let record = || Holder::record(label, fence.copied(), clock::wall()).into();
+            claim.record.get_or_init(record);
+        }
+        lock
+    }
 }
 
 impl LockState {
@@ -222,6 +256,11 @@ impl LockState {
             }
         }
         inner.answers = answers.into();
+    }
+
+    /// Reports a release that no quorum confirmed.
+    pub(in crate::engine) fn warn_unconfirmed(&self, answers: Vec<Answer>) {
+        self.trace.unconfirmed(self.core.label(answers));
     }
 
     /// Replaces the lock's key in the watchdog's timetable, and returns the previous one.

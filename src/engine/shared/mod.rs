@@ -9,12 +9,14 @@ mod message;
 mod queue;
 mod reports;
 mod request;
+mod settings;
 
+pub(crate) use self::core::Core;
 pub(super) use self::core::NOMINAL_TTL;
-pub(crate) use self::core::{Core, Settings};
-pub(super) use advisory::Contended;
+pub(super) use advisory::Advisory;
 pub use advisory::DisabledFeature;
 pub(super) use claim::Claim;
+pub(super) use lock_state::LockFactory;
 pub(crate) use lock_state::LockState;
 pub(crate) use mailbox::Mailbox;
 pub(crate) use message::Lookup;
@@ -25,6 +27,7 @@ pub(super) use request::{
     Acquire, AttemptResult, Entry, Extend, Extended, QueueUpdate, Release, Request,
 };
 pub(crate) use request::{AcquireRequest, Refusal, Report};
+pub(crate) use settings::Settings;
 
 use crate::quorum::Moment;
 use crate::sys::clock;

@@ -7,8 +7,7 @@
 //! request is accepted, and requests that depend on it are never replayed.
 
 use super::Engine;
-use super::replies::Replies;
-use crate::engine::client::{Command, Link, Replay, ReplyTo, Voter};
+use crate::engine::client::{Command, Link, Voter};
 use crate::engine::shared::until;
 use crate::master::snapshot::Snapshot;
 use crate::master::{AdmissionCheck, Fault, FaultKind, Syncs, ask, parse, swap};
@@ -138,15 +137,10 @@ impl AdmissionDriver {
             let Some(check) = due_check() else {
                 continue;
             };
-            // Without a timeout the request is not confirmed, and so writes nothing.
-            let (responder, mut replies) = Replies::channel();
             let key = self.engine.group(master).confirm_key();
             let read = check.syncs.as_ref().map(|_| ask(&[b"GET", &key]));
             let command = Command::Many(read.into_iter().chain(check.commands()).collect());
-            let to = ReplyTo::Task(responder);
-            self.engine
-                .update_link(master, |link| link.send(command, Replay::Never, to, None));
-            let Some((_, Ok(Value::Array(mut values)))) = replies.next(Moment::MAX).await else {
+            let Some(Value::Array(mut values)) = self.engine.observe(master, command).await else {
                 continue;
             };
             let is_error = |value: &Value| matches!(value, Value::ServerError(_));
@@ -195,8 +189,7 @@ impl AdmissionDriver {
         };
         let voters = Vec::from_iter((0..state.masters.len()).map(voter));
         *lock(&self.engine.core.verdicts) = voters.iter().map(|voter| voter.verdict).collect();
-        self.engine
-            .update(|client| client.handle_verdicts(voters, self.idle.get()));
+        self.engine.handle_verdicts(voters, self.idle.get());
         self.published.notify_waiters();
     }
 

@@ -2,27 +2,29 @@
 
 use super::replies::Replies;
 use crate::answer::Answer;
-use crate::engine::client::{Client, Command, Link, Links, Replay, ReplyTo};
-use crate::engine::shared::{Core, until};
-use crate::master::{Endpoint, Fault, FaultKind, Group};
+use crate::engine::client::{
+    Client, Command, Counters, Encoded, Link, Links, Replay, ReplyTo, Status, Voter,
+};
+use crate::engine::shared::{Acquire, Claim, Core, until};
+use crate::master::{Connected, Endpoint, Fault, FaultKind, Group, NotifyMode};
 use crate::quorum::{Members, Moment, QuorumConfig};
 use crate::sys::clock;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use redis::{Cmd, Value};
-use std::cell::{Ref, RefCell};
+use std::cell::{Ref, RefCell, RefMut};
 use std::panic::AssertUnwindSafe;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// What a task may do: see the state of the masters, wait for it, and query them.
+/// What a task may do: report what its socket did, see the state of the masters, and query them.
 pub(crate) struct Engine {
     pub(super) core: Arc<Core>,
     pub(super) quorum_config: QuorumConfig,
     pub(super) endpoints: Vec<Endpoint>,
-    pub(crate) client: RefCell<Client>,
+    client: Rc<RefCell<Client>>,
     /// Wakes the driver.
     pub(crate) changed: Notify,
     /// Wakes each master's supervisor.
@@ -32,10 +34,14 @@ pub(crate) struct Engine {
 }
 
 impl Engine {
-    pub(crate) fn new(core: Arc<Core>, endpoints: Vec<Endpoint>) -> Rc<Self> {
+    pub(crate) fn new(
+        core: Arc<Core>,
+        endpoints: Vec<Endpoint>,
+        client: Rc<RefCell<Client>>,
+    ) -> Rc<Self> {
         Rc::new(Self {
             quorum_config: core.settings.quorum_config,
-            client: RefCell::new(Client::new(&core)),
+            client,
             changed: Notify::new(),
             sockets: endpoints.iter().map(|_| Notify::new()).collect(),
             progress: Notify::new(),
@@ -57,17 +63,75 @@ impl Engine {
 
     pub(crate) fn handle_panic(&self) {
         self.core.mark_failed();
-        self.update(Client::handle_panic);
+        self.client().handle_panic();
     }
 
-    /// Changes the client, and has the driver act on that.
-    pub(crate) fn update<T>(&self, change: impl FnOnce(&mut Client) -> T) -> T {
+    /// The client, for a change that the driver must act on.
+    fn client(&self) -> RefMut<'_, Client> {
         self.changed.notify_one();
-        change(&mut self.client.borrow_mut())
+        self.client.borrow_mut()
     }
 
-    pub(super) fn update_link<T>(&self, master: usize, change: impl FnOnce(&mut Link) -> T) -> T {
-        self.update(|client| change(client.link_mut(master)))
+    fn link(&self, master: usize) -> RefMut<'_, Link> {
+        RefMut::map(self.client(), |client| client.link_mut(master))
+    }
+}
+
+/// What tasks report. Each of these calls the method of the same name on the client or a link.
+impl Engine {
+    pub(super) fn handle_handshake(&self, master: usize, connected: Option<&Connected>) {
+        self.link(master).handle_handshake(connected);
+    }
+
+    pub(super) fn handle_connected(&self, master: usize, now: Moment) {
+        self.client().handle_connected(master, now);
+    }
+
+    pub(super) fn set_status(&self, master: usize, status: Status) {
+        self.link(master).set_status(status, clock::now());
+    }
+
+    pub(super) fn handle_reopen_failure(&self, master: usize, fault: Fault) {
+        self.link(master).handle_reopen_failure(fault);
+    }
+
+    pub(super) fn poll_batch(&self, master: usize) -> Option<Arc<Encoded>> {
+        self.client().poll_batch(master, clock::now())
+    }
+
+    pub(super) fn handle_replies(
+        &self,
+        master: usize,
+        values: Vec<Value>,
+        may_retire: bool,
+        now: Moment,
+    ) -> Option<Fault> {
+        self.link(master).handle_replies(values, may_retire, now)
+    }
+
+    pub(super) fn delete(&self, master: usize, claim: &Arc<Claim>, notify: NotifyMode) {
+        self.link(master).delete(claim, notify, None, clock::now());
+    }
+
+    pub(super) fn handle_verdicts(&self, voters: Vec<Voter>, idle: bool) {
+        self.client().handle_verdicts(voters, idle);
+    }
+
+    pub(super) fn begin_attempt(&self, acquire: Acquire, counters: Counters) {
+        self.client()
+            .begin_attempt(acquire, Some(counters), clock::now());
+    }
+}
+
+/// What tasks ask.
+impl Engine {
+    /// The background raises of fencing counters that are not finished, counted per master.
+    pub(super) fn pending_raises(&self) -> usize {
+        self.client.borrow().pending_raises()
+    }
+
+    pub(super) fn has_pending_advisory(&self) -> bool {
+        self.client.borrow().has_pending_advisory()
     }
 
     pub(super) fn links(&self) -> Ref<'_, Links> {
@@ -136,7 +200,7 @@ impl Engine {
         let (responder, replies) = Replies::channel();
         for master in masters.iter() {
             let (command, to) = (command(master), ReplyTo::Task(responder.clone()));
-            self.update_link(master, |link| link.send(command, replay, to, Some(timeout)));
+            self.link(master).send(command, replay, to, Some(timeout));
         }
         replies
     }
@@ -145,10 +209,19 @@ impl Engine {
     pub(super) async fn request(&self, master: usize, command: Command) -> Result<Value, Fault> {
         let (responder, mut replies) = Replies::channel();
         let (to, timeout) = (ReplyTo::Task(responder), self.core.settings.connect_timeout);
-        let send = |link: &mut Link| link.send(command, Replay::Never, to, Some(timeout));
-        self.update_link(master, send);
+        self.link(master)
+            .send(command, Replay::Never, to, Some(timeout));
         let reply = replies.next(self.connect_deadline()).await;
         reply.ok_or_else(|| Fault::new(FaultKind::Timeout))?.1
+    }
+
+    /// As [`request`](Self::request), without a time limit. Such a request is not confirmed by
+    /// replicas, and so writes nothing.
+    pub(super) async fn observe(&self, master: usize, command: Command) -> Option<Value> {
+        let (responder, mut replies) = Replies::channel();
+        let to = ReplyTo::Task(responder);
+        self.link(master).send(command, Replay::Never, to, None);
+        replies.next(Moment::MAX).await?.1.ok()
     }
 
     /// A [`request`](Self::request) of one command.
@@ -184,7 +257,8 @@ impl Engine {
 
     /// Applies backpressure, so that a burst waits here instead of timing out on the connections.
     pub(super) async fn capacity(&self, deadline: Moment) {
-        if let Some(turn) = self.update(|client| client.reserve(deadline)) {
+        let turn = self.client().reserve(deadline);
+        if let Some(turn) = turn {
             turn.await.unwrap_or_default();
         }
     }

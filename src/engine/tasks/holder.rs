@@ -23,7 +23,7 @@ pub(super) async fn find_holder(engine: &Engine, key: &Key, deadline: Moment) ->
     let (mut tokens, mut holders) = (Vec::new(), Vec::new());
     let (mut unread, mut answers) = (masters, vec![Answer::Unanswered; masters]);
     while let Some((master, entries)) = reads.next().await {
-        let holder = engine.core.holder_in(&entries[0], &entries[1]);
+        let holder = engine.core.advisory.holder_in(&entries[0], &entries[1]);
         match (&entries[0], &entries[1]) {
             (Err(fault), _) | (_, Err(fault)) => answers[master] = Answer::Failed(fault.clone()),
             (Ok(None), _) => unread -= 1,

@@ -93,8 +93,8 @@ impl Tasks {
                 .timeout_for(request.lease.ttl())
                 .min(left);
             let restored = tasks.restorer.restore_counters(&request.keys, timeout);
-            let counters = Some(restored.await);
-            engine.update(|client| client.begin_attempt(acquire, counters, clock::now()));
+            let counters = restored.await;
+            engine.begin_attempt(acquire, counters);
         });
         if restore.as_mut().now_or_never().is_none() {
             self.engine.spawn(async |_| restore.await);
@@ -142,10 +142,10 @@ impl Tasks {
             let deletes = |link: &Link| link.pending_cleanup(now);
             let remaining = PendingCleanup {
                 deletes: engine.links().iter().map(deletes).sum(),
-                raises: engine.client.borrow().pending_raises(),
+                raises: engine.pending_raises(),
                 repairing: self.repairs.running.get(),
             };
-            let advisory_pending = engine.client.borrow().has_pending_advisory();
+            let advisory_pending = engine.has_pending_advisory();
             if remaining.is_empty() && !remaining.repairing && !advisory_pending || now >= deadline
             {
                 return remaining;

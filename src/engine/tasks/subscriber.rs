@@ -166,7 +166,7 @@ impl Subscriptions {
     }
 
     fn set_wake_ups(&self, master: usize, state: WakeUps) {
-        lock(&self.engine.core.wake_ups)[master] = state;
+        lock(&self.engine.core.advisory.wake_ups)[master] = state;
     }
 
     /// Runs one pub/sub connection until it fails or is no longer needed.

@@ -86,7 +86,7 @@ impl Supervisor {
             failures = 0;
             let opened = clock::now();
             self.admission.recheck(master);
-            engine.update(|client| client.handle_connected(master, opened));
+            engine.handle_connected(master, opened);
             let (fault, next) = self.serve(&socket, &mut retire_from).await;
             replacement = next;
             self.retire(socket);
@@ -103,14 +103,8 @@ impl Supervisor {
 
     /// Records that `master` has no socket.
     fn set_status(&self, master: usize, status: Status) {
-        self.engine
-            .update_link(master, |link| link.set_status(status, clock::now()));
+        self.engine.set_status(master, status);
         self.admission.handle_disconnected(master);
-    }
-
-    fn poll_batch(&self) -> Option<Arc<Encoded>> {
-        let (master, now) = (self.master, clock::now());
-        self.engine.update(|client| client.poll_batch(master, now))
     }
 
     /// Closes a replaced socket once its SETs have arrived. A retransmitted SET can arrive after its
@@ -128,8 +122,7 @@ impl Supervisor {
             if let Some(Ok(_)) = until(clock::now().plus(ttl), arrived).await {
                 for claim in claims {
                     if claim.deleting.get().contains(master) {
-                        let (notify, now) = (NotifyMode::Publish, clock::now());
-                        engine.update_link(master, |link| link.delete(&claim, notify, None, now));
+                        engine.delete(master, &claim, NotifyMode::Publish);
                     }
                 }
             }
@@ -154,18 +147,13 @@ impl Supervisor {
     /// Opens a socket unless one is given, and checks that its server may vote.
     async fn establish(&self, opened: Option<Socket>) -> Result<Socket, Fault> {
         let (engine, master) = (&self.engine, self.master);
-        let forget = |_: &Fault| engine.update_link(master, |link| link.run_id = None);
+        let forget = |_: &Fault| engine.handle_handshake(master, None);
         let socket = match opened {
             Some(socket) => socket,
             None => self.open().await.inspect_err(forget)?,
         };
-        let identity = &socket.connected.identity;
-        engine.update_link(master, |link| {
-            link.run_id.clone_from(&identity.run_id);
-            link.floors = socket.connected.floors;
-            link.delete_command = socket.connected.delete_command;
-        });
-        if let Some(fault) = identity.objection() {
+        engine.handle_handshake(master, Some(&socket.connected));
+        if let Some(fault) = socket.connected.identity.objection() {
             return Err(fault);
         }
         let Some(twin) = engine.links().duplicate_of(master) else {
@@ -181,12 +169,10 @@ impl Supervisor {
         // This fails all requests but deletes. Send those now, as there may never be another
         // socket.
         self.set_status(master, Status::Down(same_as(twin)));
-        while let Some(deletes) = self.poll_batch()
+        while let Some(deletes) = engine.poll_batch(master)
             && let Some(Ok(values)) = until(engine.connect_deadline(), socket.write(deletes)).await
         {
-            engine.update_link(master, |link| {
-                link.handle_replies(values, false, clock::now())
-            });
+            engine.handle_replies(master, values, false, clock::now());
         }
         Err(same_as(twin))
     }
@@ -203,7 +189,7 @@ impl Supervisor {
             Box::pin(group.failed_over(endpoint, socket.primary.as_ref(), timeout));
         let mut replacement = None;
         loop {
-            while let Some(batch) = self.poll_batch() {
+            while let Some(batch) = engine.poll_batch(master) {
                 in_flight.push_back(socket.write(batch));
             }
             if replacement.is_none() {
@@ -233,9 +219,7 @@ impl Supervisor {
             };
             let now = clock::now();
             let may_retire = now >= *retire_from;
-            if let Some(fault) =
-                engine.update_link(master, |link| link.handle_replies(values, may_retire, now))
-            {
+            if let Some(fault) = engine.handle_replies(master, values, may_retire, now) {
                 *retire_from = now.plus(STABLE_AFTER);
                 return (fault, None);
             }
@@ -254,9 +238,7 @@ impl Supervisor {
                 }
                 Err(fault) => {
                     let pause = backoff(u32::MAX, &fault);
-                    let refusal = Some(fault).filter(Fault::is_server_answer);
-                    self.engine
-                        .update_link(self.master, |link| link.reopen_fault = refusal);
+                    self.engine.handle_reopen_failure(self.master, fault);
                     sleep(pause).await;
                 }
             }

@@ -1,0 +1,27 @@
+//! A handle's settings.
+
+use crate::master::Group;
+use crate::quorum::{AdmissionConfig, MarkerEditor, QuorumConfig, Retry};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A handle's validated settings.
+pub(crate) struct Settings {
+    pub(crate) quorum_config: QuorumConfig,
+    /// While the maximum TTL is being changed, `admission` has the shorter value, which limits
+    /// TTLs, and `markers` the longer, which sets the quarantine.
+    pub(crate) admission: AdmissionConfig,
+    pub(crate) markers: MarkerEditor,
+    /// How each master is replicated.
+    pub(crate) groups: Vec<Arc<Group>>,
+    /// Whether each grant is followed by a read of the restart marker.
+    pub(crate) watchful: bool,
+    pub(crate) connect_timeout: Duration,
+    pub(crate) wake_ups: bool,
+    /// Whether waiters queue on a master.
+    pub(crate) fair: bool,
+    /// Whether every lock has a holder record.
+    pub(crate) identify: bool,
+    pub(crate) prefix: Vec<u8>,
+    pub(crate) retry: Retry,
+}
