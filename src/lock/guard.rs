@@ -323,14 +323,14 @@ impl Guard {
         parts
     }
 
-    pub(super) fn options(&self) -> Options {
-        Options {
-            shared: self.state().claim.token.is_shared(),
-            permit: self.state().slot.is_some(),
+    pub(super) fn check_periodic(&self) -> Result<(), Error> {
+        let options = Options {
             set: self.state().resources.len() > 1,
             reentrant: self.share.is_some(),
             ..Options::default()
-        }
+        };
+        let kind = self.state().claim.kind;
+        kind.check_periodic(options).map_err(Error::bad_input)
     }
 
     fn is_released(&self) -> bool {

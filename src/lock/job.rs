@@ -121,7 +121,7 @@ impl Lock {
     /// # Cancel safety
     /// Dropping the future releases in the background. An at-most-once period may still be recorded.
     pub async fn acquire_if_due(self, period: Period) -> Result<Job, Error> {
-        self.options().check_periodic().map_err(Error::bad_input)?;
+        self.check_periodic()?;
         let guard = match self.clone().acquire().await {
             Ok(guard) => guard,
             Err(error) if error.is_held() && self.is_recorded(period).await? => {
@@ -156,7 +156,7 @@ impl Lock {
     /// # Cancel safety
     /// If the future is dropped, the record may still be deleted.
     pub async fn forget_period(self) -> Result<Option<SystemTime>, Error> {
-        self.options().check_periodic().map_err(Error::bad_input)?;
+        self.check_periodic()?;
         let guard = self.acquire().await?;
         let (core, key) = (&guard.state().core, guard.key());
         let results = core.delete_period(key).await?;
@@ -275,7 +275,7 @@ impl Guard {
     }
 
     async fn period_round(&self, period: Period, check: PeriodCheck) -> Result<Results, Error> {
-        self.options().check_periodic().map_err(Error::bad_input)?;
+        self.check_periodic()?;
         let core = &self.state().core;
         core.period_round(self.key(), period.start, check).await
     }

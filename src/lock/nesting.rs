@@ -160,7 +160,7 @@ impl State {
 /// Checks that the `outer` lock satisfies a request.
 fn check(request: &AcquireRequest, ttl: Option<Duration>, outer: &LockState) -> Result<(), Error> {
     let (least, lease) = (request.min_validity, outer.lease());
-    let bad = if !request.shared && outer.claim.token.is_shared() {
+    let bad = if request.kind.owns_keys() && !outer.claim.kind.owns_keys() {
         BadInput::NestedUpgrade
     } else if request.fenced && outer.fences.is_empty() {
         BadInput::NestedFence

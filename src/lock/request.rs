@@ -9,8 +9,7 @@ use crate::error::Error;
 #[cfg(doc)]
 use crate::error::ErrorKind;
 use crate::master::Keys;
-use crate::quorum::waiter::Kind;
-use crate::quorum::{BadInput, Fanout, MAX_LABEL_BYTES, Options, WaitPolicy};
+use crate::quorum::{BadInput, Fanout, Kind, MAX_LABEL_BYTES, Options, WaitPolicy};
 use crate::telemetry::AcquireTrace;
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,8 +30,8 @@ pub struct Lock {
     max_hold: Option<Duration>,
     fenced: bool,
     label: Option<Arc<str>>,
-    shared: bool,
-    permits: Option<usize>,
+    /// An error if two kinds were selected. Setters do not fail.
+    kind: Result<Kind, BadInput>,
     on_refusal: Option<OnRefusal>,
     /// Set if the request is reentrant (R19).
     pub(super) owner: Option<Arc<Nesting>>,
@@ -51,8 +50,7 @@ impl Lock {
             max_hold: None,
             fenced: false,
             label: None,
-            shared: false,
-            permits: None,
+            kind: Ok(Kind::Exclusive),
             on_refusal: None,
             owner: None,
         }
@@ -106,14 +104,9 @@ impl Lock {
         let mut trace = AcquireTrace::begin(&core.telemetry, &self.resources, ttl, self.fenced);
         let prepared = self
             .validate()
-            .and_then(|mut request| Ok((Slots::of(core, &mut request, self.permits)?, request)));
+            .and_then(|mut request| Ok((Slots::of(core, &mut request)?, request)));
         let (slots, request) = prepared.inspect_err(|error| trace.failed(error.kind()))?;
         let mut acquisition = Acquisition {
-            kind: match &slots {
-                Some(slots) => Kind::Permit(slots.0.len()),
-                None if self.shared => Kind::Shared,
-                None => Kind::Exclusive,
-            },
             room: Room::UNLIMITED,
             slots: slots.as_ref(),
             core,
@@ -250,7 +243,7 @@ impl Lock {
     /// waits for them, new readers wait too, so a task that nests read locks needs an
     /// [owner](crate::Owner). A shared lock cannot be fenced, labelled, upgraded, or cover a set.
     pub fn shared(mut self) -> Self {
-        self.shared = true;
+        self.kind = self.kind.and_then(|kind| kind.and(Kind::Shared));
         self
     }
 
@@ -260,7 +253,7 @@ impl Lock {
     /// is `RESOURCE#slot:N`; [`Guard::resource`] and fencing tokens refer to that name. If clients disagree
     /// on `permits`, the greatest number is the limit. A permit cannot be shared, reentrant, or cover a set.
     pub fn permits(mut self, permits: usize) -> Self {
-        self.permits = Some(permits);
+        self.kind = self.kind.and_then(|kind| kind.and(Kind::Permit(permits)));
         self
     }
 
@@ -273,10 +266,18 @@ impl Lock {
         self
     }
 
-    pub(super) fn options(&self) -> Options {
+    fn kind(&self) -> Result<Kind, Error> {
+        self.kind.clone().map_err(Error::bad_input)
+    }
+
+    pub(super) fn check_periodic(&self) -> Result<(), Error> {
+        self.kind()?
+            .check_periodic(self.options())
+            .map_err(Error::bad_input)
+    }
+
+    fn options(&self) -> Options {
         Options {
-            shared: self.shared,
-            permit: self.permits.is_some(),
             set: self.resources.len() > 1,
             labelled: self.label.is_some(),
             reentrant: self.owner.is_some(),
@@ -288,7 +289,8 @@ impl Lock {
     pub(super) fn validate(&self) -> Result<AcquireRequest, Error> {
         let core = self.engine.core();
         core.check_open()?;
-        self.options().check().map_err(Error::bad_input)?;
+        let kind = self.kind()?;
+        kind.check(self.options()).map_err(Error::bad_input)?;
         let keys = core.keys_of(&self.resources)?;
         if self.label.as_deref().map_or(0, str::len) > MAX_LABEL_BYTES {
             return Err(Error::bad_input(BadInput::LabelTooLong));
@@ -306,7 +308,7 @@ impl Lock {
             resources: self.resources.clone(),
             keys,
             fenced: self.fenced,
-            shared: self.shared,
+            kind,
             slot: None,
             lease,
             min_validity: self.min_validity,

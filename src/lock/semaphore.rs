@@ -9,7 +9,7 @@ use crate::error::{Error, ErrorKind};
 use crate::master::{Key, KeyState, Keys};
 use crate::quorum::waiter::Found;
 use crate::quorum::{
-    BadInput, Fanout, MAX_PERMITS, MAX_SET_BYTES, Occupancy, SlotSearch, SlotStep, slot_name,
+    BadInput, Fanout, Kind, MAX_PERMITS, MAX_SET_BYTES, Occupancy, SlotSearch, SlotStep, slot_name,
 };
 use crate::sys::{clock, random};
 use std::sync::Arc;
@@ -18,18 +18,17 @@ use std::sync::Arc;
 pub(super) struct Slots(pub(super) Keys);
 
 impl Slots {
-    /// Validates `permits` and adapts the request. A single permit needs no search.
-    pub(super) fn of(
-        core: &Core,
-        request: &mut AcquireRequest,
-        permits: Option<usize>,
-    ) -> Result<Option<Self>, Error> {
+    /// Validates a semaphore's size and adapts the request. A single permit needs no search.
+    pub(super) fn of(core: &Core, request: &mut AcquireRequest) -> Result<Option<Self>, Error> {
+        let Kind::Permit(permits) = request.kind else {
+            return Ok(None);
+        };
         match permits {
-            None | Some(1) => {
-                request.slot = permits.map(|_| 0);
+            1 => {
+                request.slot = Some(0);
                 Ok(None)
             }
-            Some(permits @ 2..=MAX_PERMITS) => {
+            2..=MAX_PERMITS => {
                 if request.keys.first().len() * permits > MAX_SET_BYTES {
                     return Err(Error::bad_input(BadInput::SetTooLarge));
                 }
@@ -38,7 +37,7 @@ impl Slots {
                 request.keys = Keys::One([request.keys.first(), b"#slots"].concat().into());
                 Ok(Some(Self(Keys::of(keys))))
             }
-            Some(permits) => Err(Error::bad_input(BadInput::PermitsOutOfRange { permits })),
+            _ => Err(Error::bad_input(BadInput::PermitsOutOfRange { permits })),
         }
     }
 

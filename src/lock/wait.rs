@@ -12,7 +12,7 @@ use crate::answer::Answer;
 use crate::engine::{AcquireRequest, Ahead, Core, LockState, Lookup, Obstacle, Refusal};
 use crate::error::{Blocker, Error, ErrorKind};
 use crate::master::{Key, KeyState, Keys, writers_of};
-use crate::quorum::waiter::{Found, Kind};
+use crate::quorum::waiter::Found;
 use crate::quorum::{AcquireOutcome, MIN_TIMEOUT};
 use crate::telemetry::{AcquireTrace, Votes};
 use std::collections::BTreeSet;
@@ -45,7 +45,6 @@ impl fmt::Debug for OnRefusal {
 pub(super) struct Acquisition<'a> {
     pub(super) core: &'a Core,
     pub(super) request: AcquireRequest,
-    pub(super) kind: Kind,
     pub(super) room: Room,
     pub(super) slots: Option<&'a Slots>,
     pub(super) on_refusal: Option<&'a OnRefusal>,
@@ -113,7 +112,7 @@ impl Acquisition<'_> {
         mut targets: Vec<(usize, Key)>,
         timeout: Duration,
     ) -> Result<Vec<KeyState>, Error> {
-        if self.kind.yields_to_writers() {
+        if self.request.kind.yields_to_writers() {
             let both = |(master, key): &(usize, Key)| {
                 [(*master, Arc::clone(key)), (*master, writers_of(key))]
             };
@@ -121,7 +120,7 @@ impl Acquisition<'_> {
         }
         let entries = self.core.read(targets, timeout, self.request.end());
         let found: Vec<_> = entries.await?.into_iter().map(KeyState::of).collect();
-        Ok(match self.kind.yields_to_writers() {
+        Ok(match self.request.kind.yields_to_writers() {
             true => found.as_chunks().0.iter().map(obstacle).collect(),
             false => found,
         })
@@ -141,7 +140,7 @@ impl Acquisition<'_> {
             return Err(self.error(refusal, ErrorKind::NotALock));
         }
         if count(Found::Unread) < states.len() {
-            self.blocker = blocker(&states, self.kind.yields_to_writers());
+            self.blocker = blocker(&states, self.request.kind.yields_to_writers());
         }
         Ok(states)
     }

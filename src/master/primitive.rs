@@ -11,7 +11,7 @@
 use super::parse::{self, Acquired};
 use super::scripts::Script;
 use super::{Fault, Keys, Listed, channel, counter_of};
-use crate::quorum::Token;
+use crate::quorum::{Kind, Token};
 use redis::{Cmd, Pipeline, Value};
 
 /// The command by which a server compares and deletes.
@@ -66,14 +66,14 @@ pub(crate) trait Primitive: Sync {
     }
 }
 
-/// The primitive of a lock on `keys`. The token says whether it is shared.
-pub(crate) fn primitive_for(keys: &Keys, token: &Token, fenced: bool) -> &'static dyn Primitive {
-    match (keys, fenced) {
-        (Keys::One(_), _) if token.is_shared() => &Listed::Reader,
-        (Keys::One(_), false) => &Single,
-        (Keys::One(_), true) => &Fenced(Single, Script::AcquireFenced),
-        (Keys::Set(_), false) => &Multi,
-        (Keys::Set(_), true) => &Fenced(Multi, Script::AcquireAllFenced),
+/// The primitive of a lock on `keys`.
+pub(crate) fn primitive_for(kind: Kind, keys: &Keys, fenced: bool) -> &'static dyn Primitive {
+    match (kind, keys, fenced) {
+        (Kind::Shared, Keys::One(_), _) => &Listed::Reader,
+        (_, Keys::One(_), false) => &Single,
+        (_, Keys::One(_), true) => &Fenced(Single, Script::AcquireFenced),
+        (_, Keys::Set(_), false) => &Multi,
+        (_, Keys::Set(_), true) => &Fenced(Multi, Script::AcquireAllFenced),
     }
 }
 

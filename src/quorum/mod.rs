@@ -38,13 +38,13 @@ mod extend;
 mod fence;
 mod hold;
 mod input;
+#[cfg(feature = "client")]
+mod kind;
 mod lease;
 mod loss;
 mod members;
 mod moment;
 mod notifications;
-#[cfg(feature = "client")]
-mod options;
 mod period;
 mod readers;
 mod release;
@@ -122,7 +122,7 @@ pub(crate) use admission::{GroupEvidence, TtlEvidence};
 #[cfg(feature = "client")]
 pub(crate) use input::{bounded_name, bounded_set};
 #[cfg(feature = "client")]
-pub(crate) use options::Options;
+pub(crate) use kind::{Kind, Options};
 #[cfg(feature = "calendar")]
 pub(crate) use period::EARLY_START;
 #[cfg(feature = "client")]

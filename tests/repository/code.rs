@@ -1,6 +1,6 @@
 //! Layering, purity of the protocol core, and cancel-safety documentation.
 
-use crate::files::{is_dependencies, read, report, section_keys, sources};
+use crate::files::{File, is_dependencies, read, report, section_keys, sources};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The modules of `src/` and their layers. A file may use its own module and lower layers.
@@ -19,6 +19,16 @@ const MODULES: [(&str, u8); 14] = [
     ("postgres", 9),
     ("testing", 9),
     ("any", 10),
+];
+
+/// The parts of `src/engine`, and the others that each may use.
+const ENGINE: [(&str, &[&str]); 6] = [
+    ("shared", &[]),
+    ("caller", &["shared"]),
+    ("client", &["shared"]),
+    ("tasks", &["shared", "client"]),
+    ("driver", &["shared", "client", "tasks"]),
+    ("thread", &["shared", "driver"]),
 ];
 
 /// Forbidden in the protocol core: runtimes, clients, clocks, randomness and networking.
@@ -75,11 +85,48 @@ fn modules_import_only_lower_layers() {
 }
 
 #[test]
-fn the_protocol_is_pure() {
+fn imports_within_the_engine_point_one_way() {
     let mut faults = Vec::new();
-    for file in sources(&["src/quorum"]) {
+    for file in sources(&["src/engine"]) {
+        let path = Vec::from_iter(file.path.trim_end_matches(".rs").split('/').skip(2));
+        if path == ["mod"] {
+            continue;
+        }
+        let (_, allowed) = ENGINE
+            .iter()
+            .find(|(part, _)| *part == path[0])
+            .expect(&file.path);
+        let depth = path.iter().filter(|name| **name != "mod").count();
+        let code = file.code();
+        for root in ["crate::engine::".to_owned(), "super::".repeat(depth)] {
+            let upward = names_after(&root, &code)
+                .filter(|name| name != path[0] && !allowed.contains(&&**name));
+            faults.extend(upward.map(|name| format!("{}: uses {root}{name}", file.path)));
+        }
+    }
+    report(&faults);
+}
+
+#[test]
+fn the_engines_client_has_no_core_clock_or_io() {
+    let mut files = sources(&["src/engine/client"]);
+    files.retain(|file| !file.path.ends_with("tests.rs"));
+    forbid(
+        &files,
+        &["Core", "clock", "async", "tokio::time", "tokio::net"],
+    );
+}
+
+#[test]
+fn the_protocol_is_pure() {
+    forbid(&sources(&["src/quorum"]), &IMPURE);
+}
+
+fn forbid(files: &[File], words: &[&str]) {
+    let mut faults = Vec::new();
+    for file in files {
         for (number, line) in file.code().lines().enumerate() {
-            for word in IMPURE {
+            for word in words {
                 if has_word(line, word) {
                     faults.push(format!("{}:{}: names `{word}`", file.path, number + 1));
                 }
@@ -207,26 +254,25 @@ fn exports(lib_rs: &str) -> BTreeMap<String, String> {
 
 /// The names after `crate::`, including grouped imports, and modules reached through `super::`.
 fn names_from_the_root(code: &str) -> Vec<String> {
-    let identifier = |text: &str| -> String {
-        text.chars()
+    let via_super = names_after("super::", code).filter(|name| layer_of(name).is_some());
+    names_after("crate::", code).chain(via_super).collect()
+}
+
+/// The name after each `root`, or the first name of each item if a list follows.
+fn names_after(root: &str, code: &str) -> impl Iterator<Item = String> {
+    let items = code
+        .split(root)
+        .skip(1)
+        .flat_map(|rest| match rest.strip_prefix('{') {
+            Some(list) => top_level_items(list).collect(),
+            None => vec![rest],
+        });
+    items.map(|item| {
+        item.trim_start()
+            .chars()
             .take_while(|c| c.is_alphanumeric() || *c == '_')
             .collect()
-    };
-    let mut names = Vec::new();
-    for (at, _) in code.match_indices("crate::") {
-        let rest = &code[at + "crate::".len()..];
-        match rest.strip_prefix('{') {
-            Some(list) => {
-                names.extend(top_level_items(list).map(|item| identifier(item.trim_start())));
-            }
-            None => names.push(identifier(rest)),
-        }
-    }
-    let via_super = code
-        .match_indices("super::")
-        .map(|(at, found)| identifier(&code[at + found.len()..]));
-    names.extend(via_super.filter(|name| layer_of(name).is_some()));
-    names
+    })
 }
 
 /// Splits a `use` list at its top-level commas. `list` starts after the opening brace.

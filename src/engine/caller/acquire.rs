@@ -8,7 +8,6 @@ use crate::engine::shared::{
     Acquire, AcquireRequest, AttemptResult, Attempts, Claim, Core, Refusal, Request,
 };
 use crate::error::{Error, ErrorKind};
-use crate::master::primitive_for;
 use crate::quorum::waiter::Refused;
 use crate::quorum::{AcquireOutcome, Members, Tally, Vote};
 use crate::sys::lock;
@@ -22,13 +21,7 @@ impl Core {
     /// # Cancel safety
     /// Dropping the future rolls the attempt back.
     pub(crate) async fn attempt(&self, request: &AcquireRequest) -> Result<AttemptResult, Error> {
-        let mut token = self.tokens.draw();
-        if request.shared {
-            token = token.shared();
-        }
-        let primitive = primitive_for(&request.keys, &token, request.fenced);
-        let ttl_ms = request.lease.ttl_ms();
-        let claim = Claim::new(primitive, request.keys.clone(), token, ttl_ms);
+        let claim = Claim::of(request, self.tokens.draw());
         let mut rollback = RollbackOnDrop {
             core: self,
             claim: Some(Arc::clone(&claim)),

@@ -11,8 +11,8 @@
 use super::Subscription;
 use crate::engine::shared::{Core, DisabledFeature, Entry, Mailbox, QueueUpdate, Request, until};
 use crate::master::{Keys, queue};
-use crate::quorum::waiter::{Kind, Position, WaiterEvent};
-use crate::quorum::{Members, Moment, stable_hash};
+use crate::quorum::waiter::{Position, WaiterEvent};
+use crate::quorum::{Kind, Members, Moment, stable_hash};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 

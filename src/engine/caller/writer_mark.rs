@@ -4,7 +4,7 @@
 
 use crate::engine::shared::{Claim, Core, Request};
 use crate::master::{Key, Keys, Listed, NotifyMode};
-use crate::quorum::Moment;
+use crate::quorum::{Kind, Moment};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ impl<'a> WriterMark<'a> {
         let (keys, token) = (Keys::One(key), core.tokens.draw());
         Self {
             core,
-            claim: Claim::new(&Listed::WaitingWriter, keys, token, TTL_MS),
+            claim: Claim::new(Kind::Shared, &Listed::WaitingWriter, keys, token, TTL_MS),
             renew_at: Moment::ZERO,
         }
     }

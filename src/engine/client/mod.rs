@@ -369,7 +369,7 @@ impl Context {
     /// Schedules an update of the claim's holder records, if it may have any.
     fn sync_record(&mut self, claim: &Arc<Claim>) {
         let recorded = claim.record.get().is_some() || self.settings.identify;
-        if recorded && !claim.token.is_shared() {
+        if recorded && claim.kind.owns_keys() {
             self.stale_records.push_back(Arc::clone(claim));
         }
     }

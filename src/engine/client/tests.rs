@@ -6,10 +6,10 @@ use crate::config::group::GroupConfig;
 use crate::engine::shared::{
     AcquireRequest, AttemptResult, Core, Entry, LockState, QueueUpdate, Release, Settings,
 };
-use crate::master::{DeleteCommand, Fault, FaultKind, Group, Key, Keys, primitive_for};
+use crate::master::{DeleteCommand, Fault, FaultKind, Group, Key, Keys};
 use crate::quorum::{
-    AcquireOutcome, AdmissionConfig, Drift, ExtendOutcome, Fanout, MarkerEditor, ReleaseOutcome,
-    RestartPolicy, Retry, Verdict,
+    AcquireOutcome, AdmissionConfig, Drift, ExtendOutcome, Fanout, Kind, MarkerEditor,
+    ReleaseOutcome, RestartPolicy, Retry, Verdict,
 };
 use crate::sys::clock;
 use redis::Value;
@@ -99,9 +99,9 @@ impl Fixture {
         let token = self.core.tokens.draw();
         let request = AcquireRequest {
             resources: keys.clone(),
-            keys: keys.clone(),
+            keys,
             fenced: false,
-            shared: false,
+            kind: Kind::Exclusive,
             slot: None,
             lease: self.core.lease(TTL).unwrap(),
             min_validity: Duration::ZERO,
@@ -112,8 +112,7 @@ impl Fixture {
             fanout: Fanout::All,
             skips_slow: false,
         };
-        let primitive = primitive_for(&keys, &token, false);
-        let claim = Claim::new(primitive, keys, token, 30_000);
+        let claim = Claim::of(&request, token);
         let (caller, result) = oneshot::channel();
         let acquire = Acquire {
             request,

@@ -1,9 +1,9 @@
 //! One token's presence on the masters, from its first SET to its last delete.
 
-use super::Core;
+use super::{AcquireRequest, Core};
 use crate::error::Error;
 use crate::master::{Keys, Primitive, primitive_for};
-use crate::quorum::{BadInput, Members, Token};
+use crate::quorum::{BadInput, Kind, Members, Token};
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
@@ -13,6 +13,7 @@ use std::time::Duration;
 pub(crate) struct Claim {
     pub(crate) keys: Keys,
     pub(crate) token: Token,
+    pub(crate) kind: Kind,
     pub(in crate::engine) primitive: &'static dyn Primitive,
     /// Masters that were sent a SET, and so need a delete.
     pub(in crate::engine) written: AtomicMembers,
@@ -44,15 +45,30 @@ impl Core {
         }
         let token = Token::from_text(token);
         let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
-        let claim = Claim::new(primitive_for(&keys, &token, false), keys, token, ttl_ms);
+        let kind = Kind::of_token(&token);
+        let claim = Claim::new(kind, primitive_for(kind, &keys, false), keys, token, ttl_ms);
         claim.written.0.store(self.all_masters().to_bits(), Relaxed);
         Ok(claim)
     }
 }
 
 impl Claim {
+    /// The claim of an attempt with a newly drawn `token`.
+    pub(in crate::engine) fn of(request: &AcquireRequest, token: Token) -> Arc<Self> {
+        let (kind, keys) = (request.kind, request.keys.clone());
+        let primitive = primitive_for(kind, &keys, request.fenced);
+        Self::new(
+            kind,
+            primitive,
+            keys,
+            kind.mark(token),
+            request.lease.ttl_ms(),
+        )
+    }
+
     /// Creates a claim whose keys will exist for at most `ttl_ms`, unless they are extended.
     pub(in crate::engine) fn new(
+        kind: Kind,
         primitive: &'static dyn Primitive,
         keys: Keys,
         token: Token,
@@ -61,6 +77,7 @@ impl Claim {
         Arc::new(Self {
             keys,
             token,
+            kind,
             primitive,
             written: AtomicMembers::default(),
             granted: AtomicMembers::default(),

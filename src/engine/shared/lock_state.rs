@@ -104,9 +104,7 @@ impl LockState {
     /// Records that the caller has the lock. The watchdog extends it only from now on.
     pub(crate) fn activate(&self) {
         self.trace.held(self.fence_may_repeat);
-        // A read lock is not registered, since local waiters would then wait without asking the
-        // masters. Other readers could join it, and writers must get their mark onto the masters.
-        if !self.claim.token.is_shared() {
+        if self.claim.kind.owns_keys() {
             self.core.queue.begin_hold(&self.claim.keys);
         }
         let mut inner = lock(&self.inner);
@@ -285,7 +283,7 @@ impl LockState {
 
     /// Lets the next local waiter try.
     pub(in crate::engine) fn leave_queue(&self) {
-        if std::mem::take(&mut lock(&self.inner).active) && !self.claim.token.is_shared() {
+        if std::mem::take(&mut lock(&self.inner).active) && self.claim.kind.owns_keys() {
             self.core.queue.end_hold(&self.claim.keys);
         }
     }

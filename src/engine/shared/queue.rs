@@ -21,8 +21,8 @@
 use super::mailbox::Mailbox;
 use crate::error::Error;
 use crate::master::{Key, Keys};
-use crate::quorum::MAX_READERS;
-use crate::quorum::waiter::{Kind, WaiterEvent};
+use crate::quorum::waiter::WaiterEvent;
+use crate::quorum::{Kind, MAX_READERS};
 use crate::sys::lock;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex};

@@ -6,7 +6,7 @@ use crate::error::ErrorKind;
 use crate::master::queue::Change;
 use crate::master::{Key, Keys, NotifyMode};
 use crate::quorum::waiter::Refused;
-use crate::quorum::{ExtendOutcome, Fanout, Lease, Members, Moment, ReleaseOutcome};
+use crate::quorum::{ExtendOutcome, Fanout, Kind, Lease, Members, Moment, ReleaseOutcome};
 use crate::telemetry::Votes;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
@@ -52,8 +52,8 @@ pub(crate) struct AcquireRequest {
     /// The prefixed names, sorted.
     pub(crate) keys: Keys,
     pub(crate) fenced: bool,
-    pub(crate) shared: bool,
-    /// Set if the key is a slot of a semaphore.
+    pub(crate) kind: Kind,
+    /// The slot of a semaphore that the key stands for, once one is chosen.
     pub(crate) slot: Option<usize>,
     pub(crate) lease: Lease,
     pub(crate) min_validity: Duration,

@@ -12,7 +12,7 @@ use std::sync::Arc;
 impl Acquisition<'_> {
     /// Retries after a split vote, and once if a master was connecting or reconnecting.
     pub(in crate::lock) async fn try_once(&mut self) -> Result<Arc<LockState>, Error> {
-        if !self.kind.has_several_holders() {
+        if !self.request.kind.has_several_holders() {
             let ahead = self.core.queue.ahead(&self.request.keys);
             // Waiters alone prove no conflict: they may be waiting for the masters.
             if ahead.obstacle.as_ref().is_some_and(Obstacle::is_conflict) {

@@ -42,7 +42,7 @@ impl Acquisition<'_> {
         let waiter = Waiter::begin(retry, policy, masters, began);
         self.request.deadline = Some(waiter.deadline()).filter(|end| *end != Moment::MAX);
         let mut last_error = None;
-        if self.kind.tries_before_queueing() {
+        if self.request.kind.tries_before_queueing() {
             match self.attempt().await? {
                 Ok(lock) => return Ok(lock),
                 Err(refusal) if has_cause(&refusal) => {
@@ -56,7 +56,9 @@ impl Acquisition<'_> {
             began,
             marks: WriterMarks::default(),
             ticket: None,
-            entry: core.queue.enter(self.request.keys.clone(), self.kind),
+            entry: core
+                .queue
+                .enter(self.request.keys.clone(), self.request.kind),
             subscription: None,
             warn_at: began.plus(self.request.lease.ttl()),
             long_at: began.plus(long_wait(self.request.lease.ttl())),
@@ -127,7 +129,7 @@ impl Queued<'_, '_> {
 
     /// Lets in as many of the waiters behind this one as may hold the lock beside it.
     fn share_room(&mut self) {
-        if self.acquisition.kind.has_several_holders() {
+        if self.acquisition.request.kind.has_several_holders() {
             let room = &mut self.acquisition.room;
             let used = self.entry.share_room(room.slots.as_deref());
             if let Some(ticket) = &mut self.ticket {
@@ -162,7 +164,7 @@ impl Queued<'_, '_> {
             }
             Review::Continue => {}
         }
-        if !acquisition.kind.yields_to_writers() {
+        if !acquisition.request.kind.yields_to_writers() {
             self.marks.handle_conflicts(&refusal.conflicts, &states);
         }
         if self.last_error.is_none() || refused.is_informative() {
@@ -213,7 +215,7 @@ impl Queued<'_, '_> {
             self.ticket = None;
         } else if self.ticket.is_none() {
             let keys = &acquisition.request.keys;
-            self.ticket = Ticket::new(core, keys, acquisition.kind, self.began);
+            self.ticket = Ticket::new(core, keys, acquisition.request.kind, self.began);
         }
         let ticket = self.ticket.as_mut();
         let position = ticket.map_or(Position::Unknown, |ticket| ticket.poll(now));

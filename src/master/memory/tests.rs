@@ -10,7 +10,7 @@ use super::super::{
     Subscriber, ask, period_record, primitive_for, raise, restore, spread,
 };
 use super::{Answer, Memory, answer, wire};
-use crate::quorum::{Fence, Moment, Readers, ServerTime, Token};
+use crate::quorum::{Fence, Kind, Moment, Readers, ServerTime, Token};
 use quorumlock_masters::{CommandError, Reply, Server, Wire};
 use redis::{Cmd, Value};
 use std::time::Duration;
@@ -48,7 +48,7 @@ fn keys(names: &[&str]) -> Keys {
 
 fn delete(server: DeleteCommand, keys: &Keys, token: &Token, notify: NotifyMode) -> Vec<Cmd> {
     let mut pipeline = redis::pipe();
-    primitive_for(keys, token, false).release(keys, token, notify, server, &mut pipeline);
+    primitive_for(Kind::Exclusive, keys, false).release(keys, token, notify, server, &mut pipeline);
     pipeline.cmd_iter().cloned().collect()
 }
 
@@ -104,15 +104,15 @@ fn random_command(draw: &mut Draw) -> (Cmd, Cmd) {
                 .arg((token.as_str(), "one", "01"))
                 .clone(),
         ),
-        0..=2 => same(primitive_for(&set, &token, false).acquire(&set, &token, ttl)),
-        3 => same(primitive_for(&set, &token, false).recreate(&set, &token, ttl)),
+        0..=2 => same(primitive_for(Kind::Exclusive, &set, false).acquire(&set, &token, ttl)),
+        3 => same(primitive_for(Kind::Exclusive, &set, false).recreate(&set, &token, ttl)),
         4 => same(delete(DeleteCommand::Script, &set, &token, notify).remove(0)),
         5 => (
             delete(DeleteCommand::DelIfEq, &set, &token, NotifyMode::Silent).remove(0),
             delete(DeleteCommand::Script, &set, &token, NotifyMode::Silent).remove(0),
         ),
-        6 | 7 => same(primitive_for(&set, &token, false).extend(&set, &token, ttl)),
-        8 | 9 => same(primitive_for(&set, &token, true).acquire(&set, &token, ttl)),
+        6 | 7 => same(primitive_for(Kind::Exclusive, &set, false).extend(&set, &token, ttl)),
+        8 | 9 => same(primitive_for(Kind::Exclusive, &set, true).acquire(&set, &token, ttl)),
         10 => same(raise(&set, &token, numbers, floors)),
         11 if restored[0] > restored[1] => {
             same(restore(&set, &restored[..set.len()], "one 1", floors))
@@ -413,7 +413,7 @@ async fn subscribers_are_notified_of_releases() {
         let set = keys(names);
         call(
             &memory,
-            &words(&primitive_for(&set, &token, false).acquire(&set, &token, 40_000)),
+            &words(&primitive_for(Kind::Exclusive, &set, false).acquire(&set, &token, 40_000)),
         );
         for cmd in delete(delete_command, &set, &token, notify) {
             call(&memory, &words(&cmd));

@@ -16,11 +16,9 @@
 //! Invariant: a waiter that could not take a free lock holds nothing that delays others.
 
 mod census;
-mod kind;
 mod place;
 
 pub(crate) use census::{Census, Found, ReadTimeout};
-pub(crate) use kind::Kind;
 pub(crate) use place::{Latency, QueueMasters, slow_masters};
 
 use super::{
