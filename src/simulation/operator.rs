@@ -92,7 +92,7 @@ async fn roll_out(world: &World<'_>, change: impl FnOnce(&mut Settings)) {
     let mut settings = world.current_settings();
     change(&mut settings);
     let old = world.settings.replace(watch::Sender::new(settings));
-    old.send_modify(|_| {});
+    world.settings_changed.notify_waiters();
     old.closed().await;
 }
 

@@ -48,6 +48,8 @@ pub(super) struct World<'a> {
     pub(super) history: RefCell<History>,
     /// Each handle keeps a receiver for as long as it uses these settings.
     pub(super) settings: RefCell<watch::Sender<Settings>>,
+    /// The channel itself would wake its receivers in a random order.
+    pub(super) settings_changed: Notify,
     backups: RefCell<Vec<Snapshot>>,
 }
 
@@ -106,6 +108,7 @@ impl<'a> World<'a> {
             faults,
             hosts: (0..=plan.operator()).map(|_| Host::default()).collect(),
             history: RefCell::default(),
+            settings_changed: Notify::new(),
             settings: RefCell::new(watch::Sender::new(Settings {
                 list: Vec::from_iter(0..plan.masters),
                 max_ttl: TTL,

@@ -41,7 +41,8 @@ pub(super) async fn run_client(world: &World<'_>, index: usize) {
 
 /// Works with one handle, until its lifetime is over or the settings have changed.
 async fn run_handle(world: &World<'_>, index: usize, client: &Client) {
-    let mut receiver = world.settings.borrow().subscribe();
+    let receiver = world.settings.borrow().subscribe();
+    let changed = world.settings_changed.notified();
     let settings = receiver.borrow().clone();
     let built = now();
     let redlock = world.connect(index, &settings).await;
@@ -54,7 +55,7 @@ async fn run_handle(world: &World<'_>, index: usize, client: &Client) {
     let tasks = together((0..client.tasks).map(|_| task.run(index, &settings.list, built)));
     let end = async {
         let outdated = async {
-            drop(receiver.changed().await);
+            changed.await;
             sleep(ROLLOUT * (random::draw() % 2) + up_to(500)).await;
         };
         select(pin!(outdated), pin!(sleep(up_to(client.lifetime)))).await;
