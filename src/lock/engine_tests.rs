@@ -1,5 +1,7 @@
 //! Tests that need to stall or break the engine thread.
 
+mod merging;
+
 use crate::{ErrorKind, Guard, Loss, Redlock, Released};
 use futures_util::future::join_all;
 use quorumlock_masters::{Fleet, Network, Server, eventually};

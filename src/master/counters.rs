@@ -29,7 +29,11 @@ const NOTE_TTL_MS: u64 = 60_000;
 /// Acquires `keys` with fencing tokens, on a connection that may access floors.
 pub(crate) fn acquire_floored(keys: &Keys, token: &Token, ttl_ms: u64) -> Cmd {
     let locks = keys.iter().map(|key| &**key);
-    let mut cmd = Script::AcquireFloored.eval(
+    let script = match keys {
+        Keys::One(_) => Script::AcquireFloored,
+        Keys::Set(_) => Script::AcquireAllFloored,
+    };
+    let mut cmd = script.eval(
         locks
             .clone()
             .map(<[u8]>::to_vec)

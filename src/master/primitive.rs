@@ -10,9 +10,9 @@
 
 use super::parse::{self, Acquired};
 use super::scripts::Script;
-use super::{Fault, Keys, Listed, channel, counter_of};
+use super::{Fault, Keys, Listed, ask, channel, counter_of};
 use crate::quorum::{Kind, Token};
-use redis::{Cmd, Pipeline, Value};
+use redis::{Cmd, Value};
 
 /// The command by which a server compares and deletes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,13 +57,8 @@ pub(crate) trait Primitive: Sync {
         token: &Token,
         notify: NotifyMode,
         server: DeleteCommand,
-        out: &mut Pipeline,
+        out: &mut Vec<Cmd>,
     );
-
-    /// Whether the lock is one key that holds just the token, as the batch scripts require.
-    fn is_batchable(&self) -> bool {
-        false
-    }
 }
 
 /// The primitive of a lock on `keys`.
@@ -102,24 +97,20 @@ impl Primitive for Single {
         token: &Token,
         notify: NotifyMode,
         server: DeleteCommand,
-        out: &mut Pipeline,
+        out: &mut Vec<Cmd>,
     ) {
         let (key, token) = (keys.first(), token.as_str());
-        let eval = |script: Script| script.eval(keys.iter());
-        match (server, notify) {
-            (DeleteCommand::DelIfEq, _) => out.cmd("DELIFEQ").arg(key),
-            (DeleteCommand::DelEx, _) => out.cmd("DELEX").arg(key).arg("IFEQ"),
-            (DeleteCommand::Script, NotifyMode::Silent) => out.add_command(eval(Script::Delete)),
-            (DeleteCommand::Script, NotifyMode::Publish) => out.add_command(eval(Script::Release)),
-        }
-        .arg(token);
+        let mut cmd = match (server, notify) {
+            (DeleteCommand::DelIfEq, _) => ask(&[b"DELIFEQ", key]),
+            (DeleteCommand::DelEx, _) => ask(&[b"DELEX", key, b"IFEQ"]),
+            (DeleteCommand::Script, NotifyMode::Silent) => Script::Delete.eval(keys.iter()),
+            (DeleteCommand::Script, NotifyMode::Publish) => Script::Release.eval(keys.iter()),
+        };
+        cmd.arg(token);
+        out.push(cmd);
         if server != DeleteCommand::Script && notify == NotifyMode::Publish {
-            out.cmd("PUBLISH").arg(channel(key)).arg(token);
+            out.push(ask(&[b"PUBLISH", &channel(key), token.as_bytes()]));
         }
-    }
-
-    fn is_batchable(&self) -> bool {
-        true
     }
 }
 
@@ -145,13 +136,12 @@ impl Primitive for Multi {
         token: &Token,
         notify: NotifyMode,
         _: DeleteCommand,
-        out: &mut Pipeline,
+        out: &mut Vec<Cmd>,
     ) {
-        out.add_command(Script::DeleteAll.eval(keys.iter()))
-            .arg(token.as_str());
-        if notify != NotifyMode::Silent {
-            out.arg("publish");
-        }
+        let mut cmd = Script::DeleteAll.eval(keys.iter());
+        cmd.arg(token.as_str())
+            .arg((notify != NotifyMode::Silent).then_some("publish"));
+        out.push(cmd);
     }
 }
 
@@ -186,13 +176,9 @@ impl<P: Primitive> Primitive for Fenced<P> {
         token: &Token,
         notify: NotifyMode,
         server: DeleteCommand,
-        out: &mut Pipeline,
+        out: &mut Vec<Cmd>,
     ) {
         self.0.release(keys, token, notify, server, out);
-    }
-
-    fn is_batchable(&self) -> bool {
-        self.0.is_batchable()
     }
 }
 

@@ -2,7 +2,8 @@
 //!
 //! Scripts are sent as text with every call, so that none depends on the server's script cache.
 //! That is why they are documented here and not in their files. Each declares every key it touches.
-//! `counters.rs` explains the counters, floors and notes of fencing.
+//! `counters.rs` explains the counters, floors and notes of fencing, and `merge.rs` how calls of one
+//! script share a command.
 
 use redis::Cmd;
 
@@ -21,10 +22,13 @@ macro_rules! scripts {
                 }
             }
 
-            /// Identifies a script by its text, for the in-memory master.
+            /// Identifies a script by its text, for the in-memory master, and says if it is a batch.
             #[cfg(feature = "testing")]
-            pub(super) fn of(text: &[u8]) -> Option<Self> {
-                [$(Self::$name),*].into_iter().find(|script| script.text().as_bytes() == text)
+            pub(super) fn of(text: &[u8]) -> Option<(Self, bool)> {
+                let all = [$(Self::$name),*].into_iter();
+                let single = all.clone().find(|script| script.text().as_bytes() == text);
+                let is_batch = |script: &Self| super::merge::wrap(script.text()).as_bytes() == text;
+                Some((single.or_else(|| all.clone().find(is_batch))?, single.is_none()))
             }
         }
     };
@@ -40,17 +44,17 @@ scripts! {
     /// KEYS: locks, then counters. ARGV: token, TTL. Returns the new counters, or the one-based
     /// index of a conflicting key.
     AcquireAllFenced = "acquire_all_fenced",
-    /// KEYS: locks, counters, then floors. Otherwise as `AcquireFenced` for one lock and
-    /// `AcquireAllFenced` for several. It needs no INCR, so that an ACL can forbid those two.
+    /// As `AcquireFenced`, with the floor as a third key. It needs no INCR, so that an ACL can
+    /// forbid the two scripts that ignore floors.
     AcquireFloored = "acquire_floored",
+    /// The same for `AcquireAllFenced`. KEYS: locks, counters, then floors.
+    AcquireAllFloored = "acquire_all_floored",
     /// As `AcquireAll`, but a key that already holds the token is extended.
     RecreateAll = "recreate_all",
     /// KEYS: lock. ARGV: token, TTL. Returns 1 if extended, 0 if foreign, -1 if missing.
     Extend = "extend",
     /// As `Extend`, for all keys or none. A foreign key outweighs a missing one.
     ExtendAll = "extend_all",
-    /// `Extend` for unrelated locks. ARGV: token and TTL per key. Returns a result or error per key.
-    ExtendBatch = "extend_batch",
     /// KEYS: lock. ARGV: token. Returns 1 if deleted, otherwise 0.
     Delete = "delete",
     /// As `Delete`, then publishes the token and adds the number of subscribers, unless that fails.
@@ -58,9 +62,6 @@ scripts! {
     /// KEYS: locks. ARGV: token, and any second value to publish. Deletes the keys that hold the
     /// token, even if another key fails. Returns 1 if all did, otherwise 0.
     DeleteAll = "delete_all",
-    /// `Delete` for unrelated locks. ARGV: a token per key, then a string with a `1` at the index
-    /// of each key whose release is published. Returns a result or error per key.
-    DeleteBatch = "delete_batch",
     /// KEYS: queue. ARGV: id, channel prefix, lease, maximum length, and the time waited unless the
     /// caller leaves; then optionally how many waiters may share the lock. Notifies a new first in line.
     /// Returns the number of waiters ahead of the caller or, if it leaves, the number that remain.
@@ -72,7 +73,8 @@ scripts! {
     /// whose existence denies the request. ARGV: token, TTL, `join`, `extend` or `leave`, the size limit,
     /// and optionally the key to publish for when the list becomes empty or ceases to be full. Replies
     /// as `SET NX`, `Extend` and `Delete`. A server that is out of memory rejects only a script's first
-    /// write, so the PEXPIRE lets a listed reader extend and leave there.
+    /// write, so the PEXPIRE lets a listed reader extend and leave there. A first or
+    /// only reader takes a shortcut, which parses no list.
     Readers = "readers",
     /// KEYS: record. ARGV: the period's start, how far that may be ahead of the server's clock, the
     /// lowest record that means this period, and any fourth value to record it. Returns 1 if it was

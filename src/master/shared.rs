@@ -6,7 +6,7 @@
 use super::parse::{self, Acquired};
 use super::{DeleteCommand, Fault, FaultKind, Key, Keys, NotifyMode, Primitive, Script};
 use crate::quorum::{MAX_READERS, Token};
-use redis::{Cmd, Pipeline, Value};
+use redis::{Cmd, Value};
 
 const WRITERS_SUFFIX: &[u8] = b"#writers";
 
@@ -63,12 +63,11 @@ impl Primitive for Listed {
         token: &Token,
         notify: NotifyMode,
         _: DeleteCommand,
-        out: &mut Pipeline,
+        out: &mut Vec<Cmd>,
     ) {
-        out.add_command(call(&[self.key(keys)], token, 0, "leave"));
-        if notify != NotifyMode::Silent {
-            out.arg(keys.first());
-        }
+        let mut cmd = call(&[self.key(keys)], token, 0, "leave");
+        cmd.arg((notify != NotifyMode::Silent).then(|| keys.first()));
+        out.push(cmd);
     }
 }
 

@@ -176,14 +176,11 @@ fn steps(bytes: &[u8]) -> Vec<Step> {
         Some(match script.as_deref().unwrap_or(word) {
             "HELLO" => Step::Connect,
             "Swap" => Step::Admit,
-            "NX" | "join" | "AcquireFenced" | "AcquireAllFenced" | "AcquireFloored" => {
-                Step::Acquire
-            }
+            "NX" | "join" | "AcquireFenced" | "AcquireAllFenced" | "AcquireFloored"
+            | "AcquireAllFloored" => Step::Acquire,
             "Raise" | "Spread" => Step::Raise,
-            "extend" | "Extend" | "ExtendAll" | "ExtendBatch" => Step::Extend,
-            "leave" | "DELIFEQ" | "Delete" | "Release" | "DeleteAll" | "DeleteBatch" => {
-                Step::Delete
-            }
+            "extend" | "Extend" | "ExtendAll" => Step::Extend,
+            "leave" | "DELIFEQ" | "Delete" | "Release" | "DeleteAll" => Step::Delete,
             "Queue" => Step::Queue,
             "Period" => Step::Period,
             "SCAN" | "Restore" | "Bound" => Step::Restore,

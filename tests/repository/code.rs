@@ -254,7 +254,8 @@ fn exports(lib_rs: &str) -> BTreeMap<String, String> {
 
 /// The names after `crate::`, including grouped imports, and modules reached through `super::`.
 fn names_from_the_root(code: &str) -> Vec<String> {
-    let via_super = names_after("super::", code).filter(|name| layer_of(name).is_some());
+    let direct = code.replace("super::{", "{");
+    let via_super = names_after("super::", &direct).filter(|name| layer_of(name).is_some());
     names_after("crate::", code).chain(via_super).collect()
 }
 

@@ -8,12 +8,12 @@ use super::batch::{Command, Replay, Reply};
 use super::operations::{Id, Operation, Requests};
 use super::{Context, Link};
 use crate::engine::shared::{Claim, DisabledFeature, QueueUpdate, WakeUps};
+use crate::master::queue;
 use crate::master::queue::Change;
-use crate::master::{holder, queue};
 use crate::quorum::waiter::{Position, QueueMasters, WaiterEvent};
 use crate::quorum::{MAX_TIMEOUT, Members, Moment};
 use crate::sys::lock;
-use redis::Cmd;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -35,13 +35,11 @@ pub(super) struct Run {
 
 impl Run {
     /// Writes, extends or deletes the claim's holder records, to match its keys on each master.
-    pub(super) fn sync_record(id: Id, claim: &Claim, cx: &mut Context, now: Moment) -> Self {
+    pub(super) fn sync_record(id: Id, claim: &Arc<Claim>, cx: &mut Context, now: Moment) -> Self {
         let feature = DisabledFeature::HolderIdentity;
         let mut run = Self::new(id, feature, cx.advisory_deadline(now));
-        let record = claim.record.get().map(|record| &**record);
-        let cmd = holder::sync(&claim.keys, &claim.token, record);
         for link in cx.links.iter_mut().filter(|link| link.is_responsive()) {
-            run.send(link, cmd.clone());
+            run.send(link, Command::Record(Arc::clone(claim)));
         }
         run
     }
@@ -80,7 +78,7 @@ impl Run {
                 run.staying.insert(master);
             }
             let cmd = queue::update(&entry.key, &entry.id, change);
-            run.send(&mut cx.links[master], cmd);
+            run.send(&mut cx.links[master], Command::one(cmd));
         }
         run.queue = Some((update, chosen));
         skipped.iter().for_each(|master| run.post(master, None, cx));
@@ -98,9 +96,9 @@ impl Run {
         }
     }
 
-    fn send(&mut self, link: &mut Link, cmd: Cmd) {
+    fn send(&mut self, link: &mut Link, command: Command) {
         self.unanswered.insert(link.index);
-        self.requests.send(link, Command::one(cmd), Replay::Always);
+        self.requests.send(link, command, Replay::Always);
     }
 
     /// Tells the ticket how many waiters are `ahead` of it on `master`.

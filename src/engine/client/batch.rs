@@ -1,6 +1,6 @@
 //! Encodes queued requests as one pipeline, and splits its replies among them.
 //!
-//! Consecutive deletes, and consecutive extensions, of single-key locks share one script. A
+//! Consecutive calls of one script for single-key locks of any kind are merged into one command. A
 //! pipeline may end with two checks that decide whether its replies count:
 //! 1. The *confirmation*, on a replicated master: a write and a `WAIT`, which prove that the
 //!    primary still leads a majority of its group (R31).
@@ -11,18 +11,19 @@ use super::operations::Id;
 use crate::engine::shared::Claim;
 use crate::master::parse::{self, Acquired, into_result};
 use crate::master::{
-    AdmissionCheck, Confirmation, DeleteCommand, Fault, Group, NotifyMode, Script,
-    counters::acquire_floored,
+    AdmissionCheck, Confirmation, DeleteCommand, Fault, Group, NotifyMode, can_merge,
+    counters::acquire_floored, holder, merge,
 };
 use crate::quorum::{Deletion, Extension, Raised};
 use futures_channel::mpsc::UnboundedSender;
 use redis::{Cmd, Pipeline, Value};
+use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Fewer requests are sent singly: a shared script would save next to nothing.
 const MIN_MERGED: usize = 4;
-/// Keeps one script from blocking the server for more than about a millisecond.
+/// Keeps one script from blocking the server for more than a millisecond or two.
 const MAX_MERGED: usize = 256;
 
 /// What a master is asked to do. Rare commands are boxed, to keep the queues small.
@@ -53,6 +54,8 @@ pub(crate) enum Command {
         /// Its key in the cleanup queue.
         id: u64,
     },
+    /// Makes the claim's holder records match its keys. It is also sent after the claim has ended.
+    Record(Arc<Claim>),
     /// Raises fencing counters in the second round of an attempt.
     Raise(Box<Cmd>),
     /// Raises fencing counters in the background, after the grant.
@@ -111,13 +114,21 @@ pub(super) struct Request {
     pub(super) alone: bool,
 }
 
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Section {
+    Deletes { owns_keys: bool, is_silent: bool },
+    Others,
+    Records,
+}
+
 impl Request {
     pub(super) fn claim(&self) -> Option<&Arc<Claim>> {
         match &self.command {
             Command::Acquire { claim, .. }
             | Command::Recreate { claim, .. }
             | Command::Extend { claim, .. }
-            | Command::Delete { claim, .. } => Some(claim),
+            | Command::Delete { claim, .. }
+            | Command::Record(claim) => Some(claim),
             Command::Raise(_) | Command::Spread(_) | Command::One(_) | Command::Many(_) => None,
         }
     }
@@ -129,6 +140,25 @@ impl Request {
             Command::Acquire { .. } | Command::Recreate { .. }
         );
         self.claim().filter(|_| creates)
+    }
+
+    /// Whether its attempt or hold has ended, so that it must not be written.
+    pub(super) fn is_obsolete(&self) -> bool {
+        !matches!(self.command, Command::Record(_))
+            && self.claim().is_some_and(|claim| claim.is_ended())
+    }
+
+    /// Its part of a batch. Deletes come first, and records last, in any order among themselves, so
+    /// grouping them lets more of them merge.
+    pub(super) fn section(&self) -> Section {
+        match &self.command {
+            Command::Delete { claim, notify, .. } => Section::Deletes {
+                owns_keys: claim.kind.owns_keys(),
+                is_silent: *notify == NotifyMode::Silent,
+            },
+            Command::Record(_) => Section::Records,
+            _ => Section::Others,
+        }
     }
 
     pub(super) fn is_floored(&self) -> bool {
@@ -152,16 +182,18 @@ impl Request {
             Command::Delete { .. } => Reply::Deleted(parse::delete(&result)),
             Command::Raise(_) => Reply::Raised(parse::raised(&result)),
             Command::Spread(_) => Reply::Spread(parse::raised(&result)),
-            Command::One(_) | Command::Many(_) => Reply::Number(result.map(|value| match value {
-                Value::Int(number) => Some(number),
-                _ => None,
-            })),
+            Command::Record(_) | Command::One(_) | Command::Many(_) => {
+                Reply::Number(result.map(|value| match value {
+                    Value::Int(number) => Some(number),
+                    _ => None,
+                }))
+            }
         }
     }
 
     /// Whether both certainly encode to the same commands.
     pub(super) fn is_same(&self, other: &Self) -> bool {
-        use Command::{Acquire, Delete, Extend, One, Recreate};
+        use Command::{Acquire, Delete, Extend, One, Record, Recreate};
         let same_check = match (self.check(), other.check()) {
             (Some(check), Some(other)) => check.encodes_like(other),
             (check, other) => check == other,
@@ -171,6 +203,7 @@ impl Request {
             | (Recreate { ttl_ms, .. }, Recreate { ttl_ms: other, .. })
             | (Extend { ttl_ms, .. }, Extend { ttl_ms: other, .. }) => ttl_ms == other,
             (Delete { notify, .. }, Delete { notify: other, .. }) => notify == other,
+            (Record(_), Record(_)) => true,
             (One(cmd), One(other)) => cmd.args_iter().eq(other.args_iter()),
             _ => false,
         };
@@ -198,7 +231,7 @@ impl Request {
             | Command::Raise(_)
             | Command::Spread(_) => true,
             Command::One(_) | Command::Many(_) => matches!(self.reply_to, ReplyTo::Task(_)),
-            Command::Recreate { .. } | Command::Delete { .. } => false,
+            Command::Recreate { .. } | Command::Delete { .. } | Command::Record(_) => false,
         }
     }
 
@@ -210,43 +243,35 @@ impl Request {
         )
     }
 
-    fn shared_script(&self) -> Option<Script> {
-        let script = match self.command {
-            Command::Delete { .. } => Script::DeleteBatch,
-            Command::Extend { .. } => Script::ExtendBatch,
-            _ => return None,
-        };
-        (!self.alone && self.claim()?.primitive.is_batchable()).then_some(script)
+    fn may_merge(&self) -> bool {
+        !self.alone && self.claim().is_some_and(|claim| claim.keys.len() == 1)
     }
 
-    fn encode(&self, server: DeleteCommand, out: &mut Pipeline) {
-        match &self.command {
-            Command::Acquire { claim, ttl_ms, .. } => {
-                out.add_command(match self.is_floored() {
-                    true => acquire_floored(&claim.keys, &claim.token, *ttl_ms),
-                    false => claim.primitive.acquire(&claim.keys, &claim.token, *ttl_ms),
-                });
-            }
+    fn encode(&self, server: DeleteCommand, out: &mut Vec<Cmd>) {
+        let cmd = match &self.command {
+            Command::Acquire { claim, ttl_ms, .. } => match self.is_floored() {
+                true => acquire_floored(&claim.keys, &claim.token, *ttl_ms),
+                false => claim.primitive.acquire(&claim.keys, &claim.token, *ttl_ms),
+            },
             Command::Recreate { claim, ttl_ms } => {
-                out.add_command(claim.primitive.recreate(&claim.keys, &claim.token, *ttl_ms));
+                claim.primitive.recreate(&claim.keys, &claim.token, *ttl_ms)
             }
             Command::Extend { claim, ttl_ms, .. } => {
-                out.add_command(claim.primitive.extend(&claim.keys, &claim.token, *ttl_ms));
+                claim.primitive.extend(&claim.keys, &claim.token, *ttl_ms)
             }
             Command::Delete { claim, notify, .. } => {
-                claim
+                return claim
                     .primitive
                     .release(&claim.keys, &claim.token, *notify, server, out);
             }
-            Command::Raise(cmd) | Command::Spread(cmd) | Command::One(cmd) => {
-                out.add_command(Cmd::clone(cmd));
+            Command::Record(claim) => {
+                let record = claim.record.get().map(|record| &**record);
+                holder::sync(&claim.keys, &claim.token, record)
             }
-            Command::Many(cmds) => {
-                for cmd in cmds {
-                    out.add_command(cmd.clone());
-                }
-            }
-        }
+            Command::Raise(cmd) | Command::Spread(cmd) | Command::One(cmd) => Cmd::clone(cmd),
+            Command::Many(cmds) => return out.extend_from_slice(cmds),
+        };
+        out.push(cmd);
     }
 
     /// Consumes the replies to the commands that [`encode`](Self::encode) wrote.
@@ -284,18 +309,37 @@ impl Encoded {
     pub(super) fn new(requests: &[Request], server: DeleteCommand, group: &Group) -> Self {
         let mut pipeline = Pipeline::with_capacity(requests.len());
         let mut layout = Vec::with_capacity(requests.len());
-        let runs = requests.chunk_by(|a, b| a.shared_script() == b.shared_script());
+        let mut commands = Vec::new();
+        let are_alike =
+            |a: &Request, b: &Request| a.may_merge() && b.may_merge() && a.section() == b.section();
+        let runs = requests.chunk_by(are_alike);
         for run in runs.flat_map(|run| run.chunks(MAX_MERGED)) {
-            if let Some(script) = run[0].shared_script().filter(|_| run.len() >= MIN_MERGED) {
-                pipeline.add_command(merge(script, run));
-                layout.push(Segment::Merged(run.len()));
+            if run.len() < MIN_MERGED {
+                for request in run {
+                    request.encode(server, &mut commands);
+                    layout.push(Segment::Single(commands.len()));
+                    for cmd in commands.drain(..) {
+                        pipeline.add_command(cmd);
+                    }
+                }
                 continue;
             }
-            for request in run {
-                let before = pipeline.len();
-                request.encode(server, &mut pipeline);
-                layout.push(Segment::Single(pipeline.len() - before));
+            // With a script for deletes, each of these requests is one command.
+            commands.reserve(run.len());
+            run.iter()
+                .for_each(|request| request.encode(DeleteCommand::Script, &mut commands));
+            for calls in commands.chunk_by_mut(can_merge) {
+                if calls.len() >= MIN_MERGED {
+                    pipeline.add_command(merge(calls));
+                    layout.push(Segment::Merged(calls.len()));
+                    continue;
+                }
+                for cmd in calls {
+                    pipeline.add_command(mem::take(cmd));
+                    layout.push(Segment::Single(1));
+                }
             }
+            commands.clear();
         }
         let confirmed = requests
             .iter()
@@ -377,25 +421,4 @@ impl Encoded {
         }
         unconfirmed
     }
-}
-
-/// One script call for all `requests`. A batch of deletes ends with an argument that has one digit
-/// per key: 1 to publish its release, 0 not to.
-fn merge(script: Script, requests: &[Request]) -> Cmd {
-    let claims = requests.iter().filter_map(Request::claim);
-    let mut cmd = script.eval(claims.map(|claim| claim.keys.first()));
-    let mut publish = String::with_capacity(requests.len());
-    for request in requests {
-        if let Command::Extend { claim, ttl_ms, .. } = &request.command {
-            cmd.arg(claim.token.as_str()).arg(ttl_ms);
-        } else if let Command::Delete { claim, notify, .. } = &request.command {
-            cmd.arg(claim.token.as_str());
-            let is_silent = *notify == NotifyMode::Silent;
-            publish.push(if is_silent { '0' } else { '1' });
-        }
-    }
-    if script == Script::DeleteBatch {
-        cmd.arg(publish);
-    }
-    cmd
 }

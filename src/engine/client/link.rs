@@ -4,8 +4,9 @@
 //! batch is answered. Deletes wait in `cleanup` instead. `batch.rs` explains confirmations.
 //!
 //! Invariants:
-//! 1. A batch starts with the deletes that are due; other requests keep their order. A delete never
-//!    overtakes its own SET, because ending a claim withdraws its unwritten SETs.
+//! 1. A batch starts with the deletes that are due, and ends with the holder records; other requests
+//!    keep their order. A delete never overtakes its own SET,
+//!    because ending a claim withdraws its unwritten SETs.
 //! 2. Deletes are always accepted for keys that may exist. Other requests fail at once when the
 //!    master is down or too far behind, which bounds the memory that it costs.
 //! 3. A delete that could have been reordered with its SET below this layer, and found nothing, is
@@ -299,6 +300,9 @@ impl Link {
         {
             requests.push(request);
         }
+        if !requests.is_sorted_by_key(Request::section) {
+            requests.sort_by_key(Request::section);
+        }
         self.flushing = requests.len() == MAX_BATCH;
         (!requests.is_empty()).then_some(requests)
     }
@@ -506,7 +510,7 @@ impl Link {
                 ReplyTo::Operation(id) => is_running(*id),
                 ReplyTo::Task(responder) => !responder.is_closed(),
             };
-            if wanted && !request.claim().is_some_and(|claim| claim.is_ended()) {
+            if wanted && !request.is_obsolete() {
                 if let Some(claim) = request.creates() {
                     claim.written.insert(self.index);
                 }

@@ -261,7 +261,7 @@ fn extensions(fixture: &Fixture) -> usize {
 #[test]
 fn renewals_of_queue_places_leave_room_for_extensions() {
     let (mut fixture, _lock) = holding();
-    let mailbox = Arc::<crate::engine::Mailbox>::default();
+    let mailbox = Arc::<crate::engine::shared::Mailbox>::default();
     for number in 0..WATCHDOG_MARK {
         let entry = Entry {
             key: number.to_string().into_bytes().into(),

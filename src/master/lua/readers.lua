@@ -1,10 +1,25 @@
-local token, op, heading = ARGV[1], ARGV[3], 'quorumlock:shared '
+local heading, now = 'quorumlock:shared ', nil
 local function is_list(value) return type(value)=='string' and value:sub(1,#heading)==heading end
+
+local token, op = ARGV[1], ARGV[3]
 local adds, value = op=='join', redis.call('GET',KEYS[1])
 if value and not is_list(value) then return not adds and 0 end
 if KEYS[2] and is_list(redis.pcall('GET',KEYS[2])) then return false end
-local time = redis.call('TIME')
-local now, list, last, own = time[1]*1000+math.floor(time[2]/1000), {}, 0
+if not now then
+  local time = redis.call('TIME')
+  now = time[1]*1000+math.floor(time[2]/1000)
+end
+local first = heading..token..':'
+if adds and not value then
+  local expiry = string.format('%.0f',now+ARGV[2])
+  local reply = redis.pcall('SET',KEYS[1],first..expiry,'PXAT',expiry)
+  if not reply.err then return reply end
+elseif op=='leave' and value and value:sub(1,#first)==first and (tonumber(value:sub(#first+1)) or 0)>=now then
+  redis.call('DEL',KEYS[1])
+  if ARGV[5] then redis.pcall('PUBLISH','quorumlock:free:'..ARGV[5],token) end
+  return 1
+end
+local list, last, own = {}, 0
 for entry,reader,text in (value or ''):gmatch(' ((%S+):(%d+))') do
   local expiry = tonumber(text)
   if expiry>=now and reader==token then own = expiry

@@ -5,7 +5,7 @@
 use super::super::Script;
 use super::super::channel;
 use super::process::{Process, server_time, wall_clock};
-use super::scripts::{Call, run};
+use super::scripts::{Call, run, run_batch};
 use super::store::{Answer, ErrorReply, Store, number_of};
 use crate::quorum::{self, Moment, ServerFacts};
 use redis::Value;
@@ -116,7 +116,7 @@ fn eval(
     now: Moment,
     messages: &mut Vec<Message>,
 ) -> Answer {
-    let Some(script) = Script::of(word(words, 1)) else {
+    let Some((script, is_batch)) = Script::of(word(words, 1)) else {
         return Err(ErrorReply::new(
             "ERR an in-process master knows only quorumlock's own scripts",
         ));
@@ -132,6 +132,7 @@ fn eval(
         ));
     };
     let mut published = Vec::new();
+    let run = if is_batch { run_batch } else { run };
     let answer = run(
         store,
         script,

@@ -119,5 +119,5 @@ impl Memory {
 
 /// Abbreviates the text of a script for a trace.
 pub(crate) fn script_name(text: &[u8]) -> String {
-    Script::of(text).map_or_else(|| "?".to_owned(), |script| format!("{script:?}"))
+    Script::of(text).map_or_else(|| "?".to_owned(), |(script, _)| format!("{script:?}"))
 }

@@ -31,16 +31,24 @@ fn set_counter(store: &mut Store, key: &[u8], number: i64, floored: bool) {
     }
 }
 
-/// `Script::AcquireFloored`. The keys are locks, then their counters, then their floors.
+/// `Script::AcquireFloored`. As in Lua, the key stays if its counter is invalid.
+pub(super) fn acquire_one(store: &mut Store, call: &Call<'_>) -> Answer {
+    match acquire(store, call) {
+        Ok(Value::Array(mut tokens)) => Ok(tokens.pop().unwrap_or(Value::Nil)),
+        Ok(_) => Ok(Value::Nil),
+        Err(error) => {
+            store.set(&call.keys[0], call.token(), Some(call.ttl_ms()?));
+            Err(error)
+        }
+    }
+}
+
+/// `Script::AcquireAllFloored`. The keys are locks, then their counters, then their floors.
 pub(super) fn acquire(store: &mut Store, call: &Call<'_>) -> Answer {
     let count = call.keys.len() / 3;
     let locks = &call.keys[..count];
     if let Some(index) = locks.iter().position(|key| store.has(key)) {
-        return Ok(if count > 1 {
-            one_based(index)
-        } else {
-            Value::Nil
-        });
+        return Ok(one_based(index));
     }
     let (ttl, mut tokens) = (call.ttl_ms()?, Vec::new());
     for (counter, floor_key) in call.keys[count..].iter().zip(&call.keys[2 * count..]) {
@@ -58,10 +66,7 @@ pub(super) fn acquire(store: &mut Store, call: &Call<'_>) -> Answer {
     for key in locks {
         store.set(key, call.token(), Some(ttl));
     }
-    Ok(match count {
-        1 => tokens.remove(0),
-        _ => Value::Array(tokens),
-    })
+    Ok(Value::Array(tokens))
 }
 
 pub(super) fn raise(store: &mut Store, call: &Call<'_>) -> Answer {

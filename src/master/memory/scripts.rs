@@ -60,33 +60,6 @@ pub(super) fn run(
             published.push(message(&holder::changes_of(key)))
         }),
         Script::Extend | Script::ExtendAll => extend(store, call),
-        // A key of another type fails the whole batch here; the client then sends each key alone.
-        Script::ExtendBatch => {
-            let calls = call.keys.chunks(1).zip(call.args.chunks(2));
-            calls
-                .map(|(keys, args)| extend(store, &Call { keys, args }))
-                .collect::<Result<_, _>>()
-                .map(Value::Array)
-        }
-        Script::DeleteBatch => {
-            call.keys
-                .iter()
-                .try_for_each(|key| store.get(key).map(drop))?;
-            let calls = call.keys.chunks(1).zip(call.args.chunks(1));
-            let delete = |((keys, args), publish): (_, &u8)| {
-                let script = if *publish == b'1' {
-                    Script::Release
-                } else {
-                    Script::Delete
-                };
-                run(store, script, &Call { keys, args }, now, published)
-            };
-            calls
-                .zip(call.args.last().into_iter().flatten())
-                .map(delete)
-                .collect::<Result<_, _>>()
-                .map(Value::Array)
-        }
         Script::Readers => {
             super::readers::change(store, call, now, |key| published.push(message(key)))
         }
@@ -99,7 +72,8 @@ pub(super) fn run(
         }
         Script::AcquireFenced => acquire_one_fenced(store, call),
         Script::AcquireAllFenced => acquire_fenced(store, call),
-        Script::AcquireFloored => floors::acquire(store, call),
+        Script::AcquireFloored => floors::acquire_one(store, call),
+        Script::AcquireAllFloored => floors::acquire(store, call),
         Script::Raise => floors::raise(store, call),
         Script::Spread => floors::spread(store, call),
         Script::Restore => floors::restore(store, call),
@@ -108,6 +82,27 @@ pub(super) fn run(
         Script::Touch => touch(store, call),
         Script::MaySet => Ok(Value::Int(1)),
     }
+}
+
+/// Runs each call of a batch; see `master/merge.rs`.
+pub(super) fn run_batch(
+    store: &mut Store,
+    script: Script,
+    batch: &Call<'_>,
+    now: ServerTime,
+    published: &mut Vec<(Vec<u8>, Vec<u8>)>,
+) -> Answer {
+    let count = number_of(batch.args.last().map(Vec::as_slice).unwrap_or_default())?;
+    let count = usize::try_from(count).unwrap_or(0);
+    let result = |index: usize| {
+        let (keys, args) = (batch.keys.len() / count, (batch.args.len() - 1) / count);
+        let call = Call {
+            keys: &batch.keys[index * keys..][..keys],
+            args: &batch.args[index * args..][..args],
+        };
+        run(store, script, &call, now, published).unwrap_or_else(ErrorReply::into_value)
+    };
+    Ok(Value::Array((0..count).map(result).collect()))
 }
 
 /// Unlike the script, this accepts any future period, so that tests can choose the date.

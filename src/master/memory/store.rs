@@ -30,6 +30,11 @@ impl ErrorReply {
     pub(super) fn text(&self) -> &str {
         &self.0
     }
+
+    /// This error as an element of an array. Only the parser of redis-rs can construct one.
+    pub(super) fn into_value(self) -> Value {
+        redis::parse_redis_value(format!("-{}\r\n", self.0).as_bytes()).unwrap_or(Value::Nil)
+    }
 }
 
 #[derive(Clone, Debug, PartialEq)]

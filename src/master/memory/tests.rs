@@ -7,7 +7,7 @@ use super::super::counters::{acquire_floored, floor_of, storage_of};
 use super::super::queue::{self, Change};
 use super::super::{
     DeleteCommand, Endpoint, Key, Keys, Listed, NotifyMode, Primitive, Push, Script, ServerReport,
-    Subscriber, ask, period_record, primitive_for, raise, restore, spread,
+    Subscriber, ask, merge, period_record, primitive_for, raise, restore, spread,
 };
 use super::{Answer, Memory, answer, wire};
 use crate::quorum::{Fence, Kind, Moment, Readers, ServerTime, Token};
@@ -47,9 +47,9 @@ fn keys(names: &[&str]) -> Keys {
 }
 
 fn delete(server: DeleteCommand, keys: &Keys, token: &Token, notify: NotifyMode) -> Vec<Cmd> {
-    let mut pipeline = redis::pipe();
-    primitive_for(Kind::Exclusive, keys, false).release(keys, token, notify, server, &mut pipeline);
-    pipeline.cmd_iter().cloned().collect()
+    let mut commands = Vec::new();
+    primitive_for(Kind::Exclusive, keys, false).release(keys, token, notify, server, &mut commands);
+    commands
 }
 
 fn flush(memory: &Memory, wire: &mut Wire) {
@@ -92,18 +92,7 @@ fn random_command(draw: &mut Draw) -> (Cmd, Cmd) {
             },
             draw.of(&[false, true]),
         )),
-        14 => same(
-            Script::ExtendBatch
-                .eval(["a", "b"].iter())
-                .arg((token.as_str(), ttl, "one", 80_000))
-                .clone(),
-        ),
-        15 => same(
-            Script::DeleteBatch
-                .eval(["a", "b"].iter())
-                .arg((token.as_str(), "one", "01"))
-                .clone(),
-        ),
+        14 | 15 => same(random_batch(draw)),
         0..=2 => same(primitive_for(Kind::Exclusive, &set, false).acquire(&set, &token, ttl)),
         3 => same(primitive_for(Kind::Exclusive, &set, false).recreate(&set, &token, ttl)),
         4 => same(delete(DeleteCommand::Script, &set, &token, notify).remove(0)),
@@ -128,6 +117,27 @@ fn random_command(draw: &mut Draw) -> (Cmd, Cmd) {
     }
 }
 
+/// A few calls of one script, merged.
+fn random_batch(draw: &mut Draw) -> Cmd {
+    let script = draw.below(5);
+    let call = |_| {
+        let key = keys(&[draw.of(&["a", "b"])]);
+        let (token, ttl) = (
+            Token::from_text(draw.of(&["one", "two"])),
+            draw.of(&[40_000, 80_000]),
+        );
+        let fenced = primitive_for(Kind::Exclusive, &key, true);
+        match script {
+            0 => fenced.acquire(&key, &token, ttl),
+            1 => acquire_floored(&key, &token, ttl),
+            2 => fenced.extend(&key, &token, ttl),
+            3 => delete(DeleteCommand::Script, &key, &token, NotifyMode::Silent).remove(0),
+            _ => delete(DeleteCommand::Script, &key, &token, NotifyMode::Publish).remove(0),
+        }
+    };
+    merge(&[(); 3].map(call))
+}
+
 fn words(cmd: &Cmd) -> Vec<Vec<u8>> {
     let word = |arg: redis::Arg<&[u8]>| match arg {
         redis::Arg::Simple(bytes) => bytes.to_vec(),
@@ -142,6 +152,7 @@ fn normalized(reply: &Reply) -> String {
         Reply::Error(text) => format!("error {}", text.split(' ').next().unwrap()),
         // Lua's doubles are inexact above the largest fencing token.
         Reply::Int(number) if *number > LARGEST => "Int(beyond)".to_owned(),
+        Reply::Array(replies) => format!("{:?}", Vec::from_iter(replies.iter().map(normalized))),
         other => format!("{other:?}"),
     }
 }
@@ -235,14 +246,8 @@ fn every_command_does_what_it_does_on_a_real_server() {
         let context = || format!("round {round}: {:?}", shown().collect::<Vec<_>>());
         let answers = [call(&memory, &ours), ask_server(&mut wire, &theirs)];
         let [ours, theirs] = [&answers[0], &answers[1]].map(normalized);
-        // Where a batch script fails for one key, the in-memory one fails whole, and the client splits it.
-        if ours == "error WRONGTYPE" && theirs.starts_with("Array") && theirs.contains("WRONGTYPE")
-        {
-            flush(&memory, &mut wire);
-            continue;
-        }
         assert_eq!(ours, theirs, "{}", context());
-        let refused = ours.starts_with("error");
+        let refused = ours.contains("error");
         seen.insert(ours);
         for (name, is_counter) in [
             ("a", false),
@@ -370,14 +375,15 @@ fn readers_behave_as_on_a_real_server() {
                 .arg("x"),
             9 | 10 => commands.cmd("FLUSHALL"),
             _ => {
+                let mut leave = Vec::new();
                 list.release(
                     &key,
                     &token,
                     NotifyMode::Publish,
                     DeleteCommand::Script,
-                    &mut commands,
+                    &mut leave,
                 );
-                &mut commands
+                commands.add_command(leave.remove(0))
             }
         };
         commands.get("a").pttl("a").get("a#writers");

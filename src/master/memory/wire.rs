@@ -31,6 +31,10 @@ fn write(bytes: &mut Vec<u8>, value: &Value) {
             bytes.extend_from_slice(b"\r\n");
         }
         Value::Array(values) => list(bytes, '*', values),
+        Value::ServerError(error) => {
+            let text = format!("{} {}", error.code(), error.details().unwrap_or_default());
+            line(bytes, '-', &text);
+        }
         Value::Map(pairs) => {
             line(bytes, '%', &pairs.len().to_string());
             for (name, value) in pairs {

@@ -59,25 +59,20 @@ pub(super) fn exchanges(client: u8, master: u8, relay: &Relay) -> Vec<Captured> 
         .collect()
 }
 
-/// Splits a script that deletes or extends several locks into one exchange per lock.
+/// Splits a batch of calls of one script into one exchange per call.
 fn unbatch(exchange: Exchange) -> Vec<Exchange> {
-    let request = &exchange.request;
-    let count = request
-        .args
-        .get(2)
-        .and_then(|count| str::from_utf8(count).ok()?.parse().ok());
-    let Some(count) = count.filter(|_| request.mentions("ipairs(KEYS)")) else {
+    let words = &exchange.request.args;
+    let number = |word: Option<&Vec<u8>>| str::from_utf8(word?).ok()?.parse::<usize>().ok();
+    let is_batch = exchange.request.mentions("pcall(resume)");
+    let (true, Some(keys), Some(count @ 1..)) = (is_batch, number(words.get(2)), number(words.last())) else {
         return vec![exchange];
     };
-    // EVAL script numkeys key… arg…, with a token per key and, for an extension, a TTL. Each copy
-    // drops the arguments of the earlier keys, so that `decode` finds its own first.
-    let per_key = if request.mentions("PEXPIRE") { 2 } else { 1 };
+    // EVAL script numkeys key… arg… count. Each copy drops the arguments of the earlier calls, so
+    // that `decode` finds its own first.
+    let per_call = (words.len() - keys - 4) / count;
     let single = |index: usize| {
         let mut single = exchange.clone();
-        single
-            .request
-            .args
-            .drain(3 + count..3 + count + index * per_key);
+        single.request.args.drain(3 + keys..3 + keys + index * per_call);
         if let Some(answer) = &mut single.answer
             && let Reply::Array(replies) = &answer.reply
         {
@@ -229,8 +224,8 @@ mod tests {
 
     #[test]
     fn a_batch_counts_for_each_token() {
-        let script = "for i,key in ipairs(KEYS) do redis.call('PEXPIRE',key,ARGV[2*i]) end";
-        let request = request(&["EVAL", script, "2", "k", "k", "one", "900", "two", "900"]);
+        let script = "redis.call('PEXPIRE',KEYS[1],ARGV[2]) pcall(resume)";
+        let request = request(&["EVAL", script, "2", "k", "k", "one", "900", "two", "900", "2"]);
         let tokens = unbatch(Exchange {
             request,
             answer: None,

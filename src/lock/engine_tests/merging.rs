@@ -1,0 +1,183 @@
+//! Conformance of merged scripts: each kind of lock, with good and bad keys in one batch.
+
+use super::{secs, together};
+use crate::{ErrorKind, FaultKind, Lock, Redlock, Released};
+use quorumlock_masters::{Flavour, Server, eventually};
+
+const EACH: usize = 8;
+
+struct Fixture {
+    server: Server,
+    redlock: Redlock,
+}
+
+impl Fixture {
+    /// The client may use `keys`.
+    async fn start(flavour: &Flavour, keys: &[&str]) -> Self {
+        let server = Server::builder().flavour(flavour.clone()).start().unwrap();
+        let user = ["ACL", "SETUSER", "worker", "on", ">secret", "+@all"];
+        server.command(&[&user, keys].concat()).unwrap();
+        let url = format!("redis://worker:secret@{}", server.address());
+        let builder = Redlock::builder().master(url).attempt_timeout(secs(20));
+        let redlock = builder.connect().await.unwrap();
+        Self { server, redlock }
+    }
+
+    fn command(&self, words: &[&str]) -> String {
+        self.server.command(words).unwrap().text()
+    }
+
+    /// The number of EVAL commands since the previous call, which also flushes the script cache.
+    fn take_evals(&self) -> usize {
+        let stats = self.command(&["INFO", "commandstats"]);
+        self.command(&["CONFIG", "RESETSTAT"]);
+        self.command(&["SCRIPT", "FLUSH"]);
+        let calls = stats.split_once("cmdstat_eval:calls=");
+        calls.map_or(0, |(_, rest)| {
+            rest.split(',').next().unwrap().parse().unwrap()
+        })
+    }
+
+    /// Acquires, extends and releases a batch of locks, in which every third key is taken and every
+    /// third is a list. Returns the fencing tokens.
+    async fn cycle(&self, select: fn(Lock) -> Lock) -> Vec<u64> {
+        let names = Vec::from_iter((0..3 * EACH).map(|index| format!("locks:{index}")));
+        for names in names.chunks(3) {
+            self.command(&["SET", &names[1], "foreign", "EX", "60"]);
+            self.command(&["RPUSH", &names[2], "item"]);
+        }
+        self.take_evals();
+        let acquire = |name| select(self.redlock.lock(name)).try_acquire();
+        let mut results = together(&self.redlock, names.iter().map(acquire))
+            .await
+            .into_iter();
+        let mut guards = Vec::new();
+        while let (Some(free), Some(taken), Some(list)) =
+            (results.next(), results.next(), results.next())
+        {
+            guards.push(free.unwrap());
+            assert_eq!(taken.unwrap_err().kind(), ErrorKind::Held);
+            assert_eq!(list.unwrap_err().kind(), ErrorKind::NotALock);
+        }
+        assert!(self.take_evals() < EACH);
+
+        self.command(&["SET", &names[0], "thief"]);
+        let extended = together(
+            &self.redlock,
+            guards.iter().map(|guard| guard.extend(secs(50))),
+        )
+        .await;
+        assert!(extended[0].is_err() && extended[1..].iter().all(Result::is_ok));
+        assert!(self.server.pttl(&names[3]).unwrap() > secs(30));
+        let released = together(
+            &self.redlock,
+            guards[1..].iter().map(|guard| guard.release()),
+        )
+        .await;
+        assert!(
+            released
+                .iter()
+                .all(|result| matches!(result, Ok(Released::WasOurs)))
+        );
+        assert!(self.take_evals() < EACH);
+        assert!(
+            names[3..]
+                .chunks(3)
+                .all(|names| !self.server.exists(&names[0]))
+        );
+        self.command(&["DEL", &names[0]]);
+        Vec::from_iter(
+            guards
+                .iter()
+                .filter_map(|guard| Some(guard.fence()?.number())),
+        )
+    }
+
+    /// Whether each of a batch of fenced attempts is granted, or else the master's fault.
+    async fn fenced(&self, names: &[&str]) -> Vec<Result<(), FaultKind>> {
+        let acquire = |name| self.redlock.lock(name).fenced().try_acquire();
+        let results = together(&self.redlock, names.iter().map(acquire)).await;
+        let fault = |error: crate::Error| error.masters()[0].answer().fault_kind().unwrap();
+        Vec::from_iter(
+            results
+                .into_iter()
+                .map(|result| result.map(drop).map_err(fault)),
+        )
+    }
+}
+
+async fn conforms(flavour: Flavour) {
+    let fixture = Fixture::start(&flavour, &["allkeys"]).await;
+    assert_eq!(fixture.cycle(Lock::shared).await, [0; 0]);
+    assert_eq!(fixture.cycle(Lock::fenced).await, [1; EACH]);
+    fixture.redlock.bound_fence_storage().await.unwrap();
+    assert!(
+        fixture
+            .cycle(Lock::fenced)
+            .await
+            .iter()
+            .all(|token| *token > 1)
+    );
+
+    let names = ["locks:a", "locks:b", "locks:c", "locks:d", "locks:e"];
+    let label = |name| fixture.redlock.lock(name).label(name).try_acquire();
+    let guards = together(&fixture.redlock, names.into_iter().map(label)).await;
+    let record = |name| format!("quorumlock:holder:{name}");
+    let is_recorded = |name| fixture.command(&["GET", &record(name)]).ends_with(name);
+    assert!(eventually(secs(10), || names.into_iter().all(is_recorded)));
+    together(
+        &fixture.redlock,
+        guards.iter().flatten().map(|guard| guard.release()),
+    )
+    .await;
+    assert!(eventually(secs(10), || !names.into_iter().any(is_recorded)));
+
+    // Without floors, as under the first release's ACL. A forbidden key fails the whole batch.
+    let fixture = Fixture::start(
+        &flavour,
+        &["~locks:*", "~quorumlock:member", "~quorumlock:fence:*"],
+    )
+    .await;
+    assert_eq!(fixture.cycle(Lock::fenced).await, [1; EACH]);
+    fixture.command(&["SET", "quorumlock:fence:locks:b", "text"]);
+    let (bad, forbidden) = (Err(FaultKind::BadCounter), Err(FaultKind::NoPermission));
+    assert_eq!(
+        fixture.fenced(&names).await,
+        [Ok(()), bad, Ok(()), Ok(()), Ok(())]
+    );
+    let names = ["locks:f", "other", "locks:g", "locks:h"];
+    assert_eq!(
+        fixture.fenced(&names).await,
+        [Ok(()), forbidden, Ok(()), Ok(())]
+    );
+
+    let fixture = Fixture::start(&flavour, &["allkeys"]).await;
+    fixture.command(&["CONFIG", "SET", "maxmemory", "1"]);
+    assert_eq!(
+        fixture.fenced(&names).await,
+        [Err(FaultKind::OutOfMemory); 4]
+    );
+}
+
+#[tokio::test]
+#[ignore = "needs Redis 6"]
+async fn conformance_of_redis_6() {
+    conforms(Flavour::redis_6()).await;
+}
+
+#[tokio::test]
+async fn conformance_of_redis_7() {
+    conforms(Flavour::Redis).await;
+}
+
+#[tokio::test]
+#[ignore = "needs Redis 8"]
+async fn conformance_of_redis_8() {
+    conforms(Flavour::Redis8).await;
+}
+
+#[tokio::test]
+#[ignore = "needs Valkey 9"]
+async fn conformance_of_valkey_9() {
+    conforms(Flavour::Valkey9).await;
+}

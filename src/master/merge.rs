@@ -1,0 +1,53 @@
+//! Merges calls of one script into a single `EVAL`, so that a server reads and hashes its text once.
+//!
+//! `lua/batch.lua` wraps the script in a loop. KEYS: those of each call. ARGV: those of each call,
+//! then the number of calls. It returns a result or an error per call. What precedes an empty line
+//! in a script runs once per batch.
+//!
+//! Invariant: an error in one call does not stop the others. So if the batch fails as a whole, as it
+//! does when an ACL forbids any one of its keys, no call has run.
+
+use redis::{Arg, Cmd};
+
+const WRAPPER: &str = include_str!("lua/batch.lua");
+
+fn words(cmd: &Cmd) -> impl Iterator<Item = &[u8]> {
+    cmd.args_iter().filter_map(|arg| match arg {
+        Arg::Simple(word) => Some(word),
+        _ => None,
+    })
+}
+
+/// Whether `next` can run in one batch with the command before it.
+///
+/// Calls on one key cannot: each may rewrite a long list of readers, and the server would serve
+/// nobody else until all of them had run.
+pub(crate) fn can_merge(previous: &Cmd, next: &Cmd) -> bool {
+    words(next).next() == Some(b"EVAL")
+        && previous.args_iter().len() == next.args_iter().len()
+        && words(previous).take(3).eq(words(next).take(3))
+        && words(previous).nth(3) != words(next).nth(3)
+}
+
+/// One command for `calls`, each of which [`can_merge`] with the one before.
+pub(crate) fn merge(calls: &[Cmd]) -> Cmd {
+    let text = |index| str::from_utf8(words(calls.first()?).nth(index)?).ok();
+    let script = wrap(text(1).unwrap_or_default());
+    let keys: usize = text(2).and_then(|count| count.parse().ok()).unwrap_or(0);
+    let count = calls.iter().map(|call| call.args_iter().len()).sum();
+    let mut cmd = Cmd::with_capacity(count, script.len() + 16 * count);
+    cmd.arg("EVAL").arg(script).arg(keys * calls.len());
+    let all_keys = calls.iter().flat_map(|call| words(call).skip(3).take(keys));
+    let all_args = calls.iter().flat_map(|call| words(call).skip(3 + keys));
+    for word in all_keys.chain(all_args) {
+        cmd.arg(word);
+    }
+    cmd.arg(calls.len());
+    cmd
+}
+
+/// The text of a batch of `script`.
+pub(super) fn wrap(script: &str) -> String {
+    let (setup, body) = script.split_once("\n\n").unwrap_or(("", script));
+    WRAPPER.replace("SETUP", setup).replace("BODY", body)
+}
