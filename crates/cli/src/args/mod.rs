@@ -246,8 +246,8 @@ pub(crate) struct Run {
     pub(crate) grace: Option<Duration>,
     /// Forward signals to COMMAND alone, not to its whole process group
     ///
-    /// For a service that stops or reloads its own workers, such as Celery or gunicorn. A lost lock
-    /// still terminates all of its processes.
+    /// For a service that stops or reloads its own workers, such as Celery or gunicorn. TTIN and
+    /// TTOU are then forwarded too. A lost lock still terminates all of its processes.
     #[arg(long, help_heading = STOPPING)]
     pub(crate) signal_child: bool,
     /// Exit with N instead of 75 if another client holds the lock

@@ -22,7 +22,7 @@ use super::terminal::Terminal;
 use crate::clock::{self, Instant};
 use crate::durations::show;
 use crate::locks;
-use crate::signals::{Signals, is_ending, is_keyboard_signal, stop_this_process};
+use crate::signals::{Signals, is_ending, is_keyboard_signal, is_scaling, stop_this_process};
 use crate::warden::{End, Handle, Options, Program, Report};
 
 /// How long before the deadline this process takes over from the warden.
@@ -85,8 +85,10 @@ struct Supervisor {
     stopping: bool,
     /// COMMAND is stopped.
     stopped: bool,
-    /// The last forwarded signal, which therefore did not come from COMMAND's terminal.
+    /// The last forwarded terminating signal, which therefore did not come from COMMAND's terminal.
     forwarded: Option<i32>,
+    /// TTIN or TTOU was forwarded since COMMAND last stopped on one.
+    scaling_forwarded: bool,
     warden_killed: bool,
     /// TERM was sent because of the lock.
     term_sent: bool,
@@ -127,6 +129,7 @@ pub(super) async fn supervise<'a>(
         stopping: false,
         stopped: false,
         forwarded: None,
+        scaling_forwarded: false,
         warden_killed: false,
         term_sent: false,
         ended_by_itself: false,
@@ -291,12 +294,13 @@ impl Supervisor {
                 self.warden.forward(number);
             }
         } else if self.ending.started {
-            self.forwarded = Some(number);
+            self.scaling_forwarded |= is_scaling(number);
             if is_ending(number) {
+                self.forwarded = Some(number);
                 self.disturb(Disturbance::Signal(number));
             }
             self.warden.forward(number);
-        } else if !is(Signal::WINCH) {
+        } else if is_ending(number) {
             self.ending.interrupted = Some(number);
         }
     }
@@ -323,11 +327,15 @@ impl Supervisor {
     /// Gives COMMAND the terminal if it stopped on terminal I/O; otherwise suspends the whole job.
     fn command_stopped(&mut self, signal: i32) {
         let is = |wanted: Signal| wanted.as_raw() == signal;
-        let for_the_terminal = is(Signal::TTIN) || is(Signal::TTOU);
+        let for_the_terminal = is_scaling(signal);
         if !for_the_terminal && !is(Signal::TSTP) {
             return;
         }
-        if for_the_terminal && self.group.is_some_and(|group| self.terminal.give(group)) {
+        // A service that is still starting has no handler. If it does want the terminal, it stops again.
+        let was_forwarded = for_the_terminal && std::mem::take(&mut self.scaling_forwarded);
+        if was_forwarded
+            || for_the_terminal && self.group.is_some_and(|group| self.terminal.give(group))
+        {
             self.warden.forward(Signal::CONT.as_raw());
             return;
         }

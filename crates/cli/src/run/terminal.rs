@@ -7,7 +7,7 @@
 use std::fs::File;
 use std::io::{IsTerminal, stdin, stdout};
 
-use nix::sys::signal::{SigSet, Signal as NixSignal};
+use nix::sys::signal::{SigSet, SigmaskHow, Signal as NixSignal};
 use rustix::fs::{FileType, fstat};
 use rustix::process::{Pid, getpgid, getpgrp, getppid, getsid};
 use rustix::termios::{tcgetpgrp, tcsetpgrp};
@@ -73,9 +73,9 @@ impl Terminal {
         // A background group that sets the foreground is stopped by SIGTTOU, unless it blocks it.
         let mut stop = SigSet::empty();
         stop.add(NixSignal::SIGTTOU);
-        if stop.thread_block().is_ok() {
+        if let Ok(before) = stop.thread_swap_mask(SigmaskHow::SIG_BLOCK) {
             let _ = tcsetpgrp(file, getpgrp());
-            let _ = stop.thread_unblock();
+            let _ = before.thread_set_mask();
         }
     }
 

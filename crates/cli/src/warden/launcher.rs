@@ -54,6 +54,7 @@ pub(super) fn main(arguments: &[OsString]) -> Exit {
         return report_exec_failure(&socket, errno.into());
     }
     drop(stdin);
+    crate::signals::unblock_scaling();
     let mut command = Command::new(path);
     pass_systemd_pids(command.arg0(name).args(rest), owner);
     if await_valid_start(&socket, latest).is_err() {

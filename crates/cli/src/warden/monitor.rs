@@ -14,7 +14,7 @@ use super::witness::Witness;
 use super::{KILL_MARGIN, NAME, Options, Program, launcher, signal};
 use crate::clock::{self, Instant};
 use crate::exit::Exit;
-use crate::signals::{Signals, is_ending};
+use crate::signals::{ENDING, Signals, is_ending};
 
 /// Initial and maximum backoff for repeating KILL, which can miss a process that is being forked.
 const KILL_BACKOFF: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(1));
@@ -116,19 +116,9 @@ async fn supervise(
     first: Message,
     stdin: OwnedFd,
 ) -> std::io::Result<bool> {
-    let mut signals = Signals::of(&[
-        Signal::CHILD,
-        Signal::TERM,
-        Signal::INT,
-        Signal::HUP,
-        Signal::QUIT,
-        // Signals sent by `pkill -f` or to a whole service reach the warden too.
-        Signal::USR1,
-        Signal::USR2,
-        Signal::ALARM,
-        // A stopped warden would keep the lock when COMMAND has long ended.
-        Signal::TSTP,
-    ])?;
+    // Signals sent by `pkill -f` or to a whole service reach the warden too. A stopped warden would
+    // keep the lock when COMMAND has long ended.
+    let mut signals = Signals::of(&[&[Signal::CHILD, Signal::TSTP], ENDING].concat())?;
     // Detects the parent's death even if another process keeps the socket open.
     tree::die_with_parent(Signal::TERM);
     let mut wire = Wire::new(socket)?;
@@ -277,7 +267,7 @@ impl Warden {
         }
     }
 
-    /// Signals COMMAND's group, or with `--signal-child` sends a terminating signal to COMMAND alone.
+    /// Signals COMMAND's group. With `--signal-child`, only suspending and resuming go beyond COMMAND.
     fn forward(&mut self, number: i32) {
         let (Some(signal), Some(group)) = (signal(number), self.tree().group) else {
             return;
@@ -285,7 +275,7 @@ impl Warden {
         if is_ending(number) {
             self.wire.send(Message::Signaled(number));
         }
-        if !self.signal_child || !is_ending(number) {
+        if !self.signal_child || [Signal::TSTP, Signal::CONT].contains(&signal) {
             let _ = rustix::process::kill_process_group(group, signal);
         } else if !self.command_ended {
             let _ = rustix::process::kill_process(self.command, signal);

@@ -34,6 +34,7 @@ mod reporting;
 mod restarts;
 mod run;
 mod scenario_files;
+mod service_signals;
 mod services;
 mod snapshots;
 mod study_client;

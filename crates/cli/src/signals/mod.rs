@@ -5,6 +5,8 @@
 //!
 //! The "ending" signals are those that can be caught and that terminate a process by default.
 
+mod scaling;
+
 use std::ffi::OsString;
 use std::future::poll_fn;
 use std::io;
@@ -17,12 +19,16 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::exit::Exit;
 use crate::process::this_binary;
+use scaling::Scaling;
+
+pub(crate) use scaling::{is_scaling, unblock_scaling};
 
 /// Hidden first argument that makes the process re-raise a signal.
 const RERAISE: &str = "@end";
 
-/// Catchable signals that terminate a process by default.
-const ENDING: [SignalNumber; 7] = [
+/// Catchable signals that terminate a process by default, except those that report a fault or a
+/// resource limit of this process. systemd's watchdog sends ABRT, and LXC stops a container with PWR.
+pub(crate) const ENDING: &[SignalNumber] = &[
     SignalNumber::HUP,
     SignalNumber::INT,
     SignalNumber::QUIT,
@@ -30,25 +36,40 @@ const ENDING: [SignalNumber; 7] = [
     SignalNumber::USR2,
     SignalNumber::ALARM,
     SignalNumber::TERM,
+    SignalNumber::ABORT,
+    SignalNumber::VTALARM,
+    #[cfg(target_os = "linux")]
+    SignalNumber::IO,
+    #[cfg(target_os = "linux")]
+    SignalNumber::POWER,
 ];
-/// Terminal and job-control signals.
-const TERMINAL: [SignalNumber; 3] = [SignalNumber::TSTP, SignalNumber::CONT, SignalNumber::WINCH];
+/// Job-control signals, and those that have no effect by default.
+const OTHERS: &[SignalNumber] = &[
+    SignalNumber::TSTP,
+    SignalNumber::CONT,
+    SignalNumber::WINCH,
+    SignalNumber::URG,
+];
 
 /// A set of signals, waited for together.
 #[derive(Debug)]
 pub(crate) struct Signals {
     streams: Vec<(i32, Signal)>,
+    scaling: Option<Scaling>,
 }
 
 impl Signals {
-    /// Everything that `run` passes on to COMMAND.
-    pub(crate) fn all() -> io::Result<Self> {
-        Self::of(&[&ENDING[..], &TERMINAL[..]].concat())
+    /// Everything that `run` passes on to COMMAND. Call it before starting any thread.
+    pub(crate) fn all(signal_child: bool) -> io::Result<Self> {
+        Ok(Self {
+            scaling: signal_child.then(Scaling::intercept).transpose()?,
+            ..Self::of(&[ENDING, OTHERS].concat())?
+        })
     }
 
     /// The terminating signals only.
     pub(crate) fn ending() -> io::Result<Self> {
-        Self::of(&ENDING)
+        Self::of(ENDING)
     }
 
     pub(crate) fn of(numbers: &[SignalNumber]) -> io::Result<Self> {
@@ -62,7 +83,10 @@ impl Signals {
         {
             streams.push((raw, signal(SignalKind::from_raw(raw))?));
         }
-        Ok(Signals { streams })
+        Ok(Signals {
+            streams,
+            scaling: None,
+        })
     }
 
     /// Waits for the next signal. Repeats may be coalesced.
@@ -76,7 +100,7 @@ impl Signals {
                     return Poll::Ready(*raw);
                 }
             }
-            Poll::Pending
+            (self.scaling.as_mut()).map_or(Poll::Pending, |scaling| scaling.poll(context))
         })
         .await
     }
@@ -164,7 +188,7 @@ pub(crate) fn is_ending(raw: i32) -> bool {
 /// The terminating signals that this process does not ignore.
 pub(crate) fn ending_unless_ignored() -> impl Iterator<Item = i32> {
     let ignored = ignored_at_start();
-    let ending = ENDING.into_iter().map(SignalNumber::as_raw);
+    let ending = ENDING.iter().map(|ending| ending.as_raw());
     ending.filter(move |raw| !contains(ignored, *raw))
 }
 
