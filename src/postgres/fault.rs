@@ -10,7 +10,7 @@ use std::iter::successors;
 use std::time::Duration;
 
 /// Errors that only their text identifies: the text, the kind, and the remedy.
-const BY_TEXT: [(&str, FaultKind, &str); 8] = [
+const BY_TEXT: [(&str, FaultKind, &str); 9] = [
     (
         "password missing",
         FaultKind::Auth,
@@ -45,6 +45,11 @@ const BY_TEXT: [(&str, FaultKind, &str); 8] = [
         "revocation list expired",
         FaultKind::Untrusted,
         "renew sslcrl or ~/.postgresql/root.crl",
+    ),
+    (
+        "revocation list is dated in the future",
+        FaultKind::Untrusted,
+        "check this host's clock; each issuer in the chain needs a current list",
     ),
     (
         "not valid for name",

@@ -1,26 +1,31 @@
 //! Certificate revocation lists, found and applied as libpq does.
 //!
 //! Once there is a list, every certificate below the root needs a current one from its issuer.
+//! Of several current ones, the newest decides.
 
 use super::config::TlsSettings;
 use super::tls::read;
 use crate::config::features::crypto_provider;
 use crate::config::verifier::ChainCheck;
+use crate::sys::clock;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, ServerName, UnixTime};
 use rustls::{CertificateError, Error, RootCertStore};
+use std::cmp::Reverse;
 use std::path::Path;
 use std::sync::Arc;
+use x509_cert::crl::CertificateList;
 use x509_cert::der::Decode;
 
 type List = CertificateRevocationListDer<'static>;
 
 #[derive(Debug)]
 pub(super) struct RevocationLists {
-    /// All must accept a certificate.
-    verifiers: Vec<Arc<WebPkiServerVerifier>>,
+    /// `None` if all lists are dated in the future: without lists, rustls would accept anything.
+    verifier: Option<Arc<WebPkiServerVerifier>>,
+    has_future_list: bool,
     /// Trusted certificates that are not roots. As trust anchors they could not be revoked.
     intermediates: Vec<CertificateDer<'static>>,
 }
@@ -36,26 +41,19 @@ impl RevocationLists {
         if lists.is_empty() {
             return Ok(None);
         }
+        let count = lists.len();
+        let lists = by_precedence(lists)?;
+        let has_future_list = lists.len() < count;
         let (intermediates, anchors): (Vec<_>, Vec<_>) =
             trusted.iter().cloned().partition(is_intermediate);
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(anchors);
         let builder = WebPkiServerVerifier::builder_with_provider(roots.into(), crypto_provider()?);
-        // rustls consults only an issuer's first list, so each list is also applied alone.
-        let each = lists.iter().map(|list| {
-            let alone = builder.clone().with_crls([list.clone()]);
-            alone.allow_unknown_revocation_status()
-        });
-        let all = builder
-            .clone()
-            .with_crls(lists.clone())
-            .enforce_revocation_expiration();
-        let verifiers: Result<_, _> = each.chain([all]).map(|builder| builder.build()).collect();
-        let verifiers = verifiers.map_err(|error| {
-            format!("the revocation list (sslcrl or root.crl) must be of version 2, and needs a root certificate: {error}")
-        })?;
+        let builder = builder.enforce_revocation_expiration();
+        let verifier = (!lists.is_empty()).then(|| builder.with_crls(lists).build());
         Ok(Some(Self {
-            verifiers,
+            verifier: verifier.transpose().map_err(unusable)?,
+            has_future_list,
             intermediates,
         }))
     }
@@ -69,23 +67,55 @@ impl ChainCheck for RevocationLists {
         name: &ServerName<'_>,
         now: UnixTime,
     ) -> Result<(), Error> {
-        use CertificateError::{NotValidForName, NotValidForNameContext};
+        use CertificateError::{NotValidForName, NotValidForNameContext, UnknownRevocationStatus};
+        let not_yet_valid = || Error::General("a revocation list is dated in the future".into());
+        let verifier = self.verifier.as_ref().ok_or_else(not_yet_valid)?;
         let chain = [chain, &self.intermediates].concat();
-        for verifier in &self.verifiers {
-            match verifier.verify_server_cert(leaf, &chain, name, &[], now) {
-                // The name is checked last, and is the caller's concern.
-                Ok(_)
-                | Err(Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. })) =>
-                    {}
-                // A server that presents the root itself cannot be checked.
-                Err(error) if error.to_string().contains("CaUsedAsEndEntity") => {
-                    return Err(CertificateError::UnknownRevocationStatus.into());
-                }
-                Err(error) => return Err(error),
+        match verifier.verify_server_cert(leaf, &chain, name, &[], now) {
+            // The name is checked last, and is the caller's concern.
+            Ok(_)
+            | Err(Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. })) => {
+                Ok(())
             }
+            Err(Error::InvalidCertificate(UnknownRevocationStatus)) if self.has_future_list => {
+                Err(not_yet_valid())
+            }
+            // A server that presents the root itself cannot be checked.
+            Err(error) if error.to_string().contains("CaUsedAsEndEntity") => {
+                Err(UnknownRevocationStatus.into())
+            }
+            Err(error) => Err(error),
         }
-        Ok(())
     }
+}
+
+/// Puts first the list that OpenSSL would choose, because rustls consults only an issuer's first.
+/// Drops those dated in the future, which rustls would accept.
+fn by_precedence(lists: Vec<List>) -> Result<Vec<List>, String> {
+    let now = clock::wall();
+    let mut ranked = Vec::new();
+    for list in lists {
+        let fields = CertificateList::from_der(&list)
+            .map_err(unusable)?
+            .tbs_cert_list;
+        let issued = fields.this_update.to_system_time();
+        let is_current = (fields.next_update).is_none_or(|end| now < end.to_system_time());
+        // Of two lists issued within a second, the stricter one decides.
+        let revoked = fields
+            .revoked_certificates
+            .map_or(0, |entries| entries.len());
+        if issued <= now {
+            ranked.push(((is_current, issued, revoked), list));
+        }
+    }
+    ranked.sort_by_key(|(rank, _)| Reverse(*rank));
+    Ok(ranked.into_iter().map(|(_, list)| list).collect())
+}
+
+fn unusable(error: impl std::fmt::Display) -> String {
+    format!(
+        "the revocation list (sslcrl or root.crl) must be of version 2, and needs a root certificate: {error}"
+    )
 }
 
 fn is_intermediate(der: &CertificateDer<'_>) -> bool {

@@ -99,6 +99,23 @@ impl Fixture {
             self.write(&format!("{home}/.postgresql/root.crt"), roots);
             self.write(&format!("{home}/.postgresql/root.crl"), &list);
         }
+        // Several lists of one issuer, in both orders.
+        let expired = middle.revoke(&[], 2001..2002);
+        let future = middle.revoke(&[SERVER], 2110..2120);
+        for (home, one, other) in [
+            ("renewed", &of_middle, &expired),
+            ("early", &of_middle, &future),
+            ("lapsed", &of_middle, &middle.revoke(&[SERVER], 2021..2022)),
+            ("reinstated", &revoked, &middle.revoke(&[], 2022..2120)),
+            ("superseded", &revoked, &of_middle),
+            ("postdated", &revoked, &middle.revoke(&[], 2110..2120)),
+        ] {
+            self.write(&format!("{home}1.crl"), &format!("{of_root}{one}{other}"));
+            self.write(&format!("{home}2.crl"), &format!("{other}{one}{of_root}"));
+        }
+        let [root_later, middle_later] = [&root, &middle].map(|it| it.revoke(&[], 2110..2120));
+        self.write("future1.crl", &format!("{of_root}{middle_later}"));
+        self.write("future2.crl", &format!("{root_later}{middle_later}"));
         self.write("hashed/root.crl", &of_root);
         self.write("hashed/middle.crl", &revoked);
         let mut rehash = Command::new("openssl");

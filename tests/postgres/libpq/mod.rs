@@ -76,6 +76,21 @@ const ROWS: &[(&str, &str, &str, &str)] = &[
     (FULL, "HOME=$DIR/valid PGSSLCRL=$DIR/revoked/.postgresql/root.crl", NONE, "Revoked"),
     (FULL, "HOME=$DIR/valid PGSSLCRLDIR=$DIR/hashed", NONE, "Revoked"),
     (FULL, "HOME=$DIR/valid PGSSLCRL=$DIR/none", "a postgres alice", "cannot read sslcrl"),
+    // Of an issuer's lists, the newest current one decides.
+    (FULL, "HOME=$DIR/valid PGSSLCRL=$DIR/renewed1.crl", "a postgres alice", SAME),
+    (FULL, "HOME=$DIR/valid PGSSLCRL=$DIR/renewed2.crl", "a postgres alice", SAME),
+    (FULL, "HOME=$DIR/valid PGSSLCRL=$DIR/early1.crl", "a postgres alice", SAME),
+    (FULL, "HOME=$DIR/valid PGSSLCRL=$DIR/early2.crl", "a postgres alice", SAME),
+    (FULL, "HOME=$DIR/valid PGSSLCRL=$DIR/lapsed1.crl", "a postgres alice", SAME),
+    (FULL, "HOME=$DIR/valid PGSSLCRL=$DIR/lapsed2.crl", "a postgres alice", SAME),
+    (FULL, "HOME=$DIR/valid PGSSLCRL=$DIR/reinstated1.crl", "a postgres alice", SAME),
+    (FULL, "HOME=$DIR/valid PGSSLCRL=$DIR/reinstated2.crl", "a postgres alice", SAME),
+    (FULL, "HOME=$DIR/valid PGSSLCRL=$DIR/superseded1.crl", NONE, "Revoked"),
+    (FULL, "HOME=$DIR/valid PGSSLCRL=$DIR/superseded2.crl", NONE, "Revoked"),
+    (FULL, "HOME=$DIR/valid PGSSLCRL=$DIR/postdated1.crl", NONE, "Revoked"),
+    (FULL, "HOME=$DIR/valid PGSSLCRL=$DIR/postdated2.crl", NONE, "Revoked"),
+    (FULL, "HOME=$DIR/valid PGSSLCRL=$DIR/future1.crl", NONE, "dated in the future"),
+    (FULL, "HOME=$DIR/valid PGSSLCRL=$DIR/future2.crl", NONE, "dated in the future"),
 ];
 
 #[tokio::test]
@@ -116,4 +131,13 @@ async fn we_reach_what_psql_reaches_or_refuse_by_name() {
     fixture.write("current.crl", &list("revoked"));
     let error = locks.lock("b").try_acquire().await.unwrap_err();
     assert!(error.to_string().contains("Revoked"), "{error}");
+}
+
+#[tokio::test]
+async fn a_connection_string_has_at_most_a_thousand_hosts() {
+    let folder = tempfile::tempdir().unwrap();
+    let hosts = vec![folder.path().to_str().unwrap(); 1_001].join(",");
+    let error = Locks::connect(format!("host={hosts} user=u")).await;
+    let error = error.unwrap_err().to_string();
+    assert!(error.contains("at most 1000 hosts"), "{error:.300}");
 }
