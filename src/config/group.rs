@@ -1,11 +1,34 @@
 //! The parts of a URL that only a Sentinel group or a Cluster has: several hosts, and a name.
 
+use super::text::is_blank;
 use super::url::{is_location, is_word, split_authority, split_port};
 use super::{ConfigError, Credentials};
+use std::collections::BTreeSet;
 use std::fmt;
 
-const SENTINEL_PORT: u16 = 26_379;
-const NODE_PORT: u16 = 6_379;
+pub(super) const SENTINEL_PORT: u16 = 26_379;
+pub(super) const NODE_PORT: u16 = 6_379;
+
+/// The most hosts in one URL: all nodes of the largest Cluster that Redis recommends.
+const MAX_HOSTS: usize = 1_000;
+
+/// Refuses a URL with more hosts than any deployment has, since each would get a connection.
+pub(crate) fn check_host_count(count: usize) -> Result<(), String> {
+    match count <= MAX_HOSTS {
+        true => Ok(()),
+        false => Err(format!(
+            "a URL has at most {MAX_HOSTS} hosts, and this one has {count}"
+        )),
+    }
+}
+
+/// Whether a URL can carry this name of a Sentinel group, such as `db1@internal`.
+///
+/// A colon after an `@` means that `user:12/34@host:1` has a password with a slash instead.
+pub(super) fn is_name(text: &str) -> bool {
+    text.split([':', '@']).all(is_word)
+        && (text.split_once('@')).is_none_or(|(_, after)| !after.contains(':'))
+}
 
 /// How the server of a master is found.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -59,9 +82,11 @@ impl GroupConfig {
             topology,
             ..Self::default()
         };
+        check_host_count(hosts.split(',').count()).map_err(ConfigError::new)?;
+        let mut seen = BTreeSet::new();
         for host in hosts.split(',') {
-            let node = config.node(host)?;
-            if config.seeds.contains(&node) {
+            let node = config.node(host.trim_matches(is_blank))?;
+            if !seen.insert(node.clone()) {
                 return Err(config.malformed("a host is listed twice"));
             }
             config.seeds.push(node);
@@ -69,13 +94,13 @@ impl GroupConfig {
         if topology == Topology::Sentinel {
             let name;
             (name, tail) = split_authority(tail.strip_prefix('/').unwrap_or_default());
-            if !name.split(':').all(is_word) {
+            config.name = name.replace("%40", "@");
+            if !is_name(&config.name) {
                 return Err(config.malformed(
                     "the name of the group is missing, or has characters other than letters, \
-                     digits and . _ - :",
+                     digits and . _ - : @, or the password has a / that is not percent-encoded",
                 ));
             }
-            name.clone_into(&mut config.name);
         }
         let plain = format!("{login}{}{tail}", config.seeds[0]);
         Ok((config, plain))
@@ -140,7 +165,7 @@ impl GroupConfig {
             Topology::Single | Topology::Cluster => ("Cluster", "cluster://HOST:PORT,HOST:PORT"),
         };
         ConfigError::new(format!(
-            "not a complete {kind} URL: {cause}; write redis+{form}?replicas=R, without spaces"
+            "not a complete {kind} URL: {cause}; write redis+{form}?replicas=R"
         ))
     }
 }
@@ -177,13 +202,12 @@ mod tests {
     fn incomplete_urls_are_refused_with_their_cause() {
         for (text, cause) in [
             ("redis+sentinel://a:1,b:2/m", "needs ?replicas=R"),
-            ("redis+cluster://a:1, b:2?replicas=2", "without spaces"),
-            ("redis+cluster://a:1 b:2?replicas=2", "without spaces"),
+            ("redis+cluster://a:1 b:2?replicas=2", "not HOST:PORT"),
             ("redis+cluster://a:1,,b:2?replicas=2", "host is empty"),
             ("redis+cluster://a:1,A:1?replicas=2", "twice"),
             ("redis+sentinel://a:1?replicas=2", "name of the group"),
             (
-                "redis+sentinel://u:12/s3cret@a?replicas=2",
+                "redis+sentinel://u:12/s3cret@a:1?replicas=2",
                 "name of the group",
             ),
             (

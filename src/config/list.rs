@@ -4,8 +4,8 @@
 //! So no entry is ever skipped: text is a master, a separator, a comment or an error.
 
 use super::text::{QUOTES, is_blank};
-use super::url::{self, Scheme, is_host_and_port, split_scheme};
-use super::{ConfigError, Credentials, MAX_FILE_BYTES, foreign, read_file};
+use super::url::{self, Scheme, is_host_and_port, split_authority, split_scheme};
+use super::{ConfigError, Credentials, MAX_FILE_BYTES, Topology, foreign, group, read_file};
 use crate::quorum::MAX_MASTERS;
 use redis::{ConnectionAddr, ConnectionInfo};
 use std::fmt;
@@ -346,7 +346,7 @@ impl Parser {
     }
 }
 
-fn is_separator(c: char) -> bool {
+pub(super) fn is_separator(c: char) -> bool {
     is_blank(c) || c == ',' || c == ';'
 }
 
@@ -356,7 +356,7 @@ fn separators(text: &str) -> impl Iterator<Item = (usize, &str)> {
         .map(|(at, separator)| (at, &text[at + separator.len()..]))
 }
 
-fn first_word(text: &str) -> &str {
+pub(super) fn first_word(text: &str) -> &str {
     text.split(is_separator).next().unwrap_or_default()
 }
 
@@ -399,13 +399,12 @@ fn entry_length(text: &str) -> Result<usize, ConfigError> {
             end
         }
         Scheme::Tcp | Scheme::Tls | Scheme::Group(_) | Scheme::Unknown => {
-            let host_start = body.rfind('@').unwrap_or(0);
+            let host_start = end_of_credentials(scheme, body);
             check_credentials(&body[..host_start])?;
-            // The comma in `redis+cluster://a:1,b:2`.
-            let joins_hosts = |at: usize| {
-                matches!(scheme, Scheme::Group(_))
-                    && body[at..].starts_with(',')
-                    && !body[host_start..at].contains(['/', '?'])
+            // A group's hosts, as in `redis+cluster://a:1, b:2?replicas=2`, run up to its path or query.
+            let hosts_end = match scheme {
+                Scheme::Group(_) => host_start + split_authority(&body[host_start..]).0.len(),
+                _ => host_start,
             };
             // The semicolon in `?a=1;b=2`.
             let joins_parameters = |at: usize, after| {
@@ -413,9 +412,7 @@ fn entry_length(text: &str) -> Result<usize, ConfigError> {
                 body[at..].starts_with(';') && name.is_some_and(url::is_word)
             };
             separators(body)
-                .find(|(at, after)| {
-                    *at >= host_start && !joins_hosts(*at) && !joins_parameters(*at, after)
-                })
+                .find(|(at, after)| *at >= hosts_end && !joins_parameters(*at, after))
                 .map(|(at, _)| at)
         }
     };
@@ -423,7 +420,17 @@ fn entry_length(text: &str) -> Result<usize, ConfigError> {
     Ok(text.len() - rest.len() + body.len())
 }
 
-fn until_next_url_or_comment(text: &str) -> &str {
+/// The position of the last `@` that is not in the name of a Sentinel group, or zero.
+fn end_of_credentials(scheme: Scheme, body: &str) -> usize {
+    let (authority, tail) = split_authority(body);
+    let (name, after) = split_authority(tail.strip_prefix('/').unwrap_or(tail));
+    let is_in_name =
+        scheme == Scheme::Group(Topology::Sentinel) && group::is_name(name) && !after.contains('@');
+    let searched = if is_in_name { authority } else { body };
+    searched.rfind('@').unwrap_or(0)
+}
+
+pub(super) fn until_next_url_or_comment(text: &str) -> &str {
     let last_at_sign = text.rfind('@').unwrap_or(0);
     let is_end = |(at, after): &(usize, &str)| match after.strip_prefix('#') {
         // In `:P@ss #1@host` the # is part of a password, which `check_no_comment` refuses.

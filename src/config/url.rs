@@ -140,8 +140,10 @@ pub(crate) fn parse(text: &str) -> Result<Parsed, ConfigError> {
 
 /// Parses the URL of one host. Its parameters complete `group`.
 fn parse_plain(text: &str, group: GroupConfig) -> Result<Parsed, ConfigError> {
+    if group.topology == Topology::Single {
+        foreign::check_entry(text)?;
+    }
     let Some((scheme, rest)) = split_scheme(text) else {
-        foreign::check(text)?;
         return Err(ConfigError::new(if text.contains(char::is_control) {
             "this has control characters, such as a terminal's colour codes; remove them"
         } else {

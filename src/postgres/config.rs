@@ -9,6 +9,7 @@
 
 use super::conninfo::{self, KEYS, Params};
 use crate::config::fingerprint::PARAMETER as FINGERPRINT;
+use crate::config::group::check_host_count;
 use crate::config::{Fingerprint, read_file};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -211,6 +212,7 @@ impl Sources<'_> {
             config.password(password);
         }
         let (hosts, addresses) = (config.get_hosts().len(), config.get_hostaddrs().len());
+        check_host_count(hosts.max(addresses))?;
         if ![0, 1, hosts.max(addresses)].contains(&config.get_ports().len())
             || (hosts.min(addresses) > 0 && hosts != addresses)
         {

@@ -1,17 +1,27 @@
 //! Recognizes the connection strings of other clients, to show the URL that they stand for.
 //!
 //! They are not accepted, because their commas, semicolons and spaces separate masters here.
-//! Invariant: only a host, a port and a database number are ever quoted.
+//! Invariant: only hosts, ports, the name of a group and a database number are ever quoted.
+
+mod sentinel;
 
 use super::ConfigError;
 use super::url::{is_location, is_word, split_port};
 
 /// Refuses text that begins with such a connection string.
 pub(super) fn check(text: &str) -> Result<(), ConfigError> {
-    match stack_exchange(text).or_else(|| postgres(text)) {
-        Some(message) => Err(ConfigError::new(message)),
-        None => Ok(()),
-    }
+    let advice = sentinel::url(text).or_else(|| sentinel::stack_exchange(text));
+    refuse(advice.or_else(|| stack_exchange(text).or_else(|| postgres(text))))
+}
+
+/// As [`check`] for one whole entry, which may begin like a URL of ours.
+pub(super) fn check_entry(text: &str) -> Result<(), ConfigError> {
+    refuse(sentinel::symfony(text))?;
+    check(text)
+}
+
+fn refuse(advice: Option<String>) -> Result<(), ConfigError> {
+    advice.map_or(Ok(()), |advice| Err(ConfigError::new(advice)))
 }
 
 /// `host:6380,password=…,ssl=True`, as the Azure portal shows it.
@@ -66,13 +76,13 @@ fn stack_exchange(text: &str) -> Option<String> {
 
 /// JDBC URLs, and the `key=value` strings of libpq and Npgsql.
 fn postgres(text: &str) -> Option<String> {
-    let key = text.split(['=', '/']).next()?.trim_end();
+    let key = text.split(['=', '/', ',', ';']).next()?.trim_end();
     let is = |name: &str| key.eq_ignore_ascii_case(name);
     if is("jdbc:postgresql:") {
         return Some("this is a JDBC URL; remove the jdbc: before postgresql://".to_owned());
     }
     let keys = ["host", "hostaddr", "server", "dbname", "database"];
-    (keys.into_iter().any(is) && text.contains('=')).then(|| {
+    (keys.into_iter().any(is) && text[key.len()..].trim_start().starts_with('=')).then(|| {
         "this is a KEY=VALUE connection string; for PostgreSQL, write \
          postgres://USER:PASSWORD@HOST:PORT/DATABASE?sslmode=MODE"
             .to_owned()
