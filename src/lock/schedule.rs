@@ -9,15 +9,15 @@ use crate::error::Error;
 use crate::quorum::{BadInput, EARLY_START, PeriodStart, ServerTime};
 use crate::sys::clock;
 use jiff::civil::{Date, DateTime, Time};
-use jiff::tz::{AmbiguousOffset, TimeZone};
+use jiff::tz::{AmbiguousOffset, TimeZone, TimeZoneDatabase};
 use jiff::{Span, Timestamp};
 use std::str::FromStr;
 use std::time::{Duration, SystemTime};
 
 /// How often a job runs; gives the [`Period`] for [`Lock::run_once`](crate::Lock::run_once).
 ///
-/// It parses from `day`, `week`, `month` or a [duration](crate::config::parse_duration). Needs the
-/// feature `calendar`.
+/// It parses from `day`, `week`, `month` or `hour`, from `daily` and the like, or from a
+/// [duration](crate::config::parse_duration). Needs the feature `calendar`.
 ///
 /// # Examples
 /// ```
@@ -80,8 +80,8 @@ impl Schedule {
     /// Sets the calendar's IANA time zone, such as `Europe/Berlin`.
     ///
     /// The default is UTC and never the host's zone, because all hosts must agree. The rules come
-    /// from the host's time zone database, or from a bundled copy if it has none. Hosts whose rules
-    /// differ still run a job once per period.
+    /// from the host's time zone database, or from a bundled copy if it lacks the zone. Hosts whose
+    /// rules differ still run a job once per period.
     pub fn time_zone(mut self, name: impl Into<String>) -> Self {
         self.time_zone = Some(name.into());
         self
@@ -161,9 +161,11 @@ impl FromStr for Schedule {
             )));
         }
         match &*text.to_ascii_lowercase() {
-            "day" => Ok(Self::daily()),
-            "week" => Ok(Self::weekly()),
-            "month" => Ok(Self::monthly()),
+            "minute" => Ok(Self::every(Duration::from_secs(60))),
+            "hour" | "hourly" => Ok(Self::every(Duration::from_secs(3_600))),
+            "day" | "daily" => Ok(Self::daily()),
+            "week" | "weekly" => Ok(Self::weekly()),
+            "month" | "monthly" => Ok(Self::monthly()),
             _ => parse_duration(text)
                 .map(Self::every)
                 .map_err(|error| ConfigError::new(format!("{error}; or write day, week or month"))),
@@ -195,6 +197,8 @@ impl Unit {
 
 fn zone(name: &str) -> Result<TimeZone, BadInput> {
     TimeZone::get(name)
+        // Debian and Ubuntu package names such as `US/Eastern` separately.
+        .or_else(|_| TimeZoneDatabase::bundled().get(name))
         .ok()
         // Many databases have this link to the host's own zone.
         .filter(|zone| !zone.is_unknown() && !name.eq_ignore_ascii_case("localtime"))

@@ -17,6 +17,20 @@ pub(crate) fn parse_seconds(text: &str) -> Result<Duration, String> {
     }
 }
 
+/// Like [`parse`], but also takes a time of day. Elsewhere, `01:30` might be minutes and seconds.
+pub(crate) fn parse_offset(text: &str) -> Result<Duration, String> {
+    let text = unquote(text);
+    let Some((_, after_hours)) = text.split_once(':') else {
+        return parse(text);
+    };
+    let seconds = if after_hours.contains(':') { "" } else { ":00" };
+    let has_minutes = matches!(after_hours.as_bytes(), [b'0'..=b'5', b'0'..=b'9', ..]);
+    let offset = parse(&format!("{text}{seconds}")).ok();
+    offset.filter(|_| has_minutes).ok_or_else(|| {
+        "this is not a time of day; write HH:MM, or a duration such as 3h30m".to_owned()
+    })
+}
+
 /// Like [`parse`], for `--timeout`, which flock(1) also has, with another meaning.
 pub(crate) fn parse_timeout(text: &str) -> Result<Duration, String> {
     parse(text).map_err(|error| match unquote(text) {

@@ -50,9 +50,10 @@ impl Sharing {
 pub(crate) struct Periodic {
     /// Skip COMMAND if it has succeeded in this day, week, month or duration
     ///
-    /// A success on any host counts, and a skipped run exits with 0. PERIOD is day, week, month, or a
-    /// duration such as 6h. Weeks start on Monday. A start up to 30s early, or a quarter of the period
-    /// if that is less, belongs to the next period. A COMMAND that fails, crashes or is signalled runs again.
+    /// A success on any host counts, and a skipped run exits with 0. PERIOD is hour, day, week, month
+    /// (or hourly, daily and so on), or a duration such as 6h. Weeks start on Monday. A start up to 30s
+    /// early, or a quarter of the period if that is less, belongs to the next period. A COMMAND that
+    /// fails, crashes or is signalled runs again.
     #[arg(long, value_name = "PERIOD", conflicts_with_all = ["shared", "permits"], allow_hyphen_values = true, help_heading = PERIODIC)]
     pub(crate) once_per: Option<Schedule>,
     /// Time zone of day, week or month (default: UTC, never the host's)
@@ -60,8 +61,8 @@ pub(crate) struct Periodic {
     /// An IANA name, such as Europe/Berlin.
     #[arg(long, value_name = "ZONE", requires = "once_per", conflicts_with_all = ["shared", "permits"], help_heading = PERIODIC)]
     pub(crate) time_zone: Option<String>,
-    /// Start each period later: with day, 3h means 03:00 in --time-zone
-    #[arg(long, value_name = "D", requires = "once_per", conflicts_with_all = ["shared", "permits"], allow_hyphen_values = true, value_parser = durations::parse, help_heading = PERIODIC)]
+    /// Start each period later: with day, 03:00 or 3h in --time-zone
+    #[arg(long, value_name = "D", requires = "once_per", conflicts_with_all = ["shared", "permits"], allow_hyphen_values = true, value_parser = durations::parse_offset, help_heading = PERIODIC)]
     pub(crate) offset: Option<Duration>,
     /// Record the period first, so that not even a crash repeats COMMAND
     ///

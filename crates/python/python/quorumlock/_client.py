@@ -118,8 +118,10 @@ class Redlock:
             permits: Requests one of this many permits of a semaphore; see `Held.slot`.
             label: Publishes this text with the host and pid; see `holder`.
             once_per: Raises `AlreadyDone` if a block has succeeded in this period: "day",
-                "week" (from Monday), "month", or a duration, which is counted in UTC.
+                "week" (from Monday), "month", or "hour" or a duration, which are counted in UTC.
+                "daily" and the like are synonyms.
             offset: Shifts the start of each period; wall-clock time in a calendar period.
+                A duration, a `datetime.time`, or text such as "03:00".
             time_zone: The calendar's zone, such as "Europe/Berlin"; UTC by default.
             at_most_once: Records the period before the work, so that a failed job is not repeated.
         """

@@ -1,15 +1,17 @@
 """The options of a lock."""
 
 import inspect
+import re
 from collections.abc import Callable, Iterable
-from typing import Literal, TypedDict
+from datetime import time, timedelta
+from typing import Literal, TypedDict, get_args
 from zoneinfo import ZoneInfo
 
 from ._arguments import Duration, Name, flag, integer, name, optional_duration, wrong_type
 from ._errors import InvalidArgument, LockLost
 
 Resources = Name | Iterable[Name]
-Calendar = Literal["day", "week", "month"]
+Calendar = Literal["minute", "hour", "hourly", "day", "daily", "week", "weekly", "month", "monthly"]
 
 
 class OtherOptions(TypedDict, total=False):
@@ -25,7 +27,7 @@ class OtherOptions(TypedDict, total=False):
     permits: int | None
     label: str | None
     once_per: Duration | Calendar | None
-    offset: Duration | None
+    offset: Duration | time | str | None
     time_zone: str | ZoneInfo | None
     at_most_once: bool
 
@@ -77,13 +79,13 @@ class Request:
             raise wrong_type("label", "str", self.label)
         length = options.get("once_per")
         self.calendar = length if isinstance(length, str) else None
-        if self.calendar not in (None, "day", "week", "month"):
+        if self.calendar not in (None, *get_args(Calendar)):
             raise InvalidArgument(
                 f"once_per must be 'day', 'week', 'month', seconds or a timedelta, not {length!r}"
             )
         self.once_per = None if isinstance(length, str) else optional_duration("once_per", length)
         self.is_periodic = length is not None
-        self.offset = optional_duration("offset", options.get("offset"))
+        self.offset = _offset(options.get("offset"))
         self.time_zone = _zone_name(options.get("time_zone"))
         self.at_most_once = flag("at_most_once", options.get("at_most_once", False))
         if not self.is_periodic:
@@ -95,6 +97,19 @@ class Request:
     def __str__(self) -> str:
         more = len(self.names) - 1
         return f"{self.names[0]!r:.200}" + (f" and {more} more" if more else "")
+
+
+def _offset(offset: Duration | time | str | None) -> timedelta | None:
+    if not isinstance(offset, time | str):
+        return optional_duration("offset", offset)
+    match = re.fullmatch(r"([0-9]{1,3}):([0-5][0-9])(?::([0-5][0-9]))?", str(offset).strip())
+    if not match:
+        raise InvalidArgument(
+            "offset must be seconds, a timedelta, or a time such as '03:00' without a zone "
+            f"(set time_zone), not {offset!r:.200}"
+        )
+    hours, minutes, seconds = map(int, match.groups("0"))
+    return timedelta(hours=hours, minutes=minutes, seconds=seconds)
 
 
 def _zone_name(zone: str | ZoneInfo | None) -> str | None:

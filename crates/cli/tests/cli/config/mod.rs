@@ -4,6 +4,7 @@ mod connections;
 mod groups;
 mod input;
 mod output;
+mod periods;
 
 use std::path::Path;
 
