@@ -1,7 +1,7 @@
 //! The parts of a URL that only a Sentinel group or a Cluster has: several hosts, and a name.
 
 use super::text::is_blank;
-use super::url::{is_location, is_word, split_authority, split_port};
+use super::url::{DROPPED, is_location, is_word, split_authority, split_port};
 use super::{ConfigError, Credentials};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -82,10 +82,15 @@ impl GroupConfig {
             topology,
             ..Self::default()
         };
-        check_host_count(hosts.split(',').count()).map_err(ConfigError::new)?;
+        let hosts = hosts.split([',', ';']).flat_map(|part| {
+            let mut words = part.split(is_blank).filter(|word| !word.is_empty());
+            // Nothing between two commas is an empty host.
+            std::iter::once(words.next().unwrap_or_default()).chain(words)
+        });
+        check_host_count(hosts.clone().count()).map_err(ConfigError::new)?;
         let mut seen = BTreeSet::new();
-        for host in hosts.split(',') {
-            let node = config.node(host.trim_matches(is_blank))?;
+        for host in hosts {
+            let node = config.node(host)?;
             if !seen.insert(node.clone()) {
                 return Err(config.malformed("a host is listed twice"));
             }
@@ -94,7 +99,7 @@ impl GroupConfig {
         if topology == Topology::Sentinel {
             let name;
             (name, tail) = split_authority(tail.strip_prefix('/').unwrap_or_default());
-            config.name = name.replace("%40", "@");
+            config.name = name.replace(DROPPED, "").replace("%40", "@");
             if !is_name(&config.name) {
                 return Err(config.malformed(
                     "the name of the group is missing, or has characters other than letters, \
@@ -202,7 +207,6 @@ mod tests {
     fn incomplete_urls_are_refused_with_their_cause() {
         for (text, cause) in [
             ("redis+sentinel://a:1,b:2/m", "needs ?replicas=R"),
-            ("redis+cluster://a:1 b:2?replicas=2", "not HOST:PORT"),
             ("redis+cluster://a:1,,b:2?replicas=2", "host is empty"),
             ("redis+cluster://a:1,A:1?replicas=2", "twice"),
             ("redis+sentinel://a:1?replicas=2", "name of the group"),

@@ -13,6 +13,10 @@ const SEVERAL: &str = "this looks like several addresses in one; separate them w
 const PLAINTEXT: &str = "a parameter asks for TLS, but the connection would be plaintext; begin the \
      URL with rediss:// instead";
 
+/// The URL standard drops these characters, so the checks must not see them either. Only between
+/// a group's hosts do they count, as separators.
+pub(super) const DROPPED: [char; 3] = ['\t', '\n', '\r'];
+
 /// Keeps a URL with absurdly many parameters from flooding the log.
 const MAX_WARNINGS: usize = 16;
 
@@ -125,17 +129,17 @@ pub(crate) fn display(addr: &ConnectionAddr) -> String {
 
 /// Parses a URL or `host:port`.
 pub(crate) fn parse(text: &str) -> Result<Parsed, ConfigError> {
-    // The URL standard drops these characters, so the checks must not see them either.
-    let mut text = unquote(text).replace(['\t', '\n', '\r'], "");
-    if is_host_and_port(&text) {
-        text.insert_str(0, "redis://");
-    }
-    let Some((Scheme::Group(topology), rest)) = split_scheme(&text) else {
+    let text = unquote(text);
+    let Some((Scheme::Group(topology), rest)) = split_scheme(text) else {
+        let mut text = text.replace(DROPPED, "");
+        if is_host_and_port(&text) {
+            text.insert_str(0, "redis://");
+        }
         return parse_plain(&text, GroupConfig::default());
     };
     let (group, plain) = GroupConfig::split(topology, rest)?;
     let scheme = text.split('+').next().unwrap_or_default();
-    parse_plain(&format!("{scheme}://{plain}"), group)
+    parse_plain(&format!("{scheme}://{plain}").replace(DROPPED, ""), group)
 }
 
 /// Parses the URL of one host. Its parameters complete `group`.

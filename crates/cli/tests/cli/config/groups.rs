@@ -72,7 +72,7 @@ fn no_part_of_an_unescaped_password_is_shown_as_a_host_or_name() {
 }
 
 #[test]
-fn spaces_around_the_commas_of_a_group_do_not_split_it() {
+fn separators_between_the_hosts_of_a_group_do_not_split_it() {
     for url in [
         "redis+cluster://a:1, b:2 ,\tc?replicas=2",
         "redis+sentinel://a:1, b:2/db1@internal?replicas=2",
@@ -81,6 +81,11 @@ fn spaces_around_the_commas_of_a_group_do_not_split_it() {
         let list: MasterList = format!("{url}, {url} redis://z").parse().unwrap();
         assert_eq!(list.urls(), [url, url, "redis://z"]);
         assert_eq!(list.warnings(), [""; 0]);
+    }
+    for separator in [";", "; ", " ", "\t"] {
+        let url = format!("redis+sentinel://a{separator}b/m?replicas=2");
+        assert_eq!(url.parse::<MasterList>().unwrap().urls(), [&*url]);
+        assert_eq!(MasterAddress::from(url).to_string(), "a:26379/m");
     }
 }
 
