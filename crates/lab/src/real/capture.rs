@@ -64,7 +64,9 @@ fn unbatch(exchange: Exchange) -> Vec<Exchange> {
     let words = &exchange.request.args;
     let number = |word: Option<&Vec<u8>>| str::from_utf8(word?).ok()?.parse::<usize>().ok();
     let is_batch = exchange.request.mentions("pcall(resume)");
-    let (true, Some(keys), Some(count @ 1..)) = (is_batch, number(words.get(2)), number(words.last())) else {
+    let (true, Some(keys), Some(count @ 1..)) =
+        (is_batch, number(words.get(2)), number(words.last()))
+    else {
         return vec![exchange];
     };
     // EVAL script numkeys key… arg… count. Each copy drops the arguments of the earlier calls, so
@@ -72,7 +74,10 @@ fn unbatch(exchange: Exchange) -> Vec<Exchange> {
     let per_call = (words.len() - keys - 4) / count;
     let single = |index: usize| {
         let mut single = exchange.clone();
-        single.request.args.drain(3 + keys..3 + keys + index * per_call);
+        single
+            .request
+            .args
+            .drain(3 + keys..3 + keys + index * per_call);
         if let Some(answer) = &mut single.answer
             && let Reply::Array(replies) = &answer.reply
         {
@@ -225,7 +230,9 @@ mod tests {
     #[test]
     fn a_batch_counts_for_each_token() {
         let script = "redis.call('PEXPIRE',KEYS[1],ARGV[2]) pcall(resume)";
-        let request = request(&["EVAL", script, "2", "k", "k", "one", "900", "two", "900", "2"]);
+        let request = request(&[
+            "EVAL", script, "2", "k", "k", "one", "900", "two", "900", "2",
+        ]);
         let tokens = unbatch(Exchange {
             request,
             answer: None,

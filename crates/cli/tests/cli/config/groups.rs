@@ -8,7 +8,7 @@ use quorumlock_masters::Fleet;
 /// The error for a list, which must equal the one for a single address.
 #[track_caller]
 fn refusal(text: &str) -> String {
-    let error = text.parse::<MasterList>().expect_err(text).to_string();
+    let error = text.parse::<MasterList>().unwrap_err().to_string();
     assert!(!error.contains("s3cret"), "{text}: {error}");
     let single = format!("{:?}", MasterAddress::from(text));
     let cause = error.strip_prefix("master 1: ").unwrap();
