@@ -6,16 +6,17 @@
 //! Invariant: a master lives as long as any handle or guard on it, or its [`InMemory`].
 
 use crate::answer::{Answer, MasterAnswer};
+use crate::engine::Core;
 use crate::error::Error;
 use crate::lock::{Builder, Guard, Redlock};
 use crate::master::{Key, MasterAddress, Memory};
 use crate::quorum::{Loss, MARKER_KEY};
-use crate::sys::{clock, runtime_time};
+use crate::sys::{clock, lock, runtime_time};
 use redis::{RedisResult, Value};
 use std::collections::BTreeSet;
 use std::ops::Deref;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, Weak};
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 /// The TTL of a stolen lock in milliseconds: longer than any test.
@@ -52,6 +53,24 @@ pub struct InMemory {
     redlock: Redlock,
     settings: Builder,
     masters: Arc<[Arc<Memory>]>,
+    clients: Arc<Mutex<Vec<Client>>>,
+}
+
+/// A handle on the masters, which does not keep it alive.
+#[derive(Clone, Debug)]
+struct Client {
+    core: Weak<Core>,
+    /// Whether its engine runs while a caller blocks. In paused time it does not.
+    has_thread: bool,
+}
+
+impl Client {
+    fn of(redlock: &Redlock) -> Self {
+        Self {
+            core: Arc::downgrade(redlock.core()),
+            has_thread: !runtime_time::is_followed(),
+        }
+    }
 }
 
 /// # Testing
@@ -85,8 +104,11 @@ impl Builder {
             .collect();
         let addresses = masters.iter().cloned().map(MasterAddress::in_memory);
         let settings = self.masters(addresses);
+        let redlock = connect(&settings).await?;
+        redlock.core().held_locks.enable();
         Ok(InMemory {
-            redlock: connect(&settings).await?,
+            clients: Arc::new(Mutex::new(vec![Client::of(&redlock)])),
+            redlock,
             settings,
             masters,
         })
@@ -142,14 +164,16 @@ impl InMemory {
     /// # Cancel safety
     /// Dropping the future drops the handle.
     pub async fn another(&self) -> Result<Redlock, Error> {
-        connect(&self.settings).await
+        let redlock = connect(&self.settings).await?;
+        lock(&self.clients).push(Client::of(&redlock));
+        Ok(redlock)
     }
 
     /// Overwrites the lock on every master with a new owner token, and returns that token.
     ///
-    /// This simulates another client taking over from a holder that was paused beyond its TTL. If
-    /// all masters reply, this handle's guards with a watchdog detect the loss within milliseconds;
-    /// other guards detect it at their next extension. The new lock is never extended or released;
+    /// This simulates another client taking over from a holder that was paused beyond its TTL. This
+    /// handle's guards with a watchdog are lost when the call returns. Other guards detect the loss
+    /// at their next extension. The new lock is never extended or released;
     /// end it with [`release(resource, &token)`](Redlock::release).
     ///
     /// # Errors
@@ -163,7 +187,7 @@ impl InMemory {
         for master in self.masters.iter() {
             execute(master, &words);
         }
-        self.redlock.core().extend_now(key);
+        self.redlock.core().held_locks.lose_watched(&key);
         Ok(token)
     }
 
@@ -224,12 +248,23 @@ impl InMemory {
 
     /// Undoes [`fail`](Self::fail) or [`hang`](Self::hang).
     ///
-    /// Handles reconnect automatically within a few hundred milliseconds.
+    /// The next acquisition can use the master: the call blocks until this handle and those from
+    /// [`another`](Self::another) have reconnected, which takes a few round trips. In paused time it
+    /// cannot block, so an acquisition that needs the master waits for that instead.
     ///
     /// # Panics
     /// If `master` is out of range.
     pub fn recover(&self, master: usize) {
         self.masters[master].recover();
+        let clients = lock(&self.clients).clone();
+        for client in clients {
+            if let Some(core) = client.core.upgrade().filter(|core| !core.is_forked()) {
+                let reconnected = core.reconnect(master);
+                if client.has_thread {
+                    reconnected.recv().unwrap_or_default();
+                }
+            }
+        }
     }
 
     /// Alias of [`recover`](Self::recover).

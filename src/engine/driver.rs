@@ -143,6 +143,8 @@ impl Driver {
                 subscriptions.unsubscribe(keys, &mailbox, linger)
             }
             Message::Query(query) => self.tasks.answer(query),
+            #[cfg(feature = "testing")]
+            Message::Reconnect(master, running) => self.engine.reconnect(master, running),
             #[cfg(test)]
             Message::Run(job) => job(),
             #[cfg(test)]

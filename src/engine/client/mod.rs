@@ -184,8 +184,6 @@ impl Client {
                     self.cx.links[master].delete(&claim, notify, None, now);
                 }
             }
-            #[cfg(feature = "testing")]
-            Request::ExtendNow(key) => self.cx.watchdog.expedite(&key),
             #[cfg(test)]
             Request::RecreateNow(locks) => {
                 for lock in &locks {

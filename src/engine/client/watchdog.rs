@@ -68,16 +68,6 @@ impl Watchdog {
         }
     }
 
-    /// Makes the watched locks on `name` due now.
-    #[cfg(feature = "testing")]
-    pub(super) fn expedite(&mut self, name: &crate::master::Key) {
-        for lock in self.timetable.values() {
-            if lock.claim.keys.as_slice().contains(name) && lock.update(|hold| hold.is_watched()) {
-                make_due(&mut self.due, lock);
-            }
-        }
-    }
-
     pub(super) fn lose_all(&mut self) {
         for lock in std::mem::take(self).timetable.values() {
             lock.lose(Loss::WatchdogDied);

@@ -39,6 +39,8 @@ pub(crate) struct Core {
     pub(crate) attempts: Mutex<Attempts>,
     /// Whether each master may vote, as the restart protection last decided.
     pub(in crate::engine) verdicts: Mutex<Vec<Verdict>>,
+    #[cfg(feature = "testing")]
+    pub(crate) held_locks: super::held_locks::HeldLocks,
     pub(in crate::engine) tokens: Tokens,
     pub(in crate::engine) requests: UnboundedSender<Message>,
     /// The process that built the handle. A forked child has no engine thread (R30).
@@ -68,6 +70,8 @@ impl Core {
             attempts: Mutex::default(),
             verdicts: Mutex::new(vec![verdict; addresses.len()]),
             addresses,
+            #[cfg(feature = "testing")]
+            held_locks: Default::default(),
             tokens: Tokens::default(),
             requests,
             process: crate::sys::process::id(),

@@ -102,7 +102,9 @@ impl LockState {
     }
 
     /// Records that the caller has the lock. The watchdog extends it only from now on.
-    pub(crate) fn activate(&self) {
+    pub(crate) fn activate(self: &Arc<Self>) {
+        #[cfg(feature = "testing")]
+        self.core.held_locks.add(self);
         self.trace.held(self.fence_may_repeat);
         if self.claim.kind.owns_keys() {
             self.core.queue.begin_hold(&self.claim.keys);

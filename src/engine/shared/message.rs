@@ -18,6 +18,8 @@ pub(in crate::engine) enum Message {
     /// The subscription lingers for this long.
     Unsubscribe(Keys, Arc<Mailbox>, Duration),
     Query(Query),
+    #[cfg(feature = "testing")]
+    Reconnect(usize, mpsc::Sender<()>),
     /// Block the thread.
     #[cfg(test)]
     Run(Box<dyn FnOnce() + Send>),
@@ -112,10 +114,12 @@ impl Core {
             .await
     }
 
-    /// Extends the watched locks on `key` now, so that a test need not wait for their loss.
+    /// Connects to `master` now. The channel closes once that has succeeded or failed.
     #[cfg(feature = "testing")]
-    pub(crate) fn extend_now(&self, key: Key) {
-        self.send(Request::ExtendNow(key));
+    pub(crate) fn reconnect(&self, master: usize) -> mpsc::Receiver<()> {
+        let (running, done) = mpsc::channel();
+        self.post(Message::Reconnect(master, running));
+        done
     }
 
     /// Blocks the engine thread while `job` runs.

@@ -3,6 +3,8 @@
 mod advisory;
 mod claim;
 mod core;
+#[cfg(feature = "testing")]
+mod held_locks;
 mod lock_state;
 mod mailbox;
 mod message;

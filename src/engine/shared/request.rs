@@ -26,8 +26,6 @@ pub(in crate::engine) enum Request {
     /// Write or renew a waiting writer's mark, with this TTL in milliseconds.
     Mark(Arc<Claim>, u64),
     Unmark(Arc<Claim>, NotifyMode),
-    #[cfg(feature = "testing")]
-    ExtendNow(Key),
     /// Bring their next extensions forward, as if a master lacked the keys.
     #[cfg(test)]
     RecreateNow(Vec<Arc<LockState>>),

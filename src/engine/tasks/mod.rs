@@ -12,6 +12,8 @@ mod maintenance;
 mod markers;
 mod max_ttl;
 mod period;
+#[cfg(feature = "testing")]
+mod reconnect;
 mod repair;
 mod replies;
 mod restore;

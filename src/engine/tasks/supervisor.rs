@@ -78,7 +78,9 @@ impl Supervisor {
                     // ends.
                     let has_twin = || engine.links().duplicate_of(master).is_some();
                     let had_twin = has_twin();
-                    let done = || had_twin && !has_twin();
+                    // `InMemory::recover` ends the pause too.
+                    let is_woken = || engine.links()[master].is_connecting();
+                    let done = || had_twin && !has_twin() || is_woken();
                     engine.wait_until(clock::now().plus(pause), done).await;
                     continue;
                 }

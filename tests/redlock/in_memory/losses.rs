@@ -1,4 +1,4 @@
-//! Guards and work notice a stolen or lost lock at once, through the production code path.
+//! Guards and work notice a stolen or lost lock at once.
 
 use super::is_empty;
 use quorumlock::{Loss, Redlock, Released, RunError};

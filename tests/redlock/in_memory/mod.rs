@@ -4,6 +4,7 @@
 #![cfg(feature = "testing")]
 
 mod faults;
+mod immediate;
 mod losses;
 mod paused;
 mod sharing;
