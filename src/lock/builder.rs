@@ -8,7 +8,7 @@ use crate::engine::{EngineHandle, Settings};
 use crate::error::Error;
 use crate::master::{Endpoint, Group, MasterAddress, Text};
 use crate::quorum::{
-    AdmissionConfig, Drift, MAX_MASTERS, MarkerEditor, QuorumConfig, RESERVED_PREFIX, Retry,
+    AdmissionConfig, Drift, Lease, MAX_MASTERS, MarkerEditor, QuorumConfig, RESERVED_PREFIX, Retry,
 };
 use std::fmt;
 use std::sync::Arc;
@@ -188,7 +188,8 @@ impl Builder {
     /// lock; a long TTL only keeps the resource locked longer after a crash.
     ///
     /// A restarted master is quarantined for this long, so all clients of a deployment must use the
-    /// same value. A master that was admitted with another value is a configuration error.
+    /// same value. New masters record it when the first handle connects, and another value is then a
+    /// configuration error until [`Redlock::set_max_ttl`] has changed the record.
     pub fn max_ttl(mut self, ttl: Duration) -> Self {
         self.max_ttl = ttl;
         self
@@ -287,6 +288,20 @@ impl Builder {
         self
     }
 
+    /// Checks, without connecting, that a handle with these settings would accept this TTL.
+    ///
+    /// Call it first if the TTL comes from your own configuration: connecting to new masters records
+    /// the [maximum TTL](Self::max_ttl) there, which is harder to raise afterwards.
+    ///
+    /// # Errors
+    /// - [`ErrorKind::BadInput`](crate::ErrorKind::BadInput): as an acquisition with this TTL.
+    /// - [`ErrorKind::BadConfiguration`](crate::ErrorKind::BadConfiguration): an invalid setting.
+    pub fn check_ttl(&self, ttl: Duration) -> Result<(), Error> {
+        self.check()?;
+        let lease = Lease::new(ttl, Drift::from_ppm(self.drift_ppm), self.ttl_limit());
+        lease.map(drop).map_err(Error::bad_input)
+    }
+
     /// Builds the handle without waiting for any master.
     ///
     /// Connections are made in the background.
@@ -321,7 +336,7 @@ impl Builder {
         let settings = Settings {
             quorum_config,
             admission: AdmissionConfig {
-                longest_ttl: admission.longest_ttl.min(next.unwrap_or(Duration::MAX)),
+                longest_ttl: self.ttl_limit(),
                 ..admission
             },
             markers: MarkerEditor::new(admission, next),
@@ -357,6 +372,11 @@ impl Builder {
         let redlock = self.build()?;
         redlock.connected(grace).await?;
         Ok(redlock)
+    }
+
+    /// The longest TTL of a request: the shorter value while the maximum TTL is being changed.
+    fn ttl_limit(&self) -> Duration {
+        stored_max_ttl(self.max_ttl.min(self.next_max_ttl.unwrap_or(Duration::MAX)))
     }
 
     fn endpoints(&self) -> Result<Vec<(Endpoint, String)>, Error> {
@@ -396,7 +416,7 @@ impl Builder {
         if [self.attempt_timeout, self.connect_timeout].contains(&Some(Duration::ZERO)) {
             return refuse("a timeout must be greater than zero");
         }
-        if self.max_ttl.min(self.next_max_ttl.unwrap_or(Duration::MAX)) < Duration::from_millis(1) {
+        if self.ttl_limit().is_zero() {
             return refuse("the maximum TTL must be at least one millisecond");
         }
         Ok(())

@@ -169,7 +169,8 @@ impl fmt::Display for BadInput {
             Self::TtlTooLong { ttl, longest } => write!(
                 f,
                 "a TTL of {ttl:?} exceeds the maximum TTL of {longest:?} (hint: the watchdog extends \
-                 the lock, so a short TTL suits long jobs too; `Builder::max_ttl` sets the limit)"
+                 the lock, so a short TTL suits long jobs too; the masters record the limit when a \
+                 client first connects, so raise it as `Redlock::set_max_ttl` describes)"
             ),
             Self::ValidityOutOfReach { least, most } => write!(
                 f,

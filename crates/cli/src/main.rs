@@ -94,6 +94,7 @@ fn answer(cli: Cli) -> Result<Exit, Failure> {
         Action::Run(args) => Ok(runtime.block_on(run::run(&settings, args))),
         Action::Acquire(args) => {
             holder::check_label(args.label.as_deref())?;
+            session::check_ttl(&settings, args.ttl)?;
             let waiting = Waiting::begin(args.wait);
             let waiting = waiting.for_lock(&settings, &args.resource, args.sharing.permits);
             runtime.block_on(session::run(&settings, Some(&waiting), async |redlock| {

@@ -162,16 +162,9 @@ pub(crate) async fn connect_to(
     restarts: Restarts,
     waiting: Option<&Waiting>,
 ) -> Result<Redlock, Failure> {
-    let mut builder = builder.restarts(restarts);
+    let mut builder = with_max_ttls(builder, settings).restarts(restarts);
     if let Some(prefix) = settings.prefix() {
         builder = builder.prefix(prefix);
-    }
-    let (current, next) = settings.max_ttls();
-    if let Some(ttl) = current {
-        builder = builder.max_ttl(ttl);
-    }
-    if let Some(ttl) = next {
-        builder = builder.next_max_ttl(ttl);
     }
     if let Some(timeout) = settings.timeout() {
         builder = builder.attempt_timeout(timeout);
@@ -188,6 +181,29 @@ pub(crate) async fn connect_to(
         let lines = settings.lines_of_masters(&error.to_string());
         Failure::from(error).adding(&lines)
     })
+}
+
+/// Refuses a TTL before connecting, which would record the maximum TTL on new masters.
+pub(crate) fn check_ttl(settings: &Settings, ttl: Duration) -> Result<(), Failure> {
+    if settings
+        .masters()?
+        .iter()
+        .any(|url| Locks::is_postgres(url))
+    {
+        return Ok(());
+    }
+    Ok(with_max_ttls(Redlock::builder(), settings).check_ttl(ttl)?)
+}
+
+fn with_max_ttls(mut builder: Builder, settings: &Settings) -> Builder {
+    let (current, next) = settings.max_ttls();
+    if let Some(ttl) = current {
+        builder = builder.max_ttl(ttl);
+    }
+    if let Some(ttl) = next {
+        builder = builder.next_max_ttl(ttl);
+    }
+    builder
 }
 
 /// Waits briefly for pending cleanup. Any remaining keys expire with their TTL.

@@ -9,20 +9,22 @@ use crate::process::{ProcessLocal, locked};
 use crate::request::Request;
 use crate::settings::Settings;
 use crate::status;
-use futures_util::future::{BoxFuture, FutureExt, Shared, TryFutureExt};
+use futures_util::future::{BoxFuture, Either, FutureExt, Shared, TryFutureExt};
 use pyo3::prelude::*;
 use quorumlock::any::{self, Locks};
 use quorumlock::{
     Election, Error, FaultKind, InMemory, KeyState, MasterStatus, Parts, Redlock, Released, Status,
     Verdict,
 };
+use std::future::{Ready, ready};
 use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// The future that connects. Any caller can drive it, so a cancelled or blocked one does not hold up
 /// the others.
-type Connection = Shared<BoxFuture<'static, Result<(Locks, Option<Box<InMemory>>), Error>>>;
+type Connection = Shared<BoxFuture<'static, Connected>>;
+type Connected = Result<(Locks, Option<Box<InMemory>>), Error>;
 
 #[pyclass(frozen)]
 pub(crate) struct Client {
@@ -41,7 +43,7 @@ impl Client {
     }
 
     fn acquire(&self, py: Python<'_>, request: Request) -> PyResult<Acquisition> {
-        let connection = self.connection();
+        let connection = self.connection_for(&request);
         Acquisition::new(py, |progress| async move {
             // Determine the period first, since connecting and waiting may cross its boundary.
             let period = request.period()?;
@@ -57,7 +59,7 @@ impl Client {
     ///
     /// Returns only the owner token. Nothing extends or releases the lock until it is adopted.
     fn claim(&self, py: Python<'_>, request: Request) -> PyResult<Acquisition> {
-        let connection = self.connection();
+        let connection = self.connection_for(&request);
         Acquisition::new(py, |progress| async move {
             match progress
                 .acquire_unless_down(request, &connection.await?.0)
@@ -71,7 +73,7 @@ impl Client {
 
     /// As `claim`, but returns the guard.
     fn claim_guard(&self, py: Python<'_>, request: Request) -> PyResult<Acquisition> {
-        let connection = self.connection();
+        let connection = self.connection_for(&request);
         Acquisition::new(py, |progress| async move {
             let guard = progress
                 .acquire_unless_down(request, &connection.await?.0)
@@ -128,7 +130,7 @@ impl Client {
 
     /// Returns the start of the period that was recorded.
     fn forget(&self, py: Python<'_>, request: Request) -> PyResult<Acquisition> {
-        let connection = self.connection();
+        let connection = self.connection_for(&request);
         Acquisition::new(py, |progress| async move {
             let lock = request.build(&connection.await?.0, progress)?;
             Ok(lock.forget_period().await?.map(status::unix_time))
@@ -209,6 +211,14 @@ impl Client {
         let connection = self.settings.clone().connect().boxed().shared();
         *current = ProcessLocal::new(connection.clone());
         connection
+    }
+
+    /// As `connection`, but fails without connecting if the request's TTL would be refused.
+    fn connection_for(&self, request: &Request) -> Either<Ready<Connected>, Connection> {
+        match self.settings.check_ttl(request.ttl) {
+            Ok(()) => Either::Right(self.connection()),
+            Err(error) => Either::Left(ready(Err(error))),
+        }
     }
 
     fn connected(&self) -> Option<Locks> {

@@ -3,7 +3,9 @@
 use crate::holder::Holder;
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
-use quorumlock::{Answer, Error, ErrorKind, KeyState, Status};
+use quorumlock::quorum::MAX_TTL;
+use quorumlock::{Answer, BadInput, Error, ErrorKind, KeyState, Status};
+use std::error::Error as _;
 
 /// The fields of `quorumlock.MasterAnswer`.
 type Fields = (String, &'static str, Option<String>);
@@ -70,7 +72,7 @@ impl<E: Into<Error>> From<E> for Failure {
         let masters = error.masters().iter();
         Self {
             class,
-            message: error.to_string(),
+            message: message(&error),
             masters: masters
                 .map(|master| fields(master.address(), master.answer()))
                 .collect(),
@@ -83,6 +85,23 @@ impl<E: Into<Error>> From<E> for Failure {
 impl From<Failure> for PyErr {
     fn from(failure: Failure) -> Self {
         PyValueError::new_err(failure.message)
+    }
+}
+
+/// The library's message, with advice for Python where that names a Rust method.
+fn message(error: &Error) -> String {
+    match error.source().and_then(|source| source.downcast_ref()) {
+        Some(BadInput::TtlTooLong { ttl, longest }) if *ttl <= MAX_TTL => {
+            let new = ttl.as_secs() + u64::from(ttl.subsec_nanos() > 0);
+            format!(
+                "bad input: a TTL of {ttl:?} exceeds the maximum TTL of {longest:?} (hint: the watchdog \
+                 extends the lock, so a short TTL suits long jobs too. Or pass max_ttl={new} to every \
+                 client's Redlock. If the masters have been used, first stop their clients, wait \
+                 {longest:?}, and run `quorumlock masters set-max-ttl {new}s --max-ttl {longest:?} \
+                 --next-max-ttl {new}s`)"
+            )
+        }
+        _ => error.to_string(),
     }
 }
 

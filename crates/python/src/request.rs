@@ -14,7 +14,7 @@ use std::time::Duration;
 #[derive(FromPyObject)]
 pub(crate) struct Request {
     resources: Vec<Vec<u8>>,
-    ttl: Option<Duration>,
+    pub(crate) ttl: Option<Duration>,
     wait: Option<Duration>,
     min_validity: Option<Duration>,
     max_hold: Option<Duration>,

@@ -45,13 +45,30 @@ impl Settings {
         })
     }
 
+    /// Refuses a TTL before connecting, which would record the maximum TTL on new masters.
+    pub(crate) fn check_ttl(&self, ttl: Option<Duration>) -> Result<(), Error> {
+        match ttl {
+            Some(ttl) if !self.urls.iter().any(|url| Locks::is_postgres(url)) => {
+                self.ttl_limits().check_ttl(ttl)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn ttl_limits(&self) -> Builder {
+        Redlock::builder()
+            .with(self.max_ttl, Builder::max_ttl)
+            .with(self.next_max_ttl, Builder::next_max_ttl)
+    }
+
     fn redis(self) -> Builder {
+        let builder = self.ttl_limits();
         let tls = Tls::default()
             .with(self.authorities, Tls::authorities)
             .with(self.identity, |tls, (certificate, key)| {
                 tls.identity(certificate, key)
             });
-        Redlock::builder()
+        builder
             .masters(self.urls)
             .tls(tls)
             .prefix(self.prefix)
@@ -61,8 +78,6 @@ impl Settings {
                 "off" => Restarts::Off,
                 _ => Restarts::Guarded,
             })
-            .with(self.max_ttl, Builder::max_ttl)
-            .with(self.next_max_ttl, Builder::next_max_ttl)
             .with(self.timeout, Builder::attempt_timeout)
             .with(self.connect_timeout, Builder::connect_timeout)
             .with(self.max_pause, |builder, pause| {

@@ -5,6 +5,7 @@ import subprocess
 import sys
 import textwrap
 import uuid
+from pathlib import Path
 
 import pytest
 import redis
@@ -67,6 +68,12 @@ def certificate(tmp_path_factory):
     )
     subprocess.run([*create.split(), "-out", cert, "-keyout", private], check=True)
     return cert, private
+
+
+@pytest.fixture(scope="session")
+def command():
+    """The command, which `dev test` builds beside the native module."""
+    return Path(quorumlock._native.__file__).resolve().with_name("quorumlock")
 
 
 @pytest.fixture(params=["redis", "postgres"])

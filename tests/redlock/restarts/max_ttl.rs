@@ -127,3 +127,24 @@ async fn a_wrong_max_ttl_on_two_empty_masters_yields_to_the_third() {
     let refusal = wrong.lock("a").try_acquire().await.unwrap_err();
     assert!(refusal.is_bad_configuration(), "{refusal}");
 }
+
+#[tokio::test]
+async fn ttl_can_be_checked_before_the_maximum_is_recorded() {
+    let (fleet, long) = (Fleet::start(1), ms(300_000));
+    let builder = Redlock::builder().masters(fleet.urls());
+    let refused = builder.check_ttl(long).unwrap_err().to_string();
+    assert!(!fleet[0].exists("quorumlock:member"));
+    let changing = builder.clone().next_max_ttl(long);
+    changing.check_ttl(long).unwrap_err();
+    let raised = builder.max_ttl(long);
+    raised.check_ttl(long).unwrap();
+
+    // After a connection, the error's advice is the way to the same result.
+    let connected = changing.connect().await.unwrap();
+    let error = connected.lock("a").ttl(long).acquire().await.unwrap_err();
+    assert_eq!(error.to_string(), refused);
+    assert!(refused.contains("`Redlock::set_max_ttl`"), "{refused}");
+    connected.set_max_ttl(long).await.unwrap();
+    let redlock = raised.connect().await.unwrap();
+    drop(redlock.lock("a").ttl(long).try_acquire().await.unwrap());
+}

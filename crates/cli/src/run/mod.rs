@@ -200,6 +200,7 @@ fn cannot_run(missing: Missing, name: Option<&OsString>) -> Failure {
 }
 
 async fn execute(settings: &Settings, mut plan: Plan) -> Result<Report, Failure> {
+    session::check_ttl(settings, plan.ttl)?;
     let mut signals = Signals::all(plan.args.signal_child)
         .map_err(|error| Failure::system("cannot install signal handlers", &error))?;
     let waiting = Waiting::begin(plan.args.wait);

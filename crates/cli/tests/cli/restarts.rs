@@ -154,3 +154,14 @@ fn r23_a_fenced_command_gets_its_number() {
     );
     assert_eq!(said.expect(0).out, "none\n");
 }
+
+#[test]
+fn refused_ttl_records_no_maximum() {
+    let fleet = Fleet::start(1);
+    for command in ["run k --ttl 5m -- true", "acquire k --ttl 5m"] {
+        let said = output(on(&fleet), words(command));
+        assert!(said.expect(2).err.contains("--max-ttl"), "{said:?}");
+        assert!(!fleet[0].exists("quorumlock:member"));
+    }
+    output(on(&fleet), run("k --ttl 5m --max-ttl 5m", &["true"])).expect(0);
+}
