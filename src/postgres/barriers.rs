@@ -40,7 +40,7 @@ use std::borrow::Cow;
 use std::fmt;
 use std::time::Duration;
 use tokio_postgres::error::{DbError, SqlState};
-use tokio_postgres::types::Type;
+use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Error, Transaction};
 
 /// The tables and functions, as text for `psql` or a migration.
@@ -116,7 +116,7 @@ impl fmt::Display for Refused {
                  `once` returned `First`",
             ),
             Self::NotInstalled => f.write_str(
-                "this database has no barriers yet: call `barriers::install`, or run barriers.sql",
+                "this database has no barriers yet, or older ones: call `barriers::install`, or run barriers.sql",
             ),
             Self::TryAgain(error) => write!(
                 f,
@@ -235,6 +235,27 @@ pub async fn fence(
     resource: impl AsRef<[u8]>,
     proof: &Proof,
 ) -> Result<(), Refused> {
+    fence_in(transaction, "", resource, proof).await
+}
+
+/// As [`fence`], among the holders that pass the same `namespace`.
+///
+/// A proof omits the handle's prefix. Services that share a database, and lock the same name under
+/// different prefixes or on different masters, have unrelated tokens and need a namespace each. All
+/// writers of the same data must use the same one. The empty namespace is that of [`fence`].
+///
+/// # Errors
+/// As [`fence`]. Any other namespace is [`Refused::NotInstalled`] if the functions come from a
+/// release without namespaces; call [`install`] again.
+///
+/// # Cancel safety
+/// As [`fence`].
+pub async fn fence_in(
+    transaction: &Transaction<'_>,
+    namespace: &str,
+    resource: impl AsRef<[u8]>,
+    proof: &Proof,
+) -> Result<(), Refused> {
     if proof.resource() != resource.as_ref() {
         return Err(Refused::OtherResource {
             resource: proof.resource().to_vec(),
@@ -242,18 +263,18 @@ pub async fn fence(
     }
     let resource = text_of(proof.resource());
     let number = i64::try_from(proof.fence().number()).unwrap_or(i64::MAX);
-    transaction
-        .query_typed(
-            "SELECT quorumlock.fence($1, $2, $3)",
-            &[
-                (&resource.as_ref(), Type::TEXT),
-                (&number, Type::INT8),
-                (&proof.token(), Type::TEXT),
-            ],
-        )
-        .await
-        .map_err(call_failed)?;
-    Ok(())
+    let (statement, count) = match namespace {
+        "" => ("SELECT quorumlock.fence($1, $2, $3)", 3),
+        _ => ("SELECT quorumlock.fence($1, $2, $3, $4)", 4),
+    };
+    let arguments: [(&(dyn ToSql + Sync), Type); 4] = [
+        (&resource.as_ref(), Type::TEXT),
+        (&number, Type::INT8),
+        (&proof.token(), Type::TEXT),
+        (&namespace, Type::TEXT),
+    ];
+    let fenced = transaction.query_typed(statement, &arguments[..count]);
+    fenced.await.map(drop).map_err(call_failed)
 }
 
 /// Claims an idempotency key, or returns the result of the transaction that claimed it first.

@@ -52,6 +52,17 @@ BEGIN
     END IF;
 END $$;
 
+-- The same within a namespace, for services whose equal names are different locks, as under
+-- different prefixes. The empty namespace is that of the function above. Other rows are named
+-- \x"NAMESPACE":RESOURCE; outside a namespace, the libraries follow a leading \x with hex digits.
+CREATE OR REPLACE FUNCTION quorumlock.fence(resource text, fence bigint, token text, namespace text)
+RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM quorumlock.fence(
+        CASE WHEN $4 = '' THEN $1 ELSE chr(92) || 'x' || CAST(to_json($4) AS text) || ':' || $1 END,
+        $2, $3);
+END $$;
+
 -- Claims a key. If `first` is false, `result` is what the first transaction stored. A concurrent
 -- claim is awaited, and leaves no trace if it rolls back. Passing the result as `known` lets `once`
 -- be the last statement before COMMIT, or before ROLLBACK if another transaction was first.

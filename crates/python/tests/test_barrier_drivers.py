@@ -113,10 +113,10 @@ def test_barriers_join_the_callers_transaction(driver, database, memory, key, mo
     monkeypatch.setenv("DJANGO_ALLOW_ASYNC_UNSAFE", "true")
     key += " :p1 %s {} $1 '"
 
-    async def call(function, *arguments, autocommit=False, then=None):
+    async def call(function, *arguments, autocommit=False, then=None, **options):
         barrier = getattr(barriers, function + ("_async" if driver in ASYNC else ""))
         async with (SYNC | ASYNC)[driver](database, autocommit) as db:
-            result = barrier(db, *arguments)
+            result = barrier(db, *arguments, **options)
             result = await result if inspect.isawaitable(result) else result
             if then:
                 raise then
@@ -142,6 +142,7 @@ def test_barriers_join_the_callers_transaction(driver, database, memory, key, mo
         with pytest.raises(barriers.StaleFence) as raised:
             await call("fence", old)
         assert raised.value.seen == new.fence
+        await call("fence", old, namespace=key)
 
     with psycopg.connect(database) as db:
         db.execute("DROP SCHEMA IF EXISTS quorumlock CASCADE")

@@ -5,7 +5,7 @@ import psycopg
 import pytest
 from psycopg.rows import dict_row
 
-from quorumlock import ConfigurationError, barriers
+from quorumlock import ConfigurationError, Redlock, barriers
 
 
 @pytest.fixture
@@ -23,6 +23,31 @@ def test_fence_rejects_the_older_holder(db, either, key):
     with pytest.raises(barriers.StaleFence) as raised, db.transaction():
         barriers.fence(db, old)
     assert pickle.loads(pickle.dumps(raised.value)).seen == new.fence
+
+
+def test_namespaces_keep_two_prefixes_apart(db, fleet, key):
+    def write(held, **options):
+        with db.transaction():
+            barriers.fence(db, held, **options)
+
+    with Redlock(fleet.urls, prefix="a:") as a, Redlock(fleet.urls, prefix="b:") as b:
+        for _ in range(3):
+            with a.lock(key, fenced=True) as first_service:
+                write(first_service)
+        with b.lock(key, fenced=True) as old:
+            with pytest.raises(barriers.StaleFence, match="namespace="):
+                write(old)
+            write(old, namespace="b")
+        with b.lock(key, fenced=True) as new:
+            write(new, namespace="b")
+    with pytest.raises(barriers.StaleFence) as raised:
+        write(old, namespace="b")
+    assert raised.value.seen == new.fence
+    write(first_service)
+    with pytest.raises(barriers.StaleFence), db.transaction():
+        barriers.fence(db, new, namespace="")
+    with pytest.raises(psycopg.Error, match="stale"), db.transaction():
+        db.execute("SELECT quorumlock.fence(%s, 1, 't', 'b')", [key])
 
 
 def test_names_are_spelled_as_in_rust(db, memory):

@@ -4,3 +4,4 @@ mod accounts;
 mod documents;
 mod fences;
 mod keys;
+mod namespaces;

@@ -9,7 +9,9 @@
 `_async` functions take those of psycopg, SQLAlchemy and asyncpg. Take the lock outside the
 transaction, so that it outlasts the commit.
 
-A refusal aborts the transaction. Errors other than refusals are the driver's own.
+A refusal aborts the transaction, or its innermost savepoint, even if it is caught: nothing is
+committed, and neither Django's `on_commit` nor a session's `after_commit` runs. Errors other than
+refusals are the driver's own.
 """
 
 import contextlib
@@ -49,8 +51,13 @@ _INSTALL = Statement(
     needs_transaction=False,
 )
 _FENCE = "SELECT quorumlock.fence({}, {}, {})"
+_FENCE_IN = "SELECT quorumlock.fence({}, {}, {}, {})"
 _ONCE = "SELECT first, result FROM quorumlock.once({}, {})"
 _STORE = "SELECT quorumlock.store({}, {})"
+_STILL_HELD = (
+    " (hint: the lock is still held; if a service with another prefix or other masters uses this"
+    " name, pass namespace=)"
+)
 
 
 class StaleFence(LockLost):
@@ -86,19 +93,24 @@ async def install_async(db: object) -> None:
     await _drivers.execute_async(db, _INSTALL)
 
 
-def fence(db: object, held: Held) -> None:
+def fence(db: object, held: Held, *, namespace: str = "") -> None:
     """Raises `StaleFence` for a stale holder, and blocks others until the transaction ends.
 
     Call it first: anything read earlier may be out of date.
+
+    The check ignores the client's prefix. Services that share a database, and lock the same name
+    under different prefixes or on different masters, each need a `namespace` of their own.
     """
-    for proof in _proofs(held):
-        _call(db, _FENCE, proof)
+    for statement in _fences(held, namespace):
+        with _refusals(held):
+            _drivers.execute(db, statement)
 
 
-async def fence_async(db: object, held: Held) -> None:
+async def fence_async(db: object, held: Held, *, namespace: str = "") -> None:
     """As `fence`."""
-    for proof in _proofs(held):
-        await _call_async(db, _FENCE, proof)
+    for statement in _fences(held, namespace):
+        with _refusals(held):
+            await _drivers.execute_async(db, statement)
 
 
 def once(db: object, key: str, payload: str) -> Once:
@@ -135,7 +147,7 @@ async def _call_async(db: object, query: str, values: tuple[object, ...]) -> Row
 
 
 @contextlib.contextmanager
-def _refusals() -> Iterator[None]:
+def _refusals(held: Held | None = None) -> Iterator[None]:
     """Translates the refusals of the SQL functions."""
     try:
         yield
@@ -143,12 +155,13 @@ def _refusals() -> Iterator[None]:
         match _drivers.refusal(error):
             # The QL codes are raised by the functions in `SQL`.
             case ("QL001", message, detail):
-                stale = StaleFence(message)
+                stale = StaleFence(message + (_STILL_HELD if held and held.is_held else ""))
                 stale.seen = int(detail or 0)
                 raise stale from error
             case ("QL002" | "QL003", message, _):
                 raise KeyConflict(message) from error
-            case ("3F000" | "42883" | "42P01", message, _):  # No such schema, function or table.
+            # No such schema, function or table. In a pipeline, it may be one of the caller's.
+            case ("3F000" | "42883" | "42P01", message, _) if "quorumlock" in message:
                 raise ConfigurationError(f"{message}: call barriers.install first") from error
         raise
 
@@ -160,14 +173,17 @@ def _texts(**arguments: str) -> tuple[str, ...]:
     return tuple(arguments.values())
 
 
-def _proofs(held: Held) -> list[tuple[str, int, str]]:
-    """Returns the name, the fencing token and the owner token for each resource."""
+def _fences(held: Held, namespace: str) -> list[Statement]:
+    """Returns the check of each resource."""
+    _texts(namespace=namespace)
     if not isinstance(held, Held):
         raise wrong_type("held", "a quorumlock.Held", held)
     fences = sorted(held._guard.fences())  # One order of row locks avoids deadlocks.
     if not fences:
         raise InvalidArgument("the lock has no fencing token; acquire it with fenced=True")
-    return [(_resource_text(resource), number, held.token) for resource, number in fences]
+    # Older installations have only the function without a namespace.
+    query, rest = (_FENCE_IN, (held.token, namespace)) if namespace else (_FENCE, (held.token,))
+    return [Statement(query, (_resource_text(name), number, *rest)) for name, number in fences]
 
 
 def _resource_text(resource: bytes) -> str:
