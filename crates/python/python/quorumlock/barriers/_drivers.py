@@ -40,7 +40,7 @@ def execute(db: Any, statement: Statement) -> Row:
     ):
         return _django(db, statement)
     if _is(db, "sqlalchemy.orm", "Session", "scoped_session"):
-        return _sqlalchemy(db.connection(), statement)
+        return _session(db() if callable(db) else db, statement)
     if _is(db, "sqlalchemy.engine", "Connection"):
         return _sqlalchemy(db, statement)
     expected = "a connection of psycopg, psycopg2, Django or SQLAlchemy, or a Session"
@@ -92,15 +92,23 @@ def _require_postgres(name: str) -> None:
 
 def _fetch(cursor: Any, statement: Statement) -> Row:
     cursor.execute(statement.with_markers("%s"), statement.values or None)
-    return tuple(cursor.fetchone()) if cursor.description else ()
+    # Fetching also waits for the answer in psycopg's pipeline mode.
+    return tuple(cursor.fetchone()) if statement.values else ()
 
 
 def _has_begun(db: Any) -> bool:
     return bool(db.info.transaction_status != 0)  # libpq's PQTRANS_IDLE
 
 
+def _is_pipelined(db: Any) -> bool:
+    return _is(db, "psycopg", "BaseConnection") and bool(db.pgconn.pipeline_status)
+
+
 def _psycopg(db: Any, statement: Statement) -> Row:
     psycopg = sys.modules["psycopg"]
+    if db.autocommit and _is_pipelined(db):
+        with db.pipeline() as pipeline:
+            pipeline.sync()  # Until then, the transaction's status is out of date.
     _require(statement, not db.autocommit or _has_begun(db), "db.transaction()")
     with psycopg.Cursor(db, row_factory=psycopg.rows.tuple_row) as cursor:
         if statement.needs_transaction:
@@ -111,6 +119,9 @@ def _psycopg(db: Any, statement: Statement) -> Row:
 
 async def _psycopg_async(db: Any, statement: Statement) -> Row:
     psycopg = sys.modules["psycopg"]
+    if db.autocommit and _is_pipelined(db):
+        async with db.pipeline() as pipeline:
+            await pipeline.sync()
     _require(statement, not db.autocommit or _has_begun(db), "db.transaction()")
     async with psycopg.AsyncCursor(db, row_factory=psycopg.rows.tuple_row) as cursor:
         if statement.needs_transaction:
@@ -122,6 +133,8 @@ async def _psycopg_async(db: Any, statement: Statement) -> Row:
 
 
 def _psycopg2(db: Any, statement: Statement) -> Row:
+    if db.async_:
+        raise InvalidArgument("a barrier cannot wait for an asynchronous psycopg2 connection")
     with db.cursor(cursor_factory=sys.modules["psycopg2.extensions"].cursor) as cursor:
         if db.autocommit and not _has_begun(db):
             cursor.execute("SELECT 1")  # `with db:` begins only at its first statement.
@@ -133,14 +146,34 @@ def _django(db: Any, statement: Statement) -> Row:
     _require_postgres(db.vendor)
     _require(statement, db.in_atomic_block or not db.get_autocommit(), "transaction.atomic()")
     with db.cursor() as cursor:
-        return _fetch(cursor, statement)
+        try:
+            return _fetch(cursor, statement)
+        except Exception as error:
+            if db.in_atomic_block and refusal(error):
+                # As after a failed `save()`: the block drops its `on_commit` callbacks.
+                db.set_rollback(True)
+            raise
+
+
+def _session(db: Any, statement: Statement) -> Row:
+    try:
+        return _sqlalchemy(db.connection(), statement)
+    except Exception as error:
+        if refusal(error):
+            # As after a failed flush, which SQLAlchemy offers no public way to report: the session
+            # can only be rolled back. `db.rollback()` would let later writes commit unguarded.
+            failed = db.get_nested_transaction() or db.get_transaction()
+            failed._begin().rollback(_capture_exception=True)
+        raise
 
 
 def _sqlalchemy(db: Any, statement: Statement) -> Row:
     _require_postgres(db.dialect.name)
     autocommit = getattr(db.connection.dbapi_connection, "autocommit", False)
     _require(statement, not autocommit, "an isolation level other than AUTOCOMMIT")
+    if _is_pipelined(db.connection.driver_connection):
+        raise InvalidArgument("SQLAlchemy does not wait for a barrier in psycopg's pipeline mode")
     text = statement._replace(text=statement.text.replace(":", r"\:")).with_markers(":p{}")
     values = {f"p{number}": value for number, value in enumerate(statement.values, 1)}
     result = db.execute(sys.modules["sqlalchemy"].text(text), values)
-    return tuple(result.one()) if result.returns_rows else ()
+    return tuple(result.one()) if statement.values else ()
