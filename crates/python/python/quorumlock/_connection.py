@@ -24,19 +24,27 @@ class Connection:
     def __init__(self, settings: Settings) -> None:
         self.settings = settings
         self._client = _native.Client(settings)
-        self.health = _monitor.Health(self._client)
+        self._health = _monitor.Health(self._client)
+        # The in-memory connections that stand in for this one. The last is in use.
+        self.replacements: list[Connection] = []
         self._closed = False
         self._exiting = False
         _connections[id(self)] = self
 
     def __reduce__(self) -> tuple[object, ...]:
         """A copy is a new client with the same settings."""
-        if self.settings.in_memory:
+        if self.settings.in_memory or self.replacements:
             raise TypeError("an InMemory client cannot be pickled: a copy would not see its locks")
         return Connection, (self.settings,)
 
     @property
+    def health(self) -> _monitor.Health:
+        return self.replacements[-1].health if self.replacements else self._health
+
+    @property
     def client(self) -> _native.Client:
+        if self.replacements:
+            return self.replacements[-1].client
         if self._closed:
             raise Closed("the client was closed")
         return self._client
@@ -68,6 +76,8 @@ class Connection:
             monitor.waits.pop(acquisition, None)
 
     def close(self, at_most: timedelta) -> _native.Operation[object] | None:
+        if self.replacements:
+            return self.replacements[-1].close(at_most)
         self._closed = True
         return self._client.close(at_most)
 

@@ -31,15 +31,22 @@ class Settings:
     authorities: str | None = None
     identity: tuple[str, str] | None = None
 
+    @property
+    def _schemes(self) -> set[str]:
+        return {url.partition(":")[0].partition("+")[0].lower() for url in self.urls}
+
+    @property
+    def is_postgres(self) -> bool:
+        return bool(self._schemes & {"postgres", "postgresql"})
+
     def __post_init__(self) -> None:
-        schemes = {url.partition(":")[0].partition("+")[0].lower() for url in self.urls}
-        if schemes & {"postgres", "postgresql"}:
+        if self.is_postgres:
             if len(self.urls) > 1:
                 raise ConfigurationError("a PostgreSQL URL must be the only entry in the list")
             for setting in ("max_ttl", "next_max_ttl", "restarts", "timeout"):
                 if getattr(self, setting) != getattr(Settings, setting):
                     raise ConfigurationError(f"{_label(setting)} applies only to Redis masters")
-        elif (self.authorities or self.identity) and not schemes & {"rediss", "valkeys"}:
+        elif (self.authorities or self.identity) and not self._schemes & {"rediss", "valkeys"}:
             warnings.warn(
                 "certificates are given, but connections are plaintext: use rediss://", stacklevel=4
             )
