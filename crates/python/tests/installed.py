@@ -30,3 +30,5 @@ with servers.masters(3) as masters, quorumlock.Redlock(m.url for m in masters) a
             assert run(command, "-n") == (75, "")
     for command in sys.argv[1:]:
         assert run(command) == (0, "ran\n")
+if sys.argv[1:]:  # The module finds the command of its environment without PATH.
+    subprocess.run([sys.executable, "-m", "quorumlock", "--version"], env={"PATH": ""}, check=True)
