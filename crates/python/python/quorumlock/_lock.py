@@ -14,6 +14,7 @@ from ._held import Fence, Held
 from ._monitor import Watch, log
 from ._native import Guard
 from ._request import Request
+from ._thread_pool import warn_if_in_dependency
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -47,6 +48,7 @@ class Lock(Generic[Fence]):
         Raises `Unavailable` when the wait ends without it.
         """
         self._refuse_periodic()
+        warn_if_in_dependency(self._request)
         acquisition = self._connection.client.acquire(self._request)
         try:
             return self._held(self._connection.finish(acquisition, self._request), in_block=False)
@@ -70,6 +72,7 @@ class Lock(Generic[Fence]):
 
     def __enter__(self) -> Held[Fence]:
         statement = self._begin()
+        warn_if_in_dependency(self._request)
         acquisition = self._connection.client.acquire(self._request)
         try:
             guard = self._connection.finish(acquisition, self._request)
