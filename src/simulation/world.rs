@@ -79,8 +79,8 @@ pub(super) fn run(plan: &Plan, keep_traffic: bool) -> Report {
     let mut history = world.history.take();
     let mut violations = std::mem::take(&mut history.violations);
     violations.extend(checks::after(plan, &history));
-    checks::count_situations(plan, &mut history);
     let traffic = world.network.take_traffic();
+    checks::count_situations(plan, &traffic, &mut history);
     Report {
         violations,
         history,

@@ -2,7 +2,9 @@
 
 use super::super::draw::{JOBS, STEPS, TOPOLOGIES, USAGES};
 use super::super::history::History;
+use super::super::network::Segment;
 use super::super::plan::{Plan, TTL};
+use crate::master::script_name;
 use std::fmt::Debug;
 
 /// The required situations, apart from one for each job, usage, step and kind of group.
@@ -26,8 +28,19 @@ const OTHERS: &[&str] = &[
     "a completed BoundFences",
 ];
 
+/// The scripts that must have been merged.
+const MERGED: [&str; 6] = [
+    "AcquireFenced",
+    "AcquireFloored",
+    "Readers",
+    "Holder",
+    "Extend",
+    "Release",
+];
+
 pub(in crate::simulation) fn required_situations() -> Vec<String> {
     let mut required = Vec::from_iter(OTHERS.iter().map(ToString::to_string));
+    required.extend(MERGED.map(batch_of));
     required.extend(JOBS.map(hold_by));
     required.extend(USAGES.map(hold_by));
     required.extend(STEPS.map(|step| format!("a fault at {step:?}")));
@@ -39,8 +52,20 @@ pub(in crate::simulation) fn required_situations() -> Vec<String> {
 }
 
 /// Adds those that show only in the whole history.
-pub(in crate::simulation) fn count_situations(plan: &Plan, history: &mut History) {
+pub(in crate::simulation) fn count_situations(
+    plan: &Plan,
+    traffic: &[Segment],
+    history: &mut History,
+) {
     let mut found = Vec::new();
+    let is_long = |segment: &&Segment| segment.bytes.len() > 1_000;
+    for segment in traffic.iter().filter(is_long) {
+        let text = String::from_utf8_lossy(&segment.bytes);
+        let batches = text
+            .split("\r\n")
+            .filter(|word| word.contains("pcall(resume)"));
+        found.extend(batches.map(|script| batch_of(&script_name(script.as_bytes()))));
+    }
     for hold in history.holds.iter().filter(|hold| hold.until > hold.from) {
         found.extend([
             hold_by(hold.request.job),
@@ -75,6 +100,10 @@ pub(in crate::simulation) fn count_situations(plan: &Plan, history: &mut History
     found
         .into_iter()
         .for_each(|situation| history.count(situation));
+}
+
+fn batch_of(script: &str) -> String {
+    format!("a batch of {script}")
 }
 
 fn hold_by(kind: impl Debug) -> String {

@@ -1,4 +1,4 @@
-//! Plans with many tasks or handles, and few faults.
+//! Plans with many tasks or handles.
 
 use super::super::plan::{
     Client, Data, Direction, FOREVER, Fault, Job, Kind, Link, Millis, Plan, TTL, Usage,
@@ -94,6 +94,24 @@ impl Dice {
                 _ => Kind::Cut(Link(None, Some(master)), Direction::Both),
             };
             plan.faults.push(Fault(kind, from, FOREVER));
+        }
+    }
+
+    /// The usual faults, while tasks ask for several names at once, so that their scripts are
+    /// merged. The seed cycles through four variants.
+    pub(super) fn fill_batches(&mut self, plan: &mut Plan) {
+        self.fill_faulty(plan);
+        let job = match plan.seed / 32 % 4 {
+            0 => Job::Reader,
+            1 => Job::Leader,
+            variant => {
+                plan.floors = variant == 2;
+                Job::Fenced
+            }
+        };
+        plan.names = 16;
+        for client in &mut plan.clients[..2] {
+            (client.job, client.tasks, client.pause, client.aligned) = (job, 10, 2_000, true);
         }
     }
 

@@ -67,6 +67,7 @@ pub(super) fn plan(seed: u64) -> Plan {
     match dice.below(100) {
         _ if seed % 4 == 3 => dice.fill_replicated(&mut plan),
         _ if seed % 128 == 6 => dice.fill_burst(&mut plan),
+        _ if seed % 32 == 5 => dice.fill_batches(&mut plan),
         0..8 => dice.fill_steady(&mut plan),
         8..14 => dice.fill_crowd(&mut plan),
         14..18 => dice.fill_forced(&mut plan),
