@@ -100,7 +100,8 @@ scripts! {
     /// ARGV: nothing, or the expected value of the first key and then new values. Returns 1 if they
     /// were set, followed by the value of each key. A missing key reads as empty.
     Swap = "swap",
-    /// KEYS: one key. Writes its value again, or `1` if it has none.
+    /// KEYS: one key. Writes its value again, or `1` if it has none. As in `Bound`, PEXPIRE comes
+    /// first for a server that is out of memory. The SET removes that expiry.
     Touch = "touch",
 }
 
