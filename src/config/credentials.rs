@@ -5,6 +5,8 @@
 //! 2. Each master has at most one call in flight. It outlives the connection attempt that started it,
 //!    so a provider that is slower than the connect timeout still serves a later attempt.
 
+use super::Fingerprint;
+use super::url::Parsed;
 use redis::{ConnectionInfo, RedisConnectionInfo};
 use std::error::Error;
 use std::fmt;
@@ -23,7 +25,30 @@ const PROVIDER_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct Credentials {
     pub(crate) username: Option<String>,
     pub(crate) password: Option<String>,
+    pub(crate) parameters: Parameters,
 }
+
+/// The parameters of a listed URL that rotate like its password. One that is absent replaces nothing.
+#[derive(Clone, Default)]
+pub(crate) struct Parameters {
+    pub(crate) sentinel_login: Option<Box<Credentials>>,
+    pub(crate) pins: Vec<Fingerprint>,
+}
+
+impl Parameters {
+    pub(crate) fn differ_from(&self, other: &Self) -> bool {
+        self.sentinel_login != other.sentinel_login || self.pins != other.pins
+    }
+}
+
+/// [`Credentials`] are equal if their users and passwords are.
+impl PartialEq for Parameters {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for Parameters {}
 
 impl Credentials {
     /// A user and its password or token. The user for `requirepass` is `default`.
@@ -31,6 +56,7 @@ impl Credentials {
         Self {
             username: Some(username.into()),
             password: Some(password.into()),
+            ..Self::default()
         }
     }
 
@@ -39,6 +65,20 @@ impl Credentials {
         Self {
             username: settings.username().map(str::to_owned),
             password: settings.password().map(str::to_owned),
+            ..Self::default()
+        }
+    }
+
+    /// Everything in a URL that can rotate.
+    pub(super) fn of_url(url: Parsed) -> Self {
+        let login = Some(url.group.sentinel_login).filter(|login| login.password.is_some());
+        let parameters = Parameters {
+            sentinel_login: login.map(Box::new),
+            pins: url.pins,
+        };
+        Self {
+            parameters,
+            ..Self::of(&url.info)
         }
     }
 

@@ -70,10 +70,10 @@ impl MasterList {
     }
 
     /// The credentials of the master with this [address](super::CredentialsRequest::address), if it
-    /// is in the list.
+    /// is in the list. They include its URL's Sentinel login and `tls_fingerprint`s.
     pub fn credentials(&self, address: &str) -> Option<Credentials> {
         let entry = self.entries.iter().find(|entry| entry.address == address)?;
-        entry.info.as_ref().map(Credentials::of)
+        url::parse(&entry.url).ok().map(Credentials::of_url)
     }
 }
 

@@ -8,12 +8,14 @@
 use super::Fingerprint;
 use super::features::crypto_provider;
 use super::fingerprint::PARAMETER;
+use rustls::client::WantsClientCert;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{self, WebPkiSupportedAlgorithms};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::{
-    ClientConfig, DigitallySignedStruct, Error, SignatureScheme, SupportedProtocolVersion,
+    ClientConfig, ConfigBuilder, DigitallySignedStruct, Error, SignatureScheme,
+    SupportedProtocolVersion,
 };
 use std::fmt;
 use std::sync::Arc;
@@ -39,17 +41,7 @@ pub(crate) fn client_config(
     identity: Option<&(Vec<u8>, Vec<u8>)>,
     versions: &[&'static SupportedProtocolVersion],
 ) -> Result<ClientConfig, String> {
-    let provider = crypto_provider()?;
-    let verifier = Verifier {
-        pins: pins.to_vec(),
-        chain_check,
-        algorithms: provider.signature_verification_algorithms,
-    };
-    let builder = ClientConfig::builder_with_provider(provider)
-        .with_protocol_versions(versions)
-        .map_err(|error| error.to_string())?
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(verifier));
+    let builder = builder(pins, chain_check, &[], versions)?;
     let Some((chain, key)) = identity else {
         return Ok(builder.with_no_client_auth());
     };
@@ -58,6 +50,34 @@ pub(crate) fn client_config(
     builder
         .with_client_auth_cert(certificates("the client certificate", chain)?, key)
         .map_err(|error| format!("the client certificate or key is unusable: {error}"))
+}
+
+/// A client that rejects every server, and also offers signature `schemes` that it cannot verify.
+pub(crate) fn probe_config(schemes: &[u16]) -> Result<ClientConfig, String> {
+    Ok(builder(&[], None, schemes, rustls::DEFAULT_VERSIONS)?.with_no_client_auth())
+}
+
+fn builder(
+    pins: &[Fingerprint],
+    chain_check: Option<Box<dyn ChainCheck>>,
+    extra_schemes: &[u16],
+    versions: &[&'static SupportedProtocolVersion],
+) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, String> {
+    let provider = crypto_provider()?;
+    let algorithms = provider.signature_verification_algorithms;
+    let mut schemes = algorithms.supported_schemes();
+    schemes.extend(extra_schemes.iter().copied().map(SignatureScheme::from));
+    let verifier = Verifier {
+        pins: pins.to_vec(),
+        chain_check,
+        algorithms,
+        schemes,
+    };
+    Ok(ClientConfig::builder_with_provider(provider)
+        .with_protocol_versions(versions)
+        .map_err(|error| error.to_string())?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier)))
 }
 
 pub(crate) fn certificates(what: &str, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
@@ -77,6 +97,7 @@ struct Verifier {
     pins: Vec<Fingerprint>,
     chain_check: Option<Box<dyn ChainCheck>>,
     algorithms: WebPkiSupportedAlgorithms,
+    schemes: Vec<SignatureScheme>,
 }
 
 impl ServerCertVerifier for Verifier {
@@ -124,6 +145,6 @@ impl ServerCertVerifier for Verifier {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
+        self.schemes.clone()
     }
 }

@@ -115,6 +115,9 @@ impl Builder {
     /// the credentials in the URL. Its errors are shown as [`FaultKind::Credentials`](crate::FaultKind):
     /// keep secrets out of them.
     ///
+    /// To rotate a Sentinel login or a pinned certificate too, return
+    /// [`MasterList::credentials`](crate::config::MasterList::credentials) of the current URL.
+    ///
     /// ```
     /// use quorumlock::{Redlock, config::Credentials};
     ///

@@ -5,6 +5,7 @@
 //! forbidden command (`INFO`, `HELLO`) are skipped.
 
 use super::counters::floor_key;
+use super::endpoint::Announcer;
 use super::open::open;
 use super::transport::Connection;
 use super::{Confirmation, DeleteCommand, Endpoint, Fault, FaultKind, Group, Script, ask, parse};
@@ -27,12 +28,17 @@ pub(crate) struct Identity {
 
 impl Identity {
     /// Why a server with this identity may not vote, if so.
-    pub(crate) fn objection(&self) -> Option<Fault> {
+    fn objection(&self, endpoint: &Endpoint) -> Option<Fault> {
         if let Some(upstream) = &self.replica_of {
-            return Some(Fault::with_detail(
-                FaultKind::Replica,
-                format!("of {upstream}"),
-            ));
+            let detail = match endpoint.server().and_then(|it| it.announcer.as_ref()) {
+                None => format!("of {upstream}"),
+                Some(Announcer::ClusterNode(_)) => format!("it follows {upstream}"),
+                Some(Announcer::Sentinel(_)) => format!(
+                    "it follows {upstream}; to move a primary, use SENTINEL FAILOVER and not the \
+                     server's own FAILOVER or REPLICAOF"
+                ),
+            };
+            return Some(Fault::with_detail(FaultKind::Replica, detail));
         }
         if self.too_old {
             let version = self.version.as_deref().unwrap_or("unknown");
@@ -50,17 +56,21 @@ pub(crate) struct Connected {
     pub(crate) connection: Connection,
     pub(crate) delete_command: DeleteCommand,
     pub(crate) identity: Identity,
+    /// Why the server may not vote, if so.
+    pub(crate) objection: Option<Fault>,
     /// Whether scripts may access the floors of fencing counters; see `counters.rs`.
     pub(crate) floors: bool,
 }
 
-/// Connects, authenticates and identifies the server. `on_end` is called on disconnect.
+/// Connects, authenticates and identifies the server, which must have `run_id` if that is given.
+/// `on_end` is called on disconnect.
 ///
 /// # Cancel safety
 /// Dropping the future closes what was opened.
-pub(crate) async fn connect(
+pub(super) async fn connect(
     endpoint: &Endpoint,
     group: &Group,
+    run_id: Option<&str>,
     timeout: Duration,
     on_end: impl Fn() + Clone + Send + Sync + 'static,
 ) -> Result<Connected, Fault> {
@@ -78,7 +88,12 @@ pub(crate) async fn connect(
             .await;
             named?;
             let identity = identity?;
-            if identity.objection().is_none() {
+            if run_id.is_some() && run_id != identity.run_id.as_deref() {
+                let detail = "another process has its address now";
+                return Err(Fault::with_detail(FaultKind::Redirected, detail));
+            }
+            let objection = identity.objection(&endpoint);
+            if objection.is_none() {
                 group.check_cluster(&mut connection).await?;
                 check_confirmation(&mut connection, group).await?;
             }
@@ -87,7 +102,8 @@ pub(crate) async fn connect(
             Ok(Connected {
                 connection,
                 delete_command,
-                floors: identity.objection().is_none() && floors?,
+                floors: objection.is_none() && floors?,
+                objection: objection.map(|fault| endpoint.attribute(fault)),
                 identity,
             })
         }

@@ -9,9 +9,10 @@ use super::pinned::Pins;
 use super::secret::one_line;
 use super::transport::Connection;
 use super::{Fault, FaultKind, same_address};
-use crate::config::Credentials;
 use crate::config::credentials::{CredentialsCache, Provider};
 use crate::config::group::Node;
+use crate::config::{Credentials, url};
+use futures_util::TryFutureExt;
 use redis::aio::MultiplexedConnection;
 use redis::{
     AsyncConnectionConfig, Client, ConnectionAddr, ConnectionInfo, ProtocolVersion,
@@ -43,8 +44,19 @@ pub(crate) struct Server {
     #[cfg(feature = "tls")]
     pub(super) pins: Option<Pins>,
     credentials: Option<Arc<CredentialsCache>>,
+    /// Replaces the URL's login for Sentinels.
+    sentinel_login: Option<Box<Credentials>>,
+    /// Set if the address comes from discovery, and not from the URL.
+    pub(super) announcer: Option<Announcer>,
     /// Restart detection is on, so the server must hold the marker key itself.
     pub(super) needs_marker: bool,
+}
+
+/// Who has named a server as the primary.
+#[derive(Clone)]
+pub(super) enum Announcer {
+    Sentinel(Node),
+    ClusterNode(Node),
 }
 
 impl Endpoint {
@@ -54,6 +66,8 @@ impl Endpoint {
             #[cfg(feature = "tls")]
             pins: None,
             credentials: None,
+            sentinel_login: None,
+            announcer: None,
             needs_marker: false,
         }))
     }
@@ -121,19 +135,50 @@ impl Endpoint {
         if let Self::Memory(route) = self {
             return Self::Memory(route.at(node).unwrap_or_else(|| Arc::clone(route)));
         }
-        self.modified(|Server { info, .. }| {
-            let mut addr = info.addr().clone();
-            if let ConnectionAddr::Tcp(host, port) | ConnectionAddr::TcpTls { host, port, .. } =
-                &mut addr
-            {
-                (*host, *port) = (node.host.clone(), node.port);
-            }
-            *info = info.clone().set_addr(addr);
-        })
+        self.modified(
+            |Server {
+                 info, announcer, ..
+             }| {
+                *announcer = None;
+                let mut addr = info.addr().clone();
+                if let ConnectionAddr::Tcp(host, port) | ConnectionAddr::TcpTls { host, port, .. } =
+                    &mut addr
+                {
+                    (*host, *port) = (node.host.clone(), node.port);
+                }
+                *info = info.clone().set_addr(addr);
+            },
+        )
+    }
+
+    pub(super) fn announced_by(&self, announcer: Announcer) -> Self {
+        self.modified(|server| server.announcer = Some(announcer))
+    }
+
+    /// Adds the address to a fault if it was announced, since errors show only the URL's first host.
+    pub(super) fn attribute(&self, fault: Fault) -> Fault {
+        let Some(Server {
+            info,
+            announcer: Some(announcer),
+            ..
+        }) = self.server()
+        else {
+            return fault;
+        };
+        let announcer = match announcer {
+            Announcer::Sentinel(node) => format!("Sentinel {node}"),
+            Announcer::ClusterNode(node) => format!("node {node}"),
+        };
+        let address = url::display(info.addr());
+        fault.explained(&format!(
+            "at {address}, which {announcer} announces as the primary"
+        ))
     }
 
     /// The same endpoint for a Sentinel, which has no databases and never gets the servers' login.
     pub(super) fn as_sentinel(&self, login: &Credentials) -> Self {
+        let rotated = self.server().and_then(|it| it.sentinel_login.as_deref());
+        let login = rotated.unwrap_or(login);
         let fixed = self.modified(|server| server.credentials = None);
         fixed.without_database().with_credentials(login)
     }
@@ -144,7 +189,17 @@ impl Endpoint {
     }
 
     pub(super) fn with_credentials(&self, credentials: &Credentials) -> Self {
-        self.modified(|server| server.info = credentials.apply(server.info.clone()))
+        self.modified(|server| {
+            server.info = credentials.apply(server.info.clone());
+            let rotated = &credentials.parameters;
+            if rotated.sentinel_login.is_some() {
+                server.sentinel_login.clone_from(&rotated.sentinel_login);
+            }
+            #[cfg(feature = "tls")]
+            if let Some(pins) = server.pins.as_mut().filter(|_| !rotated.pins.is_empty()) {
+                pins.fingerprints.clone_from(&rotated.pins);
+            }
+        })
     }
 
     /// Why this process cannot connect to the endpoint, whatever the server does.
@@ -214,7 +269,7 @@ impl Endpoint {
     ) -> Result<T, Fault> {
         let attempt = |endpoint: Self| {
             let password = endpoint.password().map(str::to_owned);
-            bounded(timeout, password, handshake(endpoint))
+            bounded(timeout, password, handshake(endpoint)).map_err(|fault| self.attribute(fault))
         };
         let Some(cache) = self.server().and_then(|server| server.credentials.as_ref()) else {
             return attempt(self.clone()).await;
@@ -224,16 +279,63 @@ impl Endpoint {
         if let Ok(fresh) = cache.refreshed(PROVIDER_HEAD_START).await {
             return attempt(using(&fresh)).await;
         }
+        let mut untrusted = None;
         if let Some(previous) = cache.latest() {
             match attempt(using(&previous)).await {
                 Err(fault) if fault.kind() == FaultKind::Auth => {}
+                Err(fault) if fault.kind() == FaultKind::Untrusted => untrusted = Some(fault),
                 outcome => return outcome,
             }
         }
         match cache.refreshed(timeout).await {
             Ok(fresh) => attempt(using(&fresh)).await,
-            Err(cause) => Err(Fault::with_detail(FaultKind::Credentials, one_line(&cause))),
+            Err(cause) => Err(untrusted
+                .unwrap_or_else(|| Fault::with_detail(FaultKind::Credentials, one_line(&cause)))),
         }
+    }
+
+    /// As [`log_in`](Self::log_in), for a Sentinel whose login in the URL is `login`.
+    ///
+    /// Sentinels are polled, so the provider is asked only after a refusal.
+    ///
+    /// # Cancel safety
+    /// As `log_in`.
+    pub(super) async fn log_in_to_sentinel<T, F: Future<Output = Result<T, Fault>>>(
+        &self,
+        login: &Credentials,
+        timeout: Duration,
+        handshake: impl Fn(Self) -> F,
+    ) -> Result<T, Fault> {
+        let cache = self.server().and_then(|server| server.credentials.as_ref());
+        let mut credentials = cache.and_then(|cache| cache.latest()).unwrap_or_default();
+        let mut unasked = cache;
+        loop {
+            let sentinel = self.with_credentials(&credentials).as_sentinel(login);
+            let fault = match sentinel.log_in(timeout, &handshake).await {
+                Err(fault) if fault.kind() == FaultKind::Untrusted => fault,
+                Err(fault) if fault.kind() == FaultKind::Auth => {
+                    fault.explained(sentinel_login_hint(sentinel.password()))
+                }
+                outcome => return outcome,
+            };
+            let Some(cache) = unasked.take() else {
+                return Err(fault);
+            };
+            cache.refresh();
+            match cache.refreshed(timeout).await {
+                Ok(fresh) if fresh.parameters.differ_from(&credentials.parameters) => {
+                    credentials = fresh;
+                }
+                _ => return Err(fault),
+            }
+        }
+    }
+}
+
+fn sentinel_login_hint(password: Option<&str>) -> &'static str {
+    match password.is_some_and(|password| password.contains(' ')) {
+        true => "a + in sentinel_password is read as a space; write a plus sign as %2B",
+        false => "a Sentinel's login is ?sentinel_username=…&sentinel_password=…",
     }
 }
 

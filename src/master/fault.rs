@@ -281,7 +281,6 @@ impl Fault {
     }
 
     /// Appends a further observation.
-    #[cfg(feature = "tls")]
     pub(super) fn followed_by(mut self, more: &str) -> Self {
         let text = self.detail.take();
         self.detail =
@@ -303,6 +302,13 @@ impl Fault {
         self.source
             .as_ref()
             .is_some_and(|error| code_of(error) == Some(code))
+    }
+
+    /// Whether the server sent TLS's alert `handshake_failure`, which has several causes.
+    #[cfg(feature = "tls")]
+    pub(super) fn is_handshake_failure(&self) -> bool {
+        let source = self.source.as_ref();
+        source.is_some_and(|error| error.to_string().contains("alert: HandshakeFailure"))
     }
 
     /// Whether the server forbids or lacks the command, so that repeating it is pointless.

@@ -34,7 +34,7 @@ mod transport;
 
 pub use address::MasterAddress;
 use address::same_address;
-pub(crate) use connect::{Connected, connect};
+pub(crate) use connect::Connected;
 pub(crate) use counters::{counter_of, note_of, raise, restore, spread};
 pub(crate) use endpoint::Endpoint;
 pub(crate) use entry::Entry;

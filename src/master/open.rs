@@ -3,6 +3,7 @@
 //! Invariant: a probe sends credentials only as the URL's own scheme would.
 
 use super::connect::send;
+use super::endpoint::{Announcer, Server};
 use super::transport::{Connection, Framing, probe_framing};
 use super::{Endpoint, Fault, FaultKind};
 use redis::{AsyncConnectionConfig, ConnectionAddr, ConnectionInfo, PushInfo, PushKind};
@@ -35,7 +36,7 @@ pub(super) async fn open(
         // A plaintext Redis never answers a TLS handshake.
         let stalled = async {
             tokio::time::sleep(PROBE_AFTER.min(timeout / 2)).await;
-            wrong_scheme(info).await
+            wrong_scheme(server).await
         };
         tokio::select! {
             biased;
@@ -50,7 +51,7 @@ pub(super) async fn open(
         Err(fault) => fault,
     };
     Err(match fault.kind() {
-        FaultKind::ConnectionLost => explain_disconnect(endpoint, info, timeout, fault).await,
+        FaultKind::ConnectionLost => explain_disconnect(endpoint, server, timeout, fault).await,
         #[cfg(feature = "tls")]
         FaultKind::Untrusted if server.pins.is_none() => {
             let presented = tokio::time::timeout(timeout / 4, super::pinned::presented(info));
@@ -59,9 +60,14 @@ pub(super) async fn open(
                 _ => fault,
             }
         }
+        #[cfg(feature = "tls")]
+        FaultKind::Auth if fault.is_handshake_failure() => {
+            let cause = tokio::time::timeout(timeout / 2, super::pinned::incompatibility(info));
+            cause.await.ok().flatten().unwrap_or(fault)
+        }
         // rustls has received something other than TLS.
         _ if fault.to_string().contains("corrupt message") => {
-            wrong_scheme(info).await.unwrap_or(fault)
+            wrong_scheme(server).await.unwrap_or(fault)
         }
         _ => fault,
     })
@@ -95,7 +101,7 @@ async fn negotiate(
 /// Finds out why the peer closed the connection during the handshake.
 async fn explain_disconnect(
     endpoint: &Endpoint,
-    info: &ConnectionInfo,
+    server: &Server,
     timeout: Duration,
     fault: Fault,
 ) -> Fault {
@@ -113,8 +119,8 @@ async fn explain_disconnect(
              servers behind it instead",
         );
     }
-    wrong_scheme(info).await.unwrap_or_else(|| {
-        fault.explained(if is_tls(info) {
+    wrong_scheme(server).await.unwrap_or_else(|| {
+        fault.explained(if is_tls(&server.info) {
             "during the handshake; the server may require a client certificate, or have reached maxclients"
         } else {
             "during the handshake"
@@ -127,12 +133,21 @@ fn is_tls(info: &ConnectionInfo) -> bool {
 }
 
 /// The fault of a URL whose scheme is not the one that its port answers to.
-async fn wrong_scheme(info: &ConnectionInfo) -> Option<Fault> {
+async fn wrong_scheme(server: &Server) -> Option<Fault> {
+    let info = &server.info;
     let remedy = match (probe_framing(info).await?, is_tls(info)) {
         (Framing::Tls, false) => "a TLS port needs rediss://",
-        (Framing::Plaintext, true) => {
-            "this port does not use TLS; give the server's TLS port, or write redis:// for plaintext"
-        }
+        (Framing::Plaintext, true) => match server.announcer {
+            None => {
+                "this port does not use TLS; give the server's TLS port, or write redis:// for plaintext"
+            }
+            Some(Announcer::Sentinel(_)) => {
+                "that port does not use TLS; let the Sentinels monitor the TLS port, with tls-replication yes"
+            }
+            Some(Announcer::ClusterNode(_)) => {
+                "that port does not use TLS; before Redis 7.2, nodes announce their TLS ports only with tls-cluster yes"
+            }
+        },
         (Framing::Tls, true) | (Framing::Plaintext, false) => return None,
     };
     Some(Fault::with_detail(FaultKind::WrongPlace, remedy))

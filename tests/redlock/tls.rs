@@ -5,6 +5,7 @@
 
 #![cfg(feature = "tls")]
 
+mod keys;
 mod manual;
 
 use crate::config::handshake::refusal;
@@ -82,7 +83,7 @@ async fn locks_over_tls_with_an_authority_of_our_own() {
 }
 
 /// The fingerprint as OpenSSL prints it, with colons.
-fn fingerprint(files: &TlsFiles) -> String {
+pub(crate) fn fingerprint(files: &TlsFiles) -> String {
     let mut openssl = std::process::Command::new("openssl");
     openssl.args(["x509", "-noout", "-fingerprint", "-sha256", "-in"]);
     let printed = String::from_utf8(openssl.arg(&files.cert).output().unwrap().stdout).unwrap();

@@ -10,7 +10,7 @@ use super::admission::AdmissionDriver;
 use crate::config::group::Node;
 use crate::engine::client::{Encoded, Replay, Status};
 use crate::engine::shared::until;
-use crate::master::{Connected, Fault, FaultKind, NotifyMode, ask, connect};
+use crate::master::{Connected, Fault, FaultKind, NotifyMode, ask};
 use crate::quorum::{ErrorClass, Moment, Retry};
 use crate::sys::{clock, random};
 use futures_util::StreamExt;
@@ -136,9 +136,10 @@ impl Supervisor {
         let notify = Arc::clone(&closed);
         let timeout = self.engine.core.settings.connect_timeout;
         let group = self.engine.group(self.master);
-        let endpoint = Box::pin(group.locate(&self.engine.endpoints[self.master], timeout)).await?;
-        let primary = group.primary();
-        let connected = connect(&endpoint, group, timeout, move || notify.notify_one()).await?;
+        let (endpoint, on_end) = (&self.engine.endpoints[self.master], move || {
+            notify.notify_one()
+        });
+        let (connected, primary) = group.connect(endpoint, timeout, on_end).await?;
         Ok(Socket {
             connected,
             closed,
@@ -155,8 +156,8 @@ impl Supervisor {
             None => self.open().await.inspect_err(forget)?,
         };
         engine.handle_handshake(master, Some(&socket.connected));
-        if let Some(fault) = socket.connected.identity.objection() {
-            return Err(fault);
+        if let Some(fault) = &socket.connected.objection {
+            return Err(fault.clone());
         }
         let Some(twin) = engine.links().duplicate_of(master) else {
             return Ok(socket);

@@ -11,6 +11,7 @@ use super::Group;
 use crate::config::Topology;
 use crate::config::group::Node;
 use crate::master::connect::send;
+use crate::master::endpoint::Announcer;
 use crate::master::open::open;
 use crate::master::transport::Connection;
 use crate::master::{Endpoint, Fault, FaultKind, parse};
@@ -82,14 +83,18 @@ impl Group {
                 grace.get_or_insert_with(|| Box::pin(sleep(timeout / 2)));
             }
         }
-        let Some((_, named)) = answers.most_named() else {
+        let Some((_, informant, named)) = answers.most_named() else {
             return Err(answers.failure(&informants));
         };
         *self.found() = Found {
             named: named.clone(),
             lacked_majority: answers.majority().is_none(),
         };
-        Ok(endpoint.at(&named.nodes[0]))
+        let announcer = match self.is_cluster() {
+            true => Announcer::ClusterNode(informants[informant].clone()),
+            false => Announcer::Sentinel(informants[informant].clone()),
+        };
+        Ok(endpoint.at(&named.nodes[0]).announced_by(announcer))
     }
 
     /// Refuses a primary of another Cluster. Our own nodes keep naming an address for a while after
@@ -208,10 +213,6 @@ impl Group {
         reusable: Option<Connection>,
         timeout: Duration,
     ) -> Result<(Connection, Named), Fault> {
-        let informant = match self.is_cluster() {
-            true => endpoint.at(node),
-            false => endpoint.at(node).as_sentinel(&self.config.sentinel_login),
-        };
         let exchange = |informant: Endpoint| {
             let reusable = reusable.clone();
             async move {
@@ -226,13 +227,11 @@ impl Group {
                 Ok((connection, named))
             }
         };
-        let answer = informant.log_in(timeout, exchange).await;
-        answer.map_err(|fault| match fault.kind() {
-            FaultKind::Auth if !self.is_cluster() => {
-                fault.explained("a Sentinel's login is ?sentinel_username=…&sentinel_password=…")
-            }
-            _ => fault,
-        })
+        let (informant, login) = (endpoint.at(node), &self.config.sentinel_login);
+        match self.is_cluster() {
+            true => informant.log_in(timeout, exchange).await,
+            false => informant.log_in_to_sentinel(login, timeout, exchange).await,
+        }
     }
 
     async fn ask_sentinel(&self, connection: &mut Connection) -> Result<Named, Fault> {
@@ -292,8 +291,9 @@ impl Answers {
         2 * foreign.count() > self.seeds
     }
 
-    /// The answer whose primary is named most often, and how often. The URL's order breaks a tie.
-    fn most_named(&self) -> Option<(usize, &Named)> {
+    /// The primary that is named most often: how often, and the index and answer of the first
+    /// informant that names it. The URL's order breaks a tie.
+    fn most_named(&self) -> Option<(usize, usize, &Named)> {
         let is_rebuilt = self.is_rebuilt();
         let asked = if is_rebuilt {
             self.seeds
@@ -301,16 +301,24 @@ impl Answers {
             self.latest.len()
         };
         let valid = || {
-            let answers = self.latest[..asked].iter().flatten().flatten();
-            answers.filter(|named| is_foreign(&named.ids, &self.known) == is_rebuilt)
+            let answers = self.latest[..asked].iter().enumerate();
+            answers
+                .filter_map(|(index, answer)| Some((index, answer.as_ref()?.as_ref().ok()?)))
+                .filter(|(_, named)| is_foreign(&named.ids, &self.known) == is_rebuilt)
         };
-        let count = |primary: &Node| valid().filter(|other| other.nodes[0] == *primary).count();
-        let counted = valid().rev().map(|named| (count(&named.nodes[0]), named));
-        counted.max_by_key(|(count, _)| *count)
+        let count = |named: &Named| {
+            valid()
+                .filter(|(_, it)| it.nodes[0] == named.nodes[0])
+                .count()
+        };
+        let counted = valid()
+            .rev()
+            .map(|(index, named)| (count(named), index, named));
+        counted.max_by_key(|(count, ..)| *count)
     }
 
     fn majority(&self) -> Option<&Node> {
-        let (count, named) = self.most_named()?;
+        let (count, _, named) = self.most_named()?;
         (2 * count > self.latest.len()).then(|| &named.nodes[0])
     }
 

@@ -5,6 +5,7 @@
 
 mod confirm;
 mod discovery;
+mod reconnect;
 mod syncs;
 
 pub(crate) use confirm::Confirmation;
@@ -13,7 +14,7 @@ pub(crate) use syncs::Syncs;
 use super::counters::note_of;
 use super::{Fault, FaultKind};
 use crate::config::Topology;
-use crate::config::group::GroupConfig;
+use crate::config::group::{GroupConfig, Node};
 use crate::quorum::MARKER_KEY;
 use redis::Value;
 use std::sync::Mutex;
@@ -25,6 +26,8 @@ pub(crate) struct Group {
     /// In a Cluster, the prefix's hash tag with its braces.
     tag: Vec<u8>,
     found: Mutex<discovery::Found>,
+    /// The address and `run_id` of the latest primary that accepted a connection.
+    last_primary: Mutex<Option<(Node, String)>>,
 }
 
 impl Group {
@@ -41,6 +44,7 @@ impl Group {
             config,
             tag: tag.to_vec(),
             found: Mutex::default(),
+            last_primary: Mutex::default(),
         })
     }
 

@@ -81,7 +81,7 @@ fn sentinels_have_credentials_of_their_own() {
                 "{text}"
             );
             assert_eq!(
-                error.to_string().contains("Sentinel"),
+                error.to_string().contains("sentinel_password"),
                 right == "sentinel-secret",
                 "{error}"
             );

@@ -2,6 +2,7 @@
 //!
 //! The harness blocks while it fails over, so tests use `block_on`, whose tasks run on other threads.
 
+mod announced;
 mod cluster;
 mod confirmation;
 mod contention;
@@ -10,8 +11,10 @@ mod failover;
 mod first_use;
 mod foreign;
 mod returning;
+mod rotation;
 #[cfg(feature = "tls")]
 mod tls;
+mod uptime;
 
 use crate::support::secs;
 use quorumlock::{Builder, Guard, Redlock, Restarts};

@@ -1,9 +1,12 @@
 //! Discovery and locks over TLS, on the ports that the deployment itself announces.
 
-use super::{KEY, acquire, builder};
+use super::announced::lone_node;
+use super::rotation::connect_from;
+use super::uptime::{assert_extends, assert_refused_with, reset_clients};
+use super::{KEY, PREFIX, SOON, acquire, builder, command};
 use crate::support::{block_on, secs};
-use quorumlock::Released;
 use quorumlock::config::Tls;
+use quorumlock::{MasterAddress, Released};
 use quorumlock_masters::{Cluster, Group, SentinelGroup, Server, ServerBuilder, TlsFiles};
 use std::path::Path;
 
@@ -51,4 +54,73 @@ fn cluster() {
     let cluster = Cluster::with(1, &servers);
     let primary = &cluster[cluster.primary(KEY)];
     block_on(assert_locks_only_with(tls, &cluster.url(), primary));
+}
+
+#[test]
+fn a_cluster_that_announces_its_plaintext_port_is_told_to_set_tls_cluster() {
+    let folder = tempfile::tempdir().unwrap();
+    let (servers, tls) = settings(folder.path());
+    let node = lone_node(servers);
+    let url = node
+        .tls_url()
+        .unwrap()
+        .replace("rediss:", "rediss+cluster:");
+    let url = url.replace("localhost", ":secret@127.0.0.1");
+    let master = MasterAddress::from(format!("{url}?replicas=2")).with_tls(&tls);
+    let master = master.with_prefix(PREFIX.as_bytes());
+    let fault = block_on(master.open_connection(None, SOON)).err();
+    // Since Redis 7.2, a node announces its TLS port to a client that uses TLS.
+    let info = command(&node, "INFO server");
+    if !info.contains("redis_version:6.") && !info.contains("redis_version:7.0.") {
+        return assert!(fault.is_none(), "{fault:?}");
+    }
+    let text = fault.unwrap().to_string();
+    let origin = format!("at {}, which node", node.address());
+    assert!(text.contains(&origin), "{text}");
+    assert!(text.contains("tls-cluster yes"), "{text}");
+}
+
+/// The parameter that pins the certificate in `folder`.
+fn pin(folder: &Path) -> String {
+    let files = TlsFiles {
+        cert: folder.join("cert.pem"),
+        key: folder.join("key.pem"),
+        ca: folder.join("cert.pem"),
+    };
+    format!("&tls_fingerprint={}", crate::tls::fingerprint(&files))
+}
+
+/// Only a restart gives a Sentinel a new certificate.
+#[test]
+fn a_holder_takes_new_pins_from_the_masters_file() {
+    block_on(async {
+        let folder = tempfile::tempdir().unwrap();
+        let (servers, _) = settings(folder.path());
+        let group = SentinelGroup::around(Group::with(2, &servers), &servers);
+        let (file, old_pin) = (folder.path().join("masters"), pin(folder.path()));
+        let trust = |pin: &str| std::fs::write(&file, group.url() + pin).unwrap();
+        trust(&old_pin);
+        let redlock = connect_from(&file).await;
+        let guard = acquire(&redlock, "a").await;
+
+        // This replaces the files. The open replication links are not affected.
+        drop(settings(folder.path()));
+        for sentinel in group.sentinels() {
+            sentinel.kill();
+            sentinel.restart();
+        }
+        // Any change of a TLS setting makes a server read them again.
+        command(&group[0], "CONFIG SET tls-session-cache-timeout 299");
+        reset_clients(&group[0]);
+        assert_refused_with(&redlock, &["does not match"]).await;
+        trust(&pin(folder.path()));
+        assert_extends(&guard).await;
+
+        // The fault is the primary's, so the Sentinels were trusted.
+        group[0].kill();
+        assert_refused_with(&redlock, &["announces"]).await;
+        trust(&old_pin);
+        group[0].restart();
+        assert_refused_with(&redlock, &["does not match"]).await;
+    });
 }

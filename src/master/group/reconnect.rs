@@ -1,0 +1,67 @@
+//! Connects to the primary that discovery names or, if no Sentinel names any, to the last known one.
+//!
+//! The latter is as safe as a connection that never broke, for two reasons:
+//!
+//! 1. Its writes are [confirmed](super::confirm), so it grants nothing once it is replaced. With
+//!    `replicas=0` only the Sentinels tell, so it is not tried.
+//! 2. It must be the same process. Its address may have passed to the primary of another group, whose
+//!    own replicas would confirm a lock that is held here.
+//!
+//! A Cluster needs none of this, because discovery asks its last known nodes.
+
+use super::Group;
+use crate::config::Topology;
+use crate::config::group::Node;
+use crate::master::connect::connect;
+use crate::master::{Connected, Endpoint, Fault};
+use std::sync::{MutexGuard, PoisonError};
+use std::time::Duration;
+
+impl Group {
+    /// Connects to the primary, and returns its address if discovery has supplied one. `endpoint` is
+    /// that of the URL's first host, and `on_end` is called on disconnect.
+    ///
+    /// # Cancel safety
+    /// Dropping the future closes what was opened.
+    pub(crate) async fn connect(
+        &self,
+        endpoint: &Endpoint,
+        timeout: Duration,
+        on_end: impl Fn() + Clone + Send + Sync + 'static,
+    ) -> Result<(Connected, Option<Node>), Fault> {
+        let located = Box::pin(self.locate(endpoint, timeout)).await;
+        let primary = self.primary();
+        let unnamed = match located {
+            Ok(located) => {
+                let connected = connect(&located, self, None, timeout, on_end).await?;
+                if connected.objection.is_none() {
+                    *self.last_primary() = primary.clone().zip(connected.identity.run_id.clone());
+                }
+                return Ok((connected, primary));
+            }
+            Err(fault) => fault,
+        };
+        let may_return = self.config.topology == Topology::Sentinel && self.confirms();
+        let last = self.last_primary().clone();
+        // The Sentinels may have named a successor before they fell silent.
+        let last = last.filter(|(node, _)| may_return && Some(node) == primary.as_ref());
+        let Some((node, run_id)) = last else {
+            return Err(unnamed);
+        };
+        let endpoint = endpoint.at(&node);
+        let fault = match Box::pin(connect(&endpoint, self, Some(&run_id), timeout, on_end)).await {
+            Ok(connected) => match connected.objection {
+                None => return Ok((connected, primary)),
+                Some(fault) => fault,
+            },
+            Err(fault) => fault,
+        };
+        Err(unnamed.followed_by(&format!("the last known primary, {node}: {fault}")))
+    }
+
+    fn last_primary(&self) -> MutexGuard<'_, Option<(Node, String)>> {
+        self.last_primary
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+}
