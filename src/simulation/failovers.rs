@@ -3,7 +3,9 @@
 use super::checks::Check;
 use super::draw::TOPOLOGIES;
 use super::group::{NODES, OTHERS};
-use super::plan::{Client, Data, FOREVER, Fault, Job::*, Kind::*, Plan, Replicated, TTL};
+use super::plan::{
+    Client, Data, FOREVER, Fault, Job::*, Kind, Kind::*, Link, Millis, Plan, Replicated, TTL,
+};
 use super::regressions::{client, cut, passes, plan};
 use super::world;
 use crate::config::Topology;
@@ -114,4 +116,67 @@ fn replicas_that_restart_in_turn_cause_no_quarantine() {
                 .contains_key("a flagged fencing token")
         );
     }
+}
+
+/// Checks that the first holder has the lock until the end.
+fn keeps_its_lock(plan: &Plan) {
+    let report = world::run(plan, false);
+    assert!(report.violations.is_empty(), "{:?}", report.violations);
+    let holds = &report.history.holds;
+    assert_eq!(holds[0].request.client, 0, "{holds:?}");
+    assert!(holds[0].until >= plan.duration, "{holds:?}");
+}
+
+#[test]
+fn a_holder_survives_a_full_primary() {
+    for topology in TOPOLOGIES {
+        let full = Fault(Reject(NODES.start, "OOM"), 1_000, FOREVER);
+        keeps_its_lock(&contended(topology, true, vec![full, reset(0, 4_000)]));
+    }
+}
+
+fn reset(client: usize, at: Millis) -> Fault {
+    Fault(Reset(Link(Some(client), None)), at, at)
+}
+
+/// A group whose Sentinels all stop after a second.
+fn without_sentinels(stop: fn(usize) -> Kind, faults: &[Fault]) -> Plan {
+    let stopped = OTHERS.map(|sentinel| Fault(stop(sentinel), 1_000, FOREVER));
+    let faults = stopped.chain(faults.iter().cloned()).collect();
+    contended(Topology::Sentinel, true, faults)
+}
+
+fn crash(server: usize) -> Kind {
+    Restart(server, Data::Kept)
+}
+
+#[test]
+fn without_sentinels_a_holder_returns_to_its_primary() {
+    for stop in [crash, Hang] {
+        keeps_its_lock(&without_sentinels(stop, &[reset(0, 2_000)]));
+    }
+}
+
+#[test]
+fn another_group_at_the_last_known_address_gives_no_second_holder() {
+    let faults = [Fault(Foreign(NODES.start), 1_500, FOREVER), reset(1, 2_000)];
+    keeps_its_lock(&without_sentinels(crash, &faults));
+}
+
+#[test]
+fn a_last_known_primary_that_was_replaced_gives_no_second_holder() {
+    let mut faults = Vec::from_iter(OTHERS.map(|sentinel| cut(Some(0), sentinel, 500, FOREVER)));
+    faults.extend([
+        reset(0, 1_000),
+        Fault(Failover(PROMOTED, 0), 4_000, FOREVER),
+    ]);
+    let plan = Plan {
+        duration: 10_000,
+        ..contended(Topology::Sentinel, true, faults)
+    };
+    let report = world::run(&plan, false);
+    assert!(report.violations.is_empty(), "{:?}", report.violations);
+    let holds = &report.history.holds;
+    assert!((4_000..=4_000 + TTL).contains(&holds[0].until), "{holds:?}");
+    assert_eq!(holds[1].request.client, 1);
 }

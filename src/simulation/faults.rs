@@ -142,6 +142,7 @@ impl Faults {
         self.all().iter().find_map(|fault| match fault.0 {
             Kind::Reject(other, code)
                 if other == server
+                    && code != "OOM"
                     && fault.is_active()
                     && (writes || reads && code == "LOADING") =>
             {

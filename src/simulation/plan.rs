@@ -145,7 +145,8 @@ pub(super) enum Kind {
     Restart(usize, Data),
     /// The master is stopped, and then continued.
     Hang(usize),
-    /// The master answers writes with this error, and for `LOADING` reads too.
+    /// The master answers writes with this error, and for `LOADING` reads too. `OOM` is for a
+    /// node of a group, and spares what needs no memory.
     Reject(usize, &'static str),
     /// The master loses its keys, but no connection.
     Flush(usize),
@@ -170,7 +171,7 @@ pub(super) enum Kind {
     Mislead(usize),
     /// The slot moves to the other shard.
     Migration,
-    /// For clients, the replica's address leads to a node of another Cluster.
+    /// For clients, the node's address leads to the primary of another Cluster or group.
     Foreign(usize),
 }
 

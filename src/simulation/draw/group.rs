@@ -53,6 +53,28 @@ impl Dice {
         for _ in 0..=self.below(3) {
             self.add_group_fault(plan, group);
         }
+        if self.chance(25) {
+            let (node, from) = (NODES.start + self.index(2), self.below(plan.duration / 2));
+            let until = from + self.pick(&[300, 3_000, 7_000]);
+            plan.faults
+                .push(Fault(Kind::Reject(node, "OOM"), from, until));
+        }
+        if group.topology == Topology::Sentinel && self.chance(50) {
+            self.add_sentinel_outage(plan, group);
+        }
+    }
+
+    /// No Sentinel answers while all sockets are reset, so clients return to their last primary.
+    fn add_sentinel_outage(&mut self, plan: &mut Plan, group: Replicated) {
+        let from = 500 + self.below(plan.duration / 2);
+        let span = self.pick(&[3_000, 7_000]);
+        for sentinel in group.others() {
+            let kind = self.pick(&[Kind::Hang(sentinel), Kind::Restart(sentinel, Data::Kept)]);
+            plan.faults.push(Fault(kind, from, from + span));
+        }
+        let at = from + self.below(span);
+        plan.faults
+            .push(Fault(Kind::Reset(Link(None, None)), at, at));
     }
 
     /// The first primary returns without the locks of its successor, and the first client's

@@ -23,7 +23,7 @@ use std::sync::{Arc, Mutex};
 pub(super) const NODES: Range<usize> = 3..8;
 /// The same for the Sentinels, or the second shard of a Cluster.
 pub(super) const OTHERS: Range<usize> = 8..13;
-/// The server that plays a node of another Cluster. The group leaves the first master's unused.
+/// The server that plays the primary of another Cluster or group. The group leaves the first master's unused.
 const FOREIGN: usize = 0;
 /// A Cluster's prefix.
 pub(super) const TAG: &str = "{l}";

@@ -78,6 +78,10 @@ impl Group {
             server.restore(before);
             return b"-READONLY this is a replica\r\n".to_vec();
         }
+        if self.faults.is_active(Kind::Reject(index, "OOM")) && needs_memory(words) {
+            server.restore(before);
+            return b"-OOM command not allowed\r\n".to_vec();
+        }
         node.offset += 1;
         node.written.insert(session, node.offset);
         reply
@@ -167,6 +171,14 @@ impl State {
         }
         Some(format!(":{count}\r\n"))
     }
+}
+
+/// Whether a full server refuses the command. Of a script it checks only the first write, which is
+/// taken to be the first in its text.
+fn needs_memory(words: &[Vec<u8>]) -> bool {
+    let text = String::from_utf8_lossy(&words[usize::from(words[0] == b"EVAL")]);
+    let is_write = |word: &&str| ["SET", "INCR", "PEXPIRE", "DEL"].contains(word);
+    matches!(text.split('\'').find(is_write), Some("SET" | "INCR"))
 }
 
 fn keys<'a>(words: &'a [&'a str]) -> &'a [&'a str] {
