@@ -1,10 +1,11 @@
 //! An operator's repairs of one resource: a forced release, and raising its fencing counter (R24).
 
 use super::handle::{Redlock, name};
-use crate::answer::MasterAnswer;
+use crate::answer::{Answer, MasterAnswer};
 use crate::error::{Error, ErrorKind};
-use crate::master::{FaultKind, Keys};
+use crate::master::{Entry, FaultKind, Keys};
 use crate::quorum::Fence;
+use std::sync::Arc;
 
 /// # Maintenance
 /// For operators and their tools. An application that only takes locks needs none of these.
@@ -18,7 +19,8 @@ impl Redlock {
     /// # Errors
     /// - [`ErrorKind::BadInput`]: an invalid resource name.
     /// - [`ErrorKind::NotALock`]: a master has another type of value there; nothing was deleted.
-    /// - [`ErrorKind::Unreachable`]: no quorum answered.
+    /// - [`ErrorKind::Unreachable`]: no quorum answered. Nothing was deleted if a group's replicas
+    ///   were already silent; otherwise the key may be gone. The error's text says which.
     ///
     /// # Cancel safety
     /// If the future is dropped, the key may still be deleted.
@@ -29,18 +31,29 @@ impl Redlock {
         let (core, resource) = (self.core(), name(resource));
         let key = core.key_of(&resource)?;
         core.voters().await?;
-        let answers = core.force_release(key).await?;
-        let fault = |master: &MasterAnswer| master.answer().fault_kind();
-        let faults: Vec<FaultKind> = answers.iter().filter_map(fault).collect();
-        let answered = answers.len() - faults.len();
-        let kind = if faults.contains(&FaultKind::WrongType) {
-            ErrorKind::NotALock
-        } else if answered < core.quorum() {
-            ErrorKind::Unreachable
+        let targets = (0..core.addresses.len()).map(|master| (master, Arc::clone(&key)));
+        let entries = self.read_entries(targets.collect()).await?;
+        let answer = |entry: Entry| entry.map_or_else(Answer::Failed, |_| Answer::Unanswered);
+        let mut answers = core.label(entries.into_iter().map(answer).collect());
+        let has = |answers: &[MasterAnswer], kind| faults(answers).any(|fault| fault == kind);
+        let has_quorum =
+            |answers: &[MasterAnswer]| answers.len() - faults(answers).count() >= core.quorum();
+        // A primary without its replicas would run the delete, although that cannot succeed.
+        let is_futile = has(&answers, FaultKind::Unconfirmed) && !has_quorum(&answers);
+        let outcome = if is_futile || has(&answers, FaultKind::WrongType) {
+            "nothing was deleted"
         } else {
-            return Ok(answers);
+            answers = core.force_release(key).await?;
+            "the key may be gone on any master that the delete has reached"
         };
-        Err(Error::of_masters(kind, &Keys::One(resource), answers))
+        let error = |kind, answers| Error::of_masters(kind, &Keys::One(resource), answers);
+        if has(&answers, FaultKind::WrongType) {
+            Err(error(ErrorKind::NotALock, answers))
+        } else if has_quorum(&answers) {
+            Ok(answers)
+        } else {
+            Err(error(ErrorKind::Unreachable, answers).with_notes(&[outcome]))
+        }
     }
 
     /// Ensures that the resource's next fencing token is greater than `seen`.
@@ -64,4 +77,8 @@ impl Redlock {
         }
         Err(core.error(ErrorKind::Unreachable, &Keys::One(resource), answers))
     }
+}
+
+fn faults(answers: &[MasterAnswer]) -> impl Iterator<Item = FaultKind> {
+    (answers.iter()).filter_map(|master| master.answer().fault_kind())
 }

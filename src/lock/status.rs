@@ -7,7 +7,7 @@ use crate::error::Error;
 use crate::master::{
     Entry, Fault, Holder, Key, KeyState, counter_of, holder, period_record_of, queue, writers_of,
 };
-use crate::quorum::{Fence, MAX_PERMITS, MAX_SET_BYTES, Moment, slot_name};
+use crate::quorum::{Fence, MAX_PERMITS, MAX_SET_BYTES, MAX_TIMEOUT, Moment, slot_name};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -71,7 +71,7 @@ impl Redlock {
             );
         }
         core.voters().await?;
-        let entries = core.read(targets, core.timeout(), Moment::MAX).await?;
+        let entries = self.read_entries(targets).await?;
         let memberships = core.memberships();
         let master = |(index, entries): (usize, &[Entry; 7])| {
             let [lock, counter, record, writers, period, queues @ ..] = entries;
@@ -95,6 +95,19 @@ impl Redlock {
                 slots: Ok(Vec::new()),
             })
             .collect())
+    }
+
+    /// Reads each `(master, key)`. A group is given the time to report that its replicas are silent.
+    pub(super) async fn read_entries(
+        &self,
+        targets: Vec<(usize, Key)>,
+    ) -> Result<Vec<Entry>, Error> {
+        let core = self.core();
+        let timeout = match core.settings.groups.iter().any(|group| group.confirms()) {
+            true => core.timeout().max(MAX_TIMEOUT),
+            false => core.timeout(),
+        };
+        core.read(targets, timeout, Moment::MAX).await
     }
 
     /// Finds the taken slots above 0. The number of permits is not stored, so all slots are tried.
@@ -189,7 +202,7 @@ pub enum Verdict {
     NotALock,
     /// A quorum answered, but no token has a quorum, nor is a quorum free.
     Split,
-    /// No quorum answered.
+    /// No quorum answered. A group's answer counts only if its replicas confirm it.
     Unknown,
     /// [Readers](crate::Lock::shared) hold the lock.
     Shared {

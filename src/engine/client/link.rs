@@ -50,7 +50,7 @@ pub(crate) struct Link {
     /// The error with which the server refused a second socket, opened because this one is silent.
     pub(super) reopen_fault: Option<Fault>,
     /// Why the latest confirmation failed. It explains the timeouts of the requests behind it.
-    pub(super) unconfirmed: Option<Fault>,
+    pub(crate) unconfirmed: Option<Fault>,
     pub(super) health: MasterHealth,
     status: Status,
     queued: VecDeque<Request>,

@@ -87,7 +87,10 @@ impl Links {
     pub(crate) fn check_voter(&self, master: usize, now: Moment) -> Result<(), Fault> {
         self[master].check(Replay::Never)?;
         // The marker of a group cannot be read while its replicas are silent.
-        let cause = |fault| self[master].unconfirmed.clone().unwrap_or(fault);
+        let cause = |fault: Fault| match fault.kind() {
+            FaultKind::Redirected => fault,
+            _ => self[master].unconfirmed.clone().unwrap_or(fault),
+        };
         self.voters[master].check(now).map_err(cause)
     }
 

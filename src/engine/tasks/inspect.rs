@@ -24,11 +24,26 @@ async fn gather(
     let deadline = clock::now().plus(timeout);
     // `timeout` may be only what is left of a caller's wait: too short to suspect a socket by.
     let mut replies = engine.send(masters, replay, timeout.max(MAX_TIMEOUT), command);
-    let mut results = vec![Err(Fault::new(FaultKind::Timeout)); engine.quorum_config.masters];
+    let mut results = vec![None; engine.quorum_config.masters];
     while let Some((master, result)) = replies.next(deadline).await {
-        results[master] = result;
+        results[master] = Some(result);
     }
-    results
+    let silence = |master| {
+        Err(explain_timeout(
+            engine,
+            master,
+            Fault::new(FaultKind::Timeout),
+        ))
+    };
+    let results = results.into_iter().enumerate();
+    Vec::from_iter(results.map(|(master, result)| result.unwrap_or_else(|| silence(master))))
+}
+
+/// Names the replicas instead of a timeout, if the primary was last seen waiting for them in vain.
+pub(super) fn explain_timeout(engine: &Engine, master: usize, fault: Fault) -> Fault {
+    let unconfirmed = engine.links()[master].unconfirmed.clone();
+    let is_timeout = fault.kind() == FaultKind::Timeout;
+    unconfirmed.filter(|_| is_timeout).unwrap_or(fault)
 }
 
 /// Sends the same `commands` to each of `masters`, and waits for the usual timeout.
@@ -99,17 +114,9 @@ pub(super) async fn read_on_quorum(
     found
 }
 
-/// Deletes `key` regardless of its holder, unless any master stores another type under it.
+/// Deletes `key` regardless of its holder.
 pub(super) async fn force_release(engine: &Engine, key: &Key) -> Vec<MasterAnswer> {
     let (core, all) = (&engine.core, engine.core.all_masters());
-    let targets = Vec::from_iter(all.iter().map(|master| (master, Arc::clone(key))));
-    let entries = read(engine, &targets, core.timeout(), Moment::MAX).await;
-    let is_other_type =
-        |entry: &Entry| matches!(entry, Err(fault) if fault.kind() == FaultKind::WrongType);
-    if entries.iter().any(is_other_type) {
-        let answer = |entry: Entry| entry.map_or_else(Answer::Failed, |_| Answer::Unanswered);
-        return core.label(entries.into_iter().map(answer).collect());
-    }
     let results = broadcast(engine, all, Replay::IfNotRun, &entry::remove(key)).await;
     let mut answers = Vec::new();
     for (master, values) in results.enumerate() {

@@ -75,7 +75,7 @@ impl Confirmation {
                  slow, or follow another primary"
             ),
             Ok(other) => parse::unexpected("WAIT", &other).to_string(),
-            Err(fault) => fault.to_string(),
+            Err(fault) => fault.in_cluster().to_string(),
         };
         Err(Fault::with_detail(FaultKind::Unconfirmed, detail))
     }
