@@ -112,7 +112,7 @@ pub use lock::{
     Verdict,
 };
 #[cfg(feature = "client")]
-pub use master::{Fault, FaultKind, Holder, KeyState, MasterAddress};
+pub use master::{Fault, FaultKind, Holder, KeyState, MasterAddress, QuarantineCause};
 #[cfg(feature = "client")]
 pub use quorum::{BadInput, Fence, Loss, Stale};
 #[cfg(feature = "testing")]

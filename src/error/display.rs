@@ -200,7 +200,7 @@ fn hint(kind: FaultKind) -> Option<&'static str> {
         FaultKind::Misconfigured => "check the server's disk and log",
         FaultKind::ReadOnly | FaultKind::Replica => "use a writable primary",
         FaultKind::Quarantined => "wait for the lock; quarantine ends after the maximum TTL",
-        FaultKind::RecordLost => "a master that restarted counts again in a later period",
+        FaultKind::RecordLost => "such a master counts again in a later period",
         FaultKind::ClockSkew => "synchronize the clocks of this host and the masters",
         FaultKind::BadMarker => "all clients must use the same maximum TTL",
         _ => return None,

@@ -158,6 +158,26 @@ impl MasterAddress {
         Self::new(self.endpoint.clone().map(|endpoint| endpoint.at(&node)))
     }
 
+    /// The plain addresses of the URL's Sentinels, with their own login, or of its Cluster nodes.
+    /// For `quorumlock doctor`.
+    #[doc(hidden)]
+    pub fn hosts(&self) -> Vec<Self> {
+        let host = |node| {
+            let endpoint = self.endpoint.clone().map(|endpoint| endpoint.at(node));
+            Self::new(endpoint.map(|endpoint| match self.group.topology {
+                Topology::Sentinel => endpoint.as_sentinel(&self.group.sentinel_login),
+                Topology::Single | Topology::Cluster => endpoint,
+            }))
+        };
+        self.group.seeds.iter().map(host).collect()
+    }
+
+    /// The name under which Sentinels monitor its group, for `quorumlock doctor`.
+    #[doc(hidden)]
+    pub fn group_name(&self) -> &str {
+        &self.group.name
+    }
+
     async fn locate(
         &self,
         credentials: Option<&Credentials>,

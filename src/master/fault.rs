@@ -3,6 +3,7 @@
 //! Invariant: a fault never contains a password. It is built from server replies, operating system
 //! errors and fixed text, never from a connection URL.
 
+use super::QuarantineCause;
 use super::secret::{one_line, without_secret};
 use crate::config::{explain_tls_error, without_verifier_prefix};
 use crate::quorum::{ErrorClass, Vote};
@@ -53,7 +54,8 @@ pub enum FaultKind {
     WrongPlace,
     /// The reply is malformed or unexpected.
     Protocol,
-    /// The server restarted and cannot vote until any locks that it lost have expired.
+    /// The server may have lost locks, and cannot vote until they have expired; see
+    /// [`Fault::quarantine_cause`].
     Quarantined,
     /// The server may have lost locks, and has not been admitted to vote yet.
     NotAdmitted,
@@ -157,7 +159,7 @@ impl FaultKind {
             Self::TooOld => "server version too old",
             Self::WrongPlace => "cannot be used as a master",
             Self::Protocol => "protocol error",
-            Self::Quarantined => "quarantined after a restart",
+            Self::Quarantined => "quarantined",
             Self::Unrepaired => "cannot be repaired",
             Self::Unconfirmed => "not confirmed by its replicas",
             Self::NoPrimary => "no primary found",
@@ -181,8 +183,7 @@ impl FaultKind {
 #[derive(Clone)]
 pub struct Fault {
     kind: FaultKind,
-    /// The detail is the whole message, because the kind's description would name a wrong cause.
-    is_verbatim: bool,
+    cause: Option<QuarantineCause>,
     detail: Option<Arc<str>>,
     source: Option<Arc<redis::RedisError>>,
 }
@@ -191,7 +192,7 @@ impl Fault {
     pub(crate) fn new(kind: FaultKind) -> Self {
         Self {
             kind,
-            is_verbatim: false,
+            cause: None,
             detail: None,
             source: None,
         }
@@ -204,16 +205,10 @@ impl Fault {
         }
     }
 
-    /// The quarantine of a group that is the only master. Its marker does not record the cause.
-    pub(crate) fn quarantined_group(left: std::time::Duration) -> Self {
-        let text = format!(
-            "quarantined for another {left:.1?} (the group has failed over or restarted, its replicas \
-             have resynchronized, or it was never admitted; if it is new, or `replicas` was just added to \
-             its URL, run `quorumlock masters admit`)"
-        );
+    pub(crate) fn quarantined(cause: QuarantineCause, detail: &str) -> Self {
         Self {
-            is_verbatim: true,
-            ..Self::with_detail(FaultKind::Quarantined, text)
+            cause: Some(cause),
+            ..Self::with_detail(FaultKind::Quarantined, detail)
         }
     }
 
@@ -239,7 +234,7 @@ impl Fault {
         };
         Self {
             kind,
-            is_verbatim: false,
+            cause: None,
             detail: Some(Arc::from(detail)),
             source: Some(Arc::new(error)),
         }
@@ -265,10 +260,10 @@ impl Fault {
         self
     }
 
-    /// A copy that displays only its kind, unless that would name a wrong cause.
+    /// A copy that displays only its kind and a quarantine's cause.
     pub(crate) fn brief(&self) -> Self {
         Self {
-            detail: self.detail.clone().filter(|_| self.is_verbatim),
+            detail: None,
             ..self.clone()
         }
     }
@@ -291,6 +286,11 @@ impl Fault {
     /// The category of this fault.
     pub fn kind(&self) -> FaultKind {
         self.kind
+    }
+
+    /// Why the master is [quarantined](FaultKind::Quarantined); `None` for other faults and for PostgreSQL.
+    pub fn quarantine_cause(&self) -> Option<QuarantineCause> {
+        self.cause
     }
 
     pub(crate) fn vote(&self) -> Vote {
@@ -404,11 +404,13 @@ impl From<redis::RedisError> for Fault {
 
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let description = self.kind.description();
+        f.write_str(self.kind.description())?;
+        if let Some(cause) = self.cause {
+            write!(f, " {cause}")?;
+        }
         match &self.detail {
-            Some(detail) if self.is_verbatim => f.write_str(detail),
-            Some(detail) => write!(f, "{description} ({detail})"),
-            None => f.write_str(description),
+            Some(detail) => write!(f, " ({detail})"),
+            None => Ok(()),
         }
     }
 }

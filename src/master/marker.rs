@@ -48,6 +48,20 @@ pub(crate) struct ServerReport {
     pub(crate) has_expiring_keys: bool,
     /// `None` if the statistics were not read, or lack the count.
     pub(crate) syncs: Option<Syncs>,
+    pub(super) history: History,
+}
+
+/// What a process has been through, as far as it reports that. It only explains a quarantine.
+#[derive(Clone, Debug)]
+pub(super) struct History {
+    pub(super) started: Option<ServerTime>,
+    /// The replication ID that it had before a promotion.
+    pub(super) previous_id: Option<String>,
+    pub(super) is_cluster_node: bool,
+    /// It has taken part in a slot migration.
+    pub(super) migrated: bool,
+    pub(super) flushed: bool,
+    pub(super) evicted: bool,
 }
 
 impl ServerReport {
@@ -100,12 +114,24 @@ impl ServerReport {
             .and(number(&server, "uptime_in_seconds"))
             .unwrap_or(0)
             .saturating_sub(1);
+        let time = server_time(&time).ok_or_else(|| parse::unexpected("TIME", &time));
+        let any_called = |names: &[&str]| names.iter().any(|name| was_called(&commands, name));
+        let mode = field(&server, "redis_mode").or_else(|| field(&server, "server_mode"));
+        let age = number(&server, "uptime_in_seconds").map(Duration::from_secs);
         Ok(Self {
+            history: History {
+                started: (time.as_ref().ok().zip(age)).map(|(time, age)| time.minus(age)),
+                previous_id: field(&replication, "master_replid2"),
+                is_cluster_node: mode.as_deref() == Some("cluster"),
+                migrated: any_called(&["restore-asking", "cluster|syncslots"]),
+                flushed: any_called(&["flushall", "flushdb", "swapdb"]),
+                evicted: number(&stats, "evicted_keys") > Some(0),
+            },
             facts: ServerFacts {
                 run_id: run_id.ok_or_else(|| {
                     Fault::with_detail(FaultKind::NoPermission, "INFO reports no run_id")
                 })?,
-                time: server_time(&time).ok_or_else(|| parse::unexpected("TIME", &time))?,
+                time: time?,
                 uptime: Duration::from_secs(uptime),
                 promoted: has_lineage && !never_replicated(&stats, &commands),
             },

@@ -3,6 +3,7 @@
 //! This layer knows nothing of quorums or other masters.
 
 mod address;
+mod cause;
 mod connect;
 pub(crate) mod counters;
 mod endpoint;
@@ -34,6 +35,8 @@ mod transport;
 
 pub use address::MasterAddress;
 use address::same_address;
+pub(crate) use cause::CAUSE_KEY;
+pub use cause::QuarantineCause;
 pub(crate) use connect::Connected;
 pub(crate) use counters::{counter_of, note_of, raise, restore, spread};
 pub(crate) use endpoint::Endpoint;

@@ -2,7 +2,7 @@
 //!
 //! `marker.rs` explains the marker and the lineage.
 
-use super::{Fault, ServerReport, Syncs};
+use super::{Fault, QuarantineCause, ServerReport, Syncs};
 use crate::quorum::{GroupEvidence, Marker, Observation};
 use std::time::Duration;
 
@@ -18,6 +18,8 @@ pub(crate) struct Snapshot {
     pub(crate) is_group: bool,
     /// Set in a group whose primary can be replaced without learning it.
     pub(crate) syncs: Option<Syncs>,
+    /// Why it is quarantined, once that was determined or looked up.
+    pub(crate) cause: Option<QuarantineCause>,
 }
 
 impl Snapshot {

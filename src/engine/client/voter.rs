@@ -1,6 +1,6 @@
 //! Admission's verdict on one master, as an attempt applies it (R25).
 
-use crate::master::{AdmissionCheck, Fault, FaultKind};
+use crate::master::{AdmissionCheck, Fault, FaultKind, QuarantineCause};
 use crate::quorum::{InvalidMarker, Moment, Verdict};
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +10,8 @@ pub(crate) struct Voter {
     pub(crate) verdict: Verdict,
     /// What the master refused or failed to report.
     pub(crate) fault: Option<Fault>,
+    /// Why it is quarantined, if it is.
+    pub(crate) cause: QuarantineCause,
     /// This client's maximum TTL.
     pub(crate) max_ttl: Duration,
     /// The only master is a replicated group, which clients never take for a new one.
@@ -22,6 +24,7 @@ impl Voter {
     pub(super) const UNKNOWN: Self = Self {
         verdict: Verdict::Away,
         fault: None,
+        cause: QuarantineCause::Unknown,
         max_ttl: Duration::ZERO,
         is_sole_group: false,
         grant_check: None,
@@ -40,11 +43,14 @@ impl Voter {
     pub(crate) fn check(&self, now: Moment) -> Result<(), Fault> {
         let (kind, detail) = match self.verdict {
             Verdict::QuarantinedUntil(end) if end > now => {
-                let left = now.until(end);
-                if self.is_sole_group {
-                    return Err(Fault::quarantined_group(left));
+                let mut detail = format!("for another {:.1?}", now.until(end));
+                if self.is_sole_group && self.cause.may_be_first_use() {
+                    detail.push_str(
+                        "; if the group is new, or `replicas` was just added to its URL, run \
+                         `quorumlock masters admit`",
+                    );
                 }
-                (FaultKind::Quarantined, format!("for another {left:.1?}"))
+                return Err(Fault::quarantined(self.cause, &detail));
             }
             Verdict::Counts | Verdict::Unwatched | Verdict::QuarantinedUntil(_) => return Ok(()),
             Verdict::Undecided { until: None } => return Err(Fault::new(FaultKind::NotAdmitted)),

@@ -33,7 +33,7 @@ pub enum Membership {
     Member,
     /// Its grants count, but restarts or failovers go unnoticed: the check is forbidden there, or turned off.
     Unwatched,
-    /// It restarted and may have lost locks, so its grants do not count yet.
+    /// It may have lost locks, as in a restart or failover, so its grants do not count yet.
     Quarantined {
         /// The time until they do.
         left: Duration,

@@ -10,7 +10,7 @@ use super::Engine;
 use crate::engine::client::{Command, Link, Voter};
 use crate::engine::shared::until;
 use crate::master::snapshot::Snapshot;
-use crate::master::{AdmissionCheck, Fault, FaultKind, Syncs, ask, parse, swap};
+use crate::master::{AdmissionCheck, Fault, FaultKind, QuarantineCause, Syncs, ask, parse, swap};
 use crate::quorum::{
     Admission, InvalidMarker, Known, Marker, MarkerEditor, Moment, Order, Reading, RestartPolicy,
     ServerTime, Verdict, Write,
@@ -197,7 +197,10 @@ impl AdmissionDriver {
     pub(super) async fn run_admission(&self) {
         let mut running = FuturesUnordered::new();
         let run = async |master, generation, order| {
-            let result = self.apply(master, generation, order).await;
+            let result = match self.apply(master, generation, order).await {
+                Ok(snapshot) => Ok(self.with_cause(master, snapshot).await),
+                failed => failed,
+            };
             self.update(|state| {
                 if state.masters[master].generation == generation {
                     state.handle_result(master, result, clock::now());
@@ -284,10 +287,16 @@ impl AdmissionDriver {
         }
         // Nothing is written under the read-only policy, or for a cancelled order. If another
         // client's write came first, its marker is read back.
-        if !is_current() || self.write_marker(master, &old, &new).await? {
+        if !is_current() {
             return Ok(new);
         }
-        self.read_marker(master, false).await
+        if self.write_marker(master, &old, &new).await? {
+            self.record_cause(master, &new).await;
+            return Ok(new);
+        }
+        // That client may not have recorded the cause yet.
+        let (cause, theirs) = (new.cause, self.read_marker(master, false).await?);
+        Ok(Snapshot { cause, ..theirs })
     }
 
     /// Reads the marker of `master` again, because it has changed.
@@ -349,6 +358,7 @@ impl State {
 
     pub(super) fn voter(&self, master: usize) -> Voter {
         let fault = self.fault(master);
+        let cause = self.snapshot(master).and_then(|snapshot| snapshot.cause);
         Voter {
             // Asking at time zero returns a quarantine with its end, which `Voter` compares with
             // the clock.
@@ -358,6 +368,7 @@ impl State {
                 verdict => verdict,
             },
             fault,
+            cause: cause.unwrap_or(QuarantineCause::Unknown),
             max_ttl: self.editor.config().longest_ttl,
             is_sole_group: self.is_sole_group(),
             grant_check: None,
@@ -378,7 +389,12 @@ impl State {
         let others = others.filter_map(|other| self.snapshot(other).map(Snapshot::observation));
         let seen = self.editor.corroborate(snapshot.observation(), others);
         let marker = self.editor.edit(master, order, &seen, &self.witnessed)?;
-        Some(snapshot.with_marker(marker))
+        let (mut new, before) = (snapshot.with_marker(marker), self.witnessed[master]);
+        if self.editor.membership(&seen, before).is_none() {
+            let quarantine = self.editor.config().quarantine();
+            new.cause = Some(QuarantineCause::of(snapshot, before, quarantine));
+        }
+        Some(new)
     }
 
     fn reset(&mut self, master: usize) {

@@ -2,6 +2,7 @@
 
 use super::Engine;
 use super::admission::{AdmissionDriver, State};
+use super::inspect::explain_timeout;
 use super::repair::{Repairs, repair_keys};
 use crate::answer::Answer;
 use crate::engine::client::Replay;
@@ -26,7 +27,10 @@ impl Maintenance {
     async fn survey(&self, policy: RestartPolicy) -> State {
         let masters = 0..self.engine.quorum_config.masters;
         let editor = self.engine.core.settings.markers;
-        let read = |master| self.admission.read_marker(master, true);
+        let read = async |master| match self.admission.read_marker(master, true).await {
+            Ok(snapshot) => Ok(self.admission.with_cause(master, snapshot).await),
+            Err(fault) => Err(explain_timeout(&self.engine, master, fault)),
+        };
         let results = join_all(masters.clone().map(read)).await;
         let mut state = State::new(editor.with_policy(policy));
         masters.for_each(|master| state.restart(master));
@@ -66,6 +70,8 @@ impl Maintenance {
             }
             let (voter, stored) = (state.voter(master), stored[master]);
             let snapshot = state.snapshot(master);
+            let is_unconfirmed =
+                voter.fault.as_ref().map(Fault::kind) == Some(FaultKind::Unconfirmed);
             Diagnosis {
                 membership: Membership::of(voter.verdict, now),
                 fault: voter.check(now).err().or(voter.fault),
@@ -76,7 +82,11 @@ impl Maintenance {
                     Some(admission) => !self.repairs.is_repaired(master, &admission).await,
                     None => false,
                 },
-                bounded: self.repairs.is_bounded(master).await,
+                // Without its replicas, a further request would only wait for them again.
+                bounded: match is_unconfirmed {
+                    true => None,
+                    false => self.repairs.is_bounded(master).await,
+                },
             }
         };
         join_all(masters.map(diagnose)).await

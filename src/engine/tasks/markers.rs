@@ -123,6 +123,7 @@ impl AdmissionDriver {
             report,
             stored: swapped(&stored)?.1,
             lineage_key: Ok(lineage_key),
+            cause: None,
         })
     }
 

@@ -4,6 +4,7 @@
 //! name the other tasks that it depends on.
 
 mod admission;
+mod causes;
 mod engine;
 mod fence_storage;
 mod holder;

@@ -62,7 +62,7 @@ impl PeriodReport {
             } => {
                 if may_repeat {
                     render::complain(
-                        "COMMAND may already have run in this period, because masters have restarted; running it anyway (--at-most-once would not)",
+                        "COMMAND may already have run in this period, because masters are down or may have lost its record; running it anyway (--at-most-once would not)",
                     );
                 }
                 (self.may_repeat, self.recorded) = (may_repeat, self.at_most_once);

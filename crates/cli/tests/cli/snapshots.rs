@@ -114,7 +114,7 @@ fn quarantine() {
         ACQUIRE,
         69,
         r#"no quorum for "k" (needs 2 of 3 masters)
-  master 1 (@1): quarantined after a restart (for another …s)
+  master 1 (@1): quarantined after a restart or first start (for another …s)
   master 2 (@2): out of memory (OOM …)
   hint: wait for the lock; quarantine ends after the maximum TTL
   hint: free memory on the server, or raise its limit"#,

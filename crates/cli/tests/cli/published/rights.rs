@@ -81,7 +81,8 @@ const NEEDED_FOR: &[(&str, Operation)] = &[
 ];
 
 /// Rights that have a fallback. These tests leave them out, as the released file does.
-const WITH_FALLBACK: [&str; 3] = [
+const WITH_FALLBACK: [&str; 4] = [
+    "~quorumlock:cause",
     "~quorumlock:lineage",
     "~quorumlock:repair",
     "~quorumlock:floor:*",
@@ -277,7 +278,7 @@ async fn can_subscribe(operation: Operation, fleet: &Fleet, client: &Redlock, na
 }
 
 /// The commands, keys and channels that users of this server were refused.
-fn refusals(server: &Server) -> Vec<String> {
+pub(super) fn refusals(server: &Server) -> Vec<String> {
     let list = |reply| match reply {
         Reply::Array(items) => items,
         other => unreachable!("{other:?} is no list"),

@@ -1,0 +1,175 @@
+//! Why a master is quarantined, and the record that tells other clients.
+//!
+//! Only the client that replaces a marker sees the evidence, and the marker's released format has no
+//! room for it. So that client stores the cause under a key of its own. Invariant: a cause only
+//! explains a quarantine, and decides nothing.
+
+use super::snapshot::Snapshot;
+use crate::quorum::{Marker, MarkerState, ServerTime};
+use std::fmt;
+use std::time::Duration;
+
+/// Records the cause of the latest quarantine.
+pub(crate) const CAUSE_KEY: &str = "quorumlock:cause";
+
+/// The uptime has whole seconds, so a time derived from it can be this much later than the start.
+const UPTIME_ERROR: Duration = Duration::from_secs(2);
+
+/// What was observed on a master when its quarantine began; see
+/// [`Fault::quarantine_cause`](crate::Fault::quarantine_cause).
+///
+/// It does not exclude an earlier event: a server may have restarted before it was flushed. It is
+/// displayed as the words that follow "quarantined".
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum QuarantineCause {
+    /// Another server process was admitted before this one.
+    Restart,
+    /// The server has just started. Nothing shows whether it was in use before.
+    Start,
+    /// The server was promoted from a replica.
+    Failover,
+    /// Its replicas have synchronized anew, as they would after following another primary.
+    Resynchronization,
+    /// The Cluster slot has moved to this node.
+    SlotMigration,
+    /// Another process served the Cluster slot before, and nothing shows why that changed.
+    Replacement,
+    /// Its restart marker is gone, and it has run `FLUSHALL`, `FLUSHDB` or `SWAPDB`.
+    Flush,
+    /// Its restart marker is gone, and it has evicted keys.
+    Eviction,
+    /// Its restart marker is gone, and it has done both.
+    FlushOrEviction,
+    /// It has no restart marker, and nothing shows why. It may never have had one.
+    MissingMarker,
+    /// A group lacks the records that would rule out a failover, or its statistics were reset.
+    UnrecordedReplication,
+    /// The client that began the quarantine has recorded no cause.
+    Unknown,
+}
+
+/// Each cause with its stored name and its text.
+const CAUSES: [(QuarantineCause, &str, &str); 11] = {
+    use QuarantineCause as Cause;
+    [
+        (Cause::Restart, "restart", "after a restart"),
+        (Cause::Start, "start", "after a restart or first start"),
+        (Cause::Failover, "failover", "after a failover"),
+        (
+            Cause::Resynchronization,
+            "resync",
+            "after its replicas resynchronized",
+        ),
+        (Cause::SlotMigration, "migration", "after a slot migration"),
+        (
+            Cause::Replacement,
+            "replacement",
+            "after another process took over its slot",
+        ),
+        (Cause::Flush, "flush", "after a flush"),
+        (Cause::Eviction, "eviction", "after an eviction"),
+        (
+            Cause::FlushOrEviction,
+            "flush-or-eviction",
+            "after a flush or eviction",
+        ),
+        (
+            Cause::MissingMarker,
+            "missing",
+            "because it had no restart marker",
+        ),
+        (
+            Cause::UnrecordedReplication,
+            "unrecorded",
+            "because its replication history is unknown",
+        ),
+    ]
+};
+
+impl QuarantineCause {
+    /// Why the marker in `old` does not admit its server. `witnessed` is the latest membership that
+    /// this client has seen there.
+    pub(crate) fn of(old: &Snapshot, witnessed: Option<Marker>, quarantine: Duration) -> Self {
+        let (report, history) = (&old.report, &old.report.history);
+        let stored = old.observation().marker;
+        let stored = stored.filter(|marker| marker.state == MarkerState::Member);
+        let mut members = stored.iter().chain(&witnessed);
+        if members.any(|marker| marker.run_id != report.facts.run_id) {
+            return Self::of_another_process(old);
+        }
+        if stored.is_some() && old.observation().lineage_changed {
+            return match old.unrecorded_syncs() {
+                Some(u64::MAX) => Self::UnrecordedReplication,
+                Some(_) => Self::Resynchronization,
+                None if old.is_group && old.stored[1].is_empty() => Self::UnrecordedReplication,
+                None if report.facts.promoted => Self::Failover,
+                None => Self::Resynchronization,
+            };
+        }
+        let is_young = |started: ServerTime| report.facts.time < started.plus(quarantine);
+        match (history.flushed, history.evicted) {
+            (true, true) => Self::FlushOrEviction,
+            (true, false) => Self::Flush,
+            (false, true) => Self::Eviction,
+            // A new group always comes here, and is not to be told of a restart.
+            _ if old.is_group => Self::MissingMarker,
+            _ if witnessed.is_none() && history.started.is_some_and(is_young) => Self::Start,
+            _ => Self::MissingMarker,
+        }
+    }
+
+    fn of_another_process(old: &Snapshot) -> Self {
+        let (promoted, history) = (old.report.facts.promoted, &old.report.history);
+        let previous_id = history.previous_id.as_deref().map(str::as_bytes);
+        match (history.is_cluster_node, promoted) {
+            (false, true) => Self::Failover,
+            (false, false) => Self::Restart,
+            // A slot can move to a node that was promoted long ago, but not from its former primary.
+            (true, true) if previous_id == Some(&old.stored[1]) => Self::Failover,
+            (true, _) if history.migrated => Self::SlotMigration,
+            (true, _) => Self::Replacement,
+        }
+    }
+
+    /// The cause that needs no record, because the marker counts from the start of the process.
+    pub(crate) fn evident(snapshot: &Snapshot, marker: Marker) -> Self {
+        match (snapshot.report.history.started).filter(|_| !snapshot.is_group) {
+            Some(started) if marker.since <= started.plus(UPTIME_ERROR) => Self::Start,
+            _ => Self::Unknown,
+        }
+    }
+
+    /// The record for the quarantine that `marker` begins.
+    pub(crate) fn record(self, marker: Marker) -> Option<String> {
+        let (_, name, _) = CAUSES.iter().find(|(cause, ..)| *cause == self)?;
+        let since = marker.since.as_millis();
+        Some(format!("{} {since};{name}", marker.run_id))
+    }
+
+    /// The cause in `record`, unless that is about another quarantine than that of `marker`.
+    pub(crate) fn from_record(record: &str, marker: Marker) -> Option<Self> {
+        let mut causes = CAUSES.iter().map(|(cause, ..)| *cause);
+        causes.find(|cause| cause.record(marker).as_deref() == Some(record))
+    }
+
+    /// Whether a group that was never admitted can show this.
+    pub(crate) fn may_be_first_use(self) -> bool {
+        matches!(
+            self,
+            Self::Flush
+                | Self::Eviction
+                | Self::FlushOrEviction
+                | Self::MissingMarker
+                | Self::UnrecordedReplication
+                | Self::Unknown
+        )
+    }
+}
+
+impl fmt::Display for QuarantineCause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let known = CAUSES.iter().find(|(cause, ..)| cause == self);
+        f.write_str(known.map_or("because it may have lost locks", |(.., text)| text))
+    }
+}
