@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use quorumlock::config::{Credentials, MasterList};
+use quorumlock::config::{Credentials, MasterList, Topology};
 use quorumlock::quorum::RESERVED_PREFIX;
 use quorumlock::redis::aio::ConnectionLike;
 use quorumlock::redis::{Cmd, ConnectionAddr, ConnectionInfo, Pipeline, RedisResult, Value};
@@ -88,6 +88,20 @@ impl Entry {
     /// The same entry for another server of its group.
     pub(crate) fn at(&self, host: &str, port: u16) -> QueryResult<Self> {
         self.with_server(self.server.at(host, port))
+    }
+
+    /// An entry for each Sentinel or Cluster node that the URL lists.
+    pub(crate) fn hosts(&self) -> Vec<Self> {
+        let entry = |server: MasterAddress| match self.master.topology() {
+            Topology::Sentinel => Some(Self {
+                info: server.connection_info().ok()?,
+                credentials: None,
+                server,
+                ..self.clone()
+            }),
+            _ => self.with_server(server).ok(),
+        };
+        self.master.hosts().into_iter().filter_map(entry).collect()
     }
 
     fn with_server(&self, server: MasterAddress) -> QueryResult<Self> {

@@ -177,6 +177,10 @@ its lease is still valid. The verdict is one of:
   not_a_lock  keys of another type, or without an expiry, prevent a quorum
   unknown     no quorum answered (exit status 69)
 
+A group's answer counts only if its replicas confirm it. Otherwise a lock on its
+primary is shown as unconfirmed, and a list is incomplete. Masters that cannot
+vote are named with the cause.
+
 With --json: {\"resources\": [{resource, verdict, token, held_on, quorum,
 masters: [{index, address, state, token, ttl_ms, detail, membership,
 left_ms}]}]}. state is free, held, not_a_lock or failed. membership is the
@@ -184,7 +188,9 @@ restart status: member, unwatched, quarantined, undecided, bad_marker or
 unknown; left_ms is the time until the master may vote. Masters are counted from
 1 in text and from 0 in JSON. fence is the last fencing token, if the resource
 has one. holder is {host, pid, since_ms, label}, or null without a record;
-since_ms is Unix time on its clock.
+since_ms is Unix time on its clock. A master may also have unconfirmed {token,
+ttl_ms}. Beside resources, not_voting lists any masters that cannot vote:
+[{index, address, detail}].
 
 A named resource also shows the permits that are taken, waiting writers, the
 processes in its queue, and the last period that --once-per recorded. With

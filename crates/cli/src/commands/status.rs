@@ -3,6 +3,7 @@
 mod hold_time;
 mod json;
 mod matching;
+mod obstacles;
 mod text;
 
 use std::time::Duration;
@@ -11,6 +12,7 @@ use quorumlock::{Fault, Redlock, Status as LockStatus, Verdict};
 use serde_json::json;
 
 use self::hold_time::{HoldTime, HoldTracker};
+use self::obstacles::{Obstacles, Unconfirmed};
 use crate::args::Status;
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -29,6 +31,19 @@ struct Snapshot {
     status: LockStatus,
     /// Available only with `--watch`.
     hold_time: Option<HoldTime>,
+    /// The lock on each primary whose replicas did not confirm the reading.
+    unconfirmed: Vec<Unconfirmed>,
+}
+
+impl Snapshot {
+    fn new(resource: Vec<u8>, status: LockStatus) -> Self {
+        Self {
+            resource,
+            status,
+            hold_time: None,
+            unconfirmed: Vec::new(),
+        }
+    }
 }
 
 /// The parts of a status that could not be read, by their JSON names.
@@ -112,29 +127,34 @@ async fn query(
     let (mut snapshots, named_count) = (Vec::new(), named.len());
     for resource in named {
         let status = redlock.status(&resource).await?;
-        snapshots.push(Snapshot {
-            resource,
-            status,
-            hold_time: None,
-        });
+        snapshots.push(Snapshot::new(resource, status));
     }
     let found = match args.matching.as_deref() {
         Some(pattern) => Some(matching::query(redlock, settings, pattern).await?),
         None if snapshots.is_empty() => Some(matching::all(redlock, settings).await?),
         None => None,
     };
-    let complete = found.as_ref().map(|found| found.complete);
+    let obstacles = Obstacles::find(redlock, settings).await?;
+    // A primary that its replicas do not confirm may have been replaced, and so lack locks.
+    let is_unproven =
+        (found.as_ref()).is_some_and(|found| !obstacles.trusts_enough(&found.scanned));
+    let complete = found.as_ref().map(|found| found.complete && !is_unproven);
     snapshots.extend(found.into_iter().flat_map(|found| found.snapshots));
+    obstacles::read_unconfirmed(settings, &mut snapshots).await?;
     if let Some(tracker) = tracker {
         tracker.update(&mut snapshots);
     }
-    let unknown = snapshots
-        .iter()
-        .any(|snapshot| matches!(snapshot.status.verdict(), Verdict::Unknown));
+    let unknown = is_unproven
+        || snapshots
+            .iter()
+            .any(|snapshot| matches!(snapshot.status.verdict(), Verdict::Unknown));
     let values: Vec<_> = (snapshots.iter().enumerate())
         .map(|(index, snapshot)| json::snapshot(snapshot, index < named_count))
         .collect();
     let mut json = json!({"resources": values});
+    if obstacles.iter().next().is_some() {
+        json["not_voting"] = obstacles.to_json();
+    }
     if let Some(complete) = complete {
         json["complete"] = json!(complete);
     }
@@ -145,14 +165,23 @@ async fn query(
         .collect();
     Ok(Answer {
         text: match complete {
-            Some(true) if snapshots.is_empty() && args.matching.is_none() => {
-                "no locks (hint: --matching '*' lists every expiring key)".to_owned()
+            Some(complete) => {
+                let list = match snapshots.is_empty() {
+                    true if is_unproven => {
+                        "unknown: no lock was found, but too few masters could confirm that"
+                            .to_owned()
+                    }
+                    true if complete && args.matching.is_none() => {
+                        "no locks (hint: --matching '*' lists every expiring key)".to_owned()
+                    }
+                    _ => text::table(&snapshots, complete, &obstacles),
+                };
+                list + &String::from_iter(obstacles.iter().map(|it| format!("\n{it}")))
             }
-            Some(complete) => text::table(&snapshots, complete),
             None => {
                 let texts: Vec<String> = snapshots
                     .iter()
-                    .map(|snapshot| text::details(snapshot, longest))
+                    .map(|snapshot| text::details(snapshot, longest, &obstacles))
                     .collect();
                 texts.join("\n\n")
             }

@@ -16,7 +16,7 @@ use super::readings::{
     replicas_for_majority,
 };
 use super::scratch::Scratch;
-use super::{client, permissions};
+use super::{client, peers, permissions};
 use crate::clock::{self, Instant};
 use crate::direct::{
     self, Connection, Entry, KeyFilter, QueryError, QueryResult, bytes, escape_glob, number, text,
@@ -106,6 +106,7 @@ pub(super) async fn collect(settings: &Settings, like: &[u8]) -> Result<Deployme
             entry,
             located.as_ref().ok(),
             result.map(|(_, server)| server),
+            reply_timeout,
         )
     });
     Ok(Deployment {
@@ -117,10 +118,22 @@ pub(super) async fn collect(settings: &Settings, like: &[u8]) -> Result<Deployme
     })
 }
 
-async fn describe(entry: &Entry, located: Option<&Entry>, server: QueryResult<Server>) -> Master {
+async fn describe(
+    entry: &Entry,
+    located: Option<&Entry>,
+    server: QueryResult<Server>,
+    reply_timeout: Duration,
+) -> Master {
     let topology = entry.master.topology();
     let named = located.filter(|_| topology != Topology::Single);
+    let peers = match located.zip(server.as_ref().ok()) {
+        Some((primary, server)) => {
+            peers::examine(primary, server.info.as_ref().ok(), reply_timeout).await
+        }
+        None => Vec::new(),
+    };
     Master {
+        peers,
         address: entry.address.clone(),
         topology,
         replicas: entry.master.replicas(),

@@ -93,6 +93,39 @@ pub(super) struct Master {
     pub(super) location: Location,
     pub(super) database: i64,
     pub(super) server: QueryResult<Server>,
+    /// The servers of its group. Empty unless it is one, and its primary was reached.
+    pub(super) peers: Vec<Peer>,
+}
+
+/// A Sentinel or data node of a group.
+#[derive(Clone, Debug)]
+pub(super) struct Peer {
+    pub(super) address: String,
+    pub(super) role: Role,
+    /// Whether the URL lists it as a Sentinel or Cluster node.
+    pub(super) is_listed: bool,
+    /// An error if a client could not use it.
+    pub(super) reading: QueryResult<PeerReading>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Role {
+    Sentinel,
+    Primary,
+    /// A replica of the primary.
+    Replica,
+    /// Any other node of the Cluster.
+    Node,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct PeerReading {
+    /// The reply to `CONFIG GET` or `SENTINEL MASTER`.
+    pub(super) settings: QueryResult<BTreeMap<String, String>>,
+    /// The primary that a Sentinel names.
+    pub(super) primary: Option<String>,
+    /// Why a Sentinel reports that it could not start a failover.
+    pub(super) no_quorum: Option<String>,
 }
 
 impl Master {
@@ -230,14 +263,30 @@ impl Info {
         self.get("role") == Some("slave")
     }
 
+    /// The connected replicas. `connected_slaves` also counts links that are none, so it serves
+    /// only for a server that lists no links and cannot be migrating a slot.
     pub(super) fn replicas(&self) -> Option<usize> {
-        self.number("connected_slaves")?.try_into().ok()
+        let links = self.number("connected_slaves")?.try_into().ok()?;
+        let lists_links = self.get("slave0").is_some() || self.mode() == Some("cluster");
+        Some(if lists_links {
+            self.replica_lines().count()
+        } else {
+            links
+        })
+    }
+
+    /// One line per replica. Redis does not list the links of an atomic slot migration, and Valkey
+    /// marks the second link of a dual-channel synchronization.
+    fn replica_lines(&self) -> impl Iterator<Item = &str> {
+        let lines = (0..).map_while(|index: usize| self.get(&format!("slave{index}")));
+        lines.filter(|line| !line.contains("type=rdb-channel"))
     }
 
     /// The host and port that each connected replica has announced.
     pub(super) fn replica_addresses(&self) -> Vec<Option<(&str, u16)>> {
-        let address = |index: usize| {
-            let line = self.get(&format!("slave{index}"))?;
+        let mut lines = self.replica_lines();
+        let address = |_| {
+            let line = lines.next()?;
             let value = |name| line.split(',').find_map(|part| part.strip_prefix(name));
             Some((value("ip=")?, value("port=")?.parse().ok()?))
         };

@@ -189,7 +189,7 @@ fn every_subcommand_works_on_a_cluster() {
         "{listing}"
     );
     let after = doctor(&urls, "--prefix {locks}:", "confirmed");
-    after.assert_finding("danger", "restarts", &[0], "promoted");
+    after.assert_finding("danger", "restarts", &[0], "after a failover");
     assert_eq!(
         after.said.json()["masters"][0]["primary"],
         promoted.address().to_string()

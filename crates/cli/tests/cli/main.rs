@@ -12,6 +12,7 @@
 )]
 
 mod acquire_release;
+mod causes;
 mod compatibility;
 mod config;
 mod documents;

@@ -40,7 +40,11 @@ pub(super) fn snapshot(snapshot: &Snapshot, is_named: bool) -> Value {
     json.insert("quorum".to_owned(), json!(status.quorum()));
     json.insert(
         "masters".to_owned(),
-        status.masters().iter().map(master).collect(),
+        status
+            .masters()
+            .iter()
+            .map(|it| master(it, snapshot))
+            .collect(),
     );
     if let Some(fence) = status.fence() {
         json.insert("fence".to_owned(), json!(fence.number()));
@@ -87,7 +91,7 @@ fn permit((slot, status): (usize, &Status)) -> Value {
     Value::Object(json)
 }
 
-fn master(master: &MasterStatus) -> Value {
+fn master(master: &MasterStatus, snapshot: &Snapshot) -> Value {
     let mut json = Map::new();
     json.insert("index".to_owned(), json!(master.index()));
     json.insert("address".to_owned(), json!(master.address()));
@@ -102,6 +106,12 @@ fn master(master: &MasterStatus) -> Value {
         KeyState::Failed(fault) => ("failed", json!(redact(&fault.to_string()))),
         _ => ("unknown", Value::Null),
     };
+    if let Some(lock) = (snapshot.unconfirmed.iter()).find(|lock| lock.master == master.index()) {
+        let mut seen = Map::new();
+        names::put(&mut seen, "token", &lock.token);
+        seen.insert("ttl_ms".to_owned(), json!(lock.ttl_left.as_millis()));
+        json.insert("unconfirmed".to_owned(), Value::Object(seen));
+    }
     let (membership, left) = match master.membership() {
         Membership::Member => ("member", None),
         Membership::Unwatched => ("unwatched", None),

@@ -21,12 +21,14 @@ const MAX_LOCKS: usize = 1_000;
 const BATCH_SIZE: usize = 32;
 /// Other libraries' tokens encode at least this many random bytes.
 const MIN_TOKEN_BYTES: usize = 16;
-const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct Found {
     pub(super) snapshots: Vec<Snapshot>,
     /// False if the scan or the list was truncated.
     pub(super) complete: bool,
+    /// Whether each master has answered the scan.
+    pub(super) scanned: Vec<bool>,
 }
 
 /// Returns all locks, and leaves out other data with an expiry.
@@ -53,14 +55,16 @@ pub(super) async fn all(redlock: &Redlock, settings: &Settings) -> Result<Found,
 }
 
 /// Whether the key's TTL is possible for a lock. Any TTL is if some master has no usable restart
-/// marker, since only the marker confirms that all clients keep to `max_ttl`.
+/// marker, since only the marker confirms that all clients keep to `max_ttl`. A key that no quorum
+/// could read is not ruled out either.
 fn has_plausible_ttl(snapshot: &Snapshot, max_ttl: Duration) -> bool {
-    snapshot.status.masters().iter().any(|master| {
-        matches!(
-            master.membership(),
-            Membership::Unwatched | Membership::BadMarker
-        ) || matches!(master.state(), KeyState::Held { ttl_left, .. } if *ttl_left <= max_ttl)
-    })
+    snapshot.status.verdict() == Verdict::Unknown
+        || snapshot.status.masters().iter().any(|master| {
+            matches!(
+                master.membership(),
+                Membership::Unwatched | Membership::BadMarker
+            ) || matches!(master.state(), KeyState::Held { ttl_left, .. } if *ttl_left <= max_ttl)
+        })
 }
 
 /// Returns the currently locked resources that match `pattern`.
@@ -79,7 +83,7 @@ async fn find(
     pattern: &[u8],
 ) -> Result<Found, Failure> {
     let prefix = settings.prefix().unwrap_or_default();
-    let (names, complete) = names(settings, filter, prefix, pattern).await?;
+    let (names, complete, scanned) = names(settings, filter, prefix, pattern).await?;
     let mut snapshots = Vec::new();
     for batch in names.chunks(BATCH_SIZE) {
         let status = redlock.status_all(batch).await?;
@@ -91,25 +95,23 @@ async fn find(
             Verdict::Shared { .. } => !name.ends_with(b"#writers"),
             _ => true,
         });
-        snapshots.extend(taken.map(|(resource, status)| Snapshot {
-            resource,
-            status,
-            hold_time: None,
-        }));
+        snapshots.extend(taken.map(|(resource, status)| Snapshot::new(resource, status)));
     }
     Ok(Found {
         snapshots,
         complete,
+        scanned,
     })
 }
 
-/// Scans all masters. Returns the matching resource names, and whether that list is complete.
+/// Scans all masters. Returns the matching resource names, whether that list is complete, and
+/// whether each master has answered.
 async fn names(
     settings: &Settings,
     filter: KeyFilter,
     prefix: &[u8],
     pattern: &[u8],
-) -> Result<(Vec<Vec<u8>>, bool), Failure> {
+) -> Result<(Vec<Vec<u8>>, bool, Vec<bool>), Failure> {
     let entries = direct::entries(settings)?;
     let pattern = [&escape_glob(prefix), pattern].concat();
     let result = join_all(entries.iter().map(|entry| scan(entry, filter, &pattern))).await;
@@ -133,6 +135,7 @@ async fn names(
         );
         return Err(Failure::new("unreachable", Exit::Unavailable, message));
     }
+    let scanned = result.iter().map(Result::is_ok).collect();
     let (mut names, mut complete) = (BTreeSet::new(), true);
     for (keys, all) in result.into_iter().flatten() {
         complete &= all;
@@ -143,7 +146,11 @@ async fn names(
     }
     names.remove(&[][..]);
     complete &= names.len() <= MAX_LOCKS;
-    Ok((names.into_iter().take(MAX_LOCKS).collect(), complete))
+    Ok((
+        names.into_iter().take(MAX_LOCKS).collect(),
+        complete,
+        scanned,
+    ))
 }
 
 async fn scan(

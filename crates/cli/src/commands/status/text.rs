@@ -7,6 +7,7 @@ use quorumlock::{KeyState, MasterStatus, Membership, Status as LockStatus, Verdi
 
 use super::Snapshot;
 use super::hold_time::HoldTime;
+use super::obstacles::Obstacles;
 use crate::durations::show;
 use crate::holder::readers;
 use crate::sanitize::redact;
@@ -15,11 +16,25 @@ use crate::{dates, layout, names};
 pub(super) const NOT_A_LOCK: &str = "not a lock: another type of value, or one that never expires";
 
 /// Formats one resource in detail.
-pub(super) fn details(snapshot: &Snapshot, max_ttl: Duration) -> String {
-    let mut text = describe(&snapshot.resource, &snapshot.status);
+pub(super) fn details(snapshot: &Snapshot, max_ttl: Duration, obstacles: &Obstacles) -> String {
+    let mut text = describe(&snapshot.resource, &snapshot.status, obstacles);
+    for obstacle in obstacles.iter() {
+        let state = snapshot.status.masters()[obstacle.master].state();
+        if !matches!(state, KeyState::Failed(fault) if fault.kind() == obstacle.fault.kind()) {
+            text.push_str(&format!("\n  {obstacle}"));
+        }
+    }
+    for lock in &snapshot.unconfirmed {
+        text.push_str(&format!(
+            "\n  unconfirmed, on the primary of master {}: held by {}, {} left",
+            lock.master + 1,
+            holder_of(&lock.token),
+            show(lock.ttl_left)
+        ));
+    }
     let permits = snapshot.status.permits().unwrap_or_default();
     for (slot, permit) in &permits {
-        text.push_str(&format!("\n  slot {slot}: {}", verdict(permit)));
+        text.push_str(&format!("\n  slot {slot}: {}", verdict(permit, obstacles)));
         text.extend(permit.holder().map(|holder| format!(", {holder}")));
     }
     if let Some(holder) = snapshot.status.holder().filter(|_| permits.is_empty()) {
@@ -100,8 +115,8 @@ fn max_age(status: &LockStatus, max_ttl: Duration) -> Option<Duration> {
     max_ttl.checked_sub(left.max()?)
 }
 
-/// Formats one row per lock, followed by the masters that cannot vote.
-pub(super) fn table(snapshots: &[Snapshot], complete: bool) -> String {
+/// Formats one row per lock, followed by the restart status of masters without an obstacle.
+pub(super) fn table(snapshots: &[Snapshot], complete: bool, obstacles: &Obstacles) -> String {
     if snapshots.is_empty() {
         let text = if complete {
             "no matching locks"
@@ -143,7 +158,7 @@ pub(super) fn table(snapshots: &[Snapshot], complete: bool) -> String {
         .map_or(&[][..], |snapshot| snapshot.status.masters());
     for master in masters {
         let membership_note = membership_note(master.membership());
-        if !membership_note.is_empty() {
+        if !membership_note.is_empty() && obstacles.of(master.index()).is_none() {
             let line = format!(
                 "\nmaster {} ({}){}",
                 master.index() + 1,
@@ -179,8 +194,15 @@ fn row(snapshot: &Snapshot) -> [String; 7] {
         Verdict::Split => ("split".to_owned(), String::new()),
         Verdict::Free => ("free".to_owned(), String::new()),
         Verdict::NotALock => ("no lock".to_owned(), String::new()),
-        _ => ("unknown".to_owned(), String::new()),
+        _ => match snapshot.unconfirmed.first() {
+            Some(lock) => (
+                "unconfirmed".to_owned(),
+                cut(&holder_of(&lock.token), TOKEN),
+            ),
+            None => ("unknown".to_owned(), String::new()),
+        },
     };
+    let left = left.chain(snapshot.unconfirmed.iter().map(|lock| lock.ttl_left));
     [
         cut(&names::show(&snapshot.resource), NAME),
         held,
@@ -207,10 +229,14 @@ fn cut(text: &str, most: usize) -> String {
     text.chars().take(most - 1).chain(['…']).collect()
 }
 
-fn verdict(status: &LockStatus) -> String {
+fn holder_of(token: &[u8]) -> String {
+    Readers::parse(token).map_or_else(|| names::show(token), |_| "readers".to_owned())
+}
+
+fn verdict(status: &LockStatus, obstacles: &Obstacles) -> String {
     let count = status.masters().len();
     match status.verdict() {
-        Verdict::Free => match quarantine_note(status) {
+        Verdict::Free => match quarantine_note(status, obstacles) {
             Some(why) => format!("free, but {why}"),
             None => "free".to_owned(),
         },
@@ -226,10 +252,10 @@ fn verdict(status: &LockStatus) -> String {
     }
 }
 
-fn describe(resource: &[u8], status: &LockStatus) -> String {
+fn describe(resource: &[u8], status: &LockStatus, obstacles: &Obstacles) -> String {
     // The masters' lines show the key itself, which is a semaphore's slot 0.
     let (verdict, key) = match status.permits().unwrap_or_default().len() {
-        0 => (verdict(status), ""),
+        0 => (verdict(status, obstacles), ""),
         1 => ("1 permit taken".to_owned(), "slot 0 "),
         taken => (format!("{taken} permits taken"), "slot 0 "),
     };
@@ -243,9 +269,7 @@ fn describe(resource: &[u8], status: &LockStatus) -> String {
         let state = match master.state() {
             KeyState::Free => "free".to_owned(),
             KeyState::Held { token, ttl_left } => {
-                let holder = Readers::parse(token)
-                    .map_or_else(|| names::show(token), |_| "readers".to_owned());
-                format!("held by {holder}, {} left", show(*ttl_left))
+                format!("held by {}, {} left", holder_of(token), show(*ttl_left))
             }
             KeyState::NotALock => NOT_A_LOCK.to_owned(),
             KeyState::Failed(fault) => format!("failed: {}", redact(&fault.to_string())),
@@ -263,10 +287,11 @@ fn describe(resource: &[u8], status: &LockStatus) -> String {
 }
 
 /// Explains why a free resource cannot be locked, if quarantine prevents a quorum.
-fn quarantine_note(status: &LockStatus) -> Option<String> {
+fn quarantine_note(status: &LockStatus, obstacles: &Obstacles) -> Option<String> {
     let (mut quarantined, mut voting) = (Vec::new(), 0);
     for master in status.masters() {
-        match master.membership() {
+        let obstacle = obstacles.of(master.index());
+        match obstacle.map_or(master.membership(), |it| it.membership) {
             Membership::Quarantined { left } => quarantined.push(Some(left)),
             Membership::Undecided { left } => quarantined.push(left),
             Membership::Member | Membership::Unwatched => voting += 1,
@@ -285,7 +310,7 @@ fn quarantine_note(status: &LockStatus) -> Option<String> {
         Some(left) => format!("for {}", show(*left)),
         None => {
             return Some(format!(
-                "{count} masters restarted; `quorumlock doctor` shows when they can vote"
+                "{count} masters are not admitted yet; `quorumlock doctor` shows when they can vote"
             ));
         }
     };

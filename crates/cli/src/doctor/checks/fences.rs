@@ -17,7 +17,7 @@ pub(super) fn counters(deployment: &Deployment) -> Vec<Finding> {
     }
     let (who, needed) = (on(deployment, &lost), RepairStep::sources_needed(all));
     let mut finding = if all - lost.len() >= needed {
-        Finding::note("fences", format!("Fencing counters have not been repaired since a restart {who}.")).with_advice(
+        Finding::note("fences", format!("Fencing counters may have been lost, and have not been repaired yet {who}.")).with_advice(
             "Until then they are restored name by name, so fenced locks tolerate fewer failed masters than plain ones.",
             &format!("Run `quorumlock masters repair` as a user with +scan, while {needed} other masters are up. Unfenced locks need no action."),
         )

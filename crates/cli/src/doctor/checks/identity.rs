@@ -1,6 +1,7 @@
 //! Checks reachability, duplicate entries, server roles and versions.
 
 use quorumlock::FaultKind;
+use quorumlock::config::Topology;
 
 use crate::doctor::findings::{
     Finding, group_equal, list, named, on, undetermined, unknown, unreported,
@@ -164,7 +165,10 @@ pub(super) fn replica(deployment: &Deployment) -> Vec<Finding> {
         let part = |field| info.get(field).unwrap_or("?").to_owned();
         (part("master_host"), part("master_port"))
     };
+    let (announced, replicas): (Vec<_>, Vec<_>) =
+        replicas.partition(|(index, ..)| deployment.masters[*index].topology == Topology::Sentinel);
     let with_primary: Vec<(usize, Option<usize>, String)> = replicas
+        .into_iter()
         .map(|(index, _, info)| {
             let (host, port) = upstream(info);
             (
@@ -182,6 +186,18 @@ pub(super) fn replica(deployment: &Deployment) -> Vec<Finding> {
         "Make sure that it is a primary.",
     );
     let mut findings = unreported("replica", deployment, what, fix, |info| info.lacks("role"));
+    for (index, _, info) in announced {
+        let (host, port) = upstream(info);
+        let what = format!(
+            "No votes from {}: server is a replica (the Sentinels name {} as the primary, but it follows {host}:{port}).",
+            named(deployment, &[index]),
+            deployment.masters[index].primary.as_deref().unwrap_or("?"),
+        );
+        findings.push(Finding::danger("replica", &[index], what).with_advice(
+            "Its role was changed without the Sentinels, or they have not caught up with a failover yet.",
+            "Wait for their next failover, and run doctor again. Move a primary with SENTINEL FAILOVER, never with the server's own FAILOVER or REPLICAOF.",
+        ));
+    }
     for (index, entry, _) in listed {
         let master = entry.unwrap_or(index);
         let what = format!(

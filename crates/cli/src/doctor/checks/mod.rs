@@ -1,6 +1,8 @@
 //! Pure functions from readings to findings, grouped by topic.
 
+mod availability;
 mod development;
+mod discovery;
 mod fences;
 mod identity;
 mod memory;
@@ -28,7 +30,7 @@ const OF_ALL: [Check; 6] = [
 ];
 
 /// Checks that skip replicas, Sentinels and stray cluster nodes.
-const OF_MASTERS: [Check; 21] = [
+const OF_MASTERS: [Check; 23] = [
     identity::watched,
     network::count,
     network::hosts,
@@ -42,6 +44,8 @@ const OF_MASTERS: [Check; 21] = [
     memory::persistence,
     memory::unexpiring,
     replicas::confirmations,
+    discovery::peers,
+    availability::settings,
     restarts::members,
     restarts::unwatched,
     restarts::failover,

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use quorumlock::{Diagnosis, FaultKind, Membership, Restarts};
+use quorumlock::{Diagnosis, Fault, FaultKind, Membership, Restarts};
 
 use crate::doctor::findings::{Finding, group_equal, named, on, unreported};
 use crate::doctor::readings::{Deployment, Info};
@@ -70,67 +70,66 @@ pub(super) fn members(deployment: &Deployment) -> Vec<Finding> {
     {
         findings.push(Finding::ok("restarts", match deployment.diagnosed(|it| it.was_admitted).is_empty() {
             true => "New deployment: no lock has been acquired yet. (If all masters restarted empty, fencing counters were reset.)",
-            false => "No master restarted recently.",
+            false => "No master is quarantined.",
         }));
     }
     findings
 }
 
 /// Reports masters that will vote later: a warning while the rest form a quorum, otherwise a danger.
-fn waiting(deployment: &Deployment) -> Option<Finding> {
+fn waiting(deployment: &Deployment) -> Vec<Finding> {
     let left = |diagnosis: &Diagnosis| match diagnosis.membership {
         Membership::Quarantined { left } => Some(left),
         Membership::Undecided { left } => left,
         _ => None,
     };
-    let longest = show(
-        deployment
-            .reached()
-            .filter_map(|(_, server)| left(&server.diagnosis))
-            .max()?,
-    );
-    let indices = deployment.diagnosed(|it| left(it).is_some());
-    let who = named(deployment, &indices);
-    let (what, why) = if !deployment
-        .diagnosed(|it| matches!(it.membership, Membership::Quarantined { .. }))
-        .is_empty()
-    {
-        let is_group = |index: &usize| deployment.masters[*index].replicas.is_some();
-        let cause = match indices.iter().any(is_group) {
-            true if deployment.is_sole_group() => {
-                "restarted, promoted or resynchronized, or never admitted"
-            }
-            true => "restarted, promoted or added",
-            false => "restarted or added",
-        };
-        (
-            format!("Recently {cause}: {who}. Quarantined for another {longest}."),
-            "It may have lost locks that are still held.",
-        )
-    } else {
-        (
-            format!("Not admitted yet: {who}, for up to {longest}."),
-            "A new deployment is usable immediately only if all its masters are reachable, and without --restarts strict. Otherwise it is treated like one that lost data.",
-        )
-    };
+    let states = deployment.reached().filter_map(|(index, server)| {
+        left(&server.diagnosis)?;
+        let fault = server.diagnosis.fault.as_ref();
+        let cause = fault.and_then(Fault::quarantine_cause);
+        Some((index, cause.map(|it| it.to_string()).unwrap_or_default()))
+    });
     let fix = "Run `quorumlock masters repair`, which starts the quarantine if necessary and waits for it, before restarting another master. If the server has never been used, run `quorumlock masters admit`.";
     let fix = match deployment.is_sole_group() {
         true => {
-            "If the group is new, or replicas= was just added to its URL, run `quorumlock masters admit`. After a failover or restart, wait."
+            "If the group is new, or replicas= was just added to its URL, run `quorumlock masters admit`. Otherwise wait."
         }
         false => fix,
     };
     let voting = deployment
         .diagnosed(|it| matches!(it.membership, Membership::Member | Membership::Unwatched));
-    let finding = match voting.len() < deployment.quorum() {
-        true => Finding::danger(
-            "restarts",
-            &indices,
-            format!("{what} No lock can be acquired until a quorum votes."),
-        ),
-        false => Finding::warning("restarts", &indices, what),
+    let finding = |(indices, cause): (Vec<usize>, String)| {
+        let waits = deployment
+            .reached()
+            .filter(|(index, _)| indices.contains(index));
+        let longest = waits
+            .filter_map(|(_, server)| left(&server.diagnosis))
+            .max();
+        let (who, longest) = (
+            named(deployment, &indices),
+            show(longest.unwrap_or_default()),
+        );
+        let (what, why) = match cause.is_empty() {
+            false => (
+                format!("No votes from {who}: quarantined {cause}, for another {longest}."),
+                "It may have lost locks that are still held.",
+            ),
+            true => (
+                format!("Not admitted yet: {who}, for up to {longest}."),
+                "A new deployment is usable immediately only if all its masters are reachable, and without --restarts strict. Otherwise it is treated like one that lost data.",
+            ),
+        };
+        let finding = match voting.len() < deployment.quorum() {
+            true => Finding::danger(
+                "restarts",
+                &indices,
+                format!("{what} No lock can be acquired until a quorum votes."),
+            ),
+            false => Finding::warning("restarts", &indices, what),
+        };
+        finding.with_advice(why, fix)
     };
-    Some(finding.with_advice(why, fix))
+    group_equal(states).into_iter().map(finding).collect()
 }
 
 pub(super) fn unwatched(deployment: &Deployment) -> Vec<Finding> {

@@ -85,6 +85,7 @@ fn master(index: usize) -> Master {
         },
         database: 0,
         server: Ok(server),
+        peers: Vec::new(),
     }
 }
 

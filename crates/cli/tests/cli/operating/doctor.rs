@@ -227,7 +227,7 @@ fn lists_and_settings_that_do_not_fit_are_named() {
     report.assert_finding("danger", "restarts", &[0, 1], "maximum TTL of 30s");
     report.assert_finding("danger", "restarts", &[3], "quorumlock:member");
     report.assert_finding("warning", "limits", &[0, 1, 2, 3], "10ms");
-    report.assert_finding("danger", "restarts", &[2], "Recently restarted");
+    report.assert_finding("danger", "restarts", &[2], "quarantined after a restart");
 }
 
 /// With restricted ACLs, forbidden checks are unknown and missing lock permissions are named.

@@ -134,7 +134,7 @@ fn quarantined_masters_are_listed_below_the_table() {
     let table = output(on(&fleet), words("status --matching *"));
     let line = table.expect(0).out.lines().last().unwrap_or_default();
     assert!(line.starts_with("master 3 (127.0.0.1:"), "{table:?}");
-    assert!(line.contains("quarantined for another"), "{table:?}");
+    assert!(line.contains("quarantined after a restart"), "{table:?}");
 }
 
 #[test]
