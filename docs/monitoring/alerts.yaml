@@ -63,7 +63,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "fencing tokens of {{ $labels.job }} may repeat: most masters restarted since the resource was last locked"
+          summary: "fencing tokens of {{ $labels.job }} may repeat: most masters may have lost data since the resource was last locked"
 
       - alert: QuorumlockHeldForLong
         expr: |

@@ -83,7 +83,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: pay, severity: warning}
             exp_annotations:
-              summary: "fencing tokens of pay may repeat: most masters restarted since the resource was last locked"
+              summary: "fencing tokens of pay may repeat: most masters may have lost data since the resource was last locked"
       - eval_time: 80m
         alertname: QuorumlockHeldForLong
         exp_alerts:
