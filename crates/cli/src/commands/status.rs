@@ -25,6 +25,9 @@ const LONGEST_TTL: Duration = Duration::from_secs(60);
 /// Limits the polling load on the masters.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
 
+const NO_LOCKS: &str = "no locks (hint: --matching '*' lists every expiring key)";
+const UNPROVEN: &str = "unknown: no lock was found, but too few masters could confirm that";
+
 /// One resource's current status.
 struct Snapshot {
     resource: Vec<u8>,
@@ -167,13 +170,8 @@ async fn query(
         text: match complete {
             Some(complete) => {
                 let list = match snapshots.is_empty() {
-                    true if is_unproven => {
-                        "unknown: no lock was found, but too few masters could confirm that"
-                            .to_owned()
-                    }
-                    true if complete && args.matching.is_none() => {
-                        "no locks (hint: --matching '*' lists every expiring key)".to_owned()
-                    }
+                    true if is_unproven => UNPROVEN.to_owned(),
+                    true if complete && args.matching.is_none() => NO_LOCKS.to_owned(),
                     _ => text::table(&snapshots, complete, &obstacles),
                 };
                 list + &String::from_iter(obstacles.iter().map(|it| format!("\n{it}")))
