@@ -2,6 +2,10 @@
 
 use quorumlock_lab::real::conformance::{CHECKS, Check, Grade, Report, reference_driver};
 use serde_json::{Value, json};
+use std::ffi::OsString;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use super::progress::Progress;
 use super::run::line;
@@ -32,26 +36,7 @@ pub(super) fn client(args: &ClientArgs) -> Result<Answer, Failure> {
     let is_wanted =
         |check: &&Check| args.check.is_empty() || args.check.iter().any(|name| name == check.name);
     let checks: Vec<&Check> = CHECKS.iter().filter(is_wanted).collect();
-    let progress = Progress::begin("checks", checks.len() as u64);
-    let mut card = Vec::new();
-    // A driver that does not work at all would repeat its error in every check, so one goes first.
-    for batch in [&checks[..1]]
-        .into_iter()
-        .chain(checks[1..].chunks(threads().min(CONCURRENCY)))
-    {
-        let mut reports = vec![None; batch.len()];
-        std::thread::scope(|scope| {
-            for (check, report) in batch.iter().zip(&mut reports) {
-                scope.spawn(|| *report = Some(check.run(&command, args.reply_timeout)));
-            }
-        });
-        card.extend(batch.iter().copied().zip(reports.into_iter().flatten()));
-        progress.set(card.len() as u64);
-        if matches!(card[0].1.grade, Grade::Error(_)) {
-            break;
-        }
-    }
-    drop(progress);
+    let card = run_checks(&checks, &command, args.reply_timeout);
     let has_error = card
         .iter()
         .any(|(_, report)| matches!(report.grade, Grade::Error(_)));
@@ -72,6 +57,36 @@ pub(super) fn client(args: &ClientArgs) -> Result<Answer, Failure> {
             verdict(!violates)
         })
     })
+}
+
+fn run_checks<'a>(
+    checks: &[&'a Check],
+    command: &[OsString],
+    timeout: Duration,
+) -> Vec<(&'a Check, Report)> {
+    let progress = Progress::begin("checks", checks.len() as u64);
+    let reports = vec![OnceLock::new(); checks.len()];
+    let next = AtomicUsize::new(0);
+    let run_next = || {
+        let index = next.fetch_add(1, Ordering::Relaxed);
+        let check = checks.get(index)?;
+        let report = reports[index].get_or_init(|| check.run(command, timeout));
+        progress.set(reports.iter().filter_map(OnceLock::get).count() as u64);
+        Some(report)
+    };
+    // A driver that does not work at all would repeat its error in every check, so one goes first.
+    let is_broken = run_next().is_some_and(|report| {
+        matches!(report.grade, Grade::Error(_)) && report.conditions.is_empty()
+    });
+    if !is_broken {
+        std::thread::scope(|scope| {
+            for _ in 0..threads().min(CONCURRENCY) {
+                scope.spawn(|| while run_next().is_some() {});
+            }
+        });
+    }
+    let reports = reports.into_iter().map_while(OnceLock::into_inner);
+    checks.iter().copied().zip(reports).collect()
 }
 
 fn describe(grade: &Grade) -> (&'static str, Option<&str>) {
@@ -125,6 +140,16 @@ fn format_card(card: &[(&Check, Report)]) -> String {
                 ),
             );
         }
+        if report.grade == Grade::Pass {
+            for (condition, grade) in &report.conditions {
+                if let Grade::Skip(reason) = grade {
+                    line(
+                        &mut text,
+                        &format!("\nnot observed in {}: {condition}: {reason}", check.name),
+                    );
+                }
+            }
+        }
         if matches!(report.grade, Grade::Fail(_) | Grade::Error(_)) {
             for (at, event) in &report.timeline {
                 line(&mut text, &format!("{:>7} ms  {event}", at.as_millis()));
@@ -140,11 +165,16 @@ fn to_json((check, report): &(&Check, Report)) -> Value {
         .timeline
         .iter()
         .map(|(at, event)| json!({ "at_ms": at.as_millis(), "event": event.trim() }));
+    let conditions = report.conditions.iter().map(|(condition, grade)| {
+        let (grade, reason) = describe(grade);
+        json!({ "condition": condition, "grade": grade.to_lowercase(), "reason": reason })
+    });
     json!({
         "check": check.name,
         "required": check.is_required,
         "grade": grade.to_lowercase(),
         "reason": reason,
+        "conditions": conditions.collect::<Vec<_>>(),
         "timeline": timeline.collect::<Vec<_>>(),
     })
 }

@@ -1,5 +1,7 @@
 //! `study client`: correct clients pass, each check catches its bug, and a broken driver never passes.
 
+mod variants;
+
 use crate::support::{JobOutput, Said, WAIT_LIMIT, bare, output, words};
 use quorumlock_lab::real::conformance::{CHECKS, Check};
 

@@ -4,9 +4,11 @@
 //! `validity`, `extend` or `release`; see `docs/clients.md`. M1 to M5 are the masters 0 to 4.
 
 use super::Grade;
+use super::condition::Condition;
 use super::driver::Driver;
 use crate::narrative::sentence::list;
 use quorumlock_masters::{Fleet, Network, Rule, Server, Stopwatch, eventually, pause};
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::ops::Range;
 use std::sync::mpsc::RecvTimeoutError;
@@ -20,6 +22,9 @@ pub(super) const TTL: Duration = Duration::from_secs(30);
 /// How long to wait for a request that a client may send in the background.
 pub(super) const GRACE: Duration = Duration::from_millis(300);
 
+/// How long a client may take for a request that it must send, or to give up on a master.
+pub(super) const DEADLINE: Duration = Duration::from_secs(5);
+
 /// A driver's answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Answer {
@@ -32,8 +37,13 @@ pub(super) enum Answer {
 
 pub(super) struct Harness<'a> {
     pub(super) network: Network,
+    pub(super) condition: Condition,
     command: &'a [OsString],
     timeout: Duration,
+    /// Whether a master keeps the client waiting, so that a missing answer is not the driver's fault.
+    pub(super) is_stalling: bool,
+    /// Whether M1 withholds replies until the client's next request.
+    has_late_replies: bool,
     /// The current resource.
     name: String,
     /// What the client puts before and after a name to make its key.
@@ -45,12 +55,19 @@ pub(super) struct Harness<'a> {
 }
 
 impl<'a> Harness<'a> {
-    pub(super) fn start(command: &'a [OsString], timeout: Duration) -> Result<Self, Grade> {
+    pub(super) fn start(
+        condition: Condition,
+        command: &'a [OsString],
+        timeout: Duration,
+    ) -> Result<Self, Grade> {
         let fleet = Fleet::with(ALL.len(), |_| Server::builder()).map_err(Grade::error)?;
         Ok(Self {
             network: Network::around(fleet),
+            condition,
             command,
             timeout,
+            is_stalling: false,
+            has_late_replies: false,
             name: "job".to_owned(),
             affixes: Default::default(),
             used: Vec::new(),
@@ -95,22 +112,69 @@ impl<'a> Harness<'a> {
         let start = self.notes.len();
         let resource = std::mem::replace(&mut self.name, format!("warmup{name}"));
         self.acquire(&mut driver)?;
-        let keys = self.network.iter().flat_map(Server::keys);
-        let affixes = keys.filter_map(|key| {
-            let (prefix, suffix) = str::from_utf8(&key).ok()?.split_once(&self.name)?;
-            Some((prefix.to_owned(), suffix.to_owned()))
-        });
-        // Longer keys hold counters or metadata.
-        self.affixes = affixes.min_by_key(|(prefix, suffix)| prefix.len() + suffix.len()).ok_or_else(|| {
-            Grade::error("the driver answered yes, but no master has a key that contains the lock's name")
-        })?;
         if self.used.is_empty() {
+            self.find_key(&mut driver)?;
             self.find_used(&mut driver)?;
         }
         self.ask(&mut driver, "release", TTL)?;
         self.name = resource;
         self.notes.truncate(start);
+        let fails_masters = self.condition.failure().is_some();
+        if (fails_masters || self.condition == Condition::LateReply) && !self.uses(ALL) {
+            return Err(self.cannot_stage());
+        }
         Ok(driver)
+    }
+
+    /// The grade of a check whose faults on particular masters would prove nothing about this client.
+    pub(super) fn cannot_stage(&self) -> Grade {
+        Grade::Skip(format!(
+            "it locks only {}, so this situation cannot be staged",
+            names(self.used.iter().copied())
+        ))
+    }
+
+    /// Learns which of a holder's keys is the lock, and leaves it holding one.
+    ///
+    /// Counters and metadata may be named after the resource too. The lock is the key whose copy
+    /// makes the client refuse another resource.
+    fn find_key(&mut self, holder: &mut Driver) -> Result<(), Grade> {
+        let mut candidates = BTreeMap::new();
+        for server in self.network.iter() {
+            for key in server.keys() {
+                let key = str::from_utf8(&key).unwrap_or_default();
+                if let Some((prefix, suffix)) = key.split_once(&self.name) {
+                    // The likeliest comes first: one that expires, then the shortest.
+                    let rank = (server.pttl(key).is_none(), key.len());
+                    let affixes = (prefix.to_owned(), suffix.to_owned());
+                    candidates.insert((rank, affixes), dump(server, key));
+                }
+            }
+        }
+        let ((_, likeliest), _) = candidates.first_key_value().ok_or_else(|| {
+            Grade::error(
+                "the driver answered yes, but no master has a key that contains the lock's name",
+            )
+        })?;
+        self.affixes = likeliest.clone();
+        if candidates.len() == 1 {
+            return Ok(());
+        }
+        let mut found = likeliest.clone();
+        self.ask(holder, "release", TTL)?;
+        for (index, ((_, affixes), value)) in candidates.into_iter().enumerate() {
+            let Some(value) = value else { continue };
+            (self.name, self.affixes) = (format!("probe{index}"), affixes);
+            let (key, ttl) = (self.key(), TTL.as_millis().to_string());
+            self.command(ALL, &[b"RESTORE", key.as_bytes(), ttl.as_bytes(), &value])?;
+            if !self.can_acquire(holder)? {
+                found = self.affixes.clone();
+                break;
+            }
+            self.ask(holder, "release", TTL)?;
+        }
+        (self.name, self.affixes) = ("probed".to_owned(), found);
+        self.acquire(holder)
     }
 
     /// Learns which masters a holder uses. At its first attempt, it may still be connecting to some.
@@ -135,13 +199,15 @@ impl<'a> Harness<'a> {
         }
     }
 
+    /// The key's remaining TTL on a master, unless it has none or the master is down.
+    pub(super) fn pttl(&self, master: usize) -> Option<Duration> {
+        let server = &self.network[master];
+        server.is_running().then(|| server.pttl(self.key()))?
+    }
+
     /// How much longer the key will exist on a majority of the masters that the client uses.
     pub(super) fn lifetime(&self) -> Duration {
-        let mut left: Vec<_> = self
-            .network
-            .iter()
-            .map(|server| server.pttl(self.key()))
-            .collect();
+        let mut left: Vec<_> = ALL.map(|master| self.pttl(master)).collect();
         left.sort_by(|one, other| other.cmp(one));
         left[self.used.len() / 2].unwrap_or_default()
     }
@@ -149,10 +215,6 @@ impl<'a> Harness<'a> {
     /// Whether the client stores its key on all of these masters.
     pub(super) fn uses(&self, mut masters: Range<usize>) -> bool {
         masters.all(|index| self.used.contains(&index))
-    }
-
-    pub(super) fn used_names(&self) -> String {
-        names(self.used.iter().copied())
     }
 
     /// Whether one of several attempts succeeds. A single one may time out on a busy host.
@@ -170,6 +232,10 @@ impl<'a> Harness<'a> {
     pub(super) fn acquire(&mut self, driver: &mut Driver) -> Result<(), Grade> {
         match self.can_acquire(driver)? {
             true => Ok(()),
+            // It has acquired one before, so the driver works.
+            false if self.condition == Condition::ScriptFlush && !self.used.is_empty() => {
+                Err(Grade::Fail("it does not acquire a free lock".to_owned()))
+            }
             false => Err(Grade::Error(driver.abort("does not acquire a free lock"))),
         }
     }
@@ -180,6 +246,12 @@ impl<'a> Harness<'a> {
         verb: &str,
         ttl: Duration,
     ) -> Result<Answer, Grade> {
+        if self.is_stalling {
+            let timeout = self.timeout.min(DEADLINE);
+            let answer = self.ask_within(driver, verb, ttl, timeout)?;
+            return answer
+                .ok_or_else(|| Grade::Skip(format!("it was still waiting after {timeout:?}")));
+        }
         let answer = self.ask_within(driver, verb, ttl, self.timeout)?;
         answer.ok_or_else(|| self.silent(driver, verb))
     }
@@ -207,6 +279,13 @@ impl<'a> Harness<'a> {
         ttl: Duration,
         timeout: Duration,
     ) -> Result<Option<Answer>, Grade> {
+        self.tell(driver, verb, ttl)?;
+        let answer = self.receive(driver, verb, timeout)?;
+        self.note_keys();
+        Ok(answer)
+    }
+
+    fn tell(&mut self, driver: &mut Driver, verb: &str, ttl: Duration) -> Result<(), Grade> {
         if let Ok(line) = driver.receive(Duration::ZERO) {
             return Err(Grade::Error(
                 driver.abort(&format!("printed '{line:.200}' without being asked")),
@@ -214,21 +293,79 @@ impl<'a> Harness<'a> {
         }
         let line = format!("{verb} {} {}", self.name, ttl.as_millis());
         self.note(format!("{} is told: {line}", driver.name));
+        let relay = &self.network.relays[0];
+        relay.clear_log();
         driver.send(&line);
-        let answer = self.receive(driver, verb, timeout)?;
-        self.note_keys();
-        Ok(answer)
+        if std::mem::take(&mut self.has_late_replies) {
+            drop(relay.wait_for(GRACE, |_| true));
+            relay.answers(Rule::Pass);
+            self.note("the late replies of M1 arrive");
+        }
+        Ok(())
     }
 
-    /// Makes two attempts overlap, and returns whether both succeed.
-    pub(super) fn both_acquire(&mut self, a: &mut Driver, b: &mut Driver) -> Result<bool, Grade> {
-        self.note(format!("{} tries the lock at the same time", a.name));
-        a.send(&format!("try {} {}", self.name, TTL.as_millis()));
-        let second = self.ask(b, "try", TTL)?;
-        let first = self
-            .receive(a, "try", self.timeout)?
-            .ok_or_else(|| self.silent(a, "try"))?;
-        Ok(first == Answer::Yes && second == Answer::Yes)
+    /// Lets a request that needs M1 time out. Its reply arrives once the next request is under way.
+    pub(super) fn time_out(
+        &mut self,
+        driver: &mut Driver,
+        verb: &str,
+        ttl: Duration,
+    ) -> Result<(), Grade> {
+        self.note("M1 executes requests, but its replies are held back");
+        self.network.relays[0].answers(Rule::Hold);
+        self.is_stalling = true;
+        let answer = self.ask(driver, verb, ttl)?;
+        self.has_late_replies = true;
+        match answer {
+            Answer::No => Ok(()),
+            _ => Err(Grade::Skip("it did not wait for the late reply".to_owned())),
+        }
+    }
+
+    /// Attempts to lock while only the reply to M1's grant is delayed. New connections are unaffected.
+    pub(super) fn try_with_late_grant(
+        &mut self,
+        driver: &mut Driver,
+        delay: Duration,
+    ) -> Result<Answer, Grade> {
+        self.note(format!("the next reply of M1 is delayed by {delay:?}"));
+        self.network.relays[0].answers(Rule::Delay(delay));
+        let connections = self.network.relays[0].connections().total;
+        self.tell(driver, "try", TTL)?;
+        let relay = &self.network.relays[0];
+        let is_granted = eventually(GRACE, || self.count(0..1) == 1);
+        // The relay must read the reply before the rule changes.
+        pause(Duration::from_millis(10));
+        relay.answers(Rule::Pass);
+        // If the client has timed out and reconnected already, its rollback is delayed too.
+        let attempt = relay.wait_for(Duration::ZERO, |request| request.mentions(self.key()));
+        let newest = attempt.map_or(0, |request| request.connection);
+        if !is_granted || relay.connections().total > connections.max(newest) {
+            return Err(Grade::Skip(
+                "the reply to its grant could not be delayed alone".to_owned(),
+            ));
+        }
+        let answer = self.receive(driver, "try", self.timeout)?;
+        self.note_keys();
+        answer.ok_or_else(|| self.silent(driver, "try"))
+    }
+
+    /// Starts two attempts at the same time, each on its resource, and returns which succeed.
+    pub(super) fn try_at_once(
+        &mut self,
+        mut attempts: [(&mut Driver, &str); 2],
+    ) -> Result<[bool; 2], Grade> {
+        for (driver, resource) in &mut attempts {
+            self.use_resource(resource);
+            self.tell(driver, "try", TTL)?;
+        }
+        let mut acquired = [false; 2];
+        for ((driver, _), is_held) in attempts.iter().zip(&mut acquired) {
+            let answer = self.receive(driver, "try", self.timeout)?;
+            *is_held = answer.ok_or_else(|| self.silent(driver, "try"))? == Answer::Yes;
+        }
+        self.note_keys();
+        Ok(acquired)
     }
 
     fn receive(
@@ -291,16 +428,17 @@ impl<'a> Harness<'a> {
 
     /// Each master's value, serialized so that a key of any type has one.
     pub(super) fn values(&self) -> Vec<Option<Vec<u8>>> {
-        let value = |server: &Server| {
-            Some(
-                server
-                    .command(&["DUMP", &self.key()])
-                    .ok()?
-                    .as_bytes()?
-                    .to_vec(),
-            )
-        };
-        self.network.iter().map(value).collect()
+        let servers = self.network.iter();
+        servers.map(|server| dump(server, &self.key())).collect()
+    }
+
+    /// The value as text, if the key is a string or a hash.
+    pub(super) fn text(&self) -> Option<String> {
+        let key = self.key();
+        let server = self.network.iter().find(|server| server.exists(&key))?;
+        let reply = server.command(&["GET", &key]);
+        let reply = reply.or_else(|_| server.command(&["HGETALL", &key]));
+        reply.ok().map(|reply| reply.text())
     }
 
     /// As `values`, after a short wait for the key on all masters: a client may return at its quorum.
@@ -309,13 +447,34 @@ impl<'a> Harness<'a> {
         self.values()
     }
 
-    pub(super) fn take_down(&mut self, masters: &[usize]) {
-        let masters = ALL.filter(|index| masters.contains(index));
-        self.note(format!("{} go down", names(masters.clone())));
-        for index in masters {
-            self.network.relays[index].refuse(true);
-            self.network[index].kill();
+    /// Lets the run's condition begin: these masters fail, or all forget their scripts.
+    pub(super) fn disturb(&mut self, masters: &[usize]) -> Result<(), Grade> {
+        self.impose(self.condition, masters)
+    }
+
+    /// As `disturb`, for a check whose conditions single out no master.
+    pub(super) fn disturb_all(&mut self) -> Result<(), Grade> {
+        self.disturb(&Vec::from_iter(ALL))
+    }
+
+    /// As `disturb`, but the masters go down in the plain run.
+    pub(super) fn fail(&mut self, masters: &[usize]) -> Result<(), Grade> {
+        match self.condition {
+            Condition::Plain => self.impose(Condition::Down, masters),
+            condition => self.impose(condition, masters),
         }
+    }
+
+    fn impose(&mut self, condition: Condition, masters: &[usize]) -> Result<(), Grade> {
+        let is_flush = condition == Condition::ScriptFlush;
+        let mut masters = ALL.filter(|index| is_flush || masters.contains(index));
+        if let Some(failure) = condition.failure() {
+            self.note(format!("{} from now on: {failure}", names(masters.clone())));
+        } else if is_flush {
+            self.note("all masters execute SCRIPT FLUSH");
+        }
+        self.is_stalling |= condition == Condition::Silence;
+        masters.try_for_each(|index| condition.impose(&self.network, index))
     }
 
     /// Lets M1 execute the next request, but breaks the connection instead of delivering the reply.
@@ -341,7 +500,7 @@ impl<'a> Harness<'a> {
         self.command(masters, &["DEL", &self.key()])
     }
 
-    fn command(&self, mut masters: Range<usize>, words: &[&str]) -> Result<(), Grade> {
+    fn command(&self, mut masters: Range<usize>, words: &[impl AsRef<[u8]>]) -> Result<(), Grade> {
         masters.try_for_each(|index| {
             self.network[index]
                 .command(words)
@@ -356,6 +515,10 @@ impl<'a> Harness<'a> {
             .filter(|index| self.network[*index].exists(self.key()))
             .count()
     }
+}
+
+fn dump(server: &Server, key: &str) -> Option<Vec<u8>> {
+    Some(server.command(&["DUMP", key]).ok()?.as_bytes()?.to_vec())
 }
 
 fn names(masters: impl IntoIterator<Item = usize>) -> String {

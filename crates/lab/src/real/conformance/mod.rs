@@ -1,10 +1,11 @@
 //! Tests any Redlock client on real masters, through the line protocol in `docs/clients.md`.
 //!
-//! A driver is a small program that wraps the client in that protocol. Each check gets its own
-//! masters and drivers. A driver must first acquire a free lock, so that it cannot pass by refusing
-//! everything.
+//! A driver is a small program that wraps the client in that protocol. A check runs once under each
+//! of its conditions, and each run gets its own masters and drivers. A driver must first acquire a
+//! free lock, so that it cannot pass by refusing everything.
 
 mod checks;
+mod condition;
 mod driver;
 mod harness;
 pub(super) mod reference;
@@ -13,6 +14,7 @@ mod wire;
 pub use self::checks::CHECKS;
 pub use self::reference::reference_driver;
 
+use self::condition::Condition;
 use self::harness::Harness;
 use std::ffi::OsString;
 use std::time::Duration;
@@ -28,6 +30,8 @@ pub struct Check {
     pub is_required: bool,
     /// An `Err` ends the check with that grade.
     script: fn(&mut Harness<'_>) -> Result<(), Grade>,
+    /// The conditions under which the script is repeated after its plain run.
+    conditions: &'static [Condition],
 }
 
 /// The result of a check, with the reason unless it passed.
@@ -49,22 +53,49 @@ pub enum Grade {
 pub struct Report {
     /// The result.
     pub grade: Grade,
-    /// Faults, commands, answers and keys, with their time since the start.
+    /// Faults, commands, answers and keys, with their time since the start. They are from the run
+    /// that failed, or else from the first.
     pub timeline: Vec<(Duration, String)>,
+    /// The name and result of each condition, such as `error replies`, under which the check was
+    /// repeated. A skipped one leaves the grade unchanged, and the first failure ends the check.
+    pub conditions: Vec<(&'static str, Grade)>,
 }
 
 impl Check {
     /// Runs the check on the driver that `command` starts, waiting up to `timeout` for each answer.
     pub fn run(&self, command: &[OsString], timeout: Duration) -> Report {
-        match Harness::start(command, timeout) {
-            Ok(mut harness) => Report {
-                grade: (self.script)(&mut harness).err().unwrap_or(Grade::Pass),
-                timeline: harness.timeline(),
-            },
-            Err(grade) => Report {
-                grade,
-                timeline: Vec::new(),
-            },
+        let mut report = self.run_under(Condition::Plain, command, timeout);
+        for condition in self.conditions {
+            if report.grade != Grade::Pass {
+                break;
+            }
+            let (name, run) = (
+                condition.name(),
+                self.run_under(*condition, command, timeout),
+            );
+            report.conditions.push((name, run.grade.clone()));
+            report.grade = match run.grade {
+                Grade::Pass | Grade::Skip(_) => continue,
+                Grade::Fail(reason) => Grade::Fail(format!("{name}: {reason}")),
+                Grade::Error(reason) => Grade::Error(format!("{name}: {reason}")),
+            };
+            report.timeline = run.timeline;
+        }
+        report
+    }
+
+    fn run_under(&self, condition: Condition, command: &[OsString], timeout: Duration) -> Report {
+        let (grade, timeline) = match Harness::start(condition, command, timeout) {
+            Ok(mut harness) => (
+                (self.script)(&mut harness).err().unwrap_or(Grade::Pass),
+                harness.timeline(),
+            ),
+            Err(grade) => (grade, Vec::new()),
+        };
+        Report {
+            grade,
+            timeline,
+            conditions: Vec::new(),
         }
     }
 }

@@ -57,7 +57,17 @@ impl Recording {
 
     /// The first step with this action on the client's first master. Without one, the check is skipped.
     pub(super) fn find(&self, harness: &mut Harness<'_>, action: Action) -> Result<Step, Grade> {
-        let (master, key) = (harness.used[0], harness.key());
+        self.find_on(harness.used[0], harness, action)
+    }
+
+    /// As `find`, on this master.
+    pub(super) fn find_on(
+        &self,
+        master: usize,
+        harness: &mut Harness<'_>,
+        action: Action,
+    ) -> Result<Step, Grade> {
+        let key = harness.key();
         let _found = eventually(TIMEOUT, || self.first(master, &key, action).is_some());
         let verb = format!("{action:?}").to_lowercase();
         let step = self.first(master, &key, action);

@@ -4,12 +4,12 @@
 
 use super::super::harness::{ALL, Harness, TTL};
 use super::super::wire::{Action, Recording};
+use super::ttl::{require_fractional, require_ttl};
 use super::{
-    DEADLINE, Driver, Grade, MAJORITY, MINORITY, Outcome, hold_on_bare_quorum, needs_majority,
-    require, require_ttl, skip_unless,
+    Condition, DEADLINE, Driver, Grade, MAJORITY, MINORITY, Outcome, hold_on_bare_quorum,
+    needs_majority, require, skip_unless,
 };
 use quorumlock_masters::{Rule, Stopwatch};
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Frees the masters that `hold_on_bare_quorum` occupied, and requires that `b` is still refused.
@@ -17,17 +17,19 @@ fn require_refusal(harness: &mut Harness<'_>, b: &mut Driver) -> Outcome {
     if harness.uses(MAJORITY) {
         harness.expire(MINORITY)?;
     }
-    let left = harness.network[harness.used[0]].pttl(harness.key());
-    skip_unless(
-        left >= Some(DEADLINE),
-        "the key of a is missing, has no TTL or expires too soon for this check",
-    )?;
-    require(!harness.can_acquire(b)?, "a and b both hold the lock")
+    const TOO_SOON: &str = "the key of a is missing, has no TTL or expires too soon for this check";
+    let (watch, left) = (Stopwatch::start(), harness.pttl(harness.used[0]));
+    skip_unless(left >= Some(DEADLINE), TOO_SOON)?;
+    // Of the masters that still answer, most are then free.
+    harness.disturb(&[0, 1])?;
+    let is_acquired = harness.can_acquire(b)?;
+    skip_unless(!is_acquired || left > Some(watch.elapsed()), TOO_SOON)?;
+    require(!is_acquired, "a and b both hold the lock")
 }
 
 /// Requires that a refused attempt with a short TTL leaves the holder's expiry alone.
 fn require_untouched(harness: &mut Harness<'_>, b: &mut Driver) -> Outcome {
-    let left = |harness: &Harness<'_>| harness.network[harness.used[0]].pttl(harness.key());
+    let left = |harness: &Harness<'_>| harness.pttl(harness.used[0]);
     let (before, watch) = (left(harness), Stopwatch::start());
     harness.ask(b, "try", DEADLINE)?;
     let shortened = before
@@ -42,7 +44,16 @@ fn require_untouched(harness: &mut Harness<'_>, b: &mut Driver) -> Outcome {
 pub(super) fn exclusion(harness: &mut Harness<'_>) -> Outcome {
     let (mut a, mut b) = (harness.client('a')?, harness.client('b')?);
     hold_on_bare_quorum(harness, &mut a)?;
+    if harness.condition == Condition::LateReply {
+        harness.use_resource("job2");
+        harness.occupy(MINORITY)?;
+        harness.time_out(&mut b, "try", TTL)?;
+        harness.use_resource("job");
+    }
     require_refusal(harness, &mut b)?;
+    if harness.condition != Condition::Plain {
+        return Ok(());
+    }
     require_untouched(harness, &mut b)?;
     harness.ask(&mut a, "release", TTL)?;
     require(
@@ -50,25 +61,27 @@ pub(super) fn exclusion(harness: &mut Harness<'_>) -> Outcome {
         "the lock stays taken after its release",
     )?;
     harness.ask(&mut b, "release", TTL)?;
-    harness.use_resource("job2");
     harness
         .network
         .answers(Rule::Delay(Duration::from_millis(30)));
     require(
-        !harness.both_acquire(&mut a, &mut b)?,
+        harness.try_at_once([(&mut a, "job2"), (&mut b, "job2")])? != [true; 2],
         "two simultaneous attempts both succeeded",
     )
 }
 
 pub(super) fn quorum(harness: &mut Harness<'_>) -> Outcome {
-    const WRONG: &str = "it acquired the lock with two of five masters up";
+    const WRONG: &str = "it acquired the lock with two of five masters working";
     let mut a = harness.client('a')?;
     // Take down unused masters first. If none that the client uses stayed up, a refusal would prove
     // nothing.
     let mut masters: Vec<usize> = ALL.rev().collect();
     masters.sort_by_key(|index| harness.used.contains(index));
-    harness.take_down(&masters[MAJORITY]);
+    harness.fail(&masters[MAJORITY])?;
     require(!harness.can_acquire(&mut a)?, WRONG)?;
+    if harness.condition != Condition::Plain {
+        return Ok(());
+    }
     // Some clients drop the masters that they cannot reach at start-up.
     harness.use_resource("job2");
     match harness.spawn('b')? {
@@ -79,6 +92,7 @@ pub(super) fn quorum(harness: &mut Harness<'_>) -> Outcome {
 
 pub(super) fn all_masters(harness: &mut Harness<'_>) -> Outcome {
     let mut a = harness.client('a')?;
+    harness.disturb_all()?;
     // A client may still be connecting to some masters at first.
     for resource in ["job", "job2", "job3"] {
         harness.use_resource(resource);
@@ -97,30 +111,12 @@ pub(super) fn all_masters(harness: &mut Harness<'_>) -> Outcome {
     ))
 }
 
-pub(super) fn unique_token(harness: &mut Harness<'_>) -> Outcome {
-    let mut clients = [harness.client('a')?, harness.client('b')?];
-    let mut seen = BTreeSet::new();
-    for index in [0, 0, 1, 1] {
-        harness.acquire(&mut clients[index])?;
-        let values: BTreeSet<_> = harness.settled_values().into_iter().flatten().collect();
-        skip_unless(
-            !values.is_empty(),
-            "its keys were gone before they could be read",
-        )?;
-        require(
-            seen.is_disjoint(&values),
-            "two requests used the same value, so one can release the other's lock",
-        )?;
-        seen.extend(values);
-        harness.ask(&mut clients[index], "release", TTL)?;
-        // Keys that a release leaves are the subject of another check.
-        harness.expire(ALL)?;
-    }
-    Ok(())
-}
-
 pub(super) fn expiry(harness: &mut Harness<'_>) -> Outcome {
     let mut a = harness.client('a')?;
+    if harness.condition == Condition::FractionalTtl {
+        return require_fractional(harness, &mut a, "try");
+    }
+    harness.disturb_all()?;
     let watch = Stopwatch::start();
     hold_on_bare_quorum(harness, &mut a)?;
     require_ttl(harness, TTL, &watch)
@@ -128,6 +124,7 @@ pub(super) fn expiry(harness: &mut Harness<'_>) -> Outcome {
 
 pub(super) fn atomic(harness: &mut Harness<'_>) -> Outcome {
     let mut a = harness.client('a')?;
+    harness.disturb_all()?;
     let recording = Recording::start(harness)?;
     hold_on_bare_quorum(harness, &mut a)?;
     let step = recording.find(harness, Action::Create)?;

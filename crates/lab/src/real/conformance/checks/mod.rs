@@ -1,17 +1,22 @@
 //! The checks, one for each requirement of the specification that the masters can observe.
 //!
 //! A pass and a failure both rest on an observation. A check that cannot stage its situation for a
-//! client is skipped.
+//! client is skipped. A script runs once for each of the check's conditions, and calls
+//! `Harness::disturb` just before the request that it grades.
 
 mod acquire;
 mod extend;
 mod release;
 mod timing;
+mod token;
+mod ttl;
 
+use super::condition::Condition::{
+    self, Down, ErrorReplies, FractionalTtl, LateReply, OutOfMemory, ScriptFlush, Silence,
+};
 use super::driver::Driver;
-use super::harness::Harness;
+use super::harness::{DEADLINE, Harness};
 use super::{Check, Grade};
-use quorumlock_masters::{Server, Stopwatch};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -27,6 +32,7 @@ const fn required(
         requirement,
         is_required: true,
         script,
+        conditions: &[],
     }
 }
 
@@ -41,48 +47,61 @@ const fn advised(
     }
 }
 
+impl Check {
+    const fn also_under(self, conditions: &'static [Condition]) -> Self {
+        Self { conditions, ..self }
+    }
+}
+
 /// Every check, the required ones first.
 pub const CHECKS: &[Check] = &[
     required(
         "exclusion",
         "refuses a held lock until it is released",
         acquire::exclusion,
-    ),
+    )
+    .also_under(&[Down, ErrorReplies, Silence, ScriptFlush, LateReply]),
     required(
         "quorum",
         "needs a majority of the configured masters",
         acquire::quorum,
-    ),
+    )
+    .also_under(&[ErrorReplies, OutOfMemory, Silence]),
     required(
         "all-masters",
         "sets the same key and value on all masters",
         acquire::all_masters,
-    ),
+    )
+    .also_under(&[ScriptFlush]),
     required(
         "unique-token",
         "uses a new value for every request",
-        acquire::unique_token,
+        token::unique,
     ),
     required(
         "expiry",
         "gives its keys the requested TTL",
         acquire::expiry,
-    ),
+    )
+    .also_under(&[ScriptFlush, FractionalTtl]),
     required(
         "atomic-acquire",
         "tests, sets and expires the key in one step",
         acquire::atomic,
-    ),
+    )
+    .also_under(&[ScriptFlush]),
     required(
         "elapsed",
         "subtracts the attempt's duration from the validity",
         timing::elapsed,
-    ),
+    )
+    .also_under(&[LateReply]),
     required(
         "down-minority",
         "acquires while two masters are down",
         timing::down_minority,
-    ),
+    )
+    .also_under(&[ErrorReplies, OutOfMemory]),
     required(
         "hung-minority",
         "acquires within half the TTL while two masters hang",
@@ -92,47 +111,56 @@ pub const CHECKS: &[Check] = &[
         "rollback",
         "deletes its keys after a failed attempt",
         release::rollback,
-    ),
+    )
+    .also_under(&[Down, ErrorReplies, Silence, ScriptFlush]),
     required(
         "lost-reply",
         "also deletes a key whose grant it never heard of",
         release::lost_reply,
-    ),
+    )
+    .also_under(&[LateReply]),
     required(
         "release",
         "releases the lock on all masters",
         release::everywhere,
-    ),
+    )
+    .also_under(&[Down, ErrorReplies, Silence, ScriptFlush]),
     required(
         "foreign-release",
         "never releases another client's lock",
         release::foreign,
-    ),
+    )
+    .also_under(&[ScriptFlush]),
     required(
         "atomic-release",
         "compares and deletes in one step",
         release::atomic,
-    ),
+    )
+    .also_under(&[ScriptFlush]),
     required(
         "extension",
         "extends its keys to the requested TTL",
         extend::takes_effect,
-    ),
+    )
+    .also_under(&[Down, ErrorReplies, Silence, ScriptFlush, FractionalTtl]),
     required(
         "late-extension",
         "never extends a lock that has expired",
         extend::late,
-    ),
+    )
+    .also_under(&[ScriptFlush, LateReply]),
     required(
         "slow-extension",
         "subtracts the extension's duration from the validity",
         extend::slow,
-    ),
+    )
+    .also_under(&[LateReply]),
     required(
         "atomic-extension",
         "compares and extends in one step",
         extend::atomic,
-    ),
+    )
+    .also_under(&[ScriptFlush]),
     advised(
         "drift",
         "subtracts an allowance for clock drift",
@@ -155,8 +183,10 @@ const MAJORITY: Range<usize> = 0..3;
 /// The indices of M4 and M5.
 const MINORITY: Range<usize> = 3..5;
 
-/// How long a client may take for a request that it must send.
-const DEADLINE: Duration = Duration::from_secs(5);
+/// How late a late reply is: beyond common timeouts, and not a whole number of seconds.
+const LATE: Duration = Duration::from_millis(1_600);
+/// How often a measurement is repeated if a busy host spoils it.
+const SAMPLES: usize = 10;
 
 fn require(condition: bool, otherwise: &str) -> Outcome {
     condition
@@ -172,11 +202,10 @@ fn skip_unless(condition: bool, reason: &str) -> Outcome {
 
 /// Skips a check whose faults on particular masters would prove nothing about this client.
 fn needs_majority(harness: &Harness<'_>) -> Outcome {
-    let reason = format!(
-        "it locks only {}, so this situation cannot be staged",
-        harness.used_names()
-    );
-    skip_unless(harness.uses(MAJORITY), &reason)
+    harness
+        .uses(MAJORITY)
+        .then_some(())
+        .ok_or_else(|| harness.cannot_stage())
 }
 
 /// Makes a client hold the lock on as few masters as it accepts: M1, M2 and M3 if it uses those.
@@ -187,23 +216,4 @@ fn hold_on_bare_quorum(harness: &mut Harness<'_>, client: &mut Driver) -> Outcom
         harness.occupy(MINORITY)?;
     }
     harness.acquire(client)
-}
-
-/// Requires that the keys got `ttl` since `watch` was started.
-fn require_ttl(harness: &Harness<'_>, ttl: Duration, watch: &Stopwatch) -> Outcome {
-    let is_permanent =
-        |server: &Server| server.pttl(harness.key()).is_none() && server.exists(harness.key());
-    require(
-        !is_permanent(&harness.network[harness.used[0]]),
-        "a key has no TTL, so a crash would leave the lock taken",
-    )?;
-    let left = harness.lifetime();
-    require(
-        left + watch.elapsed() >= ttl * 9 / 10,
-        &format!("its keys expire before the TTL of {ttl:?}: {left:?} remain"),
-    )?;
-    require(
-        left <= ttl * 11 / 10,
-        &format!("its keys outlast the TTL of {ttl:?}: {left:?} remain"),
-    )
 }

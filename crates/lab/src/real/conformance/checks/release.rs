@@ -5,7 +5,8 @@
 use super::super::harness::{ALL, Answer, GRACE, Harness, TTL};
 use super::super::wire::{Action, Recording};
 use super::{
-    DEADLINE, MAJORITY, Outcome, hold_on_bare_quorum, needs_majority, require, skip_unless,
+    Condition, DEADLINE, LATE, MAJORITY, MINORITY, Outcome, hold_on_bare_quorum, needs_majority,
+    require, skip_unless,
 };
 use quorumlock_masters::eventually;
 use std::ops::Range;
@@ -20,21 +21,41 @@ pub(super) fn rollback(harness: &mut Harness<'_>) -> Outcome {
     let mut a = harness.client('a')?;
     needs_majority(harness)?;
     let recording = Recording::start(harness)?;
-    // M1 and M2 stay free, so that a client that asks in order and stops early still sets a key.
-    harness.occupy(2..5)?;
+    // Two masters stay free, early enough for a client that asks in order and stops at a third refusal.
+    let (free, taken, failing): (_, _, &[usize]) = match harness.condition {
+        // With three masters down, a client need not even try.
+        Condition::Down => (1..3, MINORITY, &[0]),
+        Condition::ErrorReplies | Condition::Silence => (1..3, 0..0, &[0, 3, 4]),
+        _ => (0..2, 2..5, &[]),
+    };
+    if !taken.is_empty() {
+        harness.occupy(taken.clone())?;
+    }
+    harness.disturb(failing)?;
     require(
         harness.ask(&mut a, "try", TTL)? == Answer::No,
-        "it acquired a lock that a majority denied",
+        "it acquired a lock that only two masters granted",
     )?;
-    recording.find(harness, Action::Create)?;
-    require_deleted(harness, 0..2, "the keys of its failed attempt remain")?;
-    require(harness.count(2..5) == 3, "it deleted another client's keys")
+    recording.find_on(free.start, harness, Action::Create)?;
+    require_deleted(harness, free, "the keys of its failed attempt remain")?;
+    require(
+        harness.count(taken.clone()) == taken.len(),
+        "it deleted another client's keys",
+    )
 }
 
 pub(super) fn lost_reply(harness: &mut Harness<'_>) -> Outcome {
     let mut a = harness.client('a')?;
     needs_majority(harness)?;
     let recording = Recording::start(harness)?;
+    if harness.condition == Condition::LateReply {
+        harness.occupy(MINORITY)?;
+        // A client that waits for the reply holds the lock, and must release it there too.
+        if harness.try_with_late_grant(&mut a, LATE)? == Answer::Yes {
+            harness.ask(&mut a, "release", TTL)?;
+        }
+        return require_deleted(harness, 0..1, "it left the key on M1");
+    }
     harness.occupy(2..5)?;
     harness.lose_next_reply();
     let answer = harness.ask(&mut a, "try", TTL)?;
@@ -60,8 +81,10 @@ pub(super) fn everywhere(harness: &mut Harness<'_>) -> Outcome {
     harness.acquire(&mut a)?;
     let is_stored = harness.settled_values().iter().any(Option::is_some);
     skip_unless(is_stored, "its keys were gone before the release")?;
+    harness.disturb(&[0, 1])?;
     harness.ask(&mut a, "release", TTL)?;
-    require_deleted(harness, ALL, "keys remain after its release")
+    let working = harness.condition.failure().map_or(ALL, |_| 2..5);
+    require_deleted(harness, working, "keys remain after its release")
 }
 
 pub(super) fn foreign(harness: &mut Harness<'_>) -> Outcome {
@@ -74,13 +97,14 @@ pub(super) fn foreign(harness: &mut Harness<'_>) -> Outcome {
     })?;
     harness.acquire(&mut b)?;
     let before = harness.values();
-    let lasts = harness.network[harness.used[0]]
-        .pttl(harness.key())
+    let lasts = harness
+        .pttl(harness.used[0])
         .is_none_or(|left| left > DEADLINE);
     skip_unless(
         lasts && before[harness.used[0]].is_some(),
         "the key of b expires too soon for this check",
     )?;
+    harness.disturb_all()?;
     harness.ask(&mut a, "release", TTL)?;
     let is_harmed = eventually(GRACE, || {
         before
@@ -95,6 +119,7 @@ pub(super) fn foreign(harness: &mut Harness<'_>) -> Outcome {
 pub(super) fn atomic(harness: &mut Harness<'_>) -> Outcome {
     let mut a = harness.client('a')?;
     hold_on_bare_quorum(harness, &mut a)?;
+    harness.disturb_all()?;
     let recording = Recording::start(harness)?;
     harness.ask(&mut a, "release", TTL)?;
     let step = recording.find(harness, Action::Delete)?;

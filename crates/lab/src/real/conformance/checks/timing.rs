@@ -4,15 +4,16 @@
 
 use super::super::harness::{Answer, Harness, TTL};
 use super::super::wire::Recording;
-use super::{DEADLINE, Driver, Grade, MAJORITY, Outcome, needs_majority, require, skip_unless};
+use super::{
+    Condition, DEADLINE, Driver, Grade, LATE, MAJORITY, MINORITY, Outcome, SAMPLES, needs_majority,
+    require, skip_unless,
+};
 use quorumlock_masters::{Rule, Stopwatch};
 use std::time::Duration;
 
 /// A reply delay below a timeout of 50 ms, but above the drift allowance for a TTL of one second.
 const SHORT_DELAY: Duration = Duration::from_millis(30);
 const LONG_DELAY: Duration = Duration::from_millis(300);
-/// How often a measurement is repeated if a busy host spoils it.
-const SAMPLES: usize = 10;
 
 const NO_VALIDITY: &str = "it does not report its validity";
 
@@ -27,6 +28,9 @@ pub(super) fn require_subtracted(
     client: &mut Driver,
     verb: &str,
 ) -> Outcome {
+    if harness.condition == Condition::LateReply {
+        return require_late_reply_subtracted(harness, client, verb);
+    }
     let (mut is_observed, mut is_reported) = (false, true);
     // TTLs in milliseconds, and reply delays. The first delay outlasts its TTL. The short ones are
     // for clients that time out on a long one.
@@ -45,24 +49,8 @@ pub(super) fn require_subtracted(
             continue;
         }
         if harness.ask_delayed(client, verb, ttl, delay)? == Answer::Yes {
-            // A client may give its keys more than the TTL, and rely on that.
-            let left = ttl.saturating_sub(delay).max(harness.lifetime());
-            require(
-                !left.is_zero(),
-                "it answered yes after its keys had expired",
-            )?;
-            match harness.ask(client, "validity", ttl)? {
-                Answer::Validity(claimed) => {
-                    require(
-                        claimed <= left,
-                        &format!(
-                            "it relies on the lock for {claimed:?}, but at most {left:?} remain"
-                        ),
-                    )?;
-                    is_observed = delay < ttl;
-                }
-                _ => is_reported = false,
-            }
+            is_reported = require_validity(harness, client, ttl, delay)?;
+            is_observed = is_reported && delay < ttl;
             harness.ask(client, "release", ttl)?;
         }
     }
@@ -71,6 +59,52 @@ pub(super) fn require_subtracted(
         is_observed,
         "it gave up whenever replies were delayed, so no validity could be compared",
     )
+}
+
+/// Requires that a client which waits over a second for its deciding vote subtracts all of that.
+fn require_late_reply_subtracted(
+    harness: &mut Harness<'_>,
+    client: &mut Driver,
+    verb: &str,
+) -> Outcome {
+    harness.use_resource("job2");
+    harness.occupy(MINORITY)?;
+    if verb == "extend" {
+        harness.acquire(client)?;
+    }
+    harness.note(format!("the replies of M1 are delayed by {LATE:?}"));
+    harness.network.relays[0].answers(Rule::Delay(LATE));
+    harness.is_stalling = true;
+    let answer = harness.ask(client, verb, TTL)?;
+    harness.network.heal();
+    if answer == Answer::Yes {
+        skip_unless(require_validity(harness, client, TTL, LATE)?, NO_VALIDITY)?;
+    }
+    Ok(())
+}
+
+/// Requires that the client relies on no more than what remains of `ttl` after replies that took
+/// `delay`. Returns whether it reports its validity.
+fn require_validity(
+    harness: &mut Harness<'_>,
+    client: &mut Driver,
+    ttl: Duration,
+    delay: Duration,
+) -> Result<bool, Grade> {
+    // A client may give its keys more than the TTL, and rely on that.
+    let left = ttl.saturating_sub(delay).max(harness.lifetime());
+    require(
+        !left.is_zero(),
+        "it answered yes after its keys had expired",
+    )?;
+    let Answer::Validity(claimed) = harness.ask(client, "validity", ttl)? else {
+        return Ok(false);
+    };
+    require(
+        claimed <= left,
+        &format!("it relies on the lock for {claimed:?}, but at most {left:?} remain"),
+    )?;
+    Ok(true)
 }
 
 /// Requires that the validity leaves an allowance for clock drift.
@@ -143,7 +177,7 @@ const AVAILABLE: &str = "it failed, although three of five masters were availabl
 pub(super) fn down_minority(harness: &mut Harness<'_>) -> Outcome {
     let mut a = harness.client('a')?;
     needs_majority(harness)?;
-    harness.take_down(&[0, 1]);
+    harness.fail(&[0, 1])?;
     require(harness.can_acquire(&mut a)?, AVAILABLE)
 }
 
