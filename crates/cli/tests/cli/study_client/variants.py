@@ -6,6 +6,7 @@ A bug's docstring names the report that it is modelled on, if there is one.
 
 import hashlib
 import math
+import random
 import secrets
 import socket
 import sys
@@ -138,7 +139,10 @@ class Correct:
         self.release()
 
     def extend(self):
-        return self.vote(self.expire)
+        if self.vote(self.expire):
+            return True
+        self.validity = 0
+        return False
 
     def release(self):
         return self.vote(self.delete)
@@ -225,6 +229,11 @@ class Metadata(Correct):
 class RoundsUp(Correct):
     def set(self, master):
         return master.call("SET", self.key, self.token, "NX", "EX", math.ceil(self.ttl / 1000))
+
+
+class RejectsFractions(Correct):
+    def acquire(self):
+        return self.ttl % 1000 == 0 and super().acquire()
 
 
 class ClockAndRandomToken(Correct):
@@ -374,7 +383,7 @@ class MajorityOfThreeReplies(Correct):
 
 class ExtendsUnlessDenied(Correct):
     def extend(self):
-        super().extend()
+        self.vote(self.expire)
         return self.grants() + self.failures() >= 3 and self.validity > 0
 
 
@@ -409,6 +418,51 @@ class CounterWithoutExpiry(Counter):
     def set(self, master):
         master.call("INCR", f"fence:{self.name}")
         return master.call("SET", self.key, self.token, "NX")
+
+
+class RollbackSharesDeadline(Correct):
+    def acquire(self):
+        self.deadline = time.monotonic() + TIMEOUT
+        return super().acquire()
+
+    def roll_back(self):
+        if time.monotonic() < self.deadline:
+            self.release()
+
+
+class CountsScriptLoad(Correct):
+    def expire(self, master):
+        script = IF_OURS + PEXPIRE
+
+        def load():
+            return master.call("SCRIPT", "LOAD", script) and 1
+
+        return master.script(script, self.key, self.token, self.ttl, fallback=load)
+
+
+class RoundsValidityUp(Correct):
+    def vote(self, request):
+        has_won = super().vote(request)
+        self.validity = min(math.ceil(self.validity / 1000) * 1000, self.validity + self.ttl % 1000)
+        return has_won
+
+
+class SeedsWithClock(Correct):
+    def new_token(self):
+        return random.Random(time.time_ns() // 10**6).randbytes(16).hex()
+
+
+class TrustsNilAfterResend(Correct):
+    def set(self, master):
+        try:
+            return super().set(master)
+        except ConnectionError:
+            return super().set(master) or "OK"
+
+
+class FailedExtensionMovesDeadline(Correct):
+    def extend(self):
+        return self.vote(self.expire)
 
 
 def main():

@@ -41,8 +41,8 @@ pub(super) struct Harness<'a> {
     command: &'a [OsString],
     timeout: Duration,
     /// Whether a master keeps the client waiting, so that a missing answer is not the driver's fault.
-    pub(super) is_stalling: bool,
-    /// Whether M1 withholds replies until the client's next request.
+    is_stalling: bool,
+    /// Whether masters withhold replies until the client's next request.
     has_late_replies: bool,
     /// The current resource.
     name: String,
@@ -298,22 +298,28 @@ impl<'a> Harness<'a> {
         driver.send(&line);
         if std::mem::take(&mut self.has_late_replies) {
             drop(relay.wait_for(GRACE, |_| true));
-            relay.answers(Rule::Pass);
-            self.note("the late replies of M1 arrive");
+            self.network.answers(Rule::Pass);
+            self.note("the late replies arrive");
         }
         Ok(())
     }
 
-    /// Lets a request that needs M1 time out. Its reply arrives once the next request is under way.
+    /// Holds or delays the replies of M1, M2 and M3.
+    pub(super) fn stall_majority(&mut self, rule: Rule) {
+        let relays = &self.network.relays[..3];
+        relays.iter().for_each(|relay| relay.answers(rule));
+        self.is_stalling = true;
+    }
+
+    /// Lets a request time out on M1, M2 and M3. They reply once the next request is under way.
     pub(super) fn time_out(
         &mut self,
         driver: &mut Driver,
         verb: &str,
         ttl: Duration,
     ) -> Result<(), Grade> {
-        self.note("M1 executes requests, but its replies are held back");
-        self.network.relays[0].answers(Rule::Hold);
-        self.is_stalling = true;
+        self.note("M1, M2 and M3 execute requests, but their replies are held back");
+        self.stall_majority(Rule::Hold);
         let answer = self.ask(driver, verb, ttl)?;
         self.has_late_replies = true;
         match answer {

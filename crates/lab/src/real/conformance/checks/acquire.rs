@@ -46,7 +46,6 @@ pub(super) fn exclusion(harness: &mut Harness<'_>) -> Outcome {
     hold_on_bare_quorum(harness, &mut a)?;
     if harness.condition == Condition::LateReply {
         harness.use_resource("job2");
-        harness.occupy(MINORITY)?;
         harness.time_out(&mut b, "try", TTL)?;
         harness.use_resource("job");
     }

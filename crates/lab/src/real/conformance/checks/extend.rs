@@ -80,7 +80,7 @@ pub(super) fn late(harness: &mut Harness<'_>) -> Outcome {
     harness.ask(&mut a, "release", TTL)?;
     // The resource, the masters on which the key of `a` expires, and whether `b` then acquires it.
     let cases = match harness.uses(MAJORITY) {
-        true if harness.condition == Condition::LateReply => vec![("job2", 0..1, false)],
+        true if harness.condition == Condition::LateReply => vec![("job2", MAJORITY, false)],
         true => vec![
             ("job2", MAJORITY, true),
             ("job3", MAJORITY, false),

@@ -5,8 +5,8 @@
 use super::super::harness::{Answer, Harness, TTL};
 use super::super::wire::Recording;
 use super::{
-    Condition, DEADLINE, Driver, Grade, LATE, MAJORITY, MINORITY, Outcome, SAMPLES, needs_majority,
-    require, skip_unless,
+    Condition, DEADLINE, Driver, Grade, LATE, MAJORITY, Outcome, SAMPLES, needs_majority, require,
+    skip_unless,
 };
 use quorumlock_masters::{Rule, Stopwatch};
 use std::time::Duration;
@@ -68,13 +68,13 @@ fn require_late_reply_subtracted(
     verb: &str,
 ) -> Outcome {
     harness.use_resource("job2");
-    harness.occupy(MINORITY)?;
     if verb == "extend" {
         harness.acquire(client)?;
     }
-    harness.note(format!("the replies of M1 are delayed by {LATE:?}"));
-    harness.network.relays[0].answers(Rule::Delay(LATE));
-    harness.is_stalling = true;
+    harness.note(format!(
+        "the replies of M1, M2 and M3 are delayed by {LATE:?}"
+    ));
+    harness.stall_majority(Rule::Delay(LATE));
     let answer = harness.ask(client, verb, TTL)?;
     harness.network.heal();
     if answer == Answer::Yes {

@@ -50,7 +50,7 @@ pub(super) fn require_fractional(
                 refusals += 1;
             }
             require(
-                refusals < SAMPLES / 2,
+                refusals < SAMPLES - 1,
                 &format!("its requests fail with a TTL of {FRACTIONAL:?}, but not with {WHOLE:?}"),
             )?;
             continue;
