@@ -448,21 +448,28 @@ class RoundsValidityUp(Correct):
 
 
 class SeedsWithClock(Correct):
+    """Its clock ticks every 16 ms, so that requests collide on any host."""
+
     def new_token(self):
-        return random.Random(time.time_ns() // 10**6).randbytes(16).hex()
+        return random.Random(time.time_ns() // 16_000_000).randbytes(16).hex()
 
 
-class TrustsNilAfterResend(Correct):
-    def set(self, master):
-        try:
-            return super().set(master)
-        except ConnectionError:
-            return super().set(master) or "OK"
+class ExtendsWithoutTimeout(Correct):
+    def expire(self, master):
+        master.socket = master.socket or socket.create_connection(master.address)
+        master.socket.settimeout(None)
+        return super().expire(master)
 
 
-class FailedExtensionMovesDeadline(Correct):
-    def extend(self):
-        return self.vote(self.expire)
+class ReleasesInTurnWithoutTimeout(Correct):
+    def release(self):
+        for master in self.masters:
+            if master.socket:
+                master.socket.settimeout(None)
+            self.ask(self.delete, master)
+            if master.socket:
+                master.socket.settimeout(TIMEOUT)
+        return True
 
 
 def main():

@@ -53,6 +53,9 @@ const BUGS: &[(&str, &str, &str)] = &[
     ("RollbackSharesDeadline", "rollback", "silence: the keys of its failed"),
     ("CountsScriptLoad", "late-extension", "script flush: a extended"),
     ("RoundsValidityUp", "expiry", "fractional TTL: it relies on the lock"),
+    ("SeedsWithClock", "unique-token", "two simultaneous requests used the same"),
+    ("ExtendsWithoutTimeout", "hung-minority", "its extension was still waiting"),
+    ("ReleasesInTurnWithoutTimeout", "release", "silence: keys remain"),
     ("CounterWithoutExpiry", "expiry", "a key has no TTL"),
 ];
 

@@ -82,7 +82,12 @@ pub(super) fn everywhere(harness: &mut Harness<'_>) -> Outcome {
     let is_stored = harness.settled_values().iter().any(Option::is_some);
     skip_unless(is_stored, "its keys were gone before the release")?;
     harness.disturb(&[0, 1])?;
-    harness.ask(&mut a, "release", TTL)?;
+    if harness.condition == Condition::Silence {
+        // It may keep waiting for the silent masters, but must free the others meanwhile.
+        harness.ask_within(&mut a, "release", TTL, GRACE)?;
+    } else {
+        harness.ask(&mut a, "release", TTL)?;
+    }
     let working = harness.condition.failure().map_or(ALL, |_| 2..5);
     require_deleted(harness, working, "keys remain after its release")
 }

@@ -190,5 +190,10 @@ pub(super) fn hung_minority(harness: &mut Harness<'_>) -> Outcome {
         .for_each(|relay| relay.both(Rule::Hold));
     let answer = harness.ask_within(&mut a, "try", DEADLINE * 2, DEADLINE)?;
     require(answer.is_some(), "it was still waiting after half the TTL")?;
-    require(answer == Some(Answer::Yes), AVAILABLE)
+    require(answer == Some(Answer::Yes), AVAILABLE)?;
+    let answer = harness.ask_within(&mut a, "extend", DEADLINE * 2, DEADLINE)?;
+    require(
+        answer.is_some(),
+        "its extension was still waiting after half the TTL",
+    )
 }
