@@ -7,9 +7,13 @@
 //! Invariant: an error in one call does not stop the others. So if the batch fails as a whole, as it
 //! does when an ACL forbids any one of its keys, no call has run.
 
+use super::Script;
 use redis::{Arg, Cmd};
 
 const WRAPPER: &str = include_str!("lua/batch.lua");
+/// A call that rewrites a full list of readers takes about 0.4 ms, and the server serves nobody
+/// else until its batch has ended. Smaller batches would noticeably slow uncontended read locks.
+const MAX_READER_CALLS: usize = 64;
 
 fn words(cmd: &Cmd) -> impl Iterator<Item = &[u8]> {
     cmd.args_iter().filter_map(|arg| match arg {
@@ -18,18 +22,28 @@ fn words(cmd: &Cmd) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// Whether `next` can run in one batch with the command before it.
-///
-/// Calls on one key cannot: each may rewrite a long list of readers, and the server would serve
-/// nobody else until all of them had run.
-pub(crate) fn can_merge(previous: &Cmd, next: &Cmd) -> bool {
+/// Splits `commands` into runs that [`merge`] accepts. Any command but an `EVAL` is alone in its run.
+pub(crate) fn mergeable(commands: &mut [Cmd]) -> impl Iterator<Item = &mut [Cmd]> {
+    commands.chunk_by_mut(can_merge).flat_map(|calls| {
+        let has_readers = words(&calls[0]).nth(1) == Some(Script::Readers.text().as_bytes());
+        let limit = match has_readers {
+            true => MAX_READER_CALLS,
+            false => calls.len(),
+        };
+        calls.chunks_mut(limit)
+    })
+}
+
+/// Whether `next` can run in one batch with the command before it. Consecutive calls on one key
+/// cannot, since they suggest a long list of readers.
+fn can_merge(previous: &Cmd, next: &Cmd) -> bool {
     words(next).next() == Some(b"EVAL")
         && previous.args_iter().len() == next.args_iter().len()
         && words(previous).take(3).eq(words(next).take(3))
         && words(previous).nth(3) != words(next).nth(3)
 }
 
-/// One command for `calls`, each of which [`can_merge`] with the one before.
+/// One command for `calls`, which are one run of [`mergeable`].
 pub(crate) fn merge(calls: &[Cmd]) -> Cmd {
     let text = |index| str::from_utf8(words(calls.first()?).nth(index)?).ok();
     let script = wrap(text(1).unwrap_or_default());

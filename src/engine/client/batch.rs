@@ -11,8 +11,8 @@ use super::operations::Id;
 use crate::engine::shared::Claim;
 use crate::master::parse::{self, Acquired, into_result};
 use crate::master::{
-    AdmissionCheck, Confirmation, DeleteCommand, Fault, Group, NotifyMode, can_merge,
-    counters::acquire_floored, holder, merge,
+    AdmissionCheck, Confirmation, DeleteCommand, Fault, Group, NotifyMode,
+    counters::acquire_floored, holder, merge, mergeable,
 };
 use crate::quorum::{Deletion, Extension, Raised};
 use futures_channel::mpsc::UnboundedSender;
@@ -23,7 +23,8 @@ use std::time::Duration;
 
 /// Fewer requests are sent singly: a shared script would save next to nothing.
 const MIN_MERGED: usize = 4;
-/// Keeps one script from blocking the server for more than a millisecond or two.
+/// Keeps one script from blocking the server for more than a millisecond or two. Read locks can
+/// take longer, so `master/merge.rs` limits them further.
 const MAX_MERGED: usize = 256;
 
 /// What a master is asked to do. Rare commands are boxed, to keep the queues small.
@@ -328,7 +329,7 @@ impl Encoded {
             commands.reserve(run.len());
             run.iter()
                 .for_each(|request| request.encode(DeleteCommand::Script, &mut commands));
-            for calls in commands.chunk_by_mut(can_merge) {
+            for calls in mergeable(&mut commands) {
                 if calls.len() >= MIN_MERGED {
                     pipeline.add_command(merge(calls));
                     layout.push(Segment::Merged(calls.len()));

@@ -159,6 +159,19 @@ async fn conforms(flavour: Flavour) {
     );
 }
 
+/// Each call may rewrite a long list, and the server serves nobody else during a script.
+#[tokio::test]
+async fn a_script_serves_few_readers() {
+    let fixture = Fixture::start(&Flavour::Redis, &["allkeys"]).await;
+    let join = |name| fixture.redlock.lock(name).shared().try_acquire();
+    fixture.take_evals();
+    let names = ["locks:a", "locks:b"].repeat(64);
+    let guards = together(&fixture.redlock, names.into_iter().map(join)).await;
+    assert!(guards.iter().all(Result::is_ok));
+    let evals = fixture.take_evals();
+    assert!((2..EACH).contains(&evals), "{evals}");
+}
+
 #[tokio::test]
 #[ignore = "needs Redis 6"]
 async fn conformance_of_redis_6() {
