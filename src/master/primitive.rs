@@ -50,7 +50,8 @@ pub(crate) trait Primitive: Sync {
     fn recreate(&self, keys: &Keys, token: &Token, ttl_ms: u64) -> Cmd;
 
     /// Appends the commands that delete the keys if they are ours. [`parse::delete`] reads the
-    /// first reply.
+    /// first reply. For [`DeleteCommand::Script`] it must append exactly one: a batch matches
+    /// replies to requests by position.
     fn release(
         &self,
         keys: &Keys,

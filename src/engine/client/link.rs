@@ -5,8 +5,8 @@
 //!
 //! Invariants:
 //! 1. A batch starts with the deletes that are due, and ends with the holder records; other requests
-//!    keep their order. A delete never overtakes its own SET,
-//!    because ending a claim withdraws its unwritten SETs.
+//!    keep their order, unless their merged script fails as a whole and they are queued again. A
+//!    delete never overtakes its own SET, because ending a claim withdraws its unwritten SETs.
 //! 2. Deletes are always accepted for keys that may exist. Other requests fail at once when the
 //!    master is down or too far behind, which bounds the memory that it costs.
 //! 3. A delete that could have been reordered with its SET below this layer, and found nothing, is
