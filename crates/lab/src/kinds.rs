@@ -159,6 +159,7 @@ impl Design {
     /// Simulates the random history of one seed.
     pub fn run(&self, seed: u64) -> Run {
         let mut model = self.file().model();
+        model.is_scenario = false;
         // The clients' clocks differ by seconds, so they disagree near a period's boundary.
         model.clocks_ahead[..4].copy_from_slice(&[-3_000, 2_000, 25_000, -25_000]);
         if model.readers != 0 {
@@ -166,6 +167,12 @@ impl Design {
             model.readers = 0b1011;
         }
         Run::of(draw(model.period.map(|period| period.length), seed), model)
+    }
+
+    /// The kinds of fault that the first thousand histories of `seeds` lack.
+    pub fn not_tried(&self, seeds: Range<u64>) -> Vec<&'static str> {
+        let period = self.file().model().period.map(|period| period.length);
+        search::not_tried(seeds.take(1_000).map(|seed| draw(period, seed)))
     }
 
     /// Simulates and checks all `seeds`. The result does not depend on the number of `threads`.

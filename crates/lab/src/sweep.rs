@@ -89,6 +89,16 @@ impl Sweep {
         u64::try_from(points).unwrap_or(0) * u64::from(each)
     }
 
+    /// The kinds of fault that none of its histories has.
+    pub fn not_tried(&self) -> Vec<&'static str> {
+        let lines = 0..self.lines.len();
+        let points = lines.flat_map(|line| self.values.iter().map(move |value| (line, *value)));
+        let plans = points.flat_map(|(line, value)| {
+            (0..8_u64).map(move |seed| (self.plan)(line, value, &mut SeededRng::new(!seed)))
+        });
+        crate::search::not_tried(plans)
+    }
+
     /// Runs `each` histories per point, calling `progress` with the number completed.
     pub fn run(&self, each: u32, progress: &mut dyn FnMut(u64)) -> Vec<Line> {
         let mut done = 0;

@@ -67,9 +67,10 @@ pub(crate) enum Study {
     /// `careless`, or with --without, a violation is expected, and finding none gives exit status
     /// 1.
     ///
-    /// With a scenario, the search keeps its settings and the lengths of its faults. It varies when
-    /// clients start, how long they work and when faults begin, and adds network faults. The exit
-    /// status is 0 only if safety was tested and never violated.
+    /// With a scenario, the search keeps its settings, and varies when clients start, how long they
+    /// work and when faults begin. It gives one verdict for the scenario's own faults, and one for
+    /// each kind of fault in their place: network, client crash, restart, pause and clock jump. The
+    /// exit status is 0 only if each tested safety and none violated it.
     #[command(after_help = help::STUDY_EXAMPLES)]
     Search(SearchArgs),
     /// Model-check every interleaving of two clients and three masters
@@ -165,15 +166,19 @@ pub(crate) struct SearchArgs {
     /// holder may pause before an unfenced write; fenced is the same with fencing.
     #[arg(long, value_name = "WORLD", default_value = "assumed")]
     pub(crate) world: String,
-    /// Number of histories (default: 1000000, or 20000 for a scenario)
+    /// Add only network faults to the scenario's own; implied by --from, --faults and --count
+    #[arg(long, requires = "scenario")]
+    narrow: bool,
+    /// Number of histories (default: 1000000; for a scenario up to 5000 per kind of fault, or 20000
+    /// with --narrow)
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=MOST))]
     pub(crate) seeds: Option<u64>,
-    /// First seed; add --seeds 1 to replay one history
-    #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u64).range(..=MOST))]
-    pub(crate) from: u64,
-    /// Maximum faults per history, not counting master restarts or a scenario's own
-    #[arg(long, value_name = "N", default_value_t = FAULTS, value_parser = clap::value_parser!(u8).range(..=50))]
-    pub(crate) faults: u8,
+    /// First seed; add --seeds 1 to replay one history (default: 0)
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(..=MOST))]
+    from: Option<u64>,
+    /// Maximum faults per history, not counting master restarts or a scenario's own (default: 4)
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(..=50))]
+    faults: Option<u8>,
     /// Rule to disable, from `study ablate`
     #[arg(long, value_name = "RULE")]
     pub(crate) without: Option<String>,
@@ -195,6 +200,20 @@ pub(crate) struct SearchArgs {
 }
 
 impl SearchArgs {
+    /// The options that imply `--narrow` describe one sequence of seeds. Earlier releases print them
+    /// in their replay commands, which thus keep their meaning.
+    pub(crate) fn is_narrow(&self) -> bool {
+        self.narrow || self.count || self.from.is_some() || self.faults.is_some()
+    }
+
+    pub(crate) fn first_seed(&self) -> u64 {
+        self.from.unwrap_or(0)
+    }
+
+    pub(crate) fn faults(&self) -> u8 {
+        self.faults.unwrap_or(FAULTS)
+    }
+
     pub(crate) fn seeds(&self) -> u64 {
         self.seeds.unwrap_or(if self.scenario.is_some() {
             20_000

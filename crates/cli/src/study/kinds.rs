@@ -3,8 +3,9 @@
 use quorumlock_lab::kinds::{DESIGNS, Design, Run};
 use serde_json::{Value, json};
 
+use super::examine::common;
 use super::progress::Progress;
-use super::{threads, unknown, verdict};
+use super::{not_tried_line, threads, unknown, verdict};
 use crate::args::study::KindsArgs;
 use crate::failure::Failure;
 use crate::layout;
@@ -76,9 +77,15 @@ fn search(designs: &[&Design], args: &KindsArgs) -> Answer {
             );
         }
     }
+    let untried = common(designs.iter().map(|design| design.not_tried(seeds.clone())));
+    let table = layout::columns(&rows, false);
     answer(
-        &(layout::columns(&rows, false) + &traces),
-        json!({"from": from, "designs": results}),
+        &format!(
+            "{}\n\n{}{traces}",
+            table.trim_end(),
+            not_tried_line(&untried)
+        ),
+        json!({"from": from, "designs": results, "not_tried": untried}),
         as_expected,
     )
 }

@@ -2,6 +2,7 @@
 
 mod ablate;
 mod client;
+mod examine;
 mod exhaust;
 mod history;
 mod kinds;
@@ -45,7 +46,8 @@ pub(crate) fn study(asked: &Study, globals: &Globals) -> Result<Answer, Failure>
         Study::Real(args) => real::real(args),
         Study::Soak(args) => soak::soak(args),
         Study::Search(args) => match &args.scenario {
-            Some(name) => variations::search(name, args, &changes),
+            Some(name) if args.is_narrow() => variations::search(name, args, &changes),
+            Some(name) => examine::search(name, args, &changes),
             None => search::search(args, &changes),
         },
         Study::Exhaust { name } => exhaust::exhaust(name.as_deref()),
@@ -66,6 +68,11 @@ fn threads() -> usize {
 /// 0 if all is as expected, 1 otherwise.
 fn verdict(as_expected: bool) -> Exit {
     if as_expected { Exit::Done } else { Exit::Other }
+}
+
+/// The line that keeps a search without a violation from being read as safety.
+fn not_tried_line(faults: &[&str]) -> String {
+    format!("Not tried: {}.", faults.join(", "))
 }
 
 /// Writes the HTML page, if requested.

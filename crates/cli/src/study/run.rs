@@ -157,7 +157,7 @@ pub(super) fn format_report(
     if !scenario.story.is_empty() {
         line(&mut text, &format!("{}\n", scenario.story));
     }
-    for (label, note) in scenario.notes() {
+    for (label, note) in scenario.notes_for(outcome) {
         line(&mut text, &format!("{label}: {note}"));
     }
     line(&mut text, &format!("{from}: {}", setting(&outcome.plan)));

@@ -12,13 +12,13 @@ use quorumlock_lab::rules::All;
 use quorumlock_lab::run_into;
 use quorumlock_lab::scenario::{Override, ScenarioFile};
 use quorumlock_lab::search::shrink::{Shrunk, shrink};
-use quorumlock_lab::search::{FAULTS, Found, Plans, Search, World};
+use quorumlock_lab::search::{FAULTS, Found, Plans, Search, World, not_tried};
 use serde_json::{Value, json};
 
 use super::options::as_arguments;
 use super::progress::Progress;
 use super::run::{dump_events, dump_plan, line};
-use super::{threads, unknown, verdict, with_file, with_page};
+use super::{not_tried_line, threads, unknown, verdict, with_file, with_page};
 use crate::args::study::SearchArgs;
 use crate::failure::Failure;
 use crate::render::Answer;
@@ -30,7 +30,7 @@ pub(super) fn search(args: &SearchArgs, changes: &[Override]) -> Result<Answer, 
     let world = world
         .ok_or_else(|| unknown("world", &args.world, World::ALL.iter().map(|of| of.name())))?;
     let rule = args.without.as_deref().map(rule).transpose()?;
-    let plans = Plans::new(world, args.faults, changes)?;
+    let plans = Plans::new(world, args.faults(), changes)?;
     let run: fn(&Plan, &mut History) = match (plans.simulator(), rule) {
         (Some(_), Some(_)) => {
             return Err(Failure::bad_input(
@@ -44,9 +44,9 @@ pub(super) fn search(args: &SearchArgs, changes: &[Override]) -> Result<Answer, 
     let progress = Progress::begin("histories", args.seeds());
     let search = Search {
         world,
-        faults: args.faults,
+        faults: args.faults(),
         run,
-        seeds: args.from..args.from.saturating_add(args.seeds()),
+        seeds: args.first_seed()..args.first_seed().saturating_add(args.seeds()),
         stops_at_break: !args.count,
         threads: threads(),
     };
@@ -57,14 +57,14 @@ pub(super) fn search(args: &SearchArgs, changes: &[Override]) -> Result<Answer, 
     let mut json = json!({
         "world": world.name(),
         "without": rule.map(|rule| rule.name),
-        "from": args.from,
+        "from": args.first_seed(),
         "histories": found.histories,
         "events": found.events,
         "cut_short": found.cut_short(),
         "claims": counts(&found),
     });
     let count = if args.count { " --count" } else { "" };
-    let (from, seeds) = (args.from, args.seeds());
+    let (from, seeds) = (args.first_seed(), args.seeds());
     let mut replay = format!("{what} --from {from} --seeds {seeds}{count}");
     let mut counterexample = None;
     if let Some((seed, claim)) = found.first_break().filter(|_| !args.count) {
@@ -82,6 +82,11 @@ pub(super) fn search(args: &SearchArgs, changes: &[Override]) -> Result<Answer, 
     // With `--set`, finding none is fine too: the change may be what prevents it.
     let must_break = may_break && changes.is_empty();
     if found.first_break().is_none() {
+        let sample = search.seeds.clone().take(1_000);
+        let mut untried = not_tried(sample.map(|seed| plans.draw(seed)));
+        untried.push("data loss on two masters within one TTL");
+        line(&mut text, &format!("\n{}", not_tried_line(&untried)));
+        json["not_tried"] = json!(untried);
         text += &nothing_found(args, rule, world, must_break);
     }
     line(&mut text, &format!("\nReplay: {replay}"));
@@ -140,8 +145,8 @@ fn command(args: &SearchArgs, rule: Option<&Ablation>) -> String {
     if let Some(rule) = rule {
         command += &format!(" --without {}", rule.name);
     }
-    if args.faults != FAULTS {
-        command += &format!(" --faults {}", args.faults);
+    if args.faults() != FAULTS {
+        command += &format!(" --faults {}", args.faults());
     }
     command
 }
@@ -174,10 +179,13 @@ pub(super) fn rule(name: &str) -> Result<&'static Ablation, Failure> {
 }
 
 fn head(args: &SearchArgs, rule: Option<&Ablation>, changes: &[Override], found: &Found) -> String {
-    let last = args.from.saturating_add(args.seeds()).saturating_sub(1);
+    let last = args
+        .first_seed()
+        .saturating_add(args.seeds())
+        .saturating_sub(1);
     let seeds = match args.seeds() {
         1 => format!("Seed {last}"),
-        _ => format!("Seeds {} to {last}", args.from),
+        _ => format!("Seeds {} to {last}", args.first_seed()),
     };
     let mut text = format!("{seeds} in world '{}'", args.world);
     text.extend(changes.iter().map(|change| format!(", {change}")));

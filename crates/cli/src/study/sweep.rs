@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::progress::Progress;
 use super::run::line;
-use super::with_page;
+use super::{not_tried_line, with_page};
 use crate::args::study::SweepArgs;
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -35,6 +35,8 @@ pub(super) fn sweep(args: &SweepArgs) -> Result<Answer, Failure> {
         let lines = sweep.run(args.each, &mut |done| progress.set(done));
         drop(progress);
         line(&mut text, &table(sweep, &lines));
+        let untried = sweep.not_tried();
+        line(&mut text, &format!("{}\n", not_tried_line(&untried)));
         drawn.push(sweep.chart(&lines));
         let lines = lines
             .iter()
@@ -44,6 +46,7 @@ pub(super) fn sweep(args: &SweepArgs) -> Result<Answer, Failure> {
             "x": sweep.x,
             "y": sweep.y,
             "values": sweep.values,
+            "not_tried": untried,
             "lines": lines.collect::<Vec<Value>>(),
         }));
     }
@@ -62,7 +65,8 @@ pub(super) fn sweep(args: &SweepArgs) -> Result<Answer, Failure> {
     };
     let page = || {
         let intro = "Each chart shows a failure rate or a latency as one parameter varies. Each \
-                     point summarizes many simulated histories that differ only in their seed.";
+                     point summarizes many simulated histories that differ only in their seed. \
+                     No fault was tried but those that a chart names.";
         charts("The limits of the lock's guarantees", intro, &drawn)
     };
     Ok(with_page(answer, args.page.as_deref(), page))

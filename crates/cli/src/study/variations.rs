@@ -1,4 +1,4 @@
-//! `study search SCENARIO` and `study sweep SCENARIO`: one scenario under many timings.
+//! `study search SCENARIO --narrow` and `study sweep SCENARIO`: one scenario under many timings.
 //!
 //! A variation keeps the scenario, but changes when clients start, how long they work and when
 //! faults begin.
@@ -7,7 +7,7 @@ use std::path::Path;
 
 use quorumlock_lab::claims::{Claim, Verdict};
 use quorumlock_lab::page::{Axis, Chart, Line, Numbers, Spacing, charts};
-use quorumlock_lab::scenario::{Override, Variations};
+use quorumlock_lab::scenario::{Override, ScenarioFile, Variations};
 use quorumlock_lab::search::Found;
 use serde_json::json;
 
@@ -15,7 +15,7 @@ use super::options::{as_arguments, shell_word};
 use super::progress::Progress;
 use super::run::{format_report, is_scenario, line, load, names};
 use super::search::{counts, table, with_counterexample};
-use super::{threads, unknown, verdict, with_page};
+use super::{not_tried_line, threads, unknown, verdict, with_page};
 use crate::args::study::{SearchArgs, SweepArgs};
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -24,7 +24,7 @@ use crate::render::{self, Answer};
 const DEFAULT_SWEEP: &str = "ttl=100ms,200ms,500ms,1s,2s,5s,10s,20s";
 
 /// The closing sentence of a search that found no counterexample.
-pub(super) fn conclusion(histories: u64, is_tested: bool) -> String {
+fn conclusion(histories: u64, is_tested: bool) -> String {
     match is_tested {
         true => {
             format!("No safety violation in {histories} variations. That is evidence, not a proof.")
@@ -35,17 +35,18 @@ pub(super) fn conclusion(histories: u64, is_tested: bool) -> String {
     }
 }
 
-pub(super) fn tests_safety(found: &Found) -> bool {
+fn tests_safety(found: &Found) -> bool {
     Claim::SAFETY
         .iter()
         .any(|claim| found.of(*claim).tested > 0)
 }
 
-pub(super) fn search(
+/// The scenario to search, and the arguments that name it in a replay command.
+pub(super) fn subject(
     path: &Path,
     args: &SearchArgs,
     changes: &[Override],
-) -> Result<Answer, Failure> {
+) -> Result<(ScenarioFile, String), Failure> {
     let without = args
         .without
         .as_ref()
@@ -56,22 +57,37 @@ pub(super) fn search(
     file.warnings(&file.run().history)
         .iter()
         .for_each(|warning| render::warn(warning));
-    let (variations, seeds) = (Variations::new(&file, args.faults), args.seeds());
+    let name = path.to_string_lossy();
+    Ok((
+        file,
+        format!("{}{}", shell_word(&name), as_arguments(&changes)),
+    ))
+}
+
+pub(super) fn search(
+    path: &Path,
+    args: &SearchArgs,
+    changes: &[Override],
+) -> Result<Answer, Failure> {
+    let (file, subject) = subject(path, args, changes)?;
+    let (variations, seeds) = (Variations::new(&file, args.faults()), args.seeds());
     let progress = Progress::begin("variations", seeds);
-    let range = args.from..args.from + seeds;
-    let found = variations.search(range, !args.count, threads(), &|done| progress.set(done));
+    let range = args.first_seed()..args.first_seed() + seeds;
+    let found = variations.search(range.clone(), !args.count, threads(), &|done| {
+        progress.set(done)
+    });
     drop(progress);
     let name = path.to_string_lossy();
-    let subject = format!("{}{}", shell_word(&name), as_arguments(&changes));
     let count = if args.count { " --count" } else { "" };
     let mut replay = format!(
         "quorumlock study search {subject} --faults {} --from {} --seeds {seeds}{count}",
-        args.faults, args.from
+        args.faults(),
+        args.first_seed()
     );
     let mut text = format!("Variations of '{}'{}", file.title, table(args, &found));
     let mut json = json!({
         "scenario": name,
-        "from": args.from,
+        "from": args.first_seed(),
         "histories": found.histories,
         "events": found.events,
         "cut_short": found.cut_short(),
@@ -84,6 +100,9 @@ pub(super) fn search(
             &mut text,
             &format!("\n{}", conclusion(found.histories, is_safe)),
         );
+        let untried = variations.not_tried(range);
+        line(&mut text, &not_tried_line(&untried));
+        json["not_tried"] = json!(untried);
     }
     let example = example.filter(|_| !args.count).map(|mut example| {
         example.file.expected = vec![(example.claim, Verdict::Broken)];
@@ -93,10 +112,12 @@ pub(super) fn search(
         );
         let (outcome, seed) = (example.file.run(), format!("Seed {}", example.file.seed));
         text += &format!(
-            "\n{}",
+            "\n{}\n\n{}",
+            example.description,
             format_report(&example.file, &outcome, args.full, &seed, &replay)
         );
         json["seed"] = json!(example.seed);
+        json["description"] = json!(example.description);
         json["broken"] = json!(example.claim.name());
         json["changes"] = example.changes.iter().map(ToString::to_string).collect();
         json["fingerprint"] = json!(format!("{:016x}", outcome.history.fingerprint()));
@@ -163,12 +184,14 @@ pub(super) fn sweep(
     );
     let cut_short: Vec<u64> = points.iter().map(Found::cut_short).collect();
     let mut text = sweep_table(&file.title, key, &values, &lines, &cut_short);
+    let untried = quorumlock_lab::search::not_tried(files.iter().map(ScenarioFile::plan));
+    line(&mut text, &format!("\n{}", not_tried_line(&untried)));
     line(&mut text, &format!("\nReplay: {replay}"));
     let series: Vec<_> = lines
         .iter()
         .map(|(name, points)| json!({ "name": name, "points": points }))
         .collect();
-    let json = json!({ "sweeps": [{ "sweep": name, "x": key, "y": Y_LABEL, "values": values, "lines": series, "cut_short": cut_short }] });
+    let json = json!({ "sweeps": [{ "sweep": name, "x": key, "y": Y_LABEL, "values": values, "lines": series, "cut_short": cut_short, "not_tried": untried }] });
     let answer = Answer {
         text,
         json: Some(json),
@@ -185,6 +208,7 @@ pub(super) fn sweep(
             &format!("{key}{unit}"),
             &positions.unwrap_or_default(),
             &lines,
+            &untried,
         )
     }))
 }
@@ -250,7 +274,7 @@ fn position(value: &str) -> Option<f64> {
 }
 
 /// Charts the claims that broke somewhere, or else all that were tested.
-fn page(title: &str, x: &str, positions: &[f64], lines: &[Rates]) -> String {
+fn page(title: &str, x: &str, positions: &[f64], lines: &[Rates], untried: &[&str]) -> String {
     let breaks = |(_, rates): &&Rates| rates.iter().any(|rate| *rate > Some(0.0));
     let shown = lines
         .iter()
@@ -277,7 +301,10 @@ fn page(title: &str, x: &str, positions: &[f64], lines: &[Rates]) -> String {
     };
     charts(
         title,
-        "Each point summarizes runs that differ in when clients start, how long they work and when faults begin.",
+        &format!(
+            "Each point summarizes runs that differ in when clients start, how long they work and when faults begin. {}",
+            not_tried_line(untried)
+        ),
         &[chart],
     )
 }

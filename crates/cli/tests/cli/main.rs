@@ -35,6 +35,8 @@ mod reporting;
 mod restarts;
 mod run;
 mod scenario_files;
+mod scenario_runs;
+mod scenario_search;
 mod service_signals;
 mod services;
 mod snapshots;

@@ -9,6 +9,7 @@
     reason = "shared with the tests of static pages"
 )]
 mod browser;
+mod controls;
 
 use crate::compatibility::{Release, lost_settings};
 use crate::support::{WAIT_LIMIT, bare, output, words};
@@ -268,14 +269,11 @@ fn search_for_a_counterexample(page: &mut Page) {
     page.get("#exercises a", "click()");
     page.waits_for("label:has(#pause)", "900ms");
     page.shows("#result", UPHELD);
-    page.get("#search", "click()");
-    page.waits_for("#found", "This counterexample differs only in a.work=");
-    page.shows("#result", DONE_TWICE);
+    controls::search(page);
+    page.shows("[data-kind=own]", "done twice: a works for");
+    page.get("[data-kind=own] a", "click()");
+    page.waits_for("#result", DONE_TWICE);
     page.shows("label:has(#pause)", "900ms");
-    page.photograph("counterexample");
-    page.get("#fencing", "click()");
-    page.get("#search", "click()");
-    page.waits_for("#found", "No safety violation");
     page.choose("#lock", "redlock");
     page.shows("#result", DONE_TWICE);
     assert_eq!(page.get("#fencing", "disabled"), true);

@@ -102,9 +102,12 @@ fn a_search_of_a_green_scenario_finds_and_saves_a_counterexample() {
             .out
             .contains("All tested claims were upheld")
     );
-    let found = study(folder, "search mine.toml --save found.toml --json")
-        .expect(1)
-        .json();
+    let found = study(
+        folder,
+        "search mine.toml --seeds 50 --save found.toml --json",
+    )
+    .expect(1)
+    .json();
     assert_eq!(found["broken"], "once");
     let replay = found["replay"]
         .as_str()
@@ -113,10 +116,10 @@ fn a_search_of_a_green_scenario_finds_and_saves_a_counterexample() {
     for line in ["run found.toml", replay] {
         assert_eq!(fingerprint(folder, line), found["fingerprint"], "{line}");
     }
-    study(folder, "search payment-fenced --seeds 100").expect(0);
+    study(folder, "search payment-fenced --narrow --seeds 100").expect(0);
     let untested = study(
         folder,
-        "search payment-fenced --set time-limit=1ms --set fault.1=none --seeds 1",
+        "search payment-fenced --set time-limit=1ms --set fault.1=none --narrow --seeds 1",
     );
     assert!(
         untested.expect(1).out.contains("Unknown: none of 1"),

@@ -12,7 +12,7 @@ use super::progress::{Progress, judge_first_use};
 use super::{Claim, Findings, Reason, coverage, limits, orphans, periods};
 use crate::history::{Answer, Effect, EventKind, History, TokenId};
 use crate::plan::{FaultKind, LockModel, MAX_MASTERS, Plan};
-use crate::simulator::MAX_EVENTS;
+use crate::simulator::exceeds_event_limit;
 use crate::time::Time;
 use quorumlock::quorum::quorum_of;
 use std::time::Duration;
@@ -207,7 +207,11 @@ impl Judge {
     fn limit_reached(&self, plan: &Plan, history: &History) -> Option<Reason> {
         if self.is_real {
             None
-        } else if history.events.len() > self.max_events.unwrap_or(MAX_EVENTS) {
+        } else if self
+            .max_events
+            .is_some_and(|most| history.events.len() > most)
+            || exceeds_event_limit(&self.model, &history.events)
+        {
             Some(Reason::EventLimit)
         } else {
             (history.ended >= plan.setting.ends).then_some(Reason::TimeLimit)

@@ -47,8 +47,11 @@ impl Orphans {
         findings: &mut Findings,
     ) {
         self.collect(plan, history);
+        // The sort is stable, so each attempt's first ending stays first.
+        self.endings.sort_by_key(|(token, ..)| *token);
         for (token, master, index, removed) in &self.past_keys {
-            let ending = self.endings.iter().find(|(other, ..)| other == token);
+            let first = self.endings.partition_point(|(other, ..)| other < token);
+            let ending = self.endings.get(first).filter(|(other, ..)| other == token);
             let Some((_, ended, end)) = ending else {
                 // A running client may still delete its key.
                 if *removed == Time::NEVER && (!is_cut_short || has_crashed(faults, token.client)) {

@@ -8,6 +8,7 @@ use super::sentence::{Sentence, client, exact, master, moment};
 use crate::history::{Effect, EventKind, History, Message, RequestKind, TokenId};
 use crate::plan::{FaultKind, Plan};
 use crate::time::Time;
+use std::collections::BTreeMap;
 
 /// A request to a master and its outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,6 +37,8 @@ pub(super) struct Exchanges {
     pub(super) all: Vec<Exchange>,
     /// The exchange index of each event.
     pub(super) by_event: Vec<Option<usize>>,
+    /// The indices of the exchanges that lack a reply, oldest first.
+    unanswered: BTreeMap<(TokenId, u8, u8), Vec<usize>>,
     /// Each master's key and expiry after the events so far.
     keys: Vec<Option<(TokenId, Time)>>,
     /// The (client, master) pairs that currently have stranded requests.
@@ -64,10 +67,7 @@ impl Exchanges {
             EventKind::Done(message, effect) => {
                 let open = |exchange: &Exchange| exchange.done.is_none() && !exchange.is_lost;
                 let link = (message.token.client, message.master);
-                let index = match self.stranded.contains(&link) {
-                    true => self.find_newest(message, open),
-                    false => self.find(message, open),
-                };
+                let index = self.find(message, self.stranded.contains(&link), open);
                 let key = self.keys.get(usize::from(message.master)).copied();
                 let key = key.flatten().filter(|(_, until)| at <= *until);
                 self.all[index].done = Some((at, effect));
@@ -78,8 +78,9 @@ impl Exchanges {
                 // Keep the result from `Done`: a reply does not identify the key's owner.
                 let open =
                     |exchange: &Exchange| exchange.heard.is_none() && exchange.done.is_some();
-                let index = self.find(message, open);
+                let index = self.find(message, false, open);
                 self.all[index].heard = Some(at);
+                self.unanswered_of(message).retain(|other| *other != index);
                 Some(index)
             }
             EventKind::Key {
@@ -123,6 +124,8 @@ impl Exchanges {
     }
 
     fn begin(&mut self, message: Message, sent: Option<Time>) -> usize {
+        let index = self.all.len();
+        self.unanswered_of(message).push(index);
         self.all.push(Exchange {
             message,
             sent,
@@ -133,27 +136,29 @@ impl Exchanges {
             is_lost: false,
             reads_state: self.reads_state,
         });
-        self.all.len() - 1
+        index
     }
 
-    /// Finds the oldest exchange of `message` that satisfies `open`, or creates one if the send was
-    /// not recorded.
-    fn find(&mut self, message: Message, open: impl Fn(&Exchange) -> bool) -> usize {
-        let fits = |exchange: &Exchange| exchange.message == message && open(exchange);
-        match self.all.iter().position(fits) {
-            Some(index) => index,
-            None => self.begin(message, None),
-        }
+    fn unanswered_of(&mut self, message: Message) -> &mut Vec<usize> {
+        self.unanswered.entry(key_of(message)).or_default()
     }
 
-    /// Like `find`, but prefers the newest.
-    fn find_newest(&mut self, message: Message, open: impl Fn(&Exchange) -> bool) -> usize {
-        let fits = |exchange: &Exchange| exchange.message == message && open(exchange);
-        match self.all.iter().rposition(fits) {
-            Some(index) => index,
-            None => self.begin(message, None),
-        }
+    /// Finds the oldest or the newest exchange of `message` that satisfies `open`, or creates one if
+    /// the send was not recorded.
+    fn find(&mut self, message: Message, newest: bool, open: impl Fn(&Exchange) -> bool) -> usize {
+        let indices = self.unanswered.get(&key_of(message)).into_iter().flatten();
+        let mut fitting = indices.copied().filter(|index| open(&self.all[*index]));
+        let found = if newest {
+            fitting.next_back()
+        } else {
+            fitting.next()
+        };
+        found.unwrap_or_else(|| self.begin(message, None))
     }
+}
+
+fn key_of(message: Message) -> (TokenId, u8, u8) {
+    (message.token, message.master, message.kind as u8)
 }
 
 fn kind_of(plan: &Plan, fault: u8) -> Option<FaultKind> {

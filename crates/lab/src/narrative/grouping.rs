@@ -7,10 +7,11 @@ use super::exchange::Exchanges;
 use crate::history::{Event, EventKind, History, Message, RequestKind, TokenId};
 use crate::plan::Plan;
 use crate::time::Time;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// What a bundle is about.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Topic {
     /// An attempt, with its votes and rollback.
     Attempt(TokenId),
@@ -86,6 +87,8 @@ pub(super) fn late_threshold(plan: &Plan) -> Duration {
 struct Bundler<'a> {
     exchanges: &'a Exchanges,
     bundles: Vec<Bundle>,
+    /// The indices of each topic's bundles, in order.
+    by_topic: BTreeMap<Topic, Vec<usize>>,
     /// The current bundle of each exchange.
     assigned: Vec<Option<usize>>,
     late_threshold: Duration,
@@ -97,6 +100,7 @@ pub(super) fn bundle(plan: &Plan, history: &History, exchanges: &Exchanges) -> V
     let mut bundler = Bundler {
         exchanges,
         bundles: Vec::new(),
+        by_topic: BTreeMap::new(),
         assigned: vec![None; exchanges.all.len()],
         late_threshold: late_threshold(plan),
         plan,
@@ -118,24 +122,38 @@ pub(super) fn bundle(plan: &Plan, history: &History, exchanges: &Exchanges) -> V
 
 impl Bundler<'_> {
     fn open(&mut self, topic: Topic, at: Time) -> usize {
+        let index = self.bundles.len();
         self.bundles.push(Bundle::new(topic, at));
-        self.bundles.len() - 1
+        self.by_topic.entry(topic).or_default().push(index);
+        index
     }
 
-    fn latest(&self, fits: impl Fn(&Bundle) -> bool) -> Option<usize> {
-        self.bundles.iter().rposition(fits)
+    fn latest(&self, topic: Topic, fits: impl Fn(&Bundle) -> bool) -> Option<usize> {
+        let mut indices = self.by_topic.get(&topic)?.iter().copied();
+        indices.rfind(|index| fits(&self.bundles[*index]))
+    }
+
+    /// Changes the topic of the last bundle, if it is `from`.
+    fn continue_last(&mut self, from: Topic, to: Topic) -> Option<usize> {
+        self.bundles
+            .last_mut()
+            .filter(|last| last.topic == from)?
+            .topic = to;
+        let index = self.by_topic.get_mut(&from)?.pop()?;
+        self.by_topic.entry(to).or_default().push(index);
+        Some(index)
     }
 
     /// The latest bundle of this topic, or a new one.
     fn of(&mut self, topic: Topic, at: Time) -> usize {
-        self.latest(|bundle| bundle.topic == topic)
+        self.latest(topic, |_| true)
             .unwrap_or_else(|| self.open(topic, at))
     }
 
     /// Like `of`, but opens a new bundle if the latest has been idle too long.
     fn recent(&mut self, topic: Topic, at: Time) -> usize {
-        let late_threshold = self.late_threshold;
-        self.latest(|bundle| bundle.topic == topic && at <= bundle.until.plus(late_threshold))
+        self.latest(topic, |_| true)
+            .filter(|last| at <= self.bundles[*last].until.plus(self.late_threshold))
             .unwrap_or_else(|| self.open(topic, at))
     }
 
@@ -154,10 +172,8 @@ impl Bundler<'_> {
                 }
             }
         };
-        self.assigned[exchange] = Some(assigned);
-        let exchanges = &mut self.bundles[assigned].exchanges;
-        if !exchanges.contains(&exchange) {
-            exchanges.push(exchange);
+        if self.assigned[exchange].replace(assigned) != Some(assigned) {
+            self.bundles[assigned].exchanges.push(exchange);
         }
         assigned
     }
@@ -172,11 +188,15 @@ impl Bundler<'_> {
             RequestKind::Spread if token.attempt == 0 => {
                 self.recent(Topic::Restoring(token.client), at)
             }
-            RequestKind::Spread => self.of(Topic::Holds(token), at),
+            // It can precede the hand-over of the lock, and must not be told as an acquisition.
+            RequestKind::Spread => self
+                .latest(Topic::Holds(token), |_| true)
+                .unwrap_or_else(|| self.attempt_of(token, at)),
             RequestKind::Release => self.of(Topic::Release(token), at),
             RequestKind::Extend => {
                 let topic = Topic::Extension(token);
-                self.latest(|bundle| bundle.topic == topic && bundle.at == at)
+                self.latest(topic, |_| true)
+                    .filter(|last| self.bundles[*last].at == at)
                     .unwrap_or_else(|| self.open(topic, at))
             }
             RequestKind::Heal => self.of(Topic::Extension(token), at),
@@ -184,11 +204,14 @@ impl Bundler<'_> {
             | RequestKind::Undo
             | RequestKind::Raise
             | RequestKind::Listen
-            | RequestKind::Expire => {
-                let decided = self.latest(|bundle| bundle.topic == Topic::Decision(token));
-                decided.unwrap_or_else(|| self.of(Topic::Attempt(token), at))
-            }
+            | RequestKind::Expire => self.attempt_of(token, at),
         }
+    }
+
+    /// The bundle of an attempt, or of its late decision.
+    fn attempt_of(&mut self, token: TokenId, at: Time) -> usize {
+        let decided = self.latest(Topic::Decision(token), |_| true);
+        decided.unwrap_or_else(|| self.of(Topic::Attempt(token), at))
     }
 
     fn place_event(&mut self, event: &Event) -> usize {
@@ -196,20 +219,16 @@ impl Bundler<'_> {
         match event.what {
             EventKind::Tries(token) => self.open(Topic::Attempt(token), at),
             EventKind::Refused(token, _) | EventKind::Wins(token) => self.decide(token, at),
-            EventKind::Holds { token, .. } => match self.bundles.last_mut() {
-                Some(last) if last.topic == Topic::Decision(token) => {
-                    last.topic = Topic::Holds(token);
-                    self.bundles.len() - 1
-                }
-                _ => {
+            EventKind::Holds { token, .. } => {
+                let decided = self.continue_last(Topic::Decision(token), Topic::Holds(token));
+                decided.unwrap_or_else(|| {
                     self.end(Topic::Attempt(token), at);
                     self.open(Topic::Holds(token), at)
-                }
-            },
+                })
+            }
             EventKind::Extended(token, _) => {
                 let topic = Topic::Extension(token);
-                let open = |bundle: &Bundle| bundle.topic == topic && bundle.ended.is_none();
-                let extension = self.latest(open);
+                let extension = self.latest(topic, |bundle| bundle.ended.is_none());
                 let extension = extension.unwrap_or_else(|| self.open(topic, at));
                 self.bundles[extension].ended = Some(at);
                 extension
@@ -219,20 +238,18 @@ impl Bundler<'_> {
             EventKind::Released(token, _) => self.end(Topic::Release(token), at),
             EventKind::Looked { token, .. } => self.open(Topic::Look(token), at),
             EventKind::Checks(token) => self.open(Topic::Check(token), at),
-            EventKind::Charged { token, .. } => match self.bundles.last_mut() {
-                // Merge the check and the write if nothing happened between them.
-                Some(last) if last.topic == Topic::Check(token) => {
-                    last.topic = Topic::Charge(token);
-                    self.bundles.len() - 1
-                }
-                _ => self.open(Topic::Charge(token), at),
-            },
+            // Merge the check and the write if nothing happened between them.
+            EventKind::Charged { token, .. } => self
+                .continue_last(Topic::Check(token), Topic::Charge(token))
+                .unwrap_or_else(|| self.open(Topic::Charge(token), at)),
             EventKind::Finished(client) | EventKind::GivesUp(client) => {
                 let is_last = |bundle: &Bundle| {
                     matches!(bundle.topic, Topic::Release(token) if token.client == client)
                         && bundle.ended == Some(at)
                 };
-                self.latest(is_last)
+                self.bundles
+                    .iter()
+                    .rposition(is_last)
                     .unwrap_or_else(|| self.open(Topic::Finish(client), at))
             }
             EventKind::Struck(fault) => self.with_alike(Topic::Fault, fault, at),
@@ -252,7 +269,7 @@ impl Bundler<'_> {
     fn decide(&mut self, token: TokenId, at: Time) -> usize {
         let attempt = self.of(Topic::Attempt(token), at);
         let long = self.plan.setting.ttl / 2;
-        let decided = self.latest(|bundle| bundle.topic == Topic::Decision(token));
+        let decided = self.latest(Topic::Decision(token), |_| true);
         if decided.is_some() || at > self.bundles[attempt].until.plus(long) {
             let until = self.bundles[attempt].until;
             self.bundles[attempt].ended.get_or_insert(until);

@@ -6,6 +6,7 @@
 
 mod exchange;
 mod fault;
+mod group;
 mod grouping;
 mod narrator;
 mod repeat;
@@ -22,6 +23,7 @@ mod work;
 pub use exchange::Exchange;
 pub use fault::{is_alike, label, targets_of};
 pub use sentence::{Part, Sentence, Who, exact, moment, span};
+pub(crate) use settings::describe_fault;
 pub use settings::{details, setting};
 pub use spans::{FaultInterval, HoldInterval, KeyInterval};
 pub use steps::Step;

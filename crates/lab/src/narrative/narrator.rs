@@ -49,9 +49,10 @@ impl Narrator<'_> {
                 format!("{} {does}", client(of))
             }
             Topic::Fault => {
-                let injected =
-                    fault::injection(&self.fault_kinds(bundle), self.plan.setting.masters);
-                format!("{}{}", capitalize(&injected), self.keys_gone(bundle))
+                let kinds = self.fault_kinds(bundle);
+                let keys = self.replicated_key(&kinds, bundle.at);
+                capitalize(&self.injection(&kinds, bundle.at))
+                    + &keys.unwrap_or_else(|| self.keys_gone(bundle))
             }
             Topic::Recovery => self.recovery(bundle),
             Topic::Finish(of) => {
@@ -172,7 +173,10 @@ impl Narrator<'_> {
                 )
             }
             (None, _) if self.has_extended(bundle) => format!("{a} extends the key"),
-            (None, _) => format!("{a} fails to extend the lock: no quorum"),
+            (None, _) => {
+                let unconfirmed = self.unconfirmed(bundle, RequestKind::Extend);
+                format!("{a} fails to extend the lock: no quorum{unconfirmed}")
+            }
         };
         let recreated = self.exchanges(bundle, RequestKind::Heal);
         let recreated = recreated.filter(|exchange| exchange.until.is_some());

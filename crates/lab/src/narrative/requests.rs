@@ -4,6 +4,7 @@ use super::exchange::Exchange;
 use super::grouping::{Bundle, late_threshold};
 use super::narrator::Narrator;
 use super::sentence::{client, master, moment};
+use super::spans::KeyInterval;
 use crate::history::{Effect, EventKind, Message, RequestKind, TokenId};
 use crate::time::Time;
 use quorumlock::quorum::{AcquireOutcome, quorum_of};
@@ -51,6 +52,7 @@ impl Narrator<'_> {
             }
             _ => format!("{a} asks {whom} for the lock: {}", result(self, &votes)),
         };
+        let text = text + &self.unconfirmed(bundle, RequestKind::Set);
         let granted = |(vote, _): &&(Vote, _)| matches!(vote, Vote::Granted | Vote::GrantedLate);
         let granted = votes
             .iter()
@@ -216,15 +218,12 @@ impl Narrator<'_> {
             format!(". {m} {effect}")
         });
         let foreign_deletes: String = foreign_deletes.collect();
+        let is_stored = |key: &&KeyInterval| key.from <= bundle.until && bundle.until < key.until;
+        let stored: Vec<&KeyInterval> = self.keys.iter().filter(is_stored).collect();
         let leaves_key = |exchange: &&Exchange| {
             let Message { token, master, .. } = exchange.message;
-            let mut keys = self.keys.iter();
-            exchange.until.is_some()
-                && keys.any(|key| {
-                    (key.holder, key.master) == (token, master)
-                        && key.from <= bundle.until
-                        && bundle.until < key.until
-                })
+            let mut keys = stored.iter();
+            exchange.until.is_some() && keys.any(|key| (key.holder, key.master) == (token, master))
         };
         let left = exchanges().filter(leaves_key);
         let left: Vec<u8> = left.map(|exchange| exchange.message.master).collect();

@@ -123,11 +123,23 @@ pub fn details(plan: &Plan) -> Vec<Sentence> {
         }
     }
     let faults = faults.iter().map(|(when, kinds)| {
-        let injected = fault::injection(kinds, plan.setting.masters);
-        format!("fault: {}, {}", uncapitalize(&injected), trigger(*when))
+        format!(
+            "fault: {}",
+            fault_clause(kinds, *when, plan.setting.masters)
+        )
     });
     let lines: Vec<String> = clients.chain(faults).collect();
     lines.iter().map(|line| Sentence::read(line)).collect()
+}
+
+/// Simultaneous faults of one kind and their trigger. `masters` is the total number of masters.
+pub(crate) fn describe_fault(kinds: &[FaultKind], when: Trigger, masters: usize) -> Sentence {
+    Sentence::read(&fault_clause(kinds, when, masters))
+}
+
+fn fault_clause(kinds: &[FaultKind], when: Trigger, masters: usize) -> String {
+    let injected = fault::injection(kinds, masters);
+    format!("{}, {}", uncapitalize(&injected), trigger(when))
 }
 
 /// Describes a client's plan, without the client's name.

@@ -140,10 +140,18 @@ fn groups<'b>(
     let mut groups = Vec::new();
     let mut rest = bundles;
     let mut reported = Reported::default();
+    let is_marked = |index: &usize| {
+        bundles[*index]
+            .events
+            .iter()
+            .any(|event| marked.contains(event))
+    };
+    let marked: Vec<usize> = (0..bundles.len()).filter(is_marked).collect();
     while let Some(first) = rest.first() {
-        let is_marked = |bundle: &Bundle| bundle.events.iter().any(|event| marked.contains(event));
         // A step that takes part in a violation is never collapsed.
-        let unmarked = &rest[..rest.iter().position(is_marked).unwrap_or(rest.len())];
+        let done = bundles.len() - rest.len();
+        let next = marked.iter().find(|index| **index >= done);
+        let unmarked = next.map_or(rest, |next| &bundles[done..*next]);
         let (count, sentence, aside) = match reported.repeated(narrator, unmarked) {
             Some((count, sentence)) => (count, Sentence::read(&sentence), true),
             None => (1, narrator.sentence(first), is_aside(first.topic)),

@@ -119,7 +119,7 @@ impl Narrator<'_> {
         };
         let groups = self.simultaneous_faults().into_iter();
         let phrases = groups.map(|(at, kinds)| {
-            let injected = fault::injection(&kinds, self.plan.setting.masters);
+            let injected = self.injection(&kinds, at);
             format!("{}, at {}", uncapitalize(&injected), moment(at))
         });
         let phrases: Vec<String> = phrases.collect();
@@ -136,7 +136,7 @@ impl Narrator<'_> {
                 format!("{count} faults were injected{text}")
             }
         };
-        let text = [Some(who), quorum, Some(faults)];
+        let text = [Some(who), quorum, self.group(), Some(faults)];
         text.iter()
             .flatten()
             .map(|text| Sentence::read(text))
@@ -272,7 +272,7 @@ impl Narrator<'_> {
         Some(format!(
             "Preceding fault at {}: {}",
             moment(*at),
-            uncapitalize(&fault::injection(kinds, self.plan.setting.masters))
+            uncapitalize(&self.injection(kinds, *at))
         ))
     }
 }

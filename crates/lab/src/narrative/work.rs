@@ -39,7 +39,9 @@ impl Narrator<'_> {
     /// The time of a client's last lock check, if the write that it allowed arrives after `bundle`.
     pub(super) fn pending_write(&self, bundle: &Bundle, client: u8) -> Option<(TokenId, Time)> {
         let (before, after) = self.history.events.split_at(*bundle.events.first()?);
-        let (checked, at) = before.iter().rev().find_map(|event| match event.what {
+        let is_attempt = |event: &&Event| matches!(event.what, EventKind::Tries(token) if token.client == client);
+        let mut attempt = before.iter().rev().take_while(|event| !is_attempt(event));
+        let (checked, at) = attempt.find_map(|event| match event.what {
             EventKind::Checks(token) if token.client == client => Some((token, event.at)),
             _ => None,
         })?;

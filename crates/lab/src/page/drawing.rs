@@ -7,11 +7,11 @@ use super::scale::{Fraction, Scale};
 use super::tone;
 use crate::history::{Answer, Effect, EventKind, History, RequestKind};
 use crate::narrative::{
-    Exchange, FaultInterval, Narrative, Who, exact, is_alike, label, moment, targets_of,
+    Exchange, FaultInterval, Narrative, Step, Who, exact, is_alike, label, moment, targets_of,
 };
 use crate::plan::{FaultKind, Plan};
 use crate::time::Time;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// One participant's row.
 #[derive(Debug)]
@@ -66,6 +66,19 @@ pub(super) struct Drawing<'a> {
     pub(super) scale: &'a Scale,
 }
 
+/// A run with more exchanges shows only some of those of each long step.
+const MAX_EXCHANGES: usize = 2_000;
+
+/// The exchanges of a step that are drawn and listed: all, or in a long run the first and the last.
+pub(super) fn shown_exchanges(narrative: &Narrative, step: &Step) -> Vec<usize> {
+    let all = &step.exchanges;
+    let half = (MAX_EXCHANGES / 2 / narrative.steps.len().max(1)).max(16);
+    match narrative.exchanges.len() > MAX_EXCHANGES && all.len() > half * 2 {
+        true => [&all[..half], &all[all.len() - half..]].concat(),
+        false => all.clone(),
+    }
+}
+
 impl Drawing<'_> {
     /// The lanes from top to bottom: account, clients, masters.
     pub(super) fn lanes(&self) -> Vec<Lane> {
@@ -84,7 +97,8 @@ impl Drawing<'_> {
                 Who::Master(master) => self.master(master),
             };
             let lowest = bars.iter().map(|bar| bar.top + height_of(bar.kind)).max();
-            let height = lowest.unwrap_or(GAP + MAIN) + GAP;
+            // A lane with only requests is still as high as its name.
+            let height = lowest.unwrap_or(GAP + MAIN).max(GAP + FAULT) + GAP;
             let name = match who {
                 Who::Account => "account".to_owned(),
                 Who::Client(_) => format!("client {who}"),
@@ -118,12 +132,7 @@ impl Drawing<'_> {
 
     /// The last step up to `time` that concerns `who`, or else the last of any participant.
     fn step_at(&self, time: Time, who: Who) -> usize {
-        let begun = self
-            .narrative
-            .steps
-            .iter()
-            .take_while(|step| step.at <= time)
-            .count();
+        let begun = self.narrative.steps.partition_point(|step| step.at <= time);
         let begun = &self.narrative.steps[..begun];
         let own = begun.iter().rposition(|step| step.who == who);
         own.unwrap_or(begun.len().saturating_sub(1))
@@ -206,6 +215,7 @@ impl Drawing<'_> {
                 bars.push(bar);
             }
         }
+        self.thin(&mut bars);
         for hold in &self.narrative.beliefs {
             if hold.token.client == client {
                 let mut bar = self.bar(hold.from, hold.until, "holds", who);
@@ -256,7 +266,8 @@ impl Drawing<'_> {
             bar.tooltip = format!("{who} stores {holder}'s key from {from}; it {end} {until}");
             bars.push(bar);
         }
-        for (index, exchange) in self.narrative.exchanges.iter().enumerate() {
+        self.thin(&mut bars);
+        for (step, exchange) in self.exchanges() {
             if let (true, Some((done, effect))) = (exchange.message.master == master, exchange.done)
             {
                 let mut bar = self.bar(
@@ -266,23 +277,61 @@ impl Drawing<'_> {
                     Who::Client(exchange.message.token.client),
                 );
                 bar.tooltip = exchange.sentence().to_string();
-                bar.step = self.step_of(index).unwrap_or(bar.step);
+                bar.step = step;
                 bars.push(bar);
             }
         }
-        // Draw the master's own faults above its network faults.
-        for is_own in [true, false] {
-            let concerns = |clients: &[u8], masters: &[u8]| {
-                masters.contains(&master) && clients.is_empty() == is_own
-            };
-            self.add_faults(&mut bars, concerns, who);
-        }
-        bars
+        let is_own =
+            |clients: &[u8], masters: &[u8]| masters.contains(&master) && clients.is_empty();
+        self.add_faults(&mut bars, is_own, who);
+        // The client's lane has the label of a network fault. Here it is a strip behind the requests.
+        let is_link =
+            |clients: &[u8], masters: &[u8]| masters.contains(&master) && !clients.is_empty();
+        let links = self
+            .fault_groups(is_link)
+            .into_iter()
+            .map(|(interval, kinds)| Bar {
+                kind: "trouble link",
+                text: String::new(),
+                ..self.fault_bar(interval, &kinds, who)
+            });
+        links.chain(bars).collect()
     }
 
-    fn step_of(&self, exchange: usize) -> Option<usize> {
-        let mut steps = self.narrative.steps.iter();
-        steps.position(|step| step.exchanges.contains(&exchange))
+    fn fault_bar(&self, interval: FaultInterval, kinds: &[FaultKind], who: Who) -> Bar {
+        let mut bar = self.bar(interval.from, interval.until, "trouble", who);
+        bar.text = label(kinds, who);
+        let (from, until) = (exact(interval.from), exact(interval.until));
+        bar.tooltip = format!("{who}: {}, from {from} to {until}", bar.text);
+        bar
+    }
+
+    /// The exchanges to draw, each with the index of its first step.
+    fn exchanges(&self) -> impl Iterator<Item = (usize, &Exchange)> {
+        let mut steps = BTreeMap::new();
+        for (index, step) in self.narrative.steps.iter().enumerate() {
+            for exchange in shown_exchanges(self.narrative, step) {
+                steps.entry(exchange).or_insert(index);
+            }
+        }
+        let steps = steps.into_iter();
+        steps.map(|(exchange, step)| (step, &self.narrative.exchanges[exchange]))
+    }
+
+    /// In a long run, drops the bars that would cover the same pixels as the one before.
+    fn thin(&self, bars: &mut Vec<Bar>) {
+        // An exchange has three events, but an attempt without a connection has no exchange.
+        if self.history.events.len() > 3 * MAX_EXCHANGES {
+            let width = self.scale.width();
+            bars.dedup_by_key(|bar| {
+                (
+                    bar.kind,
+                    bar.tone.clone(),
+                    bar.from.pixels(width),
+                    bar.width.pixels(width),
+                )
+            });
+        }
     }
 
     /// Adds faults below the lane's other bars, in as many rows as their labels need.
@@ -291,10 +340,7 @@ impl Drawing<'_> {
         let lowest = lowest.unwrap_or(GAP + MAIN) + 1;
         let mut ends: Vec<u64> = Vec::new();
         for (interval, kinds) in self.fault_groups(concerns) {
-            let mut bar = self.bar(interval.from, interval.until, "trouble", who);
-            bar.text = label(&kinds, who);
-            let (from, until) = (exact(interval.from), exact(interval.until));
-            bar.tooltip = format!("{who}: {}, from {from} to {until}", bar.text);
+            let mut bar = self.fault_bar(interval, &kinds, who);
             let start = bar.from.pixels(self.scale.width());
             let (width, words) = (bar.width.pixels(self.scale.width()), width_of(&bar.text));
             // A bar below 96 pixels has its label beside it; see `@container` in `style.css`.
@@ -346,10 +392,7 @@ impl Drawing<'_> {
             lane.map_or(0, |lane| lane.top + middle)
         };
         let mut arrows = Vec::new();
-        for (index, exchange) in self.narrative.exchanges.iter().enumerate() {
-            let Some(step) = self.step_of(index) else {
-                continue;
-            };
+        for (step, exchange) in self.exchanges() {
             let client = exchange.message.token.client;
             let (here, there) = (
                 height(Who::Client(client)),

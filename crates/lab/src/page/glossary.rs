@@ -2,7 +2,7 @@
 
 use crate::claims::Claim;
 
-const ASSUMPTIONS: [(&str, &str); 6] = [
+const ASSUMPTIONS: [(&str, &str); 8] = [
     (
         "A1",
         "The masters are independent, so that one fault costs only one vote.",
@@ -26,6 +26,14 @@ const ASSUMPTIONS: [(&str, &str); 6] = [
     (
         "A6",
         "A write arrives within the validity that was left when the client last checked its lock. No expiring lock can ensure this.",
+    ),
+    (
+        "A7",
+        "A group has at most its stated replicas, and none returns to a replaced primary from an old snapshot, so that only one primary gets its writes confirmed.",
+    ),
+    (
+        "A8",
+        "A slot migration in a Cluster is finished or fully reversed, without a failover, so that no lock is stranded on another shard.",
     ),
 ];
 

@@ -6,10 +6,11 @@
 mod charts;
 mod drawing;
 mod glossary;
+mod legend;
 mod scale;
 
 pub use self::charts::{Axis, Chart, Line, Numbers, Spacing, charts};
-use self::drawing::{Arrow, Drawing, Lane};
+use self::drawing::{Arrow, Drawing, Lane, shown_exchanges};
 use self::scale::{Fraction, Scale};
 use crate::claims::{Claim, Findings, Verdict};
 use crate::history::History;
@@ -63,6 +64,7 @@ struct Run<'a> {
     marks: Vec<Mark>,
     lanes: Vec<Lane>,
     arrows: Vec<Arrow>,
+    legend: Vec<(&'static str, &'static str)>,
     steps: Vec<StepView<'a>>,
 }
 
@@ -75,6 +77,8 @@ struct StepView<'a> {
     width: Fraction,
     breaks: Vec<&'static str>,
     messages: Vec<Sentence>,
+    /// The number of messages from the middle of the step that are left out.
+    omitted: usize,
 }
 
 /// A moment across all lanes.
@@ -107,6 +111,8 @@ pub fn page(of: &PageOf<'_>) -> String {
         scale: &scale,
     };
     let lanes = drawing.lanes();
+    let (arrows, folds) = (drawing.arrows(&lanes), folds(&scale));
+    let marks = marks(&narrative, &scale, &of.findings.model);
     let is_met = |(claim, verdict): &(Claim, Verdict)| of.findings.verdict(*claim) == *verdict;
     // The headline describes the first violation, which must therefore be an expected one.
     let leads = |(claim, _): &(Claim, _)| of.expected.contains(&(*claim, Verdict::Broken));
@@ -137,9 +143,10 @@ pub fn page(of: &PageOf<'_>) -> String {
         min_width: scale.width(),
         height: lanes.last().map_or(0, |lane| lane.top + lane.height),
         ticks: ticks(&narrative, &scale),
-        folds: folds(&scale),
-        marks: marks(&narrative, &scale, &of.findings.model),
-        arrows: drawing.arrows(&lanes),
+        legend: legend::in_use(&lanes, &arrows, &marks, &folds),
+        folds,
+        marks,
+        arrows,
         lanes,
         steps: narrative
             .steps
@@ -186,8 +193,9 @@ fn line<'a>(
     scale: &Scale,
     step: &'a Step,
 ) -> StepView<'a> {
-    let messages = step.exchanges.iter();
+    let messages = shown_exchanges(narrative, step);
     StepView {
+        omitted: step.exchanges.len() - messages.len(),
         at: moment(step.at),
         text: &step.text,
         kind: match (step.breaks.is_empty(), step.collides.is_empty()) {
@@ -204,6 +212,7 @@ fn line<'a>(
             .map(|claim| findings.headline(*claim))
             .collect(),
         messages: messages
+            .iter()
             .map(|index| narrative.exchanges[*index].sentence())
             .collect(),
     }

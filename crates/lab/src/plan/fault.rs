@@ -50,7 +50,11 @@ impl Trigger {
             (Self::Granted(client, count), EventKind::Done(last, Effect::Yes))
                 if last.token.client == client && last.kind == RequestKind::Set =>
             {
-                let grants = events.iter().filter(|event| {
+                let attempt = events
+                    .iter()
+                    .rev()
+                    .take_while(|event| event.what != EventKind::Tries(last.token));
+                let grants = attempt.filter(|event| {
                     matches!(event.what, EventKind::Done(message, Effect::Yes)
                         if message.token == last.token && message.kind == RequestKind::Set)
                 });

@@ -4,6 +4,7 @@
 //! code that constructs a plan.
 
 use super::ClientPlan;
+use crate::time::Time;
 use std::time::Duration;
 
 /// The size limit of a simulated semaphore.
@@ -24,6 +25,8 @@ pub(crate) struct LockModel {
     /// How many milliseconds each client's wall clock is ahead.
     pub(crate) clocks_ahead: [i64; 8],
     pub(crate) group: Option<Group>,
+    /// Whether the run is a scenario's, which may have more events than a random history.
+    pub(crate) is_scenario: bool,
 }
 
 /// Two masters that are nodes of a replicated group of three, with confirmed writes.
@@ -34,6 +37,16 @@ pub(crate) struct Group {
     pub(crate) nodes: [u8; 2],
     /// From then on, the third node follows the first again.
     pub(crate) replica_returns: Option<Duration>,
+}
+
+impl Group {
+    /// The node that the third follows at `now`, given the one that was promoted last.
+    pub(crate) fn followed(&self, promoted: Option<u8>, now: Time) -> u8 {
+        let has_returned = self
+            .replica_returns
+            .is_some_and(|at| now >= Time::ZERO.plus(at));
+        promoted.filter(|_| !has_returned).unwrap_or(self.nodes[0])
+    }
 }
 
 /// The schedule of a periodic job. A history starts at the beginning of a period.

@@ -6,9 +6,11 @@
 mod custom;
 mod generate;
 pub mod shrink;
+mod untried;
 
 pub use custom::Plans;
 pub use generate::{FAULTS, World, draw, draw_with};
+pub use untried::not_tried;
 
 use crate::claims::{Claim, Findings, Judge};
 use crate::history::History;
@@ -78,7 +80,7 @@ impl Found {
         Claim::ALL.into_iter().filter_map(first).min()
     }
 
-    fn note(&mut self, seed: u64, events: usize, findings: &Findings) {
+    pub(crate) fn note(&mut self, seed: u64, events: usize, findings: &Findings) {
         self.histories += 1;
         self.cut_short += u64::from(findings.is_cut_short());
         self.events += u64::try_from(events).unwrap_or(0);
@@ -92,7 +94,8 @@ impl Found {
         }
     }
 
-    fn merge(&mut self, other: &Self) {
+    /// Adds the counts of another search.
+    pub fn merge(&mut self, other: &Self) {
         self.histories += other.histories;
         self.events += other.events;
         self.cut_short += other.cut_short;

@@ -11,7 +11,11 @@ use crate::history::{Effect, Event, EventKind, Message, TokenId};
 use crate::plan::{LockModel, MAX_MASTERS, Plan, Setting};
 use crate::rng::SeededRng;
 use crate::time::{Time, nanos};
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
+
+/// Up to this length, a sorted vector is the faster event queue.
+const SHORT_QUEUE: usize = 256;
 
 /// One connection between a client and a master.
 #[derive(Clone, Copy, Debug)]
@@ -37,6 +41,9 @@ pub(crate) struct Environment {
     /// The event queue, latest first. Most new events are due soon and so are inserted near the
     /// end.
     due: Vec<(Time, Scheduled)>,
+    /// Takes new events once `due` is long, as when a cut holds thousands of messages, and until it
+    /// is empty again. Its events are therefore all newer than those of `due`.
+    backlog: BTreeMap<Time, VecDeque<Scheduled>>,
     least_delay: Duration,
     most_delay: Duration,
     /// The number of possible delays, in steps of a microsecond.
@@ -75,6 +82,7 @@ impl Environment {
             draws: SeededRng::new(plan.seed),
             events,
             due: Vec::with_capacity(64),
+            backlog: BTreeMap::new(),
             least_delay,
             most_delay,
             delays: nanos(most_delay.saturating_sub(least_delay)) / 1_000 + 1,
@@ -92,6 +100,9 @@ impl Environment {
     /// Schedules an event at a true time, or now if that has passed.
     pub(crate) fn at(&mut self, at: Time, due: Scheduled) {
         let at = at.max(self.now);
+        if self.due.len() >= SHORT_QUEUE || !self.backlog.is_empty() {
+            return self.backlog.entry(at).or_default().push_back(due);
+        }
         // Events with equal times are popped in insertion order.
         let later = self.due.iter().rposition(|(other, _)| *other > at);
         self.due
@@ -100,6 +111,16 @@ impl Environment {
 
     /// Pops the next event and advances true time to it.
     pub(crate) fn next(&mut self) -> Option<Scheduled> {
+        if let Some(mut first) = self.backlog.first_entry()
+            && self.due.last().is_none_or(|(at, _)| first.key() < at)
+        {
+            self.now = *first.key();
+            let due = first.get_mut().pop_front();
+            if first.get().is_empty() {
+                first.remove();
+            }
+            return due;
+        }
         let (at, due) = self.due.pop()?;
         self.now = at;
         Some(due)

@@ -121,9 +121,17 @@ impl<R: Rules> World<'_, R> {
     }
 
     fn fail_over(&mut self, master: u8, lag: Duration) {
-        self.masters[usize::from(master)].fail_over(lag, self.env.now);
-        let group = self.env.model.group;
-        if group.is_some_and(|group| group.nodes.contains(&master)) {
+        let (now, group) = (self.env.now, self.env.model.group);
+        let group = group.filter(|group| group.nodes.contains(&master));
+        let primary = group.map_or(master, |group| group.followed(self.promoted, now));
+        match self
+            .masters
+            .get_disjoint_mut([master, primary].map(usize::from))
+        {
+            Ok([replica, primary]) => replica.replace(primary, lag, now),
+            Err(_) => self.masters[usize::from(master)].fail_over(lag, now),
+        }
+        if group.is_some() {
             self.promoted = Some(master);
         }
         self.sever_all(master);

@@ -357,6 +357,13 @@ impl Master {
         self.replicate(now);
     }
 
+    /// Promotes this node of a group, which has the data that `primary` had `lag` ago.
+    pub(crate) fn replace(&mut self, primary: &Self, lag: Duration, now: Time) {
+        self.past.clone_from(&primary.past);
+        self.fail_over(lag, now);
+        self.expire(now);
+    }
+
     /// Promotes a replica that is `lag` behind, or the primary that was demoted this instant.
     pub(crate) fn fail_over(&mut self, lag: Duration, now: Time) {
         let seen = |(at, _): &&(Time, Memory)| now.since(*at) >= lag;

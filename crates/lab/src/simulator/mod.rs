@@ -16,7 +16,7 @@ use self::environment::Environment;
 use self::master::{Key, Master};
 use self::message::{Call, Command, ConnectionId, Scheduled};
 pub(crate) use self::resource::Resource;
-use crate::history::{Effect, EventKind, History, RequestKind};
+use crate::history::{Effect, Event, EventKind, History, RequestKind};
 use crate::plan::{FaultKind, LockModel, LockStrategy, Plan};
 use crate::rules::Rules;
 use crate::time::Time;
@@ -54,8 +54,23 @@ pub(crate) fn simulate<R: Rules>(plan: &Plan, model: &LockModel, history: &mut H
     history.events = world.env.events;
 }
 
-/// A run with more events is stopped.
-pub(crate) const MAX_EVENTS: usize = 20_000;
+/// A random history with more events is stopped, because a search runs millions of them.
+const MAX_EVENTS: usize = 20_000;
+/// A scenario may have this many: enough for a plain client to retry throughout the longest TTL.
+const MAX_SCENARIO_EVENTS: usize = 400_000;
+/// Attempts are numbered by a `u16`.
+const MAX_ATTEMPTS: u16 = 65_000;
+
+/// Whether a run that has produced these events is stopped.
+pub(crate) fn exceeds_event_limit(model: &LockModel, events: &[Event]) -> bool {
+    let is_last_attempt = |event: &Event| matches!(event.what, EventKind::Tries(token) if token.attempt >= MAX_ATTEMPTS);
+    match events.len() {
+        0..=MAX_EVENTS => false,
+        count if !model.is_scenario || count > MAX_SCENARIO_EVENTS => true,
+        // This is checked after every step, and one step records fewer than 64 events.
+        count => count > MAX_ATTEMPTS.into() && events.iter().rev().take(64).any(is_last_attempt),
+    }
+}
 
 /// The whole state of a simulation.
 struct World<'p, R: Rules> {
@@ -73,10 +88,13 @@ struct World<'p, R: Rules> {
 }
 
 impl<'p, R: Rules> World<'p, R> {
-    fn new(plan: &'p Plan, model: &LockModel, events: Vec<crate::history::Event>) -> Self {
+    fn new(plan: &'p Plan, model: &LockModel, events: Vec<Event>) -> Self {
         let fails_over = |master: u8| {
             let replaced = |fault: &crate::plan::Fault| matches!(fault.strike, FaultKind::Failover(of, _) if of == master);
-            plan.faults.iter().any(replaced)
+            let is_replicated = model
+                .group
+                .is_some_and(|group| group.nodes.contains(&master));
+            is_replicated || plan.faults.iter().any(replaced)
         };
         let masters: Vec<Master> = (0..u8::try_from(plan.setting.masters).unwrap_or(u8::MAX))
             .map(|index| Master::new(index, &plan.setting, fails_over(index)))
@@ -114,7 +132,9 @@ impl<'p, R: Rules> World<'p, R> {
 
     fn run_to_end(&mut self) {
         while let Some(due) = self.env.next() {
-            if self.env.now >= self.plan.setting.ends || self.env.events.len() > MAX_EVENTS {
+            if self.env.now >= self.plan.setting.ends
+                || exceeds_event_limit(&self.env.model, &self.env.events)
+            {
                 break;
             }
             if let Some(due) = self.postpone(due) {
@@ -283,14 +303,7 @@ impl<'p, R: Rules> World<'p, R> {
         else {
             return true;
         };
-        let has_returned = group
-            .replica_returns
-            .is_some_and(|at| self.env.now >= Time::ZERO.plus(at));
-        let followed = self
-            .promoted
-            .filter(|_| !has_returned)
-            .unwrap_or(group.nodes[0]);
-        master == followed
+        master == group.followed(self.promoted, self.env.now)
             || matches!(
                 command,
                 Command::Delete { .. } | Command::DeleteByHash | Command::Listen

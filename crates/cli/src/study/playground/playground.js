@@ -18,6 +18,8 @@ const NEW_FAULTS = {
   client: { Crash: 'kind="crash"', Partition: 'kind="partition",for="2s"', Pause: 'kind="pause",for="2s"' },
   master: { "Crash and restart": 'kind="restart",for="10ms"', Partition: 'kind="partition",for="2s"', "Clock jump": 'kind="clock-jump",by="2s"' },
 };
+// The rows of a search, by the server's names.
+const FAULT_KINDS = { own: "As written", network: "Network", "client-crash": "Client crash", restart: "Restart", pause: "Pause", "clock-jump": "Clock jump" };
 
 // ---- State
 
@@ -31,9 +33,9 @@ function readUrl() {
   return { ...initial(query.get("scenario") ?? undefined), toml: query.get("toml"), set: query.getAll("set") };
 }
 
-function writeUrl({ scenario, toml, set }) {
+function fragment({ scenario, toml, set }) {
   const query = new URLSearchParams([toml === null ? ["scenario", scenario] : ["toml", toml], ...set.map((one) => ["set", one])]);
-  history.replaceState(null, "", `#${query.toString().replaceAll("%3D", "=")}`);
+  return `#${query.toString().replaceAll("%3D", "=")}`;
 }
 
 // Adds an override, or only removes the earlier one if `value` is undefined. An earlier override of the
@@ -64,25 +66,64 @@ async function post(path, state) {
   return response.json();
 }
 
+// ---- Search
+
+// The state that the rows in #found describe, with the fragments of their counterexamples.
+let searched = null;
+
 async function search() {
+  // A disabled button would lose the focus.
+  if ($("#search").ariaDisabled === "true") return;
   const state = wanted;
-  $("#search").disabled = true;
-  $("#found").textContent = "Varying the timing, and adding network faults…";
-  const { set, message } = await post("search", state).catch((error) => error);
-  $("#search").disabled = false;
-  if (wanted !== state) return;
-  if (set?.length) {
-    // The Back button returns to the run before the search.
-    history.pushState(null, "");
-    await update({ ...state, set: [...state.set, ...set] });
+  const own = (searched = { fragments: [fragment(state)] });
+  const status = element("p", { className: "hint", textContent: "Searching…" });
+  $("#found").replaceChildren(status);
+  $("#search").ariaDisabled = "true";
+  let untried;
+  for (const [kind, title] of Object.entries(FAULT_KINDS)) {
+    const row = await post("search", { ...state, kind }).catch((error) => error);
+    if (searched !== own) return;
+    if (row instanceof Error) {
+      status.textContent = row.message;
+      break;
+    }
+    const link = row.changes?.length ? fragment({ ...state, set: [...state.set, ...row.changes] }) : null;
+    own.fragments.push(link);
+    status.before(searchRow(title, row, link));
+    untried = row.not_tried.filter((fault) => untried?.includes(fault) ?? true);
+    if (kind === Object.keys(FAULT_KINDS).at(-1)) {
+      status.textContent = `Not tried: ${[...untried, "combinations of these kinds"].join(", ")}. A green row is evidence, not a proof.`;
+    }
+    $("#found").scrollIntoView({ block: "nearest" });
   }
-  $("#found").textContent = message;
+  $("#search").ariaDisabled = "false";
 }
+
+function searchRow(title, { kind, verdict, description, histories }, link) {
+  const row = element("p", { className: verdict });
+  row.dataset.kind = kind;
+  row.append(element("b", { textContent: `${title}.` }), ` ${description} `);
+  if (verdict === "upheld") row.append(element("span", { className: "hint", textContent: `${histories.toLocaleString("en")} runs` }));
+  if (link) row.append(element("a", { href: link, textContent: "Open", ariaLabel: `Open the counterexample: ${title}` }));
+  return row;
+}
+
+// The rows stay while the user looks at their counterexamples.
+function keepOrDropSearch(state) {
+  if (!searched?.fragments.includes(fragment(state))) {
+    searched = null;
+    $("#found").replaceChildren();
+    $("#search").ariaDisabled = "false";
+  }
+  for (const link of $("#found").querySelectorAll("a")) link.parentElement.ariaCurrent = link.getAttribute("href") === fragment(state);
+}
+
+// ---- Running
 
 // One request is in flight at a time, and only the latest state is drawn.
 async function update(state) {
   wanted = state;
-  $("#found").textContent = "";
+  keepOrDropSearch(state);
   if (isRunning) return;
   isRunning = true;
   $("#run").ariaBusy = "true";
@@ -94,7 +135,8 @@ async function update(state) {
   } else {
     shown = { state, result };
     showRun(result);
-    writeUrl(state);
+    showFile(state.toml === $("#toml").value && !state.set.length);
+    history.replaceState(null, "", fragment(state));
   }
   if (shown) showControls(shown);
   $("#error").textContent = result.message ?? "";
@@ -104,7 +146,7 @@ async function update(state) {
 
 // ---- Drawing
 
-function showRun({ page, toml, warnings, faults }) {
+function showRun({ page, warnings, faults }) {
   const focused = document.activeElement.id;
   // The server has escaped all text in the page.
   const { body } = new DOMParser().parseFromString(page, "text/html");
@@ -117,15 +159,40 @@ function showRun({ page, toml, warnings, faults }) {
   $("#details").replaceChildren(...parts("header", ".show", ".list", ".claims", "footer"));
   showHandles(faults);
   enableSteps();
+  fitTimeline();
+  captions.disconnect();
+  captions.observe($(".walk"));
   $("#verdict").textContent = $("#result").firstChild.textContent;
   $("#verdict").className = $(".result").classList[1];
-  $("#toml").value = toml;
   $("#warnings").replaceChildren(...warnings.map((textContent) => element("li", { textContent })));
   if (focused.startsWith("handle")) ($(`#${focused}`) ?? $("#add")).focus();
 }
 
+// Shrinks a timeline that is higher than its part of the screen, as long as it stays legible.
+function fitTimeline() {
+  const [picture, track] = [$("#picture"), $(".track")];
+  if (!track) return;
+  track.style.zoom = "";
+  const { clientHeight, scrollHeight } = picture;
+  if (scrollHeight > clientHeight) track.style.zoom = Math.max((clientHeight - 6) / scrollHeight, 0.7);
+}
+// A long caption takes height from the timeline.
+const captions = new ResizeObserver(fitTimeline);
+
+// The text that the editor was last given. If it differs from that, the user has typed.
+let loadedText = "";
+
+// Replaces the editor's text with the file that ran, unless that would lose the user's edits.
+function showFile(dropsEdits) {
+  if (shown && (dropsEdits || $("#toml").value === loadedText)) $("#toml").value = loadedText = shown.result.toml;
+  $("#unapplied").hidden = $("#toml").value === loadedText;
+}
+
 function showControls({ state, result: { controls, clients, faults, twin } }) {
   $("#scenario").value = state.toml === null ? state.scenario : "";
+  const group = $("#scenario").selectedOptions[0].parentElement;
+  $("#family").value = group.label;
+  for (const other of $("#scenario").children) other.hidden = other !== group;
   for (const [key, { stops, format }] of Object.entries(SLIDERS)) {
     const [slider, value] = [$(`#${key}`), controls[key]];
     slider.disabled = value === null;
@@ -271,10 +338,13 @@ for (const [key, on] of Object.entries(SWITCHES)) {
   $(`#${key}`).onchange = ({ target }) => setControl(key, target.checked, target.checked ? on : "off");
 }
 $("#scenario").onchange = ({ target }) => update(initial(target.value));
+$("#family").onchange = ({ target }) => update(initial(scenarios.find(({ family }) => family === target.value).name));
 $("#lock").onchange = ({ target }) => setControl("lock", target.value, target.value);
 $("#search").onclick = search;
 $("#reset").onclick = () => update({ ...wanted, set: [] });
 $("#apply").onclick = () => update({ ...initial(), toml: $("#toml").value });
+$("#discard").onclick = () => showFile(true);
+$("#toml").oninput = () => { $("#unapplied").hidden = $("#toml").value === loadedText; };
 $("#download").onclick = () => {
   if (shown) element("a", { download: "scenario.toml", href: `data:application/toml,${encodeURIComponent(shown.result.toml)}` }).click();
 };
@@ -288,12 +358,15 @@ $("#run").onclick = (event) => {
 $("#target").onchange = showKinds;
 $("#cancel").onclick = () => $("dialog").close();
 $("dialog form").onsubmit = () => set("fault", `{${$("#kind").value},${targetRole()}="${$("#target").value}",at="${Number($("#at").value)}ms"}`);
+addEventListener("resize", fitTimeline);
 addEventListener("hashchange", () => update(readUrl()));
 
 const { scenarios } = await (await fetch("scenarios")).json();
-$("#scenario").append(element("option", { value: "", textContent: "Your own file", disabled: true }));
-for (const { family, title, name } of scenarios) {
-  if ($("#scenario").lastChild.label !== family) $("#scenario").append(element("optgroup", { label: family }));
-  $("#scenario").lastChild.append(new Option(title, name));
+for (const { family, title, name } of [...scenarios, { family: "Your own", title: "Your own file", name: "" }]) {
+  if ($("#scenario").lastChild?.label !== family) {
+    $("#scenario").append(element("optgroup", { label: family }));
+    $("#family").append(element("option", { textContent: family, disabled: !name }));
+  }
+  $("#scenario").lastChild.append(element("option", { textContent: title, value: name, disabled: !name }));
 }
 update(readUrl());

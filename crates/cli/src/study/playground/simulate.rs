@@ -4,24 +4,24 @@ use std::time::Duration;
 
 use quorumlock::quorum::RestartPolicy;
 use quorumlock_lab::plan::{FaultKind, LockStrategy};
-use quorumlock_lab::scenario::{self, Override, ScenarioFile, Variations};
-use quorumlock_lab::search::FAULTS;
+use quorumlock_lab::scenario::{self, FaultClass, Override, ScenarioFile};
+use quorumlock_lab::search::Found;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::failure::Failure;
 use crate::study::options::as_arguments;
-use crate::study::variations::{conclusion, tests_safety};
-use crate::study::{run, unknown};
+use crate::study::{examine, run, unknown};
 
 const MAX_OVERRIDES: usize = 200;
 /// A fault that is dragged on the timeline snaps to events. Finding those takes one more run per
 /// fault, so only this many faults get them.
 const MAX_SNAPPING_FAULTS: usize = 16;
-/// A search ends after this many variations, or with the batch in which its time is up.
-const SEARCH_SEEDS: u64 = 20_000;
-const SEARCH_BATCH: u64 = 20;
-const SEARCH_TIME: Duration = Duration::from_secs(3);
+/// The search of one kind of fault ends after this time.
+const SEARCH_TIME: Duration = Duration::from_secs(1);
+/// It covers at least the first variations, which are the likeliest to break, on any machine.
+const MIN_SEEDS: u64 = 12;
+const MIN_EVENTS: u64 = 20_000;
 
 /// The state in the page's URL.
 #[derive(Deserialize)]
@@ -30,6 +30,9 @@ struct State {
     scenario: String,
     toml: Option<String>,
     set: Vec<String>,
+    /// The kind of fault to search.
+    #[serde(default)]
+    kind: String,
 }
 
 /// A scenario before and after the overrides.
@@ -39,6 +42,7 @@ struct Loaded {
     /// The arguments of `study run` that replay it.
     arguments: String,
     warnings: Vec<String>,
+    kind: String,
 }
 
 fn load(request: &[u8]) -> Result<Loaded, Failure> {
@@ -68,6 +72,7 @@ fn load(request: &[u8]) -> Result<Loaded, Failure> {
         file,
         arguments,
         warnings,
+        kind: state.kind,
     })
 }
 
@@ -77,6 +82,7 @@ pub(super) fn simulate(request: &[u8]) -> Result<Value, Failure> {
         file,
         arguments,
         mut warnings,
+        ..
     } = load(request)?;
     let outcome = file.run();
     warnings.extend(file.warnings(&outcome.history));
@@ -104,28 +110,18 @@ pub(super) fn simulate(request: &[u8]) -> Result<Value, Failure> {
     }))
 }
 
-/// Returns the overrides that lead to a counterexample, or null, and a sentence for the user.
+/// Returns the verdict for one kind of fault, with the overrides that lead to a counterexample.
 pub(super) fn search(request: &[u8]) -> Result<Value, Failure> {
-    let file = load(request)?.file;
-    let (variations, began) = (Variations::new(&file, FAULTS), tokio::time::Instant::now());
-    let (mut done, mut is_tested) = (0, false);
-    while done < SEARCH_SEEDS && began.elapsed() < SEARCH_TIME {
-        let found = variations.search(done..done + SEARCH_BATCH, true, 1, &|_| {});
-        done += found.histories;
-        is_tested |= tests_safety(&found);
-        if let Some(example) = variations.counterexample(&found) {
-            let changes: Vec<String> = example.changes.iter().map(ToString::to_string).collect();
-            let message = match changes.is_empty() {
-                true => "No: this run is a counterexample already.".to_owned(),
-                false => format!(
-                    "No. This counterexample differs only in {}.",
-                    changes.join("; ")
-                ),
-            };
-            return Ok(json!({ "set": changes, "message": message }));
-        }
-    }
-    Ok(json!({ "set": null, "message": conclusion(done, is_tested) }))
+    let Loaded { file, kind, .. } = load(request)?;
+    let classes = || FaultClass::ALL.iter();
+    let class = classes().find(|class| class.name() == kind);
+    let class = class.ok_or_else(|| unknown("kind", &kind, classes().map(|class| class.name())))?;
+    let began = tokio::time::Instant::now();
+    let goes_on = |found: &Found| {
+        let has_time = found.events < MIN_EVENTS || began.elapsed() < SEARCH_TIME;
+        found.histories < MIN_SEEDS || found.histories < examine::SEEDS && has_time
+    };
+    Ok(examine::to_json(&file.examine(*class, &goes_on)))
 }
 
 /// The position of each control, by the key that it overrides; null where it cannot apply.

@@ -150,6 +150,7 @@ impl ScenarioFile {
                 nodes,
                 replica_returns,
             }),
+            is_scenario: true,
             ..LockModel::default()
         };
         for (index, client) in self

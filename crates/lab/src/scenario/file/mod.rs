@@ -4,6 +4,7 @@
 //! those tables. A [`ScenarioFile`] that was parsed or overridden is within the simulator's limits,
 //! so running it cannot panic.
 
+mod assumption;
 mod fault;
 mod keys;
 mod lock;
@@ -19,7 +20,7 @@ mod write;
 
 pub use self::fault::{FaultSummary, SnapPoint};
 pub use self::overrides::Override;
-pub use self::variations::{Counterexample, Variations};
+pub use self::variations::{Counterexample, Examination, FaultClass, Variations};
 
 use self::fault::FaultSpec;
 use self::lock::{ClientSpec, KindSpec};
@@ -164,7 +165,7 @@ impl ScenarioFile {
         page(&PageOf {
             title: &self.title,
             story: &self.story,
-            notes: &self.notes(),
+            notes: &self.notes_for(outcome),
             plan: &outcome.plan,
             history: &outcome.history,
             findings: &outcome.findings,

@@ -77,7 +77,8 @@ impl Override {
 impl ScenarioFile {
     /// Applies changes in order, and returns warnings about those without their full effect.
     ///
-    /// If the run changes, the title says so, and the scenario's own expected verdicts are dropped.
+    /// If the run changes, the title says so, and the scenario's own expected verdicts and assumption
+    /// are dropped.
     ///
     /// # Errors
     /// An unknown key or an invalid value. The scenario is then unchanged.
@@ -106,8 +107,12 @@ impl ScenarioFile {
             )
         };
         if input(&changed) != input(self) {
-            if changed.run().history.events == self.run().history.events {
+            let history = changed.run().history;
+            if history.events == self.run().history.events {
                 warnings.push("the changes do not affect any event of this run".to_owned());
+            }
+            if changed.assumption == self.assumption {
+                changed.assumption = self.assumption_after_changes(&history);
             }
             if changed.title == self.title && !self.title.ends_with(" (modified)") {
                 changed.title += " (modified)";

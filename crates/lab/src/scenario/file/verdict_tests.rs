@@ -76,7 +76,12 @@ fn faults_play_out_beyond_the_time_limit() {
 #[test]
 fn a_run_that_a_limit_stops_has_no_verdict() {
     for (changes, reason) in [
-        ("fault.1=none work=10m", "event limit"),
+        ("fault.1=none lock=redlock work=1h", "event limit"),
+        // Without a connection an attempt has two events, so its number is the first to run out.
+        (
+            "fault.1=none lock=redlock time-limit=1h b.connect=1h",
+            "event limit",
+        ),
         ("fault.1=none time-limit=50ms", "time limit"),
         ("fault.1=none lock=setnx time-limit=50ms", "time limit"),
         (
@@ -244,6 +249,35 @@ fn variations_break_a_green_run_unless_it_is_fenced() {
             assert_eq!(varied.run().findings.verdict(claim), Verdict::Broken);
             assert_eq!(varied.faults[0].span, file.faults[0].span);
         }
+    }
+}
+
+#[test]
+fn every_built_in_scenario_states_its_assumption() {
+    for (name, _, file) in files() {
+        assert_eq!(file.notes_for(&file.run()), file.notes(), "{name}");
+    }
+}
+
+#[test]
+fn every_acquisition_is_one_step() {
+    let fenced = files().map(|(name, ..)| changed(name, "fencing=on").0);
+    let random = (0..60).map(|seed| ScenarioFile::from_plan(draw(World::Counters, seed)));
+    for file in fenced.chain(random) {
+        let Outcome {
+            plan,
+            history,
+            findings,
+        } = file.run();
+        let holds = history
+            .events
+            .iter()
+            .filter(|event| matches!(event.what, EventKind::Holds { .. }));
+        let steps = narrate(&plan, &history, &findings).steps;
+        let told = steps
+            .iter()
+            .filter(|step| step.text.to_string().contains(" acquires "));
+        assert_eq!(told.count(), holds.count(), "{file}");
     }
 }
 

@@ -258,7 +258,7 @@ impl<R: Rules> Client<R> {
     }
 
     fn extend(&self, env: &mut Environment, holding: &mut Holding<R>, now: Moment) {
-        holding.extensions += 1;
+        holding.extensions = holding.extensions.wrapping_add(1);
         holding.hold.handle_extension_begun();
         let mut round = ExtendRound::begin(&self.config, &self.extension, now);
         for slot in 0..self.config.masters {

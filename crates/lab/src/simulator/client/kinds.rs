@@ -233,7 +233,7 @@ impl<R: Rules> Client<R> {
         now: Moment,
     ) -> Step<Round> {
         let round = self.kind.round.take().unwrap_or_else(|| {
-            self.kind.rounds += 1;
+            self.kind.rounds = self.kind.rounds.wrapping_add(1);
             let call = Call {
                 token: TokenId {
                     client: self.me,

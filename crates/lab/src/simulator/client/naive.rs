@@ -323,7 +323,7 @@ impl<R: Rules> Client<R> {
         };
         // The event count serves as a unique round number, so that a late reply to an earlier
         // extension does not count for this one.
-        let round = u16::try_from(env.events.len()).unwrap_or(u16::MAX);
+        let round = u16::try_from(env.events.len() % (1 << 16)).unwrap_or(0);
         let call = Call {
             token: state.token,
             kind,

@@ -1,0 +1,135 @@
+//! `study search SCENARIO`: an answer for each kind of fault, and what no search tried.
+
+use crate::support::{Said, bare, output, words};
+use serde_json::Value;
+
+/// The main example without its pause.
+const UNPAUSED: &str = "payment-paused-holder --set fault.1=none";
+
+fn study(line: &str) -> Said {
+    output(bare(), words(&format!("study {line}")))
+}
+
+fn search(scenario: &str, status: i32) -> Value {
+    let said = study(&format!("search {scenario} --seeds 40 --json"));
+    said.expect(status).json()
+}
+
+fn row<'a>(found: &'a Value, kind: &str) -> &'a Value {
+    let mut rows = found["kinds"].as_array().unwrap().iter();
+    rows.find(|row| row["kind"] == kind).unwrap()
+}
+
+#[test]
+fn unfenced_redlock_survives_only_network_faults_and_client_crashes() {
+    let found = search(&format!("{UNPAUSED} --set lock=redlock"), 1);
+    for kind in ["network", "client-crash"] {
+        assert_eq!(row(&found, kind)["verdict"], "upheld", "{found}");
+    }
+    for (kind, words) in [
+        ("restart", "M1 crashes and is down"),
+        ("pause", "a is paused for 2 s, when a has checked its lock"),
+        ("clock-jump", "the clock of M1 is stepped forward"),
+    ] {
+        let row = row(&found, kind);
+        assert_eq!(row["verdict"], "broken", "{row}");
+        let description = row["description"].as_str().unwrap();
+        assert!(description.contains(words), "{row}");
+        assert!(!description.contains(['=', '{']), "{row}");
+        let changes = row["changes"].as_array().unwrap();
+        assert!(changes.len() <= 3, "{row}");
+        let mut replay = bare();
+        replay.args(["study", "run", "--json", "--set=lock=redlock"]);
+        let changes = changes.iter().map(|one| one.as_str().unwrap());
+        let arguments = self::words(UNPAUSED)
+            .into_iter()
+            .map(str::to_owned)
+            .chain(changes.map(|one| format!("--set={one}")));
+        let run = output(replay, arguments).expect(0).json();
+        assert_eq!(run["fingerprint"], row["fingerprint"]);
+        let mut claims = run["claims"].as_array().unwrap().iter();
+        assert!(
+            claims.any(|claim| claim["claim"] == row["broken"] && claim["verdict"] == "broken")
+        );
+    }
+}
+
+#[test]
+fn each_defence_turns_the_row_of_its_fault() {
+    for (defence, kind) in [("fencing=on", "pause"), ("restarts=strict", "restart")] {
+        assert_eq!(row(&search(UNPAUSED, 1), kind)["verdict"], "broken");
+        let found = search(&format!("{UNPAUSED} --set {defence}"), 1);
+        assert_eq!(row(&found, kind)["verdict"], "upheld", "{found}");
+    }
+}
+
+#[test]
+fn no_kind_is_blamed_for_a_violation_that_does_not_need_it() {
+    let found = search("payment-paused-holder", 1);
+    assert_eq!(row(&found, "own")["verdict"], "broken");
+    assert_eq!(row(&found, "client-crash")["verdict"], "upheld");
+    let found = search("payment-no-lock", 1);
+    assert_eq!(row(&found, "own")["verdict"], "broken");
+    for kind in ["network", "restart", "clock-jump"] {
+        assert_eq!(row(&found, kind)["verdict"], "unknown", "{found}");
+    }
+}
+
+#[test]
+fn a_search_without_a_rival_upholds_nothing() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("alone.toml");
+    std::fs::write(&file, "version = 1\n[[client]]").unwrap();
+    let found = search(file.to_str().unwrap(), 1);
+    assert_eq!(row(&found, "client-crash")["verdict"], "unknown", "{found}");
+}
+
+#[test]
+fn bare_quorums_are_tried_first() {
+    for mode in ["", "--narrow"] {
+        let line = format!("search restart-without-quarantine --set masters=4 --seeds 10 {mode}");
+        let said = study(&line);
+        let out = &said.expect(1).out;
+        assert!(out.contains("a is cut off from M4, at 0 ms"), "{out}");
+    }
+}
+
+/// Earlier releases printed `--faults` and `--from` in every replay command.
+#[test]
+fn the_narrow_search_keeps_its_exit_codes() {
+    for option in ["--narrow", "--faults 4", "--from 0", "--count"] {
+        let found = search(&format!("{UNPAUSED} {option}"), 0);
+        assert!(found["kinds"].is_null(), "{found}");
+        search(&format!("payment-paused-holder {option}"), 1);
+    }
+}
+
+#[test]
+fn searches_and_sweeps_say_what_they_did_not_try() {
+    for (line, untried, tried) in [
+        (
+            &*format!("search {UNPAUSED} --narrow --seeds 30"),
+            "client crashes, restarts, pauses, clock jumps",
+            "network",
+        ),
+        ("search payment-fenced --seeds 30", "failovers", "restarts"),
+        ("search --seeds 200", "pauses without fencing", "network"),
+        ("kinds shared --seeds 100", "clock jumps", "network"),
+        ("sweep pause --each 1", "restarts", "pauses"),
+        (
+            "sweep payment-fenced --vary ttl=1s --each 2",
+            "network faults",
+            "pauses,",
+        ),
+    ] {
+        let out = study(line).out;
+        let said = out.lines().find(|line| line.starts_with("Not tried"));
+        let said = said.unwrap_or_else(|| panic!("{line}: {out}"));
+        assert!(
+            said.contains(untried) && !said.contains(tried),
+            "{line}: {said}"
+        );
+        let json = study(&format!("{line} --json")).out;
+        assert!(json.contains("\"not_tried\":[\""), "{line}: {json}");
+    }
+}

@@ -1,0 +1,92 @@
+//! Describes a replicated group: its nodes, its promotions and the writes that nobody confirms.
+
+use super::exchange::Exchange;
+use super::fault;
+use super::grouping::Bundle;
+use super::narrator::Narrator;
+use super::sentence::{client, master, moment, span};
+use crate::history::{Effect, RequestKind};
+use crate::plan::{FaultKind, Group};
+use crate::time::Time;
+
+impl Narrator<'_> {
+    /// Introduces the group, if there is one.
+    pub(super) fn group(&self) -> Option<String> {
+        let group = self.model.group?;
+        let [primary, replica] = group.nodes.map(master);
+        let returns = group.replica_returns.map(|at| Time::ZERO.plus(at));
+        let returns = returns
+            .filter(|at| *at <= self.history.ended)
+            .map_or(String::new(), |at| {
+                format!(". At {} the third node returns to {primary}", moment(at))
+            });
+        Some(format!(
+            "{primary} and {replica} are the primary and a replica of one group, whose writes count only once a third node confirms them (WAIT){returns}"
+        ))
+    }
+
+    /// Describes simultaneous faults of one kind that begin at `at`.
+    pub(super) fn injection(&self, kinds: &[FaultKind], at: Time) -> String {
+        match (self.promotion(kinds, at), kinds) {
+            (Some((new, old)), [FaultKind::Failover(_, lag)]) => {
+                let (new, old, lag) = (master(new), master(old), span(*lag));
+                format!("{new} replaces {old} as the primary, and lags by {lag}")
+            }
+            _ => fault::injection(kinds, self.plan.setting.masters),
+        }
+    }
+
+    /// Says whether a promoted replica has its primary's key.
+    pub(super) fn replicated_key(&self, kinds: &[FaultKind], at: Time) -> Option<String> {
+        let (new, old) = self.promotion(kinds, at)?;
+        let holder = |node: u8| {
+            let mut keys = self.keys.iter();
+            let key = keys.find(|key| key.master == node && key.from <= at && at < key.until);
+            key.map(|key| client(key.holder.client))
+        };
+        match (holder(new), holder(old)) {
+            (Some(holder), _) => Some(format!("; it has the key of {holder}")),
+            (None, Some(holder)) => Some(format!("; it lacks the key of {holder}")),
+            (None, None) => None,
+        }
+    }
+
+    /// A clause that names the node whose write of this kind nobody confirms, or nothing.
+    pub(super) fn unconfirmed(&self, bundle: &Bundle, kind: RequestKind) -> String {
+        let is_unconfirmed = |exchange: &&Exchange| {
+            let node = exchange.message.master;
+            matches!((self.group_of(node), exchange.done), (Some(group), Some((at, Effect::Yes)))
+                if exchange.heard.is_none() && self.followed(group, at) != node)
+        };
+        let found = self.exchanges(bundle, kind).find(is_unconfirmed);
+        found.map_or(String::new(), |exchange| {
+            let node = master(exchange.message.master);
+            format!("; no replica confirms the write on {node} (WAIT)")
+        })
+    }
+
+    /// The new and the old primary, if the fault promotes the group's replica.
+    fn promotion(&self, kinds: &[FaultKind], at: Time) -> Option<(u8, u8)> {
+        let [FaultKind::Failover(new, _)] = *kinds else {
+            return None;
+        };
+        let old = self.followed(self.group_of(new)?, at);
+        (old != new).then_some((new, old))
+    }
+
+    fn group_of(&self, node: u8) -> Option<Group> {
+        self.model.group.filter(|group| group.nodes.contains(&node))
+    }
+
+    /// The node that the third follows, not counting a failover at `at` itself.
+    fn followed(&self, group: Group, at: Time) -> u8 {
+        let earlier = self.fault_intervals.iter().filter(|fault| fault.from < at);
+        let promoted = earlier
+            .rev()
+            .find_map(|fault| match self.fault_kind(fault.fault)? {
+                FaultKind::Failover(node, _) if group.nodes.contains(&node) => Some(node),
+                _ => None,
+            });
+        group.followed(promoted, at)
+    }
+}

@@ -1,0 +1,53 @@
+//! The timeline's legend, which lists only what the run shows.
+
+use super::Mark;
+use super::drawing::{Arrow, Lane};
+use std::collections::BTreeSet;
+
+/// Each item's CSS classes and meaning.
+const ITEMS: [(&str, &str); 17] = [
+    ("wins", "attempt"),
+    ("tries", "failed attempt"),
+    ("holds", "relies on the lock"),
+    ("check", "last check before a write"),
+    ("pays", "write"),
+    ("key", "stored key"),
+    ("dot yes", "request succeeds"),
+    ("dot no", "request is refused"),
+    ("dot quiet", "bookkeeping request"),
+    ("dot wrong", "request changes another's key"),
+    ("request", "request"),
+    ("reply", "reply"),
+    ("trouble", "fault"),
+    ("mark breaks", "violation"),
+    ("mark", "conflicting step"),
+    ("mark both", "two holders"),
+    ("idle", "compressed time"),
+];
+
+pub(super) fn in_use(
+    lanes: &[Lane],
+    arrows: &[Arrow],
+    marks: &[Mark],
+    folds: &[Mark],
+) -> Vec<(&'static str, &'static str)> {
+    let bars = lanes.iter().flat_map(|lane| &lane.bars).map(|bar| bar.kind);
+    let arrows = arrows.iter().map(|arrow| arrow.kind);
+    let marks = marks.iter().chain(folds).map(|mark| mark.kind);
+    let item = |kind| match kind {
+        "pays wrong" | "pays refused" => "pays",
+        "trouble link" => "trouble",
+        "asks" | "lost" => "request",
+        "answers" => "reply",
+        "breaks" => "mark breaks",
+        "collides" => "mark",
+        "both" => "mark both",
+        "fold" => "idle",
+        same => same,
+    };
+    let used: BTreeSet<&str> = bars.chain(arrows).chain(marks).map(item).collect();
+    ITEMS
+        .into_iter()
+        .filter(|(class, _)| used.contains(class))
+        .collect()
+}

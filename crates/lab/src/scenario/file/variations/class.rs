@@ -1,0 +1,146 @@
+//! Answers "is it always safe?" for one kind of fault at a time.
+//!
+//! Invariant: a kind is blamed only for a violation that disappears without its faults.
+
+use super::{Counterexample, ScenarioFile, Variations};
+use crate::claims::{Claim, Verdict};
+use crate::plan::FaultKind;
+use crate::search::{FAULTS, Found};
+
+/// The faults that a search gives a scenario. All but `Own` replace those that it has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum FaultClass {
+    /// The scenario's own faults. If it has any, links are also cut.
+    Own,
+    /// Links between clients and masters are cut or broken.
+    Network,
+    /// A client crashes.
+    ClientCrash,
+    /// Masters restart, perhaps while the holder has a bare quorum.
+    Restart,
+    /// A client is paused, or its write is delayed.
+    Pause,
+    /// Masters' clocks are stepped, perhaps while the holder has a bare quorum.
+    ClockJump,
+}
+
+impl FaultClass {
+    /// Every class, in the order of a report.
+    pub const ALL: &[Self] = &[
+        Self::Own,
+        Self::Network,
+        Self::ClientCrash,
+        Self::Restart,
+        Self::Pause,
+        Self::ClockJump,
+    ];
+
+    /// Its name in reports.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Own => "own",
+            Self::Network => "network",
+            Self::ClientCrash => "client-crash",
+            Self::Restart => "restart",
+            Self::Pause => "pause",
+            Self::ClockJump => "clock-jump",
+        }
+    }
+
+    fn of(kind: FaultKind) -> Option<Self> {
+        match kind {
+            FaultKind::Cut { .. } | FaultKind::Break(..) | FaultKind::Strand(..) => {
+                Some(Self::Network)
+            }
+            FaultKind::Crash(_) => Some(Self::ClientCrash),
+            FaultKind::Restart(..) => Some(Self::Restart),
+            FaultKind::Pause(..) | FaultKind::DelayWrites(..) => Some(Self::Pause),
+            FaultKind::SetClock(..) => Some(Self::ClockJump),
+            _ => None,
+        }
+    }
+}
+
+/// Whether a scenario's settings survive one class of faults.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Examination {
+    /// The faults that were tried.
+    pub class: FaultClass,
+    /// The verdict for all [safety claims](Claim::SAFETY) together.
+    pub verdict: Verdict,
+    /// What was survived, what breaks, or why that is unknown.
+    pub description: String,
+    /// Present if the verdict is `Broken`.
+    pub counterexample: Option<Counterexample>,
+    /// The counts.
+    pub found: Found,
+    /// The kinds of fault that no variation had.
+    pub not_tried: Vec<&'static str>,
+}
+
+impl ScenarioFile {
+    /// Simulates variations with one class of faults until one breaks a safety claim, or until
+    /// `goes_on` returns false for the counts so far.
+    pub fn examine(&self, class: FaultClass, goes_on: &dyn Fn(&Found) -> bool) -> Examination {
+        let is_bare = class == FaultClass::Own && self.faults.is_empty();
+        let variations = Variations {
+            file: self,
+            faults: if is_bare { 0 } else { FAULTS },
+            class,
+        };
+        let mut found = Found::default();
+        let counts = |found: Found| Claim::SAFETY.iter().map(move |claim| found.of(*claim));
+        while counts(found).all(|count| count.broken == 0) && goes_on(&found) {
+            let seed = found.histories;
+            let outcome = variations
+                .vary(&variations.draw(seed))
+                .map(|file| file.run());
+            let result = outcome.map(|outcome| (outcome.history.events.len(), outcome.findings));
+            let (events, findings) = result.unwrap_or_default();
+            found.note(seed, events, &findings);
+        }
+        let needs_class = |example: &Counterexample| {
+            let mut faults = example.file.plan().faults.into_iter();
+            class == FaultClass::Own || faults.any(|one| FaultClass::of(one.strike) == Some(class))
+        };
+        let counterexample = variations.counterexample(&found).filter(needs_class);
+        let (verdict, description) = match &counterexample {
+            Some(example) => (Verdict::Broken, example.description.clone()),
+            None if counts(found).any(|count| count.broken > 0) => (
+                Verdict::Unknown,
+                "It breaks even without such a fault.".to_owned(),
+            ),
+            None if counts(found).all(|count| count.tested == 0) => (
+                Verdict::Unknown,
+                "No variation tested a safety claim to its end.".to_owned(),
+            ),
+            None => (Verdict::Upheld, survived(class, is_bare, &found)),
+        };
+        Examination {
+            class,
+            verdict,
+            description,
+            counterexample,
+            found,
+            not_tried: variations.not_tried(0..found.histories),
+        }
+    }
+}
+
+fn survived(class: FaultClass, is_bare: bool, found: &Found) -> String {
+    let faults = match class {
+        FaultClass::Own if is_bare => "other timings without a fault",
+        FaultClass::Own => "its faults at other times, and cut links",
+        FaultClass::Network => "cut and broken links to the masters",
+        FaultClass::ClientCrash => "crashes of clients",
+        FaultClass::Restart => "restarts of masters",
+        FaultClass::Pause => "pauses and delayed writes",
+        FaultClass::ClockJump => "steps of the masters' clocks",
+    };
+    match found.cut_short() {
+        0 => format!("Survived {faults}."),
+        count => format!("Survived {faults}; {count} runs reached a limit and uphold nothing."),
+    }
+}

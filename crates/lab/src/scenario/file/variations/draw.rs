@@ -1,0 +1,251 @@
+//! Generates a seed's variation. The first seeds are the known ways to break a lock, smallest first,
+//! and the others are random.
+//!
+//! A *bare quorum* is a client that reaches a majority of its masters and no more, so that one lost
+//! key is enough for a second holder. Random cuts rarely produce one.
+
+use super::super::values::HOUR;
+use super::{FaultClass, Override, Variations};
+use crate::history;
+use crate::plan::{ClientPlan, FOREVER, LockStrategy};
+use crate::rng::SeededRng;
+use quorumlock::quorum::quorum_of;
+use std::time::Duration;
+
+/// Below this seed, a scenario's own faults get no random network faults, so that a counterexample
+/// without them is found first.
+const TIMING_ONLY: u64 = 500;
+
+/// Changes, in groups that can be dropped independently.
+type Groups = Vec<Vec<String>>;
+
+impl Variations<'_> {
+    /// A seed's changes, in groups that can be dropped independently.
+    pub(super) fn draw(&self, seed: u64) -> Vec<Vec<Override>> {
+        let planned = usize::try_from(seed)
+            .ok()
+            .and_then(|seed| self.planned(seed));
+        let parse = |group: Vec<String>| {
+            let changes = group.iter();
+            changes.filter_map(|change| change.parse().ok()).collect()
+        };
+        let groups = planned.unwrap_or_else(|| self.random(seed));
+        groups.into_iter().map(parse).collect()
+    }
+
+    /// The planned variation with this index, if there are so many.
+    fn planned(&self, index: usize) -> Option<Groups> {
+        let setting = &self.file.setting;
+        let (holder, plan) = self.clients().min_by_key(|(_, plan)| plan.starts)?;
+        let (a, long) = (history::name(holder), millis(setting.longest_ttl * 2));
+        let bare_quorum = |index| Some(self.cut(*self.bare_quorums().get(index)?));
+        let fault = match self.class {
+            FaultClass::Own if index == 0 => return Some(Vec::new()),
+            FaultClass::Own if self.faults == 0 => return None,
+            // Every second seed is random, so that a short search has both.
+            FaultClass::Own if !index.is_multiple_of(2) => bare_quorum(index / 2)?,
+            FaultClass::Network if index.is_multiple_of(2) => bare_quorum(index / 2)?,
+            FaultClass::Own | FaultClass::Network => return None,
+            FaultClass::ClientCrash => {
+                let event = ["holds", "granted 1", "checks"].get(index)?;
+                format!(r#"fault={{kind="crash",client="{a}",when="{a} {event}"}}"#)
+            }
+            FaultClass::Pause => {
+                let ways = [
+                    ("pause", "checks"),
+                    ("pause", "holds"),
+                    ("delay-write", "holds"),
+                ];
+                let (kind, event) = ways.get(index)?;
+                format!(r#"fault={{kind="{kind}",client="{a}",for="{long}",when="{a} {event}"}}"#)
+            }
+            FaultClass::Restart | FaultClass::ClockJump => {
+                return (index < plan.list.len()).then(|| self.lose_keys(holder, plan, index + 1));
+            }
+        };
+        Some(vec![vec![fault]])
+    }
+
+    /// The first `count` masters lose the key of a holder with a bare quorum, while the others wait.
+    fn lose_keys(&self, holder: u8, plan: &ClientPlan, count: usize) -> Groups {
+        let (a, ttl) = (history::name(holder), self.file.setting.ttl);
+        let mut changes = vec![format!("{a}.work={}", millis(plan.work.max(ttl * 9 / 10)))];
+        let rivals = self.clients().filter(|(client, _)| *client != holder);
+        for (rival, _) in rivals.filter(|_| self.may_move_starts()) {
+            let start = millis(plan.starts + ttl / 10);
+            changes.push(format!("{}.start={start}", history::name(rival)));
+        }
+        let mut bare = self.bare_quorums().into_iter();
+        changes.extend(
+            bare.find(|(client, _)| *client == holder)
+                .map(|bare| self.cut(bare)),
+        );
+        let keys = match self.class {
+            FaultClass::Restart => format!(r#"kind="restart",for="{}""#, millis(ttl / 100)),
+            _ => format!(
+                r#"kind="clock-jump",by="{}""#,
+                millis(self.file.setting.longest_ttl * 2)
+            ),
+        };
+        let masters = names(set_of(plan.list.iter().take(count)));
+        changes.push(format!(
+            r#"fault={{{keys},master={masters},when="{a} holds"}}"#
+        ));
+        changes.into_iter().map(|change| vec![change]).collect()
+    }
+
+    fn random(&self, seed: u64) -> Groups {
+        let (draws, ttl) = (&mut SeededRng::new(seed), self.file.setting.ttl);
+        let mut groups = vec![vec![format!("seed={seed}")]];
+        for (index, plan) in self.clients() {
+            let name = history::name(index);
+            if draws.happens(500) {
+                let work = span(draws, plan.work.max(ttl) * 3 / 2);
+                groups.push(vec![format!("{name}.work={work}")]);
+            }
+            if draws.happens(250) && self.may_move_starts() {
+                let start = span(draws, plan.starts + ttl);
+                groups.push(vec![format!("{name}.start={start}")]);
+            }
+        }
+        let is_own = self.class == FaultClass::Own;
+        for (number, fault) in (1..).zip(&self.file.faults) {
+            if is_own && draws.happens(500) {
+                let client = fault.clients.first().copied();
+                let client = client.unwrap_or_else(|| self.client(draws));
+                let keys = trigger(draws, client, ttl).into_iter();
+                let keys = keys.map(|(key, value)| format!("fault.{number}.{key}={value}"));
+                groups.push(keys.collect());
+            }
+        }
+        let most = u64::from(self.faults);
+        let (count, may_be_bare) = match self.class {
+            FaultClass::Own if seed < TIMING_ONLY => (0, false),
+            FaultClass::Own => (draws.below(most + 1), true),
+            FaultClass::Network => (1 + draws.below(most), true),
+            FaultClass::ClientCrash | FaultClass::Pause => (1 + draws.below(2), false),
+            FaultClass::Restart | FaultClass::ClockJump => (2, true),
+        };
+        let bare = self.bare_quorums();
+        for index in 0..count {
+            let is_bare = index == 0 && may_be_bare && !bare.is_empty() && draws.happens(500);
+            groups.push(vec![match is_bare {
+                true => self.cut(draws.one_of(&bare)),
+                false => self.random_fault(draws),
+            }]);
+        }
+        groups
+    }
+
+    fn random_fault(&self, draws: &mut SeededRng) -> String {
+        let (client, ttl) = (self.client(draws), self.file.setting.ttl);
+        let a = history::name(client);
+        let masters = names(1 + draws.below((1 << self.file.size().masters) - 1));
+        let link = format!(r#"client="{a}",master={masters}"#);
+        let outage = span(draws, (ttl * 2).min(FOREVER / 2));
+        let keys = match (self.class, draws.below(5)) {
+            (FaultClass::Network, 0) => format!(r#"kind="disconnect",{link}"#),
+            (FaultClass::Network, 1) => format!(r#"kind="strand",{link},for="{outage}""#),
+            (FaultClass::Own | FaultClass::Network, _) => {
+                let direction = draws.one_of(&["both", "requests", "replies"]);
+                format!(r#"kind="cut",{link},for="{outage}",direction="{direction}""#)
+            }
+            (FaultClass::ClientCrash, _) => format!(r#"kind="crash",client="{a}""#),
+            (FaultClass::Restart, _) => {
+                format!(r#"kind="restart",master={masters},for="{outage}""#)
+            }
+            (FaultClass::Pause, way) => {
+                let kind = if way == 0 { "delay-write" } else { "pause" };
+                format!(
+                    r#"kind="{kind}",client="{a}",for="{}""#,
+                    span(draws, ttl * 3)
+                )
+            }
+            (FaultClass::ClockJump, way) => {
+                let (sign, by) = (if way == 0 { "-" } else { "" }, span(draws, ttl * 2));
+                format!(r#"kind="clock-jump",master={masters},by="{sign}{by}""#)
+            }
+        };
+        let trigger = trigger(draws, client, ttl).into_iter();
+        let trigger: String = trigger
+            .map(|(key, value)| format!(r#",{key}="{value}""#))
+            .collect();
+        format!("fault={{{keys}{trigger}}}")
+    }
+
+    /// Each client with each set of masters whose loss leaves it a bare quorum, last masters first.
+    fn bare_quorums(&self) -> Vec<(u8, u64)> {
+        let mut found = Vec::new();
+        for ((client, plan), spec) in self.clients().zip(&self.file.clients) {
+            let all = set_of(plan.list.iter());
+            let spare = plan.list.len() - quorum_of(plan.list.len());
+            let fits =
+                |set: &u64| set & !all == 0 && usize::try_from(set.count_ones()) == Ok(spare);
+            if spec.is_plain || plan.recipe == LockStrategy::Quorumlock {
+                found.extend((1..=all).rev().filter(fits).map(|set| (client, set)));
+            }
+        }
+        found
+    }
+
+    /// Cuts a client off from a set of masters, from the start until after its first job.
+    fn cut(&self, (client, masters): (u8, u64)) -> String {
+        let plan = &self.file.clients[usize::from(client)].plan;
+        let length = millis(plan.starts + plan.work + self.file.setting.ttl * 2);
+        let (a, masters) = (history::name(client), names(masters));
+        format!(r#"fault={{kind="cut",client="{a}",master={masters},for="{length}"}}"#)
+    }
+
+    fn clients(&self) -> impl Iterator<Item = (u8, &ClientPlan)> {
+        (0..).zip(self.file.clients.iter().map(|client| &client.plan))
+    }
+
+    fn client(&self, draws: &mut SeededRng) -> u8 {
+        u8::try_from(draws.below(self.file.size().clients.into())).unwrap_or(0)
+    }
+
+    /// A periodic job's start selects its period.
+    fn may_move_starts(&self) -> bool {
+        self.file.model().period.is_none()
+    }
+}
+
+fn set_of(masters: impl Iterator<Item = u8>) -> u64 {
+    masters.fold(0, |set, master| set | 1 << master)
+}
+
+/// A bit set of masters as a TOML array.
+fn names(set: u64) -> String {
+    let members = (0..8).filter(|index| set >> index & 1 == 1);
+    let names: Vec<String> = members
+        .map(|index| format!(r#""M{}""#, index + 1))
+        .collect();
+    format!("[{}]", names.join(","))
+}
+
+/// A positive number of milliseconds that a scenario file accepts.
+fn millis(span: Duration) -> String {
+    format!("{}ms", span.min(HOUR).as_millis().max(1))
+}
+
+/// A random duration up to `most`.
+fn span(draws: &mut SeededRng, most: Duration) -> String {
+    millis(draws.span(Duration::ZERO, most))
+}
+
+/// The keys of a random trigger.
+fn trigger(draws: &mut SeededRng, client: u8, ttl: Duration) -> Vec<(&'static str, String)> {
+    let when = |event| ("when", format!("{} {event}", history::name(client)));
+    match draws.below(6) {
+        0 => vec![("at", span(draws, ttl * 2))],
+        1 | 2 => vec![when("holds"), ("after", span(draws, ttl))],
+        _ => vec![when(draws.one_of(&[
+            "tries",
+            "granted 1",
+            "wins",
+            "checks",
+            "checks",
+            "sends extend",
+        ]))],
+    }
+}
