@@ -81,7 +81,9 @@ fn a_search_without_a_rival_upholds_nothing() {
     let file = folder.path().join("alone.toml");
     std::fs::write(&file, "version = 1\n[[client]]").unwrap();
     let found = search(file.to_str().unwrap(), 1);
-    assert_eq!(row(&found, "client-crash")["verdict"], "unknown", "{found}");
+    for kind in ["network", "client-crash", "restart", "pause", "clock-jump"] {
+        assert_ne!(row(&found, kind)["verdict"], "upheld", "{found}");
+    }
 }
 
 #[test]

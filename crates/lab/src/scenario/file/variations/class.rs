@@ -112,6 +112,9 @@ impl ScenarioFile {
                 Verdict::Unknown,
                 "It breaks even without such a fault.".to_owned(),
             ),
+            None if self.clients.len() < 2 => {
+                (Verdict::Unknown, "The only client has no rival.".to_owned())
+            }
             None if counts(found).all(|count| count.tested == 0) => (
                 Verdict::Unknown,
                 "No variation tested a safety claim to its end.".to_owned(),
