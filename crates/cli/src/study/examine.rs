@@ -31,31 +31,11 @@ pub(super) fn search(
 ) -> Result<Answer, Failure> {
     let (file, subject) = subject(path, args, changes)?;
     let rows = examine_all(&file, args.seeds);
-    let run = |example: &Counterexample| {
-        format!(
-            "quorumlock study run {subject}{}",
-            as_arguments(&example.changes)
-        )
-    };
     let mut text = format!("Variations of '{}', by kind of fault\n\n", file.title);
     let (mut total, mut kinds) = (Found::default(), Vec::new());
     for row in &rows {
         total.merge(&row.found);
-        let (name, count) = (row.class.name(), row.found.histories);
-        let runs = if count == 1 { "run " } else { "runs" };
-        line(
-            &mut text,
-            &format!(
-                "{name:12} {:7} {count:>5} {runs}  {}",
-                row.verdict, row.description
-            ),
-        );
-        let mut json = to_json(row);
-        if let Some(example) = &row.counterexample {
-            line(&mut text, &format!("    {}", run(example)));
-            json["replay"] = json!(run(example));
-        }
-        kinds.push(json);
+        kinds.push(report_row(row, &subject, &mut text));
     }
     let mut untried = common(rows.iter().map(|row| row.not_tried.clone()));
     untried.push("combinations of these kinds");
@@ -80,7 +60,7 @@ pub(super) fn search(
     });
     let first = rows.into_iter().find_map(|row| row.counterexample);
     let first = first.map(|mut example| {
-        replay = run(&example);
+        replay = run_command(&subject, &example);
         add_counterexample(&mut json, &example);
         json["description"] = json!(example.description);
         example.file.expected = vec![(example.claim, Verdict::Broken)];
@@ -109,6 +89,31 @@ pub(super) fn search(
         ..Answer::only(verdict(is_safe))
     };
     Ok(with_counterexample(answer, args, first, &replay))
+}
+
+/// Adds a row and the command for its counterexample to `text`, and returns them as JSON.
+fn report_row(row: &Examination, subject: &str, text: &mut String) -> Value {
+    let (name, count) = (row.class.name(), row.found.histories);
+    let (verdict, description) = (row.verdict, &row.description);
+    let runs = if count == 1 { "run " } else { "runs" };
+    line(
+        text,
+        &format!("{name:12} {verdict:7} {count:>5} {runs}  {description}"),
+    );
+    let mut json = to_json(row);
+    if let Some(example) = &row.counterexample {
+        let command = run_command(subject, example);
+        line(text, &format!("    {command}"));
+        json["replay"] = json!(command);
+    }
+    json
+}
+
+fn run_command(subject: &str, example: &Counterexample) -> String {
+    format!(
+        "quorumlock study run {subject}{}",
+        as_arguments(&example.changes)
+    )
 }
 
 /// Examines each kind of fault on a thread of its own.

@@ -82,11 +82,7 @@ pub(super) fn search(args: &SearchArgs, changes: &[Override]) -> Result<Answer, 
     // With `--set`, finding none is fine too: the change may be what prevents it.
     let must_break = may_break && changes.is_empty();
     if found.first_break().is_none() {
-        let sample = search.seeds.clone().take(1_000);
-        let mut untried = not_tried(sample.map(|seed| plans.draw(seed)));
-        untried.push("data loss on two masters within one TTL");
-        line(&mut text, &format!("\n{}", not_tried_line(&untried)));
-        json["not_tried"] = json!(untried);
+        json["not_tried"] = report_untried(&plans, &search, &mut text);
         text += &nothing_found(args, rule, world, must_break);
     }
     line(&mut text, &format!("\nReplay: {replay}"));
@@ -117,6 +113,15 @@ pub(super) fn with_counterexample(
     with_page(answer, args.page.as_deref(), || {
         file.page(&file.run(), replay)
     })
+}
+
+/// Adds the faults that the search's first thousand histories lack to `text`, and returns them.
+fn report_untried(plans: &Plans<'_>, search: &Search, text: &mut String) -> Value {
+    let sample = search.seeds.clone().take(1_000);
+    let mut untried = not_tried(sample.map(|seed| plans.draw(seed)));
+    untried.push("data loss on two masters within one TTL");
+    line(text, &format!("\n{}", not_tried_line(&untried)));
+    json!(untried)
 }
 
 /// The remarks on a search without a violation.
