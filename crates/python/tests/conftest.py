@@ -12,6 +12,7 @@ import redis
 
 import quorumlock
 import servers
+from quorumlock.compat import _mirror, _server
 from quorumlock.testing import InMemory
 
 for variable in [name for name in os.environ if name.startswith(("QUORUMLOCK_", "PG"))]:
@@ -114,6 +115,14 @@ def logged(caplog):
         return find(texts)[0]
 
     return wait_for
+
+
+@pytest.fixture(autouse=True)
+def forget_servers():
+    """`compat` would take a later test's server for a restart, if it gets the same port."""
+    yield
+    _mirror._kept.clear()
+    _server._histories.clear()
 
 
 @pytest.fixture

@@ -6,20 +6,29 @@ import time
 from collections.abc import Coroutine
 from typing import Any, Literal, Self, TypeVar, cast
 
-import redis
 import redis.asyncio.lock
+import redis.client
 import redis.lock
+from redis.exceptions import LockError, LockNotOwnedError, NoScriptError
 
 from .. import _statement
 from .._connection import Connection
 from .._native import Acquisition, Operation
 from .._request import Request
 from .._wait import wait, wait_async
+from . import _mirror
 from ._base import BaseLock
 
 __all__ = ["AsyncLock", "Lock", "Redis"]
 
 T = TypeVar("T")
+
+_NOT_ACQUIRED = "the lock was not acquired in time"
+_NOT_OWNED = "the token no longer owns the lock"
+# How long a cancellation waits for a release, which then continues in the background.
+_CANCELLED_RELEASE_SECONDS = 1
+# An event loop does not keep its tasks alive.
+_releases: set[asyncio.Task[None]] = set()
 
 
 class Lock(BaseLock, redis.lock.Lock):
@@ -35,17 +44,22 @@ class Lock(BaseLock, redis.lock.Lock):
     """
 
     _replaced = redis.lock.Lock
-    _wrong_clients = (redis.asyncio.Redis, redis.asyncio.RedisCluster)
+    _wrong_clients = frozenset(_mirror.ASYNCHRONOUS)
     # redis-py caches its scripts in the class, from which we would inherit them.
     lua_release = None
 
     def __enter__(self) -> Self:
-        _run(self._enter())
-        return self
+        if self.acquire() if self.timeout and not self._redlock else _run(self._enter_tethered()):
+            return self
+        raise self._error(LockError, _NOT_ACQUIRED)
 
     @_statement.exit_method
     def __exit__(self, *exception: object, block: Any = None) -> None:
-        _run(self._exit())
+        try:
+            if not self._is_inherited():
+                self.release()
+        except redis.RedisError as error:
+            self._handle_exit_error(error)
 
     def acquire(
         self,
@@ -57,6 +71,10 @@ class Lock(BaseLock, redis.lock.Lock):
         """Returns whether the lock was acquired."""
         return _run(self._acquire(sleep, blocking, blocking_timeout, token))
 
+    def do_acquire(self, token: str | bytes) -> bool:
+        """Tries once. `acquire` calls it if the lock was given a plain client."""
+        return _run(self._do_acquire(token))
+
     def locked(self) -> bool:
         """Asks the servers whether any client has the lock."""
         return _run(self._locked())
@@ -67,10 +85,23 @@ class Lock(BaseLock, redis.lock.Lock):
 
     def release(self) -> None:
         """Releases the lock. After a `ConnectionError` the call can be repeated."""
-        _run(self._release())
+        token = self._token_to_release()
+        try:
+            self.do_release(token)
+        except LockNotOwnedError:
+            self._forget(token)
+            raise
+        self._forget(token)
 
     def do_release(self, expected_token: str | bytes) -> None:
         """Releases the lock by its token, which may come from another process."""
+        if sha := self._release_sha():
+            try:
+                if self.redis.evalsha(sha, 1, self.name, expected_token):
+                    return
+                raise self._error(LockNotOwnedError, _NOT_OWNED)
+            except NoScriptError:
+                pass
         _run(self._release_token(expected_token))
 
     def extend(self, additional_time: float, replace_ttl: bool = False) -> Literal[True]:
@@ -109,12 +140,13 @@ class AsyncLock(BaseLock, redis.asyncio.lock.Lock):
     """Replaces `redis.asyncio.lock.Lock`; see `Lock`. As there, a loss cancels nothing."""
 
     _replaced = redis.asyncio.lock.Lock
-    _wrong_clients = (redis.Redis, redis.RedisCluster)
+    _wrong_clients = frozenset(_mirror.SYNCHRONOUS)
     lua_release = None
 
     async def __aenter__(self) -> Self:
-        await self._enter()
-        return self
+        if await (self.acquire() if self.timeout and not self._redlock else self._enter_tethered()):
+            return self
+        raise self._error(LockError, _NOT_ACQUIRED)
 
     @_statement.exit_method
     def __aexit__(self, *exception: object, block: Any = None) -> Coroutine[Any, Any, None]:
@@ -130,6 +162,9 @@ class AsyncLock(BaseLock, redis.asyncio.lock.Lock):
     ) -> bool:
         return await self._acquire(sleep, blocking, blocking_timeout, token)
 
+    async def do_acquire(self, token: str | bytes) -> bool:
+        return await self._do_acquire(token)
+
     async def locked(self) -> bool:
         return await self._locked()
 
@@ -137,9 +172,22 @@ class AsyncLock(BaseLock, redis.asyncio.lock.Lock):
         return await self._owned()
 
     async def release(self) -> None:
-        await self._release()
+        token = self._token_to_release()
+        try:
+            await self.do_release(token)
+        except LockNotOwnedError:
+            self._forget(token)
+            raise
+        self._forget(token)
 
     async def do_release(self, expected_token: str | bytes) -> None:
+        if sha := self._release_sha():
+            try:
+                if await self.redis.evalsha(sha, 1, self.name, expected_token):
+                    return
+                raise self._error(LockNotOwnedError, _NOT_OWNED)
+            except NoScriptError:
+                pass
         await self._release_token(expected_token)
 
     async def extend(self, additional_time: float, replace_ttl: bool = False) -> Literal[True]:
@@ -149,6 +197,28 @@ class AsyncLock(BaseLock, redis.asyncio.lock.Lock):
     async def reacquire(self) -> Literal[True]:
         await self._reacquire()
         return True
+
+    async def _exit(self) -> None:
+        token = self.local.token
+        try:
+            if not self._is_inherited():
+                await self._reply(self.release())
+        except redis.RedisError as error:
+            self._handle_exit_error(error)
+        except asyncio.CancelledError as cancelled:
+            if token is None or self._redlock:  # The library's release is already under way.
+                raise
+            raise await _outlast(cancelled, self._release_quietly(token)) from None
+
+    async def _release_quietly(self, token: bytes) -> None:
+        try:
+            await self._release_token(token)
+        except LockNotOwnedError:
+            pass  # The cancelled call may have reached the server.
+        except redis.RedisError as error:
+            self._warn_of_unconfirmed_release(error)
+            return
+        self._forget(token)
 
     async def _wait(self, operation: Operation[T]) -> T:
         return await wait_async(operation)
@@ -167,7 +237,24 @@ class AsyncLock(BaseLock, redis.asyncio.lock.Lock):
         await asyncio.sleep(seconds)
 
 
-class Redis(redis.Redis):
+async def _outlast(
+    cancelled: asyncio.CancelledError, release: Coroutine[Any, Any, None]
+) -> asyncio.CancelledError:
+    """Releases in a task, since anyio cancels every further `await`. Returns the error to raise."""
+    task = asyncio.create_task(release)
+    _releases.add(task)
+    task.add_done_callback(_releases.discard)
+    deadline, first = time.monotonic() + _CANCELLED_RELEASE_SECONDS, cancelled
+    while not task.done() and (left := deadline - time.monotonic()) > 0:
+        try:
+            await asyncio.wait([task], timeout=left)
+        except asyncio.CancelledError as again:
+            if again.args != first.args:  # From someone else, so a cancel scope must not absorb it.
+                cancelled = again
+    return cancelled
+
+
+class Redis(redis.client.Redis):
     """A client whose `lock` returns our `Lock`, for libraries that take a client or its class.
 
     Set `replicas` on the client or in a subclass to pass it to each lock.

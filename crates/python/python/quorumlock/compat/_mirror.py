@@ -1,15 +1,22 @@
-"""Finds the native client for the servers and the database of a redis-py client."""
+"""Finds the native clients for the servers and the database of a redis-py client.
+
+Each has a thread and sockets. So for each database only the latest one of a role is kept, and one
+with an earlier password ends with its last lock.
+"""
 
 import dataclasses
 import functools
 import re
+import weakref
 from collections.abc import Iterable
 from datetime import timedelta
 from typing import Any
 from urllib.parse import quote, urlencode
 
-import redis
-import redis.asyncio
+import redis.asyncio.client
+import redis.asyncio.cluster
+import redis.client
+import redis.cluster
 
 from .._client import Redlock
 from .._connection import Connection
@@ -25,10 +32,13 @@ _MAX_TIMEOUT = 10
 _MAX_PAUSE = timedelta(seconds=0.1)
 # The most startup nodes to list. Each connect asks all of them, and one answer is enough.
 _MAX_CLUSTER_NODES = 9
-# The most cached clients. Each hash tag needs one with its own thread, and tags may be per lock.
-_MAX_GROUPS = 32
+# The most clients of a role to keep. Each hash tag needs its own, and tags may be per lock.
+_MAX_KEPT = 32
 
-_CLUSTERS = (redis.RedisCluster, redis.asyncio.RedisCluster)
+# By the modules that define them, since tests replace `redis.Redis` with a mock.
+SYNCHRONOUS = (redis.client.Redis, redis.cluster.RedisCluster)
+ASYNCHRONOUS = (redis.asyncio.client.Redis, redis.asyncio.cluster.RedisCluster)
+_CLUSTERS = (redis.cluster.RedisCluster, redis.asyncio.cluster.RedisCluster)
 _MANAGED = (redis.SentinelManagedConnection, redis.asyncio.SentinelManagedConnection)
 _TLS = (
     redis.SSLConnection,
@@ -52,19 +62,41 @@ class _UnsupportedError(Exception):
     """Names a setting that only redis-py can honour."""
 
 
-def connection_for(client: Any) -> Connection | None:
-    """Returns `None` if only redis-py can reach that server."""
+def plain_address(client: Any) -> str | None:
+    """Returns the server's URL without a login, or `None` if only redis-py can reach it."""
     try:
         if isinstance(client, _CLUSTERS) or _has_sentinels(client):
             raise _UnsupportedError("Sentinel or Cluster, unless the lock is given replicas=R")
-        options = _options(client)
+        return _without_login(_server_url(_options(client), {}))
     except _UnsupportedError as cause:
         warn_of_fallback(str(cause))
         return None
-    timeout = min(options.get("socket_timeout", _MAX_TIMEOUT), _MAX_TIMEOUT)
-    url = _server_url(options, {})
+
+
+def observer_for(client: Any) -> Connection:
+    """Returns the client that admits the server, and records a restart even while no lock is taken.
+
+    Without it, a new process would take a server that has restarted empty for a new one.
+    """
+    return _single("observer", client)
+
+
+def worker_for(client: Any, *, instead_of: Connection | None = None) -> Connection:
+    """Returns the client that waits and extends. It leaves the quarantine to the script."""
+    for key, redlock in list(_live.items()) if instead_of else ():
+        if redlock._connection is instead_of:
+            _live.pop(key, None)
+    return _single("worker", client, restarts="off")
+
+
+def _single(role: str, client: Any, **settings: Any) -> Connection:
+    try:
+        options = _options(client)
+    except _UnsupportedError as cause:  # The client was changed after its first lock.
+        raise ConfigurationError(f"only redis-py supports {cause}") from None
+    settings["timeout"] = min(options.get("socket_timeout", _MAX_TIMEOUT), _MAX_TIMEOUT)
     # No prefix, because the key must be the one that redis-py would use.
-    return _shared_server(url, prefix=b"", timeout=timeout, **_settings(options))._connection
+    return _shared(role, _server_url(options, {}), b"", settings | _settings(options))._connection
 
 
 def group_for(client: Any, key: bytes, replicas: int) -> Redlock:
@@ -82,7 +114,7 @@ def group_for(client: Any, key: bytes, replicas: int) -> Redlock:
         raise ConfigurationError(
             f"replicas cannot be used with {cause}; give the lock a Redlock instead of the client"
         ) from None
-    return _shared_group(url, prefix=prefix, **_settings(options))
+    return _shared("group", url, prefix, _settings(options))
 
 
 @functools.cache
@@ -90,15 +122,29 @@ def warn_of_fallback(cause: str) -> None:
     log.warning("with %s, locks work as redis-py's: no watchdog and no quarantine", cause)
 
 
-def _redlock(url: str, **settings: Any) -> Redlock:
-    redlock = Redlock(url, **settings)
-    resolved = dataclasses.replace(redlock._connection.settings, max_pause=_MAX_PAUSE)
-    redlock._connection = Connection(resolved)
+_live = weakref.WeakValueDictionary[object, Redlock]()
+# For each role, the client of each database and prefix, from the least recently used.
+_kept: dict[str, dict[object, Redlock]] = {}
+
+
+def _shared(role: str, url: str, prefix: bytes, settings: Options) -> Redlock:
+    identity = (role, url, prefix, *settings.items())
+    if (redlock := _live.get(identity)) is None:
+        redlock = Redlock(url, prefix=prefix, **settings)
+        resolved = dataclasses.replace(redlock._connection.settings, max_pause=_MAX_PAUSE)
+        redlock._connection = Connection(resolved)
+        redlock = _live.setdefault(identity, redlock)
+    kept, place = _kept.setdefault(role, {}), (_without_login(url), prefix)
+    kept.pop(place, None)
+    kept[place] = redlock
+    for oldest in list(kept)[:-_MAX_KEPT]:
+        kept.pop(oldest, None)
     return redlock
 
 
-_shared_server = functools.cache(_redlock)
-_shared_group = functools.lru_cache(_MAX_GROUPS)(_redlock)
+def _without_login(url: str) -> str:
+    """For the URLs of this module, whose logins are quoted."""
+    return re.sub(r"(?<=://)[^/]*@|&(user|pass|sentinel_\w+)=[^&]*", "", url)
 
 
 def _has_sentinels(client: Any) -> bool:
@@ -108,7 +154,7 @@ def _has_sentinels(client: Any) -> bool:
 
 def _options(client: Any) -> Options:
     """Returns the client's options that are set, and `ssl`."""
-    if not isinstance(client, (redis.Redis, redis.asyncio.Redis, *_CLUSTERS)):
+    if not issubclass(type(client), SYNCHRONOUS + ASYNCHRONOUS):  # A mock can pass `isinstance`.
         raise _UnsupportedError(type(client).__name__)
     options = {key: value for key, value in client.get_connection_kwargs().items() if value}
     if isinstance(client, _CLUSTERS):
@@ -116,7 +162,9 @@ def _options(client: Any) -> Options:
     else:
         kind = client.connection_pool.connection_class
     if (unsupported := options.keys() & _UNSUPPORTED) or kind not in _PLAIN + _TLS:
-        raise _UnsupportedError(", ".join(sorted(unsupported)) or kind.__name__)
+        raise _UnsupportedError(
+            ", ".join(sorted(unsupported)) or getattr(kind, "__name__", "a mock")
+        )
     return options | {"ssl": kind in _TLS}
 
 

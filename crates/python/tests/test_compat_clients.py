@@ -1,0 +1,286 @@
+"""The compatible lock with the clients, servers and runtimes that redis-py's lock works with."""
+
+import asyncio
+import contextlib
+import os
+import signal
+import threading
+import uuid
+from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
+
+import anyio
+import pytest
+import redis
+import redis.asyncio
+from kombu.transport.redis import PrefixedStrictRedis
+
+import servers
+from quorumlock import compat
+
+
+@pytest.fixture(scope="module")
+def server():
+    with servers.redis() as started:
+        yield started
+
+
+@pytest.fixture
+def client(server):
+    with compat.Redis.from_url(server.url) as connected:
+        yield connected
+
+
+@pytest.mark.parametrize("timeout", [20, 300, None])
+def test_anyio_cancellation_releases(server, client, key, timeout):
+    async def hold(connected, name):
+        with anyio.CancelScope() as scope:
+            async with compat.AsyncLock(connected, name, timeout=timeout):
+                scope.cancel()
+                await anyio.sleep_forever()
+        assert scope.cancelled_caught
+
+    async def main():
+        async with redis.asyncio.Redis.from_url(server.url) as connected:
+            async with anyio.create_task_group() as tasks:
+                for number in range(10):
+                    tasks.start_soon(hold, connected, f"{key}:{number}")
+            # Only a stall of the machine leaves a release to finish in the background.
+            await asyncio.gather(*asyncio.all_tasks() - {asyncio.current_task()})
+
+    anyio.run(main)
+    assert client.keys(f"{key}:*") == []
+
+
+def test_cancellation_does_not_wait_for_a_hung_server():
+    async def main():
+        async with redis.asyncio.Redis.from_url(server.url, socket_timeout=None) as connected:
+            with anyio.CancelScope() as scope:
+                async with compat.AsyncLock(connected, "k", timeout=300):
+                    os.kill(server.pid, signal.SIGSTOP)
+                    scope.cancel()
+                    await anyio.sleep_forever()
+            os.kill(server.pid, signal.SIGCONT)
+            await asyncio.gather(*asyncio.all_tasks() - {asyncio.current_task()})
+            assert not await connected.exists("k")
+
+    with servers.redis() as server:
+        anyio.run(main)
+
+
+@pytest.mark.parametrize("is_first", [True, False])
+@pytest.mark.parametrize("error", [KeyboardInterrupt, redis.TimeoutError])
+def test_grant_that_does_not_arrive_is_rolled_back(client, key, error, is_first):
+    def evalsha(*args):
+        reply = compat.Redis.evalsha(client, *args)
+        if client.exists(key):
+            raise error
+        return reply
+
+    with contextlib.nullcontext() if is_first else client.lock(key, timeout=30):
+        pass
+    client.evalsha = evalsha
+    with pytest.raises(error):
+        client.lock(key, timeout=3600).acquire()
+    servers.wait_until(lambda: not client.exists(key))
+
+
+@pytest.mark.parametrize("timeout", [3600, None])
+def test_acquisition_that_the_client_repeats_is_granted(client, key, timeout):
+    for _ in range(2):  # The second one takes the script's short form.
+        lock = client.lock(key, timeout=timeout)
+        client.evalsha = lambda *args: [compat.Redis.evalsha(client, *args) for _ in range(2)][1]
+        assert lock.acquire(blocking=False)
+        del client.evalsha
+        lock.release()
+
+
+def test_token_is_a_version_4_uuid(client, key):
+    with client.lock(key, timeout=30) as lock:
+        token = uuid.UUID(lock.local.token.decode())
+        assert (token.version, token.hex.encode()) == (4, lock.local.token)
+
+
+@pytest.mark.parametrize("options", ["timeout=30", "timeout=None", "timeout=30, replicas=0"])
+def test_closed_clients_leave_no_threads_or_descriptors(program, options):
+    with servers.redis() as server:
+        program(f"""
+            import redis, servers, quorumlock.compat
+            admin, closed = redis.Redis.from_url({server.url!r}), []
+
+            def rotate(number):
+                user, password = f"user{{number // 10}}", f"secret {{number}}"
+                admin.execute_command("ACL SETUSER", user, "reset", "on", ">" + password)
+                admin.execute_command("ACL SETUSER", user, "~*", "&*", "+@all")
+                login = dict(username=user, password=password)
+                with redis.Redis("127.0.0.1", {server.port}, **login) as client:
+                    with quorumlock.compat.Lock(client, key, {options}):
+                        closed.append(client)
+
+            def usage():
+                return [len(os.listdir(f"/proc/self/{{name}}")) for name in ("task", "fd")]
+
+            rotate(0)
+            threads, descriptors = usage()
+            for number in range(1, 51):
+                rotate(number)
+            servers.wait_until(lambda: usage()[0] <= threads and usage()[1] <= descriptors)
+        """).finish()
+
+
+@pytest.mark.parametrize("timeout", [30, None])
+@pytest.mark.parametrize("form", ["with", "async with"])
+def test_forked_child_leaves_the_parents_lock(program, server, form, timeout):
+    kind, module, define, run = {
+        "with": ("Lock", "redis", "def", "main()"),
+        "async with": ("AsyncLock", "redis.asyncio", "async def", "asyncio.run(main())"),
+    }[form]
+    program(f"""
+        import redis.asyncio, quorumlock.compat
+        {define} main():
+            {form} {module}.Redis.from_url({server.url!r}) as client:
+                {form} quorumlock.compat.{kind}(client, key, timeout={timeout}):
+                    if child := os.fork():
+                        assert os.waitpid(child, 0)[1] == 0
+                        print(redis.Redis.from_url({server.url!r}).exists(key))
+                if not child:
+                    os._exit(0)
+        {run}
+        print(redis.Redis.from_url({server.url!r}).exists(key))
+    """).finish("1\n0\n")
+
+
+@pytest.mark.parametrize(("timeout", "output"), [(30, "0\n"), (None, "refused\n1\n")])
+def test_forked_child_calls_release(program, server, timeout, output):
+    program(f"""
+        import redis, quorumlock.compat
+        client = quorumlock.compat.Redis.from_url({server.url!r})
+        lock = client.lock(key, timeout={timeout})
+        lock.acquire()
+        if not os.fork():
+            try:
+                lock.release()
+            except redis.exceptions.LockNotOwnedError:
+                print("refused")
+            os._exit(0)
+        os.wait()
+        print(client.exists(key))
+    """).finish(output)
+
+
+@pytest.mark.parametrize("timeout", [30, None])
+@pytest.mark.parametrize("is_used", [False, True])
+@pytest.mark.parametrize("error", [redis.ReadOnlyError, redis.OutOfMemoryError])
+def test_server_errors_are_redis_pys(error, is_used, timeout):
+    with (
+        servers.redis() as server,
+        servers.reserved_port() as unused,
+        compat.Redis.from_url(server.url) as client,
+    ):
+        with client.lock("k", timeout=timeout) if is_used else contextlib.nullcontext():
+            pass
+        if error is redis.ReadOnlyError:
+            client.replicaof("127.0.0.1", unused)
+        else:
+            client.config_set("maxmemory", 1)
+        raised = []
+        for kind in (redis.lock.Lock, compat.Lock):
+            with pytest.raises(error) as caught:
+                kind(client, "k", timeout=timeout).acquire()
+            raised.append(str(caught.value))
+        assert raised[0] == raised[1]
+
+
+@pytest.mark.parametrize("timeout", [30, None])
+def test_client_that_prefixes_keys(server, client, key, timeout):
+    def wait():
+        with compat.Lock(prefixing, key, timeout=timeout, sleep=600):
+            return client.exists(f"app:{key}"), client.exists(key)
+
+    prefixing = PrefixedStrictRedis(host="127.0.0.1", port=server.port, global_keyprefix="app:")
+    with prefixing, ThreadPoolExecutor() as pool:
+        with compat.Lock(prefixing, key, timeout=timeout) as lock:
+            assert (client.get(f"app:{key}"), client.exists(key)) == (lock.local.token, 0)
+            assert client.ttl(f"app:{key}") > 0
+            waiter = pool.submit(wait)
+            servers.wait_until(lambda: client.pubsub_channels(f"quorumlock:free:app:{key}"))
+        assert waiter.result() == (1, 0)
+    assert not client.exists(f"app:{key}")
+
+
+@pytest.mark.parametrize("autospec", [False, True])
+@pytest.mark.parametrize("first", ["", "import quorumlock.compat"], ids=["late", "early"])
+def test_mocked_client(program, first, autospec):
+    """In its own process, because redis-py keeps the mock's scripts in the class."""
+    quiet = "import logging; logging.disable()"
+    program(
+        f"""
+        import redis, unittest.mock
+        {first}
+        with unittest.mock.patch("redis.Redis", autospec={autospec}):
+            from quorumlock import compat
+            client = redis.Redis()
+            with compat.Lock(client, key, timeout=5) as lock:
+                client.set.assert_called_once_with(key, lock.local.token, nx=True, px=5000)
+            client.set.return_value = None
+            assert not compat.Lock(client, key).acquire(blocking=False)
+        """,
+        before=quiet,
+    ).finish()
+
+
+def test_real_client_while_its_class_is_mocked(client, key):
+    with mock.patch("redis.Redis"), mock.patch("redis.asyncio.Redis"), client.lock(key):
+        assert client.ttl(key) > 0
+
+
+def test_subclass_overrides_do_acquire(client, key):
+    tokens = []
+
+    class Recording(compat.Lock):
+        def do_acquire(self, token):
+            tokens.append(token)
+            return super().do_acquire(token)
+
+    with Recording(client, key) as lock:
+        assert tokens == [lock.local.token] and client.ttl(key) > 0
+
+
+def test_many_waiters_share_one_pooled_connection(server, key):
+    pool = redis.BlockingConnectionPool.from_url(server.url, max_connections=1, timeout=60)
+    inside = threading.Lock()
+
+    def work(number):
+        with client.lock(key, timeout=[30, 300, None][number % 3], sleep=600):
+            assert inside.acquire(blocking=False)
+            client.incr(f"{key}:count")
+            inside.release()
+
+    with compat.Redis.from_pool(pool) as client, ThreadPoolExecutor(16) as threads:
+        list(threads.map(work, range(96)))
+        assert client.get(f"{key}:count") == b"96"
+
+
+def test_blocking_acquire_does_not_overtake_a_waiter(server, client, key):
+    order = []
+
+    def work(name):
+        with client.lock(key, timeout=30):
+            order.append(name)
+
+    with ThreadPoolExecutor() as pool:
+        with client.lock(key, timeout=30):
+            waiter = pool.submit(work, "waiter")
+            servers.wait_until(lambda: client.exists(f"quorumlock:queue:{key}"))
+        work("latecomer")
+        waiter.result()
+    assert order == ["waiter", "latecomer"]
+
+
+def test_lock_never_expires_if_the_watchdog_cannot_connect(logged):
+    with servers.redis("--maxclients", "1") as server, compat.Redis.from_url(server.url) as client:
+        with client.lock("k"):
+            assert client.ttl("k") == -1
+            assert not client.lock("k").acquire(blocking_timeout=0.2)
+        assert not client.exists("k")
+    logged("never expires", "no watchdog")

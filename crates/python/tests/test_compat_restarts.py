@@ -1,0 +1,262 @@
+"""What the compatible lock does when its server loses data, alone and beside the native lock."""
+
+import contextlib
+import os
+import signal
+import time
+from pathlib import Path
+
+import pytest
+import redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
+
+import servers
+from quorumlock import NoQuorum, Redlock, compat
+from quorumlock.compat import _server
+
+FIXTURES = Path(__file__).parents[3] / "tests/compatibility/fixtures"
+MARKER = "quorumlock:member"
+
+
+class Server:
+    """A server that can restart at the same address."""
+
+    def __init__(self, stack, folder):
+        self.stack, self.folder = stack, folder
+        self.port = stack.enter_context(servers.reserved_port())
+        self.url = f"redis://127.0.0.1:{self.port}"
+        self.client = stack.enter_context(
+            compat.Redis("127.0.0.1", self.port, retry=Retry(NoBackoff(), 1))
+        )
+        self.start()
+
+    def start(self):
+        command = ["redis-server", "--bind", "127.0.0.1", "--port", str(self.port), "--save", ""]
+        command += ["--repl-diskless-sync-delay", "0"]
+        started = servers.process(command, "eady to accept connections", cwd=self.folder)
+        self.process = self.stack.enter_context(started)
+
+    def restart(self):
+        os.kill(self.process.pid, signal.SIGKILL)
+        self.process.wait()
+        self.start()
+
+    def add_replica(self):
+        self.stack.enter_context(servers.redis("--replicaof", "127.0.0.1", str(self.port)))
+        servers.wait_until(lambda: self.client.info("replication")["connected_slaves"])
+
+    def is_granted(self, timeout=30):
+        lock = self.client.lock("k", timeout=timeout)
+        try:
+            assert lock.acquire(blocking=False)
+        except redis.ConnectionError as error:
+            assert "quarantined" in str(error) and not self.client.exists("k")
+            return False
+        lock.release()
+        return True
+
+    def is_granted_natively(self, redlock):
+        try:
+            redlock.lock("native", ttl=1, wait=0).acquire().release()
+        except NoQuorum:
+            return False
+        return True
+
+
+@pytest.fixture
+def server(tmp_path):
+    with contextlib.ExitStack() as stack:
+        yield Server(stack, tmp_path)
+
+
+@pytest.fixture
+def in_new_process(program, server):
+    """Returns what a process without any history prints: warnings, and the outcome."""
+
+    def run():
+        child = program(f"""
+            import redis, quorumlock.compat
+            lock = quorumlock.compat.Redis.from_url({server.url!r}).lock(key, timeout=0.001)
+            try:
+                print(lock.acquire(blocking=False))
+            except redis.ConnectionError as error:
+                print(error)
+        """)
+        return child.stdout.read()
+
+    return run
+
+
+def flush(client):
+    client.flushdb()
+
+
+def evict(client):
+    client.config_set("maxmemory-policy", "allkeys-lru")
+    client.config_set("maxmemory", 1)
+    servers.wait_until(lambda: not client.exists(MARKER))
+    client.config_set("maxmemory", 0)
+
+
+def test_django_cache_clear_on_a_primary_with_a_replica(program, server):
+    server.add_replica()
+    child = program(f"""
+        import django.conf
+        options = {{"REDIS_CLIENT_CLASS": "quorumlock.compat.Redis"}}
+        backend = dict(BACKEND="django_redis.cache.RedisCache", LOCATION={server.url!r})
+        django.conf.settings.configure(CACHES={{"default": backend | dict(OPTIONS=options)}})
+        from django.core.cache import cache
+        for timeout in (30, 30, None, 300):
+            with cache.lock(key, timeout=timeout, blocking_timeout=0):
+                pass
+            cache.clear()
+    """)
+    (warning,) = child.stdout.read().splitlines()
+    assert "flush or an eviction" in warning and child.wait() == 0
+
+
+@pytest.mark.parametrize("lose", [flush, evict])
+def test_lost_marker_stops_only_the_native_lock(server, lose, caplog, in_new_process):
+    server.add_replica()
+    with Redlock(server.url) as redlock:
+        assert server.is_granted_natively(redlock) and server.is_granted()
+        lose(server.client)
+        assert server.is_granted() and server.is_granted(timeout=None)
+        assert in_new_process().endswith("True\n")
+        assert not server.is_granted_natively(redlock)
+    with Redlock(server.url) as newcomer:
+        assert not server.is_granted_natively(newcomer)
+    assert caplog.text.count("flush or an eviction") == 1
+
+
+def test_flush_that_the_native_lock_notices_first(server, in_new_process):
+    with Redlock(server.url, restarts="watchful") as redlock:
+        assert server.is_granted() and server.is_granted_natively(redlock)
+        flush(server.client)
+        assert not server.is_granted_natively(redlock)
+        servers.wait_until(lambda: server.client.exists(MARKER))
+        assert server.is_granted()
+        assert in_new_process().endswith("True\n")
+
+
+def test_uptime_shows_a_new_process_that_there_was_no_restart(server, in_new_process, monkeypatch):
+    monkeypatch.setenv("QUORUMLOCK_MAX_TTL", "1s")
+    servers.wait_until(lambda: server.client.info("server")["uptime_in_seconds"] > 2)
+    flush(server.client)
+    run_id, now = server.client.info("server")["run_id"], int(time.time() * 1000)
+    server.client.set(MARKER, f"member {run_id} {now + 60_000} 1000")  # The clock was set back.
+    assert in_new_process().endswith("True\n")
+
+
+def test_waiter_is_woken_after_a_flush(server):
+    server.add_replica()
+    assert server.is_granted()
+    flush(server.client)
+    assert server.client.lock("k", timeout=0.3).acquire()
+    assert server.client.lock("k", timeout=30, sleep=60).acquire(blocking_timeout=30)
+
+
+def test_flush_without_replicas_does_not_stop_a_new_native_client(server):
+    assert server.is_granted()
+    flush(server.client)
+    assert server.is_granted()
+    with Redlock(server.url) as redlock:
+        assert server.is_granted_natively(redlock)
+
+
+def test_watchful_mode_quarantines_after_a_flush(server, monkeypatch):
+    monkeypatch.setenv("QUORUMLOCK_RESTARTS", "watchful")
+    assert server.is_granted()
+    flush(server.client)
+    assert not server.is_granted() and not server.is_granted()
+
+
+def test_strict_mode_waits_for_a_new_server_and_after_a_flush(server, monkeypatch):
+    monkeypatch.setenv("QUORUMLOCK_RESTARTS", "strict")
+    server.add_replica()
+    assert not server.is_granted()
+    run_id = server.client.info("server")["run_id"]
+    server.client.set(MARKER, f"member {run_id} 1 60000")  # As `masters admit` would.
+    assert server.is_granted()
+    flush(server.client)
+    assert not server.is_granted()
+
+
+def test_quarantine_can_be_turned_off(server, monkeypatch):
+    monkeypatch.setenv("QUORUMLOCK_RESTARTS", "off")
+    assert server.is_granted()
+    server.restart()
+    assert server.is_granted() and server.client.keys() == []
+
+
+@pytest.mark.parametrize("saved", [False, True])
+def test_restart_is_quarantined_even_if_a_flush_follows(server, saved):
+    assert server.is_granted()
+    if saved:
+        server.client.save()
+    server.restart()
+    assert not server.is_granted() and not server.is_granted(timeout=None)
+    flush(server.client)
+    assert not server.is_granted()
+
+
+def test_idle_holder_protects_its_lock_across_an_empty_restart(server, in_new_process):
+    assert server.client.lock("held", timeout=50).acquire()
+    server.restart()
+    servers.wait_until(lambda: server.client.exists(MARKER))
+    assert "quarantined" in in_new_process()
+    with Redlock(server.url) as redlock:
+        assert not server.is_granted_natively(redlock)
+
+
+def test_restart_that_a_newcomer_took_for_a_first_start(server):
+    assert server.is_granted()
+    server.restart()
+    servers.wait_until(lambda: server.client.exists(MARKER))
+    run_id = server.client.info("server")["run_id"]
+    server.client.set(MARKER, f"member {run_id} 0 60000")
+    assert not server.is_granted()
+
+
+def test_promotion_is_quarantined(server):
+    assert server.is_granted()
+    with servers.reserved_port() as unused:
+        server.client.replicaof("127.0.0.1", unused)
+        with pytest.raises(redis.ReadOnlyError):
+            server.is_granted()
+        server.client.replicaof("NO", "ONE")
+    assert not server.is_granted()
+
+
+def test_acquire_waits_out_the_quarantine(server, monkeypatch):
+    monkeypatch.setenv("QUORUMLOCK_MAX_TTL", "1s")
+    assert server.is_granted()
+    began = time.monotonic()
+    server.restart()
+    with server.client.lock("k", timeout=30, sleep=60):
+        assert time.monotonic() - began >= 1
+
+
+def test_another_maximum_ttl_is_no_obstacle(server):
+    with Redlock(server.url, max_ttl=120) as redlock:
+        assert server.is_granted_natively(redlock)
+        assert server.is_granted() and server.is_granted(timeout=None)
+        assert server.is_granted_natively(redlock)
+
+
+def test_user_of_the_released_acl_file_has_the_watchdog_and_the_quarantine(server):
+    rules = (FIXTURES / "a6fb433/users.conf").read_text()
+    rules = next(line for line in rules.splitlines() if line.startswith("user quorumlock "))
+    allowed = [word for word in rules.split()[2:] if word[0] in "+~&"]
+    assert "+eval" in allowed and "+evalsha" not in allowed
+    server.client.execute_command("ACL SETUSER app on >secret", *allowed)
+    with compat.Redis("127.0.0.1", server.port, username="app", password="secret") as client:
+        with client.lock("locks:k"):
+            assert 0 < server.client.ttl("locks:k") <= 30
+        assert not server.client.exists("locks:k")
+        server.client.set(MARKER, f"member {'0' * 40} 0 60000")  # As after a restart.
+        with compat.Redis("127.0.0.1", server.port, username="app", password="secret") as client:
+            _server._histories.clear()
+            with pytest.raises(redis.ConnectionError, match="quarantined"):
+                client.lock("locks:k").acquire(blocking=False)
