@@ -71,17 +71,6 @@ impl Client {
         })
     }
 
-    /// As `claim`, but returns the guard.
-    fn claim_guard(&self, py: Python<'_>, request: Request) -> PyResult<Acquisition> {
-        let connection = self.connection_for(&request);
-        Acquisition::new(py, |progress| async move {
-            let guard = progress
-                .acquire_unless_down(request, &connection.await?.0)
-                .await?;
-            Ok(progress.keep(Guard::new(guard, None)))
-        })
-    }
-
     /// Takes over a lock by its owner token, as after `claim`, and extends it from now on.
     fn adopt(&self, py: Python<'_>, resource: Vec<u8>, token: String) -> PyResult<Acquisition> {
         let redlock = self.redlock("adopting a lock");
