@@ -198,12 +198,15 @@ class Run:
             self.disturb()
         index, (method, arguments) = self.random.randrange(3), self.draw_call(number)
         faults = ["full", "no replicas", "down", "no writes", "no scripts", "no info"]
-        faults += ["own key only"] + ["lost reply"] * (bool(arguments) or method == "release")
+        faults.append("own key only")
+        # Only for a call that sends one valid write.
+        if (arguments or method == "release") and self.sides[0].locks[index].timeout != -1:
+            faults.append("lost reply")
         fault = self.random.choice(faults) if self.random.random() < 0.3 else None
         self.history.append((index, method, arguments, fault))
         with self.fault(fault):
             theirs, ours = [await side.call(index, method, arguments) for side in self.sides]
-        assert ours == theirs, self.history[-12:]
+        assert ours == theirs, "\n".join(map(str, self.history[-12:]))
         self.outcomes[method, theirs] += 1
 
         if self.sides[0].locks[index].timeout is None:
@@ -218,7 +221,7 @@ class Run:
                 side.admin.delete(side.stored_key)
         self.compares_expiry |= not self.admin.exists(self.sides[0].stored_key)
         theirs, ours = [side.state(self.compares_expiry) for side in self.sides]
-        assert ours == theirs, self.history[-12:]
+        assert ours == theirs, "\n".join(map(str, self.history[-12:]))
 
 
 async def compare(seed, kinds, port, socket):

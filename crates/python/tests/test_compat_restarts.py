@@ -13,7 +13,7 @@ from redis.retry import Retry
 
 import servers
 from quorumlock import NoQuorum, Redlock, compat
-from quorumlock.compat import _server
+from quorumlock.compat import _mirror, _script, _server
 
 FIXTURES = Path(__file__).parents[3] / "tests/compatibility/fixtures"
 MARKER = "quorumlock:member"
@@ -44,7 +44,8 @@ class Server:
 
     def add_replica(self):
         self.stack.enter_context(servers.redis("--replicaof", "127.0.0.1", str(self.port)))
-        servers.wait_until(lambda: self.client.info("replication")["connected_slaves"])
+        servers.wait_until(lambda: self.client.info().get("slave0", {}).get("state") == "online")
+        servers.wait_until(lambda: not self.client.info()["rdb_bgsave_in_progress"])
 
     def is_granted(self, timeout=30):
         lock = self.client.lock("k", timeout=timeout)
@@ -198,6 +199,17 @@ def test_restart_is_quarantined_even_if_a_flush_follows(server, saved):
     server.restart()
     assert not server.is_granted() and not server.is_granted(timeout=None)
     flush(server.client)
+    assert not server.is_granted()
+
+
+def test_script_notices_a_restart_that_leaves_the_marker_as_it_was(server):
+    server.add_replica()  # The snapshot then has the replication ID.
+    assert server.is_granted()
+    _mirror._kept.clear()  # Without the observer, nothing else can record the restart.
+    servers.wait_until(lambda: len(server.client.client_list("normal")) == 1)
+    server.client.save()
+    server.restart()
+    server.client.script_load(_script.TEXT)
     assert not server.is_granted()
 
 
