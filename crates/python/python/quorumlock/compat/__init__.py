@@ -9,7 +9,7 @@ from typing import Any, Literal, Self, TypeVar, cast
 import redis.asyncio.lock
 import redis.client
 import redis.lock
-from redis.exceptions import LockError, LockNotOwnedError, NoScriptError
+from redis.exceptions import LockError, LockNotOwnedError, NoScriptError, ResponseError
 
 from .. import _statement
 from .._connection import Connection
@@ -17,7 +17,7 @@ from .._native import Acquisition, Operation
 from .._request import Request
 from .._wait import wait, wait_async
 from . import _mirror
-from ._base import BaseLock
+from ._base import BaseLock, new_token
 
 __all__ = ["AsyncLock", "Lock", "Redis"]
 
@@ -69,7 +69,17 @@ class Lock(BaseLock, redis.lock.Lock):
         token: str | bytes | None = None,
     ) -> bool:
         """Returns whether the lock was acquired."""
-        return _run(self._acquire(sleep, blocking, blocking_timeout, token))
+        own = new_token()
+        if token is None and (arguments := self._short_form(own)):
+            try:
+                if self.redis.evalsha(*arguments) == 1:
+                    return self._handle_short_grant(own)
+            except ResponseError:
+                pass
+            except BaseException:
+                self._roll_back(self.name, own)
+                raise
+        return _run(self._acquire(sleep, blocking, blocking_timeout, token, own))
 
     def do_acquire(self, token: str | bytes) -> bool:
         """Tries once. `acquire` calls it if the lock was given a plain client."""
@@ -160,7 +170,17 @@ class AsyncLock(BaseLock, redis.asyncio.lock.Lock):
         *,
         sleep: float | None = None,
     ) -> bool:
-        return await self._acquire(sleep, blocking, blocking_timeout, token)
+        own = new_token()
+        if token is None and (arguments := self._short_form(own)):
+            try:
+                if await self.redis.evalsha(*arguments) == 1:
+                    return self._handle_short_grant(own)
+            except ResponseError:
+                pass
+            except BaseException:
+                self._roll_back(self.name, own)
+                raise
+        return await self._acquire(sleep, blocking, blocking_timeout, token, own)
 
     async def do_acquire(self, token: str | bytes) -> bool:
         return await self._do_acquire(token)

@@ -131,12 +131,15 @@ class BaseLock(_PlainLock):
         _log.warning("release not confirmed; the lock may remain until it expires: %s", error)
 
     async def _acquire(
-        self, sleep: float | None, blocking: bool | None, limit: float | None, token: Any
+        self,
+        sleep: float | None,
+        blocking: bool | None,
+        limit: float | None,
+        token: Any,
+        own: bytes,
     ) -> bool:
-        # One token for all tries, so that each recognizes a grant whose reply was lost.
-        server, own = self._server, _new_token()
-        if server and token is None and self.timeout and await self._try_short_form(server, own):
-            return True
+        """`own` is the token of all tries, so that each recognizes a grant with a lost reply."""
+        server = self._server
         # From here on, `limit` is the longest wait in seconds: 0 tries once, `None` is unlimited.
         limit = self.blocking_timeout if limit is None else limit
         if not (self.blocking if blocking is None else blocking) or (limit and limit < 0):
@@ -263,7 +266,7 @@ class BaseLock(_PlainLock):
             raise redis_py.ConnectionError(str(error)) from error
 
 
-def _new_token() -> bytes:
+def new_token() -> bytes:
     """Returns a version 4 UUID in hexadecimal, several times faster than the module `uuid`."""
     return b"%032x" % (int.from_bytes(os.urandom(16)) & ~_UUID_FIXED_BITS | _UUID_VERSION_4)
 

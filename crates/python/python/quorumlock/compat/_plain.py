@@ -90,26 +90,23 @@ class _PlainLock:
         await self._pause(pause)
         return True
 
-    async def _try_short_form(self, server: Server, token: bytes) -> bool:
-        """Acquires an uncontended lock with few calls, since this path decides the lock's speed."""
-        history, local = server.history, self.local
-        is_known = history.fingerprint and not server.observation.is_due()
+    def _short_form(self, token: bytes) -> tuple[Any, ...] | None:
+        """Returns the arguments of EVALSHA for an uncontended acquisition, if that is possible."""
+        server = self._server
+        if not (server and self.timeout and server.history.fingerprint):
+            return None
         # An override of `do_acquire` must see every attempt.
-        if not is_known or getattr(self.do_acquire, "__module__", None) != __package__:
-            return False
-        ttl = int(self.timeout * 1000)  # type: ignore[operator]
-        try:
-            call = self.redis.evalsha(_script.SHA, 1, self.name, token, ttl, history.fingerprint)
-            if await self._reply(call) != 1:
-                return False
-            local.held, local.token, local.pid = None, token, server.observation.pid
-            history.seen_at = time.monotonic()
-            return True
-        except ResponseError:
-            return False
-        except BaseException:
-            self._roll_back(self.name, token)
-            raise
+        if server.observation.is_due() or getattr(self.do_acquire, "__module__", 0) != __package__:
+            return None
+        ttl = int(self.timeout * 1000)
+        return _script.SHA, 1, self.name, token, ttl, server.history.fingerprint
+
+    def _handle_short_grant(self, token: bytes) -> bool:
+        local, server = self.local, self._server
+        assert server
+        local.held, local.token, local.pid = None, token, server.observation.pid
+        server.history.seen_at = time.monotonic()
+        return True
 
     async def _observe(self, server: Server) -> None:
         """Makes sure that this process has an observer, with the client's present login."""
