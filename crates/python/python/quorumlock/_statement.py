@@ -14,6 +14,7 @@ import sys
 import threading
 import weakref
 from collections.abc import Callable, Coroutine
+from types import MethodType
 from typing import Any, TypeVar, cast
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -38,12 +39,16 @@ _leaving: dict[object, Statement | None] = {}
 class _ExitMethod:
     """A descriptor that binds like a method, and notices when a `with` statement looks it up."""
 
-    def __init__(self, function: Callable[..., Any]) -> None:
-        self._function = function
+    def __init__(
+        self, function: Callable[..., Any], is_needed: Callable[[Any], bool] | None = None
+    ) -> None:
+        self._function, self._is_needed = function, is_needed
 
     def __get__(self, manager: object, owner: object = None) -> Callable[..., Any]:
         if manager is None:
             return self._function
+        if self._is_needed and not self._is_needed(manager):
+            return MethodType(self._function, manager)
         bound, caller = functools.partial(self._function, manager), sys._getframe().f_back
         if caller and caller.f_code.co_code[caller.f_lasti] in _WITH:
             _starting.exit = weakref.ref(bound)
@@ -53,6 +58,15 @@ class _ExitMethod:
 def exit_method(function: F) -> F:
     """Decorates `__exit__` or `__aexit__`, which must take the keyword argument `block`."""
     return cast(F, _ExitMethod(function))
+
+
+def exit_method_if(is_needed: Callable[[Any], bool]) -> Callable[[F], F]:
+    """As `exit_method`, but a plain and faster method for a manager that needs no tether."""
+
+    def decorate(function: F) -> F:
+        return cast(F, _ExitMethod(function, is_needed))
+
+    return decorate
 
 
 def starting(manager: object) -> Statement | None:

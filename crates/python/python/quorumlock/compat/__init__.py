@@ -49,11 +49,11 @@ class Lock(BaseLock, redis.lock.Lock):
     lua_release = None
 
     def __enter__(self) -> Self:
-        if self.acquire() if self.timeout and not self._redlock else _run(self._enter_tethered()):
+        if _run(self._enter_tethered()) if self._needs_tether() else self.acquire():
             return self
         raise self._error(LockError, _NOT_ACQUIRED)
 
-    @_statement.exit_method
+    @_statement.exit_method_if(BaseLock._needs_tether)
     def __exit__(self, *exception: object, block: Any = None) -> None:
         try:
             if not self._is_inherited():
@@ -154,11 +154,11 @@ class AsyncLock(BaseLock, redis.asyncio.lock.Lock):
     lua_release = None
 
     async def __aenter__(self) -> Self:
-        if await (self.acquire() if self.timeout and not self._redlock else self._enter_tethered()):
+        if await (self._enter_tethered() if self._needs_tether() else self.acquire()):
             return self
         raise self._error(LockError, _NOT_ACQUIRED)
 
-    @_statement.exit_method
+    @_statement.exit_method_if(BaseLock._needs_tether)
     def __aexit__(self, *exception: object, block: Any = None) -> Coroutine[Any, Any, None]:
         return _statement.prolong(block, self._exit())
 

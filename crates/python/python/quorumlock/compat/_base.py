@@ -109,8 +109,11 @@ class BaseLock(_PlainLock):
             raise InvalidArgument("the hash tag in a lock's name cannot be changed")
         return key.removeprefix(prefix)
 
+    def _needs_tether(self) -> bool:
+        """Whether the library may come to hold the lock."""
+        return self.timeout is None or self._redlock is not None
+
     async def _enter_tethered(self) -> bool:
-        """Acquires for a `with` statement, where the library may come to hold the lock."""
         outer = _entering.get()
         try:
             _entering.set(_statement.starting_weakly(self))
