@@ -18,6 +18,8 @@ use std::time::Duration;
 const EXPIRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The prefix of fencing counters, which never expire.
 const COUNTER: &[u8] = b"quorumlock:fence:";
+/// The permanent records of a restarted master, one of each. They belong to no lock.
+const RECORDS: [&[u8]; 2] = [b"quorumlock:repair", b"quorumlock:cause"];
 
 impl Testbed {
     /// Injects faults for `length`, drains the clients and adds the results to `report`.
@@ -142,7 +144,7 @@ impl Testbed {
             let mut keys = masters.flat_map(|(master, server)| {
                 let keys = server.keys().into_iter();
                 let keys =
-                    keys.filter(|key| !key.starts_with(COUNTER) && key != b"quorumlock:repair");
+                    keys.filter(|key| !key.starts_with(COUNTER) && !RECORDS.contains(&&key[..]));
                 keys.map(move |key| (master, key))
             });
             keys.next()
