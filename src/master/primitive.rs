@@ -66,8 +66,10 @@ pub(crate) trait Primitive: Sync {
 pub(crate) fn primitive_for(kind: Kind, keys: &Keys, fenced: bool) -> &'static dyn Primitive {
     match (kind, keys, fenced) {
         (Kind::Shared, Keys::One(_), _) => &Listed::Reader,
-        (_, Keys::One(_), false) => &Single,
-        (_, Keys::One(_), true) => &Fenced(Single, Script::AcquireFenced),
+        (Kind::Exclusive | Kind::Permit(_), Keys::One(_), false) => &Single,
+        (Kind::Exclusive | Kind::Permit(_), Keys::One(_), true) => {
+            &Fenced(Single, Script::AcquireFenced)
+        }
         (_, Keys::Set(_), false) => &Multi,
         (_, Keys::Set(_), true) => &Fenced(Multi, Script::AcquireAllFenced),
     }

@@ -55,12 +55,12 @@ impl Kind {
 
     /// A periodic job needs one resource with one holder.
     pub(crate) fn check_periodic(self, options: Options) -> Result<(), BadInput> {
-        let others = [
-            (self == Self::Shared, SHARED),
-            (matches!(self, Self::Permit(_)), PERMIT),
-            (options.set, SET),
-            (options.reentrant, REENTRANT),
-        ];
+        let kind = match self {
+            Self::Exclusive => (false, ""),
+            Self::Shared => (true, SHARED),
+            Self::Permit(_) => (true, PERMIT),
+        };
+        let others = [kind, (options.set, SET), (options.reentrant, REENTRANT)];
         exclude("once per period", &others)
     }
 }
@@ -87,7 +87,10 @@ impl Kind {
     /// the handle's other tasks wait without asking the masters. Other readers can join a read
     /// lock, and writers must get their mark onto the masters.
     pub(crate) fn owns_keys(self) -> bool {
-        self != Self::Shared
+        match self {
+            Self::Exclusive | Self::Permit(_) => true,
+            Self::Shared => false,
+        }
     }
 }
 
@@ -96,19 +99,29 @@ impl Kind {
     /// With several holders, a waiter ahead in the queue does not prove that the lock is
     /// unavailable, and one that succeeds may leave room for more.
     pub(crate) fn has_several_holders(self) -> bool {
-        matches!(self, Self::Shared | Self::Permit(2..))
+        match self {
+            Self::Exclusive => false,
+            Self::Shared => true,
+            Self::Permit(permits) => permits > 1,
+        }
     }
 
     /// Whether a request makes its first attempt without a place in any queue. Permits cannot,
     /// since that would take them from those who wait.
     pub(crate) fn tries_before_queueing(self) -> bool {
-        self == Self::Shared
+        match self {
+            Self::Exclusive | Self::Permit(_) => false,
+            Self::Shared => true,
+        }
     }
 
     /// Whether it is refused while a writer waits for the lock. The other kinds announce that they
     /// are waiting with a *writer mark* on the masters.
     pub(crate) fn yields_to_writers(self) -> bool {
-        self == Self::Shared
+        match self {
+            Self::Exclusive | Self::Permit(_) => false,
+            Self::Shared => true,
+        }
     }
 }
 
