@@ -32,7 +32,7 @@ pub struct Observation {
 /// What is known about a replicated group beside its marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct GroupEvidence {
-    /// Whoever started its primary has recorded that it was never used, or it has no replication.
+    /// An operator has recorded that it was never used, or it has no replication.
     pub(crate) may_be_new: bool,
 }
 
