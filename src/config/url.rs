@@ -135,18 +135,25 @@ pub(crate) fn parse(text: &str) -> Result<Parsed, ConfigError> {
         if is_host_and_port(&text) {
             text.insert_str(0, "redis://");
         }
-        return parse_plain(&text, GroupConfig::default());
+        return parse_single(&text);
     };
     let (group, plain) = GroupConfig::split(topology, rest)?;
     let scheme = text.split('+').next().unwrap_or_default();
     parse_plain(&format!("{scheme}://{plain}").replace(DROPPED, ""), group)
 }
 
+/// Parses the URL of a single server. Another client's form is refused only if it is not ours too.
+fn parse_single(text: &str) -> Result<Parsed, ConfigError> {
+    let mut parsed = parse_plain(text, GroupConfig::default()).or_else(|error| {
+        foreign::check_entry(text)?;
+        Err(error)
+    })?;
+    parsed.warnings.extend(foreign::symfony(text));
+    Ok(parsed)
+}
+
 /// Parses the URL of one host. Its parameters complete `group`.
 fn parse_plain(text: &str, group: GroupConfig) -> Result<Parsed, ConfigError> {
-    if group.topology == Topology::Single {
-        foreign::check_entry(text)?;
-    }
     let Some((scheme, rest)) = split_scheme(text) else {
         return Err(ConfigError::new(if text.contains(char::is_control) {
             "this has control characters, such as a terminal's colour codes; remove them"

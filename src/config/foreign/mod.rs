@@ -5,6 +5,8 @@
 
 mod sentinel;
 
+pub(super) use sentinel::symfony;
+
 use super::ConfigError;
 use super::url::{is_location, is_word, split_port};
 
@@ -16,7 +18,7 @@ pub(super) fn check(text: &str) -> Result<(), ConfigError> {
 
 /// As [`check`] for one whole entry, which may begin like a URL of ours.
 pub(super) fn check_entry(text: &str) -> Result<(), ConfigError> {
-    refuse(sentinel::symfony(text))?;
+    refuse(symfony(text))?;
     check(text)
 }
 

@@ -58,7 +58,7 @@ pub(super) fn url(text: &str) -> Option<String> {
 }
 
 /// `redis:?host[a:1]&host[b:2]&redis_sentinel=NAME`, or `redis://a:1?redis_sentinel=NAME`.
-pub(super) fn symfony(text: &str) -> Option<String> {
+pub(in crate::config) fn symfony(text: &str) -> Option<String> {
     let (scheme, rest) = text.split_once(':')?;
     let tls = match &*scheme.to_ascii_lowercase() {
         "redis" | "valkey" => false,

@@ -28,7 +28,7 @@ fn sentinel_urls_of_other_clients_are_shown_in_our_form() {
         ("rediss-sentinel://u:s3cret@a:1?timeout=5s&sentinelMasterId=main&database=4", "Lettuce", "rediss+sentinel://USER:PASSWORD@a:1/main/4"),
         ("redis:?host[a:26379]&host[b]&redis_sentinel=main", "Symfony", "redis+sentinel://a:26379,b:6379/main"),
         ("rediss:s3cret@?host[a:1]&redis_sentinel=main&dbindex=2", "Symfony", "rediss+sentinel://:PASSWORD@a:1/main/2"),
-        ("redis://u:s3cret@a:1/5?host[b:2]&redis_sentinel=main", "Symfony", "redis+sentinel://USER:PASSWORD@a:1,b:2/main/5"),
+        ("redis://u:s3cret@/5?host[b:2]&redis_sentinel=main", "Symfony", "redis+sentinel://USER:PASSWORD@b:2/main/5"),
         ("redis:?host[a:1]&auth=s3cret&sentinel_master=main", "Symfony", "redis+sentinel://:PASSWORD@a:1/main"),
         ("localhost,serviceName=main", "StackExchange", "redis+sentinel://localhost:26379/main"),
         ("a:1, b:2,password=s3cret,ssl=True,serviceName=main,defaultDatabase=1", "StackExchange", "rediss+sentinel://:PASSWORD@a:1,b:2/main/1"),
@@ -46,6 +46,18 @@ fn sentinel_urls_of_other_clients_are_shown_in_our_form() {
     }
     let said = output(bare(), ["status", "--masters", rows[3].0]);
     assert!(said.expect(2).err.contains(rows[3].2), "{said:?}");
+}
+
+/// The releases ignore the parameter, and lock on the host if it is no Sentinel.
+#[test]
+fn a_symfony_dsn_that_is_also_our_url_gets_the_advice_as_a_warning() {
+    let fleet = Fleet::start(1);
+    for name in ["redis_sentinel", "sentinel_master"] {
+        let url = format!("{}?{name}=main", fleet[0].url());
+        let said = output(on_urls(&[url]), run("k --timeout 20s", &["true"]));
+        let ours = format!("redis+sentinel://{}/main?replicas=R", fleet[0].address());
+        assert!(said.expect(0).err.contains(&ours), "{said:?}");
+    }
 }
 
 #[test]
