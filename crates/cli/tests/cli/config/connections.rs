@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use quorumlock_masters::{Relay, Rule, Server};
+use quorumlock_masters::{Relay, Rule, Server, eventually};
+use rustix::process::Signal;
 use tempfile::tempdir;
 
 use super::{assert_says, shell};
-use crate::support::{JobOutput, Running, bare, run, sentinel};
+use crate::support::{JobOutput, Running, WAIT_LIMIT, bare, run, sentinel, words};
 
 #[test]
 fn the_connect_timeout_is_no_shorter_than_the_timeout() {
@@ -63,6 +64,43 @@ fn a_holder_takes_a_new_password_from_the_masters_file() {
     );
     job_output.expect("held");
     rotate("second");
+    assert_eq!(holder.end().expect(0).report()["released"], true);
+}
+
+/// With `replicas=0` there is no return to the last known primary, which would hide a refused login.
+#[test]
+fn a_holder_takes_a_new_sentinel_password_from_the_masters_file() {
+    let (server, folder) = (Server::start(), tempdir().unwrap());
+    let sentinel = sentinel(folder.path()).start().unwrap();
+    let tell = |server: &Server, line: &str| server.command(&words(line)).unwrap().text();
+    let port = server.port();
+    tell(&sentinel, &format!("SENTINEL MONITOR m 127.0.0.1 {port} 1"));
+    let file = folder.path().join("masters");
+    let rotate = |password: &str| {
+        let login = format!("sentinel_username=app&sentinel_password={password}");
+        let host = sentinel.address();
+        std::fs::write(
+            &file,
+            format!("redis+sentinel://{host}/m?replicas=0&{login}"),
+        )
+        .unwrap();
+        let rule = format!("ACL SETUSER app on resetpass >{password} +@all");
+        tell(&sentinel, &rule);
+        tell(&sentinel, "CLIENT KILL USER app");
+    };
+    rotate("first");
+    let job_output = JobOutput::new(folder.path(), "witness");
+    let mut command = bare();
+    command.env("QUORUMLOCK_MASTERS_FILE", &file);
+    let script = "trap 'exit 0' TERM; echo held; while :; do sleep 0.05; done";
+    let options = "k --ttl 1m --timeout 10s --json";
+    let holder = Running::start(command, run(options, &job_output.script(script)));
+    job_output.expect("held");
+    rotate("second");
+    tell(&server, "CLIENT KILL USER default");
+    let is_back = || tell(&server, "CLIENT LIST").contains("name=quorumlock");
+    assert!(eventually(WAIT_LIMIT, is_back));
+    holder.signal(Signal::TERM);
     assert_eq!(holder.end().expect(0).report()["released"], true);
 }
 
