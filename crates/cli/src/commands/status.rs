@@ -27,6 +27,7 @@ const MIN_INTERVAL: Duration = Duration::from_millis(100);
 
 const NO_LOCKS: &str = "no locks (hint: --matching '*' lists every expiring key)";
 const UNPROVEN: &str = "unknown: no lock was found, but too few masters could confirm that";
+const MAY_BE_LOST: &str = "no lock was found, but a quarantined master may have lost some";
 
 /// One resource's current status.
 struct Snapshot {
@@ -141,6 +142,8 @@ async fn query(
     // A primary that its replicas do not confirm may have been replaced, and so lack locks.
     let is_unproven =
         (found.as_ref()).is_some_and(|found| !obstacles.trusts_enough(&found.scanned));
+    let may_be_lost =
+        (found.as_ref()).is_some_and(|found| obstacles.may_hide_locks(&found.scanned));
     let complete = found.as_ref().map(|found| found.complete && !is_unproven);
     snapshots.extend(found.into_iter().flat_map(|found| found.snapshots));
     obstacles::read_unconfirmed(settings, &mut snapshots).await?;
@@ -171,6 +174,7 @@ async fn query(
             Some(complete) => {
                 let list = match snapshots.is_empty() {
                     true if is_unproven => UNPROVEN.to_owned(),
+                    true if complete && may_be_lost => MAY_BE_LOST.to_owned(),
                     true if complete && args.matching.is_none() => NO_LOCKS.to_owned(),
                     _ => text::table(&snapshots, complete, &obstacles),
                 };

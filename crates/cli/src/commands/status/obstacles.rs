@@ -65,8 +65,18 @@ impl Obstacles {
 
     /// Whether every quorum has a master that was `scanned`, and that certainly still is one.
     pub(super) fn trusts_enough(&self, scanned: &[bool]) -> bool {
-        let is_stale = |master| self.of(master).is_some_and(|it| may_be_stale(&it.fault));
-        let trusted = (0..scanned.len()).filter(|master| scanned[*master] && !is_stale(*master));
+        self.meets_every_quorum(scanned, may_be_stale)
+    }
+
+    /// Whether a lock can be held although none of the `scanned` masters has it any more.
+    pub(super) fn may_hide_locks(&self, scanned: &[bool]) -> bool {
+        let is_doubtful = |it: &Fault| may_be_stale(it) || it.kind() == FaultKind::Quarantined;
+        !self.meets_every_quorum(scanned, is_doubtful)
+    }
+
+    fn meets_every_quorum(&self, scanned: &[bool], is_doubtful: fn(&Fault) -> bool) -> bool {
+        let is_trusted = |master| !self.of(master).is_some_and(|it| is_doubtful(&it.fault));
+        let trusted = (0..scanned.len()).filter(|master| scanned[*master] && is_trusted(*master));
         trusted.count() + quorum_of(scanned.len()) > scanned.len()
     }
 

@@ -275,7 +275,13 @@ fn describe(resource: &[u8], status: &LockStatus, obstacles: &Obstacles) -> Stri
             KeyState::Failed(fault) => format!("failed: {}", redact(&fault.to_string())),
             _ => "unknown".to_owned(),
         };
-        let membership_note = membership_note(master.membership());
+        let membership_note = match master.membership() {
+            // That only says that this client has no verdict, whose cause the obstacle names.
+            Membership::Undecided { left: None } if obstacles.of(master.index()).is_some() => {
+                String::new()
+            }
+            membership => membership_note(membership),
+        };
         format!(
             "\n  {}  {:width$}  {key}{state}{membership_note}",
             master.index() + 1,

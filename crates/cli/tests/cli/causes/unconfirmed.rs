@@ -31,6 +31,7 @@ fn assert_tells_the_truth(restarts: &str) {
         text.contains(CAUSE) && text.contains(&format!("held by {token}")),
         "{text}"
     );
+    assert!(!text.contains("not admitted"), "{text}");
 
     let said = ask("release k --force");
     let text = &said.expect(69).err;
