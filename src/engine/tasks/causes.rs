@@ -2,7 +2,7 @@
 
 use super::admission::AdmissionDriver;
 use crate::master::snapshot::Snapshot;
-use crate::master::{CAUSE_KEY, QuarantineCause, ask, parse};
+use crate::master::{CAUSE_KEY, QuarantineCause, Script, ask, parse};
 use crate::quorum::{Marker, MarkerState, ServerTime};
 use redis::Value;
 
@@ -46,8 +46,13 @@ impl AdmissionDriver {
     /// Runs `command` on the first of the record's keys that the ACL allows.
     async fn query_cause(&self, master: usize, command: &[u8], rest: &[&[u8]]) -> Option<Value> {
         let prefix = &self.engine.core.settings.prefix;
-        for key in self.engine.group(master).record_keys(CAUSE_KEY, prefix) {
-            let command = ask(&[&[command, &key], rest].concat());
+        let keys = self.engine.group(master).record_keys(CAUSE_KEY, prefix);
+        // The released ACLs lack the first key, and operators alert on refusals.
+        let mut probe = Script::MaySet.eval(std::iter::empty::<&[u8]>());
+        probe.arg(&keys[0]);
+        let is_forbidden = matches!(self.engine.query(master, probe).await, Ok(Value::Int(0)));
+        for key in &keys[usize::from(is_forbidden)..] {
+            let command = ask(&[&[command, key], rest].concat());
             match self.engine.query(master, command).await {
                 Err(fault) if fault.is_unsupported() => {}
                 result => return result.ok(),
