@@ -1,5 +1,6 @@
 local result = {0}
 if (redis.call('GET',KEYS[1]) or '')==ARGV[1] then
+  if ARGV[1]==ARGV[2] then redis.pcall('PEXPIRE',KEYS[1],'9000000000000') end
   for i=1,#ARGV-1 do redis.call('SET',KEYS[i],ARGV[1+i]) end
   result[1] = 1
 end

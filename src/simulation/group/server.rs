@@ -177,6 +177,11 @@ impl State {
 /// taken to be the first in its text.
 fn needs_memory(words: &[Vec<u8>]) -> bool {
     let text = String::from_utf8_lossy(&words[usize::from(words[0] == b"EVAL")]);
+    // The first write of the compare-and-set has this condition.
+    if text.contains("if ARGV[1]==ARGV[2]") {
+        let count: usize = String::from_utf8_lossy(&words[2]).parse().unwrap();
+        return words.get(3 + count) != words.get(4 + count);
+    }
     let is_write = |word: &&str| ["SET", "INCR", "PEXPIRE", "DEL"].contains(word);
     matches!(text.split('\'').find(is_write), Some("SET" | "INCR"))
 }

@@ -2,6 +2,7 @@
 
 mod agreement;
 mod doctor;
+mod restricted;
 mod unconfirmed;
 
 use quorumlock_masters::{Group, Server, eventually};

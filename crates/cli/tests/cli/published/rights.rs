@@ -278,7 +278,7 @@ async fn can_subscribe(operation: Operation, fleet: &Fleet, client: &Redlock, na
 }
 
 /// The commands, keys and channels that users of this server were refused.
-pub(super) fn refusals(server: &Server) -> Vec<String> {
+pub(crate) fn refusals(server: &Server) -> Vec<String> {
     let list = |reply| match reply {
         Reply::Array(items) => items,
         other => unreachable!("{other:?} is no list"),
