@@ -13,6 +13,7 @@ import anyio
 import pytest
 import redis
 import redis.asyncio
+from django.utils.functional import SimpleLazyObject
 from kombu.transport.redis import PrefixedStrictRedis
 
 import servers
@@ -231,6 +232,12 @@ def test_mocked_client(program, first, autospec):
 
 def test_real_client_while_its_class_is_mocked(client, key):
     with mock.patch("redis.Redis"), mock.patch("redis.asyncio.Redis"), client.lock(key):
+        assert client.ttl(key) > 0
+
+
+@pytest.mark.parametrize("replicas", [None, 0])
+def test_client_behind_a_lazy_proxy(client, key, replicas):
+    with compat.Lock(SimpleLazyObject(lambda: client), key, replicas=replicas):
         assert client.ttl(key) > 0
 
 

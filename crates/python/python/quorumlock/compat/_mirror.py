@@ -154,9 +154,11 @@ def _has_sentinels(client: Any) -> bool:
 
 def _options(client: Any) -> Options:
     """Returns the client's options that are set, and `ssl`."""
-    if not issubclass(type(client), SYNCHRONOUS + ASYNCHRONOUS):  # A mock can pass `isinstance`.
+    # A lazy proxy passes `isinstance`, and so can a mock.
+    is_client = isinstance(client, SYNCHRONOUS + ASYNCHRONOUS)
+    if not isinstance(given := is_client and client.get_connection_kwargs(), dict):
         raise _UnsupportedError(type(client).__name__)
-    options = {key: value for key, value in client.get_connection_kwargs().items() if value}
+    options = {key: value for key, value in given.items() if value}
     if isinstance(client, _CLUSTERS):
         kind = options.get("connection_class", _TLS[0] if "ssl" in options else _PLAIN[0])
     else:
