@@ -272,3 +272,12 @@ def test_user_of_the_released_acl_file_has_the_watchdog_and_the_quarantine(serve
             _server._histories.clear()
             with pytest.raises(redis.ConnectionError, match="quarantined"):
                 client.lock("locks:k").acquire(blocking=False)
+
+
+def test_newcomer_does_not_take_a_corrected_marker_for_a_flush(server, in_new_process, caplog):
+    assert server.is_granted()  # It came first after an empty restart, which it could not know.
+    run_id, now = server.client.info("server")["run_id"], int(time.time() * 1000)
+    server.client.set(MARKER, f"member {run_id} {now} 60000")  # A holder has reconnected.
+    assert not server.is_granted() and not server.is_granted()
+    assert "quarantined" in in_new_process()
+    assert "flush" not in caplog.text

@@ -5,7 +5,7 @@ describes. The script compares that marker with the running process, atomically 
 only change to a marker is to begin a quarantine, so it takes no protection from other clients.
 
 A *witness* is what this process last saw: `END RUN_ID LINEAGE MARKER`. `END` is the end of the
-quarantine in the server's milliseconds, or 0. A marker that changes while `RUN_ID` and `LINEAGE`
+quarantine in the server's milliseconds, or 0. A marker that is lost while `RUN_ID` and `LINEAGE`
 stay shows a flush or an eviction, which the default mode does not wait for.
 
 Our own keys are not in KEYS: a client would prefix them, and an ACL could refuse the whole script.
@@ -51,14 +51,14 @@ end
 
 local function whole(number) return string.format('%.0f', number) end
 
--- Whether the server has flushed or evicted keys, and has been a primary since it started.
-local function is_flushed_primary(promoted)
+-- Whether the server has flushed or evicted keys, and whether it has always been a primary.
+local function history(promoted)
   local stats = redis.call('info', 'stats') .. redis.call('info', 'commandstats')
   local function ran(command) return field(stats, 'cmdstat_' .. command) end
   -- A primary that has loaded its snapshot also looks promoted.
-  if promoted and field(stats, 'total_net_repl_input_bytes') ~= '0' then return false end
-  return not (ran('replicaof') or ran('slaveof') or ran('failover'))
-    and (ran('flushall') or ran('flushdb') or field(stats, 'evicted_keys') ~= '0')
+  local replicated = promoted and field(stats, 'total_net_repl_input_bytes') ~= '0'
+  return ran('flushall') or ran('flushdb') or (field(stats, 'evicted_keys') or '0') ~= '0',
+    not (replicated or ran('replicaof') or ran('slaveof') or ran('failover'))
 end
 
 -- Returns the milliseconds of quarantine, whether one was waived, the fingerprint and the witness.
@@ -106,12 +106,18 @@ local function check()
     -- The note tells processes without a witness when this quarantine ends for them.
     local subject, note, due = run .. ' ' .. since .. ' ', redis.pcall('get', NOTE), ends
     local uptime = (field(server, 'uptime_in_seconds') - 1) * 1000
+    local after_start = now - uptime + period
     if type(note) == 'string' and note:sub(1, #subject) == subject then
       due = tonumber(note:sub(#subject + 1))
     elseif not continuous and (not replaced or uptime <= tonumber(idle)) then
-      due = is_flushed_primary(promoted) and now - uptime + period or ends
+      local has_flushed, is_primary = history(promoted)
+      if has_flushed and is_primary then due = after_start end
     end
-    if continuous then due = math.min(due, old_end) end
+    if continuous then
+      -- Otherwise another client may know of a restart that looked like a first start to this one.
+      local is_explained = lost or since == old_since or history(promoted)
+      due = math.min(due, math.max(old_end, is_explained and 0 or after_start))
+    end
     if due < ends then
       if marker:find(subject, 1, true) then
         redis.pcall('set', NOTE, subject .. whole(due), 'px', whole(ends - now))
