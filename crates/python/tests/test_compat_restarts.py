@@ -5,6 +5,7 @@ import os
 import signal
 import time
 from pathlib import Path
+from unittest import mock
 
 import pytest
 import redis
@@ -281,3 +282,26 @@ def test_newcomer_does_not_take_a_corrected_marker_for_a_flush(server, in_new_pr
     assert not server.is_granted() and not server.is_granted()
     assert "quarantined" in in_new_process()
     assert "flush" not in caplog.text
+
+
+@pytest.mark.parametrize("timeout", [30, None])
+def test_service_that_refuses_info_in_scripts(server, monkeypatch, timeout):
+    """As Redis Cloud and Redis Software do."""
+    text = _script.TEXT.replace("redis.call('info'", "redis.call('refused'")
+    monkeypatch.setattr(_script, "TEXT", text)
+    monkeypatch.setattr(_script, "SHA", server.client.script_load(text))
+    assert server.is_granted(timeout)
+    flush(server.client)
+    assert server.is_granted(timeout)
+    server.restart()
+    assert not server.is_granted(timeout) and not server.is_granted(timeout)
+
+
+def test_user_without_info_is_not_refused_it_for_every_lock(server):
+    server.client.execute_command("ACL SETUSER app on >secret ~* &* +@all -info")
+    with compat.Redis("127.0.0.1", server.port, username="app", password="secret") as client:
+        client.info = mock.Mock(wraps=client.info)
+        for _ in range(3):
+            with client.lock("k", timeout=30, blocking=False):
+                pass
+        client.info.assert_called_once()

@@ -240,7 +240,20 @@ class _PlainLock:
         return True
 
     async def _run_script(self, attempt: Attempt, token: bytes) -> bool:
-        arguments = (1, self.name, token, *attempt.server.arguments(attempt))
+        server, granted = attempt.server, await self._call_script(attempt, token)
+        if granted and not (
+            attempt.is_checked or server.mode == "off" or server.observation.is_unwatched
+        ):
+            with contextlib.suppress(ResponseError):  # Some services refuse INFO only in scripts.
+                fields = await self._reply(self.redis.info("all"))
+                info = "".join(f"\n{name}:{value}\r" for name, value in fields.items())
+                attempt.claim = token
+                granted = await self._call_script(attempt, token, info)
+            server.observation.is_unwatched = not attempt.is_checked
+        return granted
+
+    async def _call_script(self, attempt: Attempt, token: bytes, *info: str) -> bool:
+        arguments = (1, self.name, token, *attempt.server.arguments(attempt), *info)
         try:
             reply = await self._call_by_hash(arguments)
         except NoPermissionError as error:

@@ -24,8 +24,9 @@ import hashlib
 # - MAX_TTL is the configured one in milliseconds, or 0.
 # - IDLE is the age of the witness in milliseconds.
 # - CLAIM is the token under which this attempt already has the key, if it does.
-# Returns the lines: 1 or 0, whether it granted; 1 or 0, whether it waived a quarantine; the
-# milliseconds of quarantine that are left; the key in hexadecimal; the fingerprint; the witness.
+# Where scripts cannot call INFO, a second call passes its text last, to check the first one's grant.
+# Returns the lines: three digits, whether it granted, checked the server and waived a quarantine;
+# the milliseconds of quarantine that are left; the key in hexadecimal; the fingerprint; the witness.
 TEXT = r"""
 local key, token, witness = KEYS[1], ARGV[1], ARGV[3]
 local MARKER, LINEAGE, NOTE = 'quorumlock:member', 'quorumlock:lineage', 'quorumlock:flushed'
@@ -44,6 +45,8 @@ end
 
 local flags, mode, max_ttl, idle, claim = ARGV[4]:match('^(%l*) (%l+) (%d+) (%d+) (.*)')
 
+local function section(name) return ARGV[5] or redis.call('info', name) end
+
 local function field(info, name)
   local _, colon = info:find('\n' .. name .. ':', 1, true)
   return colon and info:match('^[^\r]*', colon + 1)
@@ -53,7 +56,7 @@ local function whole(number) return string.format('%.0f', number) end
 
 -- Whether the server has flushed or evicted keys, and whether it has always been a primary.
 local function history(promoted)
-  local stats = redis.call('info', 'stats') .. redis.call('info', 'commandstats')
+  local stats = section('stats') .. section('commandstats')
   local function ran(command) return field(stats, 'cmdstat_' .. command) end
   -- A primary that has loaded its snapshot also looks promoted.
   local replicated = promoted and field(stats, 'total_net_repl_input_bytes') ~= '0'
@@ -63,7 +66,7 @@ end
 
 -- Returns the milliseconds of quarantine, whether one was waived, the fingerprint and the witness.
 local function check()
-  local server, replication = redis.call('info', 'server'), redis.call('info', 'replication')
+  local server, replication = section('server'), section('replication')
   local run, promoted = field(server, 'run_id'), field(replication, 'second_repl_offset') ~= '-1'
   local lineage = promoted and field(replication, 'master_replid') or '-'
   local recorded = promoted and redis.pcall('get', LINEAGE)
@@ -127,7 +130,7 @@ local function check()
   end
   if ends <= now then ends = 0 end
   local is_usable = ends == 0 and field(replication, 'role') == 'master'
-  local id = is_usable and field(replication, 'master_replid')
+  local id = is_usable and not ARGV[5] and field(replication, 'master_replid')
   local seen = table.concat({whole(ends), run, lineage, marker}, ' ')
   return math.max(0, ends - now), waived, id and id .. marker or '', seen
 end
@@ -136,7 +139,7 @@ local granted = false
 local value = redis.pcall('get', key)
 local is_ours = claim ~= '' and value == claim or flags:find('u') and value == token
 if is_ours then redis.call('del', key) end
-if is_ours or not (flags:find('q') and type(redis.pcall('get', QUEUE)) == 'string') then
+if is_ours or not (ARGV[5] or flags:find('q') and type(redis.pcall('get', QUEUE)) == 'string') then
   if ARGV[2] == '' then granted = redis.call('set', key, token, 'nx')
   else granted = redis.call('set', key, token, 'nx', 'px', ARGV[2]) end
 end
@@ -150,7 +153,9 @@ if not granted then left = 0 elseif left > 0 then granted = false; redis.call('d
 local tells_key = granted and flags:find('k')
   or not granted and left == 0 and flags:find('w') and redis.call('pttl', key) ~= -1
 local hex = tells_key and key:gsub('.', function(c) return string.format('%02x', c:byte()) end)
-local lines = {granted and 1 or 0, waived and 1 or 0, whole(left), hex or '', fingerprint, seen}
+local function digit(flag) return flag and 1 or 0 end
+local verdict = digit(granted) .. digit(checked) .. digit(waived)
+local lines = {verdict, whole(left), hex or '', fingerprint, seen}
 return table.concat(lines, '\n')
 """
 SHA = hashlib.sha1(TEXT.encode(), usedforsecurity=False).hexdigest()

@@ -35,6 +35,8 @@ class Attempt:
     key: bytes = b""
     # The seconds of quarantine that are left.
     quarantine: float = 0
+    # Whether the script could look for a restart.
+    is_checked: bool = False
     # Whether the server may have the token.
     is_pending: bool = False
 
@@ -57,6 +59,8 @@ class Observation:
     due_at: float = 0
     # Whether only redis-py accepts the server's certificate.
     is_untrusted: bool = False
+    # Whether the server lacks or forbids what shows a restart, outside scripts too.
+    is_unwatched: bool = False
 
     def is_due(self) -> bool:
         return self.pid != os.getpid() or time.monotonic() > self.due_at
@@ -85,17 +89,20 @@ class Server:
         """Returns whether the script's long form granted the lock."""
         history = self.history
         text = reply if isinstance(reply, str) else reply.decode()
-        granted, flushed, left, key, fingerprint, history.witness = text.split("\n")
-        history.fingerprint, history.seen_at = fingerprint.encode(), time.monotonic()
+        verdict, left, key, fingerprint, witness = text.split("\n")
+        granted, attempt.is_checked, waived = (digit == "1" for digit in verdict)
+        history.fingerprint = fingerprint.encode()
+        if attempt.is_checked:
+            history.witness, history.seen_at = witness, time.monotonic()
         attempt.key, attempt.quarantine = bytes.fromhex(key), int(left) / 1000
-        if flushed == "1" and not history.has_warned:
+        if waived and not history.has_warned:
             history.has_warned = True
             log.warning(
                 "%s has lost its restart marker, as in a flush or an eviction, and may have lost"
                 " locks too; they are granted all the same, unless QUORUMLOCK_RESTARTS is watchful",
                 self.address,
             )
-        return granted == "1"
+        return granted
 
 
 observations = weakref.WeakKeyDictionary[Connection, Observation]()
