@@ -102,7 +102,14 @@ def test_token_is_a_version_4_uuid(client, key):
         assert (token.version, token.hex.encode()) == (4, lock.local.token)
 
 
-@pytest.mark.parametrize("options", ["timeout=30", "timeout=None", "timeout=30, replicas=0"])
+@pytest.mark.parametrize(
+    "options",
+    [
+        "timeout=None",
+        pytest.param("timeout=30", marks=pytest.mark.wide),
+        pytest.param("timeout=30, replicas=0", marks=pytest.mark.wide),
+    ],
+)
 def test_closed_clients_leave_no_threads_or_descriptors(program, options):
     with servers.redis() as server:
         program(f"""
