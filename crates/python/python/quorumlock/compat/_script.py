@@ -24,9 +24,9 @@ import hashlib
 # - MAX_TTL is the configured one in milliseconds, or 0.
 # - IDLE is the age of the witness in milliseconds.
 # - CLAIM is the token under which this attempt already has the key, if it does.
-# Where scripts cannot call INFO, a second call passes its text last, to check the first one's grant.
+# Where scripts cannot call INFO, a second call passes its text last, to check the first's grant.
 # Returns the lines: three digits, whether it granted, checked the server and waived a quarantine;
-# the milliseconds of quarantine that are left; the key in hexadecimal; the fingerprint; the witness.
+# the milliseconds of quarantine left; the key in hexadecimal; the fingerprint; the witness.
 TEXT = r"""
 local key, token, witness = KEYS[1], ARGV[1], ARGV[3]
 local MARKER, LINEAGE, NOTE = 'quorumlock:member', 'quorumlock:lineage', 'quorumlock:flushed'
