@@ -58,7 +58,10 @@ class Lock:
         elapsed = (time.monotonic() - start) * 1000
         self.validity = ttl - elapsed - (ttl * 0.01 + 2)
         granted = sum(reply in ("OK", "1") for reply in replies)
-        return granted >= self.quorum and self.validity > 0
+        has_won = granted >= self.quorum and self.validity > 0
+        if not has_won or RELEASE in command:
+            self.validity = 0.0  # Only a quorum's grant or extension may be relied on.
+        return has_won
 
     def acquire(self, name: str, ttl: int) -> bool:
         self.token = secrets.token_hex(16)
