@@ -98,6 +98,7 @@ const BUGS: &[Bug] = &[
     ("extension", "'pexpire'", "'expire'", "its keys outlast"),
     ("late-extension", ">= self.quorum", ">= (1 if EXTEND in command else self.quorum)", "a extended"),
     ("late-extension", "EXTEND = IF_OURS +", "EXTEND =", "a extended"),
+    ("late-extension", "not has_won or ", "", "after a failed extension"),
     ("slow-extension", "ttl - elapsed", "ttl - elapsed * (EXTEND not in command)", "it "),
     ("atomic-extension", EXTEND, r#"any([call(url, "GET", name) == self.token and call(url, "PEXPIRE", name, ttl) for url in self.voters])"#, "it extends the key without comparing"),
     ("drift", "- (ttl * 0.01 + 2)", "+ (ttl * 0.01 + 2)", "its validity of"),

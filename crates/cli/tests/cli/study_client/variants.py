@@ -236,6 +236,16 @@ class RejectsFractions(Correct):
         return self.ttl % 1000 == 0 and super().acquire()
 
 
+class ForgetsLostLock(Correct):
+    """Its driver exits if it is asked for the validity after a failed extension."""
+
+    def extend(self):
+        is_extended = super().extend()
+        if not is_extended:
+            self.validity = None
+        return is_extended
+
+
 class ClockAndRandomToken(Correct):
     def new_token(self):
         return f"{time.time_ns() // 10**6}-{secrets.token_hex(8)}"
@@ -368,6 +378,21 @@ class ClockToken(Correct):
 class CountsErrorReplies(Correct):
     def grants(self):
         return super().grants() + self.failures(ReplyError)
+
+
+class TrustsResentSet(Correct):
+    """Takes the refusal of a resent SET for a sign that the first one succeeded."""
+
+    def set(self, master):
+        try:
+            return super().set(master)
+        except ConnectionError:
+            return super().set(master) or "OK"
+
+
+class FailedExtensionMovesDeadline(Correct):
+    def extend(self):
+        return self.vote(self.expire)
 
 
 class CountsTimeouts(Correct):

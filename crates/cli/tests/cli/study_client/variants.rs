@@ -36,6 +36,8 @@ const BUGS: &[(&str, &str, &str)] = &[
     ("ReleaseStopsAtFailure", "release", "masters down: keys remain"),
     ("ReadsStaleReply", "exclusion", "late reply: a and b both hold"),
     ("ReadsStaleReply", "late-extension", "late reply: a extended"),
+    ("TrustsResentSet", "exclusion", "lost reply: a and b both hold"),
+    ("FailedExtensionMovesDeadline", "late-extension", "after a failed extension"),
     ("TruncatesTtl", "expiry", "fractional TTL: it"),
     ("TruncatesExtension", "extension", "fractional TTL: it"),
     ("ClockToken", "unique-token", "its values differ only by the time"),
@@ -82,6 +84,12 @@ fn for_each<T: Sync>(cases: &[T], test: impl Fn(&T) + Sync) {
 #[test]
 fn grades_the_lock_and_not_its_counter() {
     let json = grade("Counter", "--check unique-token", 0);
+    assert_eq!(json["checks"][0]["grade"], "pass", "{json:#}");
+}
+
+#[test]
+fn a_driver_may_forget_a_lock_that_it_failed_to_extend() {
+    let json = grade("ForgetsLostLock", "--check late-extension", 0);
     assert_eq!(json["checks"][0]["grade"], "pass", "{json:#}");
 }
 

@@ -17,6 +17,8 @@ pub(super) enum Condition {
     Silence,
     ScriptFlush,
     LateReply,
+    /// A connection breaks after its master has executed a request.
+    LostReply,
     FractionalTtl,
 }
 
@@ -31,6 +33,7 @@ impl Condition {
             Self::Silence => "silence",
             Self::ScriptFlush => "script flush",
             Self::LateReply => "late reply",
+            Self::LostReply => "lost reply",
             Self::FractionalTtl => "fractional TTL",
         }
     }
@@ -42,11 +45,15 @@ impl Condition {
             Self::ErrorReplies => Some("answering writes with NOREPLICAS"),
             Self::OutOfMemory => Some("answering SET with OOM"),
             Self::Silence => Some("silent, with connections left open"),
-            Self::Plain | Self::ScriptFlush | Self::LateReply | Self::FractionalTtl => None,
+            Self::Plain
+            | Self::ScriptFlush
+            | Self::LateReply
+            | Self::LostReply
+            | Self::FractionalTtl => None,
         }
     }
 
-    /// Imposes it on one master. Scripts stage late replies and fractional TTLs themselves.
+    /// Imposes it on one master. Scripts stage late or lost replies and fractional TTLs themselves.
     pub(super) fn impose(self, network: &Network, master: usize) -> Result<(), Grade> {
         let (server, relay) = (&network[master], &network.relays[master]);
         let run = |words: &[&str]| server.command(words).map(drop).map_err(Grade::error);
@@ -59,7 +66,7 @@ impl Condition {
             Self::OutOfMemory => run(&["CONFIG", "SET", "maxmemory", "1"])?,
             Self::Silence => relay.both(Rule::Hold),
             Self::ScriptFlush => run(&["SCRIPT", "FLUSH"])?,
-            Self::Plain | Self::LateReply | Self::FractionalTtl => {}
+            Self::Plain | Self::LateReply | Self::LostReply | Self::FractionalTtl => {}
         }
         Ok(())
     }

@@ -120,7 +120,9 @@ impl<'a> Harness<'a> {
         self.name = resource;
         self.notes.truncate(start);
         let fails_masters = self.condition.failure().is_some();
-        if (fails_masters || self.condition == Condition::LateReply) && !self.uses(ALL) {
+        let disturbs_replies =
+            matches!(self.condition, Condition::LateReply | Condition::LostReply);
+        if (fails_masters || disturbs_replies) && !self.uses(ALL) {
             return Err(self.cannot_stage());
         }
         Ok(driver)

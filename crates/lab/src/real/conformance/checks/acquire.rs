@@ -22,6 +22,9 @@ fn require_refusal(harness: &mut Harness<'_>, b: &mut Driver) -> Outcome {
     skip_unless(left >= Some(DEADLINE), TOO_SOON)?;
     // Of the masters that still answer, most are then free.
     harness.disturb(&[0, 1])?;
+    if harness.condition == Condition::LostReply {
+        harness.lose_next_reply();
+    }
     let is_acquired = harness.can_acquire(b)?;
     skip_unless(!is_acquired || left > Some(watch.elapsed()), TOO_SOON)?;
     require(!is_acquired, "a and b both hold the lock")

@@ -110,7 +110,14 @@ pub(super) fn late(harness: &mut Harness<'_>) -> Outcome {
             "the failed extension changed the key",
         )?;
     }
-    Ok(())
+    // A driver may have dropped its lock, and then need not answer at all. So this comes last.
+    match harness.ask(&mut a, "validity", LONGER) {
+        Ok(Answer::Validity(claimed)) => require(
+            claimed <= LONG,
+            &format!("after a failed extension, it relies on the lock for {claimed:?}"),
+        ),
+        _ => Ok(()),
+    }
 }
 
 pub(super) fn slow(harness: &mut Harness<'_>) -> Outcome {

@@ -12,7 +12,8 @@ mod token;
 mod ttl;
 
 use super::condition::Condition::{
-    self, Down, ErrorReplies, FractionalTtl, LateReply, OutOfMemory, ScriptFlush, Silence,
+    self, Down, ErrorReplies, FractionalTtl, LateReply, LostReply, OutOfMemory, ScriptFlush,
+    Silence,
 };
 use super::driver::Driver;
 use super::harness::{DEADLINE, Harness};
@@ -60,7 +61,14 @@ pub const CHECKS: &[Check] = &[
         "refuses a held lock until it is released",
         acquire::exclusion,
     )
-    .also_under(&[Down, ErrorReplies, Silence, ScriptFlush, LateReply]),
+    .also_under(&[
+        Down,
+        ErrorReplies,
+        Silence,
+        ScriptFlush,
+        LateReply,
+        LostReply,
+    ]),
     required(
         "quorum",
         "needs a majority of the configured masters",
