@@ -8,12 +8,13 @@ use quorumlock_lab::claims::Verdict;
 use quorumlock_lab::model_check;
 use quorumlock_lab::narrative::broken as broken_words;
 use quorumlock_lab::scenario;
+use quorumlock_lab::search::{World, draw};
 use serde_json::{Value, json};
 
 use super::progress::Progress;
 use super::run::line;
-use super::search::rule;
-use super::{threads, verdict};
+use super::search::{rule, untried};
+use super::{not_tried_line, threads, verdict};
 use crate::args::study::AblateArgs;
 use crate::failure::Failure;
 use crate::render::Answer;
@@ -97,14 +98,14 @@ fn study(row: &Ablation, seeds: u64) -> (String, Value) {
         Place::Scenario(name) => format!(" (see `study run {name}`)"),
     };
     let (name, what) = found.broken.unzip();
-    let row_text = format!(
+    let mut row_text = format!(
         "{:5} {:21} {seed:>9}  {}: {}{why}",
         row.rule,
         row.name,
         row.without,
         what.as_deref().unwrap_or("no violation found")
     );
-    let value = json!({
+    let mut value = json!({
         "rule": row.rule,
         "name": row.name,
         "without": row.without,
@@ -112,6 +113,16 @@ fn study(row: &Ablation, seeds: u64) -> (String, Value) {
         "seed": found.seed,
         "broken": name,
     });
+    let world = match row.found {
+        Place::Search => Some(World::Assumed),
+        Place::Among(world, _) => Some(world),
+        Place::Exhaustive(_) | Place::Scenario(_) => None,
+    };
+    if let Some(world) = world.filter(|_| name.is_none()) {
+        let untried = untried((0..seeds).map(|seed| draw(world, seed)));
+        row_text += &format!("\n{:39}{}", "", not_tried_line(&untried));
+        value["not_tried"] = json!(untried);
+    }
     (row_text, value)
 }
 

@@ -7,9 +7,15 @@ use serde_json::{Value, json};
 
 use super::progress::Progress;
 use super::run::line;
-use super::{unknown, verdict};
+use super::{not_tried_line, unknown, verdict};
 use crate::failure::Failure;
 use crate::render::Answer;
+
+/// What no model covers.
+const NOT_TRIED: &[&str] = &[
+    "runs beyond these bounds and assumptions",
+    "late writes to the protected resource",
+];
 
 /// The named check, all quick ones, or by default those with all rules enabled.
 fn select(name: Option<&str>) -> Result<Vec<&'static CheckSpec>, Failure> {
@@ -41,6 +47,7 @@ pub(super) fn exhaust(name: Option<&str>) -> Result<Answer, Failure> {
         text += &format_report(spec, &report);
         json.push(to_json(spec, &report));
     }
+    line(&mut text, &format!("{}\n", not_tried_line(NOT_TRIED)));
     let name = name.map_or(String::new(), |name| format!(" {name}"));
     line(
         &mut text,
@@ -48,7 +55,7 @@ pub(super) fn exhaust(name: Option<&str>) -> Result<Answer, Failure> {
     );
     Ok(Answer {
         text,
-        json: Some(json!({ "as_expected": as_expected, "searches": json })),
+        json: Some(json!({ "as_expected": as_expected, "searches": json, "not_tried": NOT_TRIED })),
         ..Answer::only(verdict(as_expected))
     })
 }

@@ -115,13 +115,18 @@ pub(super) fn with_counterexample(
     })
 }
 
-/// Adds the faults that the search's first thousand histories lack to `text`, and returns them.
+/// Adds the faults that the search did not try to `text`, and returns them.
 fn report_untried(plans: &Plans<'_>, search: &Search, text: &mut String) -> Value {
-    let sample = search.seeds.clone().take(1_000);
-    let mut untried = not_tried(sample.map(|seed| plans.draw(seed)));
-    untried.push("data loss on two masters within one TTL");
+    let untried = untried(search.seeds.clone().map(|seed| plans.draw(seed)));
     line(text, &format!("\n{}", not_tried_line(&untried)));
     json!(untried)
+}
+
+/// The faults that the first thousand of a world's plans lack.
+pub(super) fn untried(plans: impl Iterator<Item = Plan>) -> Vec<&'static str> {
+    let mut untried = not_tried(plans.take(1_000));
+    untried.push("data loss on two masters within one TTL");
+    untried
 }
 
 /// The remarks on a search without a violation.
