@@ -88,12 +88,33 @@ fn a_search_without_a_rival_upholds_nothing() {
 
 #[test]
 fn bare_quorums_are_tried_first() {
-    for mode in ["", "--narrow"] {
-        let line = format!("search restart-without-quarantine --set masters=4 --seeds 10 {mode}");
-        let said = study(&line);
-        let out = &said.expect(1).out;
-        assert!(out.contains("a is cut off from M4, at 0 ms"), "{out}");
+    let said = study("search restart-without-quarantine --set masters=4 --seeds 10");
+    let out = &said.expect(1).out;
+    let own = "a is cut off from M4, at 0 ms; the scenario's other faults remain.";
+    assert!(out.contains(own), "{out}");
+}
+
+/// On a slow machine, the playground runs only twelve variations of each kind.
+#[test]
+fn the_first_variations_threaten_the_lock() {
+    for (scenario, kind) in [
+        (&*format!("{UNPAUSED} --set b.start=20s"), "pause"),
+        ("shared", "pause"),
+        ("permits", "pause"),
+        ("list-one-added", "restart"),
+        ("stale-primary-confirmed", "restart"),
+    ] {
+        let found = study(&format!("search {scenario} --seeds 12 --json")).json();
+        assert_eq!(row(&found, kind)["verdict"], "broken", "{scenario}");
     }
+}
+
+/// Commit fdb7ae4 first breaks this scenario at seed 18,207.
+#[test]
+fn released_seeds_keep_their_variations() {
+    let line = "search restart-without-quarantine --set masters=4 --faults 4";
+    study(&format!("{line} --from 0 --seeds 10")).expect(0);
+    study(&format!("{line} --from 18207 --seeds 1")).expect(1);
 }
 
 /// Earlier releases printed `--faults` and `--from` in every replay command.
@@ -110,13 +131,15 @@ fn the_narrow_search_keeps_its_exit_codes() {
 fn searches_and_sweeps_say_what_they_did_not_try() {
     for (line, untried, tried) in [
         (
-            &*format!("search {UNPAUSED} --narrow --seeds 30"),
+            &*format!("search {UNPAUSED} --narrow --from 500 --seeds 30"),
             "client crashes, restarts, pauses, clock jumps",
             "network",
         ),
         ("search payment-fenced --seeds 30", "failovers", "restarts"),
         ("search --seeds 200", "pauses without fencing", "network"),
         ("kinds shared --seeds 100", "clock jumps", "network"),
+        ("ablate drift --seeds 1", "pauses", "none"),
+        ("exhaust compare-on-release", "these bounds", "network"),
         ("sweep pause --each 1", "restarts", "pauses"),
         (
             "sweep payment-fenced --vary ttl=1s --each 2",
@@ -125,7 +148,7 @@ fn searches_and_sweeps_say_what_they_did_not_try() {
         ),
     ] {
         let out = study(line).out;
-        let said = out.lines().find(|line| line.starts_with("Not tried"));
+        let said = out.lines().find(|line| line.contains("Not tried"));
         let said = said.unwrap_or_else(|| panic!("{line}: {out}"));
         assert!(
             said.contains(untried) && !said.contains(tried),

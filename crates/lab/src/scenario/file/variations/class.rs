@@ -89,6 +89,7 @@ impl ScenarioFile {
             file: self,
             faults: if is_bare { 0 } else { FAULTS },
             class,
+            is_narrow: false,
         };
         let mut found = Found::default();
         let counts = |found: Found| Claim::SAFETY.iter().map(move |claim| found.of(*claim));

@@ -35,51 +35,73 @@ impl Variations<'_> {
 
     /// The planned variation with this index, if there are so many.
     fn planned(&self, index: usize) -> Option<Groups> {
-        let setting = &self.file.setting;
         let (holder, plan) = self.clients().min_by_key(|(_, plan)| plan.starts)?;
-        let (a, long) = (history::name(holder), millis(setting.longest_ttl * 2));
-        let bare_quorum = |index| Some(self.cut(*self.bare_quorums().get(index)?));
-        let fault = match self.class {
-            FaultClass::Own if index == 0 => return Some(Vec::new()),
-            FaultClass::Own if self.faults == 0 => return None,
+        let bare_quorum = |index| Some(vec![self.cut(*self.bare_quorums().get(index)?)]);
+        let changes = match self.class {
+            FaultClass::Own if index == 0 => Vec::new(),
+            FaultClass::Own if self.faults == 0 || self.is_narrow => return None,
             // Every second seed is random, so that a short search has both.
             FaultClass::Own if !index.is_multiple_of(2) => bare_quorum(index / 2)?,
             FaultClass::Network if index.is_multiple_of(2) => bare_quorum(index / 2)?,
             FaultClass::Own | FaultClass::Network => return None,
             FaultClass::ClientCrash => {
-                let event = ["holds", "granted 1", "checks"].get(index)?;
-                format!(r#"fault={{kind="crash",client="{a}",when="{a} {event}"}}"#)
+                let (a, event) = (history::name(holder), ["holds", "granted 1", "checks"]);
+                let event = event.get(index)?;
+                let crash = format!(r#"fault={{kind="crash",client="{a}",when="{a} {event}"}}"#);
+                [self.start_rivals(holder, plan), vec![crash]].concat()
             }
-            FaultClass::Pause => {
-                let ways = [
-                    ("pause", "checks"),
-                    ("pause", "holds"),
-                    ("delay-write", "holds"),
-                ];
-                let (kind, event) = ways.get(index)?;
-                format!(r#"fault={{kind="{kind}",client="{a}",for="{long}",when="{a} {event}"}}"#)
-            }
-            FaultClass::Restart | FaultClass::ClockJump => {
-                return (index < plan.list.len()).then(|| self.lose_keys(holder, plan, index + 1));
-            }
+            FaultClass::Pause => self.stall(index)?,
+            FaultClass::Restart | FaultClass::ClockJump if index > plan.list.len() => return None,
+            FaultClass::Restart | FaultClass::ClockJump => self.lose_keys(holder, plan, index + 1),
         };
-        Some(vec![vec![fault]])
+        Some(changes.into_iter().map(|change| vec![change]).collect())
+    }
+
+    /// Starts the other clients just after `holder`. A fault threatens little if nobody waits.
+    fn start_rivals(&self, holder: u8, plan: &ClientPlan) -> Vec<String> {
+        let start = millis(plan.starts + self.file.setting.ttl / 10);
+        let rivals = self.clients().filter(|(client, _)| *client != holder);
+        let rivals = rivals.filter(|_| self.may_move_starts());
+        rivals
+            .map(|(rival, _)| format!("{}.start={start}", history::name(rival)))
+            .collect()
+    }
+
+    /// Stalls each client in turn beyond the TTL, since the first may be a reader.
+    fn stall(&self, index: usize) -> Option<Vec<String>> {
+        const WAYS: [&[(&str, &str)]; 4] = [
+            &[("pause", "checks")],
+            &[("pause", "holds")],
+            &[("delay-write", "holds")],
+            // A client then repeats its own job, which needs no rival.
+            &[("delay-write", "holds"), ("pause", "checks")],
+        ];
+        let (client, plan) = self.clients().nth(index / WAYS.len())?;
+        let (a, long) = (
+            history::name(client),
+            millis(self.file.setting.longest_ttl * 2),
+        );
+        let mut changes = self.start_rivals(client, plan);
+        changes.extend(WAYS[index % WAYS.len()].iter().map(|(kind, event)| {
+            format!(r#"fault={{kind="{kind}",client="{a}",for="{long}",when="{a} {event}"}}"#)
+        }));
+        Some(changes)
     }
 
     /// The first `count` masters lose the key of a holder with a bare quorum, while the others wait.
-    fn lose_keys(&self, holder: u8, plan: &ClientPlan, count: usize) -> Groups {
+    /// Beyond its list, which may lack some, all masters lose their keys and no link is cut.
+    fn lose_keys(&self, holder: u8, plan: &ClientPlan, count: usize) -> Vec<String> {
         let (a, ttl) = (history::name(holder), self.file.setting.ttl);
         let mut changes = vec![format!("{a}.work={}", millis(plan.work.max(ttl * 9 / 10)))];
-        let rivals = self.clients().filter(|(client, _)| *client != holder);
-        for (rival, _) in rivals.filter(|_| self.may_move_starts()) {
-            let start = millis(plan.starts + ttl / 10);
-            changes.push(format!("{}.start={start}", history::name(rival)));
-        }
-        let mut bare = self.bare_quorums().into_iter();
-        changes.extend(
-            bare.find(|(client, _)| *client == holder)
-                .map(|bare| self.cut(bare)),
-        );
+        changes.extend(self.start_rivals(holder, plan));
+        let masters = if count <= plan.list.len() {
+            let mut bare = self.bare_quorums().into_iter();
+            let bare = bare.find(|(client, _)| *client == holder);
+            changes.extend(bare.map(|bare| self.cut(bare)));
+            names(set_of(plan.list.iter().take(count)))
+        } else {
+            names(set_of(0..self.file.size().masters))
+        };
         let keys = match self.class {
             FaultClass::Restart => format!(r#"kind="restart",for="{}""#, millis(ttl / 100)),
             _ => format!(
@@ -87,11 +109,10 @@ impl Variations<'_> {
                 millis(self.file.setting.longest_ttl * 2)
             ),
         };
-        let masters = names(set_of(plan.list.iter().take(count)));
         changes.push(format!(
             r#"fault={{{keys},master={masters},when="{a} holds"}}"#
         ));
-        changes.into_iter().map(|change| vec![change]).collect()
+        changes
     }
 
     fn random(&self, seed: u64) -> Groups {
@@ -121,7 +142,7 @@ impl Variations<'_> {
         let most = u64::from(self.faults);
         let (count, may_be_bare) = match self.class {
             FaultClass::Own if seed < TIMING_ONLY => (0, false),
-            FaultClass::Own => (draws.below(most + 1), true),
+            FaultClass::Own => (draws.below(most + 1), !self.is_narrow),
             FaultClass::Network => (1 + draws.below(most), true),
             FaultClass::ClientCrash | FaultClass::Pause => (1 + draws.below(2), false),
             FaultClass::Restart | FaultClass::ClockJump => (2, true),
@@ -143,7 +164,9 @@ impl Variations<'_> {
         let masters = names(1 + draws.below((1 << self.file.size().masters) - 1));
         let link = format!(r#"client="{a}",master={masters}"#);
         let outage = span(draws, (ttl * 2).min(FOREVER / 2));
-        let keys = match (self.class, draws.below(5)) {
+        // Another draw would change the variations of released seeds.
+        let way = if self.is_narrow { 0 } else { draws.below(5) };
+        let keys = match (self.class, way) {
             (FaultClass::Network, 0) => format!(r#"kind="disconnect",{link}"#),
             (FaultClass::Network, 1) => format!(r#"kind="strand",{link},for="{outage}""#),
             (FaultClass::Own | FaultClass::Network, _) => {

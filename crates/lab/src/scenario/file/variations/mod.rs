@@ -19,12 +19,15 @@ use std::ops::Range;
 ///
 /// They change the seed, the clients' starts and work, and when the faults begin. They keep the
 /// faults' kinds and lengths, and may add network faults. Seed 0 is the scenario itself.
+/// Replay commands name these seeds, so each keeps its variation in later releases.
 #[derive(Clone, Copy, Debug)]
 pub struct Variations<'a> {
     file: &'a ScenarioFile,
     faults: u8,
     /// Any class but `Own` replaces the scenario's faults.
     class: FaultClass,
+    /// Whether the seeds are those of [`Variations::new`], which have no bare quorums.
+    is_narrow: bool,
 }
 
 /// A variation that breaks a claim, and needs every one of its changes to do so.
@@ -50,6 +53,7 @@ impl<'a> Variations<'a> {
             file,
             faults,
             class: FaultClass::Own,
+            is_narrow: true,
         }
     }
 
@@ -139,6 +143,9 @@ impl<'a> Variations<'a> {
         }
         if varied.seed != self.file.seed {
             found.push(format!("the latencies are those of seed {}", varied.seed));
+        }
+        if !found.is_empty() && kept.iter().any(|fault| varied.faults.contains(fault)) {
+            found.push("the scenario's other faults remain".to_owned());
         }
         found
     }
