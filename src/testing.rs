@@ -9,7 +9,7 @@ use crate::answer::{Answer, MasterAnswer};
 use crate::engine::Core;
 use crate::error::Error;
 use crate::lock::{Builder, Guard, Redlock};
-use crate::master::{Key, MasterAddress, Memory};
+use crate::master::{CAUSE_KEY, Key, MasterAddress, Memory};
 use crate::quorum::{Loss, MARKER_KEY};
 use crate::sys::{clock, lock, runtime_time};
 use redis::{RedisResult, Value};
@@ -275,16 +275,17 @@ impl InMemory {
 
     /// Returns the keys on all masters, sorted and deduplicated.
     ///
-    /// This includes fencing counters, but not the restart marker.
+    /// This includes fencing counters, but not the restart marker or the cause of a quarantine.
     ///
     /// A release returns at quorum, before it reaches every master, so [`close`](Redlock::close)
     /// the handle before asserting that no key is left.
     pub fn keys(&self) -> Vec<Vec<u8>> {
+        let hidden = [MARKER_KEY, CAUSE_KEY].map(str::as_bytes);
         let mut keys = BTreeSet::new();
         for master in self.masters.iter() {
             if let Value::Array(found) = execute(master, &["KEYS", "*"]) {
                 keys.extend(found.into_iter().filter_map(|key| match key {
-                    Value::BulkString(key) if key != MARKER_KEY.as_bytes() => Some(key),
+                    Value::BulkString(key) if !hidden.contains(&&*key) => Some(key),
                     _ => None,
                 }));
             }

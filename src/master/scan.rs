@@ -1,7 +1,7 @@
 //! Scans a master for fencing counters, floors and restoration notes; `counters.rs` explains them.
 
 use super::repair::REPAIR_KEY;
-use super::{Fault, Key, LINEAGE_KEY, counter_of, note_of, parse};
+use super::{CAUSE_KEY, Fault, Key, LINEAGE_KEY, counter_of, note_of, parse};
 use crate::quorum::RESERVED_PREFIX;
 use redis::{Cmd, Value};
 
@@ -39,8 +39,8 @@ impl Page {
         };
         let (counters, notes) = (counter_of(&[]), note_of(prefix));
         for key in keys {
-            // Under a narrow ACL, these two records are stored under keys that look like notes.
-            let is_record = [REPAIR_KEY, LINEAGE_KEY]
+            // Under a narrow ACL, these records are stored under keys that look like notes.
+            let is_record = [REPAIR_KEY, LINEAGE_KEY, CAUSE_KEY]
                 .iter()
                 .any(|name| key.ends_with(name.as_bytes()));
             match key.strip_prefix(&*counters) {

@@ -274,7 +274,7 @@ impl Server {
             .map(Duration::from_millis)
     }
 
-    /// All keys except [`MARKER`], sorted.
+    /// All keys except [`MARKER`] and the note on its cause, sorted.
     ///
     /// # Panics
     /// The server does not answer.
@@ -287,7 +287,7 @@ impl Server {
         let mut keys: Vec<_> = found
             .iter()
             .filter_map(Reply::as_bytes)
-            .filter(|key| *key != MARKER)
+            .filter(|key| *key != MARKER && *key != b"quorumlock:cause")
             .map(<[u8]>::to_vec)
             .collect();
         keys.sort();

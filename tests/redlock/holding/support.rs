@@ -101,7 +101,7 @@ pub(crate) fn is_delete(request: &Request) -> bool {
 
 /// Whether a request can create a key.
 pub(crate) fn is_set(request: &Request) -> bool {
-    request.name() == "SET"
+    request.name() == "SET" && !request.mentions("quorumlock:cause")
 }
 
 /// Random numbers that are the same in every run (splitmix64).

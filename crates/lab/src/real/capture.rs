@@ -114,7 +114,9 @@ fn decode(request: &Request) -> Option<LockRequest> {
         {
             None
         }
-        "SET" if request.mentions("quorumlock:repair") => None,
+        "SET" if request.mentions("quorumlock:repair") || request.mentions("quorumlock:cause") => {
+            None
+        }
         "SET" => decoded(RequestKind::Set, word(2), ttl(5)),
         "SETNX" => decoded(RequestKind::Set, word(2), None),
         "PEXPIRE" => decoded(RequestKind::Expire, None, ttl(2)),
