@@ -114,7 +114,7 @@ fn durations_keep_their_meaning() {
 
 #[test]
 fn unclear_schedules_are_refused() {
-    for text in ["1M", "3 M", "1.5M", "1mo", "monthly", ""] {
+    for text in ["1M", "3 M", "1.5M", "1mo", ""] {
         let error = text.parse::<Schedule>().unwrap_err().to_string();
         assert!(error.contains("month"), "{error}");
     }

@@ -6,7 +6,9 @@ use quorumlock_masters::{Cluster, Server, ServerBuilder};
 
 /// A node that will be a Cluster of its own.
 fn node() -> ServerBuilder {
-    Server::builder().args(["--cluster-enabled", "yes"])
+    // The default bus port can lie in the ephemeral range, where any connection may have taken it.
+    let bus = Server::start().port().to_string();
+    Server::builder().args(["--cluster-enabled", "yes", "--cluster-port", &bus])
 }
 
 async fn serve_all_slots(node: &Server) {
