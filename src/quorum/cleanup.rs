@@ -168,12 +168,14 @@ impl<K: Copy + Ord, T> CleanupQueue<K, T> {
     /// Ends the backoff of the matching deletes, whose keys would deny a new acquisition.
     pub fn expedite(&mut self, matches: impl Fn(&T) -> bool) {
         self.deferred.retain(|(_, id)| {
-            let urgent = self
-                .entries
-                .get(id)
-                .is_some_and(|entry| matches(&entry.delete));
-            self.due.extend(urgent.then_some(*id));
-            !urgent
+            let entry = self.entries.get_mut(id);
+            let Some(entry) = entry.filter(|entry| matches(&entry.delete)) else {
+                return true;
+            };
+            // A backoff that is cut short must not lengthen the next one.
+            entry.rejections = entry.rejections.saturating_sub(1);
+            self.due.extend([*id]);
+            false
         });
     }
 
@@ -267,6 +269,18 @@ mod tests {
             (sent(&mut queue, at(151)), queue.next_retry()),
             (vec![0], None)
         );
+    }
+
+    #[test]
+    fn expedited_retries_do_not_lengthen_the_backoff() {
+        let mut queue = CleanupQueue::default();
+        queue.push(0, (), Duration::MAX, at(0));
+        for now in 0..10 {
+            assert_eq!(sent(&mut queue, at(now)), [0]);
+            queue.handle_rejected(0, ErrorClass::Transient, at(now));
+            assert_eq!(queue.next_retry(), Some(at(now + 50)));
+            queue.expedite(|()| true);
+        }
     }
 
     #[test]
