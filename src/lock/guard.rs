@@ -310,6 +310,9 @@ impl Guard {
     /// The lock is not extended until [`Redlock::adopt`](crate::Redlock::adopt) takes it over. For
     /// an [owner](crate::Owner), this hands over the whole lock: its other guards report it as
     /// [lost](Loss::LetGo) and release nothing.
+    ///
+    /// A slow master may get the key only after the adopter's release, and then keeps it for its
+    /// TTL. To prevent that, [`close`](crate::Redlock::close) the handle before passing the parts on.
     pub fn into_parts(mut self) -> Parts {
         let parts = Parts::of(self.state());
         self.detached = true;

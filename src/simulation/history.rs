@@ -34,6 +34,8 @@ pub(super) struct History {
     pub(super) open: BTreeMap<usize, Open>,
     /// The tokens that their tasks have handed over and nobody has adopted, with how long they stay.
     pub(super) handed_over: BTreeMap<String, Hold>,
+    /// Each token that was handed over, with the masters that its SET may not have reached by then.
+    pub(super) unsettled: BTreeMap<String, Vec<usize>>,
     /// The fencing tokens of each resource that were not flagged, each with the time of its grant.
     pub(super) fences: BTreeMap<Vec<u8>, BTreeMap<u64, Millis>>,
     /// The grants whose fencing tokens some master still lacked, in order of time.

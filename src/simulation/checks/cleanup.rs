@@ -39,6 +39,7 @@ impl Strays {
                 && Health::recently(world.plan, history, CLEANUP_LIMIT)
                     .can_delete(client, stray.master)
                 && !is_in_use(history, client, stray)
+                && !may_follow_its_release(history, stray)
             {
                 history.fail(
                     Check::Cleanup,
@@ -69,6 +70,13 @@ pub(in crate::simulation) fn judge_close(
             format!("c{client} closed with {pending:?}, and left {left:?}"),
         );
     }
+}
+
+/// A SET that was in flight at a hand-over can arrive after the adopter's delete, and its sender
+/// cannot know that the lock has ended. `Guard::into_parts` says so.
+fn may_follow_its_release(history: &History, stray: &Stray) -> bool {
+    let late = history.unsettled.get(&stray.token);
+    late.is_some_and(|masters| masters.contains(&stray.master))
 }
 
 /// Whether the key serves a call: as a waiting writer's mark, or while a job reads its record.

@@ -157,8 +157,18 @@ fn misreported_holder(
     if !health.are_all_healthy(request) || !health.is_unsuspected(request) {
         return None;
     }
-    let mut throughout = rivals(history, call, 0)
-        .filter(|hold| hold.from + TIMEOUT < call.from && hold.until > call.until);
+    // A clock jump can take the keys of a holder that cannot reach that master to notice.
+    let has_lost_keys = |hold: &Hold| {
+        let mut outages = history.outages.iter();
+        outages.any(|outage| {
+            outage.loses_keys
+                && !outage.is_quarantined
+                && (hold.from..=call.until).contains(&outage.from)
+        })
+    };
+    let mut throughout = rivals(history, call, 0).filter(|hold| {
+        hold.from + TIMEOUT < call.from && hold.until > call.until && !has_lost_keys(hold)
+    });
     let is_own_writer =
         |hold: &Hold| hold.request.client == request.client && hold.request.job != Job::Reader;
     if throughout.clone().count() >= request.limit() && (!error.is_held() || error.is_split()) {
@@ -193,7 +203,10 @@ fn is_wrongly_blamed(health: Health<'_>, call: &Call, answer: &MasterAnswer) -> 
             | FaultKind::BadMarker,
         ) => health.suspect_since(master).is_some() || health.is_max_ttl_in_doubt(),
         Some(FaultKind::NotConnected) => asked < request.built + RECOVERY,
-        Some(FaultKind::Timeout) => health.may_be_silent(request.client, master),
+        // A silent socket ends when its keepalive probes fail.
+        Some(FaultKind::Timeout | FaultKind::ConnectionLost) => {
+            health.may_be_silent(request.client, master)
+        }
         Some(_) => false,
     };
     !is_explained && health.is_link_healthy(request.client, master)

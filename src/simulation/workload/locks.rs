@@ -1,6 +1,7 @@
 //! One hold of a lock, in each of the ways that the API offers.
 
 use super::super::checks::{self, Check, Releasing};
+use super::super::health::Health;
 use super::super::history::{Hold, Request};
 use super::super::plan::{FOREVER, Job, MAX_HOLD, MIN_VALIDITY, Millis, TTL, Usage};
 use super::super::time::{now, sleep, span, unless, up_to};
@@ -171,6 +172,12 @@ impl Task<'_> {
             until,
         };
         history.borrow_mut().handed_over.insert(token.clone(), hold);
+        let is_late = |master: &usize| {
+            !Health::recently(self.world.plan, &history.borrow(), 0)
+                .is_route_healthy(request.client, *master)
+        };
+        let late = request.list.iter().copied().filter(is_late).collect();
+        history.borrow_mut().unsettled.insert(token.clone(), late);
         let nested = match request.job {
             Job::Reentrant => self.lock(request, owner).try_acquire().await.ok(),
             _ => None,
