@@ -39,7 +39,7 @@ async fn gather(
     Vec::from_iter(results.map(|(master, result)| result.unwrap_or_else(|| silence(master))))
 }
 
-/// Names the replicas instead of a timeout, if the primary was last seen waiting for them in vain.
+/// Names the replicas instead of a timeout, if the primary was last seen without their confirmation.
 pub(super) fn explain_timeout(engine: &Engine, master: usize, fault: Fault) -> Fault {
     let unconfirmed = engine.links()[master].unconfirmed.clone();
     let is_timeout = fault.kind() == FaultKind::Timeout;

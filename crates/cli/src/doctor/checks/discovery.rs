@@ -65,7 +65,7 @@ fn problem(master: &Master, peer: &Peer, who: &str) -> Option<Problem> {
             reading.no_quorum.as_ref()?
         ),
         "If the primary fails, no lock is granted or extended.".to_owned(),
-        "Start the missing Sentinels, or run SENTINEL RESET on each if some were removed for good.",
+        "Start the missing Sentinels, or run SENTINEL RESET on each if some were permanently removed.",
     ))
 }
 
