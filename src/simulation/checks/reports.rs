@@ -195,6 +195,12 @@ fn is_wrongly_blamed(health: Health<'_>, call: &Call, answer: &MasterAnswer) -> 
     let master = request.list[answer.index()];
     let is_explained = match answer.answer().fault_kind() {
         None => return false,
+        // A new handle connects, and then reads the marker.
+        Some(FaultKind::NotConnected | FaultKind::NotAdmitted)
+            if asked < request.built + RECOVERY =>
+        {
+            true
+        }
         // These can appear long after their cause, since a quarantine may start at the first contact.
         Some(
             FaultKind::Quarantined
@@ -202,7 +208,6 @@ fn is_wrongly_blamed(health: Health<'_>, call: &Call, answer: &MasterAnswer) -> 
             | FaultKind::RecordLost
             | FaultKind::BadMarker,
         ) => health.suspect_since(master).is_some() || health.is_max_ttl_in_doubt(),
-        Some(FaultKind::NotConnected) => asked < request.built + RECOVERY,
         // A silent socket ends when its keepalive probes fail.
         Some(FaultKind::Timeout | FaultKind::ConnectionLost) => {
             health.may_be_silent(request.client, master)
