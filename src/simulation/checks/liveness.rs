@@ -222,10 +222,14 @@ fn high_latency(plan: &Plan, history: &History) -> Option<Violation> {
             _ => spans.max().unwrap_or(0),
         }
     };
-    let after_warm_up = history
-        .demands
-        .iter()
-        .filter(|demand| demand.from > RECOVERY);
+    // A handle connects at the start, and opens its pub/sub connections when it first has to wait.
+    let mut has_waited = vec![false; plan.clients.len()];
+    let after_warm_up = history.demands.iter().filter(|demand| {
+        let waits = demand.until - demand.from > 3 * round_trip;
+        let is_first_wait =
+            waits && !std::mem::replace(&mut has_waited[demand.request.client], true);
+        demand.from > RECOVERY && !is_first_wait
+    });
     let idle = Vec::from_iter(after_warm_up.map(idle));
     let mean = idle.iter().sum::<Millis>().checked_div(idle.len() as u64)?;
     (mean > 5 * round_trip).then(|| Violation {
