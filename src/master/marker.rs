@@ -232,7 +232,7 @@ impl AdmissionCheck {
             .and_then(|_| pop())
             .unwrap_or_default();
         let is_recorded = |record: &Vec<u8>| {
-            Syncs::parse(&info, &stats).and_then(|syncs| syncs.since(record)) == Some(0)
+            Syncs::parse("", &stats).and_then(|syncs| syncs.since(record)) == Some(0)
         };
         if same_marker
             && field(&info, "master_replid") == self.replication_id

@@ -46,13 +46,14 @@ impl Snapshot {
     /// The full synchronizations since this primary's record; `None` if it has none.
     pub(crate) fn unrecorded_syncs(&self) -> Option<u64> {
         let is_own = self.stored[1] == self.replication_id() || self.is_declared_new();
-        self.syncs.filter(|_| is_own)?.since(&self.stored[2])
+        let syncs = self.syncs.as_ref().filter(|_| is_own)?;
+        syncs.since(&self.stored[2])
     }
 
     /// The snapshot as it would be after recording all synchronizations.
     pub(crate) fn with_recorded_syncs(&self) -> Self {
         let mut recorded = self.clone();
-        if let Some(syncs) = self.syncs {
+        if let Some(syncs) = &self.syncs {
             recorded.stored[2] = syncs.record();
         }
         recorded

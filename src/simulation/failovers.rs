@@ -85,36 +85,42 @@ fn a_minority_of_sentinels_may_be_wrong_or_hung() {
     }
 }
 
+/// Checks that a fenced client is never kept waiting, and gets no flagged token.
+fn never_pauses(replicas: u8, faults: Vec<Fault>) {
+    let mut plan = contended(Topology::Sentinel, true, faults);
+    plan.clients = vec![client(Fenced, 20, 100)];
+    plan.group = plan.group.map(|group| Replicated { replicas, ..group });
+    let report = world::run(&plan, false);
+    assert!(report.violations.is_empty(), "{:?}", report.violations);
+    let (holds, situations) = (&report.history.holds, &report.history.situations);
+    let gaps = holds.windows(2).map(|pair| pair[1].from - pair[0].until);
+    assert!(gaps.max().unwrap() < 300, "{replicas} replicas");
+    assert!(holds.last().unwrap().until + 300 > plan.duration);
+    assert!(!situations.contains_key("a flagged fencing token"));
+}
+
 #[test]
 fn replicas_that_restart_in_turn_cause_no_quarantine() {
     for replicas in 2..=4 {
-        let mut plan = contended(Topology::Sentinel, true, Vec::new());
-        plan.clients = vec![client(Fenced, 20, 100)];
-        plan.group = plan.group.map(|group| Replicated { replicas, ..group });
-        for (node, at) in plan
-            .group
-            .unwrap()
-            .nodes()
-            .skip(1)
-            .zip([1_000, 2_000, 3_000, 4_000])
-        {
-            plan.faults
-                .push(Fault(Restart(node, Data::Empty), at, at + 300));
-        }
-        let report = world::run(&plan, false);
-        assert!(report.violations.is_empty(), "{:?}", report.violations);
-        let gaps = report
-            .history
-            .holds
-            .windows(2)
-            .map(|pair| pair[1].from - pair[0].until);
-        assert!(gaps.max().unwrap() < 300, "{replicas} replicas");
-        assert!(
-            !report
-                .history
-                .situations
-                .contains_key("a flagged fencing token")
-        );
+        let restart = |(node, at)| {
+            [
+                Fault(Restart(node, Data::Empty), at, at + 300),
+                Fault(Lag(node), at, at + 800),
+            ]
+        };
+        let nodes = NODES.skip(1).take(replicas.into());
+        let faults = nodes.zip([1_000, 2_000, 3_000, 4_000]).flat_map(restart);
+        never_pauses(replicas, faults.collect());
+    }
+}
+
+#[test]
+fn synchronizations_that_break_off_cause_no_quarantine() {
+    for replicas in 2..=4 {
+        let restart = |at| Fault(Restart(PROMOTED, Data::Empty), at, at + 300);
+        let mut faults = Vec::from([1_000, 2_000, 3_000].map(restart));
+        faults.push(Fault(Lag(PROMOTED), 1_000, 5_000));
+        never_pauses(replicas, faults);
     }
 }
 

@@ -84,6 +84,8 @@ const BUGS: &[(&str, &str, &str)] = &[
     ("Fences", "!it.may_be_new", "seen.server.promoted"),
     // A primary that regains its majority is not quarantined.
     ("Holders", "self.config.replicas.unwrap_or(0) / 2", "0"),
+    // A replica that has left counts as one that stayed.
+    ("Holders", "addresses.len() as u64 >= must_stay", "true"),
     // A client follows another Cluster.
     ("Backing", "ids.is_disjoint(known)", "false"),
 ];

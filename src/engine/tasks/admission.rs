@@ -122,8 +122,8 @@ impl AdmissionDriver {
         })
     }
 
-    /// Notices that a waiting master was admitted by hand, and that a replica has synchronized. The
-    /// latter must be recorded before the next one does, even if no lock is taken. Never returns.
+    /// Notices that a waiting master was admitted by hand, and that a synchronization has started.
+    /// That must be recorded before the next one starts, even if no lock is taken. Never returns.
     pub(super) async fn run_watch(&self, master: usize) {
         let due_check = || {
             let is_watched = self.state.borrow().is_watched(master, clock::now());

@@ -39,22 +39,12 @@ impl AdmissionDriver {
     /// never reused. So if the ID is unchanged, the server led its group before the second reading,
     /// and a quarantine may start at that time.
     async fn read_group(&self, master: usize, statistics: bool) -> Result<Snapshot, Fault> {
-        let (engine, group) = (&self.engine, self.engine.group(master));
+        let group = self.engine.group(master);
         let mut first = self.read_with_lineage(master, false).await?;
         first.lineage_key.clone()?;
+        let mut has_waited = false;
         loop {
-            let since = first.unrecorded_syncs();
-            let awaited = first
-                .syncs
-                .map_or(0, |syncs| syncs.to_await(since, group.must_stay()));
-            let mut has_stayed = false;
-            if awaited > 0 {
-                let timeout = engine.core.settings.connect_timeout / 2;
-                let request = group.acknowledgement(awaited, timeout);
-                let mut replies = engine.query_many(master, request.commands().into()).await?;
-                has_stayed = request.verify(&mut replies).is_ok();
-            }
-            let second = match statistics || awaited > 0 {
+            let second = match statistics || first.unrecorded_syncs() > Some(0) {
                 true => self.read_with_lineage(master, true).await?,
                 false => first.clone(),
             };
@@ -62,12 +52,27 @@ impl AdmissionDriver {
                 let detail = "its replication ID has just changed";
                 return Err(Fault::with_detail(FaultKind::Unconfirmed, detail));
             }
-            match second.unrecorded_syncs() {
-                // A further replica has finished, which the acknowledgements do not account for.
-                Some(ended @ 1..) if Some(ended) != since => first = second,
-                Some(1..) if has_stayed => return self.record_syncs(master, second).await,
-                None if second.syncs.is_some() => return self.record_syncs(master, second).await,
-                Some(_) | None => return Ok(second),
+            let (Some(earlier), Some(syncs)) = (&first.syncs, &second.syncs) else {
+                return Ok(second);
+            };
+            let wanted = match second.unrecorded_syncs() {
+                Some(0) => return Ok(second),
+                Some(unrecorded) => unrecorded.saturating_add(group.must_stay()),
+                None => return self.record_syncs(master, second).await,
+            };
+            if syncs.started != earlier.started {
+                // The acknowledgements may be older than a synchronization that has just started.
+                (first, has_waited) = (second, false);
+            } else if syncs.witnesses(earlier, group.must_stay()) >= wanted {
+                return self.record_syncs(master, second).await;
+            } else if has_waited || syncs.listed() < wanted {
+                return Ok(second);
+            } else {
+                // A confirmation waits only for the fastest replicas.
+                let timeout = self.engine.core.settings.connect_timeout / 2;
+                let commands = group.acknowledgement(wanted, timeout).commands();
+                self.engine.query_many(master, commands.into()).await?;
+                has_waited = true;
             }
         }
     }
@@ -119,7 +124,7 @@ impl AdmissionDriver {
         let report = ServerReport::parse(&report)?;
         Ok(Snapshot {
             is_group: group.can_fail_over(),
-            syncs: report.syncs.filter(|_| counts_syncs),
+            syncs: report.syncs.clone().filter(|_| counts_syncs),
             report,
             stored: swapped(&stored)?.1,
             lineage_key: Ok(lineage_key),

@@ -52,12 +52,15 @@ struct Node {
     upstream: Option<usize>,
     /// Its replication ID; zero for a replica without data.
     id: u64,
+    /// The primary that it has made its latest link to, and that primary's replication ID.
+    linked_to: Option<(usize, u64)>,
     /// The ID and the offset at its promotion.
     previous: Option<(u64, u64)>,
     /// How many writes its data has had.
     offset: u64,
-    /// How far each replica has acknowledged. As in Redis, a dead link keeps its last offset.
-    acknowledged: BTreeMap<usize, u64>,
+    /// Each replica and how far it has acknowledged, oldest link first. As in Redis, a dead link
+    /// keeps its last offset.
+    links: Vec<(usize, u64)>,
     /// How many replicas could not continue their history here: `sync_full`.
     full_syncs: u64,
     /// The offset of each connection's latest write.
@@ -128,14 +131,15 @@ impl Group {
     /// Copies the data of primaries to their replicas. Never returns.
     pub(super) async fn replicate(&self, world: &World<'_>) {
         let nodes = Vec::from_iter(self.plan.shards().flatten());
-        for &index in &nodes {
+        // Each replica starts linked, and with the data.
+        for &index in nodes.iter().chain(&nodes) {
             self.catch_up(&mut lock(&self.state), index);
         }
         self.declare_new(world);
         loop {
             for &index in &nodes {
                 let state = &mut *lock(&self.state);
-                // Unless a client sees another replica acknowledge, this looks like a failover and back.
+                // Unless a client sees an older link acknowledge, this looks like a failover and back.
                 if self.catch_up(state, index) && self.plan.replicas > 1 {
                     Self::record_quarantine(world);
                 }
@@ -164,24 +168,32 @@ impl Group {
         node.offset += 1;
     }
 
-    /// Returns whether the replica needed a full synchronization.
+    /// Takes one step: links a replica to its primary, or gives it the data. Returns whether a full
+    /// synchronization has started or ended.
     fn catch_up(&self, state: &mut State, index: usize) -> bool {
         let replica = state.node(index);
-        let (Some(upstream), id, offset) = (replica.upstream, replica.id, replica.offset) else {
+        let (id, offset, linked_to) = (replica.id, replica.offset, replica.linked_to);
+        let is_up = |node: usize| self.servers[node].is_up();
+        let Some(upstream) = replica.upstream.filter(|node| is_up(*node) && is_up(index)) else {
             return false;
         };
         let primary = state.node(upstream);
-        let is_behind =
-            primary.acknowledged.get(&index) != Some(&primary.offset) || id != primary.id;
-        let is_linked = || self.servers[index].is_up() && self.servers[upstream].is_up();
-        if !is_behind || !is_linked() || self.faults.is_active(Kind::Lag(index)) {
-            return false;
-        }
         let continues = |(previous, end)| id != 0 && id == previous && offset <= end;
         let is_full = id != primary.id && !primary.previous.is_some_and(continues);
-        primary.full_syncs += u64::from(is_full);
-        primary.acknowledged.insert(index, primary.offset);
-        let position = (primary.id, primary.offset);
+        let (position, link) = ((primary.id, primary.offset), Some((upstream, primary.id)));
+        let place = primary.links.iter().position(|(node, _)| *node == index);
+        let Some(place) = place.filter(|_| linked_to == link) else {
+            primary.full_syncs += u64::from(is_full);
+            primary.links.retain(|(node, _)| *node != index);
+            primary.links.push((index, 0));
+            state.node(index).linked_to = link;
+            return is_full;
+        };
+        let acknowledged = &mut primary.links[place].1;
+        if (id, *acknowledged) == position || self.faults.is_active(Kind::Lag(index)) {
+            return false;
+        }
+        *acknowledged = position.1;
         let replica = state.node(index);
         (replica.id, replica.offset) = position;
         self.servers[index].restore(self.servers[upstream].snapshot());
@@ -218,7 +230,7 @@ impl State {
         let id = self.new_id();
         let node = self.node(index);
         (node.upstream, node.id, node.previous) = (None, id, previous);
-        node.acknowledged.clear();
+        (node.linked_to, node.links) = (None, Vec::new());
     }
 }
 

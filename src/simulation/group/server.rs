@@ -139,15 +139,17 @@ impl Group {
 impl State {
     fn info(&mut self, index: usize) -> String {
         let node = self.node(index);
-        let link = |(place, (port, offset))| {
+        let link = |(place, &(port, offset))| {
             format!("slave{place}:ip=host,port={port},state=online,offset={offset},lag=0\r\n")
         };
-        let links = String::from_iter(node.acknowledged.iter().enumerate().map(link));
+        let links = String::from_iter(node.links.iter().enumerate().map(link));
         format!(
-            "{links}role:{}\r\nconnected_slaves:{}\r\nmaster_replid:{}\r\nsecond_repl_offset:{}\r\n",
+            "{links}role:{}\r\nconnected_slaves:{}\r\nmaster_replid:{}\r\n\
+             master_repl_offset:{}\r\nsecond_repl_offset:{}\r\n",
             node.upstream.map_or("master", |_| "slave"),
-            node.acknowledged.len(),
+            node.links.len(),
             node.id,
+            node.offset,
             node.previous.map_or(-1, |_| 1),
         )
     }
@@ -160,11 +162,7 @@ impl State {
             return Some("-ERR WAIT cannot be used with replica instances\r\n".to_owned());
         }
         let written = node.written.get(&session).copied().unwrap_or(0);
-        let count = node
-            .acknowledged
-            .values()
-            .filter(|at| **at >= written)
-            .count();
+        let count = node.links.iter().filter(|(_, at)| *at >= written).count();
         if count < needed && now() < deadline {
             node.blocked.insert(session, deadline);
             return None;

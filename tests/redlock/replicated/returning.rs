@@ -4,7 +4,7 @@ use super::{SOON, acquire, admit, admitted, builder, command, connect, wipe};
 use crate::restarts::{faults, is_quarantined, until};
 use crate::support::{block_on, eventually, secs};
 use quorumlock::{FaultKind, Guard, Membership, Redlock};
-use quorumlock_masters::{Group, SentinelGroup, Server};
+use quorumlock_masters::{Group, SentinelGroup, Server, Wire};
 
 fn info_has(server: &Server, section: &str, text: &str) -> bool {
     command(server, &format!("INFO {section}")).contains(text)
@@ -12,7 +12,7 @@ fn info_has(server: &Server, section: &str, text: &str) -> bool {
 
 /// Waits until all `replicas` have acknowledged a new write.
 async fn await_acknowledgements(primary: &Server, replicas: usize) {
-    let mut wire = quorumlock_masters::Wire::connect(primary.address(), SOON).unwrap();
+    let mut wire = Wire::connect(primary.address(), SOON).unwrap();
     let acknowledged = || {
         wire.call(&["SET", "probe", "1"]).unwrap();
         let count = wire.call(&["WAIT", &replicas.to_string(), "100"]).unwrap();
@@ -24,6 +24,34 @@ async fn await_acknowledgements(primary: &Server, replicas: usize) {
 fn restart_empty(replica: &Server) {
     wipe(replica);
     replica.restart();
+}
+
+/// Attaches to `primary` in the name of `replica`, to hold a state that a real replica only passes.
+fn attach(primary: &Server, replica: &Server, position: &str) -> Wire {
+    let mut wire = Wire::connect(primary.address(), SOON).unwrap();
+    let port = replica.address().port().to_string();
+    let introduction = ["REPLCONF", "listening-port", &port, "capa", "eof"];
+    wire.call(&introduction).unwrap();
+    wire.send(format!("PSYNC {position}\r\n").as_bytes())
+        .unwrap();
+    wire
+}
+
+fn replication_field(server: &Server, name: &str) -> String {
+    let info = command(server, "INFO replication");
+    let value = info.lines().find_map(|line| line.strip_prefix(name));
+    value.unwrap().trim_start_matches(':').to_owned()
+}
+
+async fn await_replication(primary: &Server, text: &str) {
+    let is_listed = || info_has(primary, "replication", text);
+    assert!(eventually(SOON, is_listed).await, "{text}");
+}
+
+async fn assert_locks(redlock: &Redlock) {
+    let guard = redlock.lock("a").fenced().try_acquire().await.unwrap();
+    assert!(!guard.fence_may_repeat());
+    guard.release().await.unwrap();
 }
 
 /// The former primary must not grant the lock that its rival has granted.
@@ -86,14 +114,34 @@ fn a_primary_that_regains_its_majority_is_quarantined() {
 #[test]
 fn a_silent_replica_does_not_count_as_one_that_stayed() {
     block_on(async {
-        let group = Group::start(2);
-        admit(builder(&group.url(0), secs(60))).await;
-        group[1].pause();
-        restart_empty(&group[2]);
+        for (silent, restarted) in [(1, 2), (2, 1)] {
+            let group = Group::start(2);
+            admit(builder(&group.url(0), secs(60))).await;
+            group[silent].pause();
+            restart_empty(&group[restarted]);
+            await_acknowledgements(&group[0], 1).await;
+            assert!(info_has(&group[0], "replication", "connected_slaves:2"));
+            let client = builder(&group.url(0), secs(60)).connect_timeout(secs(1));
+            until(&client.build().unwrap(), 0, is_quarantined).await;
+        }
+    });
+}
+
+/// Such a link is listed with `offset=0`, like one that is still synchronizing.
+#[test]
+fn a_replica_that_left_just_after_reconnecting_hides_no_failover() {
+    block_on(async {
+        let (group, ttl) = (Group::start(2), secs(60));
+        admit(builder(&group.url(0), ttl)).await;
+        group.promote(1);
+        let id = replication_field(&group[0], "master_replid");
+        let offset = replication_field(&group[0], "master_repl_offset");
+        let _dead_link = attach(&group[0], &group[1], &format!("{id} {offset}"));
+        await_replication(&group[0], "state=online,offset=0,").await;
+        let rival = acquire(&admitted(&group.url(1), ttl).await, "a").await;
+        group.follow(2, 0);
         await_acknowledgements(&group[0], 1).await;
-        assert!(info_has(&group[0], "replication", "connected_slaves:2"));
-        let client = builder(&group.url(0), secs(60)).connect_timeout(secs(1));
-        until(&client.build().unwrap(), 0, is_quarantined).await;
+        assert_quarantined(&connect(&group.url(0), ttl).await, &rival).await;
     });
 }
 
@@ -102,17 +150,11 @@ fn restarting_one_replica_at_a_time_pauses_no_lock() {
     block_on(async {
         let group = Group::start(2);
         let redlock = admitted(&group.url(0), secs(60)).await;
-        let assert_locks = async |redlock: &Redlock| {
-            let guard = redlock.lock("a").fenced().try_acquire().await.unwrap();
-            assert!(!guard.fence_may_repeat());
-            guard.release().await.unwrap();
-        };
         // Locks are granted before, during and after a synchronization.
         command(&group[0], "CONFIG SET repl-diskless-sync yes");
         command(&group[0], "CONFIG SET repl-diskless-sync-delay 600");
         restart_empty(&group[1]);
-        let is_waiting = || info_has(&group[0], "replication", "state=wait_bgsave");
-        assert!(eventually(SOON, is_waiting).await);
+        await_replication(&group[0], "state=wait_bgsave").await;
         assert_locks(&redlock).await;
         assert_locks(&connect(&group.url(0), secs(60)).await).await;
         command(&group[0], "CONFIG SET repl-diskless-sync-delay 0");
@@ -125,9 +167,50 @@ fn restarting_one_replica_at_a_time_pauses_no_lock() {
             let before = record();
             restart_empty(&group[replica]);
             assert!(eventually(SOON, || record() != before).await);
+            await_acknowledgements(&group[0], 2).await;
         }
         assert_locks(&redlock).await;
         assert_locks(&connect(&group.url(0), secs(60)).await).await;
+    });
+}
+
+/// A replica can acknowledge its snapshot before the primary has noticed the end of the transfer.
+/// It then goes online, but receives no writes until its next acknowledgement, a second later.
+#[test]
+fn a_replica_that_has_acknowledged_only_its_snapshot_pauses_no_lock() {
+    block_on(async {
+        for (delay, state) in [(600, "wait_bgsave"), (0, "online")] {
+            let group = Group::start(2);
+            admit(builder(&group.url(0), secs(60))).await;
+            group[2].kill();
+            command(&group[0], "CONFIG SET repl-diskless-sync yes");
+            let setting = format!("CONFIG SET repl-diskless-sync-delay {delay}");
+            command(&group[0], &setting);
+            let mut link = attach(&group[0], &group[2], "? -1");
+            await_replication(&group[0], &format!("state={state},offset=0,")).await;
+            link.send(b"REPLCONF ACK 1\r\n").unwrap();
+            await_replication(&group[0], &format!("state={state},offset=1,")).await;
+            assert_locks(&connect(&group.url(0), secs(60)).await).await;
+        }
+    });
+}
+
+#[test]
+fn synchronizations_that_break_off_pause_no_lock() {
+    block_on(async {
+        let group = Group::start(2);
+        let redlock = admitted(&group.url(0), secs(60)).await;
+        group[2].kill();
+        command(&group[0], "CONFIG SET repl-diskless-sync yes");
+        command(&group[0], "CONFIG SET repl-diskless-sync-delay 600");
+        for _ in 0..3 {
+            let link = attach(&group[0], &group[2], "? -1");
+            await_replication(&group[0], "state=wait_bgsave").await;
+            assert_locks(&redlock).await;
+            drop(link);
+            await_replication(&group[0], "connected_slaves:1").await;
+            assert_locks(&redlock).await;
+        }
     });
 }
 
