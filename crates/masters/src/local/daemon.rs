@@ -51,8 +51,7 @@ pub(super) fn start(dir: &Path, mut state: State, count: usize) -> Result<State,
     state.write(dir)?;
     let mut started = (0..count).try_for_each(|_| start_one(dir, &mut state));
     if state.is_group() {
-        started = started.and_then(|()| group::await_replicas(&state));
-        started = started.and_then(|()| group::declare_new(&state));
+        started = started.and_then(|()| group::prepare(&state));
     }
     if let Err(error) = started {
         end(dir, &state)?;

@@ -25,6 +25,7 @@ pub(super) const SERVERS: usize = NODES + 3;
 /// Sentinel's `down-after-milliseconds`. The default of 30 s would make trying a failover slow.
 const DOWN_AFTER_MS: u32 = 2000;
 const SYNC_TIMEOUT: Duration = Duration::from_secs(20);
+const CONFIRM_KEY: &str = "quorumlock:confirm";
 
 /// What a server of a Sentinel group is at the moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -65,27 +66,25 @@ pub(super) fn arguments(
     Ok(args)
 }
 
-/// Waits until a new group can confirm writes.
-pub(super) fn await_replicas(state: &State) -> Result<(), LocalError> {
+/// Waits until a new group can confirm writes, and declares it new.
+pub(super) fn prepare(state: &State) -> Result<(), LocalError> {
     let ports = ports(&state.masters);
-    for &port in &ports[1..NODES] {
-        let in_sync = || {
-            replication(port).contains("master_link_status:up")
-                && replication(ports[0]).contains(&format!("port={port},state=online"))
-        };
-        if !eventually(SYNC_TIMEOUT, in_sync) {
-            let log = "it did not synchronize with the primary".to_owned();
-            return Err(LocalError::NotReady { port, log });
-        }
-    }
-    Ok(())
+    let await_replicas = |is_ready: &dyn Fn(u16) -> bool| {
+        let mut replicas = ports[1..NODES].iter().copied();
+        let late = replicas.find(|port| !eventually(SYNC_TIMEOUT, || is_ready(*port)));
+        let log = "it did not synchronize with the primary".to_owned();
+        late.map_or(Ok(()), |port| Err(LocalError::NotReady { port, log }))
+    };
+    await_replicas(&|port| replication(port).contains("master_link_status:up"))?;
+    declare_new(ports[0])?;
+    // After a diskless synchronization, writes can start up to a second later.
+    await_replicas(&|port| ask(port, &["GET", CONFIRM_KEY]).is_some_and(|it| it.contains("syncs")))
 }
 
 /// Tells clients that the group was never used, so that they do not quarantine it.
 ///
 /// `masters admit` would also fix the maximum TTL, which is left to the first client here.
-pub(super) fn declare_new(state: &State) -> Result<(), LocalError> {
-    let port = ports(&state.masters)[0];
+fn declare_new(port: u16) -> Result<(), LocalError> {
     let info = replication(port);
     let id = info
         .lines()
@@ -94,13 +93,7 @@ pub(super) fn declare_new(state: &State) -> Result<(), LocalError> {
         format!("new {}", id.unwrap_or_default()),
         format!("syncs {REPLICAS}"),
     );
-    let write = [
-        "MSET",
-        "quorumlock:lineage",
-        &lineage,
-        "quorumlock:confirm",
-        &syncs,
-    ];
+    let write = ["MSET", "quorumlock:lineage", &lineage, CONFIRM_KEY, &syncs];
     ask(port, &write)
         .map(drop)
         .ok_or_else(|| LocalError::NotReady {

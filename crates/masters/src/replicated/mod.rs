@@ -72,12 +72,22 @@ fn replication(server: &Server) -> String {
     info.map(|info| info.text()).unwrap_or_default()
 }
 
-/// Whether `replica` has finished synchronizing with `primary`.
+/// Whether `replica` has finished synchronizing with `primary`, and receives its writes.
 fn follows(replica: &Server, primary: &Server) -> bool {
     let (ours, theirs) = (replication(replica), replication(primary));
-    ours.contains(&format!("master_port:{}\r", primary.peer_port()))
+    let is_online = ours.contains(&format!("master_port:{}\r", primary.peer_port()))
         && ours.contains("master_link_status:up")
-        && theirs.contains(&format!("port={},state=online", replica.peer_port()))
+        && theirs.contains(&format!("port={},state=online", replica.peer_port()));
+    let offset = |info: &str| {
+        let mut lines = info.lines();
+        let text = lines.find_map(|line| line.strip_prefix("master_repl_offset:"))?;
+        text.parse::<u64>().ok()
+    };
+    // After a diskless synchronization, writes can start up to a second later. A WAIT that blocks
+    // sends the replicas a command, and changes no key. A server that refuses it cannot be probed.
+    is_online
+        && (primary.command(&["WAIT", "255", "1"]).is_err()
+            || offset(&replication(replica)) > offset(&theirs))
 }
 
 #[track_caller]
