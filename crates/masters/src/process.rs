@@ -14,12 +14,16 @@ use std::path::Path;
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
+use rustix::process::{
+    Pid, Signal, WaitId, WaitIdOptions, kill_process, kill_process_group, waitid,
+};
 
 use crate::clock::eventually;
 
 /// The watcher's script. `read` returns when the pipe closes; `$1` is the PID, `$2` the directory.
 const WATCH: &str = r#"read line; kill -9 "$1"; rm -rf "$2""#;
+/// The same for the child's whole process group.
+const WATCH_GROUP: &str = r#"read line; kill -9 "-$1"; rm -rf "$2""#;
 
 /// A child process that cannot outlive the one that started it; killed when dropped.
 #[derive(Debug)]
@@ -27,6 +31,8 @@ pub struct Process {
     child: Child,
     watcher: Child,
     ended: bool,
+    /// Whether the rest of the child's process group ends with it.
+    ends_group: bool,
 }
 
 impl Process {
@@ -38,6 +44,13 @@ impl Process {
     /// The program, or the shell that watches it, cannot be started.
     pub fn spawn(command: &mut Command, folder: Option<&Path>) -> io::Result<Self> {
         Self::spawn_watched(command, folder, WATCH)
+    }
+
+    /// Like `spawn`, for a server whose forks, which write its snapshots, must end with it.
+    pub(crate) fn spawn_forking(command: &mut Command, folder: &Path) -> io::Result<Self> {
+        let mut process = Self::spawn_watched(command, Some(folder), WATCH_GROUP)?;
+        process.ends_group = true;
+        Ok(process)
     }
 
     /// Like `spawn`, with a custom watcher script whose arguments are the PID and the directory.
@@ -60,6 +73,7 @@ impl Process {
                 child,
                 watcher,
                 ended: false,
+                ends_group: false,
             }),
             Err(error) => {
                 child.kill()?;
@@ -152,6 +166,9 @@ impl Process {
     }
 
     fn reap(&mut self) {
+        if self.ends_group {
+            let _was_alone = kill_process_group(self.pid(), Signal::KILL);
+        }
         drop(self.watcher.kill());
         drop(self.watcher.wait());
         drop(self.child.wait());

@@ -299,7 +299,7 @@ impl LaunchConfig {
             .stdin(Stdio::null())
             .stdout(Stdio::from(log.try_clone()?))
             .stderr(Stdio::from(log));
-        let mut process = Process::spawn(&mut command, Some(&self.folder))?;
+        let mut process = Process::spawn_forking(&mut command, &self.folder)?;
         let came_up = poll(START_TIMEOUT, || {
             if !process.is_running() {
                 return Some(false);

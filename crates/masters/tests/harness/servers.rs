@@ -266,3 +266,21 @@ fn a_killed_test_process_leaves_no_server() {
     let left = || std::fs::read_dir(folder.path()).unwrap().count();
     assert!(eventually(SOON, || left() == 1), "only the file is left");
 }
+
+#[test]
+fn the_fork_of_a_snapshot_ends_with_its_server() {
+    let server = Server::start();
+    for line in [
+        "CONFIG SET rdb-key-save-delay 60000000",
+        "SET a 1",
+        "BGSAVE",
+    ] {
+        server.command(&Vec::from_iter(line.split(' '))).unwrap();
+    }
+    let log = server.log();
+    let (_, rest) = log.split_once("saving started by pid ").unwrap();
+    let fork = rest.lines().next().unwrap().parse().unwrap();
+    assert!(alive(fork));
+    drop(server);
+    assert!(eventually(SOON, || !alive(fork)));
+}
