@@ -287,7 +287,7 @@ pub(crate) fn field(section: &str, name: &str) -> Option<String> {
         .map(|value| value.trim().to_owned())
 }
 
-fn version_number(version: &str) -> (u32, u32) {
+pub(super) fn version_number(version: &str) -> (u32, u32) {
     let mut parts = version.split('.').map(|part| part.parse().unwrap_or(0));
     (parts.next().unwrap_or(0), parts.next().unwrap_or(0))
 }

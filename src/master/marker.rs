@@ -7,7 +7,7 @@
 //! The server's identity is read beside the marker and not inside a script, where some services
 //! refuse `INFO`. A write that reaches another process is harmless, because it names the `run_id`.
 
-use super::connect::field;
+use super::connect::{field, version_number};
 use super::{Fault, FaultKind, Script, Syncs, ask, parse};
 use crate::quorum::{ServerFacts, ServerTime};
 use redis::{Cmd, Value};
@@ -139,7 +139,11 @@ impl ServerReport {
             has_lineage,
             replicated: has_lineage || number(&replication, "connected_slaves") > Some(0),
             never_deleted: never_deleted(&stats, &commands),
-            syncs: Syncs::parse(&replication, &stats),
+            syncs: Syncs::parse(
+                &replication,
+                &stats,
+                counts_late(&server, &stats, &commands),
+            ),
             has_expiring_keys: optional(3)?
                 .lines()
                 .any(|line| line.contains("expires=") && !line.contains("expires=0")),
@@ -149,6 +153,20 @@ impl ServerReport {
 
 fn was_called(commands: &str, name: &str) -> bool {
     field(commands, &format!("cmdstat_{name}")).is_some_and(|line| !line.starts_with("calls=0,"))
+}
+
+/// Whether the server may use Redis 8's RDB channel. A replica is then listed at its first `PSYNC`,
+/// and its full synchronization is counted at a second one.
+fn counts_late(server: &str, stats: &str, commands: &str) -> bool {
+    let calls = |name| {
+        let line = field(commands, name)?;
+        line.strip_prefix("calls=")?.split(',').next()?.parse().ok()
+    };
+    let requested = ["cmdstat_psync", "cmdstat_sync"].map(calls);
+    let counted = ["sync_full", "sync_partial_ok"].map(|name| number(stats, name));
+    let sum = |counts: [Option<u64>; 2]| counts.into_iter().flatten().fold(0, u64::saturating_add);
+    field(server, "redis_version").is_some_and(|version| version_number(&version) >= (8, 0))
+        && sum(requested) != sum(counted)
 }
 
 /// Whether the statistics prove that this process has always been a primary.
@@ -232,7 +250,7 @@ impl AdmissionCheck {
             .and_then(|_| pop())
             .unwrap_or_default();
         let is_recorded = |record: &Vec<u8>| {
-            Syncs::parse("", &stats).and_then(|syncs| syncs.since(record)) == Some(0)
+            Syncs::parse("", &stats, false).and_then(|syncs| syncs.since(record)) == Some(0)
         };
         if same_marker
             && field(&info, "master_replid") == self.replication_id

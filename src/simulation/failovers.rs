@@ -85,8 +85,8 @@ fn a_minority_of_sentinels_may_be_wrong_or_hung() {
     }
 }
 
-/// Checks that a fenced client is never kept waiting, and gets no flagged token.
-fn never_pauses(replicas: u8, faults: Vec<Fault>) {
+/// Checks that a fenced client waits for less than `limit`, and gets no flagged token.
+fn pauses_less_than(limit: Millis, replicas: u8, faults: Vec<Fault>) {
     let mut plan = contended(Topology::Sentinel, true, faults);
     plan.clients = vec![client(Fenced, 20, 100)];
     plan.group = plan.group.map(|group| Replicated { replicas, ..group });
@@ -94,7 +94,7 @@ fn never_pauses(replicas: u8, faults: Vec<Fault>) {
     assert!(report.violations.is_empty(), "{:?}", report.violations);
     let (holds, situations) = (&report.history.holds, &report.history.situations);
     let gaps = holds.windows(2).map(|pair| pair[1].from - pair[0].until);
-    assert!(gaps.max().unwrap() < 300, "{replicas} replicas");
+    assert!(gaps.max().unwrap() < limit, "{replicas} replicas");
     assert!(holds.last().unwrap().until + 300 > plan.duration);
     assert!(!situations.contains_key("a flagged fencing token"));
 }
@@ -110,7 +110,7 @@ fn replicas_that_restart_in_turn_cause_no_quarantine() {
         };
         let nodes = NODES.skip(1).take(replicas.into());
         let faults = nodes.zip([1_000, 2_000, 3_000, 4_000]).flat_map(restart);
-        never_pauses(replicas, faults.collect());
+        pauses_less_than(300, replicas, faults.collect());
     }
 }
 
@@ -120,8 +120,39 @@ fn synchronizations_that_break_off_cause_no_quarantine() {
         let restart = |at| Fault(Restart(PROMOTED, Data::Empty), at, at + 300);
         let mut faults = Vec::from([1_000, 2_000, 3_000].map(restart));
         faults.push(Fault(Lag(PROMOTED), 1_000, 5_000));
-        never_pauses(replicas, faults);
+        pauses_less_than(300, replicas, faults);
     }
+}
+
+#[test]
+fn an_uncounted_synchronization_ends_no_hold_and_causes_no_quarantine() {
+    let faults = vec![
+        Fault(Restart(PROMOTED, Data::Empty), 1_000, 1_300),
+        Fault(Stall(PROMOTED), 1_000, 2_000),
+    ];
+    keeps_its_lock(&contended(Topology::Sentinel, true, faults.clone()));
+    pauses_less_than(1_500, 2, faults);
+}
+
+#[test]
+fn an_uncounted_synchronization_hides_no_failover_and_back() {
+    let (first, back) = (NODES.start, 1_000 + 2 * TTL);
+    let faults = vec![
+        Fault(Failover(PROMOTED, 0), 1_000, FOREVER),
+        Fault(Failover(first, 0), back, back + 20),
+        Fault(Stall(PROMOTED), back, back + 500),
+        Fault(Death(0), 1_000, back + 100),
+    ];
+    let plan = Plan {
+        clients: vec![client(Fenced, 20, 100), client(Fenced, 200, 100)],
+        duration: 12_000,
+        ..contended(Topology::Single, true, faults)
+    };
+    let report = world::run(&plan, false);
+    assert!(report.violations.is_empty(), "{:?}", report.violations);
+    let mut later = report.history.holds.iter().map(|hold| hold.from);
+    let resumed = later.find(|from| *from > back + 100).unwrap();
+    assert!(resumed > back + 500 + TTL, "{resumed}");
 }
 
 /// Checks that the first holder has the lock until the end.

@@ -164,6 +164,8 @@ pub(super) enum Kind {
     Misconfigured(Millis),
     /// The replica receives nothing.
     Lag(usize),
+    /// As on Redis 8, a new link of the replica is listed, but its synchronization is not counted.
+    Stall(usize),
     /// The replica is promoted, and the others follow it after this time. The old primary is
     /// demoted at the fault's end. Until then it keeps as many replicas as leave it a minority.
     Failover(usize, Millis),

@@ -60,19 +60,22 @@ impl AdmissionDriver {
                 Some(unrecorded) => unrecorded.saturating_add(group.must_stay()),
                 None => return self.record_syncs(master, second).await,
             };
-            if syncs.started != earlier.started {
-                // The acknowledgements may be older than a synchronization that has just started.
-                (first, has_waited) = (second, false);
-            } else if syncs.witnesses(earlier, group.must_stay()) >= wanted {
-                return self.record_syncs(master, second).await;
-            } else if has_waited || syncs.listed() < wanted {
-                return Ok(second);
-            } else {
+            match syncs.witnesses(earlier, group.must_stay()) {
+                None => (first, has_waited) = (second, false),
+                Some(it) if it.certain >= wanted => return self.record_syncs(master, second).await,
+                Some(it) if it.possible >= wanted => {
+                    let detail = "a failover cannot be ruled out until a replica that has just \
+                                  connected receives data";
+                    return Err(Fault::with_detail(FaultKind::Unconfirmed, detail));
+                }
+                Some(_) if has_waited || syncs.listed() < wanted => return Ok(second),
                 // A confirmation waits only for the fastest replicas.
-                let timeout = self.engine.core.settings.connect_timeout / 2;
-                let commands = group.acknowledgement(wanted, timeout).commands();
-                self.engine.query_many(master, commands.into()).await?;
-                has_waited = true;
+                Some(_) => {
+                    let timeout = self.engine.core.settings.connect_timeout / 2;
+                    let commands = group.acknowledgement(wanted, timeout).commands();
+                    self.engine.query_many(master, commands.into()).await?;
+                    has_waited = true;
+                }
             }
         }
     }

@@ -14,7 +14,7 @@ use crate::config::Topology;
 use crate::config::group::{self, GroupConfig};
 use crate::master::{Memory, Snapshot};
 use crate::sys::lock;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
@@ -61,6 +61,8 @@ struct Node {
     /// Each replica and how far it has acknowledged, oldest link first. As in Redis, a dead link
     /// keeps its last offset.
     links: Vec<(usize, u64)>,
+    /// The linked replicas whose full synchronization is not counted yet.
+    uncounted: BTreeSet<usize>,
     /// How many replicas could not continue their history here: `sync_full`.
     full_syncs: u64,
     /// The offset of each connection's latest write.
@@ -181,14 +183,23 @@ impl Group {
         let continues = |(previous, end)| id != 0 && id == previous && offset <= end;
         let is_full = id != primary.id && !primary.previous.is_some_and(continues);
         let (position, link) = ((primary.id, primary.offset), Some((upstream, primary.id)));
+        let is_stalled = self.faults.is_active(Kind::Stall(index));
         let place = primary.links.iter().position(|(node, _)| *node == index);
         let Some(place) = place.filter(|_| linked_to == link) else {
-            primary.full_syncs += u64::from(is_full);
+            if is_full && is_stalled {
+                primary.uncounted.insert(index);
+            } else {
+                primary.full_syncs += u64::from(is_full);
+            }
             primary.links.retain(|(node, _)| *node != index);
             primary.links.push((index, 0));
             state.node(index).linked_to = link;
             return is_full;
         };
+        if primary.uncounted.contains(&index) {
+            primary.full_syncs += u64::from(!is_stalled && primary.uncounted.remove(&index));
+            return false;
+        }
         let acknowledged = &mut primary.links[place].1;
         if (id, *acknowledged) == position || self.faults.is_active(Kind::Lag(index)) {
             return false;

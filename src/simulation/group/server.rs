@@ -41,6 +41,11 @@ impl Front for Server {
             ["WAIT", needed, _] if index == FOREIGN => format!(":{needed}\r\n"),
             ["CLUSTER", "SLOTS"] => group.slots(state, index),
             ["INFO", "replication"] => bulk(&state.info(index)),
+            ["INFO", "server"] => {
+                let reply = String::from_utf8(run()).ok()?;
+                let (_, section) = reply.split_once("\r\n")?;
+                bulk(&format!("{section}redis_version:8.8.0\r\n"))
+            }
             ["INFO", "stats"] => bulk(&format!(
                 "evicted_keys:0\r\nsync_full:{}\r\n",
                 state.node(index).full_syncs
@@ -140,7 +145,9 @@ impl State {
     fn info(&mut self, index: usize) -> String {
         let node = self.node(index);
         let link = |(place, &(port, offset))| {
-            format!("slave{place}:ip=host,port={port},state=online,offset={offset},lag=0\r\n")
+            let is_waiting = node.uncounted.contains(&port);
+            let state = if is_waiting { "wait_bgsave" } else { "online" };
+            format!("slave{place}:ip=host,port={port},state={state},offset={offset},lag=0\r\n")
         };
         let links = String::from_iter(node.links.iter().enumerate().map(link));
         format!(

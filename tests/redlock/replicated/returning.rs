@@ -1,13 +1,24 @@
 //! A primary that is replaced and gets its majority back, and replicas that merely restart.
 
+use super::uptime::{assert_extends, assert_refused_with};
 use super::{SOON, acquire, admit, admitted, builder, command, connect, wipe};
 use crate::restarts::{faults, is_quarantined, until};
 use crate::support::{block_on, eventually, secs};
 use quorumlock::{FaultKind, Guard, Membership, Redlock};
-use quorumlock_masters::{Group, SentinelGroup, Server, Wire};
+use quorumlock_masters::{Flavour, Group, SentinelGroup, Server, Wire};
 
 fn info_has(server: &Server, section: &str, text: &str) -> bool {
     command(server, &format!("INFO {section}")).contains(text)
+}
+
+/// A group whose primary counts a synchronization when it lists the link, on any server.
+fn group_without_rdb_channel() -> Group {
+    let server = Server::start();
+    let has_channel = command(&server, "CONFIG GET repl-rdb-channel").contains("yes");
+    let args = ["--repl-rdb-channel", "no"]
+        .into_iter()
+        .filter(|_| has_channel);
+    Group::with(2, &Server::builder().args(args))
 }
 
 /// Waits until all `replicas` have acknowledged a new write.
@@ -145,10 +156,51 @@ fn a_replica_that_left_just_after_reconnecting_hides_no_failover() {
     });
 }
 
+/// With its RDB channel, Redis 8 counts a synchronization only at the replica's second connection.
+#[test]
+#[ignore = "needs Redis 8"]
+fn redis_8_counts_late_and_hides_no_failover() {
+    block_on(async {
+        let settings = Server::builder().flavour(Flavour::Redis8);
+        let (group, ttl) = (Group::with(2, &settings), secs(60));
+        admit(builder(&group.url(0), ttl)).await;
+        group.promote(1);
+        let rival = acquire(&admitted(&group.url(1), ttl).await, "a").await;
+        group.follow(2, 0);
+        let mut link = Wire::connect(group[0].address(), SOON).unwrap();
+        let introduction = "REPLCONF listening-port 1 capa eof capa rdb-channel-repl";
+        link.call(&Vec::from_iter(introduction.split(' '))).unwrap();
+        link.call(&["PSYNC", "?", "-1"]).unwrap();
+        let redlock = connect(&group.url(0), ttl).await;
+        assert_refused_with(&redlock, &["a failover cannot be ruled out"]).await;
+        drop(link);
+        until(&redlock, 0, is_quarantined).await;
+        assert_quarantined(&redlock, &rival).await;
+    });
+}
+
+#[test]
+#[ignore = "needs Redis 8"]
+fn redis_8_counts_late_and_keeps_holders_while_a_replica_waits() {
+    block_on(async {
+        let group = Group::with(2, &Server::builder().flavour(Flavour::Redis8));
+        let redlock = admitted(&group.url(0), secs(60)).await;
+        let holder = acquire(&redlock, "held").await;
+        command(&group[0], "CONFIG SET repl-diskless-sync-delay 600");
+        restart_empty(&group[1]);
+        assert!(eventually(SOON, || info_has(&group[0], "stats", "sync_full:3")).await);
+        assert_refused_with(&redlock, &["a failover cannot be ruled out"]).await;
+        assert_extends(&holder).await;
+        command(&group[0], "CONFIG SET repl-diskless-sync-delay 0");
+        let guard = redlock.lock("a").fenced().wait(SOON).acquire().await;
+        assert!(!guard.unwrap().fence_may_repeat());
+    });
+}
+
 #[test]
 fn restarting_one_replica_at_a_time_pauses_no_lock() {
     block_on(async {
-        let group = Group::start(2);
+        let group = group_without_rdb_channel();
         let redlock = admitted(&group.url(0), secs(60)).await;
         // Locks are granted before, during and after a synchronization.
         command(&group[0], "CONFIG SET repl-diskless-sync yes");
@@ -180,7 +232,7 @@ fn restarting_one_replica_at_a_time_pauses_no_lock() {
 fn a_replica_that_has_acknowledged_only_its_snapshot_pauses_no_lock() {
     block_on(async {
         for (delay, state) in [(600, "wait_bgsave"), (0, "online")] {
-            let group = Group::start(2);
+            let group = group_without_rdb_channel();
             admit(builder(&group.url(0), secs(60))).await;
             group[2].kill();
             command(&group[0], "CONFIG SET repl-diskless-sync yes");
@@ -198,7 +250,7 @@ fn a_replica_that_has_acknowledged_only_its_snapshot_pauses_no_lock() {
 #[test]
 fn synchronizations_that_break_off_pause_no_lock() {
     block_on(async {
-        let group = Group::start(2);
+        let group = group_without_rdb_channel();
         let redlock = admitted(&group.url(0), secs(60)).await;
         group[2].kill();
         command(&group[0], "CONFIG SET repl-diskless-sync yes");
