@@ -55,6 +55,14 @@ fn evict_everything(server: &Server) {
     tell(server, "CONFIG SET maxmemory-policy noeviction");
 }
 
+/// Lets the marker count from now, as the releases that store no cause do.
+fn quarantine_without_a_cause(server: &Server) {
+    let script = "local marker, now = redis.call('GET', KEYS[1]), redis.call('TIME')[1] .. '000'
+        redis.call('SET', KEYS[1], (marker:gsub('%d+( %d+)$', now .. '%1')))";
+    let call = ["EVAL", script, "1", "quorumlock:member"];
+    server.command(&call).unwrap();
+}
+
 #[test]
 fn all_commands_name_the_same_cause_under_sentinel() {
     let group = SentinelGroup::start(2);
@@ -78,12 +86,14 @@ fn all_commands_name_the_same_cause_under_sentinel() {
         });
     };
     #[rustfmt::skip]
-    let rows: [Row<'_>; 11] = [
+    let rows: [Row<'_>; 13] = [
         ("a new group", &|| (), "quarantined because it had no restart marker"),
         ("no replica", &|| group[1..].iter().for_each(Server::kill), "not confirmed by its replicas"),
         ("both replicas return", &restart_replicas, "quarantined after its replicas resynchronized"),
         ("reset statistics", &|| tell(primary(), "CONFIG RESETSTAT"), "quarantined because its replication history is unknown"),
         ("an eviction", &|| evict_everything(primary()), "quarantined after an eviction"),
+        ("a flush too", &|| tell(primary(), "FLUSHALL"), "quarantined after a flush or eviction"),
+        ("an earlier release", &|| quarantine_without_a_cause(primary()), "quarantined because it may have lost locks"),
         ("a failover", &fail_over, "quarantined after a failover"),
         ("a flush", &|| tell(primary(), "FLUSHALL"), "quarantined after a flush"),
         ("the server's own FAILOVER", &hand_over, "server is a replica"),
@@ -104,13 +114,20 @@ fn all_commands_name_the_same_cause_in_a_cluster() {
         cluster.force_failover(TAG);
         cluster.await_replicas();
     };
+    let restart = || {
+        let primary = &cluster[cluster.primary(TAG)];
+        tell(primary, "SAVE");
+        primary.restart();
+        cluster.await_replicas();
+    };
     let lose_a_slot = || {
         cluster
             .iter()
             .for_each(|node| tell(node, "CLUSTER DELSLOTS 16383"))
     };
     #[rustfmt::skip]
-    let rows: [Row<'_>; 4] = [
+    let rows: [Row<'_>; 5] = [
+        ("a restart", &restart, "quarantined after another process took over its slot"),
         ("a failover", &fail_over, "quarantined after a failover"),
         ("a migration", &|| cluster.migrate(TAG).finish(), "quarantined after a slot migration"),
         ("back to the promoted node", &|| cluster.migrate(TAG).finish(), "quarantined after a slot migration"),
