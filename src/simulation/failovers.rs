@@ -125,6 +125,21 @@ fn synchronizations_that_break_off_cause_no_quarantine() {
 }
 
 #[test]
+fn a_replica_that_never_catches_up_postpones_no_verdict() {
+    let restart = |node| Fault(Restart(node, Data::Empty), 1_000, 1_300);
+    let stuck = Fault(Lag(PROMOTED), 1_000, FOREVER);
+    let faults = vec![restart(PROMOTED), restart(PROMOTED + 1), stuck];
+    let mut plan = contended(Topology::Sentinel, true, faults);
+    plan.clients = vec![client(Fenced, 20, 100)];
+    plan.group = plan.group.map(|group| Replicated {
+        replicas: 4,
+        ..group
+    });
+    let holds = world::run(&plan, false).history.holds;
+    assert!(holds.last().unwrap().from > 1_300 + TTL, "{holds:?}");
+}
+
+#[test]
 fn an_uncounted_synchronization_ends_no_hold_and_causes_no_quarantine() {
     let faults = vec![
         Fault(Restart(PROMOTED, Data::Empty), 1_000, 1_300),

@@ -85,7 +85,7 @@ const BUGS: &[(&str, &str, &str)] = &[
     // A primary that regains its majority is not quarantined.
     ("Holders", "self.config.replicas.unwrap_or(0) / 2", "0"),
     // A replica that has left counts as one that stayed.
-    ("Holders", "(possible.len() as u64) < must_stay", "false"),
+    ("Holders", "link.acknowledged <= earlier.offset", "false"),
     // A client follows another Cluster.
     ("Backing", "ids.is_disjoint(known)", "false"),
 ];

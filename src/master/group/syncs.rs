@@ -19,9 +19,9 @@
 //! | C restarts empty | B acknowledges; C is silent | 1 | 2 | advance the record |
 //! | C returns from following B, which has died | B is silent; C acknowledges | 1 | 1 | promoted |
 //!
-//! Two kinds of silent link are doubtful, and postpone a verdict that depends on them:
-//! - one that waits for its snapshot on Redis 8, which may not be counted in d yet;
-//! - one that is online and not the newest, whose replica may have linked again from another address.
+//! There are two exceptions. A silent link that is online and not the newest is no witness, since its
+//! replica may have linked again from another address. And one that waits for its snapshot on Redis 8
+//! may not be counted in d yet, so a verdict that depends on it is postponed.
 //!
 //! The record is the value of the confirmation key, which every ACL for a group allows and all
 //! prefixes share. Version 0.1.1 overwrites it with `1`. A running client then restores it, and
@@ -50,7 +50,7 @@ struct Link {
     may_be_uncounted: bool,
 }
 
-/// How many replicas are witnesses, without and with the doubtful links.
+/// How many replicas are witnesses, without and with the links that may be uncounted.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Witnesses {
     pub(crate) certain: u64,
@@ -113,12 +113,12 @@ impl Syncs {
         let (mut certain, mut possible) = (BTreeSet::new(), BTreeSet::new());
         for (place, link) in self.links.iter().enumerate() {
             let is_silent = link.acknowledged <= earlier.offset;
-            if is_silent && (possible.len() as u64) < must_stay {
+            let may_have_moved = link.is_online && place + 1 < self.links.len();
+            if is_silent && (may_have_moved || (possible.len() as u64) < must_stay) {
                 continue;
             }
             possible.insert(&link.address);
-            let may_have_moved = link.is_online && place + 1 < self.links.len();
-            if !(is_silent && (link.may_be_uncounted || may_have_moved)) {
+            if !(is_silent && link.may_be_uncounted) {
                 certain.insert(&link.address);
             }
         }
@@ -162,6 +162,7 @@ mod tests {
     fn a_silent_link_is_a_witness_only_behind_enough_that_acknowledge() {
         assert_eq!(witnesses(1, &[(1, ACKS), (2, SILENT)]), (2, 2));
         assert_eq!(witnesses(1, &[(1, SILENT), (2, ACKS)]), (1, 1));
+        assert_eq!(witnesses(1, &[(1, LOADS), (2, ACKS)]), (1, 1));
         assert_eq!(witnesses(1, &[(1, ACKS), (2, LOADS), (2, LOADS)]), (2, 2));
         assert_eq!(witnesses(1, &[(1, ACKS), (2, LOADS), (3, LOADS)]), (3, 3));
         assert_eq!(witnesses(2, &[(1, ACKS), (2, LOADS), (3, ACKS)]), (2, 2));
@@ -169,9 +170,9 @@ mod tests {
     }
 
     #[test]
-    fn a_link_that_may_be_uncounted_or_listed_twice_is_doubtful() {
+    fn a_link_that_may_be_uncounted_or_listed_twice_proves_nothing() {
         assert_eq!(witnesses(1, &[(1, ACKS), (2, WAITS)]), (1, 2));
-        assert_eq!(witnesses(1, &[(1, ACKS), (2, SILENT), (3, ACKS)]), (2, 3));
+        assert_eq!(witnesses(1, &[(1, ACKS), (2, SILENT), (3, ACKS)]), (2, 2));
     }
 
     #[test]
