@@ -6,7 +6,7 @@ use super::super::plan::{
 use super::Dice;
 
 /// Tasks that wait without a limit. They start together if their pause is long.
-fn client(job: Job, tasks: usize, hold: Millis, pause: Millis) -> Client {
+pub(super) fn client(job: Job, tasks: usize, hold: Millis, pause: Millis) -> Client {
     Client {
         job,
         usage: Usage::Release,

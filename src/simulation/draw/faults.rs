@@ -181,6 +181,14 @@ impl Dice {
             plan.duration = 20_000;
             let from = self.below(6_000);
             self.isolate(plan, plan.masters / 2 + 1, from);
+            // A writer that cannot win must not keep readers out.
+            if plan.procedure.is_none() && self.chance(30) {
+                plan.names = 1;
+                for (client, job) in plan.clients.iter_mut().zip([Job::Exclusive, Job::Reader]) {
+                    (client.job, client.wait, client.hold) = (job, FOREVER, 200);
+                    (client.cancels, client.lifetime) = (false, FOREVER);
+                }
+            }
         } else if self.chance(35) {
             self.add_bare_quorum(plan);
         }

@@ -5,6 +5,7 @@ use super::super::plan::{
     Client, Data, Direction, FOREVER, Fault, Job, Kind, Link, Plan, Procedure, Replicated, TTL,
     Trigger,
 };
+use super::crowds::client;
 use super::{Dice, JOBS, TOPOLOGIES};
 use crate::config::Topology;
 
@@ -39,6 +40,7 @@ impl Dice {
                 return self.add_undemoted_return(plan);
             }
             (20..28, _) => return self.add_group_restart(plan, group),
+            (40..46, _) => return self.add_stale_holder(plan, group),
             _ => {}
         }
         if self.chance(70) {
@@ -108,6 +110,22 @@ impl Dice {
             ),
             Fault(absence, from, back),
         ]);
+    }
+
+    /// The first client goes on extending on a replaced primary, while the second waits at its
+    /// successor.
+    fn add_stale_holder(&mut self, plan: &mut Plan, group: Replicated) {
+        let (from, promoted) = (1_000 + self.below(3_000), NODES.start + 1);
+        let job = self.pick(&[Job::Exclusive, Job::Fenced]);
+        plan.masters = 1;
+        plan.clients = vec![client(job, 1, FOREVER, 1), client(job, 1, 20, 500)];
+        let cut = |client, server| Kind::Cut(Link(Some(client), Some(server)), Direction::Both);
+        let hidden = group.others().chain(group.nodes().skip(1));
+        let cuts = hidden.map(|server| cut(0, server));
+        let failover = Kind::Failover(promoted, self.pick(&[0, 2 * TTL]));
+        let kinds = cuts.chain([cut(1, NODES.start), failover]);
+        plan.faults
+            .extend(kinds.map(|kind| Fault(kind, from, from + 5 * TTL)));
     }
 
     /// All nodes restart, the primary without its data, and all clients but one are replaced.
