@@ -1,7 +1,10 @@
 //! Acquisitions dropped at any poll: no key, no task, no mixed-up answer (cases 9, 23).
 
 use super::support::{SeededRng, ms, release_with_retry};
-use crate::fixture::{PROMPTLY, builder_for, connect_relayed, connect_with, drop_after};
+use crate::fixture::{
+    PROMPTLY, SOON, assert_no_locks, builder_for, connect_relayed_with, connect_with, drop_after,
+    soon,
+};
 use quorumlock::{Builder, ErrorKind, Redlock, Released};
 use quorumlock_masters::{Fleet, Network, Rule, eventually};
 use std::sync::Arc;
@@ -107,29 +110,33 @@ async fn case_09_dropped_after_any_number_of_polls_under_contention() {
     );
 }
 
-/// The same without contention and with staggered replies, so that early polls differ.
+/// A future is not polled while its requests are in flight, so counting polls misses these states.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn case_09_dropped_after_each_of_the_first_polls() {
+async fn case_09_dropped_after_its_keys_were_set() {
     let network = Network::start(3);
-    let redlock = connect_relayed(&network).await;
-    for (number, relay) in (2..).zip(&network.relays) {
-        relay.requests(Rule::Delay(ms(number * 2)));
-        relay.answers(Rule::Delay(ms(number)));
-    }
-    let (mut dropped, mut won) = (0, 0);
-    for polls in 1..=12 {
-        match drop_after(polls, redlock.lock("a").acquire()).await {
-            None => dropped += 1,
-            Some(guard) => {
-                won += 1;
-                drop(guard.unwrap());
+    let redlock = connect_relayed_with(&network, Redlock::builder().attempt_timeout(SOON)).await;
+    for is_granted in [false, true] {
+        for lock in [
+            redlock.lock("a"),
+            redlock.lock("a").fenced(),
+            redlock.lock_all(["a", "b"]),
+        ] {
+            network.answers(Rule::Hold);
+            let mut acquiring = Box::pin(lock.try_acquire());
+            tokio::select! {
+                result = &mut acquiring => panic!("ended without a reply: {result:?}"),
+                is_set = soon(|| network.holders("a").len() == 3) => assert!(is_set),
             }
+            if is_granted {
+                network.heal();
+                // Its replies follow the grants.
+                redlock.status("a").await.unwrap();
+            }
+            drop(acquiring);
+            network.heal();
+            assert_no_locks(&network, PROMPTLY);
         }
-        network.assert_no_key("a", ms(500));
     }
-    assert!(dropped >= 1 && won >= 2, "{dropped} dropped, {won} won");
-    tokio::time::sleep(ms(100)).await;
-    network.assert_no_key("a", Duration::ZERO);
 }
 
 /// Cancels attempts on a free and on a held resource, and checks that the next attempts get their
