@@ -484,3 +484,50 @@ fn an_attempt_at_the_deadline_does_not_hide_an_outage() {
         ..plan(vec![], vec![])
     });
 }
+
+#[test]
+fn a_clock_jump_before_the_grant_leaves_a_split_vote() {
+    passes(&Plan {
+        seed: 818092,
+        masters: 5,
+        period: 3600000,
+        names: 2,
+        duration: 20000,
+        clients: vec![
+            Client {
+                usage: Run,
+                tasks: 3,
+                ..client(Set, 3000, 500)
+            },
+            Client {
+                usage: ByToken,
+                tasks: 2,
+                wait: 0,
+                ..client(Set, 200, 200)
+            },
+            Client {
+                tasks: 3,
+                cancels: true,
+                ..client(Set, 20, 2000)
+            },
+            Client {
+                wait: 3000,
+                aligned: true,
+                lifetime: 3000,
+                ..client(Set, 3000, 200)
+            },
+        ],
+        faults: vec![
+            Fault(Cut(Link(Some(0), Some(0)), Both), 2721, FOREVER),
+            Fault(Cut(Link(Some(0), Some(1)), Both), 2721, FOREVER),
+        ],
+        triggers: vec![Trigger {
+            step: Step::Acquire,
+            client: Some(0),
+            from: 3721,
+            skip: 1,
+            faults: vec![Fault(Jump(0, 3000), 2, 4)],
+        }],
+        ..plan(vec![], vec![])
+    });
+}

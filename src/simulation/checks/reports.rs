@@ -173,11 +173,11 @@ fn misreported_holder(
     }
     // A clock jump can take the keys of a holder that cannot reach that master to notice.
     let has_lost_keys = |hold: &Hold| {
+        // The keys are set up to an attempt's duration before the hold begins.
+        let set = hold.from.saturating_sub(TIMEOUT);
         let mut outages = history.outages.iter();
         outages.any(|outage| {
-            outage.loses_keys
-                && !outage.is_quarantined
-                && (hold.from..=call.until).contains(&outage.from)
+            outage.loses_keys && !outage.is_quarantined && (set..=call.until).contains(&outage.from)
         })
     };
     let mut throughout = rivals(history, call, 0).filter(|hold| {
