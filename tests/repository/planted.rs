@@ -134,7 +134,8 @@ fn failing_tests(copy: &Path, tests: &[String]) -> Vec<String> {
     failing
 }
 
-/// Cargo in a copy of the sources, sharing the build of their dependencies.
+/// Cargo in a copy of the sources. It builds in that copy: in a shared folder, it would take a mutated
+/// build for that of the original sources.
 pub(crate) fn cargo_in(copy: &Path) -> Command {
     let mut command = Command::new(env!("CARGO"));
     command.current_dir(copy);
@@ -145,13 +146,24 @@ pub(crate) fn cargo_in(copy: &Path) -> Command {
             command.env_remove(name);
         }
     }
-    command.env("CARGO_TARGET_DIR", root().join("target"));
     command
 }
 
 /// Copies the source tree, without `target` and `.git`.
 pub(crate) fn copy_sources(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir_all(to)?;
+    // A leftover `a.rs` would clash with a new `a/mod.rs`.
+    for entry in fs::read_dir(to)? {
+        let entry = entry?;
+        if from.join(entry.file_name()).exists() {
+            continue;
+        }
+        if entry.file_type()?.is_dir() {
+            fs::remove_dir_all(entry.path())?;
+        } else {
+            fs::remove_file(entry.path())?;
+        }
+    }
     for entry in fs::read_dir(from)? {
         let entry = entry?;
         let name = entry.file_name();
