@@ -1,4 +1,5 @@
 //! A distributed lock: the Redlock algorithm on one or more Redis or Valkey servers, called *masters*.
+//! The feature `postgres` adds locks in PostgreSQL.
 //!
 //! When two workers receive the same job, both may see that it is not done yet, and both do it.
 //! With a lock, the second one checks only after the first has finished:

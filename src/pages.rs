@@ -28,3 +28,7 @@ mod recipes {}
 #[cfg(feature = "tls")]
 #[doc = include_str!("../docs/configuration.md")]
 mod configuration {}
+
+#[cfg(feature = "postgres")]
+#[doc = include_str!("../docs/postgres.md")]
+mod postgres {}

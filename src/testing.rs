@@ -34,16 +34,16 @@ const STOLEN_TTL_MS: u64 = 3_600_000;
 ///
 /// # Examples
 /// ```
-/// use quorumlock::{Redlock, RunError};
+/// use quorumlock::Redlock;
 ///
 /// # async fn test() -> Result<(), Box<dyn std::error::Error>> {
 /// let masters = Redlock::in_memory(3).await?;
-/// let work = masters.lock("nightly").run(|_held| async {
+/// let work = masters.lock("nightly").while_held(|_held| async {
 ///     // Another client takes the lock, so the work is cancelled at its next await.
 ///     masters.steal("nightly")?;
 ///     std::future::pending::<Result<(), quorumlock::Error>>().await
 /// });
-/// assert!(matches!(work.await, Err(RunError::Lost { .. })));
+/// assert!(work.await.unwrap_err().is_lost());
 /// # Ok(())
 /// # }
 /// # tokio::runtime::Runtime::new().unwrap().block_on(test()).unwrap();

@@ -21,7 +21,7 @@
 //!     let redlock =
 //!         Redlock::connect(["redis://10.0.0.1", "redis://10.0.0.2", "redis://10.0.0.3"])?;
 //!
-//!     let sum = redlock.lock("report").wait(Duration::from_secs(5)).run(|held| {
+//!     let sum = redlock.lock("report").wait(Duration::from_secs(5)).while_held(|held| {
 //!         let mut sum = 0;
 //!         for part in 1..=10 {
 //!             // Blocking work must check for a loss itself.

@@ -13,7 +13,7 @@
 //!     let locks = Locks::connect("postgres://app@10.0.0.1/app").await?;
 //!
 //!     // If the lock is lost, the work is cancelled.
-//!     locks.lock("payment:4821").wait(Duration::from_secs(5)).run(|held| charge(held)).await??;
+//!     locks.lock("payment:4821").wait(Duration::from_secs(5)).while_held(charge).await??;
 //!
 //!     // With a guard. Readers can share a lock.
 //!     let guard = locks.lock("report").shared().acquire().await?;
@@ -74,12 +74,6 @@ fn locked<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
         .lock()
         .unwrap_or_else(std::sync::PoisonError::into_inner)
 }
-
-/// Compiles the examples in the manual.
-#[cfg(doctest)]
-#[doc = include_str!("../../docs/postgres.md")]
-#[expect(dead_code, reason = "only its documentation matters")]
-struct Page;
 
 /// The error for a kind of lock that only Redis masters offer.
 pub(crate) fn unsupported(kind: &'static str) -> crate::quorum::BadInput {
