@@ -14,8 +14,11 @@ const EXAMPLE: &str = concat!(
 
 /// Runs `study client` on the driver that `command` starts, or on quorumlock if it is empty.
 fn study_client(options: &str, command: &[&str]) -> Said {
+    let mut quorumlock = bare();
+    // The grades hold for the card's own conditions. With a further delay, pottery's extensions overtake each other.
+    quorumlock.env_remove("QUORUMLOCK_TEST_DELAY_MS");
     output(
-        bare(),
+        quorumlock,
         [&["study", "client"], &*words(options), &["--"], command].concat(),
     )
 }

@@ -101,7 +101,8 @@ fn forget_lifts_one_loss_for_one_job() {
 #[test]
 fn a_repair_that_may_not_copy_periods_succeeds_and_vouches_for_none() {
     let (fleet, shell) = used(3);
-    assert_eq!(shell.job("done"), Ran);
+    // A job's own record need not reach more than a quorum.
+    tell(&fleet, "SET quorumlock:done:job 1");
     let operator = Shell::new(
         fleet
             .iter()
@@ -111,13 +112,8 @@ fn a_repair_that_may_not_copy_periods_succeeds_and_vouches_for_none() {
     for server in fleet[..2].chunks(1) {
         restart_empty(server);
         tell(&fleet, "ACL SETUSER operator on >x +@all ~quorumlock:[^d]*");
-        assert!(
-            operator
-                .run("masters repair")
-                .expect(0)
-                .err
-                .contains("were not repaired")
-        );
+        let said = operator.run("masters repair");
+        assert!(said.expect(0).err.contains("were not repaired"), "{said:?}");
     }
     assert_eq!(shell.job("due"), Refused);
 }
