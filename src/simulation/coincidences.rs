@@ -531,3 +531,35 @@ fn a_clock_jump_before_the_grant_leaves_a_split_vote() {
         ..plan(vec![], vec![])
     });
 }
+
+#[test]
+fn a_roll_call_leaves_a_demoted_primary() {
+    passes(&Plan {
+        seed: 416285764,
+        masters: 1,
+        group: Some(Replicated {
+            topology: Topology::Single,
+            replicas: 1,
+            confirms: true,
+            lists_links: true,
+        }),
+        period: 7000,
+        duration: 20000,
+        clients: vec![
+            Client {
+                tasks: 6,
+                wait: 300,
+                ..client(Fenced, 3000, 2000)
+            },
+            Client {
+                wait: 0,
+                ..client(Reader, 20, 2000)
+            },
+        ],
+        faults: vec![
+            Fault(Delay(Link(Some(0), Some(3)), 356), 64, FOREVER),
+            Fault(Failover(4, 6000), 1008, 1308),
+        ],
+        ..plan(vec![], vec![])
+    });
+}

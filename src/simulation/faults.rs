@@ -156,7 +156,7 @@ impl Faults {
 
     /// The encoded error with which `server` now answers `command`, if any.
     pub(super) fn rejection(&self, server: usize, command: &[u8]) -> Option<Vec<u8>> {
-        let writes = matches!(command, b"SET" | b"EVAL" | b"DEL" | b"DELIFEQ");
+        let writes = matches!(command, b"SET" | b"EVAL" | b"DEL" | b"DELIFEQ" | b"PEXPIRE");
         let reads = matches!(command, b"GET" | b"PTTL" | b"SCAN");
         self.all().iter().find_map(|fault| match fault.0 {
             Kind::Reject(other, code)

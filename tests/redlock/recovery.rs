@@ -78,6 +78,24 @@ async fn an_acquisition_follows_a_failover() {
     assert_eq!(fleet.holders("a"), [1]);
 }
 
+/// No key is set while replies are late, so no SET can be refused as read-only.
+#[tokio::test]
+async fn an_acquisition_follows_a_failover_from_a_slow_primary() {
+    let network = Network::start(2);
+    let balancer = Balancer::to(&network[0]).await;
+    *balancer.target.lock().unwrap() = network.relays[0].address();
+    network.answers(Rule::Delay(ms(300)));
+    let builder = Redlock::builder()
+        .master(balancer.url.as_str())
+        .restarts(Restarts::Off);
+    let builder = builder.attempt_timeout(ms(200)).connect_timeout(secs(10));
+    let redlock = builder.connect().await.unwrap();
+    redlock.lock("a").wait(secs(2)).acquire().await.unwrap_err();
+    balancer.fail_over(&network[0], &network[1]);
+    let _guard = redlock.lock("b").wait(secs(10)).acquire().await.unwrap();
+    assert_eq!(network.holders("b"), [1]);
+}
+
 #[tokio::test]
 async fn an_extension_and_a_release_follow_a_failover() {
     for extend in [true, false] {

@@ -2,8 +2,8 @@
 //! fencing counters that are behind (R23).
 //!
 //! The keys of an attempt that cannot reach a quorum would only block other clients. So while too
-//! few masters answer in time, it begins with a *roll call*: it sends a read to each, and sets no
-//! key unless a quorum replies in time.
+//! few masters answer in time, it begins with a *roll call*: it sends each a command without
+//! effect, and sets no key unless a quorum replies in time.
 
 use super::batch::{Command, Replay, Reply};
 use super::operations::{Id, Operation, Requests};
@@ -104,10 +104,16 @@ impl Run {
         match (self.phase, cx.links.is_lagging(self.requests.timeout, now)) {
             (Phase::New, true) => {
                 self.phase = Phase::RollCall;
+                // It is a write, so that a demoted primary refuses it and its socket is replaced.
+                let absent = [
+                    self.claim.keys.first(),
+                    self.claim.token.as_str().as_bytes(),
+                ]
+                .concat();
                 for master in cx.links.voters(now).iter() {
-                    let read = Command::one(ask(&[b"PTTL", self.claim.keys.first()]));
+                    let write = Command::one(ask(&[b"PEXPIRE", &absent, b"1"]));
                     self.requests
-                        .send(&mut cx.links[master], read, Replay::Always);
+                        .send(&mut cx.links[master], write, Replay::Always);
                 }
             }
             (Phase::New, false) => self.open_vote(cx, now),

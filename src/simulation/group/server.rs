@@ -91,7 +91,9 @@ impl Group {
         let (server, node) = (&self.servers[index], state.node(index));
         let (before, reply) = (server.snapshot(), run());
         let script = (words[0] == b"EVAL").then(|| script_name(&words[1]));
-        if script.as_deref() != Some("Touch") && server.snapshot() == before {
+        // A replica refuses the roll call, although it changes nothing.
+        let is_refused = node.upstream.is_some() && words[0] == b"PEXPIRE";
+        if script.as_deref() != Some("Touch") && !is_refused && server.snapshot() == before {
             return reply;
         }
         if node.upstream.is_some() {

@@ -3,6 +3,7 @@
 //! Commands are recognized by name and scripts by their text. Handshakes and subscriptions are
 //! ignored.
 
+use super::client::RESOURCE;
 use super::clock::Timestamp;
 use crate::history::{Effect, RequestKind};
 use quorumlock_masters::{Exchange, Relay, Reply, Request};
@@ -119,7 +120,8 @@ fn decode(request: &Request) -> Option<LockRequest> {
         }
         "SET" => decoded(RequestKind::Set, word(2), ttl(5)),
         "SETNX" => decoded(RequestKind::Set, word(2), None),
-        "PEXPIRE" => decoded(RequestKind::Expire, None, ttl(2)),
+        // A roll call names another key.
+        "PEXPIRE" if word(1)? == RESOURCE => decoded(RequestKind::Expire, None, ttl(2)),
         "DEL" => decoded(RequestKind::Release, None, None),
         "DELIFEQ" => decoded(RequestKind::Release, word(2), None),
         "DELEX" => decoded(RequestKind::Release, word(3), None),
