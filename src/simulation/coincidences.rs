@@ -563,3 +563,53 @@ fn a_roll_call_leaves_a_demoted_primary() {
         ..plan(vec![], vec![])
     });
 }
+
+#[test]
+fn a_slot_that_a_clock_jump_doubled_leaves_the_others_free() {
+    passes(&Plan {
+        seed: 416292973,
+        masters: 5,
+        period: 3600000,
+        duration: 10000,
+        clients: vec![
+            Client {
+                usage: Bounded,
+                cancels: true,
+                ..client(Permit(3), 9000, 500)
+            },
+            Client {
+                usage: DropGuard,
+                lifetime: 3000,
+                ..client(Permit(3), 20, 500)
+            },
+            Client {
+                usage: Adopt,
+                tasks: 3,
+                wait: 0,
+                aligned: true,
+                ..client(Permit(3), 3000, 500)
+            },
+        ],
+        faults: vec![
+            Fault(Cut(Link(Some(0), Some(0)), Both), 4533, FOREVER),
+            Fault(Cut(Link(Some(0), Some(1)), Both), 4533, FOREVER),
+        ],
+        triggers: vec![
+            Trigger {
+                step: Step::Delete,
+                client: None,
+                from: 2642,
+                skip: 1,
+                faults: vec![Fault(Cut(Link(Some(0), None), Requests), 3, FOREVER)],
+            },
+            Trigger {
+                step: Step::Extend,
+                client: Some(0),
+                from: 5533,
+                skip: 2,
+                faults: vec![Fault(Jump(0, 3000), 3, 5)],
+            },
+        ],
+        ..plan(vec![], vec![])
+    });
+}

@@ -199,7 +199,13 @@ fn check_limit(history: &mut History, request: &Request, held: &Held, backers: &
     }));
     let same_slot =
         |(_, other): &(_, &Open)| held.slot().is_some() && other.held.slot() == held.slot();
-    if rivals.len() < request.limit() && !rivals.iter().any(same_slot) {
+    // Two holders of one slot were judged when the second got it.
+    let places = BTreeSet::from_iter(
+        rivals
+            .iter()
+            .map(|(index, other)| other.held.slot().ok_or(index)),
+    );
+    if places.len() < request.limit() && !rivals.iter().any(same_slot) {
         return;
     }
     // One master must have backed both. After a restart or failover, its jump ends the quarantine.
