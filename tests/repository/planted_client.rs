@@ -64,13 +64,13 @@ const BUGS: &[(&str, &str, &str)] = &[
     (
         "Holders",
         "&unconfirmed",
-        "unconfirmed.as_ref().filter(|_| request.creates().is_none())",
+        "if request.creates().is_some() { &None } else { &unconfirmed }",
     ),
     // A group's extension counts without a confirmation.
     (
         "Holders",
         "&unconfirmed",
-        "unconfirmed.as_ref().filter(|_| !matches!(request.command, Command::Extend { .. }))",
+        "if matches!(request.command, Command::Extend { .. }) { &None } else { &unconfirmed }",
     ),
     // A quarantine starts while the old primary still has a majority.
     (
