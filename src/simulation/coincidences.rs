@@ -613,3 +613,39 @@ fn a_slot_that_a_clock_jump_doubled_leaves_the_others_free() {
         ..plan(vec![], vec![])
     });
 }
+
+#[test]
+fn a_wait_behind_a_dead_client_names_the_queue() {
+    let crowd = Client {
+        tasks: 20,
+        wait: 300,
+        aligned: true,
+        ..client(Permit(20), 100, 1500)
+    };
+    passes(&Plan {
+        seed: 416302682,
+        floors: true,
+        period: 3600000,
+        duration: 4400,
+        triggers: vec![
+            Trigger {
+                step: Step::Extend,
+                client: None,
+                from: 1031,
+                skip: 2,
+                faults: vec![Fault(Death(0), 1, FOREVER)],
+            },
+            Trigger {
+                step: Step::Queue,
+                client: None,
+                from: 1897,
+                skip: 0,
+                faults: vec![Fault(Death(0), 2, FOREVER)],
+            },
+        ],
+        ..plan(
+            vec![crowd; 3],
+            vec![Fault(Delay(Link(None, None), 10), 0, FOREVER)],
+        )
+    });
+}

@@ -187,7 +187,12 @@ fn misreported_holder(
         |hold: &Hold| hold.request.client == request.client && hold.request.job != Job::Reader;
     if throughout.clone().count() >= request.limit() && (!error.is_held() || error.is_split()) {
         Some("does not report the holder")
-    } else if error.is_held() && error.denied() == 0 && !is_own && error.is_wait_timeout() {
+    } else if error.is_held()
+        && error.denied() == 0
+        && !is_own
+        && error.is_wait_timeout()
+        && !names_real_waiters(history, call, error)
+    {
         Some("reports a holder without a master's answer")
     } else if throughout.any(is_own_writer)
         && request.limit() == 1
@@ -202,6 +207,18 @@ fn misreported_holder(
     } else {
         None
     }
+}
+
+/// Whether the error names the queue on the masters, in which another client may have had a place.
+/// The place of a dead client lasts until it expires.
+fn names_real_waiters(history: &History, call: &Call, error: &Error) -> bool {
+    error.to_string().contains("other clients are queued")
+        && history.calls.iter().any(|other| {
+            other.request.client != call.request.client
+                && other.request.competes_with(&call.request)
+                && other.from <= call.until
+                && other.until.saturating_add(TTL) >= call.from
+        })
 }
 
 fn is_wrongly_blamed(health: Health<'_>, call: &Call, answer: &MasterAnswer) -> bool {
