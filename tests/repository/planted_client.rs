@@ -72,9 +72,9 @@ const BUGS: &[(&str, &str, &str)] = &[
         "&unconfirmed",
         "if matches!(request.command, Command::Extend { .. }) { &None } else { &unconfirmed }",
     ),
-    // A quarantine starts while the old primary still has a majority.
+    // A group is read without a confirmed write, so its links never prove a majority.
     (
-        "Holders",
+        "Progress",
         "matches!(self.reply_to, ReplyTo::Task(_))",
         "false",
     ),
