@@ -26,7 +26,7 @@ def wait_until(condition: Callable[[], object], what: str = "a condition") -> No
 def watcher(group: int, stop: int) -> Iterator[None]:
     """Signals the process group if this process dies within the block, which closes a pipe."""
     script = f"read line; kill -{stop:d} -{group}"
-    command = ["sh", "-c", script, "quorumlock-watcher"]
+    command = ["/bin/sh", "-c", script, "quorumlock-watcher"]
     with subprocess.Popen(command, stdin=subprocess.PIPE, process_group=0) as shell:
         try:
             yield
