@@ -112,7 +112,7 @@ async fn explain_disconnect(
         Err(again) if again.is_server_answer() => return again,
         _ => return fault,
     }
-    if closes_on_hello(endpoint, timeout).await && closes_on_hello(endpoint, timeout).await {
+    if closes_on_hello(endpoint, timeout).await {
         return Fault::with_detail(
             FaultKind::WrongPlace,
             "it is a proxy that closes the connection on HELLO, as twemproxy does; list the \
@@ -153,19 +153,35 @@ async fn wrong_scheme(server: &Server) -> Option<Fault> {
     Some(Fault::with_detail(FaultKind::WrongPlace, remedy))
 }
 
-/// Whether the peer answers `PING`, and then closes the same connection on `HELLO`.
+/// Whether the peer closes working connections on `HELLO`, and leaves an older one open. A link that
+/// breaks would end that one too.
 async fn closes_on_hello(endpoint: &Endpoint, timeout: Duration) -> bool {
-    let minimal = endpoint.with_resp2();
-    let Ok(mut connection) = minimal.dial(&config(timeout)).await else {
+    let (minimal, config) = (endpoint.with_resp2(), config(timeout));
+    let Ok(mut control) = minimal.dial(&config).await else {
         return false;
     };
-    let ping = send(&mut connection, &[b"PING"])
-        .await
-        .map_err(|fault| fault.kind());
-    matches!(ping, Ok(_) | Err(FaultKind::Auth | FaultKind::NoPermission))
-        && send(&mut connection, &[b"HELLO", b"3"])
-            .await
-            .is_err_and(|fault| fault.kind() == FaultKind::ConnectionLost)
+    for _ in 0..2 {
+        let Ok(mut probe) = minimal.dial(&config).await else {
+            return false;
+        };
+        let closes = answers_ping(&mut probe).await
+            && send(&mut probe, &[b"HELLO", b"3"])
+                .await
+                .is_err_and(|fault| fault.kind() == FaultKind::ConnectionLost);
+        if !closes {
+            return false;
+        }
+    }
+    answers_ping(&mut control).await
+}
+
+async fn answers_ping(connection: &mut Connection) -> bool {
+    let reply = send(connection, &[b"PING"]).await;
+    let reply = reply.map_err(|fault| fault.kind());
+    matches!(
+        reply,
+        Ok(_) | Err(FaultKind::Auth | FaultKind::NoPermission)
+    )
 }
 
 fn lacks_resp3(error: &redis::RedisError) -> bool {

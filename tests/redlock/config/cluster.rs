@@ -4,7 +4,7 @@
 use crate::support::{cluster_node, secs};
 use quorumlock::guarded::{self, Proof};
 use quorumlock::{ErrorKind, Fence, Redlock, Restarts};
-use quorumlock_masters::{Fault, ScriptedMaster, Server, eventually};
+use quorumlock_masters::{Close, Fault, Relay, ScriptedMaster, Server, eventually};
 use redis::aio::MultiplexedConnection;
 
 fn run(server: &Server, command: &str) -> String {
@@ -65,6 +65,27 @@ async fn a_proxy_that_closes_on_hello_ends_the_wait() {
     let proxy = ScriptedMaster::start();
     proxy.reply_to("HELLO", Fault::Cut);
     assert_wait_ends(&proxy.url(), Restarts::Guarded, "proxy").await;
+}
+
+#[tokio::test]
+async fn a_link_that_breaks_during_each_handshake_is_not_taken_for_a_proxy() {
+    let server = ScriptedMaster::start();
+    server.reply_to("HELLO", Fault::Silence);
+    let link = Relay::to(server.address());
+    let redlock = Redlock::builder().master(link.url()).build().unwrap();
+    let lock = redlock.lock("a").wait(secs(60));
+    let breaking = async {
+        for _ in 0..12 {
+            let is_greeted = || !link.log_of("HELLO").is_empty();
+            assert!(crate::support::eventually(secs(30), is_greeted).await);
+            link.clear_log();
+            link.cut(Close::Reset);
+        }
+    };
+    tokio::select! {
+        ended = lock.acquire() => panic!("the wait ended: {ended:?}"),
+        () = breaking => {}
+    }
 }
 
 async fn connect(server: &Server, rights: &str) -> MultiplexedConnection {
