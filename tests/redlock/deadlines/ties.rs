@@ -76,16 +76,16 @@ fn case_22_a_silent_majority_is_an_answer_at_the_timeout() {
 }
 
 /// Neither the held nor the silent masters alone rule out a quorum, so the attempt ends at its
-/// timeout at the latest.
+/// timeout at the latest. Two reads of the keys then tell a holder from a split vote.
 #[test]
 fn case_22_taken_and_silent_masters_together() {
     block_on(async {
-        let (_, took) = one_try(3, 1, 1).await;
-        assert!(took <= TIMEOUT + timer_slack(), "{took:?}");
-        let (_, took) = one_try(4, 1, 1).await;
-        assert!(took <= TIMEOUT + timer_slack(), "{took:?}");
-        let (_, took) = one_try(5, 2, 1).await;
-        assert!(took <= TIMEOUT + timer_slack(), "{took:?}");
+        let delay = std::env::var("QUORUMLOCK_TEST_DELAY_MS");
+        let reads = 2 * ms(delay.map_or(0, |delay| delay.parse().unwrap()));
+        for (masters, taken) in [(3, 1), (4, 1), (5, 2)] {
+            let (_, took) = one_try(masters, taken, 1).await;
+            assert!(took <= TIMEOUT + reads + timer_slack(), "{took:?}");
+        }
     });
 }
 
