@@ -99,7 +99,8 @@ struct World {
     /// When the second round times out.
     raise_by: Moment,
     raise_answers: BTreeMap<usize, Option<Raised>>,
-    spread: BTreeMap<usize, Raised>,
+    /// Whether each background raise moved all counters to their tokens.
+    spread: BTreeMap<usize, bool>,
     decided: Option<AcquireOutcome>,
 }
 
@@ -170,7 +171,8 @@ impl World {
             Event::Spread(answer) => {
                 if self.round.due_spreads(self.now).contains(master) {
                     self.round.handle_spread_sent(master);
-                    self.spread.insert(master, *answer);
+                    let moved = *answer == Raised::Raised && !self.has_passed(master);
+                    self.spread.insert(master, moved);
                     self.round.handle_spread(master, *answer);
                 } else if !self.spread.contains_key(&master) {
                     self.round.handle_spread(master, *answer);
@@ -230,6 +232,14 @@ impl World {
         let below = |all: &Vec<u64>| self.tokens.as_ref().is_some_and(|most| all != most);
         let counted_grants = self.counted_grants.iter().filter(|(_, all)| below(all));
         counted_grants.map(|(master, _)| *master).collect()
+    }
+
+    /// A counter above its token may have given that token to another client, unless this attempt
+    /// raised it first.
+    fn has_passed(&self, master: usize) -> bool {
+        let counters = self.late_grants.get(&master).into_iter().flatten();
+        let mut pairs = counters.zip(self.tokens.iter().flatten());
+        pairs.any(|(has, token)| has > token)
     }
 
     fn answered(&self, wanted: Option<Raised>) -> usize {
@@ -317,13 +327,7 @@ impl World {
         if is_granted {
             let raised = self.answered(Some(Raised::Raised));
             let late = self.late_grants.iter().filter(|(_, all)| **all == tokens);
-            // A counter above its token may have given that token to another client.
-            let passed = |master| {
-                let counters = self.late_grants.get(master).into_iter().flatten();
-                counters.zip(&tokens).any(|(has, token)| has > token)
-            };
-            let spread = self.spread.iter();
-            let spread = spread.filter(|(m, a)| **a == Raised::Raised && !passed(*m));
+            let spread = self.spread.iter().filter(|(_, moved)| **moved);
             let added: BTreeSet<_> = late.map(|(m, _)| m).chain(spread.map(|(m, _)| m)).collect();
             let holders = self.counted_grants.len() - self.lagging().len() + raised + added.len();
             let (quorum, masters) = (
