@@ -43,28 +43,39 @@ fn the_example_passes_every_check() {
     assert_passes(&[PYTHON, EXAMPLE]);
 }
 
-#[test]
-#[ignore = "needs pottery and redlock-py"]
-fn python_libraries_get_the_published_grades() {
+fn assert_published_grades(library: &str, driver: &str) {
     let page = std::fs::read_to_string(format!("{ROOT}/docs/comparison.md")).unwrap();
     let packages = format!("PYTHONPATH={ROOT}/target/interop/python");
     let (_, cards) = page.split_once("## Report cards").unwrap();
-    for (library, driver) in [
-        ("| pottery ", "pottery_lock"),
-        ("| redlock-py ", "redlock_py"),
-        ("| aioredlock ", "aioredlock_lock"),
-    ] {
-        let row = cards.lines().find(|row| row.starts_with(library)).unwrap();
-        let driver = format!("{ROOT}/tests/interop/drivers/{driver}.py");
-        let json = study_client("--json", &["env", &packages, PYTHON, &driver]).json();
-        for check in json["checks"].as_array().unwrap() {
-            let name = format!("`{}`", check["check"].as_str().unwrap());
-            let mut columns = row.split('|').skip(2).zip(["fail", "fail", "skip"]);
-            let listed = columns.find(|(checks, _)| checks.contains(&name));
-            let published = listed.map_or("pass", |(_, grade)| grade);
-            assert_eq!(check["grade"], published, "{driver}: {check:#}");
-        }
+    let start = format!("| {library} ");
+    let row = cards.lines().find(|row| row.starts_with(&start)).unwrap();
+    let driver = format!("{ROOT}/tests/interop/drivers/{driver}.py");
+    let json = study_client("--json", &["env", &packages, PYTHON, &driver]).json();
+    for check in json["checks"].as_array().unwrap() {
+        let name = format!("`{}`", check["check"].as_str().unwrap());
+        let mut columns = row.split('|').skip(2).zip(["fail", "fail", "skip"]);
+        let listed = columns.find(|(checks, _)| checks.contains(&name));
+        let published = listed.map_or("pass", |(_, grade)| grade);
+        assert_eq!(check["grade"], published, "{driver}: {check:#}");
     }
+}
+
+#[test]
+#[ignore = "needs pottery"]
+fn pottery_gets_its_published_grades() {
+    assert_published_grades("pottery", "pottery_lock");
+}
+
+#[test]
+#[ignore = "needs redlock-py"]
+fn redlock_py_gets_its_published_grades() {
+    assert_published_grades("redlock-py", "redlock_py");
+}
+
+#[test]
+#[ignore = "needs aioredlock"]
+fn aioredlock_gets_its_published_grades() {
+    assert_published_grades("aioredlock", "aioredlock_lock");
 }
 
 /// A check, a piece of the example, its faulty replacement, and the start of the expected reason.

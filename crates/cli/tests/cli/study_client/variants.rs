@@ -8,17 +8,6 @@ const DRIVER: &str = concat!(
     "/tests/cli/study_client/variants.py"
 );
 
-const STYLES: &[&str] = &[
-    "Correct",
-    "Sequential",
-    "Transactions",
-    "Hash",
-    "Counter",
-    "Metadata",
-    "RoundsUp",
-    "ClockAndRandomToken",
-];
-
 /// A class, the check that it fails, and the start of the reason.
 #[rustfmt::skip]
 const BUGS: &[(&str, &str, &str)] = &[
@@ -130,8 +119,22 @@ fn a_pass_names_the_conditions_that_were_not_observed() {
 }
 
 #[test]
-fn each_correct_style_passes() {
-    for_each(STYLES, |class| {
+fn each_correct_style_of_sending_passes() {
+    assert_pass(&["Correct", "Sequential", "Transactions"]);
+}
+
+#[test]
+fn each_correct_style_of_storage_passes() {
+    assert_pass(&["Hash", "Counter", "Metadata"]);
+}
+
+#[test]
+fn each_correct_style_of_ttl_and_token_passes() {
+    assert_pass(&["RoundsUp", "ClockAndRandomToken"]);
+}
+
+fn assert_pass(classes: &[&str]) {
+    for_each(classes, |class| {
         let json = grade(class, "", 0);
         for check in json["checks"].as_array().unwrap() {
             // A client that starts with WATCH loses that reply, not the grant.
