@@ -44,10 +44,11 @@ def process(
         subprocess.Popen(
             command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, process_group=0, **options
         ) as child,
-        watcher(child.pid, stop),
+        contextlib.ExitStack() as stack,
     ):
         output = Path(log.name).read_text
         try:
+            stack.enter_context(watcher(child.pid, stop))
             wait_until(lambda: ready in output() or child.poll() is not None, command[0])
             if child.returncode is not None:
                 raise ChildProcessError(f"{command[0]} did not start:\n{output()}")
