@@ -32,3 +32,16 @@ with servers.masters(3) as masters, quorumlock.Redlock(m.url for m in masters) a
         assert run(command) == (0, "ran\n")
 if sys.argv[1:]:  # The module finds the command of its environment without PATH.
     subprocess.run([sys.executable, "-m", "quorumlock", "--version"], env={"PATH": ""}, check=True)
+
+# The package's thread wakes while the interpreter shuts down, and Python unwinds its native frames.
+SLOW_EXIT = """
+import time
+from quorumlock.testing import InMemory
+class Slow:
+    def __del__(self, sleep=time.sleep):
+        sleep(1)
+slow = Slow()
+InMemory().lock("a").acquire().release()
+time.sleep(0.1)
+"""
+subprocess.run([sys.executable, "-c", SLOW_EXIT], check=True)
