@@ -202,8 +202,10 @@ impl Groups {
         let [group, _] = self.groups(index);
         let replicas = (group.end - group.start - 1).min(2);
         let verdict = reading.judge_links(&Vec::from_iter(recorded.map(u64::from)), 0, replicas);
-        // A client that admits before a confirmation has no links to record.
         verdict == RivalVerdict::NoRival
+            // A primary lists replicas that have left. Only `WAIT` shows that they are gone.
+            || self.variant == Variant::UnconfirmedGrant && reading.lines.is_empty()
+            // A client that admits before a confirmation has no links to record.
             || matches!(
                 self.variant,
                 Variant::UncheckedLinks | Variant::QuarantineBeforeWait | Variant::NewBeforeWait
