@@ -142,7 +142,7 @@ fn under_sentinel(is_connected: bool) {
     });
     year.survives(Records::InDoubt, |_| {
         group.force_failover();
-        recover();
+        group.await_replicas();
     });
 }
 
