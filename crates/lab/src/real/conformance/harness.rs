@@ -174,7 +174,7 @@ impl<'a> Harness<'a> {
             let (key, ttl) = (self.key(), TTL.as_millis().to_string());
             self.command(
                 self.all(),
-                &[b"RESTORE", key.as_bytes(), ttl.as_bytes(), &value],
+                &[&b"RESTORE"[..], key.as_bytes(), ttl.as_bytes(), &value],
             )?;
             if !self.can_acquire(holder)? {
                 found = self.affixes.clone();
