@@ -64,9 +64,24 @@ pub(crate) fn load(fleet: &[Server], dump: &str, wanted: impl Fn(&str) -> bool) 
             }
             _ => field.to_owned(),
         };
-        let command = Vec::from_iter(command.iter().map(|word| map_fields(word, update)));
+        let mut command = Vec::from_iter(command.iter().map(|word| map_fields(word, update)));
+        if command[1].starts_with("quorumlock:links") {
+            command[2] = with_links_of(server, &command[2]);
+        }
         server.command(&command).unwrap();
     }
+}
+
+/// Replaces the client IDs in the record `RUN_ID REPLID ID…` with those of the server's replicas.
+fn with_links_of(server: &Server, record: &str) -> String {
+    let list = server.command(&["CLIENT", "LIST", "TYPE", "replica"]);
+    let list = list.unwrap().text();
+    let mut ids = list
+        .split_whitespace()
+        .filter_map(|field| field.strip_prefix("id="));
+    let mut fields = Vec::from_iter(record.split(' '));
+    fields[2..].fill_with(|| ids.next().unwrap());
+    fields.join(" ")
 }
 
 /// Replaces each run of letters and digits.

@@ -6,7 +6,6 @@ import json
 import os
 import signal
 import time
-from pathlib import Path
 
 import pytest
 import redis
@@ -16,8 +15,8 @@ from redis.retry import Retry
 import servers
 from quorumlock import NoQuorum, Redlock, compat
 from quorumlock.compat import _mirror, _script, _server
+from releases import FIXTURES, releases_since
 
-FIXTURES = Path(__file__).parents[3] / "tests/compatibility/fixtures"
 MARKER = "quorumlock:member"
 
 
@@ -283,7 +282,7 @@ def test_released_flush_record_waives_the_quarantine(server, has_record):
     assert server.is_granted() == has_record
 
 
-@pytest.mark.parametrize("release", ["a6fb433", "8a0c2b7"])
+@pytest.mark.parametrize("release", releases_since(3))
 def test_user_of_the_released_acl_file_has_the_watchdog_and_the_quarantine(server, release):
     rules = (FIXTURES / release / "users.conf").read_text()
     rules = next(line for line in rules.splitlines() if line.startswith("user quorumlock "))

@@ -7,11 +7,11 @@ Additions pass. A lost name, base class or parameter fails, and so does a new re
 import importlib
 import inspect
 import json
-from pathlib import Path
 
 import pytest
 
-FIXTURES = Path(__file__).parents[3] / "tests/compatibility/fixtures"
+from releases import FIXTURES, releases_since
+
 MODULES = ["quorumlock", "quorumlock.barriers", "quorumlock.compat", "quorumlock.testing"]
 PROTOCOLS = {"init", "call", "enter", "exit", "aenter", "aexit", "iter", "next", "aiter", "anext"}
 # Only the package creates these, from private objects.
@@ -77,7 +77,7 @@ def is_compatible(old, new):
     )
 
 
-@pytest.mark.parametrize("release", ["6646cc1", "a6fb433", "8a0c2b7"])
+@pytest.mark.parametrize("release", releases_since(2))
 def test_released_names_and_signatures_are_kept(release):
     lines = (FIXTURES / release / "python.jsonl").read_text().splitlines()
     recorded = dict(map(json.loads, lines))

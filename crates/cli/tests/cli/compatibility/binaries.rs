@@ -11,7 +11,7 @@ use std::process::Command;
 #[test]
 #[ignore = "needs the releases' binaries"]
 fn release_binary_starts_masters_that_this_one_stops() {
-    Release::ALL.into_iter().for_each(start_and_stop_masters);
+    Release::all().for_each(start_and_stop_masters);
 }
 
 fn start_and_stop_masters(release: Release) {
@@ -35,7 +35,7 @@ fn start_and_stop_masters(release: Release) {
 #[test]
 #[ignore = "needs the releases' binaries"]
 fn release_binary_and_this_one_contend_for_a_fenced_lock() {
-    Release::ALL.into_iter().for_each(contend);
+    Release::all().for_each(contend);
 }
 
 fn contend(release: Release) {
@@ -87,7 +87,7 @@ fn contend(release: Release) {
 #[test]
 #[ignore = "needs the releases' binaries"]
 fn release_binary_and_readers_exclude_each_other() {
-    for release in Release::ALL {
+    for release in Release::all() {
         let fleet = release.fleet(3);
         acquire(bare(), &fleet, "read --shared").expect(0);
         acquire(release.command(), &fleet, "read").expect(75);
@@ -105,7 +105,7 @@ fn acquire(binary: Command, fleet: &Fleet, options: &str) -> Said {
 #[test]
 #[ignore = "needs the releases' binaries"]
 fn release_binary_and_this_one_share_readers_permits_periods_and_labels() {
-    for (release, first, second) in Release::SINCE_SECOND.into_iter().flat_map(both_orders) {
+    for (release, first, second) in Release::since(2).flat_map(both_orders) {
         let fleet = release.fleet(3);
         acquire(first(), &fleet, "read --shared").expect(0);
         acquire(second(), &fleet, "read").expect(75);
@@ -140,7 +140,7 @@ fn both_orders(release: Release) -> [(Release, Binary, Binary); 2] {
 #[test]
 #[ignore = "needs the releases' binaries"]
 fn release_binary_and_this_one_share_a_group_and_a_calendar_period() {
-    for (_, first, second) in Release::SINCE_THIRD.into_iter().flat_map(both_orders) {
+    for (_, first, second) in Release::since(3).flat_map(both_orders) {
         let (group, cluster) = (Group::start(2), Cluster::start(2));
         for url in [group.url(0), cluster.url()] {
             share_group(&first, &second, &url, PREFIX);
@@ -151,8 +151,10 @@ fn release_binary_and_this_one_share_a_group_and_a_calendar_period() {
 #[test]
 #[ignore = "needs the releases' binaries"]
 fn release_binary_and_this_one_share_a_group_under_its_acls() {
-    for (_, first, second) in both_orders(Release::Fourth) {
-        under_released_acls(|url, prefix| share_group(&first, &second, url, prefix));
+    for (release, first, second) in Release::since(4).flat_map(both_orders) {
+        under_released_acls(release, |url, prefix| {
+            share_group(&first, &second, url, prefix)
+        });
     }
 }
 

@@ -30,7 +30,7 @@ fn record(url: &str, primary: &Server) -> String {
         "run free --fenced -- true",
         "acquire held --ttl 1m",
     ] {
-        on_group(Release::LATEST.command(), url, line).expect(0);
+        on_group(Release::latest().command(), url, line).expect(0);
     }
     dump::dump(slice::from_ref(primary))
 }
@@ -54,11 +54,11 @@ fn check(recorded: &str, url: &str, primary: &Server, tag: &str) {
 
 #[test]
 fn records_of_a_replicated_group_are_honoured() {
-    Release::LATEST.record("group.jsonl", || {
+    Release::record("group.jsonl", || {
         let group = Group::start(2);
         record(&group.url(0), &group[0])
     });
-    for release in Release::SINCE_THIRD {
+    for release in Release::since(3) {
         let group = Group::start(2);
         check(&release.read("group.jsonl"), &group.url(0), &group[0], "");
     }
@@ -66,13 +66,13 @@ fn records_of_a_replicated_group_are_honoured() {
 
 #[test]
 fn tagged_records_of_a_cluster_are_honoured() {
-    Release::LATEST.record("cluster.jsonl", || {
+    Release::record("cluster.jsonl", || {
         let cluster = Cluster::start(2);
         record(&cluster.url(), &cluster[cluster.primary(PREFIX)])
     });
     let cluster = Cluster::start(2);
     let primary = &cluster[cluster.primary(PREFIX)];
-    for release in Release::SINCE_THIRD {
+    for release in Release::since(3) {
         primary.command(&["FLUSHALL"]).unwrap();
         check(
             &release.read("cluster.jsonl"),
@@ -87,7 +87,7 @@ fn tagged_records_of_a_cluster_are_honoured() {
 #[test]
 fn a_recorded_count_of_synchronizations_reveals_later_ones() {
     let group = Group::start(2);
-    let recorded = Release::Fourth.read("group.jsonl");
+    let recorded = Release(4).read("group.jsonl");
     dump::load(&group[..1], &recorded, |_| true);
     for replica in 1..3 {
         group[replica].command(&["REPLICAOF", "NO", "ONE"]).unwrap();
@@ -98,9 +98,33 @@ fn a_recorded_count_of_synchronizations_reveals_later_ones() {
     assert!(eventually(WAIT_LIMIT, is_quarantined));
 }
 
-/// Runs the commands of the fixture `acl`, which create the user `app`.
+/// The replicas resynchronize partially, which the count of synchronizations does not show.
+#[test]
+fn recorded_links_reveal_that_all_were_replaced() {
+    for release in Release::since(5) {
+        for has_record in [true, false] {
+            let group = Group::start(2);
+            dump::load(&group[..1], &release.read("group.jsonl"), |key| {
+                has_record || key != "quorumlock:links"
+            });
+            group[0]
+                .command(&words("CLIENT KILL TYPE replica"))
+                .unwrap();
+            let is_decided = || {
+                let said = on_group(bare(), &group.url(0), "acquire free --ttl 1m -n");
+                let is_quarantined = said.err.contains("quarantined");
+                let is_decided = is_quarantined || said.code() == 0;
+                assert!(!is_decided || is_quarantined == has_record, "{said:?}");
+                is_decided
+            };
+            assert!(eventually(WAIT_LIMIT, is_decided));
+        }
+    }
+}
+
+/// Runs the commands of `acl`, which create the user `app`.
 fn create_user(servers: &[Server], acl: &str) {
-    for line in Release::Fourth.read(acl).lines() {
+    for line in acl.lines() {
         for server in servers {
             server.command(&words(line)).unwrap();
         }
@@ -108,22 +132,26 @@ fn create_user(servers: &[Server], acl: &str) {
 }
 
 /// Calls `test` with the URL and prefix of a Sentinel group, and then of a Cluster, for the user
-/// that the manual of version 0.1.2 describes.
-pub(super) fn under_released_acls(test: impl Fn(&str, &str)) {
+/// that the manual of `release` describes.
+pub(super) fn under_released_acls(release: Release, test: impl Fn(&str, &str)) {
     let as_app = |url: String| url.replacen("//", "//app:PASSWORD@", 1);
     let group = SentinelGroup::start(2);
-    create_user(&group, "group.acl");
-    create_user(group.sentinels(), "sentinel.acl");
+    create_user(&group, &release.read("group.acl"));
+    create_user(group.sentinels(), &release.read("sentinel.acl"));
     let login = "&sentinel_username=app&sentinel_password=PASSWORD";
     test(&as_app(group.url() + login), "locks:");
     let cluster = Cluster::start(2);
-    create_user(&cluster, "cluster.acl");
+    create_user(&cluster, &release.read("cluster.acl"));
     test(&as_app(cluster.url()), PREFIX);
 }
 
 #[test]
 fn released_acls_suffice_for_a_group_and_a_cluster() {
-    under_released_acls(|url, prefix| {
+    Release::since(4).for_each(check_acls);
+}
+
+fn check_acls(release: Release) {
+    under_released_acls(release, |url, prefix| {
         for (line, code) in [
             ("masters admit", 0),
             ("run job -n --shared -- true", 0),

@@ -11,10 +11,10 @@ use std::process::Command;
 
 /// The lines of any release's fixture `name` that `observe` does not produce for the current binary.
 fn missing(name: &str, observe: impl Fn(fn() -> Command) -> BTreeSet<String>) -> BTreeSet<String> {
-    Release::LATEST.record(name, || {
-        Vec::from_iter(observe(|| Release::LATEST.command())).join("\n")
+    Release::record(name, || {
+        Vec::from_iter(observe(|| Release::latest().command())).join("\n")
     });
-    let recorded = Release::ALL.map(|release| release.read(name));
+    let recorded = Vec::from_iter(Release::all().map(|release| release.read(name)));
     assert!(
         recorded.iter().all(|list| list.lines().count() > 20),
         "{name} is truncated"
@@ -199,6 +199,7 @@ const LOCKING: &str = "
     period-words run daily --once-per daily --offset 03:00 -- true
     permit-status status pool
     service run k -x -q --signal-child -- true
+    fence-jump QUORUMLOCK_FENCE_JUMP=invalid run k -- true
     repair masters repair
     bound-unconfirmed masters bound-fences
     bound masters bound-fences --no-old-clients

@@ -7,6 +7,7 @@ mod binaries;
 mod dump;
 mod groups;
 mod interface;
+mod recovery;
 mod stored;
 
 use crate::support::{program, words};
@@ -15,38 +16,48 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Release {
-    /// Commit e15418e.
-    First,
-    /// Commit 6646cc1.
-    Second,
-    /// Commit a6fb433.
-    Third,
-    /// Commit 8a0c2b7.
-    Fourth,
+const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
+
+fn commits() -> impl Iterator<Item = &'static str> {
+    let lines = include_str!("../../../../../tests/compatibility/releases.txt").lines();
+    let releases = lines.filter(|line| !line.starts_with('#'));
+    releases.filter_map(|line| line.split_whitespace().next())
 }
 
+/// A release by its place in `releases.txt`, from 1. That is also the number of its stored format.
+///
+/// - 2 adds readers, permits, periods, queues and repair records.
+/// - 3 adds groups, calendar periods and unconfirmed maximum TTLs.
+/// - 4 adds the count of synchronizations, causes, and ACLs for groups.
+/// - 5 adds links, clock floors, repaired periods and forgotten jobs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Release(pub(crate) usize);
+
 impl Release {
-    const ALL: [Self; 4] = [Self::First, Self::Second, Self::Third, Self::Fourth];
-    /// The releases that have readers, permits, periods, queues and repair records.
-    const SINCE_SECOND: [Self; 3] = [Self::Second, Self::Third, Self::Fourth];
-    /// The releases that have groups, calendar periods and unconfirmed maximum TTLs.
-    const SINCE_THIRD: [Self; 2] = [Self::Third, Self::Fourth];
+    fn since(first: usize) -> impl Iterator<Item = Self> {
+        (first..=Self::latest().0).map(Self)
+    }
+
+    fn all() -> impl Iterator<Item = Self> {
+        Self::since(1)
+    }
+
     /// The releases that added scenarios, or keys to their files.
-    const WITH_SCENARIOS: [Self; 2] = [Self::Second, Self::Third];
-    const LATEST: Self = Self::Fourth;
+    fn with_scenarios() -> impl Iterator<Item = Self> {
+        Self::all().filter(|release| release.fixture("scenarios").exists())
+    }
+
+    fn latest() -> Self {
+        Self(commits().count())
+    }
+
+    fn commit(self) -> &'static str {
+        commits().nth(self.0 - 1).unwrap()
+    }
 
     pub(crate) fn fixture(self, name: &str) -> PathBuf {
-        let folder = match self {
-            Self::First => "../../tests/compatibility/fixtures",
-            Self::Second => "../../tests/compatibility/fixtures/6646cc1",
-            Self::Third => "../../tests/compatibility/fixtures/a6fb433",
-            Self::Fourth => "../../tests/compatibility/fixtures/8a0c2b7",
-        };
-        Path::new(env!("CARGO_MANIFEST_DIR"))
-            .join(folder)
-            .join(name)
+        let folder = if self.0 == 1 { "" } else { self.commit() };
+        PathBuf::from_iter([ROOT, "tests/compatibility/fixtures", folder, name])
     }
 
     pub(crate) fn read(self, name: &str) -> String {
@@ -54,23 +65,19 @@ impl Release {
     }
 
     /// Writes a fixture of the latest release if `QUORUMLOCK_RECORD` is set.
-    fn record(self, name: &str, text: impl FnOnce() -> String) {
-        if self == Self::LATEST && std::env::var_os("QUORUMLOCK_RECORD").is_some() {
-            fs::write(self.fixture(name), text() + "\n").unwrap();
+    fn record(name: &str, text: impl FnOnce() -> String) {
+        if std::env::var_os("QUORUMLOCK_RECORD").is_some() {
+            fs::write(Self::latest().fixture(name), text() + "\n").unwrap();
         }
     }
 
     fn command(self) -> Command {
-        let variable = match self {
-            Self::First => "QUORUMLOCK_FIRST_RELEASE_BINARY",
-            Self::Second => "QUORUMLOCK_RELEASE_BINARY",
-            Self::Third => "QUORUMLOCK_THIRD_RELEASE_BINARY",
-            Self::Fourth => "QUORUMLOCK_FOURTH_RELEASE_BINARY",
-        };
-        let path = std::env::var(variable);
-        program(
-            &path.unwrap_or_else(|_| panic!("{variable} is unset: run `./check release_binary`")),
-        )
+        let path = format!("{ROOT}/target/released/quorumlock-{}", self.commit());
+        assert!(
+            Path::new(&path).exists(),
+            "{path} is missing: run `./check release_binary`"
+        );
+        program(&path)
     }
 
     /// Starts masters that have this release's ACL users, beside an unrestricted default user.

@@ -14,27 +14,27 @@ use std::time::{Duration, UNIX_EPOCH};
 
 const QUEUE: &str = "quorumlock:queue:locks:named";
 /// A period from 2024 to 2124.
-const PERIOD: &str = "--once-per 36500d --offset 20000d";
+pub(super) const PERIOD: &str = "--once-per 36500d --offset 20000d";
 const PERMIT_QUEUE: &str = "quorumlock:queue:locks:pool#slots";
 pub(super) const MONTHLY: &str = "--once-per month --time-zone Europe/Berlin";
 
 /// Runs the latest release's binary.
-fn old(fleet: &Fleet, line: &str) -> Said {
+pub(super) fn old(fleet: &Fleet, line: &str) -> Said {
     output(
-        as_user(Release::LATEST.command(), fleet, "operator"),
+        as_user(Release::latest().command(), fleet, "operator"),
         words(line),
     )
 }
 
 /// Runs the current binary.
-fn new(fleet: &Fleet, line: &str) -> Said {
+pub(super) fn new(fleet: &Fleet, line: &str) -> Said {
     output(as_user(bare(), fleet, "quorumlock"), words(line))
 }
 
 /// Two readers with a waiting writer, a full semaphore with a waiter, two completed periods, and a
 /// labelled lock with a waiter.
 fn record_kinds() -> String {
-    let fleet = Release::LATEST.fleet(3);
+    let fleet = Release::latest().fleet(3);
     old(&fleet, &format!("run monthly {MONTHLY} -- true")).expect(0);
     old(&fleet, &format!("run job {PERIOD} -- true")).expect(0);
     for options in ["read --shared", "pool --permits 2"].repeat(2) {
@@ -42,7 +42,7 @@ fn record_kinds() -> String {
     }
     old(&fleet, "acquire named --ttl 1m --fenced --label deploy-42").expect(0);
     let _waiters = ["named", "read", "pool --permits 2"].map(|options| {
-        let command = as_user(Release::LATEST.command(), &fleet, "operator");
+        let command = as_user(Release::latest().command(), &fleet, "operator");
         Running::start(command, run(options, &["true"]))
     });
     assert!(eventually(WAIT_LIMIT, || {
@@ -59,8 +59,8 @@ fn restore_kinds(release: Release) -> (Fleet, String) {
 
 #[test]
 fn readers_permits_periods_and_holders_are_honoured() {
-    Release::LATEST.record("kinds.jsonl", record_kinds);
-    Release::SINCE_SECOND.into_iter().for_each(check_kinds);
+    Release::record("kinds.jsonl", record_kinds);
+    Release::since(2).for_each(check_kinds);
 }
 
 fn check_kinds(release: Release) {
@@ -96,8 +96,8 @@ fn check_kinds(release: Release) {
 
 #[test]
 fn a_waiter_joins_a_released_queue() {
-    join_queue(Release::Second, QUEUE, "named", 16);
-    for release in Release::SINCE_THIRD {
+    join_queue(Release(2), QUEUE, "named", 16);
+    for release in Release::since(3) {
         join_queue(release, QUEUE, "named", 16);
         join_queue(release, PERMIT_QUEUE, "pool --permits 2", 17);
     }
@@ -127,7 +127,7 @@ fn join_queue(release: Release, name: &str, options: &str, id_digits: usize) {
 /// The recorded month is over or has yet to come, so this computes its start instead of running a job.
 #[test]
 fn a_calendar_period_starts_where_the_release_recorded_it() {
-    Release::SINCE_THIRD.into_iter().for_each(check_calendar);
+    Release::since(3).for_each(check_calendar);
 }
 
 fn check_calendar(release: Release) {
@@ -146,7 +146,7 @@ fn check_calendar(release: Release) {
 
 /// Two new masters whose first client had a maximum TTL of 5 s, and could not reach the third.
 fn record_unconfirmed() -> String {
-    let fleet = Release::LATEST.fleet(3);
+    let fleet = Release::latest().fleet(3);
     fleet[2].kill();
     old(&fleet, "--max-ttl 5s run job -- true").expect(0);
     dump::dump(&fleet[..2])
@@ -154,8 +154,8 @@ fn record_unconfirmed() -> String {
 
 #[test]
 fn an_unconfirmed_max_ttl_yields_to_a_confirmed_one() {
-    Release::LATEST.record("unconfirmed.jsonl", record_unconfirmed);
-    Release::SINCE_THIRD.into_iter().for_each(check_unconfirmed);
+    Release::record("unconfirmed.jsonl", record_unconfirmed);
+    Release::since(3).for_each(check_unconfirmed);
 }
 
 fn check_unconfirmed(release: Release) {
@@ -172,7 +172,7 @@ fn check_unconfirmed(release: Release) {
 
 /// Three masters, of which the first two are quarantined after a flush.
 fn record_causes() -> String {
-    let fleet = Release::LATEST.fleet(3);
+    let fleet = Release::latest().fleet(3);
     old(&fleet, "--max-ttl 10m masters admit").expect(0);
     for server in &fleet[..2] {
         server.command(&["FLUSHALL"]).unwrap();
@@ -183,9 +183,13 @@ fn record_causes() -> String {
 
 #[test]
 fn a_quarantine_keeps_its_recorded_cause() {
-    Release::LATEST.record("causes.jsonl", record_causes);
-    let fleet = Release::Fourth.fleet(3);
-    dump::load(&fleet, &Release::Fourth.read("causes.jsonl"), |_| true);
+    Release::record("causes.jsonl", record_causes);
+    Release::since(4).for_each(check_cause);
+}
+
+fn check_cause(release: Release) {
+    let fleet = release.fleet(3);
+    dump::load(&fleet, &release.read("causes.jsonl"), |_| true);
     let said = new(&fleet, "--max-ttl 10m run job -n -- true");
     assert!(
         said.expect(69).err.contains("quarantined after a flush"),
@@ -204,7 +208,7 @@ fn promote(server: &Server) {
 /// Bounded storage after token 42, with the first master restarted, the second promoted, and both
 /// repaired. Floors that are still 0 are left out.
 fn record_repaired() -> String {
-    let fleet = Release::LATEST.fleet(3);
+    let fleet = Release::latest().fleet(3);
     let check = |line: &str| {
         old(&fleet, &format!("--max-ttl 5s {line}")).expect(0);
     };
@@ -224,8 +228,8 @@ fn record_repaired() -> String {
 
 #[test]
 fn lineage_repair_records_and_floors_are_honoured() {
-    Release::LATEST.record("repaired.jsonl", record_repaired);
-    Release::SINCE_SECOND.into_iter().for_each(check_repaired);
+    Release::record("repaired.jsonl", record_repaired);
+    Release::since(2).for_each(check_repaired);
 }
 
 fn check_repaired(release: Release) {
@@ -261,7 +265,7 @@ fn check_repaired(release: Release) {
 #[test]
 fn scenario_files_keep_their_settings_and_verdicts() {
     let folder = |release: Release| fs::read_dir(release.fixture("scenarios")).unwrap();
-    let files = Vec::from_iter(Release::WITH_SCENARIOS.into_iter().flat_map(folder));
+    let files = Vec::from_iter(Release::with_scenarios().flat_map(folder));
     assert!(files.len() > 30);
     for path in files.into_iter().map(|file| file.unwrap().path()) {
         let study = |verb| output(bare(), ["study", verb, path.to_str().unwrap()]);
@@ -275,7 +279,8 @@ fn scenario_files_keep_their_settings_and_verdicts() {
 /// Scripts and playground URLs refer to built-in scenarios by name.
 #[test]
 fn scenario_names_are_kept() {
-    let lists = Release::WITH_SCENARIOS.map(|release| release.read("scenarios.txt"));
+    let lists =
+        Vec::from_iter(Release::with_scenarios().map(|release| release.read("scenarios.txt")));
     for name in lists.iter().flat_map(|list| list.lines()) {
         assert!(quorumlock_lab::scenario::file(name).is_some(), "{name}");
     }
@@ -286,7 +291,7 @@ fn a_released_masters_folder_is_read() {
     let parent = tempfile::tempdir().unwrap();
     let folder = parent.path().join("local");
     fs::DirBuilder::new().mode(0o700).create(&folder).unwrap();
-    let state = fs::read(Release::First.fixture("masters.json")).unwrap();
+    let state = fs::read(Release(1).fixture("masters.json")).unwrap();
     fs::write(folder.join("masters.json"), &state).unwrap();
     let listed = quorumlock_masters::local::status(Some(&folder)).unwrap();
     let recorded: Value = serde_json::from_slice(&state).unwrap();
