@@ -56,6 +56,29 @@ fn a_stale_primary_gives_two_holders_only_without_confirmed_writes() {
     }
 }
 
+/// The old primary keeps its majority for longer than a quarantine lasts. Clients cannot list
+/// links, and a reset hides the replica's move from the count. So only the confirmation of a
+/// reading keeps the quarantine from starting too early.
+#[test]
+fn a_quarantine_starts_only_when_the_old_primary_has_lost_its_majority() {
+    let (hidden, moved) = (OTHERS.chain(NODES.skip(1)), 1_000 + 2 * TTL);
+    let mut faults = Vec::from_iter(hidden.map(|server| cut(Some(0), server, 1_000, FOREVER)));
+    faults.extend([
+        cut(Some(1), NODES.start, 1_000, FOREVER),
+        Fault(Failover(PROMOTED, 2 * TTL), 1_000, FOREVER),
+        Fault(Lag(PROMOTED + 1), moved, moved + 30),
+        Fault(ResetStatistics, moved + 20, moved + 20),
+    ]);
+    let mut plan = contended(Topology::Sentinel, true, faults);
+    plan.duration = moved + 2 * TTL;
+    plan.group.as_mut().unwrap().lists_links = false;
+    let report = world::run(&plan, false);
+    assert!(report.violations.is_empty(), "{:?}", report.violations);
+    let holds = &report.history.holds;
+    assert!(holds[0].until > moved, "{holds:?}");
+    assert_eq!(holds[1].request.client, 1);
+}
+
 #[test]
 fn a_holder_survives_a_short_failover_or_migration() {
     let failovers = TOPOLOGIES.map(|topology| (topology, Failover(PROMOTED, 100)));

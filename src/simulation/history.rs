@@ -1,7 +1,7 @@
 //! What happened in one simulated run: the faults, and what the clients observed.
 
 use super::checks::{Check, Violation};
-use super::network::Silence;
+use super::network::{Queued, Silence};
 use super::plan::{Fault, Job, Millis};
 use super::time::now;
 use crate::error::Error;
@@ -21,6 +21,8 @@ pub(super) struct History {
     pub(super) outages: Vec<Outage>,
     /// The network writes these.
     pub(super) silences: Arc<Mutex<Vec<Silence>>>,
+    /// Filled in when the history ends.
+    pub(super) queued: Vec<Queued>,
     /// When each later primary of the group took over.
     pub(super) primaries: Vec<(Millis, usize)>,
     /// `(time, node, primary)`: the node began to replicate from that primary.

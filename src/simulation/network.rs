@@ -10,7 +10,7 @@ use crate::config::group::Node;
 use crate::master::{Memory, Route, Stream};
 use crate::sys::{lock, random};
 use futures_util::future::BoxFuture;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Poll, Waker};
@@ -28,6 +28,16 @@ pub(super) struct Network {
     connections: Mutex<Vec<Weak<Mutex<Connection>>>>,
     traffic: Mutex<Vec<Segment>>,
     pub(super) silences: Arc<Mutex<Vec<Silence>>>,
+    /// The ID under which each client's current handle joins queues.
+    pub(super) queue_ids: Mutex<BTreeMap<usize, String>>,
+    pub(super) queued: Mutex<Vec<Queued>>,
+}
+
+/// When a master replied to `client`, its stored queue for `key` had another handle further ahead.
+pub(super) struct Queued {
+    pub(super) at: Millis,
+    pub(super) client: usize,
+    pub(super) key: Vec<u8>,
 }
 
 /// From when a silent socket lost bytes until it ended.
@@ -63,6 +73,8 @@ impl Network {
             connections: Mutex::default(),
             traffic: Mutex::default(),
             silences: Arc::default(),
+            queue_ids: Mutex::default(),
+            queued: Mutex::default(),
         })
     }
 
@@ -100,6 +112,14 @@ impl Path {
             server: Arc::clone(group.server_at(master)),
             group: Some(Arc::clone(group)),
         })
+    }
+
+    fn record_queues(&self) {
+        let (at, client) = (now(), self.client);
+        if let Some(handle) = lock(&self.network.queue_ids).get(&client) {
+            let keys = self.server.queues_with_others_before(handle).into_iter();
+            lock(&self.network.queued).extend(keys.map(|key| Queued { at, client, key }));
+        }
     }
 
     /// The arrival time of bytes that are sent now. `opened` is when their socket was opened.
@@ -285,6 +305,9 @@ impl AsyncWrite for Socket {
             direction: self.sends,
             bytes: bytes.into(),
         };
+        if self.sends == Direction::Replies {
+            self.path.record_queues();
+        }
         self.send(Arc::clone(&segment.bytes));
         self.path.network.faults.handle_segment(&segment);
         lock(&self.path.network.traffic).push(segment);

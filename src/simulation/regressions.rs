@@ -66,6 +66,23 @@ fn delay(client: Option<usize>, master: Option<usize>, millis: Millis, from: Mil
     Fault(Delay(Link(client, master), millis), from, FOREVER)
 }
 
+/// Both clients give up before any master has answered, so neither has seen a queue.
+#[test]
+fn a_competing_call_is_not_reported_as_a_queue() {
+    let hasty = Client {
+        wait: 5,
+        aligned: true,
+        ..client(Exclusive, 20, 500)
+    };
+    let plan = Plan {
+        duration: 900,
+        ..plan(vec![hasty; 2], vec![delay(None, None, 10, 0)])
+    };
+    let report = world::run(&plan, false);
+    assert!(report.violations.is_empty(), "{:?}", report.violations);
+    assert!(report.history.calls.iter().any(|call| call.error.is_some()));
+}
+
 #[test]
 fn tokens_grow_when_five_masters_become_three() {
     let clients = vec![client(Set, 20, 300), client(Fenced, 20, 300)];

@@ -12,6 +12,7 @@ use crate::config::Topology;
 use crate::lock::{Builder, Redlock, Restarts};
 use crate::master::{MasterAddress, Memory, Snapshot};
 use crate::quorum::{MARKER_KEY, Marker, MarkerState};
+use crate::sys::lock;
 use crate::sys::simulated::{Simulated, Thread};
 use futures_channel::mpsc::UnboundedReceiver;
 use futures_util::future::OptionFuture;
@@ -90,6 +91,7 @@ pub(super) fn run_beside(
     runtime.block_on(async { LocalSet::new().run_until(all).await });
     drop(runtime);
     let mut history = world.history.take();
+    history.queued = std::mem::take(&mut lock(&world.network.queued));
     let mut violations = std::mem::take(&mut history.violations);
     violations.extend(checks::after(plan, &history));
     let traffic = world.network.take_traffic();
@@ -178,7 +180,9 @@ impl<'a> World<'a> {
     /// Starts a handle on the host of `client`.
     pub(super) async fn connect(&self, client: usize, settings: &Settings) -> Redlock {
         self.hosts[client].engine.host_next_engine();
-        self.builder(client, settings).connect().await.unwrap()
+        let redlock = self.builder(client, settings).connect().await.unwrap();
+        lock(&self.network.queue_ids).insert(client, redlock.core().queue_id.to_string());
+        redlock
     }
 
     /// Starts a handle on a host that no fault names.

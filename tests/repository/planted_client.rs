@@ -20,6 +20,8 @@ const BUGS: &[(&str, &str, &str)] = &[
     ("Loss", "self.announce_loss(loss, Some(due))", "()"),
     // A holder is reported as an outage.
     ("Report", "!answers.iter().any(is_denial)", "true"),
+    // A waiter names a queue that it has not seen.
+    ("Report", "matches!(position, Position::Behind(_))", "true"),
     // A lost counter is trusted.
     ("Fences", "counters.intact.remove(master)", "()"),
     // An explicit repair does not copy the highest counters.
@@ -72,9 +74,9 @@ const BUGS: &[(&str, &str, &str)] = &[
         "&unconfirmed",
         "if matches!(request.command, Command::Extend { .. }) { &None } else { &unconfirmed }",
     ),
-    // A group is read without a confirmed write, so its links never prove a majority.
+    // A quarantine starts while the old primary still has a majority.
     (
-        "Progress",
+        "Holders",
         "matches!(self.reply_to, ReplyTo::Task(_))",
         "false",
     ),
@@ -88,6 +90,18 @@ const BUGS: &[(&str, &str, &str)] = &[
     ("Holders", "line.acknowledged > offset", "true"),
     // A client follows another Cluster.
     ("Backing", "ids.is_disjoint(known)", "false"),
+];
+
+/// The expressions whose bugs random plans rarely show, each with the test whose plan does.
+const PINNED: &[(&str, &str)] = &[
+    (
+        "matches!(self.reply_to, ReplyTo::Task(_))",
+        "a_quarantine_starts_only_when_the_old_primary_has_lost_its_majority",
+    ),
+    (
+        "matches!(position, Position::Behind(_))",
+        "a_competing_call_is_not_reported_as_a_queue",
+    ),
 ];
 
 /// The file that has `expression`, if it occurs exactly once.
@@ -124,7 +138,7 @@ fn every_check_has_a_bug_that_can_be_planted() {
 }
 
 #[test]
-#[ignore = "long"]
+#[ignore = "long: planted_mutations"]
 fn every_planted_client_bug_is_caught() {
     let copy = root().join("target/planted-client");
     copy_sources(&root(), &copy).expect("a copy of the sources");
@@ -143,11 +157,13 @@ fn every_planted_client_bug_is_caught() {
     let mut faults = Vec::new();
     for (index, (check, original, _)) in BUGS.iter().enumerate() {
         let mut search = cargo_in(&copy);
-        search.args(
-            "test --profile histories -p quorumlock --features testing --lib random_histories"
-                .split(' '),
-        );
+        search.args("test --profile histories -p quorumlock --features testing --lib".split(' '));
+        let (test, evidence) = match PINNED.iter().find(|pinned| pinned.0 == *original) {
+            Some((_, test)) => (*test, format!("Violation {{ check: {check},")),
+            None => ("random_histories", format!("{check}, shrunk from ")),
+        };
         search
+            .arg(test)
             .env("QUORUMLOCK_BUG", index.to_string())
             .env("QUORUMLOCK_CHECK", check)
             .env("QUORUMLOCK_SEEDS", "0..5000");
@@ -158,7 +174,7 @@ fn every_planted_client_bug_is_caught() {
             "{}",
             String::from_utf8_lossy(&output.stderr)
         );
-        match stdout.split_once(&format!("{check}, shrunk from ")) {
+        match stdout.split_once(&evidence) {
             Some((_, plan)) => println!(
                 "`{original}`: {}",
                 Vec::from_iter(plan.lines().take(2)).join(" ")

@@ -36,7 +36,7 @@ pub(crate) struct Core {
     pub(crate) tries: WaitQueues,
     pub(crate) advisory: Arc<Advisory>,
     /// Names this handle in the queues on the masters, which only its first waiter per key joins.
-    pub(in crate::engine) queue_id: String,
+    pub(crate) queue_id: String,
     pub(crate) telemetry: Arc<Telemetry>,
     pub(crate) attempts: Mutex<Attempts>,
     /// Whether each master may vote, as the restart protection last decided.

@@ -1,6 +1,7 @@
 //! What the simulation does to an in-memory master, and reads from it.
 
 use super::super::Script;
+use super::super::commands::queue;
 use super::store::Store;
 use super::{Memory, Mode, Next, wire};
 use crate::quorum::{RESERVED_PREFIX, RunId};
@@ -115,6 +116,17 @@ impl Memory {
         let keys = store.keys().filter(|key| !key.starts_with(RESERVED_PREFIX));
         keys.filter_map(|key| Some((key.to_vec(), store.get(key).ok()??.to_vec())))
             .collect()
+    }
+
+    /// The keys in whose stored queue the handle with this ID is behind another one.
+    pub(crate) fn queues_with_others_before(&self, handle: &str) -> Vec<Vec<u8>> {
+        let (store, prefix) = (&self.lock().store, queue::key_of(b""));
+        let is_behind = |key: &&[u8]| {
+            let mut waiters = queue::waiters_in(store.get(key).ok().flatten().unwrap_or_default());
+            waiters.any(|id| !id.starts_with(handle)) && waiters.any(|id| id.starts_with(handle))
+        };
+        let queues = store.keys_under(&prefix).filter(is_behind);
+        queues.map(|key| key[prefix.len()..].to_vec()).collect()
     }
 }
 

@@ -177,6 +177,12 @@ impl Store {
     }
 
     #[cfg(test)]
+    pub(super) fn keys_under(&self, prefix: &[u8]) -> impl Iterator<Item = &[u8]> {
+        let keys = self.entries.range(prefix.to_vec()..).map(|(key, _)| &**key);
+        keys.take_while(|key| key.starts_with(prefix))
+    }
+
+    #[cfg(test)]
     pub(super) fn has_same_data(&self, other: &Self) -> bool {
         self.entries == other.entries
     }

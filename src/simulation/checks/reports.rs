@@ -1,5 +1,6 @@
 //! Checks that what a call reports is true of the simulated world.
 
+use super::super::group::TAG;
 use super::super::health::{Health, RECOVERY};
 use super::super::history::{Call, History, Hold, Request};
 use super::super::plan::{Fault, Job, Kind, Millis, Plan, TIMEOUT, TTL};
@@ -11,6 +12,7 @@ use crate::answer::MasterAnswer;
 use crate::error::{Error, ErrorKind};
 use crate::lock::{Held, PeriodRun, Released, Status, Verdict};
 use crate::master::FaultKind;
+use crate::master::commands::queue::RENEW_EVERY;
 use crate::quorum::{MAX_READERS, quorum_of};
 use std::time::Duration;
 
@@ -185,13 +187,16 @@ fn misreported_holder(
     });
     let is_own_writer =
         |hold: &Hold| hold.request.client == request.client && hold.request.job != Job::Reader;
+    let names_queue = error.denied() == 0 && error.to_string().contains("other clients are queued");
     if throughout.clone().count() >= request.limit() && (!error.is_held() || error.is_split()) {
         Some("does not report the holder")
+    } else if names_queue && !was_queued(history, call) {
+        Some("reports queued clients, but no stored queue had any ahead")
     } else if error.is_held()
         && error.denied() == 0
         && !is_own
         && error.is_wait_timeout()
-        && !names_real_waiters(history, call, error)
+        && !names_queue
     {
         Some("reports a holder without a master's answer")
     } else if throughout.any(is_own_writer)
@@ -209,16 +214,21 @@ fn misreported_holder(
     }
 }
 
-/// Whether the error names the queue on the masters, in which another client may have had a place.
-/// The place of a dead client lasts until it expires.
-fn names_real_waiters(history: &History, call: &Call, error: &Error) -> bool {
-    error.to_string().contains("other clients are queued")
-        && history.calls.iter().any(|other| {
-            other.request.client != call.request.client
-                && other.request.competes_with(&call.request)
-                && other.from <= call.until
-                && other.until.saturating_add(TTL) >= call.from
-        })
+/// Whether a stored queue had the handle behind another during `call`, or at the renewal before it.
+fn was_queued(history: &History, call: &Call) -> bool {
+    let request = &call.request;
+    let renewal = Millis::try_from(RENEW_EVERY.as_millis()).unwrap();
+    let window = call.from.saturating_sub(renewal + TIMEOUT)..=call.until;
+    history.queued.iter().any(|queued| {
+        let key = queued
+            .key
+            .strip_prefix(TAG.as_bytes())
+            .unwrap_or(&queued.key);
+        let name = key.strip_suffix(b"#slots").unwrap_or(key);
+        queued.client == request.client
+            && window.contains(&queued.at)
+            && request.names.iter().any(|own| own.as_bytes() == name)
+    })
 }
 
 fn is_wrongly_blamed(health: Health<'_>, call: &Call, answer: &MasterAnswer) -> bool {
