@@ -1,0 +1,174 @@
+#!/usr/bin/env python3
+"""Runs the last release's integration tests, unchanged, on the product in the working tree.
+
+The release's own `check` runs them, so that release decides which of its tests are long.
+Only the tests in may-fail.txt may fail.
+"""
+
+import argparse
+import io
+import os
+import re
+import shlex
+import subprocess
+import sys
+import tarfile
+from pathlib import Path
+from typing import NamedTuple
+from xml.etree import ElementTree
+
+HERE = Path(__file__).resolve().parent
+ROOT = HERE.parents[1]
+TREE = ROOT / "target/last-release"
+# The report of each step of the release's `check`.
+REPORTS = {
+    "tests": TREE / "target/nextest/last-release/junit.xml",
+    "python": TREE / "target/pytest.xml",
+}
+REASONS = ("wording", "private detail", "corrected result", "restored behaviour")
+# The tests, their runner, and what they read. Everything else is the product.
+RELEASED = re.compile(r"((crates/\w+/)?tests|docker|docs|examples|\.ci|\.config)/.*|check|[^/]*\.md")
+
+
+class File(NamedTuple):
+    content: bytes
+    mode: int
+
+
+def git(*arguments: str) -> bytes:
+    return subprocess.check_output(["git", *arguments], cwd=ROOT)
+
+
+def entries(name: str) -> list[str]:
+    lines = (HERE / name).read_text().splitlines()
+    return [line for line in lines if line.strip() and not line.startswith("#")]
+
+
+def read_may_fail() -> dict[str, str]:
+    """Maps each listed test to its reason."""
+    listed = {}
+    for line in entries("may-fail.txt"):
+        entry = re.fullmatch(rf"(.+?) +\| +((?:{'|'.join(REASONS)}): .+)", line)
+        if not entry:
+            sys.exit(f"may-fail.txt: expected `TEST | REASON: why` with one of {REASONS}: {line}")
+        listed[entry[1]] = entry[2]
+    return listed
+
+
+def combine(release: str) -> dict[str, File]:
+    """Today's product with the release's tests."""
+    files = {}
+    names = git("ls-files", "-z", "--cached", "--others", "--exclude-standard")
+    for name in names.decode().split("\0"):
+        path = ROOT / name
+        # Today's manifest may list an example that the release lacks.
+        if path.is_file() and (name.startswith("examples/") or not RELEASED.fullmatch(name)):
+            files[name] = File(path.read_bytes(), path.stat().st_mode)
+    with tarfile.open(fileobj=io.BytesIO(git("archive", release))) as archive:
+        for member in archive:
+            if RELEASED.fullmatch(member.name) and (stream := archive.extractfile(member)):
+                files[member.name] = File(stream.read(), member.mode)
+    return files
+
+
+def select(config: File, expression: str) -> File:
+    """Adds a nextest profile for the integration tests that match."""
+    profile = f"""
+[profile.last-release]
+default-filter = '''kind(test) & not binary(repository) & ({expression})'''
+junit.path = "junit.xml"
+"""
+    return File(config.content + profile.encode(), config.mode)
+
+
+def write_tree(files: dict[str, File]) -> None:
+    """Leaves unchanged files alone, so that Cargo does not compile them again."""
+    target = TREE / "target"
+    target.mkdir(parents=True, exist_ok=True)
+    for installed in ("interop", "python", "servers", "tools"):
+        (ROOT / "target" / installed).mkdir(exist_ok=True)
+        if not (target / installed).is_symlink():
+            (target / installed).symlink_to(f"../../{installed}")
+    for top in set(TREE.iterdir()) - {target}:
+        for path in [top, *top.rglob("*")]:
+            if path.is_file() and str(path.relative_to(TREE)) not in files:
+                path.unlink()
+    for name, file in files.items():
+        path = TREE / name
+        if not path.exists() or path.read_bytes() != file.content:
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.write_bytes(file.content)
+        path.chmod(file.mode)
+
+
+def run_check(steps: list[str], keywords: str) -> set[str]:
+    """Returns the failures that the summary of the release's `check` names."""
+    for report in REPORTS.values():
+        report.unlink(missing_ok=True)
+    variables = os.environ | {
+        "CARGO_TARGET_DIR": str(TREE / "target"),
+        "NEXTEST_PROFILE": "last-release",
+        "PYTEST_ADDOPTS": shlex.join([f"--junitxml={REPORTS['python']}", "-k", keywords]),
+    }
+    failed = {"(no summary)"}
+    with subprocess.Popen(
+        [TREE / "check", *steps], env=variables, stdout=subprocess.PIPE, errors="replace"
+    ) as check:
+        for line in check.stdout or ():
+            print(f"| {line}", end="", flush=True)
+            if summary := re.fullmatch(r"check FAILED after \d+ s in: (.*)\n", line):
+                failed = set(summary[1].split())
+    return failed if check.returncode else set()
+
+
+def read_results(report: Path) -> dict[str, bool]:
+    """Maps each test that ran to whether it passed."""
+    results = {}
+    for case in ElementTree.parse(report).iter("testcase") if report.exists() else ():
+        name, tags = f"{case.get('classname')} {case.get('name')}", {child.tag for child in case}
+        if "skipped" not in tags:
+            results[name] = not tags & {"failure", "error"}
+    return results
+
+
+def judge(steps: list[str], failed: set[str], may_fail: dict[str, str], is_whole: bool) -> bool:
+    faults = [f"the release's check failed in {name}" for name in sorted(failed - set(steps))]
+    results = {}
+    for step in steps:
+        found = read_results(REPORTS[step])
+        if not found or (step in failed and all(found.values())):
+            faults.append(f"the step `{step}` did not run its tests")
+        results.update(found)
+    failures = [name for name, has_passed in results.items() if not has_passed]
+    for name in failures:
+        if name in may_fail:
+            print(f"failed as listed: {name} ({may_fail[name]})")
+        else:
+            faults.append(f"not in may-fail.txt: {name}")
+    if is_whole:
+        unknown = sorted(may_fail.keys() - results.keys())
+        faults += [f"may-fail.txt names no test that ran: {name}" for name in unknown]
+    for fault in faults:
+        print(f"FAILED: {fault}")
+    print(f"{len(results) - len(failures)} of {len(results)} tests of the last release passed")
+    return not faults
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--rust", metavar="FILTER", help="only these tests, as for nextest -E")
+    parser.add_argument("--python", metavar="KEYWORDS", help="only these tests, as for pytest -k")
+    options = parser.parse_args()
+    parts = {"tests": options.rust, "python": options.python}
+    chosen = [step for step, part in parts.items() if part is not None]
+    steps, may_fail = chosen or list(parts), read_may_fail()
+    files = combine(entries("releases.txt")[-1].split()[0])
+    config = ".config/nextest.toml"
+    files[config] = select(files[config], options.rust or "all()")
+    write_tree(files)
+    failed = run_check(steps, options.python or "")
+    return 0 if judge(steps, failed, may_fail, is_whole=not chosen) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())
