@@ -18,9 +18,27 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
-  check:
+  # One job for ./check, and at night one more for each part of --long.
+  plan:
     runs-on: ubuntu-24.04
-    timeout-minutes: ${{ github.event_name == 'schedule' && 350 || 90 }}
+    outputs:
+      parts: ${{ steps.list.outputs.parts }}
+    steps:
+      - uses: actions/checkout@v7
+      - id: list
+        run: |
+          parts=standard
+          [ "$GITHUB_EVENT_NAME" != schedule ] || parts+=$'\n'$(./check --parts)
+          echo "parts=$(jq -Rcn '[inputs]' <<<"$parts")" >>"$GITHUB_OUTPUT"
+
+  check:
+    needs: plan
+    strategy:
+      fail-fast: false
+      matrix:
+        part: ${{ fromJSON(needs.plan.outputs.parts) }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: ${{ matrix.part == 'standard' && 90 || 350 }}
     steps:
       - uses: actions/checkout@v7
         with:
@@ -28,15 +46,16 @@ jobs:
       - uses: mamba-org/setup-micromamba@v3
       - run: rustup toolchain install stable --profile minimal --component clippy,rustfmt && rustup default stable
       - uses: actions/cache@v6
+        if: matrix.part == 'standard' # the builds of all parts would exceed the cache
         with:
           path: |
             ~/.cargo/registry
             target
           key: ${{ runner.os }}-${{ hashFiles('Cargo.lock') }}
-      - if: github.event_name != 'schedule'
+      - if: matrix.part == 'standard'
         run: ./check
-      - if: github.event_name == 'schedule'
-        run: ./check --long
+      - if: matrix.part != 'standard'
+        run: ./check --long ${{ matrix.part }}
 
   oldest-rust:
     runs-on: ubuntu-24.04

@@ -382,6 +382,7 @@ fn a_reset_during_the_last_attempt_is_no_outage() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: client_simulation")]
 fn a_release_by_token_deletes_what_a_replaced_socket_sets_later() {
     passes(&Plan {
         seed: 517644,

@@ -72,6 +72,7 @@ fn maintenance_fails_no_try() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: client_simulation")]
 fn the_search_finds_the_failbacks_that_the_count_misses() {
     for how in [Return::Snapshot, Return::Chain] {
         let has_it = |plan: &Plan| {

@@ -123,6 +123,7 @@ fn random_histories_pass_every_check() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: client_simulation")]
 fn a_seed_gives_the_same_trace_in_two_processes() {
     let run = || {
         let mut command = Command::new(std::env::current_exe().unwrap());

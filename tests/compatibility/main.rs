@@ -208,6 +208,7 @@ async fn record_barriers() -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn postgres_tables_work_before_and_after_reinstalling() {
     let sql = fixture("barriers.sql", record_barriers()).await;
     let database = Postgres::shared().database();
@@ -240,6 +241,7 @@ async fn postgres_tables_work_before_and_after_reinstalling() {
 }
 
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn a_fence_namespace_keeps_its_token() {
     let database = Postgres::shared().database();
     let sql = include_str!("fixtures/8a0c2b7/barriers.sql");
@@ -261,6 +263,7 @@ async fn a_fence_namespace_keeps_its_token() {
 }
 
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn a_name_maps_to_the_same_advisory_lock() {
     let database = Postgres::shared().database();
     let locks = Locks::connect(database.url()).await.unwrap();

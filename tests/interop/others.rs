@@ -6,9 +6,9 @@ use quorumlock::Released;
 
 /// One test per library. Reading a driver's answer blocks a thread, so the runtime has several.
 macro_rules! interop_test {
-    ($test:ident, $library:literal) => {
+    ($test:ident, $library:literal, $mark:literal) => {
         #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-        #[ignore = "needs the library from tests/interop/install"]
+        #[ignore = $mark]
         async fn $test() {
             locks_of_other_libraries_exclude_ours_until_they_are_released($library).await;
             our_lock_excludes_those_of_other_libraries_until_it_is_released($library).await;
@@ -17,11 +17,11 @@ macro_rules! interop_test {
     };
 }
 
-interop_test!(redis_py, "redis-py");
-interop_test!(pottery, "pottery");
-interop_test!(redlock_py, "redlock-py");
-interop_test!(node_redlock, "node-redlock");
-interop_test!(redsync, "redsync");
+interop_test!(redis_py, "redis-py", "needs redis-py");
+interop_test!(pottery, "pottery", "needs pottery");
+interop_test!(redlock_py, "redlock-py", "needs redlock-py");
+interop_test!(node_redlock, "node-redlock", "needs node-redlock");
+interop_test!(redsync, "redsync", "needs redsync");
 
 async fn locks_of_other_libraries_exclude_ours_until_they_are_released(name: &str) {
     let mut both = Both::start(name).await;

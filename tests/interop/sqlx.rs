@@ -18,7 +18,7 @@ async fn assert_excluded(ours: &Locks) {
 
 /// Reading the driver's answer blocks a thread, while our sessions need another.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the driver from tests/interop/install"]
+#[ignore = "needs sqlx, postgres"]
 async fn advisory_locks_of_sqlx_and_ours_exclude_each_other_by_name() {
     let program = installed("sqlx/debug/sqlx-driver");
     let server = Postgres::start();
@@ -42,7 +42,7 @@ async fn advisory_locks_of_sqlx_and_ours_exclude_each_other_by_name() {
 }
 
 #[tokio::test]
-#[ignore = "needs the driver from tests/interop/install"]
+#[ignore = "needs sqlx, postgres"]
 async fn the_sqlx_recipe_debits_once_and_rejects_a_stale_holder() {
     let server = Postgres::start();
     let accounts = "CREATE TABLE accounts AS SELECT 7 AS id, 1000 AS balance";

@@ -27,6 +27,7 @@ impl<S: Subscriber> Layer<S> for Warnings {
 
 /// A name collides with a number that another session has locked.
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn a_long_wait_for_a_lock_of_another_name_is_warned_of_once() {
     let warnings = Warnings::default();
     let collector = Registry::default().with(warnings.clone());
@@ -45,6 +46,7 @@ async fn a_long_wait_for_a_lock_of_another_name_is_warned_of_once() {
 }
 
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn requests_that_cannot_wait_exceed_the_limit_with_one_warning() {
     let warnings = Warnings::default();
     let _default = subscriber::set_default(Registry::default().with(warnings.clone()));

@@ -7,6 +7,7 @@ use quorumlock_masters::Postgres;
 use quorumlock_masters::{Stopwatch, lateness, pause};
 
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn terminated_session_is_reported_at_once() {
     let (database, locks) = locks().await;
     let admin = client(database.url()).await;
@@ -39,6 +40,7 @@ async fn terminated_session_is_reported_at_once() {
 
 /// The release may be sent before the end of the session is noticed.
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn release_reports_a_session_that_ended_during_short_work() {
     let (database, locks) = locks().await;
     let admin = client(database.url()).await;
@@ -59,6 +61,7 @@ async fn release_reports_a_session_that_ended_during_short_work() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs postgres"]
 async fn a_silent_server_is_noticed_before_the_ttl_is_over() {
     lateness();
     let server = Postgres::start();
@@ -109,6 +112,7 @@ async fn a_silent_server_is_noticed_before_the_ttl_is_over() {
 }
 
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn a_blocked_runtime_loses_nothing() {
     let (_database, locks) = locks().await;
     let ttl = ms(600);
@@ -119,6 +123,7 @@ async fn a_blocked_runtime_loses_nothing() {
 }
 
 #[test]
+#[ignore = "needs postgres"]
 fn a_guard_can_be_dropped_anywhere() {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -142,6 +147,7 @@ fn a_guard_can_be_dropped_anywhere() {
 }
 
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn a_loss_carries_the_servers_error() {
     let (database, locks) = locks().await;
     let admin = client(database.url()).await;
@@ -160,6 +166,7 @@ async fn a_loss_carries_the_servers_error() {
 }
 
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn while_held_carries_the_servers_answer() {
     let (database, locks) = locks().await;
     let mut view = None;

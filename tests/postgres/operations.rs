@@ -7,6 +7,7 @@ use quorumlock::{ErrorKind, Released, RunError};
 use quorumlock_masters::{Postgres, eventually};
 
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn refusal_names_the_holder() {
     let (_database, locks) = locks().await;
     let guard = locks.lock("job").acquire().await.unwrap();
@@ -42,6 +43,7 @@ async fn refusal_names_the_holder() {
 }
 
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn many_can_share_and_one_alone_excludes_them() {
     let (_database, locks) = locks().await;
     let readers = [
@@ -69,6 +71,7 @@ async fn many_can_share_and_one_alone_excludes_them() {
 
 /// The expected number is from the documentation of sqlx's `PgAdvisoryLock::new`.
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn psql_and_sqlx_are_excluded_by_the_number_of_a_name() {
     let (database, locks) = locks().await;
     let name = "my first Postgres advisory lock!";
@@ -101,6 +104,7 @@ async fn psql_and_sqlx_are_excluded_by_the_number_of_a_name() {
 }
 
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn distinguishes_a_colliding_name_and_number() {
     let (_database, locks) = locks().await;
     let number = Key::from("job").number().unwrap();
@@ -116,6 +120,7 @@ async fn distinguishes_a_colliding_name_and_number() {
 }
 
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn work_runs_under_the_lock_and_its_result_comes_back() {
     let (_database, locks) = locks().await;
     let work = locks.lock("job").run(|held| {
@@ -147,6 +152,7 @@ async fn work_runs_under_the_lock_and_its_result_comes_back() {
 }
 
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn a_lock_within_a_transaction_ends_with_it() {
     let (database, locks) = locks().await;
     let mut client = client(database.url()).await;
@@ -172,6 +178,7 @@ async fn a_lock_within_a_transaction_ends_with_it() {
 }
 
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn a_lock_within_a_transaction_reports_the_servers_cause() {
     let database = Postgres::shared().database();
     let (mut one, mut other) = (client(database.url()).await, client(database.url()).await);
@@ -212,6 +219,7 @@ async fn a_lock_within_a_transaction_reports_the_servers_cause() {
 }
 
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn a_url_written_for_sqlx_is_accepted_or_its_parameter_is_named() {
     let database = Postgres::shared().database();
     let acquire = async |query: &str| {
@@ -236,6 +244,7 @@ async fn a_url_written_for_sqlx_is_accepted_or_its_parameter_is_named() {
 /// From REPEATABLE READ up, a transaction keeps its first snapshot. It would miss what the previous
 /// holder wrote while it waited for the lock.
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn a_lock_within_a_transaction_that_looks_once_is_refused() {
     let (database, locks) = locks().await;
     let mut client = client(database.url()).await;
@@ -262,6 +271,7 @@ async fn a_lock_within_a_transaction_that_looks_once_is_refused() {
 }
 
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn fencing_numbers_grow_whoever_asks() {
     let (database, locks) = locks().await;
     // An ordinary user may fence.
@@ -283,6 +293,7 @@ async fn fencing_numbers_grow_whoever_asks() {
 }
 
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn a_session_is_used_again_and_holds_nothing_between() {
     let (database, locks) = locks().await;
     let mut sessions = Vec::new();
@@ -303,6 +314,7 @@ async fn a_session_is_used_again_and_holds_nothing_between() {
 }
 
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn connections_that_no_lock_uses_are_closed_in_time() {
     let database = Postgres::shared().database();
     let locks = Locks::builder(database.url()).keep_idle(ms(700));
@@ -331,6 +343,7 @@ async fn connections_that_no_lock_uses_are_closed_in_time() {
 }
 
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn a_cancelled_release_continues_and_a_second_call_returns_its_result() {
     let server = Postgres::start();
     let locks = Locks::connect(server.url()).await.unwrap();
@@ -345,6 +358,7 @@ async fn a_cancelled_release_continues_and_a_second_call_returns_its_result() {
 }
 
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn the_extreme_numbers_are_valid_keys() {
     let (_database, locks) = locks().await;
     for key in [Key::from(i64::MIN), i64::MAX.into(), (i32::MIN, -1).into()] {
@@ -355,6 +369,7 @@ async fn the_extreme_numbers_are_valid_keys() {
 }
 
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn stats_count_acquisitions_refusals_and_losses() {
     let (database, locks) = locks().await;
     locks.lock("job").run(async |_| ()).await.unwrap();
@@ -372,6 +387,7 @@ async fn stats_count_acquisitions_refusals_and_losses() {
 }
 
 #[test]
+#[ignore = "needs postgres"]
 fn the_callers_runtime_performs_no_io() {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
@@ -389,6 +405,7 @@ fn the_callers_runtime_performs_no_io() {
 }
 
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn a_unix_socket_works_whatever_the_sslmode() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().to_str().unwrap();
@@ -405,6 +422,7 @@ async fn a_unix_socket_works_whatever_the_sslmode() {
 }
 
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn each_new_connection_asks_the_credentials_provider() {
     let server = Postgres::start();
     server.sql("CREATE USER app PASSWORD 'first'").unwrap();

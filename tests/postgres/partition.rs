@@ -58,6 +58,7 @@ fn forward(from: &TcpStream, to: &TcpStream) {
 }
 
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn a_holder_that_is_cut_off_knows_before_the_next_one_begins() {
     lateness();
     let server = Postgres::start();
@@ -102,6 +103,7 @@ async fn a_holder_that_is_cut_off_knows_before_the_next_one_begins() {
 
 /// After a failover, idle connections are dead without having been closed.
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn connections_that_died_while_idle_cost_one_attempt_a_moment() {
     lateness();
     let database = Postgres::shared().database();

@@ -35,6 +35,7 @@ fn relay_to(server: &Postgres) -> (Relay, String) {
 }
 
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn a_connection_that_completes_late_joins_the_pool() {
     let server = Postgres::start();
     let (relay, url) = relay_to(&server);
@@ -48,6 +49,7 @@ async fn a_connection_that_completes_late_joins_the_pool() {
 }
 
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn a_cancelled_try_returns_its_session_with_the_right_timeouts() {
     let server = Postgres::builder().setting("log_statement", "all");
     let server = server.start().unwrap();
@@ -70,6 +72,7 @@ async fn a_cancelled_try_returns_its_session_with_the_right_timeouts() {
 }
 
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn requests_above_the_limit_queue_and_leave_connections_to_others() {
     let (server, locks) = small_server().await;
     let guards = hold(&locks, LIMIT).await;
@@ -86,6 +89,7 @@ async fn requests_above_the_limit_queue_and_leave_connections_to_others() {
 }
 
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn the_limit_follows_that_of_the_role() {
     let server = Postgres::start();
     server.sql("CREATE USER app CONNECTION LIMIT 5").unwrap();
@@ -98,6 +102,7 @@ async fn the_limit_follows_that_of_the_role() {
 }
 
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn a_crowd_that_cannot_wait_exceeds_the_limit_only_for_its_winner() {
     let (server, locks) = small_server().await;
     let _guards = hold(&locks, LIMIT).await;
@@ -113,6 +118,7 @@ async fn a_crowd_that_cannot_wait_exceeds_the_limit_only_for_its_winner() {
 }
 
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn an_explicit_limit_refuses_requests_that_cannot_wait() {
     let database = Postgres::shared().database();
     let connect = |limit| {
@@ -136,6 +142,7 @@ async fn an_explicit_limit_refuses_requests_that_cannot_wait() {
 
 /// The outer locks alone would take all of the server's connections.
 #[tokio::test]
+#[ignore = "long; needs postgres"]
 async fn nested_locks_do_not_deadlock_at_the_limit() {
     let (_server, locks) = small_server().await;
     let nested = |key| {
@@ -148,6 +155,7 @@ async fn nested_locks_do_not_deadlock_at_the_limit() {
 }
 
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn waiters_do_not_starve_requests_for_free_locks() {
     let (server, locks) = small_server().await;
     let holder = client(&server.url()).await;

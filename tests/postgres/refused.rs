@@ -21,6 +21,7 @@ fn fault(error: &Error) -> FaultKind {
 }
 
 #[tokio::test]
+#[ignore = "needs postgres, pgbouncer"]
 async fn a_pooler_that_splits_sessions_is_refused() {
     for mode in ["transaction", "session"] {
         let pooler = PgBouncer::start(Postgres::shared(), mode);
@@ -33,6 +34,7 @@ async fn a_pooler_that_splits_sessions_is_refused() {
 }
 
 #[tokio::test]
+#[ignore = "needs postgres, pgbouncer"]
 async fn a_pooler_that_drops_our_options_is_refused_too() {
     let ignores = [("ignore_startup_parameters", "options")];
     let pooler = PgBouncer::try_start(Postgres::shared(), "transaction", &ignores).unwrap();
@@ -41,6 +43,7 @@ async fn a_pooler_that_drops_our_options_is_refused_too() {
 }
 
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn urls_that_lead_nowhere_say_why() {
     let server = Postgres::shared();
     let check = async |url: String, kind: ErrorKind, expected: FaultKind| {
@@ -73,6 +76,7 @@ async fn urls_that_lead_nowhere_say_why() {
 }
 
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn invalid_input_is_rejected_without_a_query() {
     let locks = Locks::connect("postgres://u@127.0.0.1:1/db").await.unwrap();
     let empty = locks.lock("").try_acquire().await.unwrap_err();
@@ -92,6 +96,7 @@ async fn invalid_input_is_rejected_without_a_query() {
 
 /// A missing password is a permanent error, and no error leaks part of a password.
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn a_password_that_is_missing_or_misread_ends_the_wait() {
     let server = Postgres::builder().start().unwrap();
     server
@@ -125,6 +130,7 @@ async fn a_password_that_is_missing_or_misread_ends_the_wait() {
 
 /// The capped TTL can never give the requested validity.
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn a_validity_beyond_the_longest_ttl_ends_the_wait() {
     let server = Postgres::builder().setting("quorumlock.longest_ttl", "2s");
     let server = server.start().unwrap();
@@ -138,6 +144,7 @@ async fn a_validity_beyond_the_longest_ttl_ends_the_wait() {
 /// Without an error that names the setting, a waiter would see only the server's message about an
 /// invalid interval.
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn a_longest_ttl_that_is_no_time_is_refused_by_its_name() {
     let database = Postgres::shared().database();
     for invalid in ["soon", "9999999999999999999s", "-5s"] {
@@ -166,6 +173,7 @@ fn disguise(function: &str) -> Database {
 
 /// Servers before version 10 have no column `backend_type`.
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn a_server_that_does_not_understand_the_question_is_too_old() {
     let database = disguise(
         "CREATE FUNCTION pg_control_system(OUT system_identifier bigint) LANGUAGE plpgsql AS \
@@ -179,6 +187,7 @@ async fn a_server_that_does_not_understand_the_question_is_too_old() {
 /// Servers on Windows reject `client_connection_check_interval`, which ends the waits of
 /// disconnected clients.
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn a_server_that_cannot_look_after_waiters_gives_locks() {
     let database = disguise(
         "CREATE FUNCTION set_config(name text, value text, local boolean) RETURNS text \
@@ -193,6 +202,7 @@ async fn a_server_that_cannot_look_after_waiters_gives_locks() {
 
 /// The first host in the URL accepts connections but never replies, like a hung server.
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn silent_host_does_not_block_later_hosts() {
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let silent = silent.local_addr().unwrap().to_string();

@@ -59,6 +59,7 @@ async fn check_quarantine(locks: &Locks, watch: Stopwatch) {
 }
 
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn a_restarted_server_gives_no_locks_for_the_longest_ttl() {
     let server = old_server().await;
     server.restart();
@@ -70,6 +71,7 @@ async fn a_restarted_server_gives_no_locks_for_the_longest_ttl() {
 /// A crashed backend ends all sessions and their locks. The postmaster keeps running, so its start
 /// time does not reveal the crash.
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn a_server_that_recovers_from_a_crashed_session_does_not_either() {
     let server = old_server().await;
     let longer = ms(MAX_TTL_SECS * 1_000 + 500);
@@ -91,6 +93,7 @@ async fn a_server_that_recovers_from_a_crashed_session_does_not_either() {
 }
 
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn a_server_whose_data_are_new_gives_locks_at_once() {
     let ages = Postgres::builder().setting("quorumlock.longest_ttl", "100 years");
     let server = ages.start().unwrap();

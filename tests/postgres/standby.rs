@@ -30,6 +30,7 @@ async fn reaches(server: &Postgres, query: &str, count: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn an_absent_standby_is_named_and_no_lock_is_left() {
     let server = without_its_standby();
     let locks = Locks::connect(server.url().replace("postgres@", "app@"));
@@ -53,6 +54,7 @@ async fn an_absent_standby_is_named_and_no_lock_is_left() {
 }
 
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn a_client_that_dies_during_the_commit_leaves_no_lock() {
     let server = without_its_standby();
     let relay = Relay::to(server.address());
@@ -66,6 +68,7 @@ async fn a_client_that_dies_during_the_commit_leaves_no_lock() {
 
 /// The server reports such a commit as a success, with a warning.
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn a_commit_that_an_administrator_cancels_yields_no_token() {
     let server = without_its_standby();
     let url = format!("{}?options=-cclient_min_messages%3Derror", server.url());
@@ -82,6 +85,7 @@ async fn a_commit_that_an_administrator_cancels_yields_no_token() {
 }
 
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn without_plpgsql_the_client_cancels_the_commit() {
     let server = without_its_standby();
     let remove = "SET synchronous_commit = local; DROP EXTENSION plpgsql";

@@ -29,6 +29,7 @@ async fn outcome(server: &Postgres, builder: Builder) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn locks_over_tls_with_an_authority_of_our_own() {
     let (cert, key) = certificate(|_| ());
     let server = Postgres::start();
@@ -72,6 +73,7 @@ async fn locks_over_tls_with_an_authority_of_our_own() {
 
 #[tokio::test]
 #[expect(clippy::too_many_lines, reason = "mostly a table")]
+#[ignore = "needs postgres"]
 async fn libpq_tls_parameters_work_or_name_their_remedy() {
     // Like `openssl req -x509`, which marks a certificate as an authority.
     let authority =
@@ -169,6 +171,7 @@ async fn libpq_tls_parameters_work_or_name_their_remedy() {
 }
 
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn a_trusted_self_signed_certificate_still_expires() {
     let (cert, key) = certificate(|params| {
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

@@ -19,6 +19,7 @@ fn waiting_on_the_server(database: &Database, wanted: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs postgres"]
 async fn case_28_a_dropped_waiter_gets_nothing_later() {
     let (database, locks) = locks().await;
     let others = Locks::connect(database.url()).await.unwrap();
@@ -37,6 +38,7 @@ async fn case_28_a_dropped_waiter_gets_nothing_later() {
 }
 
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn wait_timeout_names_the_holder() {
     lateness();
     let (database, locks) = locks().await;
@@ -59,6 +61,7 @@ async fn wait_timeout_names_the_holder() {
 /// The release moves later after a success and earlier after a timeout, so the two converge on any
 /// host.
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn a_timeout_that_races_a_release_ends_held_or_not() {
     let (_database, locks) = locks().await;
     let (mut wait_limit, mut after, step) = (ms(4), ms(0), ms(1));
@@ -93,6 +96,7 @@ async fn a_timeout_that_races_a_release_ends_held_or_not() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs postgres"]
 async fn tasks_exclude_each_other_and_wait_in_one_session() {
     let (database, locks) = locks().await;
     let (inside, runs) = (Arc::new(AtomicUsize::new(0)), 20);
@@ -118,6 +122,7 @@ async fn tasks_exclude_each_other_and_wait_in_one_session() {
 /// `CREATE INDEX CONCURRENTLY` waits for every older snapshot: one that a waiter never gives up,
 /// while the holder waits for the index, would hold up both for ever.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs postgres"]
 async fn a_long_wait_lets_an_index_be_built_under_the_lock() {
     let (database, locks) = locks().await;
     database.sql("CREATE TABLE item (id int)").unwrap();
@@ -135,6 +140,7 @@ async fn a_long_wait_lets_an_index_be_built_under_the_lock() {
 
 /// The readers know nothing but the advisory key.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs postgres"]
 async fn a_writer_keeps_its_place_among_the_readers_of_other_libraries() {
     const READ: &str = "SELECT pg_advisory_lock_shared(7)";
     let (database, locks) = locks().await;
@@ -151,6 +157,7 @@ async fn a_writer_keeps_its_place_among_the_readers_of_other_libraries() {
 /// A stalled backend can be granted the lock and only then notice its timeout. It replies with an
 /// error although its session holds the lock, which must not stay held.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs postgres"]
 async fn late_grant_is_released() {
     let (database, locks) = locks().await;
     let others = Locks::connect(database.url()).await.unwrap();
@@ -189,6 +196,7 @@ async fn late_grant_is_released() {
 
 /// A silent server does not delay waiters that report the current holder either.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs postgres"]
 async fn a_server_that_falls_silent_holds_up_no_wait_that_is_over() {
     lateness();
     let server = Postgres::start();
@@ -217,6 +225,7 @@ async fn a_server_that_falls_silent_holds_up_no_wait_that_is_over() {
 
 /// A dropped guard is released in the background while another session requests the lock (R21).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs postgres"]
 async fn no_attempt_is_refused_by_its_handles_own_past() {
     let (_database, locks) = locks().await;
     for round in 0..150 {
@@ -239,6 +248,7 @@ async fn no_attempt_is_refused_by_its_handles_own_past() {
 /// The last attempt of a wait rarely has time for a reply, so the error must keep the earlier
 /// cause.
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn a_wait_that_ends_in_an_attempt_says_why_those_before_it_failed() {
     let server = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("postgres://u@{}/db", server.local_addr().unwrap());

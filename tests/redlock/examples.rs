@@ -325,11 +325,13 @@ mod payment {
     }
 
     #[test]
+    #[ignore = "needs postgres"]
     fn only_fencing_stops_a_paused_worker() {
         check_table(["--fault", "paused"], 5..6);
     }
 
     #[test]
+    #[ignore = "long; needs postgres"]
     fn each_way_stops_the_faults_that_it_must_and_no_other() {
         let stdout = check_table(["--rounds", "1"], 0..7);
         assert!(
@@ -353,6 +355,7 @@ mod payment {
     }
 
     #[test]
+    #[ignore = "long; needs postgres"]
     fn an_interrupt_leaves_nothing() {
         let folder = tempfile::tempdir().expect("a folder");
         fs::set_permissions(folder.path(), Permissions::from_mode(0o755)).expect("it is ours");

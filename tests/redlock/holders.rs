@@ -197,6 +197,7 @@ fn a_blocking_election_needs_no_runtime() {
 
 #[cfg(feature = "postgres")]
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn postgres_refuses_labels_and_elections_by_name() {
     let database = quorumlock_masters::Postgres::shared().database();
     let locks = quorumlock::any::Locks::connect([database.url()])

@@ -21,6 +21,7 @@ fn occupy(fleet: &Fleet, tokens: &[&str]) {
 
 /// Three hosts, each beside one master and 10 ms from the others.
 #[tokio::test]
+#[ignore = "long"]
 async fn every_one_of_a_thousand_ticks_has_a_winner() {
     let fleet = Fleet::start(3);
     let (mut hosts, mut relays) = (Vec::new(), Vec::new());

@@ -80,7 +80,7 @@ fn every_planted_mutation_applies_and_has_tests() {
 }
 
 #[test]
-#[ignore = "long"]
+#[ignore = "long: planted_mutations"]
 fn every_planted_mistake_is_caught() {
     let wanted = env::var("QUORUMLOCK_PLANT").unwrap_or_else(|_| "all".to_owned());
     let copy = root().join("target/planted");

@@ -24,6 +24,7 @@ pub(crate) fn passed_in_subprocess() -> bool {
     }
     let output = Command::new(std::env::current_exe().unwrap())
         .args([
+            "--include-ignored",
             "--exact",
             std::thread::current().name().unwrap(),
             "--nocapture",

@@ -140,6 +140,7 @@ async fn an_unconfirmed_release_is_a_warning_even_if_nobody_awaits_it() {
 
 #[cfg(feature = "postgres")]
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn postgres_logs_long_waits_unconfirmed_releases_and_outages() {
     use quorumlock::postgres::Locks;
     let watch = watch().await;

@@ -347,6 +347,7 @@ mod tests {
     const SEEDS: u64 = 60_000;
 
     #[test]
+    #[cfg_attr(debug_assertions, ignore = "long: simulations")]
     fn random_search_finds_a_violation_for_each_disabled_rule() {
         for row in all() {
             if let Some(found) = row.search(SEEDS, 2, &|_| {}) {
@@ -374,6 +375,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(debug_assertions, ignore = "long: simulations")]
     fn where_a_rule_is_missed_nothing_breaks_with_it() {
         for world in World::ALL
             .into_iter()

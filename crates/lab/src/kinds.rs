@@ -238,6 +238,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[cfg_attr(debug_assertions, ignore = "long: simulations")]
     fn random_histories_break_every_flawed_design_and_no_shipped_one() {
         for design in DESIGNS {
             let found = design.search(0..1_000, 2);

@@ -208,6 +208,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(debug_assertions, ignore = "long: simulations")]
     fn late_writes_begin_where_the_pause_outlasts_the_lock_and_fencing_stops_them() {
         let (plain, fenced) = (line("pause", 0), line("pause", 1));
         assert!(
@@ -220,6 +221,7 @@ mod tests {
     /// Two holders require a majority to lose the key. For equal quorum sizes, the even count is
     /// safer.
     #[test]
+    #[cfg_attr(debug_assertions, ignore = "long: simulations")]
     fn more_masters_are_safer_as_long_as_each_is_likely_to_remember() {
         let seldom = line("forgetting", 1);
         assert!(seldom[0] > seldom[6], "{seldom:?}");
@@ -231,6 +233,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(debug_assertions, ignore = "long: simulations")]
     fn masters_that_crash_are_harmless_if_they_stay_away_for_a_ttl() {
         let (at_once, half, whole) = (line("crashes", 0), line("crashes", 1), line("crashes", 2));
         assert_eq!(at_once[0], 0.0);
@@ -249,6 +252,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(debug_assertions, ignore = "long: simulations")]
     fn every_chart_has_a_point_that_differs_from_its_first() {
         for sweep in all() {
             let lines = sweep.run(40, &mut |_| {});

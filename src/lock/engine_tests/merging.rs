@@ -210,7 +210,7 @@ async fn a_script_serves_few_readers() {
 }
 
 #[tokio::test]
-#[ignore = "needs Redis 6"]
+#[ignore = "needs redis-6"]
 async fn conformance_of_redis_6() {
     conforms(Flavour::redis_6()).await;
 }
@@ -221,13 +221,13 @@ async fn conformance_of_redis_7() {
 }
 
 #[tokio::test]
-#[ignore = "needs Redis 8"]
+#[ignore = "needs redis-8"]
 async fn conformance_of_redis_8() {
     conforms(Flavour::Redis8).await;
 }
 
 #[tokio::test]
-#[ignore = "needs Valkey 9"]
+#[ignore = "needs valkey-9"]
 async fn conformance_of_valkey_9() {
     conforms(Flavour::Valkey9).await;
 }

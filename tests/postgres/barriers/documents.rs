@@ -37,6 +37,7 @@ fn printed(output: &Output) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn documented_sql_runs_unchanged() {
     let ledger = Ledger::without_barriers();
     let shell = blocks("sh");
@@ -72,6 +73,7 @@ async fn documented_sql_runs_unchanged() {
 /// The roles `app` and `janitor` get only the GRANT statements from the comments of
 /// `barriers::SQL`.
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn the_rights_that_the_file_names_are_enough() {
     let ledger = Ledger::open().await;
     let rights = barriers::SQL.lines().filter_map(|line| {

@@ -40,6 +40,7 @@ async fn write_with_retry(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
 async fn an_older_holder_is_refused_with_the_number_seen() {
     for level in LEVELS {
         let ledger = Ledger::open().await;
@@ -62,6 +63,7 @@ async fn an_older_holder_is_refused_with_the_number_seen() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
 async fn a_second_writer_waits_for_the_first_and_is_judged_by_it() {
     for level in LEVELS {
         for (first, second, passes) in [(33, 34, true), (34, 33, false)] {
@@ -96,6 +98,7 @@ async fn a_second_writer_waits_for_the_first_and_is_judged_by_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
 async fn no_write_follows_a_newer_holders() {
     for level in LEVELS {
         let ledger = Ledger::open().await;
@@ -134,6 +137,7 @@ async fn no_write_follows_a_newer_holders() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
 async fn each_resource_has_numbers_of_its_own_whatever_its_name() {
     let ledger = Ledger::open().await;
     let mut client = ledger.client().await;
@@ -155,6 +159,7 @@ async fn each_resource_has_numbers_of_its_own_whatever_its_name() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres, pgbouncer"]
 async fn works_through_a_pooler() {
     let ledger = Ledger::open().await;
     let pooler = PgBouncer::start(Postgres::shared(), "transaction");
@@ -177,6 +182,7 @@ async fn works_through_a_pooler() {
 
 /// If `forget` waited for the holder's row, other writers would wait behind both of them.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
 async fn cleaning_up_waits_for_no_holder_that_is_at_work() {
     let ledger = Ledger::open().await;
     let (mut holder, janitor) = (ledger.client().await, ledger.client().await);

@@ -45,6 +45,7 @@ async fn pay_or_fail(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
 async fn thirty_two_duplicates_at_once_have_one_effect() {
     let ledger = Ledger::open().await;
     let start = Arc::new(Barrier::new(32));
@@ -67,6 +68,7 @@ async fn thirty_two_duplicates_at_once_have_one_effect() {
 /// The same with `commit_once`, which claims the key at the end of the transaction, in one
 /// statement.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
 async fn of_those_who_ask_at_the_end_one_is_committed() {
     let ledger = Ledger::open().await;
     let mut duplicates = Vec::new();
@@ -91,6 +93,7 @@ async fn of_those_who_ask_at_the_end_one_is_committed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
 async fn a_barrier_costs_the_statements_that_the_page_says() {
     let ledger = Ledger::open().await;
     let mut client = ledger.client().await;
@@ -132,6 +135,7 @@ const STEPS: [&str; 6] = [
 ];
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
 async fn a_crash_between_any_two_statements_leaves_one_effect() {
     let ledger = Ledger::open().await;
     for (steps_run, level) in (0..=STEPS.len()).flat_map(|steps| LEVELS.map(|level| (steps, level)))
@@ -170,6 +174,7 @@ async fn a_crash_between_any_two_statements_leaves_one_effect() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
 async fn misuse_is_reported_and_leaves_nothing() {
     let ledger = Ledger::without_barriers();
     let mut client = ledger.client().await;
@@ -229,6 +234,7 @@ async fn misuse_is_reported_and_leaves_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
 async fn what_is_forgotten_is_new_again() {
     let ledger = Ledger::open().await;
     let mut client = ledger.client().await;
@@ -243,6 +249,7 @@ async fn what_is_forgotten_is_new_again() {
 
 /// Otherwise the key of a long transaction could expire as soon as it is committed.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
 async fn a_key_is_as_old_as_its_claim_and_not_as_its_transaction() {
     let ledger = Ledger::open().await;
     let mut client = ledger.client().await;
@@ -265,6 +272,7 @@ async fn a_key_is_as_old_as_its_claim_and_not_as_its_transaction() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs postgres"]
 async fn installations_at_the_same_time_do_not_meet() {
     let ledger = Ledger::without_barriers();
     let mut installing = Vec::new();

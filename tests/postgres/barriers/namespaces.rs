@@ -16,6 +16,7 @@ async fn write(ledger: &Ledger, namespace: &str, name: &str, fence: u64) -> Resu
 }
 
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn each_namespace_has_its_own_holders() {
     let ledger = Ledger::open().await;
     let pairs = [
@@ -45,6 +46,7 @@ async fn each_namespace_has_its_own_holders() {
 }
 
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn released_rows_stay_outside_any_namespace() {
     let ledger = Ledger::without_barriers();
     ledger.database.sql(RELEASED).unwrap();

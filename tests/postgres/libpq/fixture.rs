@@ -172,7 +172,7 @@ impl Fixture {
     pub(super) fn ours(&self, test: &str, conninfo: &str, env: &str) -> Result<String, String> {
         let mut command = self.command(&std::env::current_exe().unwrap(), env);
         command
-            .args([test, "--exact", "--nocapture"])
+            .args([test, "--include-ignored", "--exact", "--nocapture"])
             .env(CHILD, self.expand(conninfo));
         let mut child = command
             .stdin(Stdio::piped())

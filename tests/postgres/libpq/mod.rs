@@ -94,6 +94,7 @@ const ROWS: &[(&str, &str, &str, &str)] = &[
 ];
 
 #[tokio::test]
+#[ignore = "long; needs postgres"]
 async fn we_reach_what_psql_reaches_or_refuse_by_name() {
     if act_as_child().await {
         return;
@@ -134,6 +135,7 @@ async fn we_reach_what_psql_reaches_or_refuse_by_name() {
 }
 
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn a_connection_string_has_at_most_a_thousand_hosts() {
     let folder = tempfile::tempdir().unwrap();
     let hosts = vec![folder.path().to_str().unwrap(); 1_001].join(",");

@@ -53,6 +53,7 @@ async fn conformance_of_one_redis() {
 
 #[cfg(feature = "postgres")]
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn conformance_of_postgres() {
     lifecycle_steps(&Backend::postgres()).await;
 }
@@ -64,6 +65,7 @@ async fn waiting_on_redlock_masters() {
 
 #[cfg(feature = "postgres")]
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn waiting_on_postgres() {
     waiting_steps(&Backend::postgres()).await;
 }

@@ -28,6 +28,7 @@ async fn conformance_with_a_password() {
 }
 
 #[tokio::test]
+#[ignore = "long"]
 async fn conformance_in_another_database() {
     on_all(|flavour| async move {
         let fixture = Fixture::servers(&flavour, 3)
@@ -42,6 +43,7 @@ async fn conformance_in_another_database() {
 }
 
 #[tokio::test]
+#[ignore = "long"]
 async fn conformance_by_unix_sockets() {
     on_all(|flavour| async move {
         let fixture = Fixture::set_up(&flavour, 3, |builder| {

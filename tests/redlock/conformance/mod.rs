@@ -56,7 +56,7 @@ async fn releases_with(flavour: &Flavour, command: &str) {
 }
 
 #[tokio::test]
-#[ignore = "needs Redis 6"]
+#[ignore = "needs redis-6"]
 async fn conformance_of_redis_6() {
     on_servers(Flavour::redis_6()).await;
 
@@ -81,14 +81,14 @@ async fn conformance_of_redis_7() {
 }
 
 #[tokio::test]
-#[ignore = "needs Redis 8"]
+#[ignore = "needs redis-8"]
 async fn conformance_of_redis_8() {
     releases_with(&Flavour::Redis8, "delex").await;
     on_servers(Flavour::Redis8).await;
 }
 
 #[tokio::test]
-#[ignore = "needs Valkey 9"]
+#[ignore = "needs valkey-9"]
 async fn conformance_of_valkey_9() {
     releases_with(&Flavour::Valkey9, "delifeq").await;
     on_servers(Flavour::Valkey9).await;
@@ -100,11 +100,13 @@ async fn conformance_of_scripted_masters_with_scripts() {
 }
 
 #[tokio::test]
+#[ignore = "long"]
 async fn conformance_of_scripted_masters_with_delex() {
     on_imitations(Imitation::Redis84).await;
 }
 
 #[tokio::test]
+#[ignore = "long"]
 async fn conformance_of_scripted_masters_with_delifeq() {
     on_imitations(Imitation::Valkey9).await;
 }

@@ -10,6 +10,7 @@ const CYCLES: usize = 2_000;
 /// A release returns at the quorum, while two deletes may be in flight. The next SET must follow
 /// them (R21).
 #[test]
+#[ignore = "long"]
 fn back_to_back_cycles_are_never_refused_and_leave_no_key() {
     block_on(async {
         let fleet = Fleet::start(5);

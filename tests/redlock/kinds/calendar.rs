@@ -32,6 +32,7 @@ fn starts(zone: &TimeZone, day: Date) -> [Timestamp; 2] {
 }
 
 #[tokio::test]
+#[ignore = "long"]
 async fn a_year_of_nightly_starts_gives_one_run_per_period() {
     let masters = Redlock::in_memory(1).await.unwrap();
     let is_first_day: [fn(Date) -> bool; 3] = [

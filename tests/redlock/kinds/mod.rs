@@ -115,6 +115,7 @@ async fn every_kind_works_in_memory() {
 
 #[cfg(feature = "postgres")]
 #[tokio::test]
+#[ignore = "needs postgres"]
 async fn postgres_shares_locks_and_refuses_the_other_kinds_by_name() {
     let database = quorumlock_masters::Postgres::shared().database();
     let locks = any::Locks::connect([database.url().to_owned()])

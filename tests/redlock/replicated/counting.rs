@@ -87,7 +87,7 @@ fn a_replica_that_left_just_after_reconnecting_hides_no_failover() {
 
 /// With its RDB channel, Redis 8 counts a synchronization only at the replica's second connection.
 #[test]
-#[ignore = "needs Redis 8"]
+#[ignore = "needs redis-8"]
 fn redis_8_counts_late_and_hides_no_failover() {
     block_on(async {
         let settings = Server::builder().flavour(Flavour::Redis8);
@@ -109,7 +109,7 @@ fn redis_8_counts_late_and_hides_no_failover() {
 }
 
 #[test]
-#[ignore = "needs Redis 8"]
+#[ignore = "needs redis-8"]
 fn redis_8_counts_late_and_keeps_holders_while_a_replica_waits() {
     block_on(async {
         let group = counting(&Server::builder().flavour(Flavour::Redis8));

@@ -19,7 +19,7 @@ macro_rules! on_redis_7_and_8 {
             }
 
             #[test]
-            #[ignore = "needs Redis 8"]
+            #[ignore = "needs redis-8"]
             fn on_redis_8() {
                 crate::support::block_on(super::$name(Server::builder().flavour(Flavour::Redis8)));
             }

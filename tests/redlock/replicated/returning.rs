@@ -132,7 +132,7 @@ async fn the_cut_links_are_still_listed(settings: ServerBuilder) {
 
 /// While it synchronizes, such a replica has two links, and only one has the announced address.
 #[test]
-#[ignore = "needs Valkey 9"]
+#[ignore = "needs valkey-9"]
 fn a_dual_channel_hides_no_failback_on_valkey_9() {
     block_on(async {
         let args = [

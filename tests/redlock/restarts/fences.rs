@@ -262,6 +262,7 @@ async fn r25_manually_admitted_master_may_lack_counters() {
 /// Fencing tokens increase strictly while random masters are wiped, each as soon as the previous
 /// one votes again (R23, R25).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long"]
 async fn a_thousand_numbers_grow_while_minorities_are_wiped() {
     const WIPES: usize = 6;
     const NUMBERS: usize = 1_000;

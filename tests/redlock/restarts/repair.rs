@@ -74,11 +74,13 @@ async fn rolling_restart(bounded: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long"]
 async fn tokens_grow_through_a_rolling_restart_and_any_two_masters_may_fail_afterwards() {
     rolling_restart(false).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long"]
 async fn a_rolling_restart_keeps_bounded_storage_intact() {
     rolling_restart(true).await;
 }

@@ -34,6 +34,7 @@ async fn hand_over(clients: [&Redlock; 2], times: usize) {
 }
 
 #[test]
+#[ignore = "long"]
 fn case_26_a_thousand_hand_overs_and_nothing_stays_subscribed() {
     block_on(async {
         let fleet = Fleet::start(3);

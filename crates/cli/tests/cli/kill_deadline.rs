@@ -52,6 +52,7 @@ fn check(fleet: &Fleet, folder: &Path, name: &str, inject: impl FnOnce()) {
 }
 
 #[test]
+#[ignore = "long"]
 fn case_40_no_second_child_before_the_first_has_ended_over_thefts() {
     let (fleet, folder) = (Fleet::start(3), tempfile::tempdir().unwrap());
     std::thread::scope(|scope| {

@@ -172,7 +172,7 @@ impl Page {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "needs chromium"]
 fn the_playground_works_by_keyboard_and_opens_released_urls() {
     let (_server, url) = serve();
     let mut page = Page(Browser::start(&browser::find().unwrap()));
@@ -183,7 +183,7 @@ fn the_playground_works_by_keyboard_and_opens_released_urls() {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "long; needs chromium"]
 fn the_playground_works_in_chromium() {
     let (_server, url) = serve();
     let mut page = Page(Browser::start(&browser::find().unwrap()));

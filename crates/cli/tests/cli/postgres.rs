@@ -16,6 +16,7 @@ fn on(database: &Database) -> Command {
 }
 
 #[test]
+#[ignore = "needs postgres"]
 fn command_runs_under_the_lock_and_the_status_is_its_own() {
     let database = Postgres::shared().database();
     let script = "test -n \"$QUORUMLOCK_TOKEN\" && test \"$QUORUMLOCK_FENCE\" -gt 0 && exit 7";
@@ -51,6 +52,7 @@ fn command_runs_under_the_lock_and_the_status_is_its_own() {
 }
 
 #[test]
+#[ignore = "needs postgres"]
 fn a_fenced_run_names_an_absent_standby_and_leaves_no_lock() {
     let server = Postgres::builder()
         .setting("wal_level", "replica")
@@ -65,6 +67,7 @@ fn a_fenced_run_names_an_absent_standby_and_leaves_no_lock() {
 
 /// The server caps the TTL, and the grace period shrinks with it.
 #[test]
+#[ignore = "needs postgres"]
 fn a_command_outlives_the_extensions_that_a_short_ttl_needs() {
     let server = Postgres::builder().setting("quorumlock.longest_ttl", "2s");
     let server = server.start().unwrap();
@@ -78,6 +81,7 @@ fn a_command_outlives_the_extensions_that_a_short_ttl_needs() {
 }
 
 #[test]
+#[ignore = "needs postgres"]
 fn a_session_that_ends_ends_command() {
     let (database, folder) = (Postgres::shared().database(), tempfile::tempdir().unwrap());
     let job_output = JobOutput::new(folder.path(), "w");
@@ -100,6 +104,7 @@ fn a_session_that_ends_ends_command() {
 
 /// The warden keeps a copy of the session's socket, so the lock outlives a killed `quorumlock`.
 #[test]
+#[ignore = "needs postgres"]
 fn nobody_else_begins_before_the_command_of_a_killed_run_has_ended() {
     let (database, folder) = (Postgres::shared().database(), tempfile::tempdir().unwrap());
     let job_output = JobOutput::new(folder.path(), "w");
@@ -122,6 +127,7 @@ fn nobody_else_begins_before_the_command_of_a_killed_run_has_ended() {
 
 /// A stopped `quorumlock` keeps its socket open, so the warden must shut the connection down.
 #[test]
+#[ignore = "needs postgres"]
 fn a_run_that_is_stopped_keeps_the_lock_no_longer_than_its_command() {
     let (database, folder) = (Postgres::shared().database(), tempfile::tempdir().unwrap());
     let job_output = JobOutput::new(folder.path(), "w");
@@ -142,6 +148,7 @@ fn a_run_that_is_stopped_keeps_the_lock_no_longer_than_its_command() {
 
 /// The commands of docs/postgres.md, with another server.
 #[test]
+#[ignore = "needs postgres"]
 fn the_documented_commands_work() {
     let (database, folder) = (Postgres::shared().database(), tempfile::tempdir().unwrap());
     let page = include_str!("../../../../docs/postgres.md");
@@ -179,6 +186,7 @@ fn the_documented_commands_work() {
 }
 
 #[test]
+#[ignore = "needs postgres"]
 fn unsupported_subcommands_and_options_are_refused() {
     let database = Postgres::shared().database();
     for line in [
@@ -216,6 +224,7 @@ fn unsupported_subcommands_and_options_are_refused() {
 
 /// The URL sets the connect timeout, regardless of the wait.
 #[test]
+#[ignore = "needs postgres"]
 fn a_server_that_is_slow_to_connect_is_waited_for() {
     let (server, listener) = (
         Postgres::shared(),

@@ -19,6 +19,7 @@ fn check(url: &str, env: &[(&str, &str)], code: i32, message: &str) {
 }
 
 #[test]
+#[ignore = "needs postgres"]
 fn pgdatabase_is_refused_unless_the_url_names_a_database() {
     let database = Postgres::shared().database();
     let (without, name) = database.url().rsplit_once('/').unwrap();
@@ -33,6 +34,7 @@ fn pgdatabase_is_refused_unless_the_url_names_a_database() {
 
 #[cfg(feature = "tls")]
 #[test]
+#[ignore = "needs postgres"]
 fn pgsslmode_require_never_connects_in_plaintext() {
     let server = Postgres::start();
     let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
@@ -54,6 +56,7 @@ fn pgsslmode_require_never_connects_in_plaintext() {
 }
 
 #[test]
+#[ignore = "needs postgres"]
 fn the_password_comes_from_the_url_then_the_environment_then_the_file() {
     let server = Postgres::start();
     server.sql("CREATE USER app PASSWORD 's3cret:1'").unwrap();
@@ -97,6 +100,7 @@ fn the_password_comes_from_the_url_then_the_environment_then_the_file() {
 }
 
 #[test]
+#[ignore = "needs postgres"]
 fn a_url_with_several_hosts_is_one_server() {
     let database = Postgres::shared().database();
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();

@@ -39,6 +39,7 @@ fn quorumlock_passes_every_check() {
 }
 
 #[test]
+#[ignore = "long; needs python3"]
 fn the_example_passes_every_check() {
     assert_passes(&[PYTHON, EXAMPLE]);
 }
@@ -61,19 +62,19 @@ fn assert_published_grades(library: &str, driver: &str) {
 }
 
 #[test]
-#[ignore = "needs pottery"]
+#[ignore = "long; needs pottery"]
 fn pottery_gets_its_published_grades() {
     assert_published_grades("pottery", "pottery_lock");
 }
 
 #[test]
-#[ignore = "needs redlock-py"]
+#[ignore = "long; needs redlock-py"]
 fn redlock_py_gets_its_published_grades() {
     assert_published_grades("redlock-py", "redlock_py");
 }
 
 #[test]
-#[ignore = "needs aioredlock"]
+#[ignore = "long; needs aioredlock"]
 fn aioredlock_gets_its_published_grades() {
     assert_published_grades("aioredlock", "aioredlock_lock");
 }
@@ -121,6 +122,7 @@ const BUGS: &[Bug] = &[
 ];
 
 #[test]
+#[ignore = "long; needs python3"]
 fn each_check_catches_a_bug_in_the_example() {
     let source = std::fs::read_to_string(EXAMPLE).unwrap();
     let catches = |check: &Check| {
@@ -149,6 +151,7 @@ fn each_check_catches_a_bug_in_the_example() {
 }
 
 #[test]
+#[ignore = "long; needs python3"]
 fn a_one_server_lock_gets_only_the_grades_that_were_observed() {
     let source = std::fs::read_to_string(EXAMPLE).unwrap();
     for master in ["[:1]", "[-1:]"] {

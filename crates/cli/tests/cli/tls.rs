@@ -85,6 +85,7 @@ fn the_fingerprint_in_an_error_pins_the_server_for_every_command() {
 
 #[cfg(feature = "postgres")]
 #[test]
+#[ignore = "needs postgres"]
 fn postgres_behind_tls_is_trusted_by_an_authority_of_our_own() {
     let folder = tempfile::tempdir().unwrap();
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();

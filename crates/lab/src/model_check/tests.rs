@@ -66,6 +66,7 @@ fn smaller(check: &CheckSpec) -> Option<CheckSpec> {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn every_search_comes_to_what_it_must() {
     for check in all() {
         let is_whole = !cfg!(debug_assertions) || check.without.is_some();
@@ -108,6 +109,7 @@ fn assert_threatened(report: &Report) {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn a_promise_that_nothing_threatens_is_unknown() {
     let mut no_extensions = smaller(&spec_named("lock")).expect("a smaller space");
     if let Space::Lock(bounds, _) = &mut no_extensions.space {
@@ -133,6 +135,7 @@ fn breaks(name: &str, promise: Property, expected: &[&str]) {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn a_clock_that_is_set_forward_makes_two_holders() {
     breaks(
         "clocks",
@@ -152,6 +155,7 @@ fn a_clock_that_is_set_forward_makes_two_holders() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn a_master_that_forgot_and_votes_at_once_makes_two_holders() {
     breaks(
         "quarantine",
@@ -171,6 +175,7 @@ fn a_master_that_forgot_and_votes_at_once_makes_two_holders() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn a_validity_from_the_last_answer_makes_two_holders() {
     breaks(
         "elapsed",
@@ -215,6 +220,7 @@ fn one_search_gives_one_report() {
 
 /// A rule has the same name and number here as in the simulator's ablations.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn rules_are_called_as_in_the_ablations() {
     let rules = all().filter(|check| check.without.is_some_and(|rule| rule.starts_with('R')));
     // The simulator cannot disable the rules of a replicated group.

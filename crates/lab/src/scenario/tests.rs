@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 
 /// The seed changes delays, backoff and interleaving, but never a verdict.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn every_scenario_comes_to_the_verdicts_expected_for_any_seed() {
     let mut wrong = Vec::new();
     for scenario in all() {
@@ -135,6 +136,7 @@ fn every_scenario_has_a_twin_that_ends_differently() {
 
 /// The violation in a page's headline must be an expected one.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn the_headline_is_what_the_story_is_about() {
     for scenario in all() {
         for seed in 0..50 {

@@ -280,12 +280,13 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(debug_assertions, ignore = "long: simulations")]
     fn one_to_seven_masters_keep_every_claim() {
         search_one_to_seven_masters(2_000);
     }
 
     #[test]
-    #[ignore = "long"]
+    #[ignore = "long: searches"]
     fn one_to_seven_masters_keep_every_claim_within_wider_bounds() {
         search_one_to_seven_masters(150_000);
     }
@@ -323,6 +324,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(debug_assertions, ignore = "long: simulations")]
     fn one_thread_and_three_find_the_same() {
         let all = run_into::<All>;
         assert_eq!(search(1, all, false), search(3, all, false));
@@ -335,6 +337,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(debug_assertions, ignore = "long: simulations")]
     fn the_highest_seeds_are_searched_once() {
         let search = Search {
             world: World::Assumed,
@@ -348,6 +351,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(debug_assertions, ignore = "long: simulations")]
     fn under_the_assumptions_nothing_breaks_and_everything_was_tried() {
         let found = search(2, run_into::<All>, false);
         for claim in Claim::ALL {

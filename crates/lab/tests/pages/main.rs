@@ -13,13 +13,13 @@ use quorumlock_lab::scenario;
 use std::path::{Path, PathBuf};
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "needs chromium"]
 fn pages_are_readable_on_a_phone() {
     check_pages(&RUNS[..1], &[PHONE]);
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "long; needs chromium"]
 fn pages_are_readable_on_every_screen_and_can_be_walked_through() {
     check_pages(&RUNS, &[PHONE, DESKTOP, DARK]);
 }

@@ -21,6 +21,7 @@ fn processes(server: &Postgres) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs postgres"]
 fn databases_of_the_shared_server_are_isolated() {
     let (one, other) = (Postgres::shared().database(), Postgres::shared().database());
     assert_ne!(one.url(), other.url());
@@ -35,6 +36,7 @@ fn databases_of_the_shared_server_are_isolated() {
 }
 
 #[test]
+#[ignore = "needs postgres"]
 fn what_is_committed_survives_a_kill_and_nothing_is_left_at_the_end() {
     let server = Postgres::builder()
         .setting("log_statement", "all")
@@ -59,6 +61,7 @@ fn what_is_committed_survives_a_kill_and_nothing_is_left_at_the_end() {
 }
 
 #[test]
+#[ignore = "needs postgres"]
 fn a_paused_server_keeps_its_sessions_and_is_silent() {
     let server = Postgres::start();
     let mut psql = Command::new(server.programs().join("psql"))
@@ -90,6 +93,7 @@ fn a_paused_server_keeps_its_sessions_and_is_silent() {
 }
 
 #[test]
+#[ignore = "needs postgres"]
 fn a_server_that_cannot_start_says_why() {
     let error = Postgres::builder()
         .setting("no_such", "1")
@@ -108,6 +112,7 @@ fn a_server_that_cannot_start_says_why() {
 }
 
 #[test]
+#[ignore = "needs postgres, pgbouncer"]
 fn a_pooler_passes_queries_on() {
     let pooler = PgBouncer::start(Postgres::shared(), "transaction");
     let psql = Command::new(Postgres::shared().programs().join("psql"))
@@ -119,6 +124,7 @@ fn a_pooler_passes_queries_on() {
 }
 
 #[test]
+#[ignore = "needs postgres"]
 fn a_killed_test_process_leaves_no_server() {
     // The test starts itself as the process to kill.
     if let Some(file) = std::env::var_os("QUORUMLOCK_TEST_CHILD") {
@@ -134,6 +140,7 @@ fn a_killed_test_process_leaves_no_server() {
     let file = folder.path().join("processes");
     let mut child = Command::new(std::env::current_exe().unwrap())
         .args([
+            "--include-ignored",
             "--exact",
             "postgres::a_killed_test_process_leaves_no_server",
         ])

@@ -143,13 +143,13 @@ fn starts_the_installed_server() {
 }
 
 #[test]
-#[ignore = "needs Redis 8"]
+#[ignore = "needs redis-8"]
 fn starts_redis_8() {
     assert_starts(Flavour::Redis8, "redis_version:8.");
 }
 
 #[test]
-#[ignore = "needs Valkey 9"]
+#[ignore = "needs valkey-9"]
 fn starts_valkey_9() {
     assert_starts(Flavour::Valkey9, "valkey_version:9.");
 }

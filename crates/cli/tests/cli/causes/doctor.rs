@@ -170,7 +170,7 @@ fn assert_connected(report: &DoctorRun, replicas: usize) {
 }
 
 #[test]
-#[ignore = "needs Valkey 9"]
+#[ignore = "needs valkey-9"]
 fn valkey_9_counts_a_dual_channel_sync_as_one_replica() {
     let settings = Server::builder().flavour(Flavour::Valkey9);
     let group = Group::with(
@@ -184,7 +184,7 @@ fn valkey_9_counts_a_dual_channel_sync_as_one_replica() {
 }
 
 #[test]
-#[ignore = "needs Redis 8"]
+#[ignore = "needs redis-8"]
 fn redis_8_counts_a_slot_migration_as_no_replica() {
     let cluster = Cluster::with(1, &Server::builder().flavour(Flavour::Redis8));
     // Another slot of the same shard.

@@ -87,7 +87,7 @@ fn a_snapshots_holder_is_not_taken_for_the_present_one() {
 
 /// Without `CLIENT LIST`, a replica that waits for its snapshot postpones the verdict.
 #[test]
-#[ignore = "needs Redis 8"]
+#[ignore = "needs redis-8"]
 fn redis_8_counts_late_and_the_status_is_unknown() {
     let group = Group::with(2, &Server::builder().flavour(Flavour::Redis8));
     tell(&group[0], "ACL SETUSER default -client|list");
@@ -115,6 +115,7 @@ fn a_lock_beyond_the_max_ttl_is_listed() {
 
 #[cfg(feature = "postgres")]
 #[test]
+#[ignore = "needs postgres"]
 fn a_quarantined_postgres_server_is_unknown() {
     let server = quorumlock_masters::Postgres::start();
     server

@@ -9,7 +9,7 @@ use std::fs;
 use std::process::Command;
 
 #[test]
-#[ignore = "needs the releases' binaries"]
+#[ignore = "long: release_binary"]
 fn release_binary_starts_masters_that_this_one_stops() {
     Release::all().for_each(start_and_stop_masters);
 }
@@ -33,7 +33,7 @@ fn start_and_stop_masters(release: Release) {
 
 /// Runs under the released ACL, with one master restarting on the way.
 #[test]
-#[ignore = "needs the releases' binaries"]
+#[ignore = "long: release_binary"]
 fn release_binary_and_this_one_contend_for_a_fenced_lock() {
     Release::all().for_each(contend);
 }
@@ -85,7 +85,7 @@ fn contend(release: Release) {
 }
 
 #[test]
-#[ignore = "needs the releases' binaries"]
+#[ignore = "long: release_binary"]
 fn release_binary_and_readers_exclude_each_other() {
     for release in Release::all() {
         let fleet = release.fleet(3);
@@ -103,7 +103,7 @@ fn acquire(binary: Command, fleet: &Fleet, options: &str) -> Said {
 }
 
 #[test]
-#[ignore = "needs the releases' binaries"]
+#[ignore = "long: release_binary"]
 fn release_binary_and_this_one_share_readers_permits_periods_and_labels() {
     for (release, first, second) in Release::since(2).flat_map(both_orders) {
         let fleet = release.fleet(3);
@@ -138,7 +138,7 @@ fn both_orders(release: Release) -> [(Release, Binary, Binary); 2] {
 }
 
 #[test]
-#[ignore = "needs the releases' binaries"]
+#[ignore = "long: release_binary"]
 fn release_binary_and_this_one_share_a_group_and_a_calendar_period() {
     for (_, first, second) in Release::since(3).flat_map(both_orders) {
         let (group, cluster) = (Group::start(2), Cluster::start(2));
@@ -149,7 +149,7 @@ fn release_binary_and_this_one_share_a_group_and_a_calendar_period() {
 }
 
 #[test]
-#[ignore = "needs the releases' binaries"]
+#[ignore = "long: release_binary"]
 fn release_binary_and_this_one_share_a_group_under_its_acls() {
     for (release, first, second) in Release::since(4).flat_map(both_orders) {
         under_released_acls(release, |url, prefix| {

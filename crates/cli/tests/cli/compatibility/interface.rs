@@ -233,6 +233,7 @@ const STUDY: &str = "
     sweep-scenario study sweep payment-paused-holder --vary pause=1s,2s --each 1";
 
 #[test]
+#[ignore = "needs postgres"]
 fn released_variables_exit_codes_and_json_fields_are_unchanged() {
     let gone = missing("locking.txt", |binary| {
         let fleet = Fleet::start(1);

@@ -92,7 +92,7 @@ fn assert_outcomes(recipe: &str, (name, program): (&str, &str), command: &str) {
 }
 
 #[test]
-#[ignore = "needs Node.js"]
+#[ignore = "needs node"]
 fn node_examples_record_only_finished_work() {
     let program = r#"
         import { execSync } from "node:child_process";
@@ -118,7 +118,7 @@ fn node_examples_record_only_finished_work() {
 }
 
 #[test]
-#[ignore = "needs Go"]
+#[ignore = "needs go"]
 fn go_examples_record_only_finished_work() {
     let program = r#"
         package main

@@ -123,19 +123,19 @@ fn check_language(language: &str, tool: &str) {
 }
 
 #[test]
-#[ignore = "needs Python with redis-py"]
+#[ignore = "needs redis-py"]
 fn python_examples_run() {
     check_language("python", "python");
 }
 
 #[test]
-#[ignore = "needs Node.js"]
+#[ignore = "needs node"]
 fn node_examples_run() {
     check_language("js", "node");
 }
 
 #[test]
-#[ignore = "needs Go"]
+#[ignore = "needs go"]
 fn go_examples_run() {
     check_language("go", "go");
 }

@@ -19,7 +19,7 @@ pub(super) fn search(page: &mut Page) {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "needs chromium"]
 fn the_playground_works_out_which_kinds_of_fault_break_a_lock() {
     let (_server, mut page) = open("scenario=payment-paused-holder&set=fault.1=none");
     page.shows("#result", UPHELD);
@@ -65,7 +65,7 @@ fn the_playground_works_out_which_kinds_of_fault_break_a_lock() {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "long; needs chromium"]
 fn the_playground_works_on_a_phone_from_the_restart_row_to_its_remedies() {
     let (_server, url) = serve();
     let mut page = Page(Browser::start(&browser::find().unwrap()));
@@ -97,7 +97,7 @@ fn the_playground_works_on_a_phone_from_the_restart_row_to_its_remedies() {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "long; needs chromium"]
 fn the_playground_works_out_the_faults_of_a_cron_job() {
     let (_server, mut page) =
         open("set=lock=redlock&set=try-once=on&set=watchdog=off&set=b.connect=5s");
@@ -109,7 +109,7 @@ fn the_playground_works_out_the_faults_of_a_cron_job() {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "long; needs chromium"]
 fn the_playground_works_out_the_bare_quorum_of_exercise_4() {
     let (_server, mut page) = open("scenario=restart-without-quarantine&set=masters=4");
     page.get("#search", "click()");
@@ -119,7 +119,7 @@ fn the_playground_works_out_the_bare_quorum_of_exercise_4() {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "needs chromium"]
 fn the_playground_works_around_unapplied_text() {
     let (_server, mut page) = open("");
     page.get("details:has(#toml)", "open = true");
@@ -147,7 +147,7 @@ fn the_playground_works_around_unapplied_text() {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "needs chromium"]
 fn the_playground_works_with_a_short_menu_explained_switches_and_a_short_legend() {
     let (_server, mut page) = open("");
     let offered = "querySelectorAll('optgroup:not([hidden]) option').length";
@@ -172,7 +172,7 @@ fn the_playground_works_with_a_short_menu_explained_switches_and_a_short_legend(
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "long; needs chromium"]
 fn the_playground_works_on_a_laptop_with_every_scenario() {
     let (_server, mut page) = open("");
     let mut hidden = Vec::new();

@@ -401,7 +401,7 @@ fn every_subcommand_works_with_the_published_permissions() {
 
 /// If the server has a native compare-and-delete and the ACL allows it, a release uses that.
 #[test]
-#[ignore = "needs Valkey 9"]
+#[ignore = "needs valkey-9"]
 fn a_release_is_one_command_once_that_is_allowed() {
     let fleet = Fleet::with(1, |_| Server::builder().flavour(Flavour::Valkey9)).unwrap();
     let rights = [published("quorumlock"), vec!["+delifeq"]].concat();

@@ -90,26 +90,31 @@ fn check_every_design(style: &str) {
 }
 
 #[test]
+#[ignore = "long"]
 fn whole_table_with_cron_jobs() {
     check_every_design(STYLES[0]);
 }
 
 #[test]
+#[ignore = "long"]
 fn whole_table_with_a_rival_that_connects_late() {
     check_every_design(STYLES[1]);
 }
 
 #[test]
+#[ignore = "long"]
 fn whole_table_with_short_jobs_far_apart() {
     check_every_design(STYLES[2]);
 }
 
 #[test]
+#[ignore = "long"]
 fn whole_table_with_a_slow_network() {
     check_every_design(STYLES[3]);
 }
 
 #[test]
+#[ignore = "long"]
 fn whole_table_with_waiting_clients() {
     check_every_design(STYLES[4]);
 }

@@ -82,18 +82,21 @@ fn for_each<T: Sync>(cases: &[T], test: impl Fn(&T) + Sync) {
 }
 
 #[test]
+#[ignore = "needs python3"]
 fn grades_the_lock_and_not_its_counter() {
     let json = grade("Counter", "--check unique-token", 0);
     assert_eq!(json["checks"][0]["grade"], "pass", "{json:#}");
 }
 
 #[test]
+#[ignore = "needs python3"]
 fn a_driver_may_forget_a_lock_that_it_failed_to_extend() {
     let json = grade("ForgetsLostLock", "--check late-extension", 0);
     assert_eq!(json["checks"][0]["grade"], "pass", "{json:#}");
 }
 
 #[test]
+#[ignore = "needs python3"]
 fn a_failure_names_its_condition_and_shows_that_run() {
     let json = grade(
         "ReleasesByHashOnly",
@@ -109,6 +112,7 @@ fn a_failure_names_its_condition_and_shows_that_run() {
 }
 
 #[test]
+#[ignore = "needs python3"]
 fn a_pass_names_the_conditions_that_were_not_observed() {
     let said = study_client("--check expiry", &[PYTHON, DRIVER, "RejectsFractions"]);
     let out = &said.expect(0).out;
@@ -119,16 +123,19 @@ fn a_pass_names_the_conditions_that_were_not_observed() {
 }
 
 #[test]
+#[ignore = "long; needs python3"]
 fn each_correct_style_of_sending_passes() {
     assert_pass(&["Correct", "Sequential", "Transactions"]);
 }
 
 #[test]
+#[ignore = "long; needs python3"]
 fn each_correct_style_of_storage_passes() {
     assert_pass(&["Hash", "Counter", "Metadata"]);
 }
 
 #[test]
+#[ignore = "long; needs python3"]
 fn each_correct_style_of_ttl_and_token_passes() {
     assert_pass(&["RoundsUp", "ClockAndRandomToken"]);
 }
@@ -149,6 +156,7 @@ fn assert_pass(classes: &[&str]) {
 }
 
 #[test]
+#[ignore = "long; needs python3"]
 fn each_correct_style_passes_the_condition_that_concerns_it() {
     let cases = [
         ("NeedsOddMasters", "quorum", "four masters", "skip"),
@@ -167,6 +175,7 @@ fn each_correct_style_passes_the_condition_that_concerns_it() {
 }
 
 #[test]
+#[ignore = "long; needs python3"]
 fn each_faulty_variant_fails() {
     for_each(BUGS, assert_caught);
 }

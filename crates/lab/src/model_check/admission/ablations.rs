@@ -57,6 +57,7 @@ fn breaks(name: &str, found: &Found, expected: &[&str]) {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn an_old_reading_of_one_master_is_enough_for_two_holders() {
     let bounds = with(&[Restart::Empty]);
     breaks(
@@ -87,6 +88,7 @@ fn an_old_reading_of_one_master_is_enough_for_two_holders() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn a_quorum_without_a_member_is_no_new_deployment() {
     let bounds = with(&[Restart::Empty]);
     breaks(
@@ -117,6 +119,7 @@ fn a_quorum_without_a_member_is_no_new_deployment() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn a_promoted_replica_is_younger_than_its_process() {
     let bounds = with(&[Restart::Promoted]);
     breaks(
@@ -152,6 +155,7 @@ fn a_promoted_replica_is_younger_than_its_process() {
 /// so mutual exclusion holds without this rule. It is needed if a quorum with no member suffices
 /// for a claim. The search starts just before a late claim.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn a_claim_may_not_end_a_quarantine() {
     let bounds = Bounds {
         start: &[
@@ -197,6 +201,7 @@ fn a_claim_may_not_end_a_quarantine() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn without_a_commit_phase_the_first_client_locks_out_the_second() {
     breaks(
         "without the commit phase",
@@ -213,6 +218,7 @@ fn without_a_commit_phase_the_first_client_locks_out_the_second() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn an_aged_seen_has_to_count_towards_the_quorum() {
     breaks(
         "an aged seen that does not count",

@@ -117,6 +117,7 @@ fn assert_upheld(name: &str, found: &Found) {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn no_two_holders_after_a_restart_of_any_kind() {
     let found = search::<Full>(&ONE_RESTART, one_holder);
     assert_upheld("one restart", &found);
@@ -129,6 +130,7 @@ fn no_two_holders_after_a_restart_of_any_kind() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn no_two_holders_when_restarts_follow_each_other() {
     let found = search::<Full>(&TWO_RESTARTS, one_holder);
     assert_upheld("two restarts", &found);
@@ -141,6 +143,7 @@ fn no_two_holders_when_restarts_follow_each_other() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn a_new_deployment_is_usable_at_once_by_all_who_meet_it() {
     let found = search::<Full>(&NEW_DEPLOYMENT, usable_at_once);
     assert_upheld("birth", &found);
@@ -148,6 +151,7 @@ fn a_new_deployment_is_usable_at_once_by_all_who_meet_it() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn every_reachable_master_votes_after_the_max_ttl() {
     let found = search::<Full>(&TWO_REACHED, back_after_t);
     assert_upheld("two reached", &found);
@@ -160,6 +164,7 @@ fn every_reachable_master_votes_after_the_max_ttl() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn one_shot_clients_respect_a_quarantine() {
     let bounds = Bounds {
         locks: false,
@@ -171,6 +176,7 @@ fn one_shot_clients_respect_a_quarantine() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn strict_holds_whatever_is_forgotten() {
     // The strict policy never treats a deployment as new, so it needs no premise.
     let bounds = Bounds {
@@ -191,7 +197,7 @@ fn strict_holds_whatever_is_forgotten() {
 }
 
 #[test]
-#[ignore = "long"]
+#[ignore = "long: searches"]
 fn no_two_holders_within_wider_bounds() {
     let unbounded = std::env::var("QUORUMLOCK_SEARCH").as_deref() == Ok("unbounded");
     let any_crashes = Bounds {

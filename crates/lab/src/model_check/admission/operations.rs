@@ -38,11 +38,13 @@ fn is_needed<R: Rules>(bounds: &Bounds, full: Invariant<Full>, ablated: Invarian
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn lineage_exposes_a_failover_and_back() {
     is_needed::<NoLineage>(&after(&[Restart::FailedBack]), one_holder, one_holder);
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn a_quarantine_counts_from_the_start_of_the_process() {
     let bounds = Bounds {
         locks: false,
@@ -52,11 +54,13 @@ fn a_quarantine_counts_from_the_start_of_the_process() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn a_flushed_master_is_younger_than_its_process() {
     is_needed::<TrustsUptime>(&after(&[Restart::Flushed]), one_holder, one_holder);
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn a_lock_on_another_master_exposes_a_replaced_server() {
     let bounds = Bounds {
         premise: Premise::LocksAreVisible,
@@ -80,6 +84,7 @@ fn a_witness_waits_even_if_all_masters_are_emptied() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn a_misconfigured_client_writes_no_marker() {
     let bounds = Bounds {
         clients: [Current, Misconfigured],
@@ -91,6 +96,7 @@ fn a_misconfigured_client_writes_no_marker() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn the_quarantine_covers_both_ttls_during_a_change() {
     let bounds = Bounds {
         clients: [FirstRelease, Changing],
@@ -101,6 +107,7 @@ fn the_quarantine_covers_both_ttls_during_a_change() {
 
 /// Without `AGREED_TTL`, a client of the first release is modelled exactly.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn released_and_current_clients_exclude_each_other() {
     for bounds in [ONE_RESTART, after(ALL)] {
         let found = search::<AnyTtl>(

@@ -116,24 +116,25 @@ fn assert_broken<R: Rules>(bounds: FenceBounds, property: Property, trace: &str)
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "needs --release")]
+#[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn fences_are_unique_growing_and_in_lock_order_from_even_counters() {
     assert_upheld(with_duplicates(EVEN, 1));
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "needs --release")]
+#[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn fences_are_unique_growing_and_in_lock_order_from_diverged_counters() {
     assert_upheld(with_duplicates(DIVERGED, 1));
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn a_number_of_durability_one_survives_one_wiped_master() {
     assert_upheld(with_losses(EVEN, 1, 1));
 }
 
 #[test]
-#[ignore = "long"]
+#[ignore = "long: searches"]
 fn fences_hold_within_wider_bounds() {
     assert_upheld(with_duplicates(EVEN, 2));
     assert_upheld(with_duplicates(DIVERGED, 2));
@@ -141,6 +142,7 @@ fn fences_hold_within_wider_bounds() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn without_only_used_grants_a_lost_lock_overtakes_its_successor() {
     let trace = "a begins
         M1 grants a: 4
@@ -162,6 +164,7 @@ fn without_only_used_grants_a_lost_lock_overtakes_its_successor() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn without_the_counter_check_one_number_is_given_twice() {
     let trace = "a begins
         M1 grants a: 1
@@ -186,6 +189,7 @@ fn without_the_counter_check_one_number_is_given_twice() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn without_the_lock_check_a_stale_client_fences_the_holder_off() {
     let trace = "a begins
         M1 grants a: 4
@@ -204,6 +208,7 @@ fn without_the_lock_check_a_stale_client_fences_the_holder_off() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn a_number_of_durability_zero_does_not_survive_one_wiped_master() {
     let trace = "a begins
         M1 grants a: 1
@@ -220,6 +225,7 @@ fn a_number_of_durability_zero_does_not_survive_one_wiped_master() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn a_number_of_durability_zero_can_be_followed_by_a_smaller_one() {
     let trace = "a begins
         M1 grants a: 4
@@ -238,6 +244,7 @@ fn a_number_of_durability_zero_can_be_followed_by_a_smaller_one() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn a_number_of_durability_one_does_not_survive_two_wiped_masters() {
     let trace = "a begins
         M1 grants a: 1

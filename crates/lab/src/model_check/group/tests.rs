@@ -74,6 +74,7 @@ fn a_holder_survives_a_failover() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn a_new_lock_is_granted_after_a_failover() {
     let goal: Goal = |primary, _, after| {
         after.node(primary).evidence == Evidence::Promoted
@@ -96,6 +97,7 @@ fn a_new_lock_is_granted_after_a_failover() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn a_restarted_replica_needs_no_quarantine() {
     let mut groups = ALONE;
     let restart = Step::Restart(1, Restart::EmptyReplica);
@@ -131,6 +133,7 @@ fn a_holder_survives_a_migration() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn an_abandoned_migration_leaves_the_marker_without_the_lock() {
     let check = find("group-migration-abandoned").expect("a check of this name");
     assert_eq!(
@@ -147,7 +150,7 @@ fn an_abandoned_migration_leaves_the_marker_without_the_lock() {
 }
 
 #[test]
-#[ignore = "long"]
+#[ignore = "long: searches"]
 fn no_two_holders_within_wider_bounds() {
     for check in LONG.iter().chain(&rival::checks::LONG) {
         let report = exhaust(check, &mut |_| {});

@@ -310,12 +310,13 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(debug_assertions, ignore = "long: simulations")]
     fn symmetry_reduction_loses_no_state() {
         assert_reduction_is_complete(0);
     }
 
     #[test]
-    #[ignore = "long"]
+    #[ignore = "long: searches"]
     fn symmetry_reduction_loses_no_state_within_wider_bounds() {
         assert_reduction_is_complete(1);
     }

@@ -238,6 +238,7 @@ impl World for Model {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn tokens_grow_after_any_losses_only_with_every_rule() {
     let model = |flaw| Model {
         flaw,

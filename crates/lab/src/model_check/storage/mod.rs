@@ -277,6 +277,7 @@ fn needs(model: Model, flaws: &[Flaw]) {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn tokens_grow_at_every_point_of_the_migration() {
     needs(
         MIGRATION,
@@ -308,6 +309,7 @@ fn tokens_grow_across_repairs_beside_a_released_client() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn a_repair_can_overlap_the_migration() {
     needs(
         Model {
@@ -320,6 +322,7 @@ fn a_repair_can_overlap_the_migration() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn a_released_client_is_unsafe_after_the_migration() {
     assert!(
         Model {

@@ -35,6 +35,7 @@ fn exported_scenarios_replay_the_same_history() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn random_and_shrunk_plans_survive_a_round_trip() {
     for (world, seed) in World::ALL.into_iter().cycle().zip(0..1_000) {
         let mut plan = draw(world, seed);
@@ -229,6 +230,7 @@ fn overrides_without_effect_are_reported() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn extreme_values_are_rejected_or_run_and_render() {
     let extremes: Vec<&str> = "masters=1 masters=8 ttl=10ms ttl=5m max-ttl=5m extension-ttl=10ms drift=50% \
         drift=-50% a.drift=50% b.drift=-50% min-latency=1us max-latency=60s reply-delay=1h uptime=100h \

@@ -115,6 +115,7 @@ fn a_run_that_a_limit_stops_has_no_verdict() {
 
 /// A history that is cut short, by either limit, must not uphold a claim that the whole one breaks.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn longer_limits_never_turn_upheld_into_broken() {
     let (mut draws, mut upheld, mut hidden) = (SeededRng::new(31), 0, 0);
     let builtin = files().map(|(.., file)| file.clone());
@@ -217,6 +218,7 @@ fn the_plain_client_behaves_as_the_debate_says() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn the_plain_client_excludes_others_under_network_faults() {
     let (file, _) = changed(
         "payment-watchdog",
@@ -228,6 +230,7 @@ fn the_plain_client_excludes_others_under_network_faults() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: simulations")]
 fn variations_break_a_green_run_unless_it_is_fenced() {
     for (changes, is_safe) in [
         ("pause=900ms", false),
