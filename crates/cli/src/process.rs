@@ -39,6 +39,14 @@ pub(crate) fn stat_field<T: std::str::FromStr>(pid: Pid, number: usize) -> Optio
     fields.nth(number.checked_sub(3)?)?.parse().ok()
 }
 
+/// The processes or threads that a folder of /proc lists.
+pub(crate) fn ids_in(folder: impl AsRef<std::path::Path>) -> impl Iterator<Item = i32> {
+    let entries = std::fs::read_dir(folder).into_iter().flatten();
+    entries
+        .map_while(Result::ok)
+        .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+}
+
 /// A command that runs this executable, even if its file was replaced or deleted.
 pub(crate) fn this_binary() -> Command {
     let path = if cfg!(target_os = "linux") && std::fs::exists("/proc/self/exe").unwrap_or(false) {

@@ -9,7 +9,7 @@ use std::os::unix::process::CommandExt;
 use std::process::Child;
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, getpid};
+use rustix::process::{Pid, getpid};
 
 use super::tree::{self, ProcessTree};
 use super::wire::{self, Message, Wire};
@@ -236,9 +236,10 @@ impl Handle {
             group: self.command,
             ancestor: getpid(),
             min_start_time: self.start_time,
+            until: None,
         };
         let mut pause = Duration::from_millis(10);
-        tree.signal(Signal::KILL);
+        tree.kill();
         loop {
             self.reap();
             if self.orphan_end.is_some() && cfg!(target_os = "linux") {
@@ -249,7 +250,7 @@ impl Handle {
             }
             tokio::time::sleep(pause).await;
             pause = pause.saturating_mul(2).min(Duration::from_secs(1));
-            tree.kill_survivors();
+            tree.kill();
         }
     }
 }

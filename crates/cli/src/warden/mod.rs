@@ -17,7 +17,8 @@
 //!    remains. That is checked immediately before exec.
 //! 2. The warden terminates the process tree on request, on EOF (the parent died), one grace
 //!    period before the newest deadline sent to it, or one grace period after COMMAND has exited.
-//! 3. KILL always precedes the deadline, and termination is never revoked.
+//! 3. KILL always precedes the deadline, and termination is never revoked. A scan for any other signal
+//!    is abandoned when KILL is due.
 //! 4. The warden exits only when the whole process tree has.
 //! 5. If the warden dies, the parent-death signal kills COMMAND, and `quorumlock`, as subreaper,
 //!    kills the descendants.
@@ -25,6 +26,7 @@
 //!    `quorumlock` until the warden exits.
 //! 7. COMMAND inherits the user's standard streams and none of quorumlock's own descriptors.
 
+mod descendants;
 mod handle;
 mod launcher;
 mod monitor;

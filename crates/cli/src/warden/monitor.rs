@@ -54,7 +54,7 @@ struct Warden {
     first_group: Option<Pid>,
     /// When processes were found to have outlived COMMAND.
     leftovers_since: Option<Instant>,
-    /// How long sending TERM took. It grows with the host's process count, and KILL starts as much earlier.
+    /// How long sending TERM took. It grows with the job's process count, and KILL starts as much earlier.
     scan_time: Duration,
     /// When TERM was sent.
     ending_since: Option<Instant>,
@@ -205,11 +205,26 @@ impl Warden {
             }
             tokio::select! {
                 biased;
-                message = self.wire.next(), if self.connected => self.handle_message(message),
+                message = self.wire.next(), if self.connected => self.handle_messages(vec![message]),
                 message = self.launcher.next() => self.handle_launcher(message),
                 number = signals.next() => self.handle_signal(number),
                 () = clock::until(next) => self.handle_timeout(),
             }
+        }
+    }
+
+    /// Handles these messages and all that are waiting. Deadlines go first: after a stall, the known
+    /// one is out of date.
+    fn handle_messages(&mut self, mut messages: Vec<Option<Message>>) {
+        while self.connected
+            && messages.last() != Some(&None)
+            && let Some(message) = self.wire.try_next()
+        {
+            messages.push(message);
+        }
+        messages.sort_by_key(|message| !matches!(message, Some(Message::Deadline(_))));
+        for message in messages {
+            self.handle_message(message);
         }
     }
 
@@ -290,6 +305,7 @@ impl Warden {
         {
             return;
         }
+        self.handle_messages(Vec::new());
         let owner_lives =
             getppid().is_some_and(|parent| parent.as_raw_nonzero().get() == self.owner);
         if owner_lives {
@@ -314,21 +330,29 @@ impl Warden {
         }
         if !self.signal_child || [Signal::TSTP, Signal::CONT].contains(&signal) {
             self.signal_own_group(signal);
-            if self.first_group != Some(self.command) {
-                self.tree().signal_within(self.first_group, signal);
+            let is_shared = |group| group == self.first_group;
+            if self.shares_group() && is_ending(number) {
+                self.tree().signal_atomically(&[signal], is_shared);
+            } else if self.shares_group() {
+                // The CONT that ends an atomic delivery would cancel a TSTP.
+                self.tree().signal_each(&[signal], is_shared);
             }
         } else if !self.command_ended {
             let _ = rustix::process::kill_process(self.command, signal);
         }
     }
 
+    fn shares_group(&self) -> bool {
+        self.first_group != Some(self.command)
+    }
+
     /// Signals the process group that COMMAND leads or led, if there is one.
     fn signal_own_group(&self, signal: Signal) {
         let tree = self.tree();
-        if let Some(group) = tree.group {
-            let _ = rustix::process::kill_process_group(group, signal);
+        if tree.group.is_some() {
+            tree.signal_group(signal);
         } else {
-            tree.signal_within(Some(self.command), signal);
+            tree.signal_each(&[signal], |group| group == Some(self.command));
         }
     }
 
@@ -344,8 +368,16 @@ impl Warden {
         if self.leftovers_since.is_some() {
             self.report_leftovers();
         }
-        self.tree().signal(Signal::TERM);
-        self.tree().signal(Signal::CONT);
+        let (tree, signals) = (self.tree(), [Signal::TERM, Signal::CONT]);
+        for signal in signals {
+            tree.signal_group(signal);
+        }
+        let is_outside = |group| tree.group.is_none() || group != tree.group;
+        if self.shares_group() {
+            tree.signal_atomically(&signals, is_outside);
+        } else {
+            tree.signal_each(&signals, is_outside);
+        }
         self.scan_time = Instant::now().since(began);
     }
 
@@ -381,12 +413,8 @@ impl Warden {
         }
     }
 
-    /// Handles the timer. Reads pending messages first: after a stall, a newer deadline may be
-    /// waiting.
     fn handle_timeout(&mut self) {
-        while let Some(message) = self.wire.try_next().filter(|_| self.connected) {
-            self.handle_message(message);
-        }
+        self.handle_messages(Vec::new());
         if !self.next_timeout().has_passed() {
             return;
         }
@@ -394,15 +422,10 @@ impl Warden {
             self.end(self.term_due().1);
             return;
         }
+        self.tree().kill();
         let pause = match self.killing {
-            None => {
-                self.tree().signal(Signal::KILL);
-                KILL_BACKOFF.0
-            }
-            Some((_, pause)) => {
-                self.tree().kill_survivors();
-                pause.saturating_mul(2).min(KILL_BACKOFF.1)
-            }
+            None => KILL_BACKOFF.0,
+            Some((_, pause)) => pause.saturating_mul(2).min(KILL_BACKOFF.1),
         };
         self.killing = Some((Instant::now().after(pause), pause));
     }
@@ -480,11 +503,26 @@ impl Warden {
 
     fn tree(&self) -> ProcessTree {
         // Once COMMAND is reaped, its group id can be reused as soon as the group is empty.
-        let group = (!self.command_ended || cfg!(not(target_os = "linux"))).then_some(self.command);
+        let is_ours = !self.command_ended || has_child_in(self.command);
         ProcessTree {
-            group,
+            group: is_ours.then_some(self.command),
             ancestor: getpid(),
             min_start_time: 0,
+            until: Some(self.deadline.before(KILL_MARGIN)),
         }
     }
+}
+
+/// Whether a child of this process is in `group`, whose id it reserves until it is reaped.
+#[cfg(target_os = "linux")]
+fn has_child_in(group: Pid) -> bool {
+    use rustix::process::{WaitId, WaitIdOptions, waitid};
+    let peek = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+    waitid(WaitId::Pgid(Some(group)), peek).is_ok()
+}
+
+/// Orphans are not adopted here, and only their group can reach them, so this is assumed.
+#[cfg(not(target_os = "linux"))]
+fn has_child_in(_: Pid) -> bool {
+    true
 }

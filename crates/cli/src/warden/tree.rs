@@ -1,4 +1,4 @@
-//! Finds and signals COMMAND's process tree.
+//! Signals COMMAND's process tree.
 //!
 //! On Linux, orphans are reparented to the subreaper, so even descendants that left the process
 //! group or session are found. Elsewhere, only the process group is.
@@ -6,10 +6,20 @@
 use std::io;
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
+use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
-use super::Leftover;
+use super::descendants::{Process, Scan};
+use super::{Leftover, witness};
+use crate::clock::Instant;
+
+/// Bounds the rescans, since another user's processes cannot be killed and may fork forever.
+const MAX_PASSES: usize = 200;
+/// How long a job gets to obey STOP, for which each of its threads must be scheduled.
+const FREEZE_LIMIT: Duration = Duration::from_secs(1);
+/// An uninterruptible sleep that lasts this long is no fork in progress, but I/O or the wait after `vfork`.
+const LONG_SLEEP: Duration = Duration::from_millis(20);
 
 /// The socket that the parent gave as standard input, as a descriptor that no child inherits.
 pub(super) fn socket_on_stdin() -> io::Result<UnixStream> {
@@ -52,10 +62,6 @@ pub(crate) fn can_find_descendants() -> bool {
 }
 
 /// COMMAND and all its descendants.
-#[cfg_attr(
-    not(target_os = "linux"),
-    expect(dead_code, reason = "only the group is in reach there")
-)]
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ProcessTree {
     /// The process group that COMMAND leads, if it leads one; `None` once its id may have been reused.
@@ -64,284 +70,142 @@ pub(super) struct ProcessTree {
     pub(super) ancestor: Pid,
     /// Excludes processes started before this time, in clock ticks since boot.
     pub(super) min_start_time: u64,
+    /// When to give up on single processes, so that KILL is not late.
+    pub(super) until: Option<Instant>,
 }
 
+/// Failures to signal are ignored: the process has exited, or belongs to another user (a documented limit).
 impl ProcessTree {
-    /// Sends a signal to the process group, and to every descendant outside it.
-    ///
-    /// Errors are ignored: the process has exited, or belongs to another user (a documented limit).
-    pub(super) fn signal(&self, signal: Signal) {
+    pub(super) fn is_out_of_time(&self) -> bool {
+        self.until.is_some_and(Instant::has_passed)
+    }
+
+    pub(super) fn signal_group(&self, signal: Signal) {
         if let Some(group) = self.group {
             let _ = kill_process_group(group, signal);
         }
-        #[cfg(target_os = "linux")]
-        linux::signal_members(self, signal, |group| {
-            self.group.is_none() || group != self.group
-        });
     }
 
-    /// Signals the descendants in one process group, and spares its other members (Linux only).
-    /// `None` is a group outside this PID namespace.
-    pub(super) fn signal_within(&self, group: Option<Pid>, signal: Signal) {
-        #[cfg(target_os = "linux")]
-        linux::signal_members(self, signal, |its| its == group);
-        #[cfg(not(target_os = "linux"))]
-        let _ = (self, group, signal);
+    /// Signals the descendants whose process group is `selected`, and spares its other members (Linux only).
+    pub(super) fn signal_each(&self, signals: &[Signal], selected: impl Fn(Option<Pid>) -> bool) {
+        let mut members = self.members();
+        members.retain(|it| selected(it.group));
+        self.deliver(signals, members);
+    }
+
+    /// As [`Self::signal_each`], but like a signal to a group: it reaches every process that was forked
+    /// before it, and none that is forked in answer to it.
+    ///
+    /// The processes are stopped meanwhile. Parents stop first and continue last, so that none finds
+    /// its child stopped.
+    pub(super) fn signal_atomically(
+        &self,
+        signals: &[Signal],
+        selected: impl Fn(Option<Pid>) -> bool,
+    ) {
+        let available = self.until.map_or(FREEZE_LIMIT, |until| until.left() / 4);
+        let limit = Instant::now().after(FREEZE_LIMIT.min(available));
+        let (mut scan, mut members, mut frozen) = (Scan::of(*self), Vec::new(), Vec::new());
+        loop {
+            let before = members.len();
+            scan.pass(|mut new| {
+                new.retain(|it| selected(it.group));
+                let running = new.iter().filter(|it| !it.dead && it.state != 'T');
+                let running = running.take_while(|_| !self.is_out_of_time());
+                let stopping = Vec::from_iter(running.filter(|it| it.signal(Signal::STOP)));
+                frozen.extend(stopping.iter().filter_map(|it| Pid::from_raw(it.pid)));
+                await_stop(&stopping, limit);
+                members.append(&mut new);
+            });
+            if members.len() == before || limit.has_passed() {
+                break;
+            }
+        }
+        self.deliver(signals, members);
+        for pid in frozen.into_iter().rev() {
+            let _ = kill_process(pid, Signal::CONT);
+        }
+    }
+
+    fn deliver(&self, signals: &[Signal], mut members: Vec<Process>) {
+        // Parents stay first, or a shell would see its child die and start the next command. A nested
+        // `run` expects its witness to have the signal already.
+        members.sort_by_key(|it| it.name.as_bytes() != witness::NAME.to_bytes());
+        for signal in signals {
+            for member in members.iter().take_while(|_| !self.is_out_of_time()) {
+                member.signal(*signal);
+            }
+        }
+    }
+
+    /// Kills the process group, and then each descendant as it is found, until no new one appears.
+    ///
+    /// Parents die first, so nobody reaps, and a fork bomb gains no process slots.
+    pub(super) fn kill(&self) {
+        self.signal_group(Signal::KILL);
+        let mut scan = Scan::of(Self {
+            until: None,
+            ..*self
+        });
+        let kill = |new: Vec<Process>| {
+            for process in new.iter().filter(|it| !it.dead) {
+                process.signal(Signal::KILL);
+            }
+        };
+        for _ in 0..MAX_PASSES {
+            if !scan.pass(kill) {
+                return;
+            }
+        }
     }
 
     /// The processes that remain (Linux only).
     pub(super) fn list(&self) -> Vec<Leftover> {
-        #[cfg(target_os = "linux")]
-        return linux::list(self);
-        #[cfg(not(target_os = "linux"))]
-        Vec::new()
-    }
-
-    /// Kills processes that were forked while the first KILL was being sent.
-    ///
-    /// All are stopped first: a stopped process can neither fork nor free a process slot for
-    /// another.
-    pub(super) fn kill_survivors(&self) {
-        #[cfg(target_os = "linux")]
-        linux::stop_all(self);
-        self.signal(Signal::KILL);
+        let named = |process: Process| Leftover {
+            pid: process.pid,
+            name: process.name.into_bytes(),
+        };
+        let mut list = Vec::from_iter(self.members().into_iter().map(named));
+        list.sort_by_key(|it| it.pid);
+        list
     }
 
     /// Whether any process remains, excluding zombies.
     pub(super) fn is_alive(&self) -> bool {
-        #[cfg(target_os = "linux")]
-        return linux::any_alive(self);
-        #[cfg(not(target_os = "linux"))]
+        if cfg!(target_os = "linux") {
+            return !self.members().is_empty();
+        }
         self.group
             .is_some_and(|group| rustix::process::test_kill_process_group(group).is_ok())
+    }
+
+    /// The living descendants, parents first.
+    fn members(&self) -> Vec<Process> {
+        let (mut scan, mut members) = (Scan::of(*self), Vec::new());
+        // The second pass finds what was forked or orphaned during the first.
+        for _ in 0..2 {
+            scan.pass(|new| members.extend(new.into_iter().filter(|it| !it.dead)));
+        }
+        members
+    }
+}
+
+/// Waits until STOP has taken effect, since a fork that is in progress completes first.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "only its parent is told when a process stops"
+)]
+fn await_stop(processes: &[&Process], limit: Instant) {
+    let long_asleep = Instant::now().after(LONG_SLEEP);
+    let may_fork = |state| matches!(state, 'R' | 'S') || state == 'D' && !long_asleep.has_passed();
+    for process in processes {
+        while !limit.has_passed() && process.thread_states().any(may_fork) {
+            std::thread::sleep(Duration::from_micros(200));
+        }
     }
 }
 
 /// A process's start time in clock ticks since boot; zero if unknown.
 pub(super) fn start_time(pid: Pid) -> u64 {
-    #[cfg(target_os = "linux")]
-    return linux::Process::read(pid.as_raw_nonzero().get()).map_or(0, |process| process.start);
-    #[cfg(not(target_os = "linux"))]
-    {
-        let _ = pid;
-        0
-    }
-}
-
-#[cfg(target_os = "linux")]
-mod linux {
-    //! The descendants of a process, from /proc.
-
-    use std::collections::BTreeMap;
-
-    use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open, pidfd_send_signal};
-
-    use super::{Leftover, ProcessTree};
-    use crate::warden::witness;
-
-    /// Bounds the rescans, since another user's processes cannot be stopped and may fork forever.
-    const MAX_SCANS: usize = 200;
-
-    /// Fields of `/proc/PID/stat`.
-    #[derive(Clone, Debug, PartialEq, Eq)]
-    pub(super) struct Process {
-        name: String,
-        dead: bool,
-        parent: i32,
-        group: i32,
-        pub(super) start: u64,
-    }
-
-    impl Process {
-        pub(super) fn read(pid: i32) -> Option<Self> {
-            Self::parse(&crate::process::stat(pid)?)
-        }
-
-        /// Reads a line as `proc_pid_stat(5)` describes it; the name, in brackets, may hold anything.
-        pub(super) fn parse(stat: &str) -> Option<Self> {
-            let (up_to_name, after_name) = stat.rsplit_once(')')?;
-            let field = |number: usize| after_name.split_whitespace().nth(number.checked_sub(3)?);
-            Some(Process {
-                name: up_to_name.split_once('(')?.1.to_owned(),
-                // The state is that of the main thread, which others can outlive.
-                dead: matches!(field(3)?, "Z" | "X") && matches!(field(20)?, "0" | "1"),
-                parent: field(4)?.parse().ok()?,
-                group: field(5)?.parse().ok()?,
-                start: field(22)?.parse().ok()?,
-            })
-        }
-    }
-
-    pub(super) fn any_alive(tree: &ProcessTree) -> bool {
-        !members(tree).is_empty()
-    }
-
-    pub(super) fn list(tree: &ProcessTree) -> Vec<Leftover> {
-        let named = |(pid, process): (i32, Process)| Leftover {
-            pid,
-            name: process.name.into_bytes(),
-        };
-        members(tree).into_iter().map(named).collect()
-    }
-
-    pub(super) fn signal_members(
-        tree: &ProcessTree,
-        signal: Signal,
-        in_group: impl Fn(Option<Pid>) -> bool,
-    ) {
-        let mut members = members(tree);
-        // Parents go first, or a shell would see its child die and start the next command. A nested
-        // `run` expects its witness to have the signal already.
-        members.sort_by_key(|(_, it)| (it.name.as_bytes() != witness::NAME.to_bytes(), it.start));
-        for (raw, seen) in members {
-            if in_group(Pid::from_raw(seen.group.max(0))) {
-                signal_one(raw, &seen, signal);
-            }
-        }
-    }
-
-    /// Stops every descendant, rescanning until no new one appears.
-    ///
-    /// A new zombie also forces a rescan, because it may have forked before dying. Known processes
-    /// are not read again, which keeps a scan faster than a fork.
-    pub(super) fn stop_all(tree: &ProcessTree) {
-        let mut all = BTreeMap::new();
-        for _ in 0..MAX_SCANS {
-            // Stop each at once, since it may fork and exit before the scan ends. The second pass
-            // covers a child that is listed before its parent.
-            let mut new = scan_new(&mut all, |raw, seen, all| {
-                if !seen.dead && contains(tree, seen, all) {
-                    signal_one(raw, seen, Signal::STOP);
-                }
-            });
-            new.retain(|(_, process)| contains(tree, process, &all));
-            if new.is_empty() {
-                return;
-            }
-            for (raw, seen) in new.iter().filter(|(_, process)| !process.dead) {
-                signal_one(*raw, seen, Signal::STOP);
-            }
-        }
-    }
-
-    fn signal_one(raw: i32, seen: &Process, signal: Signal) {
-        let Some(pid) = Pid::from_raw(raw) else {
-            return;
-        };
-        // Guard against PID reuse: open the pidfd first, then verify the start time.
-        let handle = pidfd_open(pid, PidfdFlags::empty());
-        if Process::read(raw).is_none_or(|now| now.start != seen.start) {
-            return;
-        }
-        let _ = match handle {
-            Ok(handle) => pidfd_send_signal(handle, signal),
-            // A kernel or a sandbox without process descriptors.
-            Err(_) => kill_process(pid, signal),
-        };
-    }
-
-    fn members(tree: &ProcessTree) -> Vec<(i32, Process)> {
-        let mut all = BTreeMap::new();
-        let mut members = scan_new(&mut all, |_, _, _| ());
-        members.retain(|(_, process)| !process.dead && contains(tree, process, &all));
-        members
-    }
-
-    /// Whether the process, possibly a zombie, belongs to the tree.
-    fn contains(tree: &ProcessTree, process: &Process, all: &BTreeMap<i32, Process>) -> bool {
-        let ancestor = tree.ancestor.as_raw_nonzero().get();
-        process.start >= tree.min_start_time
-            && descends(process, ancestor, tree.min_start_time, all)
-    }
-
-    /// Whether `process` descends from `ancestor` through processes no older than `min_start_time`.
-    fn descends(
-        process: &Process,
-        ancestor: i32,
-        min_start_time: u64,
-        all: &BTreeMap<i32, Process>,
-    ) -> bool {
-        let mut parent = process.parent;
-        // Bounded, because a non-atomic read of /proc can appear to contain a cycle.
-        for _ in 0..all.len() {
-            if parent == ancestor {
-                return true;
-            }
-            match all.get(&parent) {
-                Some(next) if next.start >= min_start_time => parent = next.parent,
-                Some(_) | None => return false,
-            }
-        }
-        false
-    }
-
-    /// Adds processes that are not yet in `all`, and returns them.
-    fn scan_new(
-        all: &mut BTreeMap<i32, Process>,
-        on_found: impl Fn(i32, &Process, &BTreeMap<i32, Process>),
-    ) -> Vec<(i32, Process)> {
-        let Ok(entries) = std::fs::read_dir("/proc") else {
-            return Vec::new();
-        };
-        let mut new = Vec::new();
-        for pid in entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok()) {
-            if !all.contains_key(&pid)
-                && let Some(process) = Process::read(pid)
-            {
-                all.insert(pid, process.clone());
-                on_found(pid, &process, all);
-                new.push((pid, process));
-            }
-        }
-        new
-    }
-
-    #[cfg(test)]
-    mod tests {
-        use super::*;
-
-        #[test]
-        fn a_name_may_hold_brackets_and_blanks() {
-            let line =
-                "77 (a ) 1 (b)) S 12 34 34 0 -1 4194560 1 2 3 4 5 6 7 8 20 0 1 0 987654 1000 200";
-            assert_eq!(
-                Process::parse(line),
-                Some(Process {
-                    name: "a ) 1 (b)".to_owned(),
-                    dead: false,
-                    parent: 12,
-                    group: 34,
-                    start: 987_654
-                })
-            );
-            assert_eq!(Process::parse("77 (x"), None);
-        }
-
-        #[test]
-        fn this_process_descends_from_its_parent() {
-            let parent = i32::try_from(std::os::unix::process::parent_id()).unwrap();
-            let me = i32::try_from(std::process::id()).unwrap();
-            let mut all = BTreeMap::new();
-            scan_new(&mut all, |_, _, _| ());
-            assert!(descends(&all[&me], parent, 0, &all));
-            assert!(!descends(&all[&parent], me, 0, &all));
-        }
-
-        #[test]
-        fn descendants_of_an_older_child_are_excluded() {
-            let process = |parent, start| Process {
-                name: String::new(),
-                dead: false,
-                parent,
-                group: 1,
-                start,
-            };
-            // 1 started 2 long ago and 3 now; each has a young child.
-            let all = [(2, process(1, 10)), (3, process(1, 100))];
-            let all = BTreeMap::from(all);
-            assert!(!descends(&process(2, 101), 1, 100, &all));
-            assert!(descends(&process(3, 101), 1, 100, &all));
-            assert!(descends(&process(2, 101), 1, 0, &all));
-        }
-    }
+    Process::read(pid.as_raw_nonzero().get()).map_or(0, |process| process.start)
 }
