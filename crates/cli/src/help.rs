@@ -56,15 +56,21 @@ Environment and signals:
   QUORUMLOCK_RESOURCE, QUORUMLOCK_TOKEN and, with --fenced, QUORUMLOCK_FENCE and
   QUORUMLOCK_FENCE_MAY_REPEAT (1 if that token may be a duplicate, otherwise 0).
   --permits adds QUORUMLOCK_SLOT, and --once-per QUORUMLOCK_PERIOD_START. COMMAND
-  is looked up in PATH before the lock is acquired. At a terminal on Linux it
-  stays in its caller's process group, as under flock: both can use the
-  keyboard, and after Ctrl-C the exit status is 130 even if COMMAND handled it.
-  Otherwise, and with --signal-child, it has its own group, which gets the
-  terminal. Signals sent to quorumlock are forwarded to COMMAND's processes in
-  its group, or with --signal-child to COMMAND alone. Suspend (Ctrl-Z) and
-  resume always reach them all. A suspended job does not extend the lock: after
-  the TTL, the lock is lost and COMMAND is terminated. Sockets and the watchdog
-  of a systemd unit pass to COMMAND; Type=notify needs NotifyAccess=all.
+  is looked up in PATH before the lock is acquired. Signals sent to quorumlock
+  are forwarded to COMMAND's processes in its group, or with --signal-child to
+  COMMAND alone. Suspend (Ctrl-Z) and resume always reach them all. A suspended
+  job does not extend the lock: after the TTL, the lock is lost and COMMAND is
+  terminated. Sockets and the watchdog of a systemd unit pass to COMMAND;
+  Type=notify needs NotifyAccess=all.
+
+Process group and terminal:
+  COMMAND has its own process group, which gets the terminal. If it exits with 0
+  after Ctrl-C, so does quorumlock; any other end interrupts the caller too.
+  But at a terminal on Linux, it stays in its caller's group if another process
+  may want the keyboard: standard input is redirected, standard output is a
+  pipe, INT is ignored, or a caller does more than wait for a child. Then
+  `kill 0` reaches the caller, and Ctrl-C always gives status 130.
+  With --signal-child, COMMAND always has its own group and its own status.
 
 When the lock is lost:
   If the masters report that the lock was taken, COMMAND's processes get TERM

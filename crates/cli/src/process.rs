@@ -1,9 +1,9 @@
-//! This process and its children: starting this binary again, and reaping.
+//! This process and its relatives: starting this binary again, reaping, and reading /proc.
 
 use std::convert::Infallible;
 use std::process::Command;
 
-use rustix::process::{Pid, WaitOptions, WaitStatus, wait};
+use rustix::process::{Pid, WaitOptions, WaitStatus, getppid, wait};
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Reaps the children that have exited. As PID 1 of a container, these include every orphan in it.
@@ -37,6 +37,17 @@ pub(crate) fn stat_field<T: std::str::FromStr>(pid: Pid, number: usize) -> Optio
     let (_, after_name) = stat.rsplit_once(')')?;
     let mut fields = after_name.split_whitespace();
     fields.nth(number.checked_sub(3)?)?.parse().ok()
+}
+
+/// The parent of this process, its parent, and so on. Without /proc, only the first.
+pub(crate) fn ancestors() -> impl Iterator<Item = Pid> {
+    // Field 4 is the parent's PID.
+    std::iter::successors(getppid(), |pid| stat_field(*pid, 4).and_then(Pid::from_raw))
+}
+
+/// A process's group; `None` if that is outside this PID namespace.
+pub(crate) fn group_of(pid: Pid) -> Option<Pid> {
+    Pid::from_raw(stat_field::<i32>(pid, 5)?.max(0))
 }
 
 /// The processes or threads that a folder of /proc lists.

@@ -3,10 +3,11 @@
 //! Every path, a signal included, ends in a release (or rollback) and a close.
 
 mod caller;
+mod group_signals;
+mod grouping;
 mod period;
 mod program;
 mod report;
-mod shared_group;
 mod supervise;
 mod terminal;
 
@@ -27,13 +28,13 @@ use crate::failure::Failure;
 use crate::settings::{self, Settings};
 use crate::signals::Signals;
 use crate::waiting::Waiting;
-use crate::warden::{End, Options, Program};
+use crate::warden::{End, Program};
 use crate::{enclosing, locks, process, render, session};
 use caller::Caller;
 use period::PeriodReport;
 use program::Missing;
 use report::{Outcome, Report, Target};
-use supervise::{Disturbance, Ending};
+use supervise::Ending;
 
 pub(crate) use report::{report_of_unparsed, report_to, write};
 
@@ -300,11 +301,8 @@ async fn hold(
     let (grants, token) = (guard.grants(), guard.token().to_owned());
     let fence = guard.fence().map(|fence| fence.number());
     let mut job = plan.job;
-    let mut ending = run_command(guard, plan, settings, signals).await;
-    if let (Some(job), Ok(ending)) = (job.as_mut().filter(|job| job.is_pending()), &mut ending) {
-        if caller.has_died() {
-            ending.disturbance = Some(Disturbance::CallerDied);
-        }
+    let ending = run_command(guard, plan, settings, signals, caller).await;
+    if let (Some(job), Ok(ending)) = (job.as_mut().filter(|job| job.is_pending()), &ending) {
         job.finish(guard, ending).await;
     }
     let was_held = guard.is_held();
@@ -366,6 +364,7 @@ async fn run_command(
     plan: &Plan,
     settings: &Settings,
     signals: &mut Signals,
+    caller: &Caller,
 ) -> std::io::Result<Ending> {
     if plan.job.is_some_and(|job| job.skipped) {
         return Ok(Ending::default());
@@ -389,15 +388,7 @@ async fn run_command(
         ("QUORUMLOCK_SLOT", slot.as_deref().map(OsStr::new)),
         ("QUORUMLOCK_PERIOD_START", start.as_deref().map(OsStr::new)),
     ];
-    let options = Options {
-        grace: plan.grace,
-        signal_child: plan.args.signal_child,
-        witness: plan.job.is_some_and(|job| job.is_pending()),
-        // A signal for the caller's group must not reach the workers of a service.
-        shares_group: !plan.args.signal_child && terminal::can_share_group(),
-    };
-    let longest = plan.args.max_hold;
-    supervise::supervise(guard, &plan.program, options, longest, environment, signals).await
+    supervise::supervise(guard, plan, environment, signals, caller).await
 }
 
 fn skipped(mut report: Report, plan: &Plan) -> Report {
@@ -458,7 +449,7 @@ fn conclude(mut report: Report, ending: Ending, plan: &Plan) -> Result<Report, F
         End::Status(status) => Outcome::Exited(status),
         End::Signal(number) => Outcome::Signaled(number),
     };
-    // A shell that got Ctrl-C ends its script only if its child dies of it, as flock(1) does.
+    // A shell that got Ctrl-C ends its script only if its child dies of it.
     report.exit = match ending.typed.map_or(end, End::Signal) {
         _ if ending.loss.is_some() => Exit::Lost,
         End::Status(status) => Exit::Status(status),

@@ -35,7 +35,7 @@ pub(super) struct Report {
     pub(super) outcome: Outcome,
     pub(super) lost: Option<String>,
     pub(super) last_answers: Vec<quorumlock::MasterAnswer>,
-    /// The keyboard signal that killed COMMAND without reaching this process group.
+    /// The keyboard signal that interrupted COMMAND without reaching this process group.
     pub(super) keyboard_signal: Option<Signal>,
     /// What outlived COMMAND and was terminated.
     pub(super) leftovers: Option<Vec<Leftover>>,

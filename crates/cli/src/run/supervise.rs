@@ -17,21 +17,26 @@ use quorumlock::Loss;
 use quorumlock::any::{Guard, Held};
 use rustix::process::{Pid, Signal, kill_current_process_group};
 
-use super::MARGIN;
-use super::shared_group::SharedGroup;
+use super::caller::Caller;
+use super::group_signals::GroupSignals;
+use super::grouping::Grouping;
 use super::terminal::Terminal;
+use super::{MARGIN, Plan};
 use crate::clock::{self, Instant};
 use crate::durations::show;
 use crate::locks;
 use crate::process::stat_field;
 use crate::signals::{Signals, is_ending, is_keyboard_signal, is_scaling, stop_this_process};
-use crate::warden::{End, Handle, Leftover, Options, Program, Report};
+use crate::warden::{End, Handle, Leftover, Options, Report, relay_typed};
 
 /// How long before the deadline this process takes over from the warden.
 const TAKEOVER_MARGIN: Duration = Duration::from_millis(25);
 
-/// How often a periodic job at a terminal checks that it is still in the foreground.
+/// How often to check which group is in the foreground, since no event reports a change.
 const FOREGROUND_POLL: Duration = Duration::from_millis(250);
+
+/// What a background group gets when a member uses the terminal.
+const ACCESS: [Signal; 2] = [Signal::TTIN, Signal::TTOU];
 
 /// The result of supervising COMMAND.
 #[derive(Debug, Default)]
@@ -50,10 +55,10 @@ pub(super) struct Ending {
     /// Why COMMAND may have stopped early, whatever it returned.
     pub(super) disturbance: Option<Disturbance>,
     pub(super) warden_died: bool,
-    /// The keyboard signal that killed COMMAND while it had the terminal. This process group,
+    /// The keyboard signal that interrupted COMMAND while it had the terminal. This process group,
     /// including the calling script, has not received it.
     pub(super) keyboard_signal: Option<Signal>,
-    /// The keyboard signal that COMMAND and its caller both got.
+    /// The keyboard signal of which this process must die, so that a calling script ends.
     pub(super) typed: Option<i32>,
     /// What outlived COMMAND and was terminated.
     pub(super) leftovers: Option<Vec<Leftover>>,
@@ -80,10 +85,15 @@ impl fmt::Display for Disturbance {
     }
 }
 
-struct Supervisor {
+struct Supervisor<'a> {
+    caller: &'a Caller,
     held: Held,
     warden: Handle,
-    options: Options,
+    grace: Duration,
+    grouping: Grouping,
+    /// A period is still to be recorded, and COMMAND is not known to have ended before any new disturbance.
+    notes_disturbances: bool,
+    next_poll: Instant,
     max_hold: Option<Duration>,
     began: Instant,
     /// The end of the validity, as the warden knows it.
@@ -91,7 +101,8 @@ struct Supervisor {
     terminal: Terminal,
     /// COMMAND's PID, which is also its process group unless it shares ours.
     command: Option<Pid>,
-    shared: Option<SharedGroup>,
+    /// Absent for [`Grouping::Separate`].
+    group_signals: Option<GroupSignals>,
     /// COMMAND started in our process group while that had the terminal.
     started_in_foreground: bool,
     /// Why COMMAND could not be started.
@@ -117,31 +128,43 @@ struct Supervisor {
 /// Runs COMMAND until its whole process tree has exited.
 pub(super) async fn supervise<'a>(
     guard: &Guard,
-    program: &Program,
-    options: Options,
-    max_hold: Option<Duration>,
+    plan: &Plan,
     environment: impl IntoIterator<Item = (&'a str, Option<&'a OsStr>)>,
     signals: &mut Signals,
+    caller: &Caller,
 ) -> io::Result<Ending> {
     let began = Instant::now();
+    let grouping = Grouping::choose(plan.args.signal_child).await;
+    let is_pending = plan.job.is_some_and(|job| job.is_pending());
+    let options = Options {
+        grace: plan.grace,
+        signal_child: plan.args.signal_child,
+        // Otherwise this process has the witness.
+        witness: is_pending && grouping == Grouping::Separate,
+        shares_group: grouping == Grouping::Shared,
+    };
     let held = guard.held();
     let deadline = deadline_of(&held);
     let mut supervisor = Supervisor {
         warden: Handle::start(
-            program,
+            &plan.program,
             options,
             deadline,
             locks::socket_of(guard)?,
             environment,
         )?,
         held,
-        options,
-        max_hold,
+        caller,
+        grace: plan.grace,
+        grouping,
+        notes_disturbances: is_pending,
+        next_poll: began,
+        max_hold: plan.args.max_hold,
         began,
         deadline,
         terminal: Terminal::find(),
         command: None,
-        shared: None,
+        group_signals: None,
         started_in_foreground: false,
         failure: None,
         stopping: false,
@@ -155,11 +178,7 @@ pub(super) async fn supervise<'a>(
         ending: Ending::default(),
     };
     while supervisor.step(signals).await {}
-    // A signal for the whole service may have ended COMMAND before this process read
-    // its own copy.
-    for number in signals.pending_ending().await {
-        supervisor.handle_signal(number);
-    }
+    supervisor.close_disturbances(signals).await;
     supervisor.finish()
 }
 
@@ -168,17 +187,16 @@ fn deadline_of(held: &Held) -> Instant {
     Instant::now().after(held.remaining())
 }
 
-impl Supervisor {
+impl Supervisor<'_> {
     fn finish(mut self) -> io::Result<Ending> {
-        if let Some(mut shared) = self.shared.take() {
-            shared.update();
-            self.ending.typed = shared.typed;
-            if let Some(number) = shared.foreign {
-                self.disturb(Disturbance::Signal(number));
-            }
+        let typed = self.group_signals.take().and_then(|group| group.typed);
+        match self.grouping {
+            Grouping::Separate => {}
+            Grouping::Shared => self.ending.typed = typed,
+            Grouping::Interactive => self.pass_on(typed.and_then(Signal::from_named_raw)),
         }
         self.terminal.take_back();
-        if self.started_in_foreground {
+        if self.started_in_foreground || self.terminal.was_given() {
             self.terminal.reclaim();
         }
         self.ending.valid_until = self.deadline;
@@ -189,20 +207,55 @@ impl Supervisor {
         }
     }
 
+    /// Passes on a key that only COMMAND's group has got. Status 0 says that COMMAND has dealt with it.
+    fn pass_on(&mut self, key: Option<Signal>) {
+        let Some(key) = key else {
+            return;
+        };
+        relay_typed(key);
+        if self.ending.end != Some(End::Status(0)) {
+            self.ending.keyboard_signal = Some(key);
+            self.ending.typed = Some(key.as_raw());
+        }
+    }
+
+    /// Collects what may have disturbed COMMAND, which has ended. Later events concern only its leftovers.
+    async fn close_disturbances(&mut self, signals: &mut Signals) {
+        // A signal for the whole service may have ended COMMAND before this process read its own copy.
+        for number in signals.pending().await {
+            if is_ending(number) || self.ending.end.is_some() {
+                self.handle_signal(number);
+            }
+        }
+        if let Some(group) = &mut self.group_signals {
+            group.update();
+            if let Some(number) = group.foreign {
+                self.disturb(Disturbance::Signal(number));
+            }
+        }
+        if std::mem::take(&mut self.notes_disturbances) && self.caller.has_died() {
+            self.ending.disturbance = Some(Disturbance::CallerDied);
+        }
+    }
+
     /// Handles one event. Returns false when supervision is over.
     async fn step(&mut self, signals: &mut Signals) -> bool {
-        let term_at = self.deadline.before(self.options.grace).before(MARGIN);
+        let term_at = self.deadline.before(self.grace).before(MARGIN);
         let (holding, deadline, held) =
             (self.ending.loss.is_none(), self.deadline, self.held.clone());
         let watched = self
             .command
-            .filter(|_| self.options.shares_group && self.options.witness);
+            .filter(|_| self.grouping == Grouping::Shared && self.notes_disturbances);
         if let Some(command) = watched {
             self.terminal.observe(command);
         }
+        let lacks_terminal = self.grouping == Grouping::Interactive
+            && self.ending.started
+            && !self.stopped
+            && !self.terminal.is_given();
         tokio::select! {
             biased;
-            report = self.warden.next() => return self.handle_report(report).await,
+            report = self.warden.next() => return self.handle_report(report, signals).await,
             number = signals.next() => self.handle_signal(number),
             reason = held.lost(), if holding => {
                 self.loss_is_proved = matches!(reason, Loss::NotOurs { .. } | Loss::SessionEnded);
@@ -214,7 +267,7 @@ impl Supervisor {
             () = held.changed(), if holding => self.send_deadline(),
             () = clock::until(term_at), if holding => {
                 self.send_deadline();
-                if self.deadline.before(self.options.grace).before(MARGIN).has_passed() {
+                if self.deadline.before(self.grace).before(MARGIN).has_passed() {
                     self.lose(self.expiry_reason("it could not be extended in time"));
                 }
             }
@@ -222,7 +275,12 @@ impl Supervisor {
                 self.warden_killed = true;
                 self.warden.kill();
             }
-            () = tokio::time::sleep(FOREGROUND_POLL), if watched.is_some() => {}
+            () = clock::until(self.next_poll), if watched.is_some() || lacks_terminal => {
+                self.next_poll = Instant::now().after(FOREGROUND_POLL);
+                if lacks_terminal {
+                    self.offer_terminal(false);
+                }
+            }
         }
         true
     }
@@ -247,7 +305,9 @@ impl Supervisor {
     }
 
     fn disturb(&mut self, why: Disturbance) {
-        self.ending.disturbance.get_or_insert(why);
+        if self.notes_disturbances {
+            self.ending.disturbance.get_or_insert(why);
+        }
     }
 
     fn lose(&mut self, reason: String) {
@@ -255,7 +315,7 @@ impl Supervisor {
         self.warden.end();
     }
 
-    async fn handle_report(&mut self, report: Report) -> bool {
+    async fn handle_report(&mut self, report: Report, signals: &mut Signals) -> bool {
         match report {
             Report::Ready(command) => self.start_command(command),
             Report::Stopped(signal) => self.command_stopped(signal),
@@ -270,6 +330,7 @@ impl Supervisor {
             Report::Ended(end) => {
                 self.ending.end = Some(end);
                 self.ending.keyboard_signal = self.keyboard_signal(end);
+                self.ending.typed.take_if(|_| end == End::Status(0));
                 self.ended_by_itself = !self.term_sent;
                 // A reader of the terminal sees the end of its input before any SIGHUP.
                 if self.terminal.has_hung_up() {
@@ -277,6 +338,7 @@ impl Supervisor {
                 }
                 self.terminal.take_back();
             }
+            Report::Outlived => self.close_disturbances(signals).await,
             Report::NotExecuted(errno) => self.ending.exec_errno = Some(errno),
             Report::NotStarted => self.ending.started = false,
             Report::Over(since) => {
@@ -313,9 +375,10 @@ impl Supervisor {
 
     fn start_command(&mut self, command: Pid) {
         self.command = Some(command);
-        if self.options.shares_group {
-            match SharedGroup::watch(command) {
-                Ok(shared) => self.shared = Some(shared),
+        if self.grouping != Grouping::Separate {
+            let own = (self.grouping == Grouping::Interactive).then_some(command);
+            match GroupSignals::watch(command, own) {
+                Ok(group) => self.group_signals = Some(group),
                 Err(error) => self.failure = Some(error),
             }
         }
@@ -327,7 +390,7 @@ impl Supervisor {
             self.warden.end();
             return;
         }
-        if self.options.shares_group {
+        if self.grouping == Grouping::Shared {
             self.terminal.observe(command);
             self.started_in_foreground = self.terminal.is_shared_foreground();
         } else {
@@ -346,7 +409,7 @@ impl Supervisor {
             self.warden.forward(Signal::CONT.as_raw());
         } else if is(Signal::TSTP) {
             self.stopping = true;
-            if self.shared.is_some() {
+            if self.grouping == Grouping::Shared {
                 self.forward(number);
                 self.stop_with_command();
             } else if self.stopped || self.command.is_none() {
@@ -355,6 +418,13 @@ impl Supervisor {
                 self.forward(number);
             }
         } else if self.ending.started {
+            // The keyboard signals this group just after `fg`, and once COMMAND has ended.
+            if self.grouping == Grouping::Interactive
+                && is_keyboard_signal(number)
+                && self.terminal.is_ours()
+            {
+                self.ending.typed.get_or_insert(number);
+            }
             self.scaling_forwarded |= is_scaling(number);
             self.forward(number);
         } else if is_ending(number) {
@@ -364,7 +434,12 @@ impl Supervisor {
 
     /// Passes a signal on, unless COMMAND has got it as a member of this process group.
     fn forward(&mut self, number: i32) {
-        if self.shared.as_mut().is_some_and(|group| group.got(number)) {
+        if self.grouping == Grouping::Shared
+            && self
+                .group_signals
+                .as_mut()
+                .is_some_and(|group| group.got(number))
+        {
             return self.warden.forward_if_moved(number);
         }
         if is_ending(number) {
@@ -378,11 +453,15 @@ impl Supervisor {
     ///
     /// The shell does not wait for this process, and may have continued the group since the warden's report.
     fn stop_with_command(&mut self) {
-        // Field 3 is the state.
-        if self.stopping && self.command.and_then(|pid| stat_field(pid, 3)) == Some('T') {
+        if self.stopping && self.is_command_stopped() {
             self.stopping = false;
             stop_this_process();
         }
+    }
+
+    fn is_command_stopped(&self) -> bool {
+        // Field 3 is the state.
+        self.command.and_then(|pid| stat_field(pid, 3)) == Some('T')
     }
 
     /// The signal that killed COMMAND, if it must have come from the keyboard.
@@ -399,21 +478,60 @@ impl Supervisor {
         // The lock may have expired during the suspension; the warden has enforced that.
         self.send_deadline();
         if let Some(group) = self.command.filter(|_| self.ending.started) {
-            if !self.options.shares_group {
+            if self.grouping != Grouping::Shared {
+                // These are out of date once the group continues.
+                self.group_got(&[Signal::TSTP, Signal::STOP, Signal::TTIN, Signal::TTOU]);
+            }
+            if self.grouping != Grouping::Shared && self.ending.end.is_none() {
                 self.terminal.give_again(group);
             }
             self.forward(Signal::CONT.as_raw());
         }
     }
 
+    fn group_got(&mut self, signals: &[Signal]) -> bool {
+        (self.group_signals.as_mut()).is_some_and(|group| group.take_any(signals))
+    }
+
+    /// Gives an interactive job the terminal, or else stops this group too if the job has asked for it.
+    ///
+    /// It is also polled: bash's `fg` does not signal a running job, and a process that stops for the
+    /// terminal need not be COMMAND itself.
+    fn offer_terminal(&mut self, command_asked: bool) {
+        let asked = self.group_got(&ACCESS) || command_asked;
+        let group = self.command.filter(|_| asked || self.ending.end.is_none());
+        if group.is_some_and(|group| self.terminal.give(group)) {
+            // It may have asked just before the handover.
+            if asked || self.group_got(&ACCESS) {
+                self.warden.forward(Signal::CONT.as_raw());
+            }
+        } else if asked {
+            self.terminal.take_back();
+            // An enclosing `run` takes this as a request. The kernel drops it for an orphaned group.
+            let _ = kill_current_process_group(Signal::TTIN);
+        }
+    }
+
     /// Gives COMMAND the terminal if it stopped on terminal I/O; otherwise suspends the whole job.
     fn command_stopped(&mut self, signal: i32) {
-        if self.options.shares_group {
-            return self.stop_with_command();
-        }
         let is = |wanted: Signal| wanted.as_raw() == signal;
         let for_the_terminal = is_scaling(signal);
-        if !for_the_terminal && !is(Signal::TSTP) {
+        let is_suspended = match self.grouping {
+            Grouping::Shared => return self.stop_with_command(),
+            Grouping::Separate => is(Signal::TSTP),
+            // The report is out of date if the job has been continued since.
+            Grouping::Interactive if !self.is_command_stopped() => return,
+            Grouping::Interactive if for_the_terminal => return self.offer_terminal(true),
+            // A nested `run` answers Ctrl-Z with STOP, and an editor may send that to its group.
+            Grouping::Interactive => {
+                self.group_got(&[Signal::TSTP])
+                    || is(Signal::TSTP)
+                    || self.group_got(&[Signal::STOP])
+                        && self.terminal.is_given()
+                        && self.terminal.can_stop()
+            }
+        };
+        if !for_the_terminal && !is_suspended {
             return;
         }
         // A service that is still starting has no handler. If it does want the terminal, it stops again.
@@ -432,7 +550,7 @@ impl Supervisor {
             self.terminal.take_back();
             // The rest of our job (`quorumlock run … | tee log`) stops too; we get the signal ourselves, and stop then.
             let _ = kill_current_process_group(Signal::TSTP);
-        } else if is(Signal::TSTP) {
+        } else if is_suspended {
             // No shell could resume an orphaned job, so Ctrl-Z is ignored.
             self.warden.forward(Signal::CONT.as_raw());
         }

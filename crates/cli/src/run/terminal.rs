@@ -1,7 +1,6 @@
 //! Lets COMMAND use the controlling terminal.
 //!
-//! Only one process group can read a terminal, so COMMAND stays in its caller's where it can: see
-//! [`can_share_group`]. A group of its own is moved to the foreground and back instead. That happens
+//! If COMMAND has a process group of its own, that is moved to the foreground and back. That happens
 //! at the start if this process is in the foreground, standard input is a terminal, and standard
 //! output is not a pipe (a pager may need the terminal), or else when COMMAND stops on SIGTTIN or SIGTTOU.
 
@@ -11,17 +10,12 @@ use std::io::{IsTerminal, stdin, stdout};
 use nix::sys::signal::{SigSet, SigmaskHow, Signal as NixSignal};
 use rustix::fs::{FileType, fstat};
 use rustix::io::Errno;
-use rustix::process::{Pid, getpgid, getpgrp, getppid, getsid, test_kill_process_group};
+use rustix::process::{Pid, getpgid, getpgrp, getsid, test_kill_process_group};
 use rustix::termios::{tcgetpgrp, tcsetpgrp};
 
-use crate::process::stat_field;
+use crate::process::ancestors;
 use crate::signals::forwarded;
-use crate::warden::can_find_descendants;
-
-/// Whether there is a terminal, and COMMAND's processes can be stopped without signalling their group.
-pub(super) fn can_share_group() -> bool {
-    Terminal::find().file.is_some() && can_find_descendants()
-}
+use crate::warden::is_warden;
 
 /// The controlling terminal, if any.
 #[derive(Debug)]
@@ -29,8 +23,8 @@ pub(super) struct Terminal {
     file: Option<File>,
     /// COMMAND is in the foreground.
     given: bool,
-    /// COMMAND had it before, and gets it again when the job comes back to the foreground.
-    wanted: bool,
+    /// COMMAND's group, if it had the terminal before. It gets it again when the job comes back to the foreground.
+    borrower: Option<Pid>,
     /// The group that COMMAND shares was in the foreground when last seen.
     shared_foreground: bool,
 }
@@ -41,9 +35,23 @@ impl Terminal {
         Terminal {
             file: File::options().read(true).write(true).open("/dev/tty").ok(),
             given: false,
-            wanted: false,
+            borrower: None,
             shared_foreground: false,
         }
+    }
+
+    pub(super) fn exists(&self) -> bool {
+        self.file.is_some()
+    }
+
+    /// Whether this process is in the foreground.
+    pub(super) fn is_ours(&self) -> bool {
+        self.foreground().is_some_and(|group| group == getpgrp())
+    }
+
+    /// Whether COMMAND's own group has ever had the terminal.
+    pub(super) fn was_given(&self) -> bool {
+        self.borrower.is_some()
     }
 
     /// Notes whether the shared group, or one that COMMAND has made for itself, is in the foreground.
@@ -64,11 +72,8 @@ impl Terminal {
     }
 
     /// Takes the terminal from a group that no longer exists, as after an interactive shell was killed.
-    pub(super) fn reclaim(&mut self) {
-        self.given = self
-            .foreground()
-            .is_some_and(|group| test_kill_process_group(group) == Err(Errno::SRCH));
-        self.take_back();
+    pub(super) fn reclaim(&self) {
+        self.take_from(|group| test_kill_process_group(group) == Err(Errno::SRCH));
     }
 
     /// Gives the terminal to COMMAND's group before it starts, if it should have it from the start.
@@ -80,32 +85,41 @@ impl Terminal {
         }
     }
 
-    /// Foregrounds COMMAND's group if this one is in the foreground. Returns whether it did.
+    /// Foregrounds COMMAND's group if this one is in the foreground. Returns whether it is there now.
     pub(super) fn give(&mut self, group: Pid) -> bool {
-        let given = self.file.as_ref().is_some_and(|file| {
-            tcgetpgrp(file).is_ok_and(|foreground| foreground == getpgrp())
-                && tcsetpgrp(file, group).is_ok()
-        });
-        self.given |= given;
-        self.wanted |= given;
+        if let Some(file) = self.file.as_ref().filter(|_| self.is_ours()) {
+            let _ = tcsetpgrp(file, group);
+        }
+        let given = self.foreground() == Some(group);
+        if given {
+            (self.given, self.borrower) = (true, Some(group));
+        }
         given
     }
 
     /// Gives the terminal back to COMMAND's group after the job was continued, if it had it before.
     pub(super) fn give_again(&mut self, group: Pid) {
-        if self.wanted {
+        if self.was_given() {
             self.give(group);
         } else {
             self.give_at_start(group);
         }
     }
 
-    /// Takes the terminal back, if it was given.
+    /// Takes the terminal back if COMMAND's group still has it. The shell has it if the caller has died.
     pub(super) fn take_back(&mut self) {
-        let Some(file) = self.file.as_ref().filter(|_| self.given) else {
+        self.given = false;
+        self.take_from(|group| Some(group) == self.borrower);
+    }
+
+    fn take_from(&self, may_take: impl Fn(Pid) -> bool) {
+        let Some(file) = self
+            .file
+            .as_ref()
+            .filter(|_| self.foreground().is_some_and(may_take))
+        else {
             return;
         };
-        self.given = false;
         // A background group that sets the foreground is stopped by SIGTTOU, unless it blocks it.
         let mut stop = SigSet::empty();
         stop.add(NixSignal::SIGTTOU);
@@ -136,18 +150,19 @@ impl Terminal {
 }
 
 /// Whether this process group is orphaned in the POSIX sense, judging by this process's ancestors.
+///
+/// The warden of an enclosing `run` is no shell, so the group of that `run` decides.
 fn group_is_orphaned() -> bool {
-    let (group, session) = (getpgrp(), getsid(None));
-    let mut ancestor = getppid();
-    while let Some(pid) = ancestor {
+    let (mut group, session) = (Some(getpgrp()), getsid(None));
+    for pid in ancestors() {
         if getsid(Some(pid)) != session {
             return true;
         }
-        if getpgid(Some(pid)).is_ok_and(|its| its != group) {
+        if is_warden(pid) {
+            group = None;
+        } else if getpgid(Some(pid)).is_ok_and(|its| its != *group.get_or_insert(its)) {
             return false;
         }
-        // Field 4 is the parent's PID.
-        ancestor = stat_field(pid, 4).and_then(Pid::from_raw);
     }
     true
 }

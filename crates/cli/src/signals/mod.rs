@@ -105,13 +105,11 @@ impl Signals {
         .await
     }
 
-    /// Takes the terminating signals that have already arrived.
-    pub(crate) async fn pending_ending(&mut self) -> Vec<i32> {
+    /// Takes the signals that have already arrived.
+    pub(crate) async fn pending(&mut self) -> Vec<i32> {
         // Lets the runtime dispatch what the handlers have noted.
         tokio::task::yield_now().await;
-        std::iter::from_fn(|| self.next().now_or_never())
-            .filter(|raw| is_ending(*raw))
-            .collect()
+        std::iter::from_fn(|| self.next().now_or_never()).collect()
     }
 
     /// Waits for a terminating signal, emulating the default action of the others.

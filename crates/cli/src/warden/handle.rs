@@ -34,6 +34,8 @@ pub(crate) enum Report {
     Requested,
     /// COMMAND exited; its remaining descendants have the grace period to finish.
     Ended(End),
+    /// There are such descendants. Signals reported from now on came too late for COMMAND.
+    Outlived,
     /// COMMAND could not be executed, for this errno.
     NotExecuted(i32),
     /// The launcher exited before exec. Its status follows.
@@ -169,6 +171,7 @@ impl Handle {
                 ))),
                 Some(Message::Killed(signal)) => Some(Report::Ended(End::Signal(signal))),
                 Some(Message::NotExecuted(errno)) => Some(Report::NotExecuted(errno)),
+                Some(Message::Outlived) => Some(Report::Outlived),
                 Some(Message::NotStarted) => Some(Report::NotStarted),
                 Some(Message::Over(since)) => {
                     self.over = Some(since);

@@ -37,13 +37,13 @@ mod witness;
 use std::ffi::OsString;
 use std::time::Duration;
 
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal};
 
 use crate::exit::Exit;
 
 pub(crate) use handle::{Handle, Report};
 pub(crate) use tree::can_find_descendants;
-pub(crate) use witness::{Sender, Witness};
+pub(crate) use witness::{Sender, Witness, relay_typed};
 
 /// The process name. `pkill quorumlock` must not match it, or COMMAND's descendants would survive.
 const NAME: &std::ffi::CStr = c"lock-warden";
@@ -71,7 +71,7 @@ pub(crate) struct Options {
     pub(crate) grace: Duration,
     /// Terminating signals are forwarded to COMMAND alone instead of its process group.
     pub(crate) signal_child: bool,
-    /// Signals that others send to COMMAND's process group are reported.
+    /// Signals that others send to COMMAND's own process group are reported.
     pub(crate) witness: bool,
     /// COMMAND stays in the process group of `quorumlock run`.
     pub(crate) shares_group: bool,
@@ -122,6 +122,12 @@ pub(crate) fn hidden_mode(arguments: &[OsString]) -> Option<Exit> {
         WITNESS => Some(witness::main(rest)),
         _ => None,
     }
+}
+
+/// Whether a process is a warden, such as that of an enclosing `run` (Linux only).
+pub(crate) fn is_warden(pid: Pid) -> bool {
+    descendants::Process::read(pid.as_raw_nonzero().get())
+        .is_some_and(|it| it.name.as_bytes() == NAME.to_bytes())
 }
 
 /// The signal of that number, if the platform has a name for it.

@@ -15,7 +15,7 @@ use super::witness::Witness;
 use super::{KILL_MARGIN, NAME, Options, Program, launcher, signal};
 use crate::clock::{self, Instant};
 use crate::exit::Exit;
-use crate::process::stat_field;
+use crate::process::group_of;
 use crate::signals::{ENDING, Signals, is_ending};
 
 /// Initial and maximum backoff for repeating KILL, which can miss a process that is being forked.
@@ -146,14 +146,13 @@ async fn supervise(
     };
     let first_group = if options.shares_group {
         setsid()?;
-        // Field 5 is the process group.
-        stat_field(command, 5).and_then(Pid::from_raw)
+        group_of(command)
     } else {
         Some(command)
     };
-    // In a shared group, the parent has the witness.
-    let witness =
-        (options.witness && !options.shares_group).then(|| Witness::start(command, Some(command)));
+    let witness = options
+        .witness
+        .then(|| Witness::start(command, Some(command)));
     let witness = witness.transpose()?;
     wire.send(Message::Ready(command.as_raw_nonzero().get()));
     let mut monitor = Warden {
@@ -454,7 +453,10 @@ impl Warden {
 
     /// Starts the grace period of the processes that have outlived COMMAND.
     fn await_leftovers(&mut self) {
-        self.leftovers_since.get_or_insert_with(Instant::now);
+        if self.leftovers_since.is_none() {
+            self.leftovers_since = Some(Instant::now());
+            self.wire.send(Message::Outlived);
+        }
     }
 
     fn other_changed(&mut self, pid: Pid, status: WaitStatus) {

@@ -30,6 +30,8 @@ pub(super) enum Message {
     Forward(i32),
     /// To the warden: the shared process group got this signal; pass it on if COMMAND has left that.
     ForwardIfMoved(i32),
+    /// From the warden: COMMAND has left processes running, and all its signals are reported.
+    Outlived,
     /// From the warden: processes that outlived COMMAND are being terminated. Those it knows follow.
     Leftovers,
     /// From the warden: the PID of one of them.
@@ -77,6 +79,7 @@ impl Message {
             Message::Start(instant) => (b'L', instant.as_nanos()),
             Message::Forward(number) => (b'F', signed(number)),
             Message::ForwardIfMoved(number) => (b'M', signed(number)),
+            Message::Outlived => (b'V', 0),
             Message::Leftovers => (b'A', 0),
             Message::Leftover(pid) => (b'I', signed(pid)),
             Message::Name(bytes) => (b'J', u64::from_le_bytes(bytes)),
@@ -109,6 +112,7 @@ impl Message {
             b'L' => Message::Start(Instant::from_nanos(value)),
             b'F' => Message::Forward(number?),
             b'M' => Message::ForwardIfMoved(number?),
+            b'V' => Message::Outlived,
             b'A' => Message::Leftovers,
             b'I' => Message::Leftover(number?),
             b'J' => Message::Name(value.to_le_bytes()),
@@ -327,6 +331,7 @@ mod tests {
             Message::Go,
             Message::Forward(10),
             Message::ForwardIfMoved(2),
+            Message::Outlived,
             Message::Leftovers,
             Message::Leftover(7),
             Message::Name(*b"ssh-agen"),

@@ -17,16 +17,43 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use nix::sys::signal::{SigSet, Signal as NixSignal};
-use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, kill_process, waitpid};
+use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, getpid, kill_process, waitpid};
 
+use super::descendants::Process;
 use super::{WITNESS, tree};
 use crate::exit::Exit;
+use crate::process::{ancestors, group_of, ids_in, stat_field};
 use crate::signals;
 
 /// The process name. If `pkill -f quorumlock` matched it, that would pass for a signal to the group.
 pub(super) const NAME: &CStr = c"lock-witness";
 /// After this long without an answer, the witness is continued in case it was stopped.
 const NUDGE: Duration = Duration::from_millis(100);
+
+/// Each keyboard signal, and the otherwise unused one by which a witness is told that it was typed.
+const RELAYED: [(Signal, Signal); 2] = [(Signal::INT, Signal::PROF), (Signal::QUIT, Signal::XCPU)];
+
+/// Tells the witness of an enclosing `run` about a key that only this run's job has got.
+///
+/// If the job answers with status 0, nothing else would keep that `run` from recording its period.
+pub(crate) fn relay_typed(key: Signal) {
+    let Some((_, code)) = RELAYED.into_iter().find(|(typed, _)| *typed == key) else {
+        return;
+    };
+    if !ancestors().any(super::is_warden) {
+        return;
+    }
+    let callers = Vec::from_iter(ancestors().map(|pid| pid.as_raw_nonzero().get()));
+    let group = group_of(getpid());
+    for it in ids_in("/proc").filter_map(Process::read) {
+        if it.name.as_bytes() == NAME.to_bytes()
+            && it.group == group
+            && callers.contains(&it.parent)
+        {
+            it.signal(code);
+        }
+    }
+}
 
 /// Who sent a signal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,6 +69,8 @@ pub(crate) enum Sender {
 pub(crate) struct Witness {
     pub(super) pid: Pid,
     socket: Option<UnixStream>,
+    /// It was found stopped by STOP, which it cannot report itself.
+    was_stopped: bool,
 }
 
 impl Witness {
@@ -63,16 +92,17 @@ impl Witness {
             .spawn()?;
         // It holds a copy of the other end, which would hide the death of the witness.
         drop(process);
-        let witness = Self {
+        let mut witness = Self {
             pid: Pid::from_child(&child),
             socket: Some(ours),
+            was_stopped: false,
         };
         witness.read_byte()?;
         Ok(witness)
     }
 
     /// The signals that the group has got since the last call (Linux only).
-    pub(crate) fn take_signals(&self) -> io::Result<Vec<(i32, Sender)>> {
+    pub(crate) fn take_signals(&mut self) -> io::Result<Vec<(i32, Sender)>> {
         self.socket()?.write_all(&[0])?;
         let mut signals = Vec::new();
         while let number @ 1.. = self.read_byte()? {
@@ -81,6 +111,9 @@ impl Witness {
             let sender = known.find(|sender| *sender as u8 == code);
             signals.push((number.into(), sender.unwrap_or(Sender::Other)));
         }
+        if std::mem::take(&mut self.was_stopped) {
+            signals.push((Signal::STOP.as_raw(), Sender::Other));
+        }
         Ok(signals)
     }
 
@@ -88,11 +121,13 @@ impl Witness {
         Ok(self.socket.as_ref().ok_or(ErrorKind::NotConnected)?)
     }
 
-    fn read_byte(&self) -> io::Result<u8> {
+    fn read_byte(&mut self) -> io::Result<u8> {
         let mut byte = [0];
         loop {
             match self.socket()?.read_exact(&mut byte) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                    // Field 3 is the state.
+                    self.was_stopped |= stat_field(self.pid, 3) == Some('T');
                     kill_process(self.pid, Signal::CONT)?
                 }
                 result => return result.map(|()| byte[0]),
@@ -154,7 +189,7 @@ mod senders {
     use std::io::{Read, Write};
     use std::os::unix::net::UnixStream;
 
-    use super::Sender;
+    use super::{RELAYED, Sender};
     use crate::signals::{forwarded, is_ending};
 
     pub(super) struct Watch(Option<SignalFd>);
@@ -163,7 +198,9 @@ mod senders {
         /// Adds the signals that it watches to `blocked`.
         pub(super) fn start(blocked: &mut SigSet) -> Self {
             let watched: SigSet = forwarded()
+                .chain(RELAYED.map(|(_, code)| code.as_raw()))
                 .filter_map(|raw| Signal::try_from(raw).ok())
+                .chain([Signal::SIGTTIN, Signal::SIGTTOU])
                 .collect();
             let pending = SignalFd::with_flags(&watched, SfdFlags::SFD_NONBLOCK).ok();
             if pending.is_some() {
@@ -187,14 +224,18 @@ mod senders {
                 ];
                 let asked = poll(&mut watched, None).is_ok() && !watched[0].revents().is_empty();
                 while let Ok(Some(signal)) = pending.read_signal() {
+                    let number = signal.ssi_signo.cast_signed();
+                    let relayed = RELAYED.iter().find(|(_, code)| code.as_raw() == number);
+                    let number = relayed.map_or(number, |(key, _)| key.as_raw());
                     let sender = match signal.ssi_pid {
+                        _ if relayed.is_some() => Sender::Terminal,
                         _ if signal.ssi_code == nix::libc::SI_KERNEL => Sender::Terminal,
                         pid if pid == command => Sender::Command,
                         // The parent knows what it has sent.
                         pid if pid == std::os::unix::process::parent_id() => continue,
                         _ => Sender::Other,
                     };
-                    seen.insert([u8::try_from(signal.ssi_signo).ok()?, sender as u8]);
+                    seen.insert([u8::try_from(number).ok()?, sender as u8]);
                 }
                 if !asked {
                     continue;

@@ -88,7 +88,7 @@ fn a_job_that_was_suspended_and_finishes_is_recorded() {
     shell.type_in("\u{1a}");
     shell.expect("Stopped");
     shell.type_in("fg\n");
-    shell.expect_foreground("quorumlock");
+    shell.expect_foreground("sh");
     shell.line("finish", "finish");
     job(&fleet, "", "exit 9").expect(0);
 }
@@ -174,6 +174,29 @@ fn a_jobs_own_signal_does_not_hide_that_of_another_process() {
     let script = format!("trap : TERM; kill 0; {read}; sh -c 'trap : TERM; kill 0'; true");
     job(&fleet, "", &script).expect(0);
     assert_due(&fleet, "a second TERM");
+}
+
+#[test]
+fn a_job_that_succeeded_before_a_signal_is_recorded() {
+    let (fleet, folder) = (Fleet::start(1), tempfile::tempdir().unwrap());
+    let job_output = JobOutput::new(folder.path(), "w");
+    // The daemon waits until it is the warden's only child.
+    let script = job_output.script(&format!(
+        "(trap 'echo resized' WINCH
+          until [ $(wc -w </proc/$PPID/task/$PPID/children) = 1 ]; do sleep 0.01; done
+          echo alone; {LOOP_FOREVER}) &"
+    ));
+    let options = format!("{JOB} --ttl 1m --grace 30s");
+    let running = Running::start(on(&fleet), run(&options, &script));
+    job_output.expect("alone");
+    // After two round trips through the warden, `run` has read what that had to report.
+    for _ in 0..2 {
+        running.signal(Signal::WINCH);
+        job_output.expect("resized");
+    }
+    running.signal(Signal::TERM);
+    running.end().expect(0);
+    job(&fleet, "", "exit 9").expect(0);
 }
 
 #[test]

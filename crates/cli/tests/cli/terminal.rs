@@ -123,24 +123,20 @@ impl Shell {
         }
     }
 
-    /// Waits until `program` is in the foreground process group, which receives Ctrl-C.
+    /// Waits until `program` leads the foreground process group, which receives Ctrl-C.
     #[track_caller]
     pub(crate) fn expect_foreground(&self, program: &str) {
-        let is_it = |process: std::fs::DirEntry| {
-            let group = tcgetpgrp(&self.keyboard).ok()?.as_raw_nonzero().to_string();
-            let stat = std::fs::read_to_string(process.path().join("stat")).ok()?;
-            let (_, fields) = stat.split_once(&format!("({program}) "))?;
-            Some(fields.split(' ').nth(2)? == group)
+        let foreground = || {
+            let group = tcgetpgrp(&self.keyboard).ok()?;
+            std::fs::read_to_string(format!("/proc/{}/comm", group.as_raw_nonzero())).ok()
         };
         let there = eventually(WAIT_LIMIT, || {
-            std::fs::read_dir("/proc")
-                .unwrap()
-                .flatten()
-                .any(|process| is_it(process) == Some(true))
+            foreground().is_some_and(|comm| comm.trim_end() == program)
         });
         assert!(
             there,
-            "{program} is not in the foreground; shown: {}",
+            "{program} is not in the foreground but {:?}; shown: {}",
+            foreground(),
             self.shown
         );
     }
@@ -162,7 +158,7 @@ impl Drop for Shell {
 }
 
 pub(crate) const CTRL_C: &str = "\u{3}";
-const CTRL_Z: &str = "\u{1a}";
+pub(crate) const CTRL_Z: &str = "\u{1a}";
 
 #[test]
 fn command_reads_the_terminal_and_the_shell_gets_it_back() {
@@ -318,11 +314,16 @@ const PRINTS_SIGNALS: &str = "import os, signal as s; all = {2, 10, 12}; s.pthre
 #[test]
 fn a_signal_arrives_once_wherever_it_was_sent() {
     let fleet = Fleet::start(1);
-    for wrappers in ["$Q run a --", "$Q run b -- $Q run c --"] {
+    for wrappers in [
+        "$Q run a --",
+        "$Q run b -- $Q run c --",
+        "</dev/null $Q run a --",
+        "</dev/null $Q run b -- $Q run c --",
+    ] {
         let mut shell = Shell::start(&fleet);
         shell.line("stty -echo", "PROMPT ");
         shell.line(
-            &format!("{wrappers} /usr/bin/python3 -c \"{PRINTS_SIGNALS}\""),
+            &format!("{wrappers} python3 -c \"{PRINTS_SIGNALS}\""),
             "group:",
         );
         let run = Pid::from_raw(shell.expect("\n").trim().parse().unwrap()).unwrap();
@@ -342,7 +343,11 @@ fn a_signal_arrives_once_wherever_it_was_sent() {
 fn ctrl_c_reaches_a_command_in_a_group_of_its_own() {
     let fleet = Fleet::start(1);
     let mut shell = Shell::start(&fleet);
-    for wrapper in ["-- timeout 100", "--signal-child --"] {
+    for wrapper in [
+        "-- timeout 100",
+        "</dev/null -- timeout 100",
+        "--signal-child --",
+    ] {
         shell.line(
             &format!("$Q run k {wrapper} sh -c 'echo re''ady; while :; do sleep 0.05; done'"),
             "ready",

@@ -1,13 +1,13 @@
-//! Tells the signals that COMMAND got too, as a member of this process group, from those sent to `run` alone.
+//! The signals that COMMAND's process group has got at a terminal, according to a witness in it.
 //!
-//! Forwarding the former would turn one Ctrl-C into two. A witness in the group gets only these. Linux
+//! If `run` is in that group too, it must not forward these, or one Ctrl-C would become two. Linux
 //! signals the newest member of a group first, so the witness has its copy before this process does.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
-use rustix::process::Pid;
+use rustix::process::{Pid, Signal};
 
 use crate::clock::Instant;
 use crate::signals::{is_ending, is_keyboard_signal};
@@ -19,7 +19,7 @@ const MERGE: Duration = Duration::from_millis(100);
 
 /// The signals that the process group has got.
 #[derive(Debug)]
-pub(super) struct SharedGroup {
+pub(super) struct GroupSignals {
     witness: Witness,
     /// For each signal, when this process handled its own copy.
     handled: BTreeMap<i32, Option<Instant>>,
@@ -29,10 +29,11 @@ pub(super) struct SharedGroup {
     pub(super) typed: Option<i32>,
 }
 
-impl SharedGroup {
-    pub(super) fn watch(command: Pid) -> io::Result<Self> {
+impl GroupSignals {
+    /// Watches `group`, or else that of this process.
+    pub(super) fn watch(command: Pid, group: Option<Pid>) -> io::Result<Self> {
         Ok(Self {
-            witness: Witness::start(command, None)?,
+            witness: Witness::start(command, group)?,
             handled: BTreeMap::new(),
             foreign: None,
             typed: None,
@@ -52,6 +53,16 @@ impl SharedGroup {
         }
     }
 
+    /// Whether the group has got any of these signals since they were last taken.
+    pub(super) fn take_any(&mut self, signals: &[Signal]) -> bool {
+        self.update();
+        let before = self.handled.len();
+        for signal in signals {
+            self.handled.remove(&signal.as_raw());
+        }
+        self.handled.len() < before
+    }
+
     /// Asks the witness. If it was killed, every later signal counts as sent to `run` alone.
     pub(super) fn update(&mut self) {
         for (number, sender) in self.witness.take_signals().unwrap_or_default() {
@@ -66,7 +77,7 @@ impl SharedGroup {
     }
 }
 
-impl Drop for SharedGroup {
+impl Drop for GroupSignals {
     fn drop(&mut self) {
         self.witness.kill();
     }

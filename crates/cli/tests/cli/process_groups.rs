@@ -1,0 +1,265 @@
+//! At a terminal, a job leads its own process group unless somebody else may want the keyboard.
+
+use crate::support::{JobOutput, WAIT_LIMIT, on, output, run, write_program};
+use crate::terminal::{CTRL_C, CTRL_Z, Shell};
+use quorumlock_masters::Fleet;
+use tempfile::TempDir;
+
+/// A terminal whose shell is in an empty folder.
+struct Session {
+    shell: Shell,
+    folder: TempDir,
+    fleet: Fleet,
+}
+
+impl Session {
+    fn start() -> Self {
+        let (fleet, folder) = (Fleet::start(1), tempfile::tempdir().unwrap());
+        let mut shell = Shell::start(&fleet);
+        let setup = format!(
+            "cd {}; stty -echo; ulimit -c 0; set -b",
+            folder.path().display()
+        );
+        shell.line(&setup, "PROMPT ");
+        Self {
+            shell,
+            folder,
+            fleet,
+        }
+    }
+
+    fn write(&self, name: &str, script: &str) {
+        let text = format!("#!/bin/bash\n{script}\n");
+        write_program(&self.folder.path().join(name), text);
+    }
+
+    /// Runs a command line, types `keys` once it prints "ready", and returns what follows.
+    #[track_caller]
+    fn enter(&mut self, line: &str, keys: &str) -> String {
+        self.shell.type_in(&format!("{line}\n"));
+        if !keys.is_empty() {
+            self.shell.expect("ready\r\n");
+            self.shell.type_in(keys);
+        }
+        self.shell.expect("PROMPT ")
+    }
+}
+
+const IDLE: &str = "echo ready; while :; do sleep 0.05; done";
+const ASK: &str = "echo ready; read a; echo got-$a";
+const CTRL_BACKSLASH: &str = "\u{1c}";
+
+/// `caller` runs `./job` under a lock, and prints "next-STATUS" unless it is interrupted.
+fn check_caller(caller: &str) {
+    let mut session = Session::start();
+    session.write("ask", ASK);
+    for (job, keys, goes_on) in [
+        ("sleep 100 & trap '' TERM; kill 0", "", true),
+        ("sleep 100 & trap '' TERM; kill -- -$$ && wait", "", true),
+        (
+            "exec timeout 50 sh -c './ask | tee /dev/tty | grep got-pw'",
+            "pw\n",
+            true,
+        ),
+        (&format!("trap 'exit 0' INT; {IDLE}"), CTRL_C, true),
+        (&format!("trap 'exit 1' INT; {IDLE}"), CTRL_C, false),
+        ("echo ready; read a", CTRL_C, false),
+    ] {
+        session.write("job", job);
+        let shown = session.enter(caller, keys);
+        let next = if goes_on { "next-0" } else { "next-" };
+        let went_on = shown.lines().any(|line| line.starts_with(next));
+        assert_eq!(went_on, goes_on, "{caller}\n{job}\n{shown}");
+    }
+}
+
+#[test]
+fn a_shell_script_survives_its_jobs_cleanup_but_not_ctrl_c() {
+    // On Debian, sh is dash.
+    for shell in ["bash", "sh"] {
+        check_caller(&format!("{shell} -c '$Q run k -- ./job; echo next-$?'"));
+    }
+}
+
+#[test]
+fn a_script_around_nested_runs_survives_its_jobs_cleanup_but_not_ctrl_c() {
+    check_caller("bash -c '$Q run a -- $Q run b -- ./job; echo next-$?'");
+}
+
+#[test]
+#[ignore = "needs make"]
+fn make_survives_its_jobs_cleanup_but_not_ctrl_c() {
+    check_caller(
+        "MAKEFLAGS= make -si --eval 'a:; $Q run k -- ./job; echo next-$$?' --eval 'b: a; echo next-target' b",
+    );
+}
+
+#[test]
+#[ignore = "needs python3"]
+fn python_survives_its_jobs_cleanup_but_not_ctrl_c() {
+    check_caller(
+        r#"python3 -c 'import subprocess, sys; print(f"next-{subprocess.call(sys.argv[1:])}")' $Q run k -- ./job"#,
+    );
+}
+
+#[test]
+fn the_group_is_shared_if_another_process_may_want_the_keyboard() {
+    let mut session = Session::start();
+    session.write(
+        "job",
+        "read -a s </proc/$$/stat; echo leads-$((s[4] == $$)) >&2",
+    );
+    for (caller, leads) in [
+        ("$Q run k -- ./job", 1),
+        ("$Q run k -- ./job >log", 1),
+        ("$Q run k -- ./job </dev/null", 0),
+        ("$Q run k -- ./job | cat", 0),
+        ("$Q run k -- ./job <&0 & wait", 0),
+        // The parent waits, but the grandparent reads.
+        ("a=$($Q run k -- ./job >&2; :)", 0),
+        ("$Q run k --signal-child -- ./job | cat", 1),
+    ] {
+        session.write("caller", caller);
+        let shown = session.enter("./caller", "");
+        assert!(
+            shown.contains(&format!("leads-{leads}")),
+            "{caller}: {shown}"
+        );
+    }
+}
+
+#[test]
+fn signal_child_keeps_a_jobs_cleanup_from_its_pipeline() {
+    let mut session = Session::start();
+    session.write("job", "echo saved; trap '' TERM; kill 0");
+    let shown = session.enter("$Q run k --signal-child -- ./job | sort", "");
+    assert!(shown.contains("saved"), "{shown}");
+}
+
+#[test]
+fn a_typed_quit_reaches_the_caller_of_a_job_that_fails() {
+    let mut session = Session::start();
+    session.write("job", &format!("trap 'exit 1' QUIT; {IDLE}"));
+    session.write(
+        "caller",
+        "trap 'a=quit' QUIT; $Q run k -- ./job; echo $a-$?",
+    );
+    let shown = session.enter("./caller", CTRL_BACKSLASH);
+    assert!(shown.contains("quit-131"), "{shown}");
+}
+
+#[test]
+fn ctrl_c_in_a_nested_run_leaves_the_period_unrecorded() {
+    let mut session = Session::start();
+    let options = "backup --once-per 36500d";
+    session.write("job", &format!("trap 'exit 0' INT; {IDLE}"));
+    let shown = session.enter(&format!("$Q run {options} -- $Q run repo -- ./job"), CTRL_C);
+    assert!(shown.contains("the period is not recorded"), "{shown}");
+    output(on(&session.fleet), run(options, &["false"])).expect(1);
+}
+
+#[test]
+fn a_job_that_suspends_itself_with_stop_returns_to_the_shell() {
+    let mut session = Session::start();
+    session.write("ask", ASK);
+    session.write("editor", "kill -STOP 0; read a; echo got-$a");
+    for (job, keys) in [("$Q run inner -- ./ask", CTRL_Z), ("./editor", "")] {
+        let shown = session.enter(&format!("$Q run k -- {job}"), keys);
+        assert!(shown.contains("Stopped"), "{job}: {shown}");
+        let shown = session.enter("fg\nhello", "");
+        assert!(shown.contains("got-hello"), "{job}: {shown}");
+    }
+}
+
+#[test]
+fn nested_runs_ignore_ctrl_z_where_no_shell_could_resume_them() {
+    let mut session = Session::start();
+    session.write("ask", ASK);
+    session.shell.line(
+        "exec $Q run a -- sh -c '$Q run b -- ./ask; echo status-$?; read a'",
+        "ready",
+    );
+    session.shell.type_in(CTRL_Z);
+    session.shell.line("", "status-0");
+}
+
+#[test]
+fn a_background_job_stops_when_any_of_its_processes_wants_the_terminal() {
+    let mut session = Session::start();
+    session.write("ask", ASK);
+    for wrapper in ["timeout --foreground 100", "$Q run inner --"] {
+        session
+            .shell
+            .line(&format!("$Q run k -- {wrapper} ./ask &"), "Stopped");
+        session.shell.line("fg\nhello", "got-hello");
+        session.shell.expect("PROMPT ");
+    }
+}
+
+#[test]
+fn fg_gives_a_running_job_the_terminal() {
+    let mut session = Session::start();
+    session.write("job", "echo ready; exec sleep 100");
+    session.shell.line("$Q run k -- ./job &", "ready");
+    session.shell.type_in("fg\n");
+    session.shell.expect_foreground("sleep");
+}
+
+#[test]
+fn the_shell_keeps_the_terminal_if_the_caller_dies_first() {
+    let mut session = Session::start();
+    session.write("job", "mkfifo go; kill -KILL $1; read a <go");
+    session.enter("sh -c '$Q run k --report - -- ./job $$; :'", "");
+    // Built-in commands, since the shell would take the terminal back after any other.
+    session.shell.line("echo >go", "\"exit\":0");
+    session.shell.line(
+        "read -a s </proc/$$/stat; echo has-$((s[7] == $$))",
+        "has-1",
+    );
+}
+
+#[test]
+fn term_in_a_shared_group_reaches_new_workers_and_spares_the_cleanup() {
+    let mut session = Session::start();
+    // The workers' parents have no handler, which a new worker would inherit for a moment.
+    session.write(
+        "job",
+        r#"trap 'sh -c "sleep 0.1; echo cleaned"; exit' TERM
+        read -a warden </proc/$PPID/stat
+        start() { for i in {1..300}; do sleep 100 & [ $i = $1 ] && kill ${warden[3]}; done; }
+        start 0 & start 20 & wait"#,
+    );
+    for round in 0..5 {
+        let job_output = JobOutput::new(session.folder.path(), &round.to_string());
+        let shown = session.enter(&format!("$Q run k -- ./job >{round}"), "");
+        assert_eq!(job_output.ended(WAIT_LIMIT), ["cleaned"]);
+        assert!(!shown.contains("left running"), "{shown}");
+    }
+}
+
+/// strace makes a scan take ten seconds: one of the host, or one of the job's many processes.
+#[test]
+#[ignore = "needs strace"]
+fn kill_is_in_time_however_long_a_scan_takes() {
+    let slow_host = "-P /proc -e inject=getdents64:delay_enter=10s";
+    let slow_job = "-e inject=pidfd_open:delay_enter=500ms";
+    let check = |delay: &str, input: &str| {
+        let mut session = Session::start();
+        session.write("job", r#"trap '' TERM; read -a warden </proc/$PPID/stat
+            for i in {1..20}; do setsid flock . true >&- & done
+            exec >out; kill -STOP ${warden[3]}; echo ${warden[3]} >pid; echo ready; sleep 6; echo late"#);
+        // The job's other processes wait for this.
+        let gate = std::fs::File::open(&session.folder).unwrap();
+        rustix::fs::flock(&gate, rustix::fs::FlockOperation::LockExclusive).unwrap();
+        let job_output = JobOutput::new(session.folder.path(), "out");
+        session.shell.type_in(&format!(
+            "strace -DDfqqo /dev/null {delay} $Q run k --ttl 3s --grace 0 -- ./job {input}\n"
+        ));
+        assert_eq!(job_output.ended(WAIT_LIMIT), ["ready"], "{delay} {input}");
+        session.shell.line("kill -KILL $(<pid); echo done", "done");
+    };
+    std::thread::scope(|scope| {
+        scope.spawn(|| check(slow_host, "</dev/null"));
+        scope.spawn(|| check(slow_job, ""));
+    });
+}
