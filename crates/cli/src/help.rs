@@ -126,7 +126,8 @@ The report (--report FILE) is one JSON object:
   waited_ms         time until the lock was acquired
   held_ms           time from then until the release
 If the lock was not acquired, it is {\"error\": …}, as with --json. An existing
-FILE is emptied at the start, and stays empty if quorumlock is killed.";
+FILE is emptied at the start, and stays empty if quorumlock is killed. But if it
+is standard output or error, the report is appended.";
 
 pub(crate) const ACQUIRE: &str = "\
 Acquire a lock and keep it until it is released or expires.

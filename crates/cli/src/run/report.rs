@@ -1,13 +1,15 @@
 //! The JSON report of `run`, written to a file or as the last line of standard error.
 
 use std::ffi::OsStr;
-use std::io::{self, ErrorKind};
+use std::fs::File;
+use std::io::{self, ErrorKind, Seek, SeekFrom, Write};
+use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::CommandFactory;
-use rustix::fs::{Access, access};
+use rustix::fs::{Access, access, fstat, stat};
 use rustix::process::Signal;
 use serde_json::{Map, Value, json};
 
@@ -157,7 +159,9 @@ impl Target {
         let Self::File(path) = self else {
             return Ok(());
         };
-        let ready = if path.is_file() {
+        let ready = if own_stream(path).is_some() {
+            Ok(())
+        } else if path.is_file() {
             std::fs::write(path, "")
         } else {
             check_writable(path)
@@ -169,6 +173,25 @@ impl Target {
             ))
         })
     }
+}
+
+/// Standard output or error, if that is the file at `path`.
+fn own_stream(path: &Path) -> Option<File> {
+    let (file, out, err) = (stat(path).ok()?, io::stdout(), io::stderr());
+    let stream = [out.as_fd(), err.as_fd()].into_iter().find(|stream| {
+        fstat(stream).is_ok_and(|it| (it.st_dev, it.st_ino) == (file.st_dev, file.st_ino))
+    })?;
+    stream.try_clone_to_owned().ok().map(File::from)
+}
+
+/// Appends to standard output or error, and replaces any other file.
+fn write_file(path: &Path, line: &str) -> io::Result<()> {
+    let Some(mut stream) = own_stream(path) else {
+        return std::fs::write(path, line);
+    };
+    // This moves the offset that the caller shares. A pipe or a terminal has none.
+    drop(stream.seek(SeekFrom::End(0)));
+    stream.write_all(line.as_bytes())
 }
 
 /// Never opens the file itself: a reader may be waiting for it to appear, or for the end of a FIFO.
@@ -183,7 +206,7 @@ fn check_writable(path: &Path) -> io::Result<()> {
         return check_writable(&folder.join(target));
     }
     let probe = path.with_file_name(format!(".quorumlock-{}", uuid::Uuid::new_v4()));
-    std::fs::File::create_new(&probe)?;
+    File::create_new(&probe)?;
     drop(std::fs::remove_file(probe));
     Ok(())
 }
@@ -242,7 +265,7 @@ pub(crate) fn write(to: Target, json: &Value) {
         Target::File(path) => {
             let line = format!("{json}\n");
             let to = path.clone();
-            let error = match render::with_write_timeout(move || std::fs::write(&to, &line)) {
+            let error = match render::with_write_timeout(move || write_file(&to, &line)) {
                 Some(Ok(())) => return,
                 Some(Err(error)) => error.to_string(),
                 // A FIFO, most likely.

@@ -177,3 +177,27 @@ fn a_killed_run_leaves_no_earlier_report() {
     running.end().expect(137);
     assert_eq!(std::fs::read_to_string(&file).unwrap(), "");
 }
+
+#[test]
+fn a_report_to_standard_output_or_error_is_appended() {
+    let (fleet, folder) = (Fleet::start(1), tempfile::tempdir().unwrap());
+    output(on(&fleet), ["masters", "admit"]).expect(0);
+    for (file, stream, mode) in [
+        ("/dev/stdout", 1, ">>"),
+        ("/dev/stdout", 1, ">"),
+        ("/dev/stderr", 2, ">>"),
+        ("log", 1, ">>"),
+    ] {
+        let script = format!(
+            "(echo before >&{stream}; $0 run k --report {file} -- sh -c 'echo job >&{stream}'
+              echo after >&{stream}) {stream}{mode}log; cat log; rm log"
+        );
+        let mut shell = crate::support::without_terminal(&fleet, "sh");
+        shell.current_dir(&folder);
+        let log = output(shell, ["-c", &script, env!("CARGO_BIN_EXE_quorumlock")]).out;
+        assert!(
+            log.starts_with("before\njob\n{\"exit\":0") && log.ends_with("}\nafter\n"),
+            "{script}: {log}"
+        );
+    }
+}
