@@ -150,16 +150,42 @@ fn continues_list(list: &str, name: &str) -> bool {
         && (resembles_list || name.parse::<SocketAddr>().is_ok())
 }
 
-/// Adds a hint if the -- before COMMAND is missing.
+/// Adds a hint if the -- before COMMAND is missing, or an option is one of flock(1).
 fn with_hint(mut error: clap::Error, arguments: &[OsString]) -> clap::Error {
     // The error includes the subcommand's usage line.
     let wants_command = error.render().to_string().contains(" -- <COMMAND>");
+    if wants_command
+        && error.kind() == ErrorKind::UnknownArgument
+        && let Some(ContextValue::String(option)) = error.get(ContextKind::InvalidArg)
+        && let Some(advice) = flock_advice(option)
+    {
+        // clap would suggest a similar name, or passing the option on as COMMAND.
+        return refuse(&format!("unexpected argument '{option}' found; {advice}"));
+    }
     if wants_command && !arguments.iter().any(|given| given == "--") {
         let hint = "put -- before COMMAND, as in: quorumlock run nightly -- ./backup.sh --all";
         let hint = ContextValue::StyledStrs(vec![hint.into()]);
         error.insert(ContextKind::Suggested, hint);
     }
     error
+}
+
+/// What replaces an option of flock(1) that `run` lacks.
+fn flock_advice(option: &str) -> Option<&'static str> {
+    Some(match option {
+        "-c" | "--command" => {
+            "to run a shell command, write: quorumlock run NAME -- sh -c 'COMMAND'"
+        }
+        "-o" | "--close" => {
+            "leave it out: COMMAND inherits no descriptor of the lock. But what it leaves running is terminated after --grace, so start a daemon outside of `run`"
+        }
+        "-F" | "--no-fork" => "leave it out: quorumlock must keep running to extend the lock",
+        "-u" | "--unlock" => {
+            "`run` releases when COMMAND ends; for separate steps, use `quorumlock acquire` and `quorumlock release`"
+        }
+        "--verbose" => "a wait is reported by default, and `--report -` says how long it took",
+        _ => return None,
+    })
 }
 
 /// Rewrites `--watch NAME` to `--watch=1s NAME`, since clap would take NAME for the interval.

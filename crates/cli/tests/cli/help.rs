@@ -204,3 +204,23 @@ fn internal_modes_refuse_direct_use() {
         });
     }
 }
+
+#[test]
+fn flocks_other_options_get_their_replacement() {
+    for (line, advice) in [
+        ("run k -c ls", "-- sh -c"),
+        ("run k -nc ls", "-- sh -c"),
+        ("run k --command=ls", "-- sh -c"),
+        ("run --close k -- ls", "leave it out"),
+        ("run -o k ls", "leave it out"),
+        ("run -F k -- ls", "leave it out"),
+        ("run -u k", "quorumlock release"),
+        ("run --verbose k -- ls", "--report"),
+        // This option is COMMAND's.
+        ("run k sh -c ls", "put -- before COMMAND"),
+    ] {
+        let said = output(bare(), words(line));
+        assert!(said.expect(2).err.contains(advice), "{line}: {said:?}");
+        assert!(!said.err.contains("similar"), "{line}: {said:?}");
+    }
+}
