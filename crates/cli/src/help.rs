@@ -51,6 +51,10 @@ Examples:
   quorumlock run invoice:4821 --wait 10s --ttl 1m -- python3 charge.py
   quorumlock run deploy --report - -- sh -c 'make && make install'
 
+A name has one --once-per record. Give each job its own, around a common lock:
+  quorumlock run backup --once-per day -- quorumlock run repo -- ./backup.sh
+  quorumlock run prune --once-per week -- quorumlock run repo -- ./prune.sh
+
 Environment and signals:
   COMMAND inherits the standard streams and the environment, plus
   QUORUMLOCK_RESOURCE, QUORUMLOCK_TOKEN and, with --fenced, QUORUMLOCK_FENCE and

@@ -230,7 +230,9 @@ async fn execute(settings: &Settings, mut plan: Plan) -> Result<Report, Failure>
             Ok(skipped(
                 Report::new(&plan.resource, plan.job, waited),
                 &plan,
-            ))
+                settings,
+            )
+            .await)
         }
         Err(failure) => Err(failure.with_conflict_exit(plan.args.conflict_exit)),
     };
@@ -353,7 +355,7 @@ async fn hold(
         ));
     }
     if job.is_some_and(|job| job.skipped) {
-        return Ok(skipped(report, plan));
+        return Ok(skipped(report, plan, settings).await);
     }
     conclude(report, ending, plan)
 }
@@ -391,7 +393,7 @@ async fn run_command(
     supervise::supervise(guard, plan, environment, signals, caller).await
 }
 
-fn skipped(mut report: Report, plan: &Plan) -> Report {
+async fn skipped(mut report: Report, plan: &Plan, settings: &Settings) -> Report {
     (report.exit, report.outcome) = (Exit::Done, Outcome::Skipped);
     if !plan.args.wait.quiet {
         let name = crate::names::show(&plan.resource);
@@ -401,7 +403,9 @@ fn skipped(mut report: Report, plan: &Plan) -> Report {
         } else {
             "has already run in this period, or a later period is recorded"
         };
-        report.messages.push(format!("skipped: \"{name}\" {what}"));
+        let start = period::read_record(settings, &plan.resource).await;
+        let start = start.map_or_else(|| "an unknown time".to_owned(), crate::dates::show);
+        report.messages.push(format!("skipped: \"{name}\" {what}. The recorded period starts at {start}. A name has one record, so give each job its own"));
     }
     report
 }

@@ -1,5 +1,8 @@
 //! `run --once-per`: the period of a run, and whether COMMAND is known to have finished it.
 
+use std::time::{Duration, SystemTime};
+
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use quorumlock::any::Guard;
 use quorumlock::{Job, Period};
 use serde_json::{Value, json};
@@ -7,8 +10,9 @@ use serde_json::{Value, json};
 use super::supervise::Ending;
 use crate::args::Periodic;
 use crate::failure::Failure;
+use crate::settings::Settings;
 use crate::warden::End;
-use crate::{dates, render};
+use crate::{dates, direct, render};
 
 /// What one run has learnt about its period.
 #[derive(Clone, Copy, Debug)]
@@ -108,4 +112,32 @@ impl PeriodReport {
             "recorded": self.recorded,
         })
     }
+}
+
+/// The latest start that is recorded for a name on the first quorum to answer, for a message.
+///
+/// The library's check says only whether there is a record, and its `status` waits for a hung master.
+pub(super) async fn read_record(settings: &Settings, resource: &[u8]) -> Option<SystemTime> {
+    const LIMIT: Duration = Duration::from_secs(1);
+    /// The year 10000 in Unix milliseconds, which cannot be shown as a date.
+    const TOO_LATE: u64 = 253_402_300_800_000;
+    let key = [
+        b"quorumlock:done:",
+        settings.prefix().unwrap_or_default(),
+        resource,
+    ]
+    .concat();
+    let read = async |master: &direct::Entry| {
+        let mut connection = master.locate().await?.connect(LIMIT).await?;
+        connection.query(&[b"GET", &key]).await
+    };
+    let masters = direct::entries(settings).ok()?;
+    let records: Vec<_> = FuturesUnordered::from_iter(masters.iter().map(read))
+        .filter_map(async |reply| reply.ok())
+        .take(masters.len() / 2 + 1)
+        .take_until(tokio::time::sleep(LIMIT))
+        .collect()
+        .await;
+    let start = records.iter().filter_map(direct::number).max()?;
+    (start < TOO_LATE).then(|| SystemTime::UNIX_EPOCH + Duration::from_millis(start))
 }

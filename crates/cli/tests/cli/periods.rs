@@ -281,3 +281,16 @@ fn a_record_is_shown_as_a_date_and_can_be_forgotten() {
             .contains("still counts")
     );
 }
+
+#[test]
+fn a_job_that_another_jobs_record_skips_is_told_its_start() {
+    let fleet = Fleet::start(3);
+    let backup = run(
+        "job --prefix p: --once-per day",
+        &["sh", "-c", "date -ud @$QUORUMLOCK_PERIOD_START +%FT%TZ"],
+    );
+    let start = output(on(&fleet), backup).out;
+    let prune = job(&fleet, "--prefix p:", "exit 9");
+    let expected = format!("starts at {}. A name has one record", start.trim());
+    assert!(prune.expect(0).err.contains(&expected), "{prune:?}");
+}
