@@ -201,6 +201,7 @@ fn compare(cases: &[Case], runners: &[Runner]) {
 }
 
 #[test]
+#[ignore = "needs make"]
 fn scripts_behave_as_under_flock() {
     compare(SCRIPTS, &[detached, at_terminal]);
 }

@@ -312,6 +312,7 @@ const PRINTS_SIGNALS: &str = "import os, signal as s; all = {2, 10, 12}; s.pthre
     print(f'group:{os.getpgrp()}'); [print(f'got-{n:d}') for n in iter(lambda: s.sigwait(all), 0)]";
 
 #[test]
+#[ignore = "needs python3"]
 fn a_signal_arrives_once_wherever_it_was_sent() {
     let fleet = Fleet::start(1);
     for wrappers in [
