@@ -393,7 +393,7 @@ impl Warden {
 
     /// When TERM is due, and why.
     fn term_due(&self) -> (Instant, Reason) {
-        let latest = self.deadline.before(self.grace.max(KILL_MARGIN));
+        let latest = latest_term(self.deadline, self.grace);
         match self.leftovers_since.map(|since| since.after(self.grace)) {
             Some(due) if due < latest => (due, Reason::CommandEnded),
             Some(_) | None => (latest, Reason::DeadlineReached),
@@ -404,9 +404,9 @@ impl Warden {
     fn next_timeout(&self) -> Instant {
         match (self.ending_since, self.killing) {
             (None, _) => self.term_due().0,
-            (Some(since), None) => since
-                .after(self.grace)
-                .min(self.deadline.before(KILL_MARGIN).before(self.scan_time)),
+            (Some(since), None) => {
+                kill_due(since, self.grace, self.deadline.before(self.scan_time))
+            }
             // An absolute time, so that other events cannot postpone it.
             (Some(_), Some((again, _))) => again,
         }
@@ -515,6 +515,14 @@ impl Warden {
     }
 }
 
+fn latest_term(deadline: Instant, grace: Duration) -> Instant {
+    deadline.before(grace.max(KILL_MARGIN))
+}
+
+fn kill_due(term: Instant, grace: Duration, deadline: Instant) -> Instant {
+    term.after(grace).min(deadline.before(KILL_MARGIN))
+}
+
 /// Whether a child of this process is in `group`, whose id it reserves until it is reaped.
 #[cfg(target_os = "linux")]
 fn has_child_in(group: Pid) -> bool {
@@ -527,4 +535,26 @@ fn has_child_in(group: Pid) -> bool {
 #[cfg(not(target_os = "linux"))]
 fn has_child_in(_: Pid) -> bool {
     true
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn kill_precedes_the_deadline_whenever_term_was_sent() {
+        let ms = Duration::from_millis;
+        let at = |time| Instant::default().after(ms(time));
+        let deadline = at(8000);
+        assert_eq!(latest_term(deadline, ms(2000)), at(6000));
+        assert_eq!(latest_term(deadline, ms(0)), at(7960));
+        for (term, grace, kill) in [
+            (1000, 2000, 3000),
+            (1000, 0, 1000),
+            (6000, 2000, 7960),
+            (7990, 0, 7960),
+        ] {
+            assert_eq!(kill_due(at(term), ms(grace), deadline), at(kill));
+        }
+    }
 }

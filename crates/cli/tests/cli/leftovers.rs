@@ -61,9 +61,9 @@ fn leftovers_have_the_lock_and_get_signals() {
 fn a_lost_lock_gives_leftovers_no_extra_time() {
     let (fleet, folder) = (Fleet::start(1), tempfile::tempdir().unwrap());
     let job_output = JobOutput::new(folder.path(), "w");
-    // The extension after 3 s finds the loss; the work would end within its grace period.
-    let work = "echo alone; sleep 4.4; echo finished";
-    let running = leaving(&fleet, &job_output, "k --ttl 9s --grace 4.5s", work);
+    // The extension after 6 s finds the loss; the work would end within its grace period.
+    let work = "echo alone; sleep 8.5; echo finished";
+    let running = leaving(&fleet, &job_output, "k --ttl 18s --grace 9s", work);
     steal(&fleet, "k", Duration::from_secs(60));
     assert_eq!(job_output.ended(WAIT_LIMIT), [""; 0]);
     assert!(running.end().expect(76).err.contains("sleep (pid"));

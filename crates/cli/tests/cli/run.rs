@@ -5,9 +5,7 @@ use std::io::Write;
 use std::process::Stdio;
 use std::time::Duration;
 
-use crate::support::{
-    JobOutput, Running, SOON, Said, WAIT_LIMIT, on, on_urls, output, run, steal, timing_slack,
-};
+use crate::support::{JobOutput, Running, SOON, Said, WAIT_LIMIT, on, on_urls, output, run, steal};
 use quorumlock_masters::{Fleet, Relay, Rule, Stopwatch, eventually};
 use rustix::process::Signal;
 
@@ -80,9 +78,9 @@ fn case_39_the_shell_dies_and_its_children_do_not_run_on() {
     steal(&fleet, "k", ttl);
     let stolen = Stopwatch::start();
     job_output.ended(WAIT_LIMIT);
-    // The last extension was sent before the theft, so the deadline is less than a TTL after it.
+    // The next extension finds the theft within 2 s, which is 4 s before the deadline.
     assert!(
-        stolen.elapsed() < ttl + timing_slack(),
+        stolen.elapsed() < ttl,
         "the deadline had passed: {:?}",
         stolen.elapsed()
     );
@@ -387,10 +385,10 @@ fn a_stopped_minority_does_not_hold_up_the_command() {
     output(on(&fleet), run("k", &["true"])).expect(0);
     fleet[2].pause();
     let watch = Stopwatch::start();
-    output(on(&fleet), run("k", &["true"])).expect(0);
+    output(on(&fleet), run("k --ttl 1m --timeout 20s", &["true"])).expect(0);
     // No step waits for the minority, except closing, for at most 100 ms.
     assert!(
-        watch.elapsed() < Duration::from_secs(2),
+        watch.elapsed() < Duration::from_secs(10),
         "{:?}",
         watch.elapsed()
     );

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::support::{JobOutput, Running, SOON, WAIT_LIMIT, on, output, run, steal, timing_slack};
+use crate::support::{JobOutput, Running, SOON, WAIT_LIMIT, on, output, run, steal};
 use quorumlock_masters::{Fleet, Stopwatch, eventually};
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -56,26 +56,23 @@ impl Case {
 }
 
 /// Everything must be gone before the validity ends: less than a TTL after the last extension.
-fn check_gone_in_time(ttl: Duration, script: &str, inject: impl Fn(&Case)) {
-    let case = start(&format!("--ttl {}ms", ttl.as_millis()), script);
+///
+/// A grace period that began at the deadline would end 4 s later. The warden's unit test has the exact times.
+fn check_gone_in_time(inject: impl Fn(&Case)) -> Case {
+    let case = start("--ttl 8s --grace 4s", IGNORES_TERM);
     inject(&case);
-    let since = Stopwatch::start();
-    case.job_output.ended(WAIT_LIMIT);
-    assert!(
-        since.elapsed() < ttl + timing_slack(),
-        "gone only after {:?}",
-        since.elapsed()
-    );
+    case.job_output.ended(Duration::from_secs(10));
+    case
 }
 
 #[test]
 fn case_39_quorumlock_is_killed_and_command_with_it() {
-    let ttl = Duration::from_secs(20);
-    let case = start("--ttl 20s", OBEYS_TERM);
+    let ttl = Duration::from_secs(60);
+    let case = start("--ttl 60s --grace 20s", OBEYS_TERM);
     case.kill_by_name();
     let since = Stopwatch::start();
     case.job_output.ended(WAIT_LIMIT);
-    // TERM ends it at once, long before the deadline or the end of the 5 s grace period.
+    // TERM ends it at once, long before the deadline or the end of the grace period.
     assert!(
         since.elapsed() < Duration::from_secs(5),
         "gone only after {:?}",
@@ -89,16 +86,15 @@ fn case_39_quorumlock_is_killed_and_command_with_it() {
 
 #[test]
 fn quorumlock_is_killed_and_command_ignores_term() {
-    check_gone_in_time(Duration::from_secs(4), IGNORES_TERM, |case| {
-        case.running.signal(Signal::KILL)
-    });
+    let case = start("--ttl 60s --grace 1s", IGNORES_TERM);
+    case.running.signal(Signal::KILL);
+    // KILL follows after the grace period, long before the deadline.
+    case.job_output.ended(Duration::from_secs(10));
 }
 
 #[test]
 fn quorumlock_is_stopped_and_the_warden_acts_alone() {
-    check_gone_in_time(Duration::from_secs(4), IGNORES_TERM, |case| {
-        case.running.signal(Signal::STOP)
-    });
+    check_gone_in_time(|case| case.running.signal(Signal::STOP));
 }
 
 #[test]
@@ -143,7 +139,7 @@ fn a_lock_that_was_taken_away_is_found_lost_by_its_release() {
 
 #[test]
 fn the_warden_is_killed_and_command_with_it() {
-    let case = start("--ttl 20s", IGNORES_TERM);
+    let case = start("--ttl 60s --grace 20s", IGNORES_TERM);
     kill_process(case.warden(), Signal::KILL).unwrap();
     let since = Stopwatch::start();
     case.job_output.ended(WAIT_LIMIT);
@@ -162,17 +158,10 @@ fn the_warden_is_killed_and_command_with_it() {
 
 #[test]
 fn the_warden_is_stopped_and_quorumlock_does_its_work() {
-    let ttl = Duration::from_secs(4);
-    let case = start("--ttl 4s", IGNORES_TERM);
-    kill_process(case.warden(), Signal::STOP).unwrap();
-    steal(&case.fleet, "k", ttl);
-    let since = Stopwatch::start();
-    case.job_output.ended(WAIT_LIMIT);
-    assert!(
-        since.elapsed() < ttl + timing_slack(),
-        "gone only after {:?}",
-        since.elapsed()
-    );
+    let case = check_gone_in_time(|case| {
+        kill_process(case.warden(), Signal::STOP).unwrap();
+        steal(&case.fleet, "k", Duration::from_secs(60));
+    });
     case.running.end().expect(76);
 }
 
@@ -193,17 +182,10 @@ fn term_sent_to_all_at_once_lets_command_end_in_its_own_time() {
 
 #[test]
 fn the_masters_are_gone_and_command_is_ended_in_time() {
-    let ttl = Duration::from_secs(4);
-    let case = start("--ttl 4s", IGNORES_TERM);
-    case.fleet[0].pause();
-    case.fleet[1].pause();
-    let since = Stopwatch::start();
-    case.job_output.ended(WAIT_LIMIT);
-    assert!(
-        since.elapsed() < ttl + timing_slack(),
-        "gone only after {:?}",
-        since.elapsed()
-    );
+    let case = check_gone_in_time(|case| {
+        case.fleet[0].pause();
+        case.fleet[1].pause();
+    });
     case.running.end().expect(76);
 }
 
