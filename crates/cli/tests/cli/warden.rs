@@ -295,10 +295,12 @@ fn a_loss_before_command_starts_is_reported() {
 fn kills_a_command_that_keeps_forking() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("again");
-    // Each process starts the next in a new session, and exits. Deleting the file breaks the chain.
-    std::fs::write(&file, "trap '' TERM; setsid sh \"$0\" & exit").unwrap();
+    // Each process starts the next and exits. Deleting the file breaks the chain.
+    std::fs::write(&file, "trap '' TERM; sh \"$0\" & exit").unwrap();
+    // The chains escape COMMAND's group in one new session. Linux shares the CPU per session, so
+    // a session for each process would starve other tests.
     let script = format!(
-        "for i in 1 2 3 4 5 6 7 8 9; do sh {} & done; echo ready",
+        "setsid sh -c 'for i in 1 2 3 4 5 6 7 8 9; do sh {} & done'; echo ready",
         file.display()
     );
     let case = start("--grace 100ms", &script);
