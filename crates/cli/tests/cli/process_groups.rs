@@ -231,6 +231,7 @@ fn term_in_a_shared_group_reaches_new_workers_and_spares_the_cleanup() {
     );
     for round in 0..5 {
         let job_output = JobOutput::new(session.folder.path(), &round.to_string());
+        // Its output is a named pipe, so the job shares the group.
         let shown = session.enter(&format!("$Q run k -- ./job >{round}"), "");
         assert_eq!(job_output.ended(WAIT_LIMIT), ["cleaned"]);
         assert!(!shown.contains("left running"), "{shown}");
@@ -255,8 +256,9 @@ fn kill_is_in_time_however_long_a_scan_takes() {
         session.shell.type_in(&format!(
             "strace -DDfqqo /dev/null {delay} $Q run k --ttl 3s --grace 0 -- ./job {input}\n"
         ));
-        assert_eq!(job_output.ended(WAIT_LIMIT), ["ready"], "{delay} {input}");
+        let lines = job_output.ended(WAIT_LIMIT);
         session.shell.line("kill -KILL $(<pid); echo done", "done");
+        assert_eq!(lines, ["ready"], "{delay} {input}");
     };
     std::thread::scope(|scope| {
         scope.spawn(|| check(slow_host, "</dev/null"));
