@@ -303,10 +303,13 @@ fn kills_a_command_that_keeps_forking() {
         "setsid sh -c 'for i in 1 2 3 4 5 6 7 8 9; do sh {} & done'; echo ready",
         file.display()
     );
-    let case = start("--grace 100ms", &script);
-    case.job_output.ended(Duration::from_secs(10));
-    case.running.end().expect(0);
-    case.fleet.assert_no_key("k", SOON);
+    // A single KILL can end all chains by luck.
+    for _ in 0..3 {
+        let case = start("--grace 100ms", &script);
+        case.job_output.ended(Duration::from_secs(10));
+        case.running.end().expect(0);
+        case.fleet.assert_no_key("k", SOON);
+    }
 }
 
 #[test]
