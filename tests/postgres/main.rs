@@ -53,6 +53,6 @@ fn signal(kind: &str, pid: &str) {
     assert!(sent.unwrap().success());
 }
 
-/// About this many threads must wake between cause and effect, so timing assertions allow this
-/// multiple of the host's scheduling delay.
-const WAKE_UPS: u32 = 10;
+/// How long the library waits for the reply to a statement. A call that wrongly waits for a silent
+/// server takes at least this much longer.
+const RESPONSE_TIMEOUT: std::time::Duration = ms(2_000);

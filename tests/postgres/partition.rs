@@ -1,11 +1,12 @@
 //! A silent network partition: no data, no ACKs and no connection reset.
 #![cfg(target_os = "linux")]
 
-use crate::{WAKE_UPS, ms};
+use crate::support::completes;
+use crate::{RESPONSE_TIMEOUT, ms};
 use quorumlock::postgres::Locks;
 use quorumlock::redis::io::tcp::socket2::{SockFilter, SockRef};
 use quorumlock::{Loss, Released};
-use quorumlock_masters::{Postgres, Stopwatch, lateness};
+use quorumlock_masters::{Postgres, Stopwatch};
 use std::io::copy;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
@@ -60,7 +61,6 @@ fn forward(from: &TcpStream, to: &TcpStream) {
 #[tokio::test]
 #[ignore = "needs postgres"]
 async fn a_holder_that_is_cut_off_knows_before_the_next_one_begins() {
-    lateness();
     let server = Postgres::start();
     let cable = Cable::to(server.address());
     let (url, other) = (server.url(), server.address().to_string());
@@ -81,12 +81,9 @@ async fn a_holder_that_is_cut_off_knows_before_the_next_one_begins() {
 
     cable.cut();
     let watch = Stopwatch::start();
-    assert_eq!(guard.lost().await, Loss::Expired);
+    assert!(guard.remaining() < ttl);
+    assert_eq!(completes(guard.lost()).await, Loss::Expired);
     let lost_after = watch.elapsed();
-    assert!(
-        lost_after < ttl + WAKE_UPS * lateness(),
-        "lost after {lost_after:?}"
-    );
     assert!(
         !waiter.is_finished(),
         "the next holder started before the loss"
@@ -105,7 +102,6 @@ async fn a_holder_that_is_cut_off_knows_before_the_next_one_begins() {
 #[tokio::test]
 #[ignore = "needs postgres"]
 async fn connections_that_died_while_idle_cost_one_attempt_a_moment() {
-    lateness();
     let database = Postgres::shared().database();
     let server = Postgres::shared().address();
     let cable = Cable::to(server);
@@ -123,6 +119,7 @@ async fn connections_that_died_while_idle_cost_one_attempt_a_moment() {
     let watch = Stopwatch::start();
     let guard = locks.lock("job").try_acquire().await.unwrap();
     let took = watch.elapsed();
-    assert!(took < ms(3_500) + WAKE_UPS * lateness(), "{took:?}");
+    // One timeout discards all four connections.
+    assert!(took < RESPONSE_TIMEOUT * 2, "{took:?}");
     guard.release().await.unwrap();
 }

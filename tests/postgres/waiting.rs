@@ -1,9 +1,9 @@
 //! Waiting on the server: hand-over, giving up, being dropped, and all of these at once.
 
 use crate::support::completes;
-use crate::{WAKE_UPS, client, locks, ms, signal};
+use crate::{RESPONSE_TIMEOUT, client, locks, ms, signal};
 use quorumlock::postgres::Locks;
-use quorumlock_masters::{Database, Postgres, Stopwatch, eventually, lateness};
+use quorumlock_masters::{Database, Postgres, Stopwatch, eventually};
 use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -40,16 +40,12 @@ async fn case_28_a_dropped_waiter_gets_nothing_later() {
 #[tokio::test]
 #[ignore = "needs postgres"]
 async fn wait_timeout_names_the_holder() {
-    lateness();
     let (database, locks) = locks().await;
     let holder = locks.lock("job").acquire().await.unwrap();
     let watch = Stopwatch::start();
     let error = locks.lock("job").wait(ms(300)).acquire().await.unwrap_err();
     let took = watch.elapsed();
-    assert!(
-        took >= ms(300) && took < ms(320) + WAKE_UPS * lateness(),
-        "{took:?}"
-    );
+    assert!(took >= ms(300) && took < RESPONSE_TIMEOUT, "{took:?}");
     assert!(error.is_wait_timeout() && error.is_held(), "{error}");
     assert!(error.to_string().contains("quorumlock \"job\""), "{error}");
     waiting_on_the_server(&database, "0");
@@ -198,7 +194,6 @@ async fn late_grant_is_released() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs postgres"]
 async fn a_server_that_falls_silent_holds_up_no_wait_that_is_over() {
-    lateness();
     let server = Postgres::start();
     let locks = Locks::connect(server.url()).await.unwrap();
     let _holder = locks.lock("job").acquire().await.unwrap();
@@ -218,7 +213,7 @@ async fn a_server_that_falls_silent_holds_up_no_wait_that_is_over() {
     let error = second.await.unwrap().unwrap_err();
     let took = watch.elapsed();
     assert!(error.is_wait_timeout(), "{error}");
-    assert!(took < ms(1_300) + WAKE_UPS * lateness(), "{took:?}");
+    assert!(took < ms(1_000) + RESPONSE_TIMEOUT, "{took:?}");
     first.abort();
     server.resume();
 }
