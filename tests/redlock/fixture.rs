@@ -1,12 +1,13 @@
 //! The time limits, handles and server checks that the modules share.
 
 use crate::support::{await_admission, eventually, ms, secs};
-use quorumlock::{Builder, Guard, MasterAddress, Redlock};
-use quorumlock_masters::{Fleet, Network, Server};
+use quorumlock::{Builder, Guard, InMemory, MasterAddress, Redlock, Released};
+use quorumlock_masters::{Fleet, Network, Server, Stopwatch};
 use std::future::poll_fn;
 use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
+use tokio::time::Instant;
 
 // Upper bounds that hold on a busy host. To show that a key was deleted and did not merely expire,
 // a test needs one that is well below its TTL.
@@ -21,6 +22,12 @@ pub(crate) const SOON: Duration = secs(3);
 pub(crate) const GENEROUS: Duration = secs(10);
 /// For a step on a replicated group, which may have to elect a primary first.
 pub(crate) const GROUP_LIMIT: Duration = secs(30);
+
+/// Settings with a per-master timeout of twice [`GENEROUS`]. A busy host does not reach it, and a
+/// call that wrongly waits for it exceeds that limit.
+pub(crate) fn patient() -> Builder {
+    Redlock::builder().attempt_timeout(GENEROUS * 2)
+}
 
 /// The default settings for these masters.
 pub(crate) fn builder_for(urls: impl IntoIterator<Item: Into<MasterAddress>>) -> Builder {
@@ -59,6 +66,11 @@ pub(crate) async fn connect_relayed_with(network: &Network, builder: Builder) ->
     redlock
 }
 
+/// As [`connect_relayed`], with [`patient`] settings.
+pub(crate) async fn connect_patient(network: &Network) -> Redlock {
+    connect_relayed_with(network, patient()).await
+}
+
 /// Connects a blocking handle, and waits for each master.
 pub(crate) fn connect_blocking(fleet: &Fleet) -> quorumlock::blocking::Redlock {
     let redlock = quorumlock::blocking::Redlock::connect(fleet.urls()).unwrap();
@@ -78,6 +90,21 @@ pub(crate) async fn within<F: Future>(limit: Duration, what: &str, future: F) ->
         panic!("{what} took longer than {limit:?}");
     };
     value
+}
+
+/// Releases, and retries after a timeout, which a busy host can cause.
+pub(crate) async fn release_with_retry(guard: &Guard) -> Released {
+    let watch = Stopwatch::start();
+    loop {
+        match guard.release().await {
+            Ok(released) => return released,
+            Err(error) => {
+                assert!(error.is_unreachable(), "{error}");
+                assert!(watch.elapsed() < SOON, "never answered: {error}");
+            }
+        }
+        tokio::time::sleep(ms(10)).await;
+    }
 }
 
 /// Drops a future after so many polls; `None` if it was not complete by then.
@@ -119,6 +146,54 @@ pub(crate) fn steal(servers: &[Server], key: &str) {
     }
 }
 
+/// Gives the key a minute to live on every master, so that only a delete removes it during a test.
+pub(crate) fn prolong(fleet: &Fleet, key: &str) {
+    for server in fleet.iter() {
+        server.command(&["PEXPIRE", key, "60000"]).unwrap();
+    }
+}
+
 pub(crate) fn names(guard: &Guard) -> Vec<&[u8]> {
     guard.resources().collect()
+}
+
+// Exact deadlines are tested in virtual time, with `#[tokio::test(start_paused = true)]`.
+
+/// Tokio rounds each timer up to a millisecond, and the client batches requests for another.
+pub(crate) const ROUNDING: Duration = ms(3);
+
+/// Three in-memory masters in virtual time, and a handle with the default settings.
+pub(crate) async fn paused() -> InMemory {
+    Redlock::builder().in_memory_paused(3).await.unwrap()
+}
+
+/// Awaits the future, and asserts that it takes this much virtual time.
+pub(crate) async fn takes<F: Future>(expected: Duration, future: F) -> F::Output {
+    let began = Instant::now();
+    let output = within(expected + ROUNDING, "the call", future).await;
+    let took = began.elapsed();
+    assert!(
+        took + ROUNDING >= expected,
+        "took {took:?}, not {expected:?}"
+    );
+    output
+}
+
+/// As [`steal`], on the first `count` masters. Unlike [`InMemory::steal`], it tells no guard.
+pub(crate) fn steal_in_memory(masters: &InMemory, count: usize, key: &str) {
+    for master in 0..count {
+        let stolen = masters.command(master, &["SET", key, "thief", "PX", "60000"]);
+        stolen.unwrap();
+    }
+}
+
+/// The value of the key on an in-memory master.
+pub(crate) fn stored(masters: &InMemory, master: usize, key: &str) -> Option<String> {
+    redis::from_redis_value(masters.command(master, &["GET", key]).unwrap()).unwrap()
+}
+
+/// Asserts that the masters are empty as soon as the requests in flight have run.
+pub(crate) async fn assert_emptied(masters: &InMemory) {
+    tokio::time::sleep(ROUNDING).await;
+    assert!(masters.keys().is_empty(), "{:?}", masters.keys());
 }

@@ -1,6 +1,6 @@
 //! The whole life of one lock on real masters: acquire, hold, extend, release.
 
-use crate::fixture::SHORTLY;
+use crate::fixture::{SHORTLY, connect_with, patient, prolong};
 use quorumlock::{ErrorKind, Redlock, Released};
 use quorumlock_masters::Fleet;
 use std::time::Duration;
@@ -23,13 +23,15 @@ async fn acquires_excludes_and_releases() {
 
 #[tokio::test]
 async fn the_watchdog_extends_and_run_releases() {
-    let fleet = Fleet::start(3);
-    let redlock = Redlock::connect(fleet.urls()).await.unwrap();
+    let fleet = &Fleet::start(3);
+    let redlock = connect_with(patient().masters(fleet.urls())).await;
     let out = redlock
         .lock("a")
-        .ttl(Duration::from_millis(300))
+        .ttl(Duration::from_millis(1400))
         .run(|held| async move {
             tokio::time::sleep(Duration::from_millis(1500)).await;
+            // From here on, only a delete removes the key in time.
+            prolong(fleet, "a");
             held.is_held()
         })
         .await

@@ -1,6 +1,6 @@
 //! A handle works from any runtime: one after another, two at once, and after the one that built it has ended.
 
-use crate::fixture::SHORTLY;
+use crate::fixture::{SHORTLY, SOON, connect_with, patient};
 use quorumlock::{Guard, Redlock, Released};
 use quorumlock_masters::{Fleet, Relay, Stopwatch, eventually, pause};
 use std::sync::OnceLock;
@@ -8,9 +8,6 @@ use std::thread;
 use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
-
-/// Below the default per-master timeout of one second, which no cycle should wait for.
-const CYCLE_LIMIT: Duration = Duration::from_millis(900);
 
 fn current_thread() -> Runtime {
     Builder::new_current_thread().enable_all().build().unwrap()
@@ -24,12 +21,13 @@ fn multi_thread() -> Runtime {
         .unwrap()
 }
 
+/// Acquires and releases, without waiting for the timeout of a [`patient`] handle.
 async fn cycle(redlock: &Redlock) {
     let watch = Stopwatch::start();
     let guard = redlock.lock("a").try_acquire().await.unwrap();
     assert!(guard.is_held());
     assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
-    assert!(watch.elapsed() < CYCLE_LIMIT, "{:?}", watch.elapsed());
+    assert!(watch.elapsed() < SOON, "{:?}", watch.elapsed());
 }
 
 /// This happens to a handle in a `static` that several `#[tokio::test]` functions share.
@@ -39,7 +37,7 @@ fn a_static_handle_serves_one_runtime_after_another() {
     let fleet = Fleet::start(3);
     let first = current_thread();
     first.block_on(async {
-        let redlock = Redlock::connect(fleet.urls()).await.unwrap();
+        let redlock = connect_with(patient().masters(fleet.urls())).await;
         HANDLE.set(redlock).unwrap();
         cycle(HANDLE.get().unwrap()).await;
     });
@@ -63,7 +61,7 @@ fn a_static_handle_serves_one_runtime_after_another() {
 #[test]
 fn a_handle_built_outside_any_runtime_serves_the_first_that_comes() {
     let fleet = Fleet::start(3);
-    let redlock = Redlock::builder().masters(fleet.urls()).build().unwrap();
+    let redlock = patient().masters(fleet.urls()).build().unwrap();
     current_thread().block_on(cycle(&redlock));
     multi_thread().block_on(cycle(&redlock));
     fleet.assert_no_key("a", SHORTLY);
@@ -77,7 +75,7 @@ fn a_guard_outlives_the_runtime_that_acquired_it() {
     for make in [current_thread, multi_thread] {
         let runtime = make();
         let (redlock, guard, dropped) = runtime.block_on(async {
-            let redlock = Redlock::connect(fleet.urls()).await.unwrap();
+            let redlock = connect_with(patient().masters(fleet.urls())).await;
             let guard = redlock.lock("a").ttl(ttl).acquire().await.unwrap();
             let dropped = redlock.lock("b").acquire().await.unwrap();
             (redlock, guard, dropped)
@@ -102,7 +100,7 @@ fn a_guard_outlives_the_runtime_that_acquired_it() {
 #[test]
 fn a_runtime_that_ends_in_the_middle_leaves_no_key() {
     let fleet = Fleet::start(3);
-    let redlock = Redlock::builder().masters(fleet.urls()).build().unwrap();
+    let redlock = patient().masters(fleet.urls()).build().unwrap();
     for round in 0..20_u64 {
         let runtime = multi_thread();
         for task in 0..8 {
@@ -159,7 +157,7 @@ async fn play(redlock: Redlock, mut turn: Receiver<u32>, other: Sender<u32>, end
 /// Two runtimes live at once, on two threads, and take turns on one resource.
 fn alternate(rounds: u32, ending: Ending, make: [fn() -> Runtime; 2]) {
     let fleet = Fleet::start(3);
-    let redlock = Redlock::builder().masters(fleet.urls()).build().unwrap();
+    let redlock = patient().masters(fleet.urls()).build().unwrap();
     let (to_first, first) = channel(1);
     let (to_second, second) = channel(1);
     to_first.try_send(rounds).unwrap();
@@ -193,7 +191,7 @@ fn a_release_cancelled_in_a_new_runtime_is_known_to_the_next_call() {
     let fleet = Fleet::start(3);
     let first = current_thread();
     let guard = first.block_on(async {
-        let redlock = Redlock::connect(fleet.urls()).await.unwrap();
+        let redlock = connect_with(patient().masters(fleet.urls())).await;
         // `status` waits for every master, whereas an acquisition waits only for a quorum.
         assert_eq!(redlock.status("a").await.unwrap().answered(), 3);
         let guard = redlock.lock("a").acquire().await.unwrap();

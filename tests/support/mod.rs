@@ -2,7 +2,7 @@
 #![allow(dead_code, reason = "each test binary uses a subset")]
 
 use quorumlock::{Membership, Redlock};
-use quorumlock_masters::{Flavour, Server, ServerBuilder, Stopwatch, lateness};
+use quorumlock_masters::{Flavour, Server, ServerBuilder, Stopwatch};
 use std::process::Command;
 use std::time::Duration;
 
@@ -41,11 +41,6 @@ pub(crate) fn passed_in_subprocess() -> bool {
     true
 }
 
-/// Tolerance for a timer that is itself under test. It follows the measured scheduling delay, up to a fixed limit.
-pub(crate) fn timer_slack() -> Duration {
-    (ms(50) + 4 * lateness()).min(secs(1))
-}
-
 /// How often a server has run this command, inside or outside scripts.
 pub(crate) fn calls(server: &Server, command: &str) -> u64 {
     let info = server.command(&["INFO", "commandstats"]).unwrap().text();
@@ -71,9 +66,8 @@ pub(crate) async fn completes<F: Future>(future: F) -> F::Output {
     tokio::time::timeout(secs(10), future).await.unwrap()
 }
 
-/// Runs a test on a two-thread runtime while measuring the scheduling delay for [`timer_slack`].
+/// Runs a test on a two-thread runtime.
 pub(crate) fn block_on<F: Future>(test: F) -> F::Output {
-    lateness();
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     runtime
         .worker_threads(2)

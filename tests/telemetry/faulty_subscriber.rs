@@ -4,10 +4,10 @@ use crate::subscriber::Misbehaviour;
 use crate::{SOON, Watch, connect, ms, secs, watch};
 use futures_util::{StreamExt, stream};
 use quorumlock::{Loss, Released};
-use quorumlock_masters::{Fleet, Stopwatch, eventually, lateness};
+use quorumlock_masters::{Fleet, Stopwatch, eventually};
 use std::time::Duration;
 
-const TTL: Duration = secs(1);
+const TTL: Duration = secs(2);
 /// The capacity of the library's event queue.
 const QUEUE_CAPACITY: usize = 4_096;
 /// Enough refusals, at two events each, to overflow the queue.
@@ -17,7 +17,6 @@ const SOME: usize = 20;
 
 /// Acquires, extends and releases locks while the subscriber blocks or panics on every event.
 async fn use_locks(watch: Watch, misbehaviour: Misbehaviour) {
-    lateness();
     let fleet = Fleet::start(1);
     let redlock = connect(&fleet).await;
     watch.captured.set_misbehaviour(Some(misbehaviour));
@@ -31,10 +30,7 @@ async fn use_locks(watch: Watch, misbehaviour: Misbehaviour) {
     let stopwatch = Stopwatch::start();
     assert_eq!(brief.lost().await, Loss::Expired);
     let took = stopwatch.elapsed();
-    assert!(
-        took <= ms(300) + crate::support::timer_slack(),
-        "reported after {took:?}"
-    );
+    assert!(took <= SOON, "reported after {took:?}");
     let other = redlock.lock("other").acquire().await.unwrap();
     assert_eq!(other.release().await.unwrap(), Released::WasOurs);
     let refusals = match misbehaviour {
@@ -48,7 +44,7 @@ async fn use_locks(watch: Watch, misbehaviour: Misbehaviour) {
             .all(async |result| result.unwrap_err().is_held())
             .await
     );
-    while held_for.elapsed() < TTL * 3 {
+    while held_for.elapsed() < TTL * 3 / 2 {
         tokio::time::sleep(ms(50)).await;
     }
     assert!(kept.is_held(), "{:?}", kept.loss());

@@ -1,17 +1,16 @@
 //! Late quorums and expired locks.
 
 use super::{ms, secs};
-use crate::fixture::{SHORTLY, connect};
+use crate::fixture::{SHORTLY, SOON, connect, patient};
 use quorumlock::{ErrorKind, Loss, Redlock, Released};
 use quorumlock_masters::{Fleet, Relay, Rule, Stopwatch, eventually};
-use std::time::Duration;
 
 /// A relay in front of each server, and a handle that goes through them.
 async fn relayed(fleet: &Fleet) -> (Vec<Relay>, Redlock) {
     let relays: Vec<_> = fleet.iter().map(|of| Relay::to(of.address())).collect();
-    let builder = Redlock::builder().masters(relays.iter().map(Relay::url));
-    // Longer than the injected delays, so that the validity ends before an attempt times out.
-    let redlock = builder.attempt_timeout(secs(2)).connect().await.unwrap();
+    let builder = patient().masters(relays.iter().map(Relay::url));
+    // The validity ends before an attempt times out.
+    let redlock = builder.connect().await.unwrap();
     let watch = Stopwatch::start();
     while redlock.status("all").await.unwrap().answered() < relays.len() {
         assert!(watch.elapsed() < secs(20), "not all of them are connected");
@@ -43,7 +42,7 @@ async fn case_04_a_quorum_after_the_validity_is_too_slow_and_rolled_back() {
     let watch = Stopwatch::start();
     let lock = redlock.lock("a").ttl(ms(120));
     let error = lock.try_acquire().await.unwrap_err();
-    assert!(watch.elapsed() < secs(1), "{:?}", watch.elapsed());
+    assert!(watch.elapsed() < SOON, "{:?}", watch.elapsed());
     assert_eq!(error.kind(), ErrorKind::TooSlow, "{error}");
     for relay in &relays {
         assert!(is_rolled_back(relay, &last_token(relay)));
@@ -64,9 +63,13 @@ async fn case_04_validity_counts_from_before_the_first_byte() {
     for relay in &relays {
         relay.answers(Rule::Delay(ms(150)));
     }
-    let guard = redlock.lock("a").ttl(ms(400)).acquire().await.unwrap();
-    // 400 ms less the delay of 150 ms, and less the drift: 1 % and 2 ms.
-    assert!(guard.remaining() <= ms(250 - 6), "{:?}", guard.remaining());
+    let guard = redlock.lock("a").ttl(secs(10)).acquire().await.unwrap();
+    // The TTL less the delay of 150 ms, and less the drift: 1 % and 2 ms.
+    assert!(
+        guard.remaining() <= ms(10_000 - 150 - 102),
+        "{:?}",
+        guard.remaining()
+    );
     assert!(guard.is_held());
     guard.release().await.unwrap();
     fleet.assert_no_key("a", SHORTLY);
@@ -235,9 +238,6 @@ async fn case_06_a_late_release_leaves_the_successor_alone() {
     fleet.assert_no_key("a", SHORTLY);
 }
 
-/// Well below the per-master timeout of two seconds, on a loaded machine.
-const AT_ONCE: Duration = Duration::from_millis(800);
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_19_releasing_an_expired_lock_is_answered_at_once_and_repeatedly() {
     let fleet = Fleet::start(3);
@@ -248,7 +248,7 @@ async fn case_19_releasing_an_expired_lock_is_answered_at_once_and_repeatedly() 
     for _ in 0..3 {
         let watch = Stopwatch::start();
         assert_eq!(guard.release().await.unwrap(), Released::NoLongerOurs);
-        assert!(watch.elapsed() < AT_ONCE, "{:?}", watch.elapsed());
+        assert!(watch.elapsed() < SOON, "{:?}", watch.elapsed());
     }
     let released = redlock.release("a", guard.token()).await.unwrap();
     assert_eq!(released, Released::NoLongerOurs);
@@ -265,7 +265,7 @@ async fn case_19_a_silent_master_does_not_delay_that_answer() {
     relays[2].answers(Rule::Hold);
     let watch = Stopwatch::start();
     assert_eq!(guard.release().await.unwrap(), Released::NoLongerOurs);
-    assert!(watch.elapsed() < AT_ONCE, "{:?}", watch.elapsed());
+    assert!(watch.elapsed() < SOON, "{:?}", watch.elapsed());
     relays[2].heal();
     fleet.assert_no_key("a", SHORTLY);
 }

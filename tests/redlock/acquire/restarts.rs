@@ -1,14 +1,9 @@
 //! Servers that forget scripts, or everything, under a held lock.
 
 use super::{ms, secs};
-use crate::fixture::SHORTLY;
-use crate::support::await_admission;
+use crate::fixture::{SHORTLY, SOON, connect_all_with, patient};
 use quorumlock::{ErrorKind, Guard, Redlock, Released};
 use quorumlock_masters::{Flavour, Fleet, Server, Stopwatch, eventually};
-use std::time::Duration;
-
-/// Below the default per-master timeout of 1 s, which no operation here should wait for.
-const ROUND_LIMIT: Duration = Duration::from_millis(700);
 
 fn forget_scripts(fleet: &Fleet) {
     for server in fleet.iter() {
@@ -18,14 +13,14 @@ fn forget_scripts(fleet: &Fleet) {
 
 async fn extend(guard: &Guard) {
     let watch = Stopwatch::start();
-    guard.extend(secs(40)).await.unwrap();
-    assert!(watch.elapsed() < ROUND_LIMIT, "{:?}", watch.elapsed());
+    guard.extend(secs(30)).await.unwrap();
+    assert!(watch.elapsed() < SOON, "{:?}", watch.elapsed());
 }
 
 async fn release(guard: &Guard) {
     let watch = Stopwatch::start();
     assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
-    assert!(watch.elapsed() < ROUND_LIMIT, "{:?}", watch.elapsed());
+    assert!(watch.elapsed() < SOON, "{:?}", watch.elapsed());
 }
 
 /// Restarts a server, empty, and waits until the handle has found it again.
@@ -39,8 +34,7 @@ async fn restart(redlock: &Redlock, server: &Server) {
 
 async fn check(flavour: Flavour) {
     let fleet = Fleet::with(3, |_| Server::builder().flavour(flavour.clone())).unwrap();
-    let redlock = Redlock::connect(fleet.urls()).await.unwrap();
-    await_admission(&redlock).await;
+    let redlock = connect_all_with(patient().masters(fleet.urls())).await;
     let guard = redlock.lock("a").try_acquire().await.unwrap();
     forget_scripts(&fleet);
     extend(&guard).await;
@@ -95,8 +89,7 @@ async fn case_32_a_rollback_needs_no_script_that_the_server_knows() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_32_a_rolling_restart_does_not_lose_a_held_lock() {
     let fleet = Fleet::start(3);
-    let redlock = Redlock::connect(fleet.urls()).await.unwrap();
-    await_admission(&redlock).await;
+    let redlock = connect_all_with(patient().masters(fleet.urls())).await;
     let guard = redlock.lock("a").ttl(secs(3)).acquire().await.unwrap();
     for server in fleet.iter() {
         server.restart();

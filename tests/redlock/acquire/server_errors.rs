@@ -2,7 +2,7 @@
 
 use super::faulty_masters::{run, url_of_user};
 use super::{fault, faults, ms, secs};
-use crate::fixture::{SHORTLY, connect};
+use crate::fixture::{SHORTLY, connect, connect_all_with, patient};
 use crate::support::await_admission;
 use quorumlock::{ErrorKind, FaultKind, Released};
 use quorumlock_masters::{Fault, FaultRule, Fleet, ScriptedMaster, Stopwatch, eventually};
@@ -10,9 +10,8 @@ use quorumlock_masters::{Fault, FaultRule, Fleet, ScriptedMaster, Stopwatch, eve
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_36_full_memory_stops_acquiring_but_neither_extension_nor_release() {
     let fleet = Fleet::start(3);
-    let redlock = connect(fleet.urls()).await;
-    await_admission(&redlock).await;
-    let guard = redlock.lock("a").ttl(ms(600)).acquire().await.unwrap();
+    let redlock = connect_all_with(patient().masters(fleet.urls())).await;
+    let guard = redlock.lock("a").ttl(ms(900)).acquire().await.unwrap();
     let by_hand = redlock.lock("b").without_watchdog().acquire().await;
     let by_hand = by_hand.unwrap();
     assert!(eventually(SHORTLY, || fleet.holders("b") == [0, 1, 2]));

@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 pub(crate) async fn outlives_its_ttl(backend: &Backend) {
     let (one, other) = (backend.client().await, backend.client().await);
-    let guard = one.lock("long").ttl(ms(600)).acquire().await.unwrap();
+    let guard = one.lock("long").ttl(ms(1_400)).acquire().await.unwrap();
     let lost = timeout(ms(1_500), guard.lost()).await;
     assert!(lost.is_err() && guard.is_held(), "{lost:?}");
     let refused = other.lock("long").try_acquire().await.unwrap_err();

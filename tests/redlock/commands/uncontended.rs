@@ -1,7 +1,7 @@
 //! MONITOR on every kind of server: which commands an acquisition, an extension and a release are.
 
 use super::{Operation, Sent, from_clients, ms, operation, token};
-use crate::fixture::soon;
+use crate::fixture::{SOON, soon};
 use crate::support::flavours;
 use quorumlock::{Guard, Redlock, Released};
 use quorumlock_masters::{Flavour, Fleet, Monitor, Server};
@@ -52,7 +52,7 @@ impl Watched {
     async fn end(self, count: usize) {
         assert!(self.client.close(ms(2_000)).await.is_empty());
         self.commands(count).await;
-        self.fleet.assert_no_key("k", ms(1_000));
+        self.fleet.assert_no_key("k", SOON);
         assert_eq!(self.fleet.total_keys(), 0);
     }
 
@@ -194,7 +194,7 @@ async fn only_a_release_notifies_waiters_and_only_once() {
         }
         assert!(watched.client.close(ms(2_000)).await.is_empty());
         assert_eq!(reported(), [3, 3, 3]);
-        watched.fleet.assert_no_key("k", ms(1_000));
+        watched.fleet.assert_no_key("k", SOON);
     })
     .await;
 }

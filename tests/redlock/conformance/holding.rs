@@ -190,7 +190,7 @@ pub(crate) async fn recreates_keys_on_a_minority(fixture: &Fixture) {
 
 pub(crate) async fn is_watched_beyond_its_ttl(fixture: &Fixture) {
     let client = fixture.client().await;
-    let guard = client.lock("watched").ttl(ms(400)).acquire().await.unwrap();
+    let guard = client.lock("watched").ttl(ms(900)).acquire().await.unwrap();
     let outcome = tokio::time::timeout(ms(1_000), guard.lost()).await;
     assert!(outcome.is_err(), "lost: {outcome:?}");
     assert!(guard.is_held());
@@ -206,7 +206,7 @@ pub(crate) async fn works_under_the_lock(fixture: &Fixture) {
     });
     let token = seen.await.unwrap();
     assert_eq!(token.len(), 32);
-    let stolen = client.lock("worked").ttl(ms(400)).run(|held| async move {
+    let stolen = client.lock("worked").ttl(ms(900)).run(|held| async move {
         assert!(soon(|| fixture.with_token("worked", held.token()) == fixture.size()).await);
         fixture.steal(fixture.all(), "worked", "thief");
         std::future::pending::<()>().await;

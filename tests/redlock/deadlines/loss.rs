@@ -1,56 +1,29 @@
 //! A loss is signalled before the validity ends, or soon after a stopped process resumes (R15).
 
-use crate::fixture::PROMPTLY;
-use crate::support::{block_on, connect_all, ms, timer_slack};
-use quorumlock::{Loss, Redlock};
-use quorumlock_masters::{ClientProcess, Fleet, Stopwatch, eventually, hear, pause, say};
+use crate::fixture::{PROMPTLY, SOON, assert_emptied, connect_with, patient, paused};
+use crate::support::ms;
+use quorumlock::Loss;
+use quorumlock_masters::{ClientProcess, Fleet, Server, Stopwatch, eventually, hear, pause, say};
 use std::env;
+use tokio::time::Instant;
 
-/// The signal is scheduled before the validity ends, so most holders receive it by then.
-#[test]
-fn lost_resolves_before_the_validity_ends() {
-    block_on(async {
-        let fleet = Fleet::start(3);
-        let redlock = connect_all(fleet.urls()).await;
-        let holders: Vec<_> = (0..20)
-            .map(|number| {
-                let lock = redlock
-                    .lock(format!("a{number}"))
-                    .ttl(ms(300 + 20 * number));
-                tokio::spawn(async move {
-                    let guard = lock.without_watchdog().acquire().await.unwrap();
-                    // Read after the watch was started: the validity ends no earlier than this.
-                    let watch = Stopwatch::start();
-                    let left = guard.remaining();
-                    let loss = guard.lost().await;
-                    let took = watch.elapsed();
-                    assert_eq!(loss, Loss::Expired);
-                    assert!(!guard.is_held());
-                    (took, left)
-                })
-            })
-            .collect();
-        let mut in_time = 0;
-        for holder in holders {
-            let (took, left) = holder.await.unwrap();
-            assert!(
-                took <= left + timer_slack(),
-                "reported {:?} late",
-                took.saturating_sub(left)
-            );
-            assert!(
-                took + ms(20) >= left,
-                "reported {:?} early",
-                left.saturating_sub(took)
-            );
-            in_time += usize::from(took <= left);
-        }
-        // A busy host delays some signals. If they were not scheduled early, all would be late.
-        assert!(in_time >= 3, "only {in_time} of 20 were notified in time");
-        for number in 0..20 {
-            fleet.assert_no_key(format!("a{number}"), PROMPTLY);
-        }
-    });
+/// The signal is scheduled before the validity ends, so that the holder has time to stop.
+#[tokio::test(start_paused = true)]
+async fn lost_resolves_before_the_validity_ends() {
+    let masters = paused().await;
+    let hold = async |number: u64| {
+        let lock = masters
+            .lock(format!("a{number}"))
+            .ttl(ms(300 + 20 * number));
+        let guard = lock.without_watchdog().acquire().await.unwrap();
+        let (began, left) = (Instant::now(), guard.remaining());
+        assert_eq!(guard.lost().await, Loss::Expired);
+        let took = began.elapsed();
+        assert!(took < left && took + ms(5) >= left, "{took:?} of {left:?}");
+        assert!(!guard.is_held());
+    };
+    crate::support::completes(futures_util::future::join_all((0..20).map(hold))).await;
+    assert_emptied(&masters).await;
 }
 
 const THIS_TEST: &str = "deadlines::loss::stopped_process_detects_loss_soon_after_resuming";
@@ -61,7 +34,7 @@ const MASTERS: &str = "QUORUMLOCK_TEST_STOPPED_WITH";
 fn stopped_process_detects_loss_soon_after_resuming() {
     match env::var(MASTERS) {
         Ok(masters) => holds_until_lost(&masters),
-        Err(_) => block_on(async { stops_and_continues() }),
+        Err(_) => stops_and_continues(),
     }
 }
 
@@ -74,21 +47,21 @@ fn stops_and_continues() {
     pause(ms(1_000));
     assert!(everywhere(), "its watchdog does not extend");
     child.pause();
-    fleet.assert_no_key("a", ms(2_000));
+    fleet.assert_no_key("a", SOON);
     let other = fleet[0].command(&["SET", "a", "other", "PX", "30000"]);
     other.unwrap();
     pause(ms(300));
+    // A child that asked the masters first would wait for its long timeout.
+    fleet.iter().for_each(Server::pause);
     child.tell("go on");
     child.resume();
     let watch = Stopwatch::start();
     let mut said = [child.line().unwrap(), child.line().unwrap()];
     let took = watch.elapsed();
+    fleet.iter().for_each(Server::resume);
     said.sort();
     assert_eq!(said, ["lost: Expired", "went on: is_held false"]);
-    assert!(
-        took < ms(250) + timer_slack(),
-        "reported {took:?} after it went on"
-    );
+    assert!(took < SOON, "reported {took:?} after it went on");
     assert_eq!(child.line().unwrap(), "dropped");
     assert_eq!(fleet[0].get("a").unwrap(), b"other");
     assert_eq!(fleet.holders("a"), [0]);
@@ -98,7 +71,7 @@ fn stops_and_continues() {
 fn holds_until_lost(masters: &str) {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
-        let redlock = Redlock::connect(masters.split(',')).await.unwrap();
+        let redlock = connect_with(patient().masters(masters.split(','))).await;
         let guard = redlock.lock("a").ttl(ms(900)).acquire().await.unwrap();
         say("held");
         let held = guard.held();

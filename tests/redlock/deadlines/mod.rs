@@ -3,6 +3,7 @@
 //! Latency is measured in `benches/`, not here.
 
 mod cycles;
+mod holding;
 mod loss;
 mod silent;
 mod ties;

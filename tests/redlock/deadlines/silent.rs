@@ -1,7 +1,7 @@
 //! One master that is silent or dead costs the others nothing, and is not flooded (case 21).
 
-use crate::fixture::PROMPTLY;
-use crate::support::{block_on, ms, timer_slack};
+use crate::fixture::{PROMPTLY, SOON};
+use crate::support::{block_on, ms};
 use quorumlock::{Redlock, Released, Restarts};
 use quorumlock_masters::{Fleet, Relay, Stopwatch, eventually};
 
@@ -9,6 +9,18 @@ async fn cycles(redlock: &Redlock, count: usize) {
     for number in 0..count {
         let guard = redlock.lock(format!("a{number}")).acquire().await.unwrap();
         assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
+    }
+}
+
+/// Waits until the third master grants locks again. A client that has written it off never asks it.
+async fn serves_again(redlock: &Redlock) {
+    let watch = Stopwatch::start();
+    loop {
+        let guard = redlock.lock("back").acquire().await.unwrap();
+        if eventually(ms(30), || guard.grants() == 3) {
+            return;
+        }
+        assert!(watch.elapsed() < SOON, "it does not serve again");
     }
 }
 
@@ -59,19 +71,7 @@ fn case_21_a_stopped_master_slows_nothing() {
         assert!(fixture.relay.connections().open <= 2);
 
         fixture.fleet[2].resume();
-        let watch = Stopwatch::start();
-        loop {
-            let guard = fixture.redlock.lock("back").acquire().await.unwrap();
-            let serves = eventually(ms(30), || guard.grants() == 3);
-            drop(guard);
-            if serves {
-                break;
-            }
-            assert!(
-                watch.elapsed() < ms(1_000) + timer_slack(),
-                "it does not serve again"
-            );
-        }
+        serves_again(&fixture.redlock).await;
         assert!(eventually(PROMPTLY, || fixture.fleet.total_keys() == 0));
     });
 }
@@ -86,19 +86,7 @@ fn case_21_a_dead_master_slows_nothing() {
         crate::support::completes(cycles(&fixture.redlock, 50)).await;
         fixture.fleet[2].restart();
         fixture.relay.refuse(false);
-        let watch = Stopwatch::start();
-        loop {
-            let guard = fixture.redlock.lock("back").acquire().await.unwrap();
-            let serves = eventually(ms(30), || guard.grants() == 3);
-            drop(guard);
-            if serves {
-                break;
-            }
-            assert!(
-                watch.elapsed() < ms(1_500) + timer_slack(),
-                "it does not serve again"
-            );
-        }
+        serves_again(&fixture.redlock).await;
         assert!(eventually(PROMPTLY, || fixture.fleet.total_keys() == 0));
     });
 }

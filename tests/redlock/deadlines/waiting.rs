@@ -1,103 +1,81 @@
 //! Waits meet their deadline, report the conflict and put little load on the masters (cases 25,
 //! 27).
 
-use crate::fixture::{PROMPTLY, builder_for, connect_with};
+use crate::fixture::{PROMPTLY, ROUNDING, assert_emptied, within};
 use crate::support::connect_all;
 use crate::support::{block_on, calls, ms};
-use quorumlock::{Builder, ErrorKind, Redlock};
-use quorumlock_masters::{Fleet, Server, Stopwatch, eventually, lateness, pause};
+use quorumlock::{Builder, ErrorKind, InMemory, Redlock};
+use quorumlock_masters::{Fleet, Server, Stopwatch, eventually, pause};
 use std::time::Duration;
+use tokio::time::Instant;
 
 const WAIT_LIMIT: Duration = ms(300);
 
-/// Settings with a pause of a second between attempts, far beyond the wait limit.
-fn slow_retries(urls: Vec<String>) -> Builder {
-    builder_for(urls).retry(ms(1_000), ms(1_000))
+/// Masters in virtual time, whose clients pause between attempts for far longer than the wait limit.
+async fn slow_retries(builder: Builder) -> InMemory {
+    let day = Duration::from_secs(86_400);
+    builder.retry(day, day).in_memory_paused(3).await.unwrap()
 }
 
-/// Waits five times, and checks that no wait ends early and that the median one ends on time.
+/// Checks that a wait ends between its last try, 10 ms before the limit, and the limit.
 async fn gives_up_in_time(redlock: &Redlock) -> quorumlock::Error {
-    let mut last = None;
-    let mut times = Vec::new();
-    for _ in 0..5 {
-        let watch = Stopwatch::start();
-        let error = redlock.lock("a").wait(WAIT_LIMIT).acquire().await;
-        times.push(watch.elapsed());
-        last = Some(error.unwrap_err());
-    }
-    times.sort();
-    let late = 4 * lateness();
-    assert!(times[0] + late >= ms(280), "back too early: {times:?}");
-    assert!(times[2] <= ms(320) + late, "back too late: {times:?}");
-    assert!(times[4] < ms(1_000), "it paused to the end: {times:?}");
-    last.unwrap()
+    let (began, wait) = (Instant::now(), redlock.lock("a").wait(WAIT_LIMIT).acquire());
+    let error = within(WAIT_LIMIT + ROUNDING, "the wait", wait).await;
+    let took = began.elapsed();
+    assert!(took + ms(10) >= WAIT_LIMIT, "back too early: {took:?}");
+    error.unwrap_err()
 }
 
-#[test]
-fn case_25_wait_ends_at_its_deadline_and_names_the_conflict() {
-    block_on(async {
-        let fleet = Fleet::start(3);
-        let holder = connect_all(fleet.urls()).await;
-        let guard = holder.lock("a").acquire().await.unwrap();
-        fleet.assert_key_on_all("a", PROMPTLY);
-        let redlock = connect_with(slow_retries(fleet.urls())).await;
-        let error = gives_up_in_time(&redlock).await;
-        assert_eq!(error.kind(), ErrorKind::GaveUp, "{error}");
-        assert!(error.is_wait_timeout() && error.is_held() && !error.is_unreachable());
-        assert!(error.denied() >= 2, "{error}");
-        assert!(error.to_string().contains("timed out waiting"), "{error}");
-        guard.release().await.unwrap();
-        fleet.assert_no_key("a", PROMPTLY);
-    });
+#[tokio::test(start_paused = true)]
+async fn case_25_wait_ends_at_its_deadline_and_names_the_conflict() {
+    let masters = slow_retries(Redlock::builder()).await;
+    let guard = masters.lock("a").acquire().await.unwrap();
+    let redlock = masters.another().await.unwrap();
+    let error = gives_up_in_time(&redlock).await;
+    assert_eq!(error.kind(), ErrorKind::GaveUp, "{error}");
+    assert!(error.is_wait_timeout() && error.is_held() && !error.is_unreachable());
+    assert!(error.denied() >= 2, "{error}");
+    assert!(error.to_string().contains("timed out waiting"), "{error}");
+    guard.release().await.unwrap();
+    assert_emptied(&masters).await;
 }
 
 /// Silent and dead masters are reported differently from a held lock.
-#[test]
-fn case_25_a_wait_for_masters_that_are_away() {
-    block_on(async {
-        let fleet = Fleet::start(3);
-        let redlock = connect_with(slow_retries(fleet.urls())).await;
-        for server in &fleet[1..] {
-            server.kill();
-        }
-        let error = gives_up_in_time(&redlock).await;
-        assert_eq!(error.kind(), ErrorKind::GaveUp, "{error}");
-        assert!(error.is_unreachable() && !error.is_held(), "{error}");
-        assert_eq!(error.failed(), 2, "{error}");
-        for server in &fleet[1..] {
-            server.restart();
-            server.pause();
-        }
-        let error = gives_up_in_time(&redlock).await;
-        assert_eq!(error.kind(), ErrorKind::GaveUp, "{error}");
-        assert!(error.is_unreachable() && !error.is_held(), "{error}");
-        fleet[1..].iter().for_each(Server::resume);
-        fleet.assert_no_key("a", PROMPTLY);
-    });
+#[tokio::test(start_paused = true)]
+async fn case_25_a_wait_for_masters_that_are_away() {
+    let masters = slow_retries(Redlock::builder()).await;
+    (1..3).for_each(|master| masters.fail(master));
+    let error = gives_up_in_time(&masters).await;
+    assert_eq!(error.kind(), ErrorKind::GaveUp, "{error}");
+    assert!(error.is_unreachable() && !error.is_held(), "{error}");
+    assert_eq!(error.failed(), 2, "{error}");
+    for master in 1..3 {
+        masters.recover(master);
+        masters.hang(master);
+    }
+    let error = gives_up_in_time(&masters).await;
+    assert_eq!(error.kind(), ErrorKind::GaveUp, "{error}");
+    assert!(error.is_unreachable() && !error.is_held(), "{error}");
+    (1..3).for_each(|master| masters.recover(master));
+    assert_emptied(&masters).await;
 }
 
 /// The last try is made shortly before the deadline, and wins what became free meanwhile.
-#[test]
-fn case_25_the_last_try_wins_what_became_free() {
-    block_on(async {
-        let fleet = Fleet::start(3);
-        let holder = connect_all(fleet.urls()).await;
-        let redlock = connect_with(slow_retries(fleet.urls())).await;
-        let mut won = 0;
-        for _ in 0..5 {
-            let guard = holder.lock("a").acquire().await.unwrap();
-            fleet.assert_key_on_all("a", PROMPTLY);
-            let watch = Stopwatch::start();
-            let waiter = tokio::spawn(redlock.lock("a").wait(WAIT_LIMIT).acquire());
-            tokio::time::sleep(ms(100)).await;
-            drop(guard);
-            // A busy machine may be late for a last try of 10 ms.
-            won += u32::from(waiter.await.unwrap().is_ok());
-            assert!(watch.elapsed() < ms(1_000), "it paused to the end");
-            fleet.assert_no_key("a", PROMPTLY);
-        }
-        assert!(won > 0, "no last try won");
-    });
+#[tokio::test(start_paused = true)]
+async fn case_25_the_last_try_wins_what_became_free() {
+    let masters = slow_retries(Redlock::builder().without_wake_ups()).await;
+    let redlock = masters.another().await.unwrap();
+    let guard = masters.lock("a").acquire().await.unwrap();
+    let waiter = tokio::spawn(redlock.lock("a").wait(WAIT_LIMIT).acquire());
+    tokio::time::sleep(WAIT_LIMIT.saturating_sub(ms(20))).await;
+    drop(guard);
+    drop(
+        within(ms(20), "the last try", waiter)
+            .await
+            .unwrap()
+            .unwrap(),
+    );
+    assert_emptied(&masters).await;
 }
 
 /// A cancelled wait leaves nothing running that could acquire the lock later.

@@ -1,7 +1,7 @@
 //! Transferring a lock as parts: adoption verifies ownership first.
 
 use super::support::{is_extension, is_set, ms, release_with_retry};
-use crate::fixture::{PROMPTLY, connect_relayed};
+use crate::fixture::{PROMPTLY, SOON, connect_relayed};
 use quorumlock::{ErrorKind, Parts, Redlock, Released};
 use quorumlock_masters::{Network, Rule, Stopwatch, eventually, pause};
 use std::time::Duration;
@@ -66,16 +66,17 @@ async fn close_waits_for_in_flight_sets_of_a_transferred_lock() {
 async fn parts_that_nobody_adopts_expire() {
     let network = Network::start(3);
     let redlock = connect_relayed(&network).await;
+    let watch = Stopwatch::start();
     let guard = redlock.lock("a").ttl(TTL).acquire().await.unwrap();
     let token = guard.token().to_owned();
     network.assert_key_on_all("a", PROMPTLY);
-    let watch = Stopwatch::start();
     drop(guard.into_parts());
+    assert!(network[0].pttl("a") <= Some(TTL));
     network.clear_logs();
-    assert!(redlock.close(ms(200)).await.is_empty());
+    assert!(redlock.close(SOON).await.is_empty());
     drop(redlock);
-    network.assert_no_key("a", TTL + ms(200));
-    assert!(watch.elapsed() + ms(150) >= TTL, "deleted early");
+    network.assert_no_key("a", TTL + SOON);
+    assert!(watch.elapsed() + ms(5) >= TTL, "deleted early");
     let sent = network.sent(|request| request.mentions(&token));
     assert!(sent.is_empty(), "{sent:?}");
 }
@@ -84,11 +85,11 @@ async fn parts_that_nobody_adopts_expire() {
 async fn somebody_elses_lock_is_not_adopted() {
     let network = Network::start(3);
     let redlock = connect_relayed(&network).await;
+    let watch = Stopwatch::start();
     for server in network.iter() {
-        let set = server.command(&["SET", "a", "thief", "PX", "20000"]);
+        let set = server.command(&["SET", "a", "thief", "PX", "10000"]);
         set.unwrap();
     }
-    let watch = Stopwatch::start();
     let error = redlock.adopt(Parts::new("a", "mine")).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Lost, "{error}");
     assert_eq!(error.masters().len(), 3, "{error}");
@@ -96,9 +97,10 @@ async fn somebody_elses_lock_is_not_adopted() {
     pause(ms(300));
     for server in network.iter() {
         assert_eq!(server.get("a").unwrap(), b"thief");
+        // An adoption would set the default TTL of 30 s.
         let end = server.pttl("a").unwrap() + watch.elapsed();
-        assert!(end <= ms(20_050), "extended by a stranger to {end:?}");
-        assert!(end >= ms(19_900), "shortened by a stranger to {end:?}");
+        assert!(end <= ms(15_000), "extended by a stranger to {end:?}");
+        assert!(end >= ms(9_995), "shortened by a stranger to {end:?}");
     }
     assert!(network.sent(is_set).is_empty());
 }
@@ -109,7 +111,7 @@ async fn an_expired_lock_is_not_adopted_and_not_created() {
     let redlock = connect_relayed(&network).await;
     let lock = redlock.lock("a").ttl(ms(150));
     let parts = lock.acquire().await.unwrap().into_parts();
-    network.assert_no_key("a", ms(400));
+    network.assert_no_key("a", SOON);
     network.clear_logs();
     let parts = parts.ttl(ms(5_000));
     let error = redlock.adopt(parts).await.unwrap_err();
@@ -141,13 +143,13 @@ async fn a_quorum_is_adopted_and_healed() {
     let network = Network::start(3);
     let redlock = connect_relayed(&network).await;
     for server in &network[..2] {
-        let set = server.command(&["SET", "a", "mine", "PX", "400"]);
+        let set = server.command(&["SET", "a", "mine", "PX", "5000"]);
         set.unwrap();
     }
-    let parts = Parts::new("a", "mine").ttl(ms(5_000));
+    let parts = Parts::new("a", "mine").ttl(ms(20_000));
     let guard = redlock.adopt(parts).await.unwrap();
     let left = guard.remaining();
-    assert!(left > ms(4_000) && left < ms(5_000), "{left:?}");
+    assert!(left > ms(15_000) && left < ms(20_000), "{left:?}");
     assert!(eventually(PROMPTLY, || network.holders("a") == [0, 1, 2]));
     assert_eq!(network[2].get("a").unwrap(), b"mine");
     release_with_retry(&guard).await;

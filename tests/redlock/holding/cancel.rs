@@ -101,7 +101,7 @@ async fn case_09_dropped_after_any_number_of_polls_under_contention() {
     for rival in rivals {
         rival.await.unwrap();
     }
-    fleet.assert_no_key("a", ms(500));
+    fleet.assert_no_key("a", SOON);
     assert!(
         eventually(PROMPTLY, || alive() <= before),
         "{} tasks became {}",

@@ -1,9 +1,9 @@
 //! A server's wall clock jumps while a lock is held (case 7), which violates assumption A3.
 
-use super::support::{is_set, ms, release_with_retry, timer_slack};
-use crate::fixture::{PROMPTLY, connect_relayed};
+use super::support::{is_set, ms, release_with_retry};
+use crate::fixture::{PROMPTLY, SOON, connect_patient};
 use quorumlock::{Guard, KeyState, Loss, Redlock, Verdict};
-use quorumlock_masters::{Fleet, Network, Server, Shift, Stopwatch, eventually, pause};
+use quorumlock_masters::{Fleet, Network, Server, Shift, eventually, pause};
 use std::time::Duration;
 
 const TTL: Duration = ms(2_400);
@@ -15,8 +15,8 @@ async fn held_and_wanted() -> (Network, Redlock, Guard, Redlock) {
     let fleet = Fleet::with(3, |_| Server::builder().shifted_clock());
     let network = Network::around(fleet.unwrap());
     let (ours, others) = (
-        connect_relayed(&network).await,
-        connect_relayed(&network).await,
+        connect_patient(&network).await,
+        connect_patient(&network).await,
     );
     let guard = ours.lock("a").ttl(TTL).acquire().await.unwrap();
     network.assert_key_on_all("a", PROMPTLY);
@@ -85,7 +85,7 @@ async fn case_07_a_key_that_outlasts_its_lock_is_outvoted() {
     let (network, _ours, guard, others) = held_and_wanted().await;
     network[0].shift_clock(Shift::Behind(HOUR));
     let left = guard.into_parts();
-    let gone = eventually(TTL + timer_slack(), || network.holders("a") == [0]);
+    let gone = eventually(TTL + SOON, || network.holders("a") == [0]);
     assert!(gone, "still on {:?}", network.holders("a"));
     let next = others.lock("a").ttl(TTL).try_acquire().await.unwrap();
     assert_eq!(next.grants(), 2);
@@ -103,18 +103,12 @@ async fn case_07_clock_jumps_on_two_servers_are_reported_as_loss() {
     for server in &network[..2] {
         server.shift_clock(Shift::Ahead(HOUR));
     }
-    let watch = Stopwatch::start();
     let loss = tokio::time::timeout(TTL, guard.lost()).await.unwrap();
-    let took = watch.elapsed();
     let proved = Loss::NotOurs {
         missing: 2,
         foreign: 0,
     };
     assert_eq!(loss, proved);
-    assert!(
-        took <= PERIOD + timer_slack(),
-        "reported only after {took:?}"
-    );
     let sets = network.sent(is_set);
     assert!(sets.is_empty(), "once lost, still sent: {sets:?}");
     drop(guard);

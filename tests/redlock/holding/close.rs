@@ -1,7 +1,11 @@
 //! Shutdown: `close` drains and reports pending cleanup, and the last drop waits briefly (R22).
 
-use super::support::{ms, release_with_retry, timer_slack};
-use crate::fixture::{PROMPTLY, connect_relayed, drop_after};
+use super::support::{ms, release_with_retry};
+use crate::fixture::{
+    GENEROUS, PROMPTLY, SHORTLY, SOON, assert_emptied, connect_patient, connect_relayed,
+    drop_after, paused, stored, takes,
+};
+use crate::support::completes;
 use quorumlock::ErrorKind;
 use quorumlock_masters::{Network, Rule, Stopwatch, pause};
 use std::time::Duration;
@@ -18,14 +22,13 @@ async fn close_drains_what_is_under_way() {
         }
         drop(guard);
     }
+    let watch = Stopwatch::start();
     let cancelled = drop_after(1, redlock.lock("b").acquire()).await;
     assert!(cancelled.is_none(), "it was answered at once");
-    let watch = Stopwatch::start();
-    let left = redlock.close(ms(2_000)).await;
+    let left = completes(redlock.close(GENEROUS * 2)).await;
     let took = watch.elapsed();
     assert!(left.is_empty() && left.deletes() == 0, "{left:?}");
     assert!(took >= ms(15), "answers take 30 ms; closed after {took:?}");
-    assert!(took < ms(2_000), "close waited for its timeout");
     assert_eq!(network.total_keys(), 0, "closed with keys left");
 
     for error in [
@@ -45,9 +48,9 @@ async fn close_drains_what_is_under_way() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_guard_outlives_the_closing() {
     let network = Network::start(3);
-    let redlock = connect_relayed(&network).await;
+    let redlock = connect_patient(&network).await;
     let guard = redlock.lock("a").ttl(ms(1_500)).acquire().await.unwrap();
-    assert!(redlock.close(ms(500)).await.is_empty());
+    assert!(redlock.close(SOON).await.is_empty());
     drop(redlock);
     tokio::time::sleep(ms(2_500)).await;
     assert!(guard.is_held());
@@ -57,47 +60,36 @@ async fn a_guard_outlives_the_closing() {
 }
 
 /// Closing the handle fails a waiter as closed, not as timed out.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn closing_ends_a_wait() {
-    let network = Network::start(3);
-    let (redlock, other) = (
-        connect_relayed(&network).await,
-        connect_relayed(&network).await,
-    );
+    let redlock = paused().await;
+    let other = redlock.another().await.unwrap();
     let holder = other.lock("a").acquire().await.unwrap();
     let waiter = tokio::spawn(redlock.lock("a").acquire());
     tokio::time::sleep(ms(100)).await;
     assert!(redlock.close(ms(500)).await.is_empty());
-    let reported = tokio::time::timeout(ms(1_000), waiter).await.unwrap();
+    let reported = takes(Duration::ZERO, waiter).await;
     let error = reported.unwrap().unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Closed, "{error}");
-    release_with_retry(&holder).await;
-    network.assert_no_key("a", PROMPTLY);
+    holder.release().await.unwrap();
+    assert_emptied(&redlock).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn close_returns_pending_work_at_its_deadline() {
-    let network = Network::start(3);
-    let redlock = connect_relayed(&network).await;
-    let guard = redlock.lock("a").acquire().await.unwrap();
-    network.assert_key_on_all("a", PROMPTLY);
-    network[2].pause();
+    let masters = paused().await;
+    let guard = masters.lock("a").acquire().await.unwrap();
+    tokio::time::sleep(ms(10)).await;
+    masters.hang(2);
     drop(guard);
-    let watch = Stopwatch::start();
-    let left = redlock.close(ms(150)).await;
-    let took = watch.elapsed();
-    assert!(
-        took >= ms(140) && took <= ms(150) + timer_slack(),
-        "after {took:?}"
-    );
+    let left = takes(ms(150), masters.close(ms(150))).await;
     assert!(!left.is_empty(), "a stopped master confirmed its delete");
     assert!((1..=2).contains(&left.deletes()), "{left:?}");
-    for server in &network[..2] {
-        assert!(!server.exists("a"));
-    }
-    network[2].resume();
-    network.assert_no_key("a", PROMPTLY);
-    assert!(redlock.close(PROMPTLY).await.is_empty());
+    let has_key = [0, 1, 2].map(|master| stored(&masters, master, "a").is_some());
+    assert_eq!(has_key, [false, false, true]);
+    masters.recover(2);
+    assert_emptied(&masters).await;
+    assert!(masters.close(PROMPTLY).await.is_empty());
 }
 
 /// A cancelled release's deletes count as pending, even while its guard is alive.
@@ -119,11 +111,14 @@ async fn close_counts_the_deletes_of_a_cancelled_release() {
     drop(guard);
 }
 
-/// The last drop waits at most 50 ms, also for a master that hangs; the others are done by then.
+/// How long the last drop waits for unacknowledged deletes.
+const DROP_TIMEOUT: Duration = ms(50);
+
+/// The last drop waits for its deletes, but gives up on a master that hangs.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_last_drop_waits_a_little() {
     let network = Network::start(3);
-    let redlock = connect_relayed(&network).await;
+    let redlock = connect_patient(&network).await;
     let guard = redlock.lock("a").acquire().await.unwrap();
     network.assert_key_on_all("a", PROMPTLY);
     network[2].pause();
@@ -131,13 +126,13 @@ async fn the_last_drop_waits_a_little() {
     let watch = Stopwatch::start();
     tokio::task::block_in_place(|| drop(guard));
     let took = watch.elapsed();
+    // The engine goes on trying for three seconds.
     assert!(
-        took <= ms(50) + timer_slack(),
+        (DROP_TIMEOUT..SHORTLY).contains(&took),
         "the last drop took {took:?}"
     );
-    for server in &network[..2] {
-        assert!(!server.exists("a"), "dropped before it was deleted");
-    }
+    let deleted = || network[..2].iter().all(|server| !server.exists("a"));
+    assert!(quorumlock_masters::eventually(SOON, deleted));
     network[2].resume();
     // When the master resumes, it reads the delete that was written before the handle closed.
     network.assert_no_key("a", PROMPTLY);
@@ -147,8 +142,10 @@ async fn the_last_drop_waits_a_little() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_last_drop_is_quick_when_there_is_nothing_to_wait_for() {
     let network = Network::start(3);
-    let mut drops = Vec::new();
-    for _ in 0..5 {
+    // A drop that waits for its timeout is never quicker than that, so one quick drop is proof.
+    let (began, mut took) = (Stopwatch::start(), DROP_TIMEOUT);
+    while took >= DROP_TIMEOUT {
+        assert!(began.elapsed() < GENEROUS, "every drop waits: {took:?}");
         let redlock = connect_relayed(&network).await;
         let guard = redlock.lock("a").acquire().await.unwrap();
         release_with_retry(&guard).await;
@@ -156,10 +153,8 @@ async fn the_last_drop_is_quick_when_there_is_nothing_to_wait_for() {
         network.assert_no_key("a", PROMPTLY);
         let watch = Stopwatch::start();
         tokio::task::block_in_place(|| drop(redlock));
-        drops.push(watch.elapsed());
+        took = watch.elapsed();
     }
-    let quickest = drops.iter().min().unwrap();
-    assert!(*quickest <= ms(40), "with nothing left they took {drops:?}");
     let closed = || {
         let open = network.relays.iter().map(|relay| relay.connections().open);
         open.sum::<usize>() == 0

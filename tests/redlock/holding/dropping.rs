@@ -4,8 +4,7 @@
 //! another handle exists (`kept`), and with the guard as the last reference to it (`last`).
 
 use super::support::ms;
-use crate::fixture::PROMPTLY;
-use crate::support::connect_all;
+use crate::fixture::{PROMPTLY, SHORTLY, connect_all_with, patient};
 use quorumlock::{Guard, Redlock};
 use quorumlock_masters::{Fleet, Stopwatch};
 use std::cell::RefCell;
@@ -13,15 +12,16 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
 
-/// A drop blocks for 50 ms at most; the rest is for a busy machine.
-const DROP: Duration = ms(50 + 200);
+/// A drop blocks for 50 ms at most. One that is stuck lasts until the engine gives up after three
+/// seconds, or until the per-master timeout.
+const DROP: Duration = SHORTLY;
 
 fn current_thread() -> Runtime {
     Builder::new_current_thread().enable_all().build().unwrap()
 }
 
 async fn acquire(fleet: &Fleet, key: &str) -> (Redlock, Guard) {
-    let redlock = connect_all(fleet.urls()).await;
+    let redlock = connect_all_with(patient().masters(fleet.urls())).await;
     let guard = redlock.lock(key).acquire().await.unwrap();
     let everywhere = || fleet.holders(key).len() == 3;
     while !everywhere() {

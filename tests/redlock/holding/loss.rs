@@ -1,15 +1,15 @@
 //! Loss by silence: the signal comes in time, whatever becomes of the network (case 12, R15).
+//!
+//! `deadlines::holding` checks the exact moments in virtual time.
 
-use super::support::{DropFlag, ms, timer_slack};
-use crate::fixture::{PROMPTLY, connect_relayed};
+use super::support::{DropFlag, ms};
+use crate::fixture::{PROMPTLY, SOON, connect_patient, connect_relayed, soon, within};
 use quorumlock::{ErrorKind, Guard, Loss, Redlock, RunError};
 use quorumlock_masters::{Network, Rule, Stopwatch};
 use std::pin::pin;
 use std::time::Duration;
 
 const TTL: Duration = ms(1_000);
-/// The per-master timeout that follows from the TTL.
-const TIMEOUT: Duration = ms(100);
 
 /// The fault injected into two of three masters.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -44,23 +44,21 @@ async fn case_12_two_of_three_vanish_without_a_reset() {
 async fn two_of_three(failure: Failure) {
     let network = Network::start(3);
     let redlock = connect_relayed(&network).await;
-    let cancelled = DropFlag::default();
-    let run = tokio::spawn(run_for_ever(redlock.clone(), cancelled.clone()));
-    let guard = redlock.lock("a").ttl(TTL).acquire().await.unwrap();
-    tokio::time::sleep(ms(300)).await;
+    let (begun, cancelled) = (DropFlag::default(), DropFlag::default());
+    let run = tokio::spawn(run_for_ever(
+        redlock.clone(),
+        begun.clone(),
+        cancelled.clone(),
+    ));
+    assert!(soon(|| begun.is_set()).await);
+    // This handle's extension does not time out, so only the deadline can end the silence.
+    let holder = connect_patient(&network).await;
+    let guard = holder.lock("a").ttl(TTL).acquire().await.unwrap();
+    network.assert_key_on_all("a", PROMPTLY);
     inject(&network, failure);
     let watch = Stopwatch::start();
     let (loss, ends) = lost_and_deadline(&guard, &watch).await;
     let took = watch.elapsed();
-    // The last good send was before the failure.
-    assert!(
-        took <= TTL + timer_slack(),
-        "{failure:?}: reported after {took:?}"
-    );
-    assert!(
-        took <= ends + timer_slack(),
-        "{failure:?}: reported after {took:?}, the validity ended after {ends:?}"
-    );
     assert!(!guard.is_held() && guard.remaining().is_zero());
     assert_eq!(guard.loss(), Some(loss));
     if failure == Failure::Stolen {
@@ -69,21 +67,15 @@ async fn two_of_three(failure: Failure) {
             foreign: 2,
         };
         assert_eq!(loss, stolen);
-        assert!(
-            took <= TTL / 3 + timer_slack(),
-            "proved only after {took:?}"
-        );
     } else {
         assert_eq!(loss, Loss::Expired);
         let early = ends.saturating_sub(took);
         assert!(early < ms(30), "{failure:?}: given up {early:?} early");
     }
 
-    let result = run.await.unwrap();
-    let took = watch.elapsed();
+    let result = within(SOON, "the work", run).await.unwrap();
     assert!(result.unwrap_err().is_lost());
     assert!(cancelled.is_set(), "the work went on");
-    assert!(took <= TTL + TIMEOUT + timer_slack(), "run took {took:?}");
     let late = guard.extend(TTL).await.unwrap_err();
     assert_eq!(late.kind(), ErrorKind::Lost, "loss is final: {late}");
     drop(guard);
@@ -107,10 +99,15 @@ async fn lost_and_deadline(guard: &Guard, watch: &Stopwatch) -> (Loss, Duration)
     }
 }
 
-/// Runs endless work, which says when it is dropped.
-async fn run_for_ever(redlock: Redlock, cancelled: DropFlag) -> Result<(), RunError<()>> {
+/// Runs endless work, which says when it begins and when it is dropped.
+async fn run_for_ever(
+    redlock: Redlock,
+    begun: DropFlag,
+    cancelled: DropFlag,
+) -> Result<(), RunError<()>> {
     let work = |_held| async move {
         let _cancelled = cancelled.on_drop();
+        drop(begun.on_drop());
         std::future::pending().await
     };
     redlock.lock("b").ttl(TTL).run(work).await

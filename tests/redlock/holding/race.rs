@@ -1,7 +1,7 @@
 //! A release races an extension (case 8): whatever arrives when, no key and no command is left.
 
 use super::support::{SeededRng, is_delete, is_extension, is_set, ms};
-use crate::fixture::{PROMPTLY, connect_relayed};
+use crate::fixture::{PROMPTLY, SOON, connect_relayed, prolong, release_with_retry};
 use quorumlock::{Redlock, Released};
 use quorumlock_masters::{Network, Rule, Stopwatch, pause};
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,6 +17,8 @@ async fn case_08_release_while_the_extension_is_answered_late() {
     let network = Network::start(3);
     let redlock = connect_relayed(&network).await;
     let guard = redlock.lock("a").ttl(TTL).acquire().await.unwrap();
+    network.assert_key_on_all("a", PROMPTLY);
+    prolong(&network, "a");
     // The first extension passes; the second is answered late.
     network.all_were_sent(PROMPTLY, is_extension);
     network.clear_logs();
@@ -24,22 +26,20 @@ async fn case_08_release_while_the_extension_is_answered_late() {
     let held_since = Stopwatch::start();
     network.all_were_sent(PROMPTLY, is_extension);
     tokio::time::sleep(ms(50)).await;
-    let ended = network.relays.iter().map(|relay| relay.elapsed());
-    let ended: Vec<_> = ended.collect();
     // The release's replies are held too, so it fails. It is repeated below.
     guard.release().await.unwrap_err();
-    network.assert_no_key("a", ms(400));
+    network.assert_no_key("a", SOON);
     tokio::time::sleep(ms(300).saturating_sub(held_since.elapsed())).await;
     network.heal();
-    assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
+    assert_eq!(release_with_retry(&guard).await, Released::WasOurs);
     network.assert_no_key("a", Duration::ZERO);
     drop(guard);
     pause(ms(300));
-    for (relay, ended) in network.relays.iter().zip(ended) {
-        let late = |request: &quorumlock_masters::Request| {
-            request.at > ended && (is_set(request) || is_extension(request))
-        };
-        let late: Vec<_> = relay.log().into_iter().filter(late).collect();
+    for relay in &network.relays {
+        let released = relay.log().into_iter().skip_while(|sent| !is_delete(sent));
+        let late: Vec<_> = released
+            .filter(|sent| is_set(sent) || is_extension(sent))
+            .collect();
         assert!(late.is_empty(), "after the release: {late:?}");
     }
     network.clear_logs();

@@ -1,7 +1,7 @@
 //! Which keys an extension recreates, and which it must not touch (R16).
 
-use super::support::{is_extension, is_set, ms, release_with_retry, timer_slack};
-use crate::fixture::{PROMPTLY, connect_relayed};
+use super::support::{is_extension, is_set, ms, release_with_retry};
+use crate::fixture::{PROMPTLY, SOON, connect_patient, connect_relayed};
 use quorumlock::{Redlock, Released};
 use quorumlock_masters::{
     Fault, Fleet, Network, Rule, ScriptedMaster, Stopwatch, eventually, pause,
@@ -43,8 +43,8 @@ async fn an_extension_gives_the_key_to_a_master_that_came_back_empty() {
         .iter()
         .rfind(|request| request.seq < set.seq && is_extension(request))
         .expect("an extension before the SET");
-    assert!(
-        set.at < proof.at + ms(150) + timer_slack(),
+    assert_eq!(
+        set.connection, proof.connection,
         "recreated outside a round"
     );
     for index in 0..2 {
@@ -62,7 +62,7 @@ async fn an_extension_gives_the_key_to_a_master_that_came_back_empty() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_foreign_key_on_a_minority_is_not_touched() {
     let network = Network::start(3);
-    let redlock = connect_relayed(&network).await;
+    let redlock = connect_patient(&network).await;
     let guard = redlock.lock("a").ttl(TTL).acquire().await.unwrap();
     network.assert_key_on_all("a", PROMPTLY);
     let steal = ["SET", "a", "thief", "PX", "60000"];
@@ -71,11 +71,9 @@ async fn a_foreign_key_on_a_minority_is_not_touched() {
     network.clear_logs();
     let early = tokio::time::timeout(TTL * 2, guard.lost()).await;
     assert!(early.is_err(), "lost with a quorum: {early:?}");
-    let left = network[2].pttl("a").unwrap();
-    assert!(
-        left + watch.elapsed() <= ms(60_000) + timer_slack(),
-        "extended to {left:?}"
-    );
+    // In this order, a delay only lowers the sum. The server counts whole milliseconds.
+    let (passed, left) = (watch.elapsed(), network[2].pttl("a").unwrap());
+    assert!(passed + left <= ms(60_005), "extended to {left:?}");
     assert!(
         network.sent(is_set).is_empty(),
         "recreated over a foreign key"
@@ -92,22 +90,25 @@ async fn a_foreign_key_on_a_minority_is_not_touched() {
 async fn an_extension_never_brings_an_expiry_nearer() {
     let network = Network::start(3);
     let redlock = connect_relayed(&network).await;
-    let lock = redlock.lock("a").ttl(ms(20_000)).without_watchdog();
+    let lock = redlock.lock("a").ttl(ms(60_000)).without_watchdog();
     let guard = lock.acquire().await.unwrap();
     network.assert_key_on_all("a", PROMPTLY);
-    network[2].command(&["PEXPIRE", "a", "2000"]).unwrap();
+    network[2].command(&["PEXPIRE", "a", "10000"]).unwrap();
     let (watch, before) = (Stopwatch::start(), guard.remaining());
-    let answer = guard.extend(ms(4_000)).await.unwrap();
+    let answer = guard.extend(ms(20_000)).await.unwrap();
     let after = guard.remaining() + watch.elapsed();
-    assert!(answer > ms(19_000), "the caller was told {answer:?}");
+    assert!(answer > ms(50_000), "the caller was told {answer:?}");
     assert!(after + ms(1) >= before, "{before:?} became {after:?}");
     for server in &network[..2] {
         let left = server.pttl("a").unwrap() + watch.elapsed();
-        assert!(left > ms(19_500), "brought down to {left:?}");
+        assert!(left > ms(50_000), "brought down to {left:?}");
     }
-    assert!(eventually(PROMPTLY, || network[2].pttl("a") > Some(ms(2_000))));
+    assert!(eventually(PROMPTLY, || network[2].pttl("a") > Some(ms(10_000))));
     let third = network[2].pttl("a").unwrap() + watch.elapsed();
-    assert!(third >= ms(4_000) && third < ms(6_000), "left at {third:?}");
+    assert!(
+        third >= ms(20_000) && third < ms(30_000),
+        "left at {third:?}"
+    );
     release_with_retry(&guard).await;
     network.assert_no_key("a", PROMPTLY);
 }
@@ -139,7 +140,7 @@ async fn a_heal_that_is_under_way_does_not_survive_the_release() {
     assert!(monitor.lines_of("SET").is_empty(), "it was not held");
     third.heal();
     assert!(eventually(PROMPTLY, || !monitor.lines_of("SET").is_empty()));
-    network.assert_no_key("a", ms(150));
+    network.assert_no_key("a", SOON);
     pause(ms(300));
     network.assert_no_key("a", Duration::ZERO);
 }

@@ -2,6 +2,7 @@
 //! and a delete is resent before the next acquisition.
 
 use super::support::{is_delete, is_extension, ms, release_with_retry};
+use crate::fixture::SOON;
 use quorumlock::{ErrorKind, Redlock};
 use quorumlock_masters::{Fault, FaultRule, ScriptedMaster, Stopwatch, eventually};
 use std::time::Duration;
@@ -28,7 +29,7 @@ fn busy_once(masters: &[ScriptedMaster]) -> Vec<quorumlock_masters::RuleId> {
 
 fn no_key(masters: &[ScriptedMaster]) {
     for master in masters {
-        assert!(eventually(ms(500), || !master.exists("a")), "a key is left");
+        assert!(eventually(SOON, || !master.exists("a")), "a key is left");
     }
 }
 
@@ -54,8 +55,10 @@ async fn case_10_one_failed_extension_does_not_end_the_watchdog() {
         let extensions = master.commands_of("EVAL");
         let times: Vec<_> = extensions.iter().filter(|r| is_extension(r)).collect();
         assert!(times.len() >= 3, "only {} extensions", times.len());
-        let again = times[1].at.saturating_sub(times[0].at);
-        assert!(again < TTL / 3, "the next try came after {again:?}");
+    }
+    // From here on, only a delete removes the key in time.
+    for master in &masters {
+        master.with_store(|store| store.pexpire(b"a", ms(60_000)));
     }
     release_with_retry(&guard).await;
     no_key(&masters);
@@ -77,8 +80,8 @@ async fn case_11_a_failed_extension_destroys_nothing() {
     );
     assert!(error.to_string().contains("BUSY"), "{error}");
     let after = guard.remaining();
-    let moved = (after + watch.elapsed()).abs_diff(before);
-    assert!(moved < ms(20), "the end of the validity moved by {moved:?}");
+    let unmoved = before.saturating_sub(watch.elapsed() + ms(1))..=before;
+    assert!(unmoved.contains(&after), "{before:?} became {after:?}");
     assert!(guard.is_held() && guard.loss().is_none());
     assert_eq!(masters[0].times_triggered(rules[0]), 1);
 

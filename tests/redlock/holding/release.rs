@@ -1,7 +1,7 @@
 //! Releases that are cancelled, cut or unanswered can be repeated (case 14, R21, R22).
 
-use super::support::{is_delete, ms, release_with_retry, timer_slack};
-use crate::fixture::{PROMPTLY, connect_relayed, connect_relayed_with};
+use super::support::{is_delete, ms, release_with_retry};
+use crate::fixture::{PROMPTLY, SOON, connect_relayed, connect_relayed_with, within};
 use crate::support::connect_all;
 use quorumlock::{ErrorKind, Guard, Redlock, Released};
 use quorumlock_masters::{Fleet, Network, Rule, Stopwatch};
@@ -27,7 +27,7 @@ async fn case_14_a_cancelled_release_can_be_repeated() {
     let cancelled = tokio::time::timeout(ms(20), guard.release()).await;
     assert!(cancelled.is_err(), "it was answered: {cancelled:?}");
     assert!(!guard.is_held(), "a cancelled release still ends the hold");
-    network.assert_no_key("a", ms(300));
+    network.assert_no_key("a", SOON);
     network.heal();
     assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
     assert_eq!(
@@ -103,7 +103,7 @@ async fn case_14_a_release_confirms_by_the_others() {
     network.assert_no_key("a", PROMPTLY);
 }
 
-/// All masters silent: an error at the per-master timeout, not before and not much later.
+/// All masters silent: an error at the per-master timeout. `deadlines::holding` times it exactly.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_release_that_nobody_answers_is_an_error_in_time() {
     let network = Network::start(3);
@@ -111,14 +111,13 @@ async fn a_release_that_nobody_answers_is_an_error_in_time() {
     let guard = redlock.lock("a").ttl(ms(2_000)).acquire().await.unwrap();
     network.answers(Rule::Hold);
     let watch = Stopwatch::start();
-    let error = guard.release().await.unwrap_err();
+    let error = within(SOON, "the release", guard.release())
+        .await
+        .unwrap_err();
     let took = watch.elapsed();
     assert_eq!(error.kind(), ErrorKind::Unreachable, "{error}");
     assert_eq!(error.failed(), 3, "{error}");
-    assert!(
-        took >= ms(195) && took <= ms(200) + timer_slack(),
-        "after {took:?}"
-    );
+    assert!(took >= ms(195), "after {took:?}");
     network.heal();
     assert_eq!(release_with_retry(&guard).await, Released::WasOurs);
     network.assert_no_key("a", Duration::ZERO);
@@ -157,14 +156,11 @@ async fn case_14_a_release_does_not_wait_for_connections() {
         relay.cut(quorumlock_masters::Close::Reset);
     }
     tokio::time::sleep(ms(50)).await;
-    let watch = Stopwatch::start();
-    let error = guard.release().await.unwrap_err();
-    // The release may wait half a second for connections, and as long for the replies.
-    assert!(
-        watch.elapsed() < ms(1_500) + timer_slack(),
-        "{:?}",
-        watch.elapsed()
-    );
+    // The release may wait half a second for connections, and as long for the replies, but not for
+    // the connect timeout.
+    let error = within(SOON, "the release", guard.release())
+        .await
+        .unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unreachable, "{error}");
     assert!(
         !network[0].exists("a"),

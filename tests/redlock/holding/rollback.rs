@@ -1,34 +1,38 @@
 //! An attempt that yields no guard leaves no key, however late the replies (cases 15, 16, R8–R10).
+//!
+//! The TTL is far above the time limits, so a key that is gone was deleted.
 
-use super::support::{is_delete, is_set, ms, release_with_retry, timer_slack};
-use crate::fixture::{PROMPTLY, connect_relayed, connect_relayed_with};
+use super::support::{is_delete, is_set, ms, release_with_retry};
+use crate::fixture::{
+    PROMPTLY, SOON, connect_patient, connect_relayed, connect_relayed_with, within,
+};
 use quorumlock::{ErrorKind, Redlock, RunError};
 use quorumlock_masters::{Network, Rule, Stopwatch, eventually, pause};
 use std::time::Duration;
 
-const TIMEOUT: Duration = ms(60);
+const TIMEOUT: Duration = ms(500);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_15_the_rollback_outlives_a_caller_that_gave_up() {
     let network = Network::start(3);
-    let redlock = connect_relayed(&network).await;
+    let redlock = connect_patient(&network).await;
     let servers: Vec<_> = (1..3)
         .map(|index| network[index].monitor().unwrap())
         .collect();
     for relay in &network.relays[1..] {
-        relay.requests(Rule::Delay(ms(200)));
+        relay.requests(Rule::Hold);
     }
-    let watch = Stopwatch::start();
-    let cancelled = tokio::time::timeout(ms(10), redlock.lock("a").acquire()).await;
-    assert!(cancelled.is_err(), "two slow masters are no quorum");
+    let is_sent = || !network.counts(is_set).contains(&0);
+    tokio::select! {
+        result = redlock.lock("a").acquire() => panic!("two masters are silent: {result:?}"),
+        sent = crate::fixture::soon(is_sent) => assert!(sent),
+    }
+    network.heal();
     for monitor in &servers {
         let arrived = eventually(PROMPTLY, || !monitor.lines_of("SET").is_empty());
         assert!(arrived, "the late SET never came");
     }
-    network.assert_no_key(
-        "a",
-        (ms(500) + timer_slack()).saturating_sub(watch.elapsed()),
-    );
+    network.assert_no_key("a", SOON);
     pause(ms(300));
     network.assert_no_key("a", Duration::ZERO);
 }
@@ -36,22 +40,19 @@ async fn case_15_the_rollback_outlives_a_caller_that_gave_up() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_15_the_rollback_outlives_an_aborted_task() {
     let network = Network::start(3);
-    let redlock = connect_relayed(&network).await;
+    let redlock = connect_patient(&network).await;
     let monitor = network[2].monitor().unwrap();
     for relay in &network.relays[1..] {
-        relay.requests(Rule::Delay(ms(200)));
+        relay.requests(Rule::Hold);
     }
-    let watch = Stopwatch::start();
     let task = tokio::spawn(redlock.lock("a").acquire());
     let sent = network.relays[2].wait_for(PROMPTLY, is_set);
     assert!(sent.is_some());
     task.abort();
     assert!(task.await.unwrap_err().is_cancelled());
+    network.heal();
     assert!(eventually(PROMPTLY, || !monitor.lines_of("SET").is_empty()));
-    network.assert_no_key(
-        "a",
-        (ms(500) + timer_slack()).saturating_sub(watch.elapsed()),
-    );
+    network.assert_no_key("a", SOON);
     pause(ms(300));
     network.assert_no_key("a", Duration::ZERO);
 }
@@ -66,12 +67,8 @@ async fn case_15_a_set_that_arrives_after_the_release_is_undone() {
     let guard = redlock.lock("a").acquire().await.unwrap();
     drop(guard);
     network.heal();
-    let watch = Stopwatch::start();
     assert!(eventually(PROMPTLY, || !monitor.lines_of("SET").is_empty()));
-    network.assert_no_key(
-        "a",
-        (ms(500) + timer_slack()).saturating_sub(watch.elapsed()),
-    );
+    network.assert_no_key("a", SOON);
     pause(ms(300));
     network.assert_no_key("a", Duration::ZERO);
 }
@@ -80,10 +77,11 @@ async fn case_15_a_set_that_arrives_after_the_release_is_undone() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_late_grant_counts_for_the_guard() {
     let network = Network::start(3);
-    let redlock = connect_relayed(&network).await;
-    network.relays[2].answers(Rule::Delay(ms(250)));
+    let redlock = connect_patient(&network).await;
+    network.relays[2].answers(Rule::Hold);
     let guard = redlock.lock("a").acquire().await.unwrap();
     assert_eq!(guard.grants(), 2, "decided by the first two");
+    network.heal();
     assert!(
         eventually(PROMPTLY, || guard.grants() == 3),
         "never counted"
@@ -94,29 +92,22 @@ async fn a_late_grant_counts_for_the_guard() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_16_masters_whose_answer_is_held_are_undone() {
-    const HOLD: Duration = ms(300);
     let network = Network::start(3);
     let redlock = connect_relayed_with(&network, Redlock::builder().attempt_timeout(TIMEOUT)).await;
     for relay in &network.relays[1..] {
         relay.answers(Rule::Hold);
     }
-    let watch = Stopwatch::start();
-    let error = redlock.lock("a").try_acquire().await.unwrap_err();
-    assert!(
-        watch.elapsed() <= TIMEOUT + timer_slack(),
-        "{:?}",
-        watch.elapsed()
-    );
+    let attempt = redlock.lock("a").try_acquire();
+    let error = within(SOON, "the attempt", attempt).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unreachable, "{error}");
     assert_eq!(error.failed(), 2, "{error}");
-    pause(HOLD.saturating_sub(watch.elapsed()));
     network.heal();
-    network.assert_no_key("a", ms(100) + timer_slack());
+    network.assert_no_key("a", SOON);
     for relay in &network.relays {
         let sets = relay.log_of("SET");
         assert_eq!(sets.len(), 1, "{sets:?}");
     }
-    pause(ms(300));
+    assert!(redlock.close(SOON).await.is_empty());
     network.assert_no_key("a", Duration::ZERO);
 }
 
@@ -135,14 +126,13 @@ async fn case_16_a_set_that_is_held_past_its_rollback_does_not_survive() {
         let undo = relay.wait_for(PROMPTLY, is_delete);
         assert!(undo.is_some(), "the rollback waited for an answer");
     }
-    network.assert_no_key("a", ms(200));
-    pause(ms(200));
+    network.assert_no_key("a", SOON);
     network.heal();
     for monitor in &monitors {
         assert!(eventually(PROMPTLY, || !monitor.lines_of("SET").is_empty()));
     }
-    network.assert_no_key("a", ms(100) + timer_slack());
-    pause(ms(300));
+    network.assert_no_key("a", SOON);
+    assert!(redlock.close(SOON).await.is_empty());
     network.assert_no_key("a", Duration::ZERO);
 }
 

@@ -1,8 +1,10 @@
 //! Deleted or stolen keys: the loss is reported, and the former holder recreates nothing (cases 3,
 //! 13).
 
-use super::support::{is_extension, is_set, ms, release_with_retry, timer_slack};
-use crate::fixture::{PROMPTLY, connect_relayed};
+use super::support::{is_extension, is_set, ms, release_with_retry};
+use crate::fixture::{
+    PROMPTLY, ROUNDING, SOON, connect_patient, paused, steal_in_memory, stored, takes, within,
+};
 use quorumlock::{ErrorKind, Guard, Loss, RunError};
 use quorumlock_masters::{Network, Stopwatch, pause};
 use std::time::Duration;
@@ -10,14 +12,8 @@ use std::time::Duration;
 const TTL: Duration = ms(1_500);
 const PERIOD: Duration = ms(500);
 
-async fn lost_within_a_period(guard: &Guard) -> Loss {
-    let watch = Stopwatch::start();
-    let loss = tokio::time::timeout(TTL, guard.lost()).await.unwrap();
-    let took = watch.elapsed();
-    assert!(
-        took <= PERIOD + timer_slack(),
-        "reported only after {took:?}"
-    );
+async fn lost(guard: &Guard) -> Loss {
+    let loss = within(SOON, "the loss", guard.lost()).await;
     assert!(!guard.is_held());
     loss
 }
@@ -32,15 +28,15 @@ fn delete_everywhere(network: &Network) {
 async fn case_03_an_extension_does_not_take_back_what_another_acquired() {
     let network = Network::start(3);
     let (ours, others) = (
-        connect_relayed(&network).await,
-        connect_relayed(&network).await,
+        connect_patient(&network).await,
+        connect_patient(&network).await,
     );
     let loser = ours.lock("a").ttl(TTL).acquire().await.unwrap();
     network.assert_key_on_all("a", PROMPTLY);
     network.clear_logs();
     delete_everywhere(&network);
     let winner = others.lock("a").ttl(TTL).try_acquire().await.unwrap();
-    let loss = lost_within_a_period(&loser).await;
+    let loss = lost(&loser).await;
     assert!(
         matches!(loss, Loss::NotOurs { missing: 0, foreign } if foreign >= 2),
         "{loss:?}"
@@ -70,12 +66,12 @@ async fn case_03_an_extension_does_not_take_back_what_another_acquired() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn case_03_an_extension_does_not_create_what_was_lost() {
     let network = Network::start(3);
-    let redlock = connect_relayed(&network).await;
+    let redlock = connect_patient(&network).await;
     let guard = redlock.lock("a").ttl(TTL).acquire().await.unwrap();
     network.assert_key_on_all("a", PROMPTLY);
     network.clear_logs();
     delete_everywhere(&network);
-    let loss = lost_within_a_period(&guard).await;
+    let loss = lost(&guard).await;
     assert!(
         matches!(loss, Loss::NotOurs { missing, foreign: 0 } if missing >= 2),
         "{loss:?}"
@@ -98,58 +94,52 @@ async fn case_03_an_extension_does_not_create_what_was_lost() {
 
 /// The key is stolen on two of three masters. Every observer gets the same loss, before the
 /// validity ends.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn case_13_all_observers_see_the_same_loss_before_the_deadline() {
-    let network = Network::start(3);
-    let redlock = connect_relayed(&network).await;
-    let guard = redlock.lock("a").ttl(TTL).acquire().await.unwrap();
-    let run = tokio::spawn(redlock.lock("b").ttl(TTL).run(|_| async {
+    let masters = paused().await;
+    let guard = masters.lock("a").ttl(TTL).acquire().await.unwrap();
+    let run = tokio::spawn(masters.lock("b").ttl(TTL).run(|_| async {
         std::future::pending::<()>().await;
     }));
-    network.assert_key_on_all("a", PROMPTLY);
-    network.assert_key_on_all("b", PROMPTLY);
+    tokio::time::sleep(PERIOD / 2).await;
     let watchers: Vec<_> = (0..4)
         .map(|_| {
             let held = guard.held();
             tokio::spawn(async move { (held.lost().await, held.is_held(), held.remaining()) })
         })
         .collect();
-    for server in &network[..2] {
-        for key in ["a", "b"] {
-            let stolen = server.command(&["SET", key, "thief", "PX", "60000"]);
-            stolen.unwrap();
-        }
+    for key in ["a", "b"] {
+        steal_in_memory(&masters, 2, key);
     }
-    let (watch, left) = (Stopwatch::start(), guard.remaining());
     assert!(guard.is_held(), "nobody can know yet");
 
     let stolen = Loss::NotOurs {
         missing: 0,
         foreign: 2,
     };
+    let observers = async { tokio::join!(futures_util::future::join_all(watchers), run) };
+    let (watchers, run) = takes(PERIOD / 2, observers).await;
     for watcher in watchers {
-        let (loss, is_held, remaining) = watcher.await.unwrap();
+        let (loss, is_held, remaining) = watcher.unwrap();
         assert_eq!(loss, stolen);
         assert!(!is_held && remaining.is_zero());
     }
-    assert!(watch.elapsed() < left, "reported after the deadline");
-    let Err(RunError::Lost { loss, output: None }) = run.await.unwrap() else {
+    let Err(RunError::Lost { loss, output: None }) = run.unwrap() else {
         panic!("the work was not cancelled");
     };
     assert_eq!(loss, Some(stolen));
-    assert!(watch.elapsed() < left, "run ended after the deadline");
 
     // What the thief does from here on changes nothing for the loser.
-    network[0].command(&["DEL", "a"]).unwrap();
-    pause(PERIOD * 2);
+    masters.command(0, &["DEL", "a"]).unwrap();
+    tokio::time::sleep(PERIOD * 2).await;
     assert_eq!(guard.lost().await, stolen, "asked again");
     assert_eq!(guard.extend(TTL).await.unwrap_err().loss(), Some(stolen));
-    assert!(network.holders("a").iter().all(|index| *index != 0));
+    assert_eq!(stored(&masters, 0, "a"), None);
     drop(guard);
+    tokio::time::sleep(ROUNDING).await;
     for key in ["a", "b"] {
-        let ours_is_gone = quorumlock_masters::eventually(PROMPTLY, || !network[2].exists(key));
-        assert!(ours_is_gone, "ours is still on the third master");
-        assert_eq!(network[1].get(key).unwrap(), b"thief");
+        assert_eq!(stored(&masters, 2, key), None);
+        assert_eq!(stored(&masters, 1, key).unwrap(), "thief");
     }
-    assert_eq!(network[0].get("b").unwrap(), b"thief");
+    assert_eq!(stored(&masters, 0, "b").unwrap(), "thief");
 }

@@ -1,24 +1,8 @@
 //! Helpers: seeded randomness and inspection of sent commands.
 
-use crate::fixture::PROMPTLY;
-pub(crate) use crate::support::{ms, timer_slack};
-use quorumlock::{Guard, Released};
-use quorumlock_masters::{Request, Stopwatch};
-
-/// Releases, and retries after a timeout, which a busy host can cause.
-pub(crate) async fn release_with_retry(guard: &Guard) -> Released {
-    let watch = Stopwatch::start();
-    loop {
-        match guard.release().await {
-            Ok(released) => return released,
-            Err(error) => {
-                assert!(error.is_unreachable(), "{error}");
-                assert!(watch.elapsed() < PROMPTLY * 2, "never answered: {error}");
-            }
-        }
-        tokio::time::sleep(ms(10)).await;
-    }
-}
+pub(crate) use crate::fixture::release_with_retry;
+pub(crate) use crate::support::ms;
+use quorumlock_masters::Request;
 
 /// Whether a request is an extension script.
 pub(crate) fn is_extension(request: &Request) -> bool {

@@ -1,12 +1,13 @@
 //! The watchdog keeps a lock alive despite errors and blocked workers, and stops at `max_hold`.
 
-use super::support::{DropFlag, is_extension, is_set, ms, release_with_retry, timer_slack};
-use crate::fixture::{PROMPTLY, connect_relayed};
+use super::support::{DropFlag, is_extension, is_set, ms, release_with_retry};
+use crate::fixture::{PROMPTLY, assert_emptied, connect_patient, paused, takes, within};
 use crate::support::connect_all;
 use quorumlock::{Builder, ErrorKind, Loss, Redlock};
 use quorumlock_masters::{Fleet, Network, Server, Stopwatch, eventually, pause};
 use std::sync::{Arc, Barrier};
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// Real servers, two of them busy with somebody's script while an extension falls due.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -55,7 +56,7 @@ fn the_watchdog_goes_on_while_all_workers_are_blocked() {
         .build()
         .unwrap();
     let guard = runtime.block_on(async {
-        let redlock = connect_relayed(&network).await;
+        let redlock = connect_patient(&network).await;
         redlock.lock("a").ttl(TTL).acquire().await.unwrap()
     });
     network.assert_key_on_all("a", PROMPTLY);
@@ -105,7 +106,7 @@ fn the_watchdog_goes_on_while_all_workers_are_blocked() {
 async fn the_watchdog_goes_on_while_a_current_thread_runtime_is_blocked() {
     const TTL: Duration = ms(1_500);
     let network = Network::start(3);
-    let redlock = connect_relayed(&network).await;
+    let redlock = connect_patient(&network).await;
     let guard = redlock.lock("a").ttl(TTL).acquire().await.unwrap();
     network.assert_key_on_all("a", PROMPTLY);
     let watch = Stopwatch::start();
@@ -163,44 +164,31 @@ async fn connected_once(network: &Network, builder: Builder) -> Redlock {
 }
 
 /// After `max_hold` nothing is extended, and the guard is lost in time, with that reason.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_longest_hold_ends_the_extensions_and_then_the_lock() {
     const TTL: Duration = ms(3_000);
     const MAX_HOLD: Duration = ms(2_500);
-    let network = Network::start(3);
-    let redlock = connect_relayed(&network).await;
-    let watch = Stopwatch::start();
-    let lock = redlock.lock("a").ttl(TTL).max_hold(MAX_HOLD);
+    let masters = paused().await;
+    let lock = masters.lock("a").ttl(TTL).max_hold(MAX_HOLD);
     let guard = lock.acquire().await.unwrap();
-    network.clear_logs();
-    let began = network.relays[0].elapsed();
-    let loss = tokio::time::timeout(TTL * 3, guard.lost()).await.unwrap();
-    let held = watch.elapsed();
+    for _extension in 0..2 {
+        takes(TTL / 3, guard.held().changed()).await;
+    }
+    let (extended, left) = (Instant::now(), guard.remaining());
+    let loss = within(left, "the loss", guard.lost()).await;
     assert_eq!(loss, Loss::HeldTooLong);
-    assert!(held > MAX_HOLD, "lost before the longest hold: {held:?}");
-    assert!(held <= MAX_HOLD + TTL + timer_slack(), "held for {held:?}");
-    let rounds: Vec<_> = network.relays[0]
-        .log()
-        .into_iter()
-        .filter(is_extension)
-        .map(|request| request.at.saturating_sub(began))
-        .collect();
-    assert!(rounds.len() >= 2, "it was extended until then: {rounds:?}");
-    assert!(
-        rounds.iter().all(|at| *at <= MAX_HOLD + timer_slack()),
-        "extended after the longest hold: {rounds:?}"
-    );
+    assert!(extended.elapsed() + ms(5) >= left, "lost early");
     assert!(!guard.is_held());
     assert_eq!(guard.extend(TTL).await.unwrap_err().kind(), ErrorKind::Lost);
     drop(guard);
-    network.assert_no_key("a", PROMPTLY);
+    assert_emptied(&masters).await;
 }
 
 /// Without a watchdog nothing is sent between the acquisition and the release.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_watchdog_nothing_is_sent() {
     let network = Network::start(3);
-    let redlock = connect_relayed(&network).await;
+    let redlock = connect_patient(&network).await;
     let lock = redlock.lock("a").ttl(ms(300)).without_watchdog();
     let guard = lock.acquire().await.unwrap();
     network.all_were_sent(PROMPTLY, is_set);

@@ -1,9 +1,11 @@
 //! Work under a lock: cancelled on loss, its output never lost, its own error first (R18).
 
-use super::support::{DropFlag, ms, release_with_retry, timer_slack};
-use crate::fixture::{PROMPTLY, connect_relayed, steal};
+use super::support::{DropFlag, ms, release_with_retry};
+use crate::fixture::{
+    PROMPTLY, SOON, assert_emptied, connect_patient, connect_relayed, paused, steal, takes, within,
+};
 use quorumlock::{ErrorKind, Loss, Redlock, RunError};
-use quorumlock_masters::{Network, Rule, Stopwatch, pause};
+use quorumlock_masters::{Network, pause};
 use std::fmt;
 use std::time::Duration;
 
@@ -20,14 +22,14 @@ fn only_the_thief_is_left(network: &Network) {
 
 async fn start() -> (Network, Redlock) {
     let network = Network::start(3);
-    let redlock = connect_relayed(&network).await;
+    let redlock = connect_patient(&network).await;
     (network, redlock)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn work_is_cancelled_when_the_lock_is_lost() {
     let (network, redlock) = start().await;
-    let (cancelled, watch) = (DropFlag::default(), Stopwatch::start());
+    let cancelled = DropFlag::default();
     let result = redlock.lock("a").ttl(TTL).run(|held| {
         let (network, cancelled) = (&network, &cancelled);
         async move {
@@ -37,12 +39,7 @@ async fn work_is_cancelled_when_the_lock_is_lost() {
             std::future::pending::<()>().await;
         }
     });
-    let error = result.await.unwrap_err();
-    assert!(
-        watch.elapsed() < TTL / 3 + timer_slack(),
-        "{:?}",
-        watch.elapsed()
-    );
+    let error = within(SOON, "the work", result).await.unwrap_err();
     assert!(cancelled.is_set());
     let RunError::Lost { loss, output: None } = error else {
         panic!("{error:?}");
@@ -165,30 +162,26 @@ async fn the_works_own_error_comes_first() {
 }
 
 /// An unanswered release masks neither output nor error, and continues in the background.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_release_that_fails_hides_nothing() {
-    let (network, redlock) = start().await;
-    let lock = || redlock.lock("a").ttl(ms(2_000));
-    let watch = Stopwatch::start();
-    let result = lock().run(|_| async {
-        network.requests(Rule::Hold);
+    let masters = paused().await;
+    // The per-master timeout is a tenth of the TTL.
+    let (lock, timeout) = (masters.lock("a").ttl(ms(2_000)), ms(200));
+    let result = lock.clone().run(|_| async {
+        (0..3).for_each(|master| masters.hang(master));
         9
     });
-    assert_eq!(result.await.unwrap(), 9);
-    assert!(
-        watch.elapsed() <= ms(200) + timer_slack(),
-        "{:?}",
-        watch.elapsed()
-    );
-    network.heal();
-    network.assert_no_key("a", ms(500));
-    let failed = lock().try_run(|_| async {
-        network.requests(Rule::Hold);
+    assert_eq!(takes(timeout, result).await.unwrap(), 9);
+    (0..3).for_each(|master| masters.recover(master));
+    assert_emptied(&masters).await;
+    let failed = lock.try_run(|_| async {
+        (0..3).for_each(|master| masters.hang(master));
         Err::<u8, _>(Failure::Own("mine"))
     });
-    assert!(matches!(failed.await.unwrap_err(), Failure::Own("mine")));
-    network.heal();
-    network.assert_no_key("a", ms(500));
+    let error = takes(timeout, failed).await.unwrap_err();
+    assert!(matches!(error, Failure::Own("mine")));
+    (0..3).for_each(|master| masters.recover(master));
+    assert_emptied(&masters).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -211,14 +204,18 @@ async fn work_is_not_begun_without_the_lock() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dropped_run_drops_the_work_and_releases() {
     let (network, redlock) = start().await;
-    let dropped = DropFlag::default();
+    let (begun, dropped) = (tokio::sync::Notify::new(), DropFlag::default());
     let run = redlock.lock("a").run(|_| async {
         let _dropped = dropped.on_drop();
+        begun.notify_one();
         std::future::pending::<()>().await;
     });
-    let cut = tokio::time::timeout(ms(100), run).await;
-    assert!(cut.is_err() && dropped.is_set());
-    network.assert_no_key("a", ms(500));
+    tokio::select! {
+        result = run => panic!("the work ended: {result:?}"),
+        () = begun.notified() => {}
+    }
+    assert!(dropped.is_set());
+    network.assert_no_key("a", SOON);
     assert!(!network.sent(super::support::is_delete).is_empty());
     let again = redlock.lock("a").try_acquire().await.unwrap();
     assert!(again.remaining() > Duration::ZERO);

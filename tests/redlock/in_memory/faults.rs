@@ -1,7 +1,7 @@
 //! Masters that fail and hang, a minority and a majority of them.
 
 use super::is_empty;
-use crate::fixture::{SOON, soon, within};
+use crate::fixture::{SOON, patient, soon, within};
 use quorumlock::{Answer, ErrorKind, FaultKind, Membership, Redlock, Released};
 use quorumlock_masters::Stopwatch;
 use std::time::Duration;
@@ -66,17 +66,12 @@ async fn a_lock_whose_majority_fails_is_lost_when_its_validity_ends() {
 
 #[tokio::test]
 async fn a_minority_that_hangs_delays_nobody() {
-    let masters = Redlock::in_memory(3).await.unwrap();
+    let masters = patient().in_memory(3).await.unwrap();
     masters.hang(2);
     let watch = Stopwatch::start();
     let guard = masters.lock("a").try_acquire().await.unwrap();
     assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
-    // The per-master timeout of the default TTL is 1 s.
-    assert!(
-        watch.elapsed() < Duration::from_secs(1),
-        "{:?}",
-        watch.elapsed()
-    );
+    assert!(watch.elapsed() < SOON, "{:?}", watch.elapsed());
     masters.recover(2);
     assert!(is_empty(&masters).await, "{:?}", masters.keys());
 }

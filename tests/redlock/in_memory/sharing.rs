@@ -1,7 +1,7 @@
 //! Several handles, several runtimes, paused time, settings, what is left behind.
 
 use super::is_empty;
-use crate::fixture::{SOON, soon, within};
+use crate::fixture::{SOON, patient, soon, within};
 use quorumlock::redis::Value;
 use quorumlock::{ErrorKind, Redlock, Released, WakeUps};
 use quorumlock_masters::Stopwatch;
@@ -94,8 +94,8 @@ fn the_masters_outlive_the_runtime_that_made_them() {
 #[test]
 fn a_lock_outlives_a_runtime_that_is_not_run() {
     let runtime = current_thread();
-    let masters = runtime.block_on(Redlock::in_memory(3)).unwrap();
-    let request = masters.lock("a").ttl(Duration::from_millis(300));
+    let masters = runtime.block_on(patient().in_memory(3)).unwrap();
+    let request = masters.lock("a").ttl(Duration::from_millis(900));
     let guard = runtime.block_on(request.acquire()).unwrap();
     let watch = Stopwatch::start();
     quorumlock_masters::pause(Duration::from_millis(900));

@@ -2,7 +2,7 @@
 //! lock.
 
 use super::ms;
-use crate::fixture::{SOON, assert_no_keys};
+use crate::fixture::{SOON, assert_emptied, assert_no_keys, paused};
 use crate::support::connect_all;
 use quorumlock::{ErrorKind, Redlock};
 use quorumlock_masters::Fleet;
@@ -52,13 +52,10 @@ async fn the_error_says_that_the_holder_is_this_handle() {
 }
 
 /// `behind_own` counts a wait once, after it has been behind its own handle for a TTL.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_wait_behind_its_own_handle_is_noticed_after_a_ttl() {
-    let fleet = Fleet::start(3);
-    let (redlock, other_client) = (
-        connect_all(fleet.urls()).await,
-        connect_all(fleet.urls()).await,
-    );
+    let redlock = paused().await;
+    let other_client = redlock.another().await.unwrap();
     let guard = redlock.lock("a").acquire().await.unwrap();
     drop(wait(&redlock, TTL / 3).await);
     assert_eq!(redlock.attempts().behind_own, 0, "not before a TTL");
@@ -71,7 +68,7 @@ async fn a_wait_behind_its_own_handle_is_noticed_after_a_ttl() {
     drop(wait(&other_client, TTL * 2).await);
     assert_eq!(other_client.attempts().behind_own, 0);
     guard.release().await.unwrap();
-    assert_no_keys(&fleet);
+    assert_emptied(&redlock).await;
 }
 
 /// A nested acquisition does not wait, so no self-conflict is reported.

@@ -7,10 +7,8 @@ mod naming;
 mod releasing;
 
 use crate::fixture::SOON;
-use crate::support::{ms, timer_slack};
-use quorumlock::Guard;
-use quorumlock_masters::{Fleet, Request, Stopwatch, eventually};
-use std::time::Duration;
+use crate::support::ms;
+use quorumlock_masters::{Fleet, Request, eventually};
 
 /// Whether a request can create keys.
 fn creates(request: &Request) -> bool {
@@ -29,18 +27,4 @@ fn await_everywhere(fleet: &Fleet, keys: &[&str]) {
         let everywhere = || fleet.holders(key).len() == fleet.iter().count();
         assert!(eventually(SOON, everywhere), "{key} is not everywhere");
     }
-}
-
-/// Waits for the loss, no longer than this.
-async fn lost_within(guard: &Guard, at_most: Duration) -> quorumlock::Loss {
-    let watch = Stopwatch::start();
-    let loss = tokio::time::timeout(at_most + timer_slack() * 4, guard.lost()).await;
-    let loss = loss.unwrap();
-    let took = watch.elapsed();
-    assert!(
-        took <= at_most + timer_slack(),
-        "reported only after {took:?}"
-    );
-    assert!(!guard.is_held() && guard.loss() == Some(loss));
-    loss
 }

@@ -1,10 +1,10 @@
 //! Handles are served in their order of arrival, through a queue that cannot affect safety.
 
-use super::{calls, eventually, listening, ms, timer_slack, without_polling};
-use crate::fixture::connect_with;
+use super::{calls, eventually, listening, ms, without_polling};
+use crate::fixture::{connect_with, paused, stored, within};
 use crate::support::{block_on, completes, connect_all, secs};
-use quorumlock::{DisabledFeature, Redlock};
-use quorumlock_masters::{Fleet, Network, Rule, Server, Stopwatch};
+use quorumlock::{DisabledFeature, InMemory, Redlock};
+use quorumlock_masters::{Fleet, Network, Rule, Server};
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use tokio::task::JoinSet;
@@ -97,37 +97,50 @@ fn in_memory_masters_are_fair_too() {
     });
 }
 
-#[test]
-fn stuck_waiters_cost_three_seconds_in_all() {
-    block_on(async {
-        let fleet = Fleet::start(3);
-        let guard = connect_all(fleet.urls())
-            .await
-            .lock("a")
-            .acquire()
-            .await
-            .unwrap();
-        let mut stuck = Vec::new();
-        for _ in 0..6 {
-            stuck.push(connect_all(fleet.urls()).await.lock("a").acquire());
-        }
-        let last = connect_all(fleet.urls()).await;
-        let mut stuck = Box::pin(futures_util::future::join_all(stuck));
-        tokio::select! {
-            _ = &mut stuck => panic!("the lock is held"),
-            _ = queued(&fleet, 6) => {}
-        }
-        let watch = Stopwatch::start();
-        let waiter = tokio::spawn(last.lock("a").acquire());
-        queued(&fleet, 7).await;
-        guard.release().await.unwrap();
-        let _guard = completes(waiter).await.unwrap().unwrap();
-        assert!(
-            watch.elapsed() < secs(3) + timer_slack(),
-            "{:?}",
-            watch.elapsed()
-        );
-    });
+/// The in-memory master that has the queue, and the waiters in it.
+fn queue_of(masters: &InMemory) -> (usize, Vec<String>) {
+    let read = |master| Some((master, stored(masters, master, QUEUE)?));
+    let (master, queue) = (0..3).find_map(read).unwrap();
+    let id = |entry: &str| entry.split_once(':').unwrap().0.to_owned();
+    (master, queue.split(' ').map(id).collect())
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiters_keep_their_order_when_the_queue_moves_to_another_master() {
+    let masters = paused().await;
+    let _guard = masters.lock("a").acquire().await.unwrap();
+    let mut waiters = JoinSet::new();
+    for _ in 0..5 {
+        waiters.spawn(masters.another().await.unwrap().lock("a").acquire());
+        // Spread over several renewals, so that they renew in another order than they came.
+        tokio::time::sleep(ms(400)).await;
+    }
+    let (first, mut before) = queue_of(&masters);
+    masters.fail(first);
+    tokio::time::sleep(secs(3)).await;
+    let (second, after) = queue_of(&masters);
+    assert!(second != first && after.len() == 5, "{after:?}");
+    // The first to reach an empty queue stays first.
+    before.retain(|id| *id != after[0]);
+    assert_eq!(before, after[1..]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn stuck_waiters_cost_three_seconds_in_all() {
+    let masters = paused().await;
+    let guard = masters.lock("a").acquire().await.unwrap();
+    let mut stuck = Vec::new();
+    for _ in 0..6 {
+        stuck.push(masters.another().await.unwrap().lock("a").acquire());
+    }
+    let last = masters.another().await.unwrap();
+    let mut stuck = Box::pin(futures_util::future::join_all(stuck));
+    assert!(tokio::time::timeout(ms(100), &mut stuck).await.is_err());
+    let waiter = tokio::spawn(within(secs(3), "the wait", last.lock("a").acquire()));
+    tokio::time::sleep(ms(100)).await;
+    assert_eq!(queue_of(&masters).1.len(), 7);
+    guard.release().await.unwrap();
+    assert!(waiter.await.unwrap().unwrap().is_held());
 }
 
 #[tokio::test]

@@ -11,8 +11,8 @@ mod queue;
 mod refusals;
 mod wake;
 
-use crate::fixture::{SOON, builder_for};
-use crate::support::{block_on, calls, eventually, ms, timer_slack};
+use crate::fixture::{GENEROUS, SOON, builder_for};
+use crate::support::{block_on, calls, eventually, ms};
 use quorumlock::{Builder, Redlock, WakeUps};
 use quorumlock_masters::Server;
 use std::time::Duration;
@@ -21,6 +21,17 @@ use std::time::Duration;
 fn without_polling(urls: Vec<String>) -> Builder {
     let day = Duration::from_secs(86_400);
     builder_for(urls).retry(day, day)
+}
+
+/// Settings for a client whose short pauses last at most 10 ms. Its long ones still grow to seconds.
+fn fast_polling(urls: Vec<String>) -> Builder {
+    builder_for(urls).retry(ms(1), ms(10))
+}
+
+/// Waits for a number of attempts that would take half a minute with long pauses.
+async fn keeps_polling(redlock: &Redlock) {
+    let polled = eventually(GENEROUS, || redlock.attempts().made >= 20).await;
+    assert!(polled, "{:?}", redlock.attempts());
 }
 
 /// Waits until the handle is subscribed to release notifications on every master.

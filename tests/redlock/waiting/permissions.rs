@@ -1,11 +1,11 @@
 //! Missing pub/sub permissions are reported and disable only release notifications (R11).
 
-use super::{block_on, eventually, listening, ms, timer_slack, without_polling};
+use super::{block_on, eventually, fast_polling, keeps_polling, listening, ms, without_polling};
 use crate::fixture::{SOON, connect, connect_with};
 use crate::support::completes;
 use crate::support::connect_all;
-use quorumlock::{FaultKind, Redlock, Released, WakeUps};
-use quorumlock_masters::{Fleet, Server, Stopwatch};
+use quorumlock::{FaultKind, Released, WakeUps};
+use quorumlock_masters::{Fleet, Server};
 
 /// The minimal ACL permissions for a lock.
 const MINIMAL: [&str; 6] = ["+set", "+get", "+pttl", "+pexpire", "+del", "+eval"];
@@ -33,7 +33,8 @@ fn denied_subscription_is_reported_and_waiters_poll() {
         for more in [&[][..], &["+subscribe"], &["+subscribe", "&other:*"]] {
             let fleet = Fleet::start(3);
             let holder = connect_all(fleet.urls()).await;
-            let redlock = connect(fleet.iter().map(|server| user(server, more))).await;
+            let urls = fleet.iter().map(|server| user(server, more)).collect();
+            let redlock = connect_with(fast_polling(urls)).await;
             let guard = holder.lock("a").acquire().await.unwrap();
             let waiting = tokio::spawn(redlock.lock("a").acquire());
             let forbidden = |one: &WakeUps| matches!(one, WakeUps::Off(fault) if fault.kind() == FaultKind::NoPermission);
@@ -46,14 +47,9 @@ fn denied_subscription_is_reported_and_waiters_poll() {
                 let tries = connected(server) - before;
                 assert!(tries <= 2, "{tries} connections");
             }
-            let watch = Stopwatch::start();
+            keeps_polling(&redlock).await;
             guard.release().await.unwrap();
-            let guard = waiting.await.unwrap().unwrap();
-            assert!(
-                watch.elapsed() < ms(600) + timer_slack(),
-                "{:?}",
-                watch.elapsed()
-            );
+            let guard = completes(waiting).await.unwrap().unwrap();
             assert_eq!(guard.release().await.unwrap(), Released::WasOurs);
             fleet.assert_no_key("a", SOON);
         }
@@ -98,23 +94,18 @@ fn release_succeeds_without_publish_permission() {
         for more in [&[][..], &["+publish"], &["+publish", "&other:*"]] {
             let fleet = Fleet::start(3);
             let holder = connect(fleet.iter().map(|server| user(server, more))).await;
-            let builder = Redlock::builder().masters(fleet.urls());
-            let redlock = builder.long_pause(ms(300)).connect().await.unwrap();
+            let builder = fast_polling(fleet.urls());
+            let redlock = builder.long_pause(ms(10)).connect().await.unwrap();
             let guard = holder.lock("a").acquire().await.unwrap();
             let waiting = tokio::spawn(redlock.lock("a").acquire());
             listening(&redlock).await;
-            let watch = Stopwatch::start();
+            keeps_polling(&redlock).await;
             assert_eq!(
                 guard.release().await.unwrap(),
                 Released::WasOurs,
                 "{more:?}"
             );
-            let guard = waiting.await.unwrap().unwrap();
-            assert!(
-                watch.elapsed() < ms(700) + timer_slack(),
-                "{:?}",
-                watch.elapsed()
-            );
+            let guard = completes(waiting).await.unwrap().unwrap();
             guard.release().await.unwrap();
             fleet.assert_no_key("a", SOON);
         }

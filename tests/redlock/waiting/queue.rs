@@ -1,8 +1,8 @@
 //! The local wait queue: FIFO order, cancellation at any position, and single tries behind waiters
 //! (R12).
 
-use super::{block_on, calls, eventually, ms, timer_slack, without_polling};
-use crate::fixture::{SOON, connect_with};
+use super::{block_on, calls, eventually, ms, without_polling};
+use crate::fixture::{SOON, assert_emptied, connect_with, paused, takes};
 use crate::support::completes;
 use crate::support::connect_all;
 use quorumlock::{ErrorKind, Redlock};
@@ -10,6 +10,7 @@ use quorumlock_masters::{Fleet, Stopwatch};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 /// Who had the lock, in order.
 type Turns = Arc<Mutex<Vec<usize>>>;
@@ -110,73 +111,58 @@ fn a_try_behind_others_asks_no_master_and_says_how_many() {
     });
 }
 
-#[test]
-fn wait_timeout_in_the_queue_names_the_conflict() {
-    block_on(async {
-        let fleet = Fleet::start(3);
-        let (holder, redlock) = (
-            connect_all(fleet.urls()).await,
-            connect_all(fleet.urls()).await,
+#[tokio::test(start_paused = true)]
+async fn wait_timeout_in_the_queue_names_the_conflict() {
+    let masters = paused().await;
+    let redlock = masters.another().await.unwrap();
+    let guard = masters.lock("a").acquire().await.unwrap();
+    let head = tokio::spawn(redlock.lock("a").acquire());
+    queued(&redlock, 1).await;
+    for _ in 0..3 {
+        let wait = redlock.lock("a").wait(ms(200)).acquire();
+        let error = takes(ms(200), wait).await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::GaveUp, "{error}");
+        assert!(error.is_held() && !error.is_unreachable(), "{error}");
+        assert_eq!(error.waiters_ahead(), 1, "{error}");
+        assert!(error.denied() >= 2, "{error}");
+    }
+    // If the head waits for unreachable masters, so do the waiters behind it.
+    (1..3).for_each(|master| masters.fail(master));
+    let unreachable = async || {
+        let lock = redlock.lock("a").wait(ms(50));
+        let error = lock.acquire().await.unwrap_err();
+        error.is_unreachable() && !error.is_held()
+    };
+    let began = Instant::now();
+    while !unreachable().await {
+        assert!(
+            began.elapsed() < ms(8_000),
+            "the head's error is not passed on"
         );
-        let guard = holder.lock("a").acquire().await.unwrap();
-        let head = tokio::spawn(redlock.lock("a").acquire());
-        queued(&redlock, 1).await;
-        for _ in 0..3 {
-            let watch = Stopwatch::start();
-            let error = redlock.lock("a").wait(ms(200)).acquire().await.unwrap_err();
-            let waited = watch.elapsed();
-            assert!(
-                waited >= ms(195) && waited < ms(400) + timer_slack(),
-                "{waited:?}"
-            );
-            assert_eq!(error.kind(), ErrorKind::GaveUp, "{error}");
-            assert!(error.is_held() && !error.is_unreachable(), "{error}");
-            assert_eq!(error.waiters_ahead(), 1, "{error}");
-            assert!(error.denied() >= 2, "{error}");
-        }
-        // If the head waits for unreachable masters, so do the waiters behind it.
-        for server in &fleet[1..] {
-            server.kill();
-        }
-        let unreachable = async || {
-            let lock = redlock.lock("a").wait(ms(50));
-            let error = lock.acquire().await.unwrap_err();
-            error.is_unreachable() && !error.is_held()
-        };
-        let watch = Stopwatch::start();
-        while !unreachable().await {
-            assert!(
-                watch.elapsed() < ms(8_000) + timer_slack(),
-                "the head's error is not passed on"
-            );
-        }
-        head.abort();
-        drop(guard);
-    });
+    }
+    head.abort();
+    drop(guard);
 }
 
 /// A task whose time is up leaves; those behind it move up.
-#[test]
-fn timeouts_in_the_queue_leave_the_order() {
-    block_on(async {
-        let fleet = Fleet::start(3);
-        let redlock = connect_all(fleet.urls()).await;
-        let guard = redlock.lock("a").acquire().await.unwrap();
-        let turns = Turns::default();
-        let first = take_turn(&redlock, &turns, 1);
-        queued(&redlock, 1).await;
-        let bounded = tokio::spawn(redlock.lock("a").wait(ms(100)).acquire());
-        queued(&redlock, 2).await;
-        let last = take_turn(&redlock, &turns, 3);
-        queued(&redlock, 3).await;
-        assert!(bounded.await.unwrap().unwrap_err().is_wait_timeout());
-        queued(&redlock, 2).await;
-        guard.release().await.unwrap();
-        first.await.unwrap();
-        last.await.unwrap();
-        assert_eq!(*turns.lock().unwrap(), [1, 3]);
-        fleet.assert_no_key("a", SOON);
-    });
+#[tokio::test(start_paused = true)]
+async fn timeouts_in_the_queue_leave_the_order() {
+    let redlock = paused().await;
+    let guard = redlock.lock("a").acquire().await.unwrap();
+    let turns = Turns::default();
+    let first = take_turn(&redlock, &turns, 1);
+    queued(&redlock, 1).await;
+    let bounded = tokio::spawn(redlock.lock("a").wait(ms(100)).acquire());
+    queued(&redlock, 2).await;
+    let last = take_turn(&redlock, &turns, 3);
+    queued(&redlock, 3).await;
+    assert!(bounded.await.unwrap().unwrap_err().is_wait_timeout());
+    queued(&redlock, 2).await;
+    guard.release().await.unwrap();
+    first.await.unwrap();
+    last.await.unwrap();
+    assert_eq!(*turns.lock().unwrap(), [1, 3]);
+    assert_emptied(&redlock).await;
 }
 
 /// A hand-over inside the process deletes and sets on the masters, with a token of its own.
@@ -320,26 +306,24 @@ fn waiter_in_another_runtime_is_notified() {
 
 /// When the head of the queue gives up, the next waiter takes over: it tries, subscribes and is
 /// woken.
-#[test]
-fn when_the_head_gives_up_the_next_one_asks() {
-    block_on(async {
-        let fleet = Fleet::start(3);
-        let (holder, redlock) = (
-            connect_with(without_polling(fleet.urls())).await,
-            connect_with(without_polling(fleet.urls())).await,
-        );
-        let guard = holder.lock("a").acquire().await.unwrap();
-        let head = tokio::spawn(redlock.lock("a").wait(ms(200)).acquire());
-        queued(&redlock, 1).await;
-        let next = tokio::spawn(redlock.lock("a").acquire());
-        queued(&redlock, 2).await;
-        assert!(head.await.unwrap().unwrap_err().is_wait_timeout());
-        tokio::time::sleep(ms(500)).await;
-        guard.release().await.unwrap();
-        let guard = completes(next).await.unwrap().unwrap();
-        guard.release().await.unwrap();
-        fleet.assert_no_key("a", SOON);
-    });
+#[tokio::test(start_paused = true)]
+async fn when_the_head_gives_up_the_next_one_asks() {
+    let holder = without_polling(Vec::new())
+        .in_memory_paused(3)
+        .await
+        .unwrap();
+    let redlock = holder.another().await.unwrap();
+    let guard = holder.lock("a").acquire().await.unwrap();
+    let head = tokio::spawn(redlock.lock("a").wait(ms(200)).acquire());
+    queued(&redlock, 1).await;
+    let next = tokio::spawn(redlock.lock("a").acquire());
+    queued(&redlock, 2).await;
+    assert!(head.await.unwrap().unwrap_err().is_wait_timeout());
+    tokio::time::sleep(ms(500)).await;
+    guard.release().await.unwrap();
+    let guard = completes(next).await.unwrap().unwrap();
+    guard.release().await.unwrap();
+    assert_emptied(&holder).await;
 }
 
 /// Closing also wakes waiters that are in a long backoff behind a local holder.

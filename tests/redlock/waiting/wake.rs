@@ -1,9 +1,10 @@
 //! Release notifications: fast hand-overs, and the delay after a lost message (case 26).
 
 use super::{
-    block_on, calls, channels, connections, eventually, listening, ms, timer_slack, without_polling,
+    block_on, calls, channels, connections, eventually, fast_polling, keeps_polling, listening, ms,
+    without_polling,
 };
-use crate::fixture::{SOON, connect_with};
+use crate::fixture::{ROUNDING, SOON, assert_emptied, connect_with, steal_in_memory, within};
 use crate::support::completes;
 use crate::support::connect_all;
 use quorumlock::{Guard, Redlock, WakeUps};
@@ -70,25 +71,19 @@ fn case_26_killed_subscribers_wake_within_the_short_pause() {
         let fleet = Fleet::start(3);
         let (one, other) = (
             connect_all(fleet.urls()).await,
-            connect_all(fleet.urls()).await,
+            connect_with(without_polling(fleet.urls())).await,
         );
         for _ in 0..5 {
             let (guard, waiting) = waiter(&one, &other).await;
-            // Pauses have grown far beyond what is asserted.
-            tokio::time::sleep(ms(700)).await;
+            // Let the attempts that follow subscribing pass. The next is due when the keys expire.
+            tokio::time::sleep(ms(400)).await;
             for server in fleet.iter() {
                 server
                     .command(&["CLIENT", "KILL", "TYPE", "pubsub"])
                     .unwrap();
             }
-            let watch = Stopwatch::start();
             guard.release().await.unwrap();
-            let guard = waiting.await.unwrap().unwrap();
-            assert!(
-                watch.elapsed() < ms(600) + timer_slack(),
-                "{:?}",
-                watch.elapsed()
-            );
+            let guard = completes(waiting).await.unwrap().unwrap();
             guard.release().await.unwrap();
         }
         fleet.assert_no_key("a", SOON);
@@ -164,31 +159,23 @@ fn set_foreign_lock(fleet: &Fleet, key: &str, ttl: Duration) {
 }
 
 /// Another library's unpublished release delays the waiter by at most one backoff.
-#[test]
-fn release_without_notification_costs_at_most_one_backoff() {
-    block_on(async {
-        let fleet = Fleet::start(3);
-        let builder = Redlock::builder().masters(fleet.urls());
-        let redlock = builder.long_pause(ms(300)).connect().await.unwrap();
-        for _ in 0..5 {
-            set_foreign_lock(&fleet, "a", Duration::from_secs(30));
-            let waiting = tokio::spawn(redlock.lock("a").acquire());
-            listening(&redlock).await;
-            tokio::time::sleep(ms(400)).await;
-            let watch = Stopwatch::start();
-            for server in fleet.iter() {
-                server.command(&["DEL", "a"]).unwrap();
-            }
-            let guard = waiting.await.unwrap().unwrap();
-            assert!(
-                watch.elapsed() < ms(600) + timer_slack(),
-                "{:?}",
-                watch.elapsed()
-            );
-            guard.release().await.unwrap();
+#[tokio::test(start_paused = true)]
+async fn release_without_notification_costs_at_most_one_backoff() {
+    let builder = Redlock::builder().long_pause(ms(300));
+    let masters = builder.in_memory_paused(3).await.unwrap();
+    for _ in 0..5 {
+        steal_in_memory(&masters, 3, "a");
+        let waiting = tokio::spawn(masters.lock("a").acquire());
+        // Without the cap, the pauses would have grown to seconds by then.
+        tokio::time::sleep(ms(2_000)).await;
+        listening(&masters).await;
+        for master in 0..3 {
+            masters.command(master, &["DEL", "a"]).unwrap();
         }
-        fleet.assert_no_key("a", SOON);
-    });
+        let guard = within(ms(300) + ROUNDING, "the wait", waiting).await;
+        guard.unwrap().unwrap().release().await.unwrap();
+        assert_emptied(&masters).await;
+    }
 }
 
 /// A forced release publishes a notification, but only if there was a holder.
@@ -289,25 +276,19 @@ fn hand_overs_continue_with_one_silent_master() {
 fn wake_ups_can_be_switched_off() {
     block_on(async {
         let fleet = Fleet::start(3);
-        let builder = Redlock::builder().masters(fleet.urls());
+        let builder = fast_polling(fleet.urls());
         let other = builder.without_wake_ups().connect().await.unwrap();
         let one = connect_all(fleet.urls()).await;
         let guard = one.lock("a").acquire().await.unwrap();
         let waiting = tokio::spawn(other.lock("a").acquire());
-        tokio::time::sleep(ms(500)).await;
+        keeps_polling(&other).await;
         for server in fleet.iter() {
             assert_eq!(channels(server), 0);
         }
         let disabled = |one: &WakeUps| matches!(one, WakeUps::Disabled);
         assert!(other.wake_ups().iter().all(disabled));
-        let watch = Stopwatch::start();
         guard.release().await.unwrap();
-        let guard = waiting.await.unwrap().unwrap();
-        assert!(
-            watch.elapsed() < ms(600) + timer_slack(),
-            "{:?}",
-            watch.elapsed()
-        );
+        let guard = completes(waiting).await.unwrap().unwrap();
         guard.release().await.unwrap();
         fleet.assert_no_key("a", SOON);
     });
