@@ -142,8 +142,11 @@ fn candidates_keep_their_order_with_a_master_killed_and_one_restarted() {
             run(&format!("k --fenced --label {number}"), &["sleep", "100"]),
         );
         queued(&fleet, number + 1);
-        // The queue's order is only as exact as a request's delay, so space the arrivals out.
-        quorumlock_masters::pause(crate::support::timing_slack());
+        // The queue's order is only as exact as a request's delay, so compare two groups that arrive
+        // far apart. The library's tests check the whole order in virtual time.
+        if number == 1 {
+            quorumlock_masters::pause(std::time::Duration::from_secs(1));
+        }
         candidate
     };
     let candidates: Vec<_> = (0..5).map(start).collect();
@@ -155,13 +158,16 @@ fn candidates_keep_their_order_with_a_master_killed_and_one_restarted() {
             .filter_map(|entry| Some(entry.split_once(':')?.0.to_owned()))
             .collect()
     };
-    let mut before = ids();
+    let before = ids();
     queued(&fleet, 5).kill();
     queued(&fleet, 5).restart();
     let after = ids();
     // The first to reach an empty queue stays first.
-    before.retain(|id| *id != after[0]);
-    assert_eq!(before, after[1..]);
+    let is_late = |id: &String| before.iter().position(|other| other == id).unwrap() > 1;
+    assert!(
+        after[1..].is_sorted_by_key(is_late),
+        "{before:?} became {after:?}"
+    );
     candidates[2].signal(Signal::KILL);
 
     let (mut term, mut leaders) = (first.term(), Vec::new());

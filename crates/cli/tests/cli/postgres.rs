@@ -11,7 +11,6 @@ use quorumlock_masters::{Database, Postgres};
 use rustix::process::Signal;
 
 fn on(database: &Database) -> Command {
-    quorumlock_masters::lateness();
     on_urls(&[database.url().to_owned()])
 }
 
@@ -72,7 +71,6 @@ fn a_command_outlives_the_extensions_that_a_short_ttl_needs() {
     let server = Postgres::builder().setting("quorumlock.longest_ttl", "2s");
     let server = server.start().unwrap();
     let on_server = || on_urls(&[server.url()]);
-    quorumlock_masters::lateness();
     output(on_server(), run("job", &["sleep", "1.5"])).expect(0);
     let line = "job --ttl 60s --grace 20s";
     let refused = output(on_server(), run(line, &["true"]));
@@ -246,7 +244,6 @@ fn a_server_that_is_slow_to_connect_is_waited_for() {
     let own = format!(":{}/", server.port());
     let url = server.database().url().replace(&own, &format!(":{port}/"));
     assert!(url.contains(&port.to_string()), "{url}");
-    quorumlock_masters::lateness();
     output(on_urls(&[url]), run("slow --wait 30s", &["true"])).expect(0);
 }
 

@@ -4,40 +4,39 @@ use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 use std::time::Duration;
 
-use crate::support::{
-    Running, Said, WAIT_LIMIT, bare, on, on_urls, output, run, steal, timing_slack, words,
-};
+use crate::support::{Running, Said, WAIT_LIMIT, on, on_urls, output, run, steal, words};
 use quorumlock_masters::{Fleet, Network, Rule, Stopwatch, eventually};
 use rustix::process::{Pid, Signal, kill_process};
-
-/// How long a subcommand drains in-flight requests before it exits.
-const CLOSE: Duration = Duration::from_millis(100);
 
 #[test]
 fn a_bounded_wait_is_bounded_in_all_also_when_a_majority_hangs() {
     let fleet = Fleet::start(3);
     fleet[1].pause();
     fleet[2].pause();
-    for (line, code) in [
-        ("acquire k --ttl 10s --wait 500ms", 69),
-        ("run k --wait 500ms -- true", 69),
-    ] {
-        // Load the binary into the page cache before timing it.
-        output(bare(), words("--version")).expect(0);
-        let command = on(&fleet);
+    let wait = Duration::from_secs(1);
+    let gives_up = |line: &str| {
+        let mut command = on(&fleet);
+        // A step that the wait does not bound would last for one of these.
+        command
+            .env("QUORUMLOCK_CONNECT_TIMEOUT", "60s")
+            .env("QUORUMLOCK_TIMEOUT", "10s");
         let watch = Stopwatch::start();
         let said = output(command, line.split(' '));
         let elapsed = watch.elapsed();
-        let bound = Duration::from_millis(500) + CLOSE + timing_slack();
-        assert!(elapsed < bound, "{line} took {elapsed:?}: {said:?}");
-        let reported = reported_wait(&said.expect(code).err);
-        // Durations of a second or more are printed in tenths.
-        let range = Duration::from_millis(500)..=elapsed + Duration::from_millis(50);
+        assert!(elapsed < wait * 4, "{line} took {elapsed:?}: {said:?}");
+        // This excludes starting the process, and is printed in tenths of a second.
+        let reported = reported_wait(&said.expect(69).err);
+        let range = wait..=elapsed + Duration::from_millis(50);
         assert!(
             range.contains(&reported),
             "{elapsed:?} were reported as {reported:?}"
         );
-    }
+        assert!(reported < wait * 2, "connecting did not count: {said:?}");
+    };
+    std::thread::scope(|scope| {
+        scope.spawn(|| gives_up("acquire k --ttl 60s --wait 1s"));
+        gives_up("run k --ttl 60s --wait 1s -- true");
+    });
     fleet[1].resume();
     fleet[2].resume();
     fleet.assert_no_key("k", crate::support::SOON);

@@ -59,7 +59,7 @@ fn delays_overlap_and_keep_the_order() {
     let mut wire = wire(&relay, SOON);
     relay.answers(Rule::Delay(MS_100));
     let watch = Stopwatch::start();
-    for number in 0..20 {
+    for number in 0..60 {
         wire.send(&encoded(&["ECHO", &number.to_string()])).unwrap();
         assert!(
             relay
@@ -68,11 +68,12 @@ fn delays_overlap_and_keep_the_order() {
         );
     }
     relay.answers(Rule::Pass);
-    for number in 0..20 {
+    for number in 0..60 {
         assert_eq!(wire.receive().unwrap().text(), number.to_string());
     }
     let took = watch.elapsed();
-    assert!(took >= MS_100 && took < MS_100 * 10, "{took:?}");
+    // One after the other they would take six seconds.
+    assert!(took >= MS_100 && took < MS_100 * 30, "{took:?}");
 }
 
 #[test]

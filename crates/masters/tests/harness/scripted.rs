@@ -292,10 +292,17 @@ fn a_delay_comes_before_or_after_the_effect() {
                 .wait_for(SOON, |request| request.mentions(key))
                 .is_some()
         );
-        assert_eq!(eventually(MS_100, || master.exists(key)), after_effect);
+        assert!(eventually(SOON, || master.exists(key)));
+        assert!(after_effect || watch.elapsed() >= MS_100 * 3);
         assert_eq!(wire.receive().unwrap(), Reply::ok());
-        assert!(watch.elapsed() >= MS_100 * 3 && master.exists(key));
+        assert!(watch.elapsed() >= MS_100 * 3);
     }
+    // The effect does not wait for the delay, however long that is.
+    master.rule(FaultRule::on("SET", Fault::Delay(SOON * 10)).after_effect());
+    let set = Reply::Array(["SET", "early", "v"].iter().map(Reply::bulk).collect());
+    let mut wire = wire(&master, SOON);
+    wire.send(&set.encode(false)).unwrap();
+    assert!(eventually(SOON, || master.exists("early")));
 }
 
 #[test]

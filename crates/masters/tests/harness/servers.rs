@@ -207,11 +207,12 @@ fn a_fleet_knows_who_has_a_key() {
     urls.dedup();
     assert_eq!(urls.len(), 5);
     fleet.assert_no_key("k", Duration::ZERO);
-    fleet[1].command(&["SET", "k", "v", "PX", "100"]).unwrap();
+    fleet[1].command(&["SET", "k", "v"]).unwrap();
     fleet[3].command(&["SET", "k", "v"]).unwrap();
     fleet[4].kill();
     assert_eq!(fleet.holders("k"), [1, 3]);
     assert_eq!(fleet.total_keys(), 2);
+    fleet[1].command(&["PEXPIRE", "k", "100"]).unwrap();
     let refused = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
         fleet.assert_no_key("k", Duration::from_millis(200))
     }));
