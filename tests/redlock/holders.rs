@@ -154,7 +154,6 @@ fn an_observer_follows_resignation_and_expiry() {
     });
 }
 
-#[cfg(feature = "testing")]
 #[test]
 fn in_memory_elections_work_and_an_outage_is_not_a_vacancy() {
     block_on(async {

@@ -53,7 +53,6 @@ fn masters_are_maintained() {
     assert!(fleet[0].exists("quorumlock:floor:0"));
 }
 
-#[cfg(feature = "testing")]
 #[tokio::test]
 async fn an_async_handle_is_shared() {
     let masters = quorumlock::Redlock::in_memory(3).await.unwrap();

@@ -11,7 +11,6 @@ mod fences;
 mod fixture;
 mod holding;
 mod inspection;
-#[cfg(feature = "testing")]
 mod memory;
 mod permissions;
 mod releasing;

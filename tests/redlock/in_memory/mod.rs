@@ -1,7 +1,6 @@
 //! In-memory masters, as used in downstream tests: `cargo test --features testing in_memory`.
 //!
 //! The conformance suite checks that they behave like real servers.
-#![cfg(feature = "testing")]
 
 mod faults;
 mod immediate;

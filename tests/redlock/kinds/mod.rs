@@ -100,7 +100,6 @@ async fn every_kind_works_on_every_server() {
     }
 }
 
-#[cfg(feature = "testing")]
 #[tokio::test]
 async fn every_kind_works_in_memory() {
     let masters = Redlock::in_memory(3).await.unwrap();

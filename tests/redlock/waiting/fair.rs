@@ -87,7 +87,6 @@ fn two_busy_tasks_do_not_starve_a_distant_handle() {
     });
 }
 
-#[cfg(feature = "testing")]
 #[test]
 fn in_memory_masters_are_fair_too() {
     block_on(async {

@@ -11,18 +11,12 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::thread;
 use std::time::Duration;
 
-use quorumlock_masters::{Flavour, Fleet, Server, ServerBuilder, lateness};
+use quorumlock_masters::{Flavour, Fleet, Server, ServerBuilder};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 /// The limit for any event that a test waits for; generous enough for a busy machine.
 pub(crate) const WAIT_LIMIT: Duration = Duration::from_secs(60);
-/// The tolerance of timing assertions, which grows with this machine's scheduling delay.
-///
-/// `kill_deadline.rs` checks without a clock that two jobs never overlap.
-pub(crate) fn timing_slack() -> Duration {
-    (Duration::from_millis(75) + 4 * lateness()).min(Duration::from_secs(1))
-}
 /// How soon a released key must be gone. Far below the default TTL, so expiry cannot explain it.
 pub(crate) const SOON: Duration = Duration::from_secs(2);
 
@@ -57,8 +51,6 @@ pub(crate) fn program(path: &str) -> Command {
 
 /// The command on these masters.
 pub(crate) fn on(fleet: &Fleet) -> Command {
-    // Starts measuring the scheduling delay, which `timing_slack` needs.
-    lateness();
     on_urls(&fleet.urls())
 }
 
