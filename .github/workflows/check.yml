@@ -18,7 +18,7 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
-  # One job for ./check, and at night one more for each part of --long.
+  # One job for ./check, and at night or on request one more for each part of --long.
   plan:
     runs-on: ubuntu-24.04
     outputs:
@@ -28,7 +28,7 @@ jobs:
       - id: list
         run: |
           parts=standard
-          [ "$GITHUB_EVENT_NAME" != schedule ] || parts+=$'\n'$(./check --parts)
+          case $GITHUB_EVENT_NAME in schedule | workflow_dispatch) parts+=$'\n'$(./check --parts) ;; esac
           echo "parts=$(jq -Rcn '[inputs]' <<<"$parts")" >>"$GITHUB_OUTPUT"
 
   check:

@@ -27,7 +27,11 @@ REPORTS = {
 }
 REASONS = ("wording", "private detail", "corrected result", "restored behaviour")
 # The tests, their runner, and what they read. Everything else is the product.
-RELEASED = re.compile(r"((crates/\w+/)?tests|docker|docs|examples|\.ci|\.config)/.*|check|[^/]*\.md")
+RELEASED = re.compile(
+    r"((crates/\w+/)?tests|docker|docs|examples|\.ci|\.config)/.*|check|[^/]*\.md"
+)
+# How nextest and pytest say that they stopped early. Their reports then lack the other tests.
+ABORTED = re.compile(r" +Summary \[.*\] \d+/\d+ |!!!+ |INTERNALERROR")
 
 
 class File(NamedTuple):
@@ -110,7 +114,7 @@ def run_check(steps: list[str], keywords: str) -> set[str]:
         "NEXTEST_PROFILE": "last-release",
         "PYTEST_ADDOPTS": shlex.join([f"--junitxml={REPORTS['python']}", "-k", keywords]),
     }
-    failed = {"(no summary)"}
+    failed, aborted = {"(no summary)"}, set()
     with subprocess.Popen(
         [TREE / "check", *steps], env=variables, stdout=subprocess.PIPE, errors="replace"
     ) as check:
@@ -118,7 +122,9 @@ def run_check(steps: list[str], keywords: str) -> set[str]:
             print(f"| {line}", end="", flush=True)
             if summary := re.fullmatch(r"check FAILED after \d+ s in: (.*)\n", line):
                 failed = set(summary[1].split())
-    return failed if check.returncode else set()
+            elif ABORTED.match(line):
+                aborted.add(f"an incomplete run: {line.strip()}")
+    return failed | aborted if check.returncode else set()
 
 
 def read_results(report: Path) -> dict[str, bool]:
@@ -145,6 +151,8 @@ def judge(steps: list[str], failed: set[str], may_fail: dict[str, str], is_whole
             print(f"failed as listed: {name} ({may_fail[name]})")
         else:
             faults.append(f"not in may-fail.txt: {name}")
+    for name in filter(results.get, may_fail):
+        print(f"passed, although it is listed: {name}")
     if is_whole:
         unknown = sorted(may_fail.keys() - results.keys())
         faults += [f"may-fail.txt names no test that ran: {name}" for name in unknown]
