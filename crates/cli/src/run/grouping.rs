@@ -54,7 +54,8 @@ async fn callers_only_wait() -> bool {
         return false;
     };
     let limit = Instant::now().after(SETTLE);
-    for caller in ancestors().take_while(|pid| group_of(*pid) == Some(group)) {
+    // The warden of an enclosing `run` is outside the group, but its callers may be inside.
+    for caller in ancestors().filter(|pid| group_of(*pid) == Some(group)) {
         loop {
             match wait_channel(caller).as_deref() {
                 Some("do_wait") => break,

@@ -117,6 +117,7 @@ fn the_group_is_shared_if_another_process_may_want_the_keyboard() {
         ("$Q run k -- ./job <&0 & wait", 0),
         // The parent waits, but the grandparent reads.
         ("a=$($Q run k -- ./job >&2; :)", 0),
+        ("a=$($Q run outer -- $Q run k -- ./job >&2; :)", 0),
         ("$Q run k --signal-child -- ./job | cat", 1),
     ] {
         session.write("caller", caller);
