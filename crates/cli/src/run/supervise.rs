@@ -465,12 +465,14 @@ impl Supervisor<'_> {
     }
 
     /// The signal that killed COMMAND, if it must have come from the keyboard.
-    fn keyboard_signal(&self, end: End) -> Option<Signal> {
+    fn keyboard_signal(&mut self, end: End) -> Option<Signal> {
         let End::Signal(number) = end else {
             return None;
         };
         let only_command_got_it = self.terminal.is_given() && self.forwarded != Some(number);
-        Signal::from_named_raw(number).filter(|_| only_command_got_it && is_keyboard_signal(number))
+        Signal::from_named_raw(number)
+            .filter(|_| only_command_got_it && is_keyboard_signal(number))
+            .filter(|key| self.grouping == Grouping::Separate || self.group_got(&[*key]))
     }
 
     fn resume(&mut self) {

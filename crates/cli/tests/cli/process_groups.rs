@@ -220,6 +220,14 @@ fn the_shell_keeps_the_terminal_if_the_caller_dies_first() {
 }
 
 #[test]
+fn int_for_the_job_alone_spares_the_caller() {
+    let mut session = Session::start();
+    session.write("job", "kill -INT $$");
+    let shown = session.enter("sh -c '$Q run k -- ./job; echo next-$?'", "");
+    assert!(shown.contains("next-130"), "{shown}");
+}
+
+#[test]
 fn term_in_a_shared_group_reaches_new_workers_and_spares_the_cleanup() {
     let mut session = Session::start();
     // The workers' parents have no handler, which a new worker would inherit for a moment.
