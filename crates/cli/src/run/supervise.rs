@@ -111,6 +111,8 @@ struct Supervisor<'a> {
     stopping: bool,
     /// COMMAND is stopped.
     stopped: bool,
+    /// A process of an interactive job has stopped for the terminal, and has not been continued.
+    awaits_terminal: bool,
     /// The last forwarded terminating signal, which therefore did not come from COMMAND's terminal.
     forwarded: Option<i32>,
     /// TTIN or TTOU was forwarded since COMMAND last stopped on one.
@@ -169,6 +171,7 @@ pub(super) async fn supervise<'a>(
         failure: None,
         stopping: false,
         stopped: false,
+        awaits_terminal: false,
         forwarded: None,
         scaling_forwarded: false,
         warden_killed: false,
@@ -476,7 +479,7 @@ impl Supervisor<'_> {
     }
 
     fn resume(&mut self) {
-        self.stopping = false;
+        (self.stopping, self.awaits_terminal) = (false, false);
         // The lock may have expired during the suspension; the warden has enforced that.
         self.send_deadline();
         if let Some(group) = self.command.filter(|_| self.ending.started) {
@@ -501,10 +504,13 @@ impl Supervisor<'_> {
     /// terminal need not be COMMAND itself.
     fn offer_terminal(&mut self, command_asked: bool) {
         let asked = self.group_got(&ACCESS) || command_asked;
-        let group = self.command.filter(|_| asked || self.ending.end.is_none());
+        self.awaits_terminal |= asked;
+        let group = self
+            .command
+            .filter(|_| self.awaits_terminal || self.ending.end.is_none());
         if group.is_some_and(|group| self.terminal.give(group)) {
             // It may have asked just before the handover.
-            if asked || self.group_got(&ACCESS) {
+            if std::mem::take(&mut self.awaits_terminal) || self.group_got(&ACCESS) {
                 self.warden.forward(Signal::CONT.as_raw());
             }
         } else if asked {

@@ -228,6 +228,20 @@ fn int_for_the_job_alone_spares_the_caller() {
 }
 
 #[test]
+fn parallel_jobs_take_turns_at_a_terminal_without_a_shell() {
+    let mut session = Session::start();
+    // The first job has the terminal, and ends when the second has been stopped for it.
+    session.write("first", "echo >go; read pid <asks; until grep -q stopped /proc/$pid/status; do sleep 0.05; done; sleep 0.3");
+    session.write("second", "echo $$ >asks; read a; echo got-$a");
+    session.write(
+        "caller",
+        "mkfifo go asks; run='env --default-signal '$Q' run'
+        $run a -- ./first <&0 & (read a <go; $run b -- ./second); read a",
+    );
+    session.shell.line("exec ./caller\nhello", "got-hello");
+}
+
+#[test]
 fn term_in_a_shared_group_reaches_new_workers_and_spares_the_cleanup() {
     let mut session = Session::start();
     // The workers' parents have no handler, which a new worker would inherit for a moment.
