@@ -69,6 +69,7 @@ pub(super) struct Ending {
 pub(super) enum Disturbance {
     Signal(i32),
     Hangup,
+    TerminalDenied,
     CallerDied,
     /// The warden died, so signals to COMMAND's process group may have gone unreported.
     Unsupervised,
@@ -79,6 +80,7 @@ impl fmt::Display for Disturbance {
         match self {
             Self::Signal(number) => write!(f, "COMMAND was asked to stop by signal {number}"),
             Self::Hangup => f.write_str("the terminal hung up"),
+            Self::TerminalDenied => f.write_str("COMMAND could not use the terminal"),
             Self::CallerDied => f.write_str("the calling process died"),
             Self::Unsupervised => f.write_str("the lock-warden process was killed"),
         }
@@ -101,7 +103,7 @@ struct Supervisor<'a> {
     terminal: Terminal,
     /// COMMAND's PID, which is also its process group unless it shares ours.
     command: Option<Pid>,
-    /// Absent for [`Grouping::Separate`].
+    /// Absent for [`Grouping::Separate`], and once COMMAND's group is orphaned.
     group_signals: Option<GroupSignals>,
     /// COMMAND started in our process group while that had the terminal.
     started_in_foreground: bool,
@@ -513,11 +515,23 @@ impl Supervisor<'_> {
             if std::mem::take(&mut self.awaits_terminal) || self.group_got(&ACCESS) {
                 self.warden.forward(Signal::CONT.as_raw());
             }
+        } else if self.awaits_terminal && self.terminal.is_out_of_reach() {
+            self.orphan_command();
         } else if asked {
             self.terminal.take_back();
             // An enclosing `run` takes this as a request. The kernel drops it for an orphaned group.
             let _ = kill_current_process_group(Signal::TTIN);
         }
+    }
+
+    /// Orphans COMMAND's group as this one is, so that its use of the terminal fails instead of stopping it.
+    fn orphan_command(&mut self) {
+        self.disturb(Disturbance::TerminalDenied);
+        // No member may have a parent elsewhere in the session, as the witness has.
+        (self.group_signals, self.awaits_terminal) = (None, false);
+        self.terminal.take_back();
+        self.warden.leave_session();
+        self.warden.forward(Signal::CONT.as_raw());
     }
 
     /// Gives COMMAND the terminal if it stopped on terminal I/O; otherwise suspends the whole job.

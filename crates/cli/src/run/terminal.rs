@@ -10,7 +10,7 @@ use std::io::{IsTerminal, stdin, stdout};
 use nix::sys::signal::{SigSet, SigmaskHow, Signal as NixSignal};
 use rustix::fs::{FileType, fstat};
 use rustix::io::Errno;
-use rustix::process::{Pid, getpgid, getpgrp, getsid, test_kill_process_group};
+use rustix::process::{Pid, getpgid, getpgrp, getpid, test_kill_process_group};
 use rustix::termios::{tcgetpgrp, tcsetpgrp};
 
 use crate::process::ancestors;
@@ -142,6 +142,12 @@ impl Terminal {
             && forwarded().any(|raw| raw == NixSignal::SIGHUP as i32)
     }
 
+    /// Whether nobody can bring this group to the foreground, because a caller has exited.
+    pub(super) fn is_out_of_reach(&self) -> bool {
+        let leader = session_of(getpid());
+        group_is_orphaned() && !ancestors().chain([getpid()]).any(|pid| Some(pid) == leader)
+    }
+
     /// Whether a job-control shell could continue us once we stopped: there is a terminal, and our process group has a
     /// parent in another group of the same session.
     pub(super) fn can_stop(&self) -> bool {
@@ -153,9 +159,9 @@ impl Terminal {
 ///
 /// The warden of an enclosing `run` is no shell, so the group of that `run` decides.
 fn group_is_orphaned() -> bool {
-    let (mut group, session) = (Some(getpgrp()), getsid(None));
+    let (mut group, session) = (Some(getpgrp()), session_of(getpid()));
     for pid in ancestors() {
-        if getsid(Some(pid)) != session {
+        if session_of(pid) != session {
             return true;
         }
         if is_warden(pid) {
@@ -165,4 +171,10 @@ fn group_is_orphaned() -> bool {
         }
     }
     true
+}
+
+/// A process's session; `None` if that is outside this PID namespace, where rustix's `getsid` panics.
+fn session_of(pid: Pid) -> Option<Pid> {
+    let pid = nix::unistd::Pid::from_raw(pid.as_raw_nonzero().get());
+    Pid::from_raw(nix::unistd::getsid(Some(pid)).ok()?.as_raw())
 }

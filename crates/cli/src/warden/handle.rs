@@ -137,6 +137,11 @@ impl Handle {
         self.wire.send(Message::ForwardIfMoved(signal));
     }
 
+    /// Moves the warden to a session of its own.
+    pub(crate) fn leave_session(&mut self) {
+        self.wire.send(Message::LeaveSession);
+    }
+
     /// Ends everything: TERM now, KILL after the grace or at the deadline.
     pub(crate) fn end(&mut self) {
         self.wire.send(Message::End);

@@ -7,7 +7,9 @@ use std::os::unix::process::CommandExt;
 use std::time::Duration;
 
 use rustix::io::Errno;
-use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, getpid, getppid, setsid, wait};
+use rustix::process::{
+    Pid, Signal, WaitOptions, WaitStatus, getpid, getppid, setpgid, setsid, wait,
+};
 
 use super::tree::{self, ProcessTree};
 use super::wire::{self, Message, Wire};
@@ -234,6 +236,10 @@ impl Warden {
                 self.retry_start();
             }
             Some(Message::Go) => self.go(),
+            Some(Message::LeaveSession) => {
+                // The leader of a group cannot start a session.
+                let _ = setpgid(None, getppid().and_then(group_of)).and_then(|()| setsid());
+            }
             Some(Message::Forward(number)) => self.forward(number),
             Some(Message::ForwardIfMoved(number)) => {
                 if let Some(signal) = signal(number) {

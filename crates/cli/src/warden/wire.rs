@@ -24,6 +24,8 @@ pub(super) enum Message {
     Deadline(Instant),
     /// To the warden: the terminal is set up; execute COMMAND.
     Go,
+    /// To the warden: move to a session of its own.
+    LeaveSession,
     /// To the launcher: execute COMMAND before this time. The first one carries standard input.
     Start(Instant),
     /// To the warden: pass this signal to COMMAND or its process group.
@@ -76,6 +78,7 @@ impl Message {
         let (tag, value) = match self {
             Message::Deadline(instant) => (b'D', instant.as_nanos()),
             Message::Go => (b'G', 0),
+            Message::LeaveSession => (b'H', 0),
             Message::Start(instant) => (b'L', instant.as_nanos()),
             Message::Forward(number) => (b'F', signed(number)),
             Message::ForwardIfMoved(number) => (b'M', signed(number)),
@@ -109,6 +112,7 @@ impl Message {
         Some(match tag {
             b'D' => Message::Deadline(Instant::from_nanos(value)),
             b'G' => Message::Go,
+            b'H' => Message::LeaveSession,
             b'L' => Message::Start(Instant::from_nanos(value)),
             b'F' => Message::Forward(number?),
             b'M' => Message::ForwardIfMoved(number?),
@@ -331,6 +335,7 @@ mod tests {
             Message::Go,
             Message::Forward(10),
             Message::ForwardIfMoved(2),
+            Message::LeaveSession,
             Message::Outlived,
             Message::Leftovers,
             Message::Leftover(7),

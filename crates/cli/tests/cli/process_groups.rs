@@ -242,6 +242,20 @@ fn parallel_jobs_take_turns_at_a_terminal_without_a_shell() {
 }
 
 #[test]
+fn a_prompt_fails_if_no_shell_can_give_the_job_the_terminal() {
+    let mut session = Session::start();
+    session.write("job", "kill -KILL $1; read a <go; read a; echo read-$?");
+    session.enter("mkfifo go", "");
+    for wrapper in ["", "$Q run inner --"] {
+        let caller = format!("sh -c '$Q run k --report - -- {wrapper} ./job $$; :'");
+        session.enter(&caller, "");
+        session.shell.line("echo >go", "read-1");
+        session.shell.expect("\"exit\":0");
+        session.shell.line("echo done", "done\r\nPROMPT ");
+    }
+}
+
+#[test]
 fn term_in_a_shared_group_reaches_new_workers_and_spares_the_cleanup() {
     let mut session = Session::start();
     // The workers' parents have no handler, which a new worker would inherit for a moment.
